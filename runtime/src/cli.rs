@@ -280,7 +280,11 @@ fn run_config(directory: &Path, config: NodeConfig) -> Result<(), Failure> {
     // What was deployed meanwhile counts on being read.
     let config = config::read(directory)?;
     let threads = worker_threads(std::thread::available_parallelism().map_or(1, usize::from));
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(threads).enable_all().build();
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(threads)
+        .thread_stack_size(dkc_script::STACK_BYTES)
+        .enable_all()
+        .build();
     let runtime =
         runtime.map_err(|error| Failure { message: format!("cannot start threads: {error}"), status: 1 })?;
     let result = runtime.block_on(daemon::run(directory.to_owned(), config));

@@ -10,19 +10,21 @@ use crate::here::Here;
 use crate::support::wait_for;
 
 /// Debian's, which has the packages, whatever else is called so.
-const PYTHON: &str = "/usr/bin/python3";
+pub const PYTHON: &str = "/usr/bin/python3";
 /// Debian's, and what `tests/run` installs.
 const NODE_PATH: &str = concat!(
     "/usr/share/nodejs:",
     env!("CARGO_MANIFEST_DIR"),
     "/target/memcached/node_modules:",
     env!("CARGO_MANIFEST_DIR"),
-    "/target/memjs/node_modules"
+    "/target/memjs/node_modules:",
+    env!("CARGO_MANIFEST_DIR"),
+    "/target/bullmq/node_modules"
 );
 
 /// Runs a client; what it says is shown if it fails.
 #[track_caller]
-fn runs(program: &str, words: &[&str]) -> String {
+pub fn runs(program: &str, words: &[&str]) -> String {
     let output = Command::new(program).args(words).env("NODE_PATH", NODE_PATH).output().expect(program);
     let said =
         format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));

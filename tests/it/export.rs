@@ -171,13 +171,13 @@ fn an_import_that_was_killed_ends_the_same_when_it_is_repeated(here: &Here, from
 }
 
 /// A Redis of this machine on a port of its own.
-struct Redis {
+pub struct Redis {
     child: Child,
     port: u16,
 }
 
 impl Redis {
-    fn start() -> Redis {
+    pub fn start() -> Redis {
         let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
         let child = Command::new("redis-server")
             .args(["--port", &port.to_string(), "--save", "", "--appendonly", "no"])
@@ -188,7 +188,7 @@ impl Redis {
         Redis { child, port }
     }
 
-    fn cli(&self, words: &[&str], input: &[u8]) -> String {
+    pub fn cli(&self, words: &[&str], input: &[u8]) -> String {
         let mut child = Command::new("redis-cli")
             .args(["-p", &self.port.to_string()])
             .args(words)

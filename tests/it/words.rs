@@ -76,9 +76,18 @@ fn files_below(dir: &Path, found: &mut Vec<PathBuf>) {
 #[test]
 fn banished_phrases_stay_out_of_help_errors_and_man_pages() {
     let mut files = Vec::new();
-    ["src", "inventory/src", "runtime/src", "runtime/core/src", "man", "completions", "docs/src"]
-        .iter()
-        .for_each(|dir| files_below(Path::new(dir), &mut files));
+    [
+        "src",
+        "inventory/src",
+        "runtime/src",
+        "runtime/core/src",
+        "runtime/script/src",
+        "man",
+        "completions",
+        "docs/src",
+    ]
+    .iter()
+    .for_each(|dir| files_below(Path::new(dir), &mut files));
     files.extend(["README.md", "ARCHITECTURE.md"].map(PathBuf::from));
     let mut found = Vec::new();
     for file in &files {

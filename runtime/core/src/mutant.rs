@@ -84,11 +84,15 @@ pub enum Mutant {
     PurgeBehindSnapshot,
     /// Values move into new files while new rows are ingested.
     ValuesMovedOutOfTurn,
+    /// The effects of a script are applied to another state than the one that it ran on.
+    EffectsAtAnyIndex,
+    /// A script does not see the writes before it in its entry.
+    RehearsalSkipsWrites,
 }
 
 impl Mutant {
     /// For simulations that put back each of them.
-    pub const ALL: [Mutant; 40] = [
+    pub const ALL: [Mutant; 42] = [
         Mutant::AckBeforeFsync,
         Mutant::VoteNotPersisted,
         Mutant::AppliedOutsideBatch,
@@ -129,6 +133,8 @@ impl Mutant {
         Mutant::PromiseForgotten,
         Mutant::PurgeBehindSnapshot,
         Mutant::ValuesMovedOutOfTurn,
+        Mutant::EffectsAtAnyIndex,
+        Mutant::RehearsalSkipsWrites,
     ];
 }
 

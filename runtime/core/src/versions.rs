@@ -20,7 +20,7 @@ pub const LOG_FORMAT: u32 = 1;
 /// The oldest format of the state store that is taken over.
 pub const STATE_FORMAT_OLDEST: u32 = 1;
 /// The newest format of the state store.
-pub const STATE_FORMAT_NEWEST: u32 = 4;
+pub const STATE_FORMAT_NEWEST: u32 = 5;
 
 /// What stands in a program's file before the JSON of its `ProgramVersions`, backwards: spelled forwards here, a program's own
 /// search for it would be found.

@@ -9,8 +9,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The crates' roots, from the workspace's folder.
-const ROOTS: [&str; 4] =
-    ["src/lib.rs", "inventory/src/lib.rs", "runtime/src/lib.rs", "runtime/core/src/lib.rs"];
+const ROOTS: [&str; 5] = [
+    "src/lib.rs",
+    "inventory/src/lib.rs",
+    "runtime/src/lib.rs",
+    "runtime/core/src/lib.rs",
+    "runtime/script/src/lib.rs",
+];
 
 /// A module's path below the crate's root.
 type Module = Vec<String>;

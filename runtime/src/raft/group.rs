@@ -9,10 +9,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use dkc_core::config::Parameters;
 use dkc_core::ids::{GroupId, NodeId};
+use dkc_core::kv::Feature;
 use dkc_core::meta::{MetaCommand, MetaReply};
 use dkc_core::mutant::{self, Mutant};
 use dkc_core::ring::SlotId;
-use dkc_core::wire::{Answer, WIRE_VERSION_RECACHE};
+use dkc_core::wire::{Answer, first_version_with};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
 use openraft::impls::EmptyNode;
@@ -34,6 +35,7 @@ use super::machine::{Machine, Raft, StateMachine};
 use super::operations::Operations;
 use super::promise::Promise;
 use super::propose::{NotProposed, Proposer, Queued, QueuedWrite, propose, size_bytes};
+use super::rehearser::Rehearser;
 use super::ring_version::RingVersionSource;
 use super::transport::{NetworkOfGroup, Transport};
 use super::tuning::{QUEUE_ROOM_MAX, Tuning};
@@ -217,8 +219,18 @@ impl Group {
             let latency = context.write_latency.clone();
             let overdue = overdue.clone();
             let clock = EntryClock::new(context.node, raft.clone(), context.clock.clone());
-            let proposer =
-                Proposer { raft, machine, clock, ring_version, hibernation, hold, overdue, latency };
+            let rehearser = Rehearser::new(machine.clone(), context.tuning.clone());
+            let proposer = Proposer {
+                raft,
+                machine,
+                clock,
+                ring_version,
+                hibernation,
+                hold,
+                overdue,
+                latency,
+                rehearser,
+            };
             tasks.push(crate::task::spawn(proposer.run(queue)));
         }
         let ring_version = context.ring_version.clone();
@@ -265,7 +277,13 @@ impl Group {
     /// Queues a write for the next entry; a full queue refuses it at once. An entry reaches every replica, so what one of them may not know
     /// is refused.
     pub fn write(&self, write: QueuedWrite) {
-        if write.item.write.is_recent() && !self.transport.all_speak(WIRE_VERSION_RECACHE) {
+        if write.item.write.has_script() && self.tuning.script_timeout().is_zero() {
+            return write
+                .respond
+                .send(Answer::Refused("scripts are switched off: script_timeout_ms is 0".into()));
+        }
+        let feature = write.item.write.feature();
+        if feature > Feature::Basic && !self.transport.all_speak(first_version_with(feature)) {
             return write.respond.send(Answer::Refused(NOT_EVERYWHERE.into()));
         }
         let queued = self.writes.max_capacity() - self.writes.capacity();

@@ -9,22 +9,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use dkc_core::ids::{GroupId, NodeId};
-use dkc_core::kv::{Read, Reply};
+use dkc_core::kv::{Feature, Read, Reply};
 use dkc_core::meta::{MetaCommand, MetaReply, MetaState};
 use dkc_core::mutant::{self, Mutant};
 use dkc_core::ring::SlotId;
-use dkc_core::tablet::{Batch, Changes, Rows, Split, Tablet, rows};
+use dkc_core::tablet::rehearsal::{Leader, Rehearsal, Rehearsed};
+use dkc_core::tablet::{Batch, Changes, Outcome, Rows, Split, Tablet, rows};
 use futures::{Stream, TryStreamExt};
 use openraft::impls::EmptyNode;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::type_config::alias::SnapshotOf;
-use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::watch;
 
+use super::channels::Channels;
 use super::codec;
 use super::snapshot::SnapshotData;
 use super::tracking::Tracking;
@@ -45,6 +46,47 @@ struct State {
     kind: Kind,
     applied: Option<LogId>,
     membership: StoredMembership,
+}
+
+impl State {
+    fn tablet(&self) -> Option<&Tablet> {
+        match &self.kind {
+            Kind::Tablet(tablet) => Some(tablet),
+            Kind::Meta(_) => None,
+        }
+    }
+
+    fn next_index(&self) -> u64 {
+        self.applied.map_or(0, |applied| applied.index + 1)
+    }
+}
+
+/// The rows for as long as the entry with this index is the next one. The lock is taken for each look, so that a slow script holds up no applying.
+struct RowsBefore<'m> {
+    machine: &'m Machine,
+    index: u64,
+}
+
+impl RowsBefore<'_> {
+    fn look<T>(&self, look: impl FnOnce(&TabletStore) -> Result<T, StorageError>) -> Result<T, StorageError> {
+        let state = self.machine.state.read_recursive();
+        if state.next_index() != self.index {
+            return Err(StorageError::Dropped("the state of a rehearsal".into()));
+        }
+        look(&self.machine.store)
+    }
+}
+
+impl Rows for RowsBefore<'_> {
+    type Error = StorageError;
+
+    fn get(&self, row: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        self.look(|store| store.get(row))
+    }
+
+    fn scan(&self, from: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), StorageError> {
+        self.look(|store| store.scan(from, visit))
+    }
 }
 
 /// The consensus library's handle of a group.
@@ -82,8 +124,9 @@ pub struct Machine {
     pub tracking: Tracking,
     /// For the meta group: notified after every change.
     meta: watch::Sender<Arc<MetaState>>,
-    /// The log has writes that no release before knows, as about `Recache`, and that the store has not been told of.
-    has_recache: AtomicBool,
+    pub(super) channels: Channels,
+    /// The newest kind of write since the store was last told.
+    feature: Mutex<Feature>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -106,9 +149,10 @@ impl Machine {
             Kind::Meta(meta) => Arc::new((**meta).clone()),
             Kind::Tablet(_) => Arc::default(),
         };
+        let channels = Channels::behind(state.tablet().map_or(0, Tablet::position));
         let (state, meta) = (RwLock::new(state), watch::channel(meta).0);
-        let (tracking, has_recache) = (Tracking::new(group), AtomicBool::new(false));
-        Ok(Machine { group, store, bounds, state, tracking, meta, has_recache })
+        let (tracking, feature) = (Tracking::new(group), Mutex::default());
+        Ok(Machine { group, store, bounds, state, tracking, meta, channels, feature })
     }
 
     fn read_state(&self) -> RwLockReadGuard<'_, State> {
@@ -177,6 +221,24 @@ impl Machine {
         ReadState { replies, applied: state.applied, last_slot: *tablet.slots().end(), is_overdue }
     }
 
+    /// The index of the entry that is applied next.
+    pub(super) fn next_index(&self) -> u64 {
+        self.read_state().next_index()
+    }
+
+    /// What a batch comes to as the next entry. `None` if another one was applied meanwhile.
+    pub(super) fn rehearse(&self, batch: &Batch, leader: &dyn Leader) -> Option<Rehearsed> {
+        let state = self.read_state();
+        let index = state.next_index();
+        let rehearsal = Rehearsal::new(state.tablet()?, batch, index);
+        drop(state);
+        match rehearsal.run(&RowsBefore { machine: self, index }, batch, leader) {
+            Ok(rehearsed) => Some(rehearsed),
+            Err(StorageError::Dropped(_)) => None,
+            Err(error) => crate::fatal::disk(&error),
+        }
+    }
+
     /// Records and bytes of all namespaces of a tablet.
     pub fn counted(&self) -> (u64, u64) {
         match &self.read_state().kind {
@@ -201,7 +263,7 @@ impl Machine {
     pub(super) fn apply(&self, entry: &Entry) -> Result<Applied, MachineError> {
         let mut state = self.write_state();
         debug_assert_eq!(
-            state.applied.map_or(0, |applied| applied.index + 1),
+            state.next_index(),
             entry.log_id.index,
             "group {}: entries are applied in order, each once",
             self.group
@@ -216,7 +278,7 @@ impl Machine {
                 Some(split) if self.group != GroupId::META => {
                     return self.split(&mut state, entry, &split.map_err(StorageError::from)?);
                 }
-                _ => self.carry_out(&mut state.kind, &proposal.0)?,
+                _ => self.carry_out(&mut state.kind, &proposal.0, entry.log_id.index)?,
             },
         };
         state.applied = Some(entry.log_id);
@@ -231,15 +293,22 @@ impl Machine {
         Ok(result)
     }
 
-    fn carry_out(&self, kind: &mut Kind, proposal: &Bytes) -> Result<(Applied, Changes), MachineError> {
+    fn carry_out(
+        &self,
+        kind: &mut Kind,
+        proposal: &Bytes,
+        index: u64,
+    ) -> Result<(Applied, Changes), MachineError> {
         match kind {
             Kind::Tablet(tablet) => {
                 let mut batch = Batch::decode(proposal).map_err(StorageError::from)?;
                 if mutant::is_active(Mutant::ExpiryByLocalClock) {
                     batch.now_ms = crate::clock::now_ms();
                 }
-                if batch.items.iter().any(|item| item.write.is_recent()) {
-                    self.has_recache.store(true, Ordering::Relaxed);
+                *self.feature.lock() =
+                    batch.items.iter().map(|item| item.write.feature()).max().unwrap_or_default();
+                if batch.is_void_at(index) {
+                    return Ok((Applied::Batch(vec![Outcome::NotHere; batch.items.len()]), Changes::new()));
                 }
                 let flushed = self.tracking.is_used().then(|| tablet.flushed());
                 let (outcomes, changes) = tablet.apply(&self.store, &batch)?;
@@ -248,6 +317,7 @@ impl Machine {
                     Some(_) => self.tracking.changed(rows::changed_keys(&changes)),
                     None => {}
                 }
+                self.channels.add(tablet.take_published(), tablet.position());
                 Ok((Applied::Batch(outcomes), changes))
             }
             Kind::Meta(meta) => {
@@ -328,6 +398,10 @@ impl Machine {
         let membership = codec::encode_stored_membership(&meta.last_membership);
         data.install(applied, membership)?;
         *state = load(self.group, &self.store, &self.bounds)?;
+        if let Some(tablet) = state.tablet() {
+            self.store.note_feature(tablet.feature())?;
+            self.channels.skip_to(tablet.position());
+        }
         self.tracking.changed_all();
         if let Kind::Meta(meta) = &state.kind {
             self.meta.send_replace(Arc::new((**meta).clone()));
@@ -427,8 +501,9 @@ impl RaftStateMachine<Types> for StateMachine {
             self.0.store.room().await;
             let applied = self.0.apply(&entry).map_err(io_error)?;
             // Not where it is applied: a salvage changes nothing on the disk.
-            if self.0.has_recache.swap(false, Ordering::Relaxed) {
-                self.0.store.note_recache().map_err(|error| io_error(error.into()))?;
+            let feature = std::mem::take(&mut *self.0.feature.lock());
+            if feature > Feature::Basic {
+                self.0.store.note_feature(feature).map_err(|error| io_error(error.into()))?;
             }
             if let Some(responder) = responder {
                 responder.send(applied);

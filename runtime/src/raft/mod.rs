@@ -1,6 +1,7 @@
 //! Consensus: the glue between openraft and our log, storage and connections. One Raft group holds the node
 //! registry and ring map (the meta group), one each tablet. Nothing outside this folder names an openraft type.
 
+mod channels;
 pub mod codec;
 pub mod cut;
 mod entry_clock;
@@ -8,6 +9,7 @@ mod freshness;
 pub mod group;
 pub mod hibernate;
 pub mod hold;
+mod inquiry;
 mod limits;
 mod log_store;
 pub mod machine;
@@ -20,6 +22,7 @@ mod queue_room;
 pub mod read;
 mod read_any;
 pub mod receive;
+mod rehearser;
 pub mod respond;
 mod ring_version;
 pub mod salvage;

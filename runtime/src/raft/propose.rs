@@ -8,11 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_core::ids::NodeId;
-use dkc_core::kv::Write;
+use dkc_core::kv::{Reply, Value, Write};
+use dkc_core::tablet::rehearsal::Rehearsed;
 use dkc_core::tablet::{Batch, Item, Outcome};
 use dkc_core::wire::Answer;
-use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader, RaftError};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
@@ -24,6 +25,7 @@ use super::limits::{BATCH_BYTES_MAX, ITEM_REST_MAX_BYTES};
 use super::machine::{Machine, Raft};
 use super::pace::Pace;
 use super::queue_room::Room;
+use super::rehearser::Rehearser;
 use super::respond::{Respond, bounded};
 use super::ring_version::RingVersionSource;
 use super::types::{Applied, Proposal, Types};
@@ -75,6 +77,7 @@ pub struct Proposer {
     /// Does not wait for the next look.
     pub overdue: Arc<Notify>,
     pub latency: Arc<Histogram>,
+    pub rehearser: Rehearser,
 }
 
 type Taken = Vec<Waiting>;
@@ -97,19 +100,37 @@ impl Proposer {
         let mut waiting: Vec<Queued> = Vec::new();
         let mut pace = Pace::new(Instant::now());
         let mut holds = self.hold.changes();
+        // An entry that is rehearsed is in flight alone: any other could come between the state that it saw and itself.
+        let mut is_alone = false;
         loop {
             let held_until = self.hold.held_until();
+            // Rehearsed entries may follow each other without a gap; what has expired is removed between two of them.
+            if is_alone
+                && in_flight.is_empty()
+                && held_until.is_none()
+                && look.tick().now_or_never().is_some()
+                && self.is_something_expired()
+            {
+                pace.began();
+                in_flight.push(self.propose(Batch::default(), Vec::new()));
+            }
             if held_until.is_some() && in_flight.is_empty() {
                 self.hold.say_drained();
             }
             let awaits_time = !waiting.is_empty() && !self.clock.is_known();
             while held_until.is_none() && !awaits_time && pace.may_begin(waiting.len(), Instant::now()) {
+                let needs_rehearsal = waiting.iter().any(|queued| queued.write.item.write.needs_rehearsal());
+                if !in_flight.is_empty() && (is_alone || needs_rehearsal) {
+                    break;
+                }
+                is_alone = needs_rehearsal;
                 let (batch, taken) = next_batch(&mut waiting);
                 if !batch.items.is_empty() {
                     pace.began();
                     in_flight.push(self.propose(batch, taken));
                 }
             }
+            is_alone &= !in_flight.is_empty();
             let time_at = awaits_time.then(|| Instant::now() + LEASE_PAUSE);
             let look_again_at = held_until.or(time_at).or_else(|| pace.look_again_at(waiting.len()));
             tokio::select! {
@@ -120,7 +141,7 @@ impl Proposer {
                 }
                 () = until(look_again_at), if look_again_at.is_some() => {}
                 Ok(()) = holds.changed() => {}
-                () = self.wait_for_expiry(&mut look), if held_until.is_none() && pace.has_room() => {
+                () = self.wait_for_expiry(&mut look), if held_until.is_none() && pace.has_room() && !is_alone => {
                     if self.is_something_expired() {
                         pace.began();
                         in_flight.push(self.propose(Batch::default(), Vec::new()));
@@ -144,10 +165,22 @@ impl Proposer {
     }
 
     /// Proposes one entry and replies to every write in it. Returns their number.
-    async fn propose(&self, mut batch: Batch, taken: Taken) -> usize {
+    async fn propose(&self, mut batch: Batch, mut taken: Taken) -> usize {
         self.hibernation.touch();
         batch.now_ms = self.clock.now_ms();
-        let (began, count) = (Instant::now(), batch.items.len());
+        let began = Instant::now();
+        let mut large_answers = Vec::new();
+        if batch.items.iter().any(|item| item.write.needs_rehearsal()) {
+            let first;
+            Rehearsed { first, batch, large_answers } = self.rehearser.rehearse(batch).await;
+            let behind = taken.split_off(first + batch.items.len());
+            taken.drain(..first).chain(behind).for_each(|left_out| left_out.respond.send(Answer::Busy));
+            if taken.is_empty() {
+                return 0;
+            }
+            self.hibernation.touch();
+        }
+        let (count, mut large_answers) = (batch.items.len(), large_answers.into_iter());
         let deadline =
             taken.iter().map(|waiting| waiting.until).max().unwrap_or_else(|| Instant::now() + TICK_TIMEOUT);
         let entry = Proposal(batch.encode());
@@ -156,7 +189,10 @@ impl Proposer {
         let answers = match propose(&self.raft, entry, deadline).await {
             Ok(Applied::Batch(outcomes)) if outcomes.len() == count => {
                 self.latency.record(began.elapsed(), count as u64);
-                outcomes.into_iter().map(|outcome| self.answer(outcome)).collect()
+                outcomes
+                    .into_iter()
+                    .map(|outcome| self.answer(outcome, large_answers.next().flatten()))
+                    .collect()
             }
             Ok(other) => panic!("unexpected outcome of a batch of {count} writes: {other:?}"),
             Err(NotProposed::Unknown) => vec![Answer::Unknown; count],
@@ -170,10 +206,10 @@ impl Proposer {
         count
     }
 
-    fn answer(&self, outcome: Outcome) -> Answer {
+    fn answer(&self, outcome: Outcome, large: Option<Value>) -> Answer {
         match outcome {
             Outcome::Reply(reply) => Answer::Reply(reply),
-            Outcome::Unknown => Answer::Unknown,
+            Outcome::Unknown => large.map(Reply::Value).map_or(Answer::Unknown, Answer::Reply),
             Outcome::NotHere => Answer::NotHere { ring_version: self.ring_version.get() },
         }
     }

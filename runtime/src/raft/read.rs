@@ -76,7 +76,7 @@ impl Group {
     }
 
     /// The answers to the first of these reads, at least to one.
-    async fn answers(&self, reads: &[QueuedRead]) -> Vec<Answer> {
+    pub(super) async fn answers(&self, reads: &[QueuedRead]) -> Vec<Answer> {
         let Some(until) = reads.iter().map(|read| read.until).max() else { return Vec::new() };
         let mut has_read = false;
         loop {

@@ -1,7 +1,8 @@
 //! The parameters that open groups take over while they run. All groups of a node share one `Tuning`, which a reload sets.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use dkc_core::config::{Parameters, ReadPolicy};
 
@@ -13,6 +14,7 @@ pub const QUEUE_ROOM_MAX: usize = 1_000_000;
 pub struct Tuning {
     asks_majority: AtomicBool,
     queue_max: AtomicUsize,
+    script_timeout_ms: AtomicU64,
     /// In bytes, of all tablets together.
     pub(super) room: Arc<QueueRoom>,
 }
@@ -22,6 +24,7 @@ impl Tuning {
         let tuning = Tuning {
             asks_majority: AtomicBool::default(),
             queue_max: AtomicUsize::default(),
+            script_timeout_ms: AtomicU64::default(),
             room: QueueRoom::new(queue_bytes_max),
         };
         tuning.set(parameters);
@@ -31,6 +34,12 @@ impl Tuning {
     pub fn set(&self, parameters: &Parameters) {
         self.asks_majority.store(parameters.read == ReadPolicy::Index, Ordering::Relaxed);
         self.queue_max.store(parameters.tablet_queue_max as usize, Ordering::Relaxed);
+        self.script_timeout_ms.store(parameters.script_timeout_ms, Ordering::Relaxed);
+    }
+
+    /// Zero: scripts are refused.
+    pub fn script_timeout(&self) -> Duration {
+        Duration::from_millis(self.script_timeout_ms.load(Ordering::Relaxed))
     }
 
     /// How reads are made linearizable. Either way is right by itself, so groups may change at different moments.

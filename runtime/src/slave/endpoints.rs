@@ -94,6 +94,7 @@ fn listen<P: Protocol>(
         memory: shared.memory.clone(),
         timeouts: shared.timeouts.clone(),
         statistics: statistics.clone(),
+        common: P::Common::default(),
         reset: Reset::default(),
         connections_max: shared.connections_max.clone(),
         started: shared.started,

@@ -155,7 +155,7 @@ impl Own {
     /// Called when a write begins, and when it has ended, however it did.
     pub fn note(&self, command: &Command) {
         let Command::Write(write) = command else { return };
-        if write.key().is_none() {
+        if write.key().is_none() || write.has_script() {
             return self.drop_all(&self.written);
         }
         for (key, _) in uses_of(command).into_iter().filter(|(_, of)| of.writes) {

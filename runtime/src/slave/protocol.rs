@@ -31,6 +31,8 @@ pub(crate) use crate::router::Outcome;
 pub(crate) trait Protocol: Sized + Send + Sync + 'static {
     /// Counters for `stats` and metrics, over all connections of a pair.
     type Statistics: Counters;
+    /// What else the connections of a pair have in common.
+    type Common: Default + Send + Sync;
     /// The commands of a request with several.
     type Many: Iterator<Item = Command> + Clone + Send + Sync;
     /// The part of a request needed to answer it: its form, and its flags (quiet, opaque, ...). Cloned for a
@@ -83,6 +85,16 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
     /// There is no memory for the rest of the request at the beginning of the input: refuses it, and discards its
     /// remaining bytes. `Stop` ends the connection.
     fn refuse_unfinished(&mut self, input: &mut BytesMut, output: &mut Output) -> Flow;
+
+    /// Whether the client gets more than answers: then its silence is not idleness, and `pushed` is waited for beside its requests.
+    fn is_subscribed(&self) -> bool {
+        false
+    }
+
+    /// Waits until there is such output, and appends it. May be dropped meanwhile. `Stop` ends the connection.
+    fn pushed(&mut self, _output: &mut Output) -> impl Future<Output = Flow> + Send {
+        std::future::pending()
+    }
 
     /// Whether the request waits for other applications. It then ends when the client closes the connection.
     fn waits_for_others(_request: &Self::Alone) -> bool {
@@ -198,6 +210,7 @@ pub(crate) struct Service<P: Protocol> {
     pub memory: Arc<Memory>,
     pub timeouts: Arc<Timeouts>,
     pub statistics: Arc<P::Statistics>,
+    pub common: P::Common,
     pub reset: Reset,
     pub connections_max: Arc<AtomicU32>,
     /// The start of `uptime`.

@@ -22,7 +22,7 @@ pub(crate) fn uses_of(command: &Command) -> Vec<(Key, Use)> {
             let namespace = &all.key.namespace;
             let key = |bytes: &Bytes| Key { namespace: namespace.clone(), bytes: bytes.clone() };
             let watched = all.watched.iter().flatten().map(|(bytes, _)| (key(bytes), of(true, false)));
-            let each = all.all.iter().flat_map(|operation| {
+            let each = all.all.iter().filter(|operation| has_keys(&operation.act)).flat_map(|operation| {
                 let of = of(!overwrites(&operation.act), operation.act.is_write());
                 operation.keys().map(move |bytes| (bytes, of))
             });
@@ -45,6 +45,15 @@ pub(crate) fn all_uses_of<'c>(commands: impl Iterator<Item = &'c Command>) -> Ha
         all.writes |= of.writes;
     }
     uses
+}
+
+/// The others have a key only to be routed by.
+fn has_keys(act: &Act) -> bool {
+    match act {
+        Act::Publish(_) => false,
+        Act::Script(script) => !script.keys.is_empty(),
+        _ => true,
+    }
 }
 
 /// All keys hold something new afterwards, whatever they held, and the answer does not tell what that was.

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use dkc_core::ids::GroupId;
+use dkc_core::kv::Feature;
 use dkc_core::ring::SlotId;
 
 use super::StorageError;
@@ -20,7 +21,9 @@ pub const FORMAT_VERSION: u32 = 2;
 /// Since the first split of a tablet that shares rows; what lies in the engine is as in 2.
 pub const FORMAT_WITH_SHARED_ROWS: u32 = 3;
 /// Since the first write about `kv::Recache`; the state is as in 3, but the log has what no release before knows.
-pub const FORMAT_WITH_RECACHE: u32 = dkc_core::versions::STATE_FORMAT_NEWEST;
+pub const FORMAT_WITH_RECACHE: u32 = 4;
+/// Since the first script, message or stream.
+pub const FORMAT_WITH_SCRIPTS: u32 = dkc_core::versions::STATE_FORMAT_NEWEST;
 /// Of a word that stands in the place of a format's number, in an error.
 const FORMAT_SHOWN_MAX: usize = 20;
 const FIRST_WORDS: &str = "dkcd state";
@@ -41,18 +44,19 @@ pub struct Catalog {
     pub vote_floors: BTreeMap<GroupId, Bytes>,
     /// The last number that was given to an incarnation here.
     pub incarnations: u64,
-    /// There were writes that no release before knows: see `Write::is_recent`.
-    pub has_recache: bool,
+    /// The newest kind of write that there was.
+    pub feature: Feature,
 }
 
 impl Catalog {
     /// The lowest format that holds all there is, so that a release before can read it as long as possible.
     pub fn format_version(&self) -> u32 {
         let is_shared = self.groups.values().any(|entry| entry.rows.is_some());
-        match (self.has_recache, is_shared) {
-            (true, _) => FORMAT_WITH_RECACHE,
-            (false, true) => FORMAT_WITH_SHARED_ROWS,
-            (false, false) => FORMAT_VERSION,
+        match (self.feature, is_shared) {
+            (Feature::Scripts, _) => FORMAT_WITH_SCRIPTS,
+            (Feature::Recache, _) => FORMAT_WITH_RECACHE,
+            (Feature::Basic, true) => FORMAT_WITH_SHARED_ROWS,
+            (Feature::Basic, false) => FORMAT_VERSION,
         }
     }
 
@@ -70,9 +74,11 @@ impl Catalog {
         for (group, vote_floor) in &self.vote_floors {
             let _ = writeln!(text, "left {group} {vote_floor:x}");
         }
-        if self.has_recache {
-            text.push_str("recache\n");
-        }
+        text.push_str(match self.feature {
+            Feature::Basic => "",
+            Feature::Recache => "recache\n",
+            Feature::Scripts => "scripts\n",
+        });
         let checksum = crc32fast::hash(text.as_bytes());
         format!("{text}checksum {checksum:08x}\n")
     }
@@ -83,7 +89,7 @@ impl Catalog {
             version
                 if version
                     .parse()
-                    .is_ok_and(|version| (FORMAT_VERSION..=FORMAT_WITH_RECACHE).contains(&version)) =>
+                    .is_ok_and(|version| (FORMAT_VERSION..=FORMAT_WITH_SCRIPTS).contains(&version)) =>
             {
                 Catalog::parse_any(text, path)
             }
@@ -106,7 +112,7 @@ impl Catalog {
 
 pub(super) fn unknown_version(found: &str, path: &Path) -> StorageError {
     let found = found.chars().take(FORMAT_SHOWN_MAX).collect();
-    StorageError::Version { path: path.into(), found, known: FORMAT_WITH_RECACHE }
+    StorageError::Version { path: path.into(), found, known: FORMAT_WITH_SCRIPTS }
 }
 
 /// The format version that a catalog names.
@@ -131,7 +137,8 @@ fn parse_lines(body: &str) -> Option<Catalog> {
             ["left", group, vote_floor] => {
                 catalog.vote_floors.insert(group.parse().ok()?, from_hex(vote_floor)?);
             }
-            ["recache"] => catalog.has_recache = true,
+            ["recache"] => catalog.feature = Feature::Recache,
+            ["scripts"] => catalog.feature = Feature::Scripts,
             _ => return None,
         }
     }
@@ -168,7 +175,7 @@ mod tests {
         let entry = |incarnation, commits| CatalogEntry { incarnation, commits, rows: None };
         let vote_floors = [(GroupId(9), Bytes::from_static(b"\x01\xfe"))].into();
         let groups = [(GroupId(0), entry(1, 9)), (GroupId(7), entry(3, 0))].into();
-        Catalog { groups, vote_floors, incarnations: 3, has_recache: false }
+        Catalog { groups, vote_floors, incarnations: 3, feature: Feature::Basic }
     }
 
     #[test]
@@ -199,7 +206,7 @@ mod tests {
 
     #[test]
     fn writes_that_earlier_releases_do_not_know_keep_them_out() {
-        let catalog = Catalog { has_recache: true, ..catalog() };
+        let catalog = Catalog { feature: Feature::Recache, ..catalog() };
         let text = catalog.render();
         assert!(text.starts_with("dkcd state 4\n") && text.contains("\nrecache\n"), "{text}");
         assert_eq!(Catalog::parse(&text, Path::new("catalog")).unwrap(), catalog);
@@ -214,8 +221,8 @@ mod tests {
         let good = catalog().render();
         check("", "does not begin as one of ours does");
         check("garbage\n", "does not begin as one of ours does");
-        check(&good.replace("state 2", "state 5"), "has state format 5, this program knows 4");
-        check(&good.replace("state 2", "state 1"), "has state format 1, this program knows 4");
+        check(&good.replace("state 2", "state 6"), "has state format 6, this program knows 5");
+        check(&good.replace("state 2", "state 1"), "has state format 1, this program knows 5");
         check(&good.replace("commits 9", "commits 8"), "checksum of the catalog does not agree");
         check(&good[..good.len() - 3], "checksum of the catalog does not agree");
         check(&good[..good.len() - 20], "has no end");

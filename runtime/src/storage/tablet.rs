@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dkc_core::ids::GroupId;
+use dkc_core::kv::Feature;
 use dkc_core::ring::SlotId;
 use dkc_core::tablet::{Changes, Rows};
 
@@ -119,11 +120,15 @@ impl TabletStore {
         self.inner.shared.budget.grow(growth);
     }
 
-    /// The log has writes that no release before this one knows: from now on such a release refuses the directory.
-    pub fn note_recache(&self) -> Result<(), StorageError> {
+    /// Log or state have such writes: from now on a release that does not know them refuses the directory.
+    pub fn note_feature(&self, feature: Feature) -> Result<(), StorageError> {
         let shared = &self.inner.shared;
-        let is_noted = shared.catalog.lock().has_recache;
-        if is_noted { Ok(()) } else { shared.change_catalog(|catalog| catalog.has_recache = true) }
+        let is_noted = shared.catalog.lock().feature >= feature;
+        if is_noted {
+            Ok(())
+        } else {
+            shared.change_catalog(|catalog| catalog.feature = catalog.feature.max(feature))
+        }
     }
 
     /// Gives up the rows of all other slots, if they are kept only for this group: what a crash in the middle of a split left.

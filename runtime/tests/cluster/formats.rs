@@ -1,8 +1,9 @@
 //! Directories of landed formats: each starts with this program, has what was written, and takes more. What a later program has written
 //! is refused before anything is changed.
 //!
-//! `KEEP=node-5 cargo test -p dkcd --test cluster -- --ignored keeps_a_directory` made `tests/formats/node-5`: a server's data after
-//! writes, a split, a token and a stale record, stopped by `kill -9`. `node-4` has no stale record, and `node-3` is from before there
+//! `KEEP=node-6 cargo test -p dkcd --test cluster -- --ignored keeps_a_directory` made `tests/formats/node-6`: a server's data after
+//! writes, a split, a token, a stale record and a script with a stream, stopped by `kill -9`. `node-5` has no script,
+//! `node-4` has no stale record, and `node-3` is from before there
 //! were tokens. A release that changes a format keeps one more, and leaves these as they are.
 
 use std::fs;
@@ -19,6 +20,7 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 
 use crate::lab::{Lab, Server, wait_for};
+use crate::scripts::redis;
 
 /// In the data, too: a server's ring names it. No other test has an address on this part of loopback.
 const ADDRESS: &str = "127.77.0.1:20077";
@@ -33,6 +35,10 @@ const ZEROS_KEPT: usize = 1024;
 const KEYS: usize = 30;
 /// The label of the token that the cluster knows.
 const TOKEN: &str = "for the rack";
+
+/// Leaves an entry of a stream that its consumer has not acknowledged.
+const SCRIPT: &str = "redis.call('xadd', 's', '1-1', 'f', 'v') redis.call('xgroup', 'create', 's', 'g', 0) \
+    redis.call('xreadgroup', 'group', 'g', 'c', 'streams', 's', '>') return redis.call('publish', 'c', 'm')";
 
 fn kept(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/formats").join(name)
@@ -164,6 +170,8 @@ fn keeps_a_directory_of_the_present_format() {
     wait_for("the state is in tables", || formats_of(server).state == 3);
     assert!(matches!(server.ask(&import_stale("stale")), ControlReply::Imported { .. }));
     write(KEYS / 2..KEYS);
+    let (_slave, mut application) = redis(&lab);
+    application.check(&format!("EVAL \"{SCRIPT}\" 1 s\r\n"), ":0\r\n");
     wait_for("the new tablet has records", || {
         server.status().tablets.iter().any(|tablet| tablet.tablet == child && tablet.records > 0)
     });
@@ -180,6 +188,7 @@ fn a_directory_of_each_landed_format_starts_and_has_what_was_written() {
         ("node-3", DiskFormats { state: 3, log: 1, meta: 3 }, vec![]),
         ("node-4", DiskFormats { state: 3, log: 1, meta: 4 }, vec![TOKEN]),
         ("node-5", DiskFormats { state: 4, log: 1, meta: 4 }, vec![TOKEN]),
+        ("node-6", DiskFormats { state: 5, log: 1, meta: 4 }, vec![TOKEN]),
     ];
     for (name, formats, labels) in landed {
         let mut lab = server_of(&kept(name));
@@ -198,7 +207,11 @@ fn a_directory_of_each_landed_format_starts_and_has_what_was_written() {
         assert!(matches!(server.ask(&ControlRequest::Status), ControlReply::Status(_)));
         // What the release before does not know keeps it away from then on.
         assert_eq!(server.ask(&import_stale("old")), ControlReply::Imported { kept: vec![] });
-        assert_eq!(formats_of(server).state, 4, "{name}");
+        assert_eq!(formats_of(server).state, formats.state.max(4), "{name}");
+        let (_slave, mut application) = redis(&lab);
+        let kept = u8::from(formats.state >= 5);
+        application.check("XLEN s\r\nXACK s g 1-1\r\n", &format!(":{kept}\r\n:{kept}\r\n"));
+        assert_eq!(formats_of(server).state, 5, "{name}");
     }
 }
 
@@ -224,9 +237,9 @@ fn what_a_later_program_has_written_is_refused_and_stays_as_it_is() {
     let catalog = data.join("state/catalog");
     let later = |bytes: &mut Vec<u8>| {
         let text = String::from_utf8(bytes.clone()).expect("text");
-        *bytes = text.replace("dkcd state 3", "dkcd state 5").into_bytes();
+        *bytes = text.replace("dkcd state 3", "dkcd state 6").into_bytes();
     };
-    check(&catalog, &later, "has state format 5, this program knows 4");
+    check(&catalog, &later, "has state format 6, this program knows 5");
     let is_segment = |path: &PathBuf| path.extension().is_some_and(|end| end == "seg");
     let log = data.join("log");
     let segment = files(&log, Path::new("")).into_iter().find(is_segment).expect("a segment");

@@ -131,6 +131,15 @@ impl Lab {
 
     /// The same with a cache.
     pub fn slave_with(&self, change: impl Fn(&mut Parameters), cache: Option<PairCache>) -> (Server, String) {
+        self.slave_of(Protocol::Memcache, change, cache)
+    }
+
+    pub fn slave_of(
+        &self,
+        protocol: Protocol,
+        change: impl Fn(&mut Parameters),
+        cache: Option<PairCache>,
+    ) -> (Server, String) {
         let entry = entry(0);
         let directory = self.root.path().join("c0-slave0");
         self.authority.write(&directory, NodeRole::Slave, entry.node_uuid, &[Namespace::default()]);
@@ -139,7 +148,7 @@ impl Lab {
         change(&mut parameters);
         let mut config = config(self.cluster, &entry, &servers, self.tablets, parameters, false);
         let listen = entry.address.to_string();
-        let pair = Pair { cache, ..Pair::new(listen.clone(), Protocol::Memcache, Default::default()) };
+        let pair = Pair { cache, ..Pair::new(listen.clone(), protocol, Default::default()) };
         config.role = Role::Slave(SlaveRole { id: SlaveId(0), pairs: vec![pair] });
         fs::write(directory.join(layout::CONFIG), config.to_yaml()).expect("the configuration is written");
         let mut slave = Server { directory, entry, process: None };

@@ -23,6 +23,7 @@ mod put_back;
 mod read_any;
 mod refusals;
 mod reload;
+mod scripts;
 mod service;
 mod slave;
 mod split;

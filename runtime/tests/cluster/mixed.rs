@@ -1,9 +1,9 @@
-//! A cluster in the middle of an upgrade: one server speaks the wire version before the newest. Applications notice nothing, whoever leads.
+//! A cluster in the middle of an upgrade: one server speaks an earlier wire version. Applications notice nothing, whoever leads.
 
 use dkc_core::config::PairCache;
 use dkc_core::control::{ControlReply, ControlRequest};
 use dkc_core::kv::Reply;
-use dkc_core::wire::WIRE_VERSION;
+use dkc_core::wire::{WIRE_VERSION, WIRE_VERSION_RECACHE};
 use dkcd::net::tls::TEST_WIRE_NEWEST;
 
 use super::lab::{Lab, Server, wait_for};
@@ -59,7 +59,7 @@ fn spoken_with(node: &Server, server: &Server) -> Vec<String> {
 #[test]
 fn a_server_of_the_release_before_serves_with_the_others_and_leads() {
     let mut lab = Lab::new(3, TABLETS, |_| {});
-    let before = format!("{TEST_WIRE_NEWEST}={}", WIRE_VERSION - 1);
+    let before = format!("{TEST_WIRE_NEWEST}={}", WIRE_VERSION_RECACHE - 1);
     lab.servers[0].start_under(&["env", &before]);
     lab.servers[1..].iter_mut().for_each(Server::start);
     lab.servers.iter().for_each(Server::wait_until_it_answers);
@@ -92,8 +92,8 @@ fn a_server_of_the_release_before_serves_with_the_others_and_leads() {
         let is_right = !spoken.is_empty() && spoken.iter().all(|wire| *wire == want.to_string());
         assert!(is_right, "{spoken:?} instead of {want}\n{}", node.log());
     };
-    check(&slave, older, WIRE_VERSION - 1);
-    check(&newer[0], older, WIRE_VERSION - 1);
+    check(&slave, older, WIRE_VERSION_RECACHE - 1);
+    check(&newer[0], older, WIRE_VERSION_RECACHE - 1);
     check(&newer[0], &newer[1], WIRE_VERSION);
     check(&slave, &newer[0], WIRE_VERSION);
     // Who was sent what its version does not have closes the connection.

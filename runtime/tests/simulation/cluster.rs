@@ -78,6 +78,8 @@ impl Cluster {
         let parameters = Parameters {
             read: if world.chance(70) { ReadPolicy::Lease } else { ReadPolicy::Index },
             persist_interval_ms: 300 + world.draw(2_500),
+            // The one limit that goes by the real clock, on a machine that may be busy.
+            script_timeout_ms: 20_000,
             request_deadline_ms: 1_000 + world.draw(2_500),
             round_trip_ms,
             ..Parameters::default()

@@ -9,6 +9,7 @@ mod cluster;
 mod distance;
 mod faults;
 mod healing;
+mod journal;
 mod keyless;
 mod leases;
 mod mutants;

@@ -15,6 +15,7 @@ pub struct Record {
     pub expiring: RefCell<Vec<Expiring>>,
     pub queue: RefCell<Vec<Queued>>,
     pub flushable: RefCell<Vec<Flushable>>,
+    pub journal: RefCell<Journal>,
     pub locks: RefCell<Vec<Lock>>,
     pub isolated_changes: RefCell<Vec<IsolatedChange>>,
     pub comebacks: RefCell<Vec<Comeback>>,
@@ -55,6 +56,17 @@ pub enum ExpiringCall {
     Stored(u64),
     Found(u64),
     NotFound,
+}
+
+/// Of the counter that scripts share with plain writes.
+#[derive(Debug, Default)]
+pub struct Journal {
+    /// Numbers, each with its call if that was a script.
+    pub answered: Vec<(u64, Option<u64>)>,
+    /// Messages, from one gap to the next.
+    pub heard: Vec<Vec<u64>>,
+    /// Numbers and calls in the stream at the end.
+    pub entries: Option<Vec<(u64, u64)>>,
 }
 
 /// A call on the list that is a queue.

@@ -25,6 +25,8 @@ const AFTERWARDS: Duration = Duration::from_millis(1_500);
 const OBSERVE: Duration = Duration::from_millis(10);
 /// Each so many worlds have two regions, up to so far from each other.
 const REGIONS_EVERY: u64 = 8;
+/// One world of so many has scripts, a stream and messages.
+const SCRIPTS_EVERY: u64 = 3;
 const FARTHEST_MS: u64 = 200;
 /// A founding that takes longer has failed.
 const FOUND_MAX: Duration = Duration::from_secs(30);
@@ -84,15 +86,23 @@ async fn phases(seed: u64, record: &Rc<Record>) -> Result<(), String> {
         let work = &work;
         [work.work(client), work.work(client)]
     }));
+    let has_scripts = seed % SCRIPTS_EVERY == 0;
+    let scripts = async {
+        if has_scripts {
+            work.keep_journal(&clients).await;
+        }
+    };
     let ordeal = async {
         let ended = ordeal(&cluster, record).await;
         work.is_over.set(true);
         is_observed.set(false);
         ended
     };
-    let (_, (), ended) = tokio::join!(biased; working, observe(&cluster, record, &is_observed), ordeal);
+    let (_, (), (), ended) =
+        tokio::join!(biased; working, scripts, observe(&cluster, record, &is_observed), ordeal);
     ended?;
-    finish(&cluster, record, &work, &clients[0]).await
+    finish(&cluster, record, &work, &clients[0]).await?;
+    if has_scripts { work.read_journal(&clients[0]).await } else { Ok(()) }
 }
 
 /// The safety phase, then healing.

@@ -1,6 +1,7 @@
 //! Records as the commands of other programs: what `redis-cli --pipe` and a memcached port load.
 
 use dkc_core::control::{BadBase64, Blob, ExportedContent, ExportedRecord};
+use dkc_core::kv::operation::stream::StreamPart;
 use dkc_core::{memcache, resp};
 
 /// Elements of one command: Redis takes more, other programs not always.
@@ -19,6 +20,7 @@ pub fn redis(record: &ExportedRecord) -> Result<Vec<u8>, BadBase64> {
             words.extend(expires_at.iter().flat_map(|at| [&b"PXAT"[..], at.as_bytes()]));
             return Ok(resp::command(&words).to_vec());
         }
+        ExportedContent::Stream(_) => (b"", 1, Vec::new()),
         ExportedContent::List(elements) => (b"RPUSH", 1, all(elements)?),
         ExportedContent::Set(members) => (b"SADD", 1, all(members)?),
         ExportedContent::Hash(pairs) => {
@@ -41,10 +43,55 @@ pub fn redis(record: &ExportedRecord) -> Result<Vec<u8>, BadBase64> {
         let line: Vec<&[u8]> = head.into_iter().chain(words.iter().map(Vec::as_slice)).collect();
         out.extend(resp::command(&line));
     }
+    if let ExportedContent::Stream(parts) = &record.content {
+        for part in parts {
+            put_stream_part(&key, part.spelled(Blob::to_bytes)?, &mut out);
+        }
+    }
     if let Some(at) = expires_at {
         out.extend(resp::command(&[b"PEXPIREAT", &key, at.as_bytes()]));
     }
     Ok(out)
+}
+
+fn put_stream_part(key: &[u8], part: StreamPart<Vec<u8>>, out: &mut Vec<u8>) {
+    let mut put = |names: &[&[u8]], rest: &str| {
+        let words: Vec<&[u8]> =
+            names.iter().copied().chain(rest.split_whitespace().map(str::as_bytes)).collect();
+        out.extend(resp::command(&words));
+    };
+    match part {
+        StreamPart::Entry { id, fields } => {
+            let id = id.to_string();
+            put(
+                &[b"XADD", key, id.as_bytes()]
+                    .into_iter()
+                    .chain(fields.iter().map(Vec::as_slice))
+                    .collect::<Vec<_>>(),
+                "",
+            );
+        }
+        StreamPart::State { last, added, deleted_max } => {
+            // Only a group makes a stream without entries. The stream's own groups come later.
+            put(&[b"XGROUP", b"CREATE", key], "new 0 MKSTREAM");
+            put(&[b"XGROUP", b"DESTROY", key], "new");
+            put(
+                &[b"XSETID", key],
+                &format!("{last} ENTRIESADDED {added} MAXDELETEDID {}", deleted_max.min(last)),
+            );
+        }
+        StreamPart::Group { group, last, entries_read } => put(
+            &[b"XGROUP", b"CREATE", key, &group],
+            &format!("{last} ENTRIESREAD {}", entries_read.map_or(-1, i128::from)),
+        ),
+        StreamPart::Consumer { group, consumer, .. } => {
+            put(&[b"XGROUP", b"CREATECONSUMER", key, &group, &consumer], "")
+        }
+        StreamPart::Pending { group, consumer, id, delivered_ms, deliveries } => put(
+            &[b"XCLAIM", key, &group, &consumer],
+            &format!("0 {id} TIME {delivered_ms} RETRYCOUNT {deliveries} FORCE JUSTID"),
+        ),
+    }
 }
 
 /// A `set` of memcached; `None` for what memcached has no words for: a collection, or a key that is long or not a word.

@@ -179,6 +179,9 @@ parameters! {
     client_stall_timeout_ms: u64 = 60_000, "ms", number(1_000, 3_600_000), Dynamic,
         "How long an application may take to finish a request or to read its answers; three seconds while others wait \
          for memory.";
+    script_timeout_ms: u64 = 2_000, "ms", number(0, 20_000), Dynamic,
+        "How long a Lua script may hold up the writes of its tablet; then it is ended and has changed nothing. 0 refuses \
+         all scripts.";
     tablet_queue_max: u32 = 16_384, "writes", number(16, 1_000_000), Dynamic,
         "Most writes queued for one tablet; more are refused as busy.";
     log_segment_bytes: u64 = 64 * MIB, "bytes", number(2 * MIB, 1024 * MIB), Dynamic,

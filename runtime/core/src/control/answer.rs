@@ -27,6 +27,9 @@ pub(super) enum AnswerJson {
         in_seconds: bool,
     },
     Fault(String),
+    Error(Blob),
+    Keyed(Vec<AnswerJson>),
+    Boolean(bool),
 }
 
 /// Why JSON is no answer.
@@ -54,6 +57,9 @@ impl From<&Value> for AnswerJson {
             Value::Set(all) => AnswerJson::Set(each(all)),
             Value::Map(all) => AnswerJson::Map(each(all)),
             Value::Pairs(all) => AnswerJson::Pairs(each(all)),
+            Value::Keyed(all) => AnswerJson::Keyed(each(all)),
+            Value::Error(text) => AnswerJson::Error(Blob::from_bytes(text)),
+            Value::Boolean(is) => AnswerJson::Boolean(*is),
             Value::Remaining { until_ms, in_seconds } => {
                 AnswerJson::Remaining { until_ms: *until_ms, in_seconds: *in_seconds }
             }
@@ -80,6 +86,9 @@ impl TryFrom<AnswerJson> for Value {
             AnswerJson::Set(all) => Value::Set(each(all)?),
             AnswerJson::Map(all) => Value::Map(each(all)?),
             AnswerJson::Pairs(all) => Value::Pairs(each(all)?),
+            AnswerJson::Keyed(all) => Value::Keyed(each(all)?),
+            AnswerJson::Error(text) => Value::Error(text.to_bytes()?.into()),
+            AnswerJson::Boolean(is) => Value::Boolean(is),
             AnswerJson::Remaining { until_ms, in_seconds } => Value::Remaining { until_ms, in_seconds },
             AnswerJson::Fault(text) => {
                 let found = FAULTS.into_iter().find(|fault| fault.to_string() == text);

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Blob;
 use crate::kv::Recache;
+use crate::kv::operation::stream::StreamPart;
 
 /// One key, or a part of a large collection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +43,86 @@ pub enum ExportedContent {
     Set(Vec<Blob>),
     /// Members and scores. A score is text, because JSON has no infinity.
     SortedSet(Vec<(Blob, String)>),
+    /// Entries, then the stream's counters, its groups, their consumers and what these have not acknowledged.
+    Stream(Vec<StreamPart<Blob>>),
+}
+
+/// What an element takes in a log entry beside its bytes, at most.
+const ELEMENT_REST_BYTES: usize = 16;
+
+fn blob_bytes(blob: &Blob) -> usize {
+    let (Blob::Text(text) | Blob::Base64(text)) = blob;
+    ELEMENT_REST_BYTES + text.len()
+}
+
+fn pair_bytes((field, value): &(Blob, Blob)) -> usize {
+    blob_bytes(field) + blob_bytes(value)
+}
+
+fn scored_bytes((member, _): &(Blob, String)) -> usize {
+    blob_bytes(member)
+}
+
+fn part_bytes(part: &StreamPart<Blob>) -> usize {
+    4 * ELEMENT_REST_BYTES + part.texts().into_iter().map(blob_bytes).sum::<usize>()
+}
+
+fn pieces<T>(
+    all: Vec<T>,
+    bytes_max: usize,
+    bytes_of: fn(&T) -> usize,
+    content: fn(Vec<T>) -> ExportedContent,
+) -> Vec<ExportedContent> {
+    let (mut pieces, mut piece, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for element in all {
+        let more = bytes_of(&element);
+        if bytes + more > bytes_max && !piece.is_empty() {
+            pieces.push(content(std::mem::take(&mut piece)));
+            bytes = 0;
+        }
+        bytes += more;
+        piece.push(element);
+    }
+    pieces.push(content(piece));
+    pieces
+}
+
+impl ExportedRecord {
+    /// Not less than a write of its key and content carries.
+    pub fn size_bytes(&self) -> usize {
+        blob_bytes(&self.key)
+            + match &self.content {
+                ExportedContent::String(value) => blob_bytes(value),
+                ExportedContent::List(all) | ExportedContent::Set(all) => all.iter().map(blob_bytes).sum(),
+                ExportedContent::Hash(all) => all.iter().map(pair_bytes).sum(),
+                ExportedContent::SortedSet(all) => all.iter().map(scored_bytes).sum(),
+                ExportedContent::Stream(all) => all.iter().map(part_bytes).sum(),
+            }
+    }
+
+    /// The same as records that continue each other, each with one element or with at most so many bytes.
+    pub fn in_pieces(self, bytes_max: usize) -> Vec<ExportedRecord> {
+        let contents = match self.content {
+            ExportedContent::String(_) => return vec![self],
+            ExportedContent::List(all) => pieces(all, bytes_max, blob_bytes, ExportedContent::List),
+            ExportedContent::Set(all) => pieces(all, bytes_max, blob_bytes, ExportedContent::Set),
+            ExportedContent::Hash(all) => pieces(all, bytes_max, pair_bytes, ExportedContent::Hash),
+            ExportedContent::SortedSet(all) => {
+                pieces(all, bytes_max, scored_bytes, ExportedContent::SortedSet)
+            }
+            ExportedContent::Stream(all) => pieces(all, bytes_max, part_bytes, ExportedContent::Stream),
+        };
+        let ExportedRecord { key, flags, expires_at_ms, continues, recache, .. } = self;
+        let record = |(place, content)| ExportedRecord {
+            key: key.clone(),
+            content,
+            flags,
+            expires_at_ms,
+            continues: continues || place > 0,
+            recache,
+        };
+        contents.into_iter().enumerate().map(record).collect()
+    }
 }
 
 fn is_zero(number: &u32) -> bool {

@@ -13,10 +13,10 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-pub use super::reader::{BadBytes, Reader};
+pub use super::reader::{BadBytes, Reader, pack, unpack};
 use super::{
-    Adjustment, Command, Delta, Expiry, Initial, Key, Operations, Read, Recache, Record, Reply, StoreMode,
-    Value, Write,
+    Adjustment, Command, Delta, Effects, Expiry, Initial, Key, Operations, Read, Recache, Record, Reply,
+    StoreMode, Value, Write,
 };
 use crate::ids::{DEFAULT_NAMESPACE, Namespace};
 
@@ -25,6 +25,7 @@ mod tag {
     pub const SCAN: u8 = 2;
     pub const COUNT: u8 = 3;
     pub const READ_OPERATIONS: u8 = 4;
+    pub const CHANNELS: u8 = 5;
     pub const STORE: u8 = 16;
     pub const DELETE: u8 = 17;
     pub const INCREMENT: u8 = 18;
@@ -35,6 +36,7 @@ mod tag {
     pub const OPERATIONS: u8 = 23;
     pub const INVALIDATE: u8 = 24;
     pub const WIN: u8 = 25;
+    pub const EFFECTS: u8 = 26;
 
     pub const SET: u8 = 1;
     pub const ADD: u8 = 2;
@@ -145,6 +147,10 @@ fn encode_read(read: &Read, out: &mut BytesMut) {
             out.put_u8(tag::COUNT);
             put_namespace(namespace, out);
         }
+        Read::Channels(inquiry) => {
+            out.put_u8(tag::CHANNELS);
+            put_bytes(&pack(inquiry), out);
+        }
         Read::Operations(operations) => {
             out.put_u8(tag::READ_OPERATIONS);
             operations.encode(out);
@@ -204,6 +210,15 @@ pub fn encode_write(write: &Write, out: &mut BytesMut) {
             put_key(key, out);
             put_option_u64(*version, out);
             put_option_expiry(*expiry, out);
+        }
+        Write::Effects(effects) => {
+            out.put_u8(tag::EFFECTS);
+            out.put_u64(effects.index);
+            effects.operations.encode(out);
+            out.put_u8(u8::from(effects.answer.is_some()));
+            if let Some(answer) = &effects.answer {
+                answer.encode(out);
+            }
         }
         Write::Win { key, version } => {
             out.put_u8(tag::WIN);
@@ -406,6 +421,8 @@ impl Reader<'_> {
                 limit: self.u32()?,
             }),
             tag::COUNT => Command::Read(Read::Count { namespace: self.namespace()? }),
+            tag::CHANNELS => Command::Read(Read::Channels(unpack(&self.bytes()?, "inquiry")?)),
+            tag::EFFECTS => return Err(self.bad("effects are made by leaders")),
             tag::READ_OPERATIONS => {
                 let operations = Operations::decode(self)?;
                 if operations.is_write() {
@@ -447,6 +464,11 @@ impl Reader<'_> {
                 expiry: self.option_expiry()?,
             },
             tag::WIN => Write::Win { key: self.key()?, version: self.u64()? },
+            tag::EFFECTS => Write::Effects(Box::new(Effects {
+                index: self.u64()?,
+                operations: Operations::decode(self)?,
+                answer: if self.bool()? { Some(Value::decode(self)?) } else { None },
+            })),
             _ => return Err(self.bad("no such command")),
         })
     }

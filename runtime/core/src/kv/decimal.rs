@@ -78,18 +78,22 @@ fn trimmed(text: String) -> String {
 
 /// A score as Redis 7.0 prints it: C's `%.17g`.
 pub fn score_text(score: f64) -> String {
-    const PRECISION: i32 = 17;
+    float_text(score, 17)
+}
+
+/// As C's `%.*g` writes it, with so many digits, one at least.
+pub fn float_text(score: f64, precision: i32) -> String {
     if score.is_infinite() {
         return if score > 0.0 { "inf" } else { "-inf" }.to_owned();
     }
     if score.is_nan() {
         return "nan".to_owned();
     }
-    let scientific = format!("{score:.16e}");
+    let scientific = format!("{score:.*e}", precision as usize - 1);
     let (mantissa, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
     let exponent: i32 = exponent.parse().unwrap_or(0);
-    if (-4..PRECISION).contains(&exponent) {
-        let decimals = (PRECISION - 1 - exponent) as usize;
+    if (-4..precision).contains(&exponent) {
+        let decimals = (precision - 1 - exponent) as usize;
         let text = format!("{score:.decimals$}");
         return if text.contains('.') {
             text.trim_end_matches('0').trim_end_matches('.').to_owned()

@@ -3,6 +3,7 @@
 //!
 //! `tablet` executes these; `wire` carries them; `memcache` and `resp` translate to and from them.
 
+pub mod channels;
 pub mod codec;
 pub mod decimal;
 pub mod number;
@@ -18,9 +19,10 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 pub use number::Delta;
-pub use operation::{Operation, Operations};
+use operation::Act;
+pub use operation::{Effects, Operation, Operations};
 pub use recache::{Recache, Winner};
-pub use value::{Fault, Score, Value};
+pub use value::{Fault, SCRIPT_DEPTH_MAX, Score, Value};
 
 /// Largest key anywhere: 64 KiB, which is also the storage library's limit of a row's key, less the
 /// prefix of a row (kind, expiry, slot, namespace). memcached's own limit of 250 bytes is enforced
@@ -117,6 +119,8 @@ pub enum Read {
     },
     /// Operations none of which changes anything.
     Operations(Box<Operations>),
+    /// About publish and subscribe. The tablet answers with its position, and its server with the rest.
+    Channels(Box<channels::Inquiry>),
 }
 
 /// A command that goes through the log.
@@ -199,6 +203,8 @@ pub enum Write {
         /// As it was read.
         version: u64,
     },
+    /// Made by a leader, in the place of operations with a script or a message.
+    Effects(Box<Effects>),
 }
 
 /// How a number is counted.
@@ -238,6 +244,7 @@ impl Read {
         match self {
             Read::Get { key } => Some(key),
             Read::Operations(operations) => Some(&operations.key),
+            Read::Channels(inquiry) => Some(&inquiry.key),
             Read::Scan { .. } | Read::Count { .. } => None,
         }
     }
@@ -250,6 +257,7 @@ impl Command {
             Command::Read(Read::Get { key }) => &key.namespace,
             Command::Read(Read::Operations(operations)) => &operations.key.namespace,
             Command::Read(Read::Scan { namespace, .. } | Read::Count { namespace }) => namespace,
+            Command::Read(Read::Channels(inquiry)) => &inquiry.key.namespace,
             Command::Write(write) => write.namespace(),
         }
     }
@@ -334,6 +342,9 @@ impl Write {
             }
             // Their own keys are among it.
             Write::Operations(operations) => operations.payload_bytes(),
+            Write::Effects(effects) => {
+                effects.operations.payload_bytes() + effects.answer.as_ref().map_or(0, Value::size_bytes)
+            }
             _ => 0,
         }
     }
@@ -355,6 +366,7 @@ impl Write {
             | Write::Invalidate { key, .. }
             | Write::Win { key, .. } => Some(key),
             Write::Operations(operations) => Some(&operations.key),
+            Write::Effects(effects) => Some(&effects.operations.key),
             Write::Flush { .. } => None,
         }
     }
@@ -371,18 +383,49 @@ impl Write {
             | Write::Invalidate { key, .. }
             | Write::Win { key, .. } => &key.namespace,
             Write::Operations(operations) => &operations.key.namespace,
+            Write::Effects(effects) => &effects.operations.key.namespace,
             Write::Flush { namespace, .. } => namespace,
         }
     }
 
-    /// Programs know it that speak `wire::WIRE_VERSION_RECACHE`; others cannot read it.
-    pub fn is_recent(&self) -> bool {
+    /// What a program must know to read it.
+    pub fn feature(&self) -> Feature {
         match self {
-            Write::Invalidate { .. } | Write::Win { .. } => true,
-            Write::Store { mode, .. } if mode.is_about_recache() => true,
-            write => write.namespace().tag().is_some(),
+            Write::Effects(_) => Feature::Scripts,
+            Write::Operations(all)
+                if all.has(|act| matches!(act, Act::Stream(_) | Act::Script(_) | Act::Publish(_))) =>
+            {
+                Feature::Scripts
+            }
+            Write::Invalidate { .. } | Write::Win { .. } => Feature::Recache,
+            Write::Store { mode, .. } if mode.is_about_recache() => Feature::Recache,
+            write if write.namespace().tag().is_some() => Feature::Recache,
+            _ => Feature::Basic,
         }
     }
+
+    /// Only the leader can answer it, and proposes its `Effects`.
+    pub fn needs_rehearsal(&self) -> bool {
+        matches!(self, Write::Operations(all) if all.has(|act| matches!(act, Act::Script(_) | Act::Publish(_))))
+    }
+
+    /// It may change keys that it does not name.
+    pub fn has_script(&self) -> bool {
+        matches!(self, Write::Operations(all) if all.has(|act| matches!(act, Act::Script(_))))
+    }
+}
+
+/// The kinds of writes, in the order in which programs learnt them. One is refused while a server does not know it, and its first use
+/// raises the format of the state.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Feature {
+    /// Known to all.
+    #[default]
+    Basic,
+    /// What is about `Recache`, and namespaces with a tag.
+    Recache,
+    /// Scripts, messages and streams.
+    Scripts,
 }
 
 /// A record as a reader sees it.

@@ -127,3 +127,14 @@ impl<'a> Reader<'a> {
         Ok(if self.bool()? { Some(self.u64()?) } else { None })
     }
 }
+
+/// A value in postcard.
+pub fn pack(value: &impl serde::Serialize) -> Bytes {
+    // Cannot fail: it is written to memory and has no type that postcard lacks.
+    postcard::to_stdvec(value).unwrap_or_default().into()
+}
+
+/// The reverse of `pack`; `what` names it in the error.
+pub fn unpack<T: serde::de::DeserializeOwned>(bytes: &[u8], what: &'static str) -> Result<T, BadBytes> {
+    postcard::from_bytes(bytes).map_err(|_| BadBytes { what, at: 0, rule: "not of this release" })
+}

@@ -13,8 +13,10 @@ use serde::{Deserialize, Serialize};
 
 use super::reader::{BadBytes, Reader};
 
-/// Arrays inside of arrays: a transaction's answers hold those of a scan, which hold elements.
-const DEPTH_MAX: u8 = 6;
+/// Arrays inside of arrays in the answer of a script.
+pub const SCRIPT_DEPTH_MAX: u8 = 32;
+/// The same in a transaction, beside the script's messages.
+const DEPTH_MAX: u8 = SCRIPT_DEPTH_MAX + 2;
 
 /// A floating point number that has an order. Two are equal when their bits are.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -69,6 +71,12 @@ pub enum Value {
     },
     /// The operation failed and changed nothing.
     Fault(Fault),
+    /// A failure in words of its own, which begin with a code such as `ERR`.
+    Error(Bytes),
+    /// Names and values in turn: a map in RESP3, an array for each pair in RESP2.
+    Keyed(Vec<Value>),
+    /// RESP2 gets 1 or 0.
+    Boolean(bool),
 }
 
 /// Why an operation was not carried out, in Redis's words.
@@ -170,6 +178,9 @@ mod tag {
     pub const REMAINING_MS: u8 = 10;
     pub const FAULT: u8 = 11;
     pub const PAIRS: u8 = 12;
+    pub const ERROR: u8 = 13;
+    pub const KEYED: u8 = 14;
+    pub const BOOLEAN: u8 = 15;
 }
 
 impl Value {
@@ -179,6 +190,16 @@ impl Value {
     /// 1 or 0, as RESP2 writes truth.
     pub fn flag(is: bool) -> Value {
         Value::Integer(i64::from(is))
+    }
+
+    /// A failure in these words.
+    pub fn error(words: impl Into<String>) -> Value {
+        Value::Error(words.into().into())
+    }
+
+    /// A map with fixed names.
+    pub fn fields(all: impl IntoIterator<Item = (&'static str, Value)>) -> Value {
+        Value::Map(all.into_iter().flat_map(|(name, value)| [Value::Text(name.into()), value]).collect())
     }
 
     /// A number of elements or bytes.
@@ -199,8 +220,8 @@ impl Value {
     /// About what it takes in memory.
     pub fn size_bytes(&self) -> usize {
         let inside = match self {
-            Value::Word(text) | Value::Text(text) => text.len(),
-            Value::Array(all) | Value::Set(all) | Value::Map(all) | Value::Pairs(all) => {
+            Value::Word(text) | Value::Text(text) | Value::Error(text) => text.len(),
+            Value::Array(all) | Value::Set(all) | Value::Map(all) | Value::Pairs(all) | Value::Keyed(all) => {
                 all.iter().map(Value::size_bytes).sum()
             }
             _ => 0,
@@ -218,6 +239,8 @@ impl Value {
             Value::Set(all) => Value::Set(each(all)),
             Value::Map(all) => Value::Map(each(all)),
             Value::Pairs(all) => Value::Pairs(each(all)),
+            Value::Keyed(all) => Value::Keyed(each(all)),
+            Value::Error(text) => Value::Error(Bytes::copy_from_slice(text)),
             other => other.clone(),
         }
     }
@@ -235,6 +258,9 @@ impl Value {
             Value::Set(all) => put_all(tag::SET, all, out),
             Value::Map(all) => put_all(tag::MAP, all, out),
             Value::Pairs(all) => put_all(tag::PAIRS, all, out),
+            Value::Keyed(all) => put_all(tag::KEYED, all, out),
+            Value::Error(text) => put_text(tag::ERROR, text, out),
+            Value::Boolean(is) => out.put_slice(&[tag::BOOLEAN, u8::from(*is)]),
             Value::Remaining { until_ms, in_seconds: true } => put_number(tag::REMAINING_S, *until_ms, out),
             Value::Remaining { until_ms, in_seconds: false } => put_number(tag::REMAINING_MS, *until_ms, out),
             Value::Fault(fault) => {
@@ -280,6 +306,9 @@ fn decode(reader: &mut Reader<'_>, depth: u8) -> Result<Value, BadBytes> {
         tag::SET => Value::Set(decode_all(reader, depth)?),
         tag::MAP => Value::Map(decode_all(reader, depth)?),
         tag::PAIRS => Value::Pairs(decode_all(reader, depth)?),
+        tag::KEYED => Value::Keyed(decode_all(reader, depth)?),
+        tag::ERROR => Value::Error(reader.bytes()?),
+        tag::BOOLEAN => Value::Boolean(reader.bool()?),
         tag::REMAINING_S => Value::Remaining { until_ms: reader.u64()?, in_seconds: true },
         tag::REMAINING_MS => Value::Remaining { until_ms: reader.u64()?, in_seconds: false },
         tag::FAULT => {

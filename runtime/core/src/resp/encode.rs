@@ -16,7 +16,7 @@ pub enum Version {
 }
 
 /// Longest text of an error that goes to an application.
-const ERROR_MAX_BYTES: usize = 400;
+const ERROR_MAX_BYTES: usize = 4096;
 
 /// `now_ms` is the time of day, for the remaining time to live.
 pub fn write_value(out: &mut BytesMut, value: &Value, version: Version, now_ms: u64) {
@@ -43,21 +43,37 @@ pub fn write_value(out: &mut BytesMut, value: &Value, version: Version, now_ms: 
             let mark = if version == Version::Three { b'~' } else { b'*' };
             write_all(out, mark, all.len(), all, version, now_ms);
         }
-        Value::Map(all) if version == Version::Three => {
+        Value::Map(all) | Value::Keyed(all) if version == Version::Three => {
             write_all(out, b'%', all.len() / 2, all, version, now_ms);
         }
-        Value::Pairs(all) if version == Version::Three => {
+        Value::Map(all) | Value::Pairs(all) if version == Version::Two => {
+            write_all(out, b'*', all.len(), all, version, now_ms)
+        }
+        Value::Map(all) | Value::Pairs(all) | Value::Keyed(all) => {
             write_number(out, b'*', (all.len() / 2) as i64);
             all.chunks(2).for_each(|pair| write_all(out, b'*', pair.len(), pair, version, now_ms));
         }
-        Value::Map(all) | Value::Pairs(all) => write_all(out, b'*', all.len(), all, version, now_ms),
+        Value::Boolean(is) if version == Version::Three => {
+            out.put_slice(if *is { b"#t\r\n" } else { b"#f\r\n" })
+        }
+        Value::Boolean(is) => write_number(out, b':', i64::from(*is)),
+        Value::Error(text) => write_error(out, &String::from_utf8_lossy(text)),
         Value::Remaining { until_ms, in_seconds } => {
-            let left_ms = until_ms.saturating_sub(now_ms);
-            let left = if *in_seconds { left_ms.saturating_add(500) / 1000 } else { left_ms };
-            write_number(out, b':', left as i64);
+            write_number(out, b':', remaining(*until_ms, *in_seconds, now_ms));
         }
         Value::Fault(fault) => write_error(out, &fault.to_string()),
     }
+}
+
+/// The number for `Value::Remaining` at this time.
+pub fn remaining(until_ms: u64, in_seconds: bool, now_ms: u64) -> i64 {
+    let left_ms = until_ms.saturating_sub(now_ms);
+    (if in_seconds { left_ms.saturating_add(500) / 1000 } else { left_ms }) as i64
+}
+
+/// What a subscriber gets beside the answers to its commands.
+pub fn write_push(out: &mut BytesMut, all: &[Value], version: Version) {
+    write_all(out, if version == Version::Three { b'>' } else { b'*' }, all.len(), all, version, 0);
 }
 
 /// What would end the line is left out of the text.

@@ -1,5 +1,11 @@
 //! Patterns of `KEYS` and `SCAN`: `*`, `?`, `[abc]`, `[^a-c]` and `\` (Redis's `stringmatchlen`).
 
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use crate::kv::channels::{Message, Topic, TopicKind};
+
 /// Most combinations of positions that are tried: bounds the time of any pattern.
 const STEPS_MAX: usize = 1_000_000;
 
@@ -30,6 +36,19 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
         }
     }
     false
+}
+
+/// Those of the topics that get a message: its channel, then the patterns.
+pub fn topics_of<'t, T>(
+    topics: &'t BTreeMap<Topic, T>,
+    message: &Message,
+) -> impl Iterator<Item = (&'t Topic, &'t T)> {
+    let kind = if message.is_sharded { TopicKind::Shard } else { TopicKind::Channel };
+    let named = topics.get_key_value(&Topic { kind, name: message.channel.clone() });
+    let patterns = topics.range(Topic { kind: TopicKind::Pattern, name: Bytes::new() }..);
+    named.into_iter().chain(
+        patterns.filter(|(pattern, _)| !message.is_sharded && matches(&pattern.name, &message.channel)),
+    )
 }
 
 /// How long the part of the pattern is that matches one byte; none if it does not.

@@ -8,7 +8,7 @@
 //!   key and side by side, as a proxy does, and are not atomic then; every other command is refused with `CROSSSLOT`, and so is a
 //!   transaction. With a `{tag}` all of them are atomic.
 //! - Hashes and sets are returned in byte order. A scan's `COUNT` is a lower bound.
-//! - `EVAL`, publish and subscribe, streams, geography and modules are unknown.
+//! - Functions, key events, geography and modules are unknown. The book says what differs about scripts, channels and streams.
 //! - Who blocks in a pop is not served in the order of coming.
 //! - `OBJECT ENCODING` answers what Redis would of a value that was written at once, `REFCOUNT` always 1, `IDLETIME` the time since the key
 //!   was written: reads leave no trace.
@@ -34,10 +34,13 @@ pub mod testing;
 mod tests;
 
 pub use command::{
-    Blocking, ConnectionCommand, Gather, Replies, Request, SCAN_COUNT_DEFAULT, Scan, gathered, request,
+    Blocking, ConnectionCommand, Gather, Replies, Request, SCAN_COUNT_DEFAULT, Scan, Subscription, gathered,
+    matching, next_seed, request, request_of_script, time,
 };
 pub use cursor::Cursor;
-pub use encode::{Version, command, write_array_head, write_bulk_head, write_error, write_value};
-pub use glob::matches;
+pub use encode::{
+    Version, command, remaining, write_array_head, write_bulk_head, write_error, write_push, write_value,
+};
+pub use glob::{matches, topics_of};
 pub use parse::{ARGUMENTS_MAX, COMMAND_MAX_BYTES, Parsed, Parser};
 pub use table::{COMMANDS, CommandInfo, find};

@@ -5,8 +5,8 @@ use bytes::Bytes;
 
 use super::head::{Head, garbage_row, slot_of_row};
 use super::rows::{
-    KIND_DATA, NamespaceState, RECOUNT_ROW, RecordHeader, STATE_ROW, SWEEP_ROW, encode_record, encode_sweep,
-    expiry_row,
+    KIND_DATA, NamespaceState, RECOUNT_ROW, RecordHeader, SCRIPTS_ROW, STATE_ROW, SWEEP_ROW, encode_record,
+    encode_sweep, expiry_row,
 };
 use super::sessions::{CLOCK_STEP_MAX_MS, Verdict};
 use super::view::{KeyRow, View};
@@ -14,7 +14,8 @@ use super::{Changes, Item, Outcome, Rows, Tablet};
 use crate::ids::Namespace;
 use crate::kv::number::{self, Counted, NotCounted};
 use crate::kv::{
-    Adjustment, Expiry, Initial, KEY_MAX_BYTES, Key, Recache, Record, Reply, StoreMode, Winner, Write,
+    Adjustment, Expiry, Feature, Initial, KEY_MAX_BYTES, Key, Recache, Record, Reply, StoreMode, Winner,
+    Write,
 };
 use crate::mutant::{self, Mutant};
 use crate::ring::slot_of;
@@ -62,21 +63,33 @@ impl<R: Rows> ApplyContext<'_, R> {
         }
     }
 
-    pub fn item(&mut self, item: &Item) -> Result<Outcome, R::Error> {
+    /// Whether an item is to be applied, by its slot and its session.
+    pub fn admit(&mut self, item: &Item) -> Verdict {
         if !self.is_here(&item.write) {
-            return Ok(Outcome::NotHere);
+            return Verdict::Answer(Outcome::NotHere);
         }
-        let session_clock_ms = self.tablet.state.session_clock_ms;
-        match self.tablet.sessions.check(item, session_clock_ms) {
-            Verdict::Answer(outcome) => Ok(outcome),
-            Verdict::Apply => {
-                let outcome = Outcome::Reply(self.write(&item.write)?);
-                if item.session != 0 {
-                    self.tablet.sessions.keep(item, &outcome);
-                }
-                Ok(outcome)
+        self.tablet.sessions.check(item, self.tablet.state.session_clock_ms)
+    }
+
+    pub fn item(&mut self, item: &Item) -> Result<Outcome, R::Error> {
+        if let Verdict::Answer(outcome) = self.admit(item) {
+            return Ok(outcome);
+        }
+        if !self.tablet.has_scripts && item.write.feature() == Feature::Scripts {
+            self.tablet.has_scripts = true;
+            self.changes.insert(SCRIPTS_ROW.to_vec(), Some(Bytes::new()));
+        }
+        let reply = self.write(&item.write)?;
+        let outcome = match &item.write {
+            Write::Effects(effects) => {
+                effects.answer.clone().map(Reply::Value).map_or(Outcome::Unknown, Outcome::Reply)
             }
+            _ => Outcome::Reply(reply),
+        };
+        if item.session != 0 {
+            self.tablet.sessions.keep(item, &outcome);
         }
+        Ok(outcome)
     }
 
     fn write(&mut self, write: &Write) -> Result<Reply, R::Error> {
@@ -105,6 +118,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                 Ok(Reply::Done)
             }
             Write::Operations(operations) => self.operations(operations),
+            Write::Effects(effects) => self.operations(&effects.operations),
             Write::Invalidate { key, version, expiry } => self.invalidate(key, *version, *expiry),
             Write::Win { key, version } => self.win(key, *version),
         }

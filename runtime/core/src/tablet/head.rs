@@ -1,4 +1,4 @@
-//! Lists, hashes, sets and sorted sets as rows. The key's row holds the head; each element has its own row.
+//! Lists, hashes, sets, sorted sets and streams as rows. The key's row holds the head; each element has its own row.
 //!
 //! ```text
 //! head     in the data row: format 2, u32 flags, u64 version, u64 expires_at_ms, u64 modified_at_ms as a record has them,
@@ -9,6 +9,7 @@
 //!            set         'e' member               → nothing
 //!            sorted set  'e' member               → the bits of the score
 //!                        's' score in order, member → nothing
+//!            stream      see `operations::stream::rows`
 //! garbage  6 u16 slot, u64 incarnation            → nothing: its elements have no head any more
 //! ```
 //!
@@ -36,6 +37,7 @@ pub enum CollectionKind {
     Hash = 2,
     Set = 3,
     SortedSet = 4,
+    Stream = 5,
 }
 
 impl CollectionKind {
@@ -45,6 +47,7 @@ impl CollectionKind {
             CollectionKind::Hash => "hash",
             CollectionKind::Set => "set",
             CollectionKind::SortedSet => "zset",
+            CollectionKind::Stream => "stream",
         }
     }
 }
@@ -80,6 +83,7 @@ impl Head {
             2 => CollectionKind::Hash,
             3 => CollectionKind::Set,
             4 => CollectionKind::SortedSet,
+            5 => CollectionKind::Stream,
             _ => return Err(reader.bad("no such type")),
         };
         let head = Head {

@@ -21,6 +21,7 @@ mod operations;
 mod own_rows;
 mod read;
 mod recount;
+pub mod rehearsal;
 mod removal;
 pub mod rows;
 mod sessions;
@@ -35,12 +36,16 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 
 use crate::ids::Namespace;
+use crate::kv::channels::Published;
 use crate::kv::codec::BadBytes;
-use crate::kv::{Key, Read, Reply, Write};
+use crate::kv::{Feature, Key, Read, Reply, Write};
 use crate::ring::{SlotId, slot_of};
 use apply::ApplyContext;
 use recount::Recount;
-use rows::{KIND_SESSION, KIND_SYSTEM, NamespaceState, RANGE_ROW, RECOUNT_ROW, STATE_ROW, SWEEP_ROW, State};
+use rows::{
+    KIND_SESSION, KIND_SYSTEM, NamespaceState, RANGE_ROW, RECOUNT_ROW, SCRIPTS_ROW, STATE_ROW, SWEEP_ROW,
+    State,
+};
 use sessions::Sessions;
 
 pub use operations::{ANSWER_MAX_BYTES, ELEMENTS_MAX};
@@ -83,7 +88,7 @@ pub enum Outcome {
     /// Whether it was applied before cannot be said any more, and it was not applied now: a retry whose session
     /// has been forgotten, a sequence below `answered_below`, or a new session where there is no room for one.
     Unknown,
-    /// Not applied, because the key's slot or the epoch is not this tablet's (M5): the sender's ring map is too old.
+    /// Not applied, because the key's slot or the epoch is not this tablet's (M5): the sender's ring map is too old. Or the entry was void (S1).
     NotHere,
 }
 
@@ -121,6 +126,10 @@ pub struct Tablet {
     expiry_not_before_ms: Option<u64>,
     /// There are elements without a head. It may be said too long: the next empty batch sets it right.
     has_garbage: bool,
+    /// Its rows may be what only programs with `Feature::Scripts` read.
+    has_scripts: bool,
+    /// By the last batch.
+    published: Vec<Published>,
 }
 
 impl Tablet {
@@ -144,6 +153,8 @@ impl Tablet {
             recount: None,
             expiry_not_before_ms: None,
             has_garbage: false,
+            has_scripts: false,
+            published: Vec::new(),
         };
         rows::try_scan(rows, &[KIND_SYSTEM], |row, value| match row.first() {
             Some(&KIND_SYSTEM) => tablet.load_system(row, &Bytes::copy_from_slice(value)).map(|()| true),
@@ -156,7 +167,7 @@ impl Tablet {
         Ok(tablet)
     }
 
-    fn own<'r, R: Rows>(&self, rows: &'r R) -> OwnRows<'r, R> {
+    fn own<'r, R: Rows>(&self, rows: &'r R) -> OwnRows<'r, R::Error> {
         OwnRows::new(rows, self.slots_among_siblings())
     }
 
@@ -173,6 +184,8 @@ impl Tablet {
             (self.slots, self.since_epoch, self.is_split) = (slots, since_epoch, true);
         } else if row == RECOUNT_ROW {
             self.recount = Some(Recount::decode(value)?);
+        } else if row == SCRIPTS_ROW {
+            self.has_scripts = true;
         } else if row == SWEEP_ROW {
             self.sweep_from = Some(rows::decode_sweep(value)?);
         } else if let Some(namespace) = NamespaceState::namespace_of(row) {
@@ -187,6 +200,7 @@ impl Tablet {
     /// clock and removes a bounded number of expired and flushed rows.
     pub fn apply<R: Rows>(&mut self, rows: &R, batch: &Batch) -> Result<(Vec<Outcome>, Changes), R::Error> {
         let before = self.state;
+        self.published.clear();
         let (outcomes, changes) = self.carry_out(rows, batch)?;
         debug_assert_eq!(outcomes.len(), batch.items.len(), "an outcome for each item");
         let is_monotone = before.clock_ms <= self.state.clock_ms
@@ -292,6 +306,21 @@ impl Tablet {
     /// About how many bytes the rows of the records have.
     pub fn size_bytes(&self) -> u64 {
         self.namespaces.values().map(|n| n.bytes + n.records * rows::ROW_OVERHEAD_BYTES).sum()
+    }
+
+    /// The messages of the batch that was applied last.
+    pub fn take_published(&mut self) -> Vec<Published> {
+        std::mem::take(&mut self.published)
+    }
+
+    /// No message so far has a later position.
+    pub fn position(&self) -> u64 {
+        self.state.version
+    }
+
+    /// What a program must know to read the rows, as far as they say it.
+    pub fn feature(&self) -> Feature {
+        if self.has_scripts { Feature::Scripts } else { Feature::Basic }
     }
 
     /// The replicated clock.

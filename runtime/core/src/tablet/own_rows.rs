@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use super::Rows;
 use super::rows::{KIND_DATA, KIND_EXPIRY, KIND_GARBAGE};
+use crate::kv::codec::BadBytes;
 use crate::ring::SlotId;
 
 /// Rows by slot follow the expiry rows, which are by time.
@@ -30,26 +31,28 @@ pub fn is_own(row: &[u8], slots: &RangeInclusive<SlotId>) -> bool {
 }
 
 /// Rows of a tablet that was split; of one that never was, all rows.
-pub struct OwnRows<'r, R: Rows> {
-    rows: &'r R,
+///
+/// Any rows are one type here, so that the tablet's operations are compiled once.
+pub struct OwnRows<'r, E> {
+    rows: &'r dyn Rows<Error = E>,
     slots: Option<RangeInclusive<SlotId>>,
 }
 
-impl<'r, R: Rows> OwnRows<'r, R> {
+impl<'r, E> OwnRows<'r, E> {
     /// `None`: there are no siblings.
-    pub fn new(rows: &'r R, slots: Option<RangeInclusive<SlotId>>) -> Self {
+    pub fn new(rows: &'r dyn Rows<Error = E>, slots: Option<RangeInclusive<SlotId>>) -> Self {
         OwnRows { rows, slots }
     }
 }
 
-impl<R: Rows> Rows for OwnRows<'_, R> {
-    type Error = R::Error;
+impl<E: From<BadBytes>> Rows for OwnRows<'_, E> {
+    type Error = E;
 
-    fn get(&self, row: &[u8]) -> Result<Option<Bytes>, R::Error> {
+    fn get(&self, row: &[u8]) -> Result<Option<Bytes>, E> {
         self.rows.get(row)
     }
 
-    fn scan(&self, from: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), R::Error> {
+    fn scan(&self, from: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), E> {
         let Some(slots) = &self.slots else { return self.rows.scan(from, visit) };
         let mut next = Some(from.to_vec());
         while let Some(from) = next.take() {

@@ -18,6 +18,7 @@ pub fn read<R: Rows>(tablet: &Tablet, rows: &R, read: &Read) -> Result<Reply, R:
     match read {
         Read::Get { key } => get(tablet, rows, key),
         Read::Operations(operations) => super::operations::read(tablet, rows, operations),
+        Read::Channels(_) => Ok(Reply::Number { value: 0, version: tablet.position() }),
         Read::Scan { namespace, after, limit } => scan(tablet, rows, namespace, after, *limit),
         Read::Count { namespace } => Ok(match tablet.namespaces.get(namespace) {
             Some(state) => Reply::Count { records: state.records, bytes: state.bytes },

@@ -7,6 +7,7 @@
 //!          1 'n' namespace                             → format, u64 records, u64 bytes, u64 flushed_version, u64 flush_at_ms
 //!          1 'r'                                       → format, u16 first slot, u16 last slot, u32 since epoch (absent: as founded)
 //!          1 'c'                                       → see `recount` (absent: the counts are right)
+//!          1 'f'                                       → nothing; see `SCRIPTS_ROW`
 //!          1 'w'                                       → format, data row at which the sweep goes on (absent = no sweep)
 //! session  2 u64 session                               → see `sessions`
 //! expiry   3 u64 expires_at_ms, then as the data row   → nothing
@@ -40,6 +41,8 @@ pub const KIND_GARBAGE: u8 = 6;
 
 /// Holds a `State`.
 pub const STATE_ROW: &[u8] = &[KIND_SYSTEM, b's'];
+/// There from the first write of `kv::Feature::Scripts` on, so that a snapshot tells it, too.
+pub const SCRIPTS_ROW: &[u8] = &[KIND_SYSTEM, b'f'];
 /// Where the sweep goes on.
 pub const SWEEP_ROW: &[u8] = &[KIND_SYSTEM, b'w'];
 /// The slots, once there was a split.

@@ -14,7 +14,7 @@
 //! their way, and a forgotten session that starts over would apply such a retry twice.
 //! *Invariant:* no session is forgotten within `KEEP_MIN_MS` of its last use; every sender gives up long before.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -37,7 +37,7 @@ pub const CLOCK_STEP_MAX_MS: u64 = 1000;
 /// A record with a larger value is not kept as an answer: a retry of that gat is answered `Unknown`.
 pub const KEPT_VALUE_MAX_BYTES: usize = 1024;
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 struct Session {
     last_used_ms: u64,
     answered_below: u64,
@@ -84,6 +84,17 @@ impl Sessions {
             self.none_idle_before_ms.min(session.last_used_ms.saturating_add(IDLE_MAX_MS));
         self.by_id.insert(id, session);
         Ok(())
+    }
+
+    /// A copy that judges these items as this one does. Other sessions matter only where the table may be full.
+    pub fn copy_for(&self, items: &[Item]) -> Sessions {
+        let ids: BTreeSet<u64> = items.iter().map(|item| item.session).collect();
+        let mut by_id: BTreeMap<u64, Session> =
+            ids.iter().filter_map(|id| Some((*id, self.by_id.get(id)?.clone()))).collect();
+        if self.by_id.len() + ids.len() - by_id.len() > SESSIONS_MAX {
+            by_id = self.by_id.clone();
+        }
+        Sessions { by_id, changed: Vec::new(), none_idle_before_ms: self.none_idle_before_ms }
     }
 
     /// Forgets the sessions that were idle too long.

@@ -15,8 +15,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::recount::Recount;
 use super::rows::{
-    FORMAT, KIND_DATA, NamespaceState, RANGE_ROW, RECOUNT_ROW, STATE_ROW, SWEEP_ROW, State, check_format,
-    encode_sweep,
+    FORMAT, KIND_DATA, NamespaceState, RANGE_ROW, RECOUNT_ROW, SCRIPTS_ROW, STATE_ROW, SWEEP_ROW, State,
+    check_format, encode_sweep,
 };
 use super::{Changes, Tablet};
 use crate::ids::{NodeId, TabletId};
@@ -146,6 +146,9 @@ impl Tablet {
         rows.insert(RECOUNT_ROW.to_vec(), Some(Recount::begin().encode()));
         for (namespace, state) in &self.namespaces {
             rows.insert(NamespaceState::row(namespace), Some(share(state, slots, &self.slots).encode()));
+        }
+        if self.has_scripts {
+            rows.insert(SCRIPTS_ROW.to_vec(), Some(Bytes::new()));
         }
         if self.sweep_from.is_some() {
             rows.insert(SWEEP_ROW.to_vec(), Some(encode_sweep(&[KIND_DATA])));

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{ClusterId, ClusterName, GroupId, Namespace, NodeId, NodeUuid, RingVersion, SlaveId};
-use crate::kv::{Command, Reply};
+use crate::kv::{Command, Feature, Reply};
 use crate::ring::Node;
 use crate::token::{Secret, TokenId};
 
@@ -27,7 +27,7 @@ pub use body::{
 pub use frame::{BadFrame, FrameDecoder, encode_with, header};
 
 /// The newest version of what nodes say to each other: frames, bodies, and what a kind means.
-pub const WIRE_VERSION: u8 = 4;
+pub const WIRE_VERSION: u8 = 5;
 /// The oldest version that is still spoken: that of the release before, so that a cluster changes its program node by node.
 pub const WIRE_VERSION_OLDEST: u8 = 1;
 /// The first version with `Kind::Relay`.
@@ -41,6 +41,8 @@ pub const WIRE_VERSION_READS: u8 = 4;
 pub const WIRE_VERSION_RECACHE: u8 = 4;
 /// The first version with `Kind::Invalidate` and `Request::is_tracked`.
 pub const WIRE_VERSION_TRACKING: u8 = 4;
+/// The first version whose programs know scripts, messages and streams.
+pub const WIRE_VERSION_SCRIPTS: u8 = 5;
 /// Most reads in one `Reads`: with bounded replies its answer has 2 MiB of values at most.
 pub const READS_MAX: usize = 32;
 /// Bytes before the body: length, version, kind, id, group.
@@ -52,6 +54,15 @@ pub const FRAME_MAX_BYTES: usize = 80 * 1024 * 1024;
 pub const REPLY_BOUNDED_MAX_BYTES: usize = 64 * 1024;
 /// Largest frame before Hello has been accepted, so that an unauthenticated peer costs little memory.
 pub const FRAME_MAX_BYTES_BEFORE_HELLO: usize = 4 * 1024;
+
+/// The first version whose programs know such writes.
+pub fn first_version_with(feature: Feature) -> u8 {
+    match feature {
+        Feature::Basic => WIRE_VERSION_OLDEST,
+        Feature::Recache => WIRE_VERSION_RECACHE,
+        Feature::Scripts => WIRE_VERSION_SCRIPTS,
+    }
+}
 
 /// What a frame's body is. Numbers are part of the protocol and are never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

@@ -1,10 +1,14 @@
 //! Pages of an export: keys with all that they hold, tablet by tablet. Each key is as of one moment, also a collection that takes
 //! several pages: when it changes meanwhile it is sent again from its beginning. Different keys are of different moments.
 
+use std::convert::Infallible;
+
 use bytes::Bytes;
 use dkc_core::control::{Blob, ControlReply, ExportedContent, ExportedRecord};
 use dkc_core::ids::{Namespace, TabletId};
-use dkc_core::kv::operation::{Act, HashAct, KeyAct, ListAct, SetAct, SortedSetAct, Span};
+use dkc_core::kv::codec::unpack;
+use dkc_core::kv::operation::stream::StreamPage;
+use dkc_core::kv::operation::{Act, HashAct, KeyAct, ListAct, SetAct, SortedSetAct, Span, StreamAct};
 use dkc_core::kv::{Command, Fault, Key, Operation, Operations, Read, Recache, Reply, Value};
 use dkc_core::tablet::rows::data_row;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -36,9 +40,17 @@ pub(super) struct Place {
 pub(super) struct Within {
     key: Vec<u8>,
     version: u64,
-    /// Elements before it, or the cursor of a scan.
-    position: u64,
+    position: Position,
     attempts: u32,
+}
+
+/// Where a part of a collection begins.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct Position {
+    /// Elements before it, or the cursor of a scan.
+    number: u64,
+    /// Of a stream.
+    row: Bytes,
 }
 
 type Found = Option<(ExportedRecord, Option<Within>)>;
@@ -130,7 +142,7 @@ impl Keys<'_> {
         let (mut records, mut bytes) = (Vec::new(), 0);
         while let Some((key, found)) = found.try_next().await? {
             let Some((record, within)) = found else { continue };
-            bytes += size_of(&record);
+            bytes += record.size_bytes();
             records.push(record);
             if within.is_some() || bytes >= PAGE_BYTES {
                 let at = Cursor { tablet, after: data_row(&key)[1..].to_vec() };
@@ -165,8 +177,8 @@ impl Keys<'_> {
         let attempts = from.as_ref().map_or(0, |within| within.attempts);
         for attempt in attempts..ATTEMPTS_MAX {
             let Some(kind) = self.kind(key).await? else { return Ok(None) };
-            let position = from.as_ref().map_or(0, |within| within.position);
-            let Some(read) = self.read_part(key, kind, position).await? else { continue };
+            let position = from.as_ref().map(|within| within.position.clone()).unwrap_or_default();
+            let Some(read) = self.read_part(key, kind, &position).await? else { continue };
             if from.as_ref().is_some_and(|within| within.version != read.version) {
                 from = None;
                 continue;
@@ -199,10 +211,22 @@ impl Keys<'_> {
     }
 
     /// `None` if the key is of another type by now, or has gone.
-    async fn read_part(&self, key: &Key, kind: Kind, position: u64) -> Result<Option<PartRead>, Failed> {
+    async fn read_part(
+        &self,
+        key: &Key,
+        kind: Kind,
+        position: &Position,
+    ) -> Result<Option<PartRead>, Failed> {
         let head = [KeyAct::Version, KeyAct::ExpiresAt { in_seconds: false }].map(Act::Key);
-        let acts = head.into_iter().chain([kind.act(position)]).collect();
-        let answers = self.read_operations(key, acts).await?;
+        let mut count = PART_ELEMENTS;
+        let answers = loop {
+            let acts = head.iter().cloned().chain([kind.act(position, count)]).collect();
+            let answers = self.read_operations(key, acts).await?;
+            if count == 1 || answers.last() != Some(&Value::Fault(Fault::AnswerTooLarge)) {
+                break answers;
+            }
+            count /= 10;
+        };
         let [Value::Integer(version), Value::Integer(expires_at_ms), elements] = &answers[..] else {
             return Err(unexpected(key, &answers));
         };
@@ -210,7 +234,7 @@ impl Keys<'_> {
             return Ok(None);
         }
         let (content, next) = kind
-            .content(elements, position)
+            .content(elements, position.number, count)
             .ok_or_else(|| unexpected(key, std::slice::from_ref(elements)))?;
         let expires_at_ms = u64::try_from(*expires_at_ms).ok();
         Ok(Some(PartRead { version: *version as u64, expires_at_ms, content, next }))
@@ -231,7 +255,7 @@ struct PartRead {
     expires_at_ms: Option<u64>,
     content: ExportedContent,
     /// Where the next part begins.
-    next: Option<u64>,
+    next: Option<Position>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -240,6 +264,7 @@ enum Kind {
     Hash,
     Set,
     SortedSet,
+    Stream,
 }
 
 impl Kind {
@@ -250,13 +275,15 @@ impl Kind {
             b"hash" => Some(Kind::Hash),
             b"set" => Some(Kind::Set),
             b"zset" => Some(Kind::SortedSet),
+            b"stream" => Some(Kind::Stream),
             _ => None,
         }
     }
 
-    fn act(self, position: u64) -> Act {
-        let count = PART_ELEMENTS;
+    fn act(self, from: &Position, count: u32) -> Act {
+        let position = from.number;
         match self {
+            Kind::Stream => Act::Stream(StreamAct::Export { from: from.row.clone() }),
             Kind::List => {
                 let start = position as i64;
                 Act::List(ListAct::Range { span: Span { start, end: start + i64::from(count) - 1 } })
@@ -268,10 +295,16 @@ impl Kind {
     }
 
     /// What an answer to `act` holds, and the position behind it if there may be more.
-    fn content(self, elements: &Value, position: u64) -> Option<(ExportedContent, Option<u64>)> {
+    fn content(
+        self,
+        elements: &Value,
+        position: u64,
+        count: u32,
+    ) -> Option<(ExportedContent, Option<Position>)> {
         let (elements, next) = match (self, elements) {
+            (Kind::Stream, Value::Text(page)) => return stream_content(page),
             (Kind::List, Value::Array(elements)) => {
-                let is_more = elements.len() == PART_ELEMENTS as usize;
+                let is_more = elements.len() == count as usize;
                 (elements, is_more.then_some(position + elements.len() as u64))
             }
             (_, Value::Array(page)) => match &page[..] {
@@ -284,6 +317,7 @@ impl Kind {
             _ => return None,
         };
         let content = match self {
+            Kind::Stream => return None,
             Kind::List => ExportedContent::List(elements.iter().map(blob).collect::<Option<_>>()?),
             Kind::Set => ExportedContent::Set(elements.iter().map(blob).collect::<Option<_>>()?),
             Kind::Hash => {
@@ -295,8 +329,15 @@ impl Kind {
                 ExportedContent::SortedSet(elements.chunks(2).map(pair).collect::<Option<_>>()?)
             }
         };
-        Some((content, next))
+        Some((content, next.map(|number| Position { number, row: Bytes::new() })))
     }
+}
+
+fn stream_content(page: &[u8]) -> Option<(ExportedContent, Option<Position>)> {
+    let (parts, next): StreamPage = unpack(page, "part of a stream").ok()?;
+    let parts = parts.iter().map(|part| part.spelled(|bytes| Ok::<_, Infallible>(Blob::from_bytes(bytes))));
+    let Ok(parts) = parts.collect();
+    Some((ExportedContent::Stream(parts), next.map(|row| Position { number: 0, row })))
 }
 
 fn blob(value: &Value) -> Option<Blob> {
@@ -322,27 +363,15 @@ fn unexpected(key: &Key, answers: &[Value]) -> Failed {
     Failed::Bad(format!("{}: {}", shown(&key.bytes), fault.unwrap_or_else(|| "unexpected reply".into())))
 }
 
-fn size_of(record: &ExportedRecord) -> usize {
-    let blob = |blob: &Blob| match blob {
-        Blob::Text(text) | Blob::Base64(text) => text.len(),
-    };
-    blob(&record.key)
-        + match &record.content {
-            ExportedContent::String(value) => blob(value),
-            ExportedContent::List(all) | ExportedContent::Set(all) => all.iter().map(blob).sum(),
-            ExportedContent::Hash(all) => all.iter().map(|(field, value)| blob(field) + blob(value)).sum(),
-            ExportedContent::SortedSet(all) => {
-                all.iter().map(|(member, score)| blob(member) + score.len()).sum()
-            }
-        }
-}
-
 impl Place {
     /// The cursor, and behind it the place within a collection.
     pub fn text(&self) -> String {
         let mut text = self.at.text();
         if let Some(Within { key, version, position, attempts }) = &self.within {
-            text += &format!(":{}:{version}:{position}:{attempts}", hex::encode(key));
+            text += &format!(":{}:{version}:{}:{attempts}", hex::encode(key), position.number);
+            if !position.row.is_empty() {
+                text += &format!("/{}", hex::encode(&position.row));
+            }
         }
         text
     }
@@ -360,11 +389,12 @@ impl Place {
 
 impl Within {
     fn parse(text: &str) -> Option<Within> {
+        let (text, row) = text.split_once('/').unwrap_or((text, ""));
         let [key, version, position, attempts] = text.split(':').collect::<Vec<_>>()[..] else { return None };
         Some(Within {
             key: hex::decode(key).ok()?,
             version: version.parse().ok()?,
-            position: position.parse().ok()?,
+            position: Position { number: position.parse().ok()?, row: hex::decode(row).ok()?.into() },
             attempts: attempts.parse().ok()?,
         })
     }
@@ -376,8 +406,13 @@ mod tests {
 
     #[test]
     fn a_place_reads_back_as_written_and_nothing_else_is_one() {
-        let within = Within { key: vec![0, 255], version: 7, position: 10_000, attempts: 1 };
-        for within in [None, Some(within)] {
+        let within = |row: &'static str| Within {
+            key: vec![0, 255],
+            version: 7,
+            position: Position { number: 10_000, row: row.into() },
+            attempts: 1,
+        };
+        for within in [None, Some(within("")), Some(within("e1"))] {
             let place = Place { at: Cursor { tablet: TabletId(3), after: vec![1, 2] }, within };
             assert_eq!(Place::parse(&place.text()).ok(), Some(place));
         }

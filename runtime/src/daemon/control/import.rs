@@ -1,4 +1,4 @@
-//! Records of an export, written back. Each is one log entry; records of one key keep their order.
+//! Records of an export, written back. Each is one write, or several if it is a large collection; records of one key keep their order.
 //!
 //! *Invariant:* importing the same records again leads to the same state, unless existing keys are kept.
 
@@ -7,14 +7,18 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use dkc_core::control::{BadBase64, Blob, ControlReply, ExportedContent, ExportedRecord, IMPORT_RECORDS};
 use dkc_core::ids::Namespace;
-use dkc_core::kv::operation::{Act, AddHow, End, HashAct, KeyAct, ListAct, SetAct, SortedSetAct};
+use dkc_core::kv::operation::{Act, AddHow, End, HashAct, KeyAct, ListAct, SetAct, SortedSetAct, StreamAct};
 use dkc_core::kv::{
-    Command, Expiry, Key, Operation, Operations, Recache, Reply, Score, StoreMode, Value, Write,
+    Command, Expiry, Key, OPERATIONS_ROOM_BYTES, Operation, Operations, Recache, Reply, Score, StoreMode,
+    Value, Write,
 };
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::ServerControl;
 use super::kv::{Failed, check_key_bytes, failed, shown};
+
+/// Of one write of a collection, whatever `value_max_bytes` is; the rest of the room is for its key.
+const PIECE_BYTES: usize = OPERATIONS_ROOM_BYTES * 3 / 4;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Imported {
@@ -37,7 +41,13 @@ impl ServerControl {
         keeps_existing: bool,
     ) -> ControlReply {
         let mut kept = Vec::new();
-        for run in runs(records) {
+        for mut run in runs(records) {
+            // Nothing is added to a key that stays as it is.
+            let rest: Vec<Blob> = run
+                .extract_if(.., |record| record.continues && kept.contains(&record.key))
+                .map(|record| record.key)
+                .collect();
+            kept.extend(rest);
             let writes = run.into_iter().map(|record| self.write(&namespace, record, keeps_existing));
             let written: Result<Vec<_>, Failed> =
                 stream::iter(writes).buffered(IMPORT_RECORDS).try_collect().await;
@@ -61,12 +71,26 @@ impl ServerControl {
         let key = Key { namespace: namespace.clone(), bytes: record.key.to_bytes()?.into() };
         check_key_bytes(&key.bytes)?;
         let name = record.key.clone();
-        let reply = self.router.execute(Command::Write(write_of(&key, record, keeps_existing)?)).await?;
+        for piece in record.in_pieces(PIECE_BYTES) {
+            if self.write_piece(&key, piece, keeps_existing).await? == Imported::Kept {
+                return Ok((name, Imported::Kept));
+            }
+        }
+        Ok((name, Imported::Stored))
+    }
+
+    async fn write_piece(
+        &self,
+        key: &Key,
+        record: ExportedRecord,
+        keeps_existing: bool,
+    ) -> Result<Imported, Failed> {
+        let reply = self.router.execute(Command::Write(write_of(key, record, keeps_existing)?)).await?;
         let why = match reply {
-            Reply::Stored { .. } => return Ok((name, Imported::Stored)),
-            Reply::NotStored | Reply::Value(Value::NilArray) => return Ok((name, Imported::Kept)),
+            Reply::Stored { .. } => return Ok(Imported::Stored),
+            Reply::NotStored | Reply::Value(Value::NilArray) => return Ok(Imported::Kept),
             Reply::Value(Value::Array(answers)) => match answers.into_iter().find_map(fault) {
-                None => return Ok((name, Imported::Stored)),
+                None => return Ok(Imported::Stored),
                 Some(why) => why,
             },
             Reply::TooLarge => "key or value exceeds the cluster's size limit".into(),
@@ -79,6 +103,7 @@ impl ServerControl {
 fn fault(answer: Value) -> Option<String> {
     match answer {
         Value::Fault(fault) => Some(fault.to_string()),
+        Value::Error(words) => Some(String::from_utf8_lossy(&words).into_owned()),
         _ => None,
     }
 }
@@ -117,6 +142,9 @@ fn write_of(key: &Key, record: ExportedRecord, keeps_existing: bool) -> Result<W
             Act::List(ListAct::Push { end: End::Right, elements: all(&elements)?, only_if_present: false })
         }
         ExportedContent::Set(members) => Act::Set(SetAct::Add { members: all(&members)? }),
+        ExportedContent::Stream(parts) => Act::Stream(StreamAct::Import(
+            parts.iter().map(|part| part.spelled(bytes)).collect::<Result<_, _>>()?,
+        )),
         ExportedContent::Hash(pairs) => {
             let pair = |(field, value): &(Blob, Blob)| Ok((bytes(field)?, bytes(value)?));
             let pairs = pairs.iter().map(pair).collect::<Result<_, Failed>>()?;

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_core::ids::{GroupId, NodeId, NodeUuid};
+use dkc_core::kv::Read;
 use dkc_core::wire::{self, Certified, Frame, Kind};
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -170,7 +171,12 @@ fn take_batch(
             kind => tracing::debug!(?kind, "unexpected frame ignored"),
         }
     }
-    for (group, reads) in reads.into_values() {
+    for (group, mut reads) in reads.into_values() {
+        // These wait for messages, each by itself.
+        for read in reads.extract_if(.., |read| matches!(read.read, Read::Channels(_))) {
+            let group = group.clone();
+            begin(work, async move { group.answer_inquiry(read).await });
+        }
         begin(work, async move { group.read(reads).await });
     }
 }

@@ -272,8 +272,16 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
             self.input.reserve(wanted);
         }
         let is_begun = !self.input.is_empty() || bytes_min > 1;
-        self.note(if is_begun { WaitsFor::Rest } else { WaitsFor::Request });
-        let count = self.stream.read_buf(&mut self.input).await?;
+        let count = if self.protocol.is_subscribed() && !is_begun {
+            self.note(WaitsFor::Others);
+            tokio::select! {
+                count = self.stream.read_buf(&mut self.input) => count?,
+                flow = self.protocol.pushed(&mut self.output) => return Ok(flow == Flow::GoOn),
+            }
+        } else {
+            self.note(if is_begun { WaitsFor::Rest } else { WaitsFor::Request });
+            self.stream.read_buf(&mut self.input).await?
+        };
         add(&self.service.traffic.counters.bytes_read, count as u64);
         Ok(count > 0)
     }

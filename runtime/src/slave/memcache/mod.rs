@@ -114,6 +114,7 @@ fn gets(keys: Keys, touch: Option<Expiry>) -> Commands<Gets> {
 
 impl Protocol for Memcache {
     type Statistics = Statistics;
+    type Common = ();
     type Many = Gets;
     type Answer = Answer;
     type Alone = Alone;

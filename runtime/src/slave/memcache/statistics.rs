@@ -126,9 +126,11 @@ impl WriteKind {
                 _ => WriteKind::Increment,
             },
             Write::Touch { .. } | Write::GetAndTouch { .. } => WriteKind::Touch,
-            Write::Store { .. } | Write::Flush { .. } | Write::Operations(_) | Write::Win { .. } => {
-                WriteKind::Store
-            }
+            Write::Store { .. }
+            | Write::Flush { .. }
+            | Write::Operations(_)
+            | Write::Effects(_)
+            | Write::Win { .. } => WriteKind::Store,
         }
     }
 }

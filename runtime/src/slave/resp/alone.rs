@@ -5,9 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dkc_core::kv::operation::{Act, KeyAct};
 use dkc_core::kv::{Command, Operation, Operations, Value, Write};
-use dkc_core::resp::{matches, write_error};
+use dkc_core::resp::{matching, write_error};
 
 use super::answer::{partly_done, value_of};
+use super::hub::inquire;
 use super::{Alone, Resp, as_command};
 use crate::router::RouteError;
 use crate::slave::connection::scarce::read_bounded;
@@ -20,8 +21,11 @@ impl Resp {
         let told = match request {
             Alone::Operation(operation) => self.run(operation, share).await,
             Alone::Matching { operation, pattern, in_pairs } => {
-                self.matching(operation, &pattern, in_pairs, share).await
+                self.run(operation, share).await.map(|page| matching(page, &pattern, in_pairs))
             }
+            Alone::Script(operation) => self.run_script(operation, share).await,
+            Alone::Subscription(change) => return self.change_subscription(change, output).await,
+            Alone::Channels(question) => inquire(&self.service.router, &self.namespace, question).await,
             Alone::Scan(scan) => self.scan(scan).await,
             Alone::Keys { pattern } => self.keys(&pattern).await,
             Alone::RandomKey => self.random_key().await,
@@ -41,7 +45,7 @@ impl Resp {
         }
     }
 
-    async fn run(&self, operation: Operation, share: &Arc<Share>) -> Result<Value, RouteError> {
+    pub(super) async fn run(&self, operation: Operation, share: &Arc<Share>) -> Result<Value, RouteError> {
         let operations = Operations::one(self.namespace.clone(), operation);
         value_of(self.carry_out_bounded(as_command(operations), share).await)
     }
@@ -70,25 +74,6 @@ impl Resp {
             upstream.tell_written(std::iter::once((&command, &outcome))).await;
         }
         outcome
-    }
-
-    /// A step of a scan of a collection: the cursor, and the names that match.
-    async fn matching(
-        &self,
-        operation: Operation,
-        pattern: &Bytes,
-        in_pairs: bool,
-        share: &Arc<Share>,
-    ) -> Result<Value, RouteError> {
-        let mut value = self.run(operation, share).await?;
-        if let Value::Array(parts) = &mut value
-            && let Some(Value::Array(elements)) = parts.get_mut(1)
-        {
-            let width = if in_pairs { 2 } else { 1 };
-            let is_wanted = |element: &&[Value]| matches!(element.first(), Some(Value::Text(name)) if matches(pattern, name));
-            *elements = elements.chunks(width).filter(is_wanted).flatten().cloned().collect();
-        }
-        Ok(value)
     }
 
     async fn flush(&self) -> Result<Value, RouteError> {

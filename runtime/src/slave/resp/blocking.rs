@@ -1,14 +1,17 @@
-//! Blocking pops. The slave polls until there is an element, and then pops it with one log entry. Waiting clients are not
+//! Blocking pops and reads of streams. The slave polls until there is an element, and then pops it with one log entry. Waiting clients are not
 //! served in order of arrival.
 
 use std::time::Duration;
 
-use dkc_core::kv::operation::{Act, KeyAct};
+use dkc_core::kv::codec::unpack;
+use dkc_core::kv::operation::stream::StreamId;
+use dkc_core::kv::operation::{Act, KeyAct, StreamAct};
 use dkc_core::kv::{Operation, Operations, Reply, Value};
 use dkc_core::resp::Blocking;
 use tokio::time::Instant;
 
 use super::{Resp, as_command};
+use crate::router::RouteError;
 use crate::slave::output::Output;
 
 /// Pause before the second poll; it doubles up to the maximum.
@@ -16,12 +19,15 @@ const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(32);
 
 impl Resp {
-    pub(super) async fn block(&mut self, blocking: Blocking, output: &mut Output) {
+    pub(super) async fn block(&mut self, mut blocking: Blocking, output: &mut Output) {
         if !self.is_in_one_slot(blocking.operation.keys()) {
             return dkc_core::resp::write_error(output.buffer(), self.cross_slot());
         }
         let until = blocking.timeout_ms.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms)));
         let mut pause = PAUSE_MIN;
+        if let Err(error) = self.fix_ends(&mut blocking.operation).await {
+            return self.fail(&error, output);
+        }
         let pop = as_command(Operations::one(self.namespace.clone(), blocking.operation.clone()));
         if let Some(upstream) = &self.service.upstream
             && let Some(error) = upstream.prepare(&[&pop]).await.into_iter().find_map(Result::err)
@@ -48,6 +54,27 @@ impl Resp {
         }
     }
 
+    /// `$` is the end of a stream when the wait begins.
+    async fn fix_ends(&self, operation: &mut Operation) -> Result<(), RouteError> {
+        let Act::Stream(StreamAct::Read { others, after, .. }) = &mut operation.act else { return Ok(()) };
+        if !after.contains(&None) {
+            return Ok(());
+        }
+        let look = Operation {
+            key: operation.key.clone(),
+            act: Act::Stream(StreamAct::LastIds { others: others.clone() }),
+        };
+        // A key of another type is for the read to tell.
+        if let Reply::Value(Value::Text(ends)) =
+            self.service.router.execute(as_command(Operations::one(self.namespace.clone(), look))).await?
+        {
+            let ends: Vec<StreamId> =
+                unpack(&ends, "ends of streams").map_err(|bad| RouteError::Refused(bad.to_string()))?;
+            after.iter_mut().zip(ends).for_each(|(after, end)| *after = after.or(Some(end)));
+        }
+        Ok(())
+    }
+
     /// A read, which costs no log entry. Its answer is never told: an element may come right after it. What it cannot say the
     /// pop says.
     async fn may_have_element(&self, operation: &Operation) -> bool {
@@ -56,7 +83,14 @@ impl Resp {
         if matches!(operation.act, Act::List(dkc_core::kv::operation::ListAct::Move { .. })) {
             others.clear();
         }
-        let look = Operation { key: operation.key.clone(), act: Act::Key(KeyAct::Exists { others }) };
+        let act = match &operation.act {
+            Act::Stream(StreamAct::ReadGroup { after, reader, .. }) if after.iter().all(Option::is_none) => {
+                Act::Stream(StreamAct::HasUndelivered { others, group: reader.0.clone() })
+            }
+            Act::Stream(_) => return true,
+            _ => Act::Key(KeyAct::Exists { others }),
+        };
+        let look = Operation { key: operation.key.clone(), act };
         let look = as_command(Operations::one(self.namespace.clone(), look));
         !matches!(self.service.router.execute(look).await, Ok(Reply::Value(Value::Integer(0))))
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dkc_core::ids::Namespace;
 use dkc_core::kv::operation::{Act, KeyAct};
 use dkc_core::kv::{Operation, Operations, Value};
-use dkc_core::resp::{COMMANDS, CommandInfo, ConnectionCommand, Version, find, matches, write_error};
+use dkc_core::resp::{COMMANDS, CommandInfo, ConnectionCommand, Version, find, matches, time, write_error};
 
 use super::statistics::name_in_info;
 use super::{REDIS_VERSION, Resp, as_command};
@@ -55,7 +55,8 @@ impl Resp {
                 self.service.reset_shown_counts();
                 Ok(Value::OKAY)
             }
-            "time" => Ok(time()),
+            "time" => Ok(time(clock::now_ms())),
+            "script|load" | "script|exists" | "script|flush" => self.service.common.scripts.answer(&command),
             _ => Ok(text(self.info(words).await)),
         };
         match told {
@@ -251,7 +252,7 @@ impl Resp {
         if wanted("server") {
             all += &format!(
                 "# Server\r\nredis_version:{REDIS_VERSION}\r\ndkcd_version:{}\r\nredis_mode:standalone\r\n\
-                 process_id:{}\r\nuptime_in_seconds:{}\r\n\r\n",
+                 arch_bits:64\r\nprocess_id:{}\r\nuptime_in_seconds:{}\r\n\r\n",
                 env!("CARGO_PKG_VERSION"),
                 std::process::id(),
                 self.service.started.elapsed().as_secs(),
@@ -284,6 +285,12 @@ impl Resp {
         if wanted("replication") {
             all += "# Replication\r\nrole:master\r\nconnected_slaves:0\r\n\r\n";
         }
+        if wanted("persistence") {
+            all += "# Persistence\r\nloading:0\r\n\r\n";
+        }
+        if wanted("cluster") {
+            all += "# Cluster\r\ncluster_enabled:0\r\n\r\n";
+        }
         if wanted("keyspace") {
             all += "# Keyspace\r\n";
             // Which keys expire is not counted, but monitoring looks for all three numbers, and takes a fourth for another one.
@@ -301,11 +308,6 @@ fn client_name(name: &Bytes) -> Result<Bytes, String> {
         return Ok(name.clone());
     }
     Err("ERR Client names cannot contain spaces, newlines or special characters.".into())
-}
-
-fn time() -> Value {
-    let now_ms = clock::now_ms();
-    Value::texts([(now_ms / 1000).to_string().into(), (now_ms % 1000 * 1000).to_string().into()])
 }
 
 fn named(name: &Bytes) -> Option<&'static CommandInfo> {

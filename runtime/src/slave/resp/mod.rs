@@ -8,10 +8,14 @@ mod alone;
 mod answer;
 mod blocking;
 mod connection;
+mod hub;
+mod inbox;
 mod places;
 mod replies;
 mod scan;
+mod scripts;
 mod statistics;
+mod subscriber;
 mod transaction;
 mod upstream;
 
@@ -19,9 +23,10 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use dkc_core::ids::Namespace;
+use dkc_core::kv::channels::Question;
 use dkc_core::kv::operation::{Act, KeyAct, SetAnswer, StringAct};
 use dkc_core::kv::{Command, Key, Operation, Operations, Read, StoreMode, Value, Write};
-use dkc_core::resp::{self, Blocking, ConnectionCommand, Gather, Parser, Scan, Version};
+use dkc_core::resp::{self, Blocking, ConnectionCommand, Gather, Parser, Scan, Subscription, Version};
 use dkc_core::ring::slot_of;
 
 use super::admission::Admission;
@@ -30,8 +35,12 @@ use super::output::Output;
 use super::protocol::{Commands, Flow, Parsed, Part, Protocol, Request, Service};
 use super::upstream::Dialect;
 use crate::chance;
+use hub::Hubs;
+use places::Places;
 use replies::Unanswered;
+use scripts::Scripts;
 use statistics::Statistics;
+use subscriber::Subscriber;
 use transaction::Transaction;
 
 /// The reported release of Redis, by which clients choose their commands.
@@ -44,6 +53,14 @@ const BEFORE_LOGIN: [&str; 4] = ["auth", "hello", "quit", "reset"];
 /// Largest command before a password; Redis bounds each of its strings so.
 const BEFORE_LOGIN_MAX_BYTES: usize = 16 * 1024;
 const NO_ROOM: &str = "OOM command not allowed: no memory for it in this slave (slave_memory_bytes)";
+
+/// Of all connections of a pair.
+#[derive(Default)]
+pub(super) struct Common {
+    places: Places,
+    scripts: Scripts,
+    hubs: Hubs,
+}
 
 /// One connection.
 pub(super) struct Resp {
@@ -58,7 +75,11 @@ pub(super) struct Resp {
     databases_allowed: u32,
     name: Bytes,
     number: u64,
+    /// Of what its commands draw by chance.
+    seed: u64,
     transaction: Transaction,
+    /// While the connection has subscriptions.
+    subscriber: Option<Subscriber>,
     unanswered: Unanswered,
     /// The command that was parsed last gets no answer.
     is_unheard: bool,
@@ -99,6 +120,9 @@ pub(super) enum Alone {
     Watch { keys: Vec<Bytes> },
     Exec,
     Connection(ConnectionCommand),
+    Script(Operation),
+    Subscription(Subscription),
+    Channels(Question),
 }
 
 /// The commands of a request on several keys.
@@ -106,6 +130,7 @@ pub(super) type Many = std::vec::IntoIter<Command>;
 
 impl Protocol for Resp {
     type Statistics = Statistics;
+    type Common = Common;
     type Many = Many;
     type Answer = Answer;
     type Alone = Alone;
@@ -125,6 +150,8 @@ impl Protocol for Resp {
             name: Bytes::new(),
             number,
             transaction: Transaction::default(),
+            subscriber: None,
+            seed: chance::unique_u64(),
             unanswered: Unanswered::default(),
             is_unheard: false,
             gathered: Vec::new(),
@@ -152,7 +179,9 @@ impl Protocol for Resp {
 
     async fn alone(&mut self, request: Alone, share: &Arc<Share>, output: &mut Output) {
         let mut unheard = Output::default();
-        let output = if self.is_unheard { &mut unheard } else { output };
+        // Confirmations of subscriptions are no answers.
+        let output =
+            if self.is_unheard && !matches!(request, Alone::Subscription(_)) { &mut unheard } else { output };
         self.carry_out(request, share, output).await;
     }
 
@@ -162,6 +191,14 @@ impl Protocol for Resp {
         }
         resp::write_error(output.buffer(), NO_ROOM);
         Flow::Stop
+    }
+
+    fn is_subscribed(&self) -> bool {
+        self.subscriber.is_some()
+    }
+
+    async fn pushed(&mut self, output: &mut Output) -> Flow {
+        self.next_messages(output).await
     }
 
     fn waits_for_others(request: &Alone) -> bool {
@@ -233,10 +270,14 @@ impl Resp {
 
     fn understand(&mut self, words: &[Bytes]) -> Parsed<Resp> {
         self.service.statistics.count_command();
-        let request = match resp::request(words, chance::unique_u64()) {
+        self.seed = resp::next_seed(self.seed);
+        let request = match resp::request(words, self.seed) {
             Ok(request) => request,
             Err(why) => return self.refused(why.into_owned()),
         };
+        if let Some(answer) = self.answer_to_subscriber(words, &request) {
+            return known(answer);
+        }
         if self.transaction.is_open() && !matches!(request, resp::Request::Quit | resp::Request::Reset) {
             return self.within_transaction(request);
         }
@@ -247,6 +288,17 @@ impl Resp {
                 Parsed::Alone(Alone::Matching { operation, pattern, in_pairs })
             }
             resp::Request::Known(value) => known(value),
+            resp::Request::Script { script, is_by_digest } => {
+                match self.script_operation(script, is_by_digest) {
+                    Ok(operation) if self.is_in_one_slot(operation.keys()) => {
+                        Parsed::Alone(Alone::Script(operation))
+                    }
+                    Ok(_) => error(self.cross_slot()),
+                    Err(why) => error(why),
+                }
+            }
+            resp::Request::Subscription(change) => Parsed::Alone(Alone::Subscription(change)),
+            resp::Request::Channels(question) => Parsed::Alone(Alone::Channels(question)),
             resp::Request::Scan(scan) => Parsed::Alone(Alone::Scan(scan)),
             resp::Request::Keys { pattern } => Parsed::Alone(Alone::Keys { pattern }),
             resp::Request::RandomKey => Parsed::Alone(Alone::RandomKey),
@@ -281,6 +333,7 @@ impl Resp {
 
     fn reset(&mut self) {
         self.admission.log_out();
+        self.subscriber = None;
         self.transaction = Transaction::default();
         self.unanswered.reset();
         self.version = Version::Two;
@@ -303,7 +356,8 @@ impl Resp {
     }
 
     fn operation(&mut self, operation: Operation) -> Parsed<Resp> {
-        let is_single = operation.keys().nth(1).is_none();
+        // A message announces what was written before it, in whatever tablet.
+        let is_single = operation.keys().nth(1).is_none() && !matches!(operation.act, Act::Publish(_));
         if is_single {
             let is_read = !operation.act.is_write();
             let is_count = matches!(operation.act, Act::Key(KeyAct::Delete { .. }));

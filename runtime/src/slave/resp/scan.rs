@@ -115,13 +115,13 @@ impl Resp {
         // Without a key any other slave begins with the slot.
         let cursor =
             last.map_or_else(|| Cursor::behind(slot, &after), |key| Cursor::behind(self.slot(key), key));
-        self.service.statistics.places.note(&self.namespace, cursor, Place::Behind(after));
+        self.service.common.places.note(&self.namespace, cursor, Place::Behind(after));
         cursor
     }
 
     /// The row behind which a cursor goes on. `None`: it is not found yet, and the next step with the same cursor seeks on.
     async fn place_of(&self, cursor: Cursor, looks: &mut usize) -> Result<Option<Bytes>, RouteError> {
-        let places = &self.service.statistics.places;
+        let places = &self.service.common.places;
         let mut after = match places.of(&self.namespace, cursor) {
             _ if cursor.hash == 0 => return Ok(Some(cursor.row())),
             Some(Place::Behind(row)) => return Ok(Some(row)),

@@ -4,7 +4,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use dkc_core::ids::Namespace;
 
-use super::places::Places;
 use crate::slave::statistics::{Counters, add, counters};
 
 counters!(
@@ -21,8 +20,6 @@ counters!(
 #[derive(Default)]
 pub struct Statistics {
     pub commands: CommandCounters,
-    /// A reset leaves it.
-    pub places: Places,
 }
 
 impl Counters for Statistics {

@@ -3,14 +3,17 @@
 //!
 //! *Invariant:* nothing of a transaction is applied before `EXEC`, and then all of it or nothing.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dkc_core::kv::operation::OPERATIONS_MAX;
+use dkc_core::kv::channels::Message;
+use dkc_core::kv::operation::{Act, OPERATIONS_MAX};
 use dkc_core::kv::{Command, Key, Operation, Operations, Value, Write};
 use dkc_core::resp;
 
 use super::{Alone, Resp, as_command, known};
+use crate::clock;
 use crate::slave::memory::Share;
 use crate::slave::output::Output;
 use crate::slave::protocol::Parsed;
@@ -24,6 +27,8 @@ pub(super) struct Transaction {
     is_spoiled: bool,
     queue: Vec<Queued>,
     queued_bytes: usize,
+    /// The digests of those whose source is in the queue.
+    scripts: HashSet<Bytes>,
     pub watched: Vec<(Bytes, u64)>,
 }
 
@@ -31,6 +36,15 @@ pub(super) struct Transaction {
 enum Queued {
     Known(Value),
     Operation(Operation),
+    Matching {
+        operation: Operation,
+        pattern: Bytes,
+        in_pairs: bool,
+    },
+    /// Published once the rest is done: without a tag, a namespace's channels have a slot of their own.
+    Message(Message),
+    /// Answered by the slave, whatever the data is.
+    Time,
 }
 
 impl Transaction {
@@ -63,6 +77,22 @@ impl Resp {
                 self.transaction = Transaction::default();
                 return known(Value::OKAY);
             }
+            resp::Request::Operation(Operation { act: Act::Publish(message), .. })
+                if self.namespace.tag().is_none() =>
+            {
+                Queued::Message(message)
+            }
+            resp::Request::Matching { operation, pattern, in_pairs } => {
+                Queued::Matching { operation, pattern, in_pairs }
+            }
+            resp::Request::Script { script, is_by_digest } => self
+                .script_operation(script, is_by_digest)
+                .map_or_else(|why| Queued::Known(Value::error(why)), Queued::Operation),
+            resp::Request::Connection(command) if command.name == "time" => Queued::Time,
+            // At once, for the calls that are queued behind it.
+            resp::Request::Connection(command) if command.name == "script|load" => {
+                Queued::Known(self.service.common.scripts.answer(&command).unwrap_or_else(Value::error))
+            }
             resp::Request::Operation(operation) => Queued::Operation(operation),
             resp::Request::Blocking(blocking) => Queued::Operation(blocking.operation),
             resp::Request::Known(value) => Queued::Known(value),
@@ -76,15 +106,21 @@ impl Resp {
         super::error(why)
     }
 
-    fn queue(&mut self, queued: Queued) -> Parsed<Resp> {
+    fn queue(&mut self, mut queued: Queued) -> Parsed<Resp> {
         if self.transaction.is_full() {
             return self.refused(format!("ERR a transaction queues at most {QUEUE_MAX_BYTES} bytes"));
         }
-        if let Queued::Operation(operation) = &queued {
-            let before = self.transaction.queue.iter().find_map(|queued| match queued {
-                Queued::Operation(operation) => Some(&operation.key),
-                Queued::Known(_) => None,
-            });
+        match &mut queued {
+            Queued::Message(message) => self.transaction.queued_bytes += message.size_bytes(),
+            Queued::Operation(Operation { act: Act::Script(script), .. })
+                if !self.transaction.scripts.insert(script.digest.clone()) =>
+            {
+                script.source.clear()
+            }
+            _ => {}
+        }
+        if let Some(operation) = queued.operation() {
+            let before = self.transaction.queue.iter().find_map(Queued::operation).map(|first| &first.key);
             let watched = self.transaction.watched.first().map(|(key, _)| key);
             if !self.is_in_one_slot(watched.into_iter().chain(before).chain(operation.keys())) {
                 return self.refused(self.cross_slot());
@@ -102,12 +138,13 @@ impl Resp {
             let why = "EXECABORT Transaction discarded because of previous errors.";
             return resp::write_error(output.buffer(), why);
         }
-        let operations: Vec<Operation> = transaction.queue.iter().filter_map(Queued::operation).collect();
+        let operations: Vec<Operation> =
+            transaction.queue.iter().filter_map(Queued::operation).cloned().collect();
         // A transaction without commands still checks the watched keys.
         let key = operations.first().map(|operation| &operation.key);
         let key = key.or_else(|| transaction.watched.first().map(|(key, _)| key)).cloned();
         let Some(key) = key else {
-            return self.write(&answers(transaction.queue, Vec::new()), output);
+            return self.write(&self.answers(transaction.queue, Vec::new(), share).await, output);
         };
         let all = Operations {
             key: Key { namespace: self.namespace.clone(), bytes: key },
@@ -116,10 +153,31 @@ impl Resp {
         };
         let outcome = self.carry_out_bounded(command_of(all), share).await;
         match super::answer::value_of(outcome) {
-            Ok(Value::Array(values)) => self.write(&answers(transaction.queue, values), output),
+            Ok(Value::Array(values)) => {
+                self.write(&self.answers(transaction.queue, values, share).await, output)
+            }
             Ok(other) => self.write(&other, output),
             Err(error) => self.fail(&error, output),
         }
+    }
+
+    /// Known and received replies, in command order.
+    async fn answers(&self, queue: Vec<Queued>, values: Vec<Value>, share: &Arc<Share>) -> Value {
+        let (mut values, mut answers) = (values.into_iter(), Vec::with_capacity(queue.len()));
+        let mut received = || values.next().unwrap_or(Value::Nil);
+        for queued in queue {
+            answers.push(match queued {
+                Queued::Known(value) => value,
+                Queued::Time => resp::time(clock::now_ms()),
+                Queued::Message(message) => self.publish_afterwards(message, share).await,
+                Queued::Matching { pattern, in_pairs, .. } => resp::matching(received(), &pattern, in_pairs),
+                Queued::Operation(Operation { act: Act::Script(_), .. }) => {
+                    self.end_script(received(), share).await
+                }
+                Queued::Operation(_) => received(),
+            });
+        }
+        Value::Array(answers)
     }
 }
 
@@ -132,20 +190,10 @@ fn command_of(operations: Operations) -> Command {
 }
 
 impl Queued {
-    fn operation(&self) -> Option<Operation> {
+    fn operation(&self) -> Option<&Operation> {
         match self {
-            Queued::Operation(operation) => Some(operation.clone()),
-            Queued::Known(_) => None,
+            Queued::Operation(operation) | Queued::Matching { operation, .. } => Some(operation),
+            _ => None,
         }
     }
-}
-
-/// Known and received replies, in command order.
-fn answers(queue: Vec<Queued>, values: Vec<Value>) -> Value {
-    let mut values = values.into_iter();
-    let each = queue.into_iter().map(|queued| match queued {
-        Queued::Known(value) => value,
-        Queued::Operation(_) => values.next().unwrap_or(Value::Nil),
-    });
-    Value::Array(each.collect())
 }

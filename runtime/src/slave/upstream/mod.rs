@@ -431,6 +431,8 @@ impl Upstream {
                 let expires_at_ms = u64::try_from(*until_ms).ok();
                 Some((*version as u64, Some(Held { content, flags: 0, expires_at_ms })))
             }
+            // A stream has no dump: the upstream does without the key.
+            [Value::Integer(version), _, Value::Error(_)] => Some((*version as u64, None)),
             // Deleted meanwhile.
             [_, _, Value::Nil] => Some((0, None)),
             _ => None,

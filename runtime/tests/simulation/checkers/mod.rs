@@ -14,7 +14,9 @@ mod m3;
 mod m4;
 mod m5;
 mod m6;
+mod p1;
 mod q1;
+mod s1;
 mod t1;
 mod t2;
 mod x1;
@@ -24,7 +26,7 @@ use dkc_history::{Kind, Report};
 
 type Check = fn(&Record, &Report) -> Vec<String>;
 
-const CHECKS: [(&str, Check); 18] = [
+const CHECKS: [(&str, Check); 20] = [
     ("D1", d1::check),
     ("D4", d4::check),
     ("D5", d5::check),
@@ -39,7 +41,9 @@ const CHECKS: [(&str, Check); 18] = [
     ("M4", m4::check),
     ("M5", m5::check),
     ("M6", m6::check),
+    ("P1", p1::check),
     ("Q1", q1::check),
+    ("S1", s1::check),
     ("T1", t1::check),
     ("T2", t2::check),
     ("X1", x1::check),

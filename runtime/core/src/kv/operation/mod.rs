@@ -1,4 +1,4 @@
-//! What an operation on a string, a key, a list, a hash, a set or a sorted set is. The words are those of Redis's command
+//! What an operation on a string, a key, a list, a hash, a set, a sorted set or a stream is. The words are those of Redis's command
 //! reference; one command of an application is one operation, and one log entry carries it out.
 //!
 //! Written with postcard: variants and fields are only ever added at the end of their lists.
@@ -6,21 +6,26 @@
 mod hash;
 mod key;
 mod list;
+mod script;
 mod set;
 mod sorted_set;
+pub mod stream;
 mod string;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
-use super::reader::{BadBytes, Reader};
+use super::channels::Message;
+use super::reader::{BadBytes, Reader, pack};
 use super::{KEY_MAX_BYTES, Key, OverLimit};
 
 pub use hash::HashAct;
 pub use key::{Content, ExpireCondition, KeyAct};
 pub use list::{End, ListAct};
+pub use script::{Effects, Script};
 pub use set::SetAct;
 pub use sorted_set::{AddHow, Aggregate, LexBound, Merge, Part, ScoreBound, SortedSetAct, Which};
+pub use stream::StreamAct;
 pub use string::{BitField, BitFieldAct, BitOperator, Overflow, SetAnswer, StringAct};
 
 /// Operations of one command or of one transaction.
@@ -61,6 +66,12 @@ pub enum Act {
     Set(SetAct),
     /// Sorted sets.
     SortedSet(SortedSetAct),
+    /// Streams.
+    Stream(StreamAct),
+    /// `PUBLISH` and `SPUBLISH`, on the key `channels::KEY`.
+    Publish(Message),
+    /// Run by the leader and never in a log, which has its `Effects`.
+    Script(Box<Script>),
 }
 
 /// Where a key must be or must not be for a write to happen.
@@ -102,6 +113,8 @@ impl Act {
             Act::Hash(act) => act.is_write(),
             Act::Set(act) => act.is_write(),
             Act::SortedSet(act) => act.is_write(),
+            Act::Stream(act) => act.is_write(),
+            Act::Publish(_) | Act::Script(_) => true,
         }
     }
 }
@@ -111,6 +124,12 @@ impl Operation {
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let (one, many, pairs): (Option<&Bytes>, &[Bytes], &[(Bytes, Bytes)]) = match &self.act {
             Act::String(StringAct::GetMany { others })
+            | Act::Stream(
+                StreamAct::Read { others, .. }
+                | StreamAct::ReadGroup { others, .. }
+                | StreamAct::HasUndelivered { others, .. }
+                | StreamAct::LastIds { others },
+            )
             | Act::Key(KeyAct::Exists { others } | KeyAct::Delete { others })
             | Act::List(ListAct::PopFirst { others, .. } | ListAct::PopOne { others, .. })
             | Act::Set(SetAct::Combine { others, .. } | SetAct::IntersectionLength { others, .. })
@@ -133,6 +152,7 @@ impl Operation {
             | Act::List(ListAct::Move { to, .. })
             | Act::Set(SetAct::Move { to, .. }) => (Some(to), &[], &[]),
             Act::SortedSet(SortedSetAct::RangeInto { source, .. }) => (Some(source), &[], &[]),
+            Act::Script(script) => (None, script.keys.get(1..).unwrap_or_default(), &[]),
             _ => (None, &[], &[]),
         };
         std::iter::once(&self.key).chain(one).chain(many).chain(pairs.iter().map(|(key, _)| key))
@@ -151,6 +171,11 @@ impl Operations {
         self.all.iter().any(|operation| operation.act.is_write())
     }
 
+    /// Whether one of them is such an act.
+    pub fn has(&self, is_such: impl Fn(&Act) -> bool) -> bool {
+        self.all.iter().any(|operation| is_such(&operation.act))
+    }
+
     /// About as many bytes as it takes in a log entry.
     pub fn payload_bytes(&self) -> usize {
         // What is counted here is what would be written.
@@ -167,8 +192,7 @@ impl Operations {
 
     /// u32 length, then postcard.
     pub fn encode(&self, out: &mut BytesMut) {
-        // Cannot fail: it is written to memory and has no type that postcard lacks.
-        let bytes = postcard::to_stdvec(self).unwrap_or_default();
+        let bytes = pack(self);
         out.put_u32(bytes.len() as u32);
         out.put_slice(&bytes);
     }

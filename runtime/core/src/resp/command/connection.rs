@@ -57,6 +57,11 @@ pub fn request(words: &mut Words<'_>) -> Result<Request, Refused> {
     })
 }
 
+/// The answer of `TIME`.
+pub fn time(now_ms: u64) -> Value {
+    Value::texts([(now_ms / 1000).to_string().into(), (now_ms % 1000 * 1000).to_string().into()])
+}
+
 fn with_subcommand(words: &mut Words<'_>) -> Result<Request, Refused> {
     let name = subcommands::subcommand(words.name, words.all)?;
     words.next()?;
@@ -94,7 +99,7 @@ fn keys(words: &[Bytes]) -> Result<Vec<Bytes>, Refused> {
     let command = std::str::from_utf8(&name).ok().and_then(table::find);
     let command = command.ok_or("ERR Invalid command specified")?;
     // Checked first: a `COMMAND GETKEYS` may hold thousands of itself.
-    if matches!(command.group, "connection" | "server") {
+    if matches!(command.group, "connection" | "server" | "pubsub") {
         return Err(NONE);
     }
     if !has_arity(command.arity, words) {
@@ -105,6 +110,7 @@ fn keys(words: &[Bytes]) -> Result<Vec<Bytes>, Refused> {
         Request::Operation(operation) | Request::Matching { operation, .. } => Ok(keys_of(&operation)),
         Request::Blocking(blocking) => Ok(keys_of(&blocking.operation)),
         Request::Watch { keys } => Ok(keys),
+        Request::Script { script, .. } => Ok(script.keys),
         _ => Err(NONE),
     }
 }

@@ -1,12 +1,15 @@
 //! Words to operations. A command that cannot be understood is refused here, in Redis's words, before it goes anywhere.
 
+mod channels;
 mod connection;
 mod hashes;
 mod keys;
 mod lists;
+mod scripts;
 mod sets;
 mod sorted_sets;
 mod split;
+mod streams;
 mod strings;
 mod subcommands;
 mod words;
@@ -15,11 +18,14 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
+use super::glob::matches;
 use super::table::{self, CommandInfo};
-use crate::kv::operation::{Act, Operation};
+use crate::kv::channels::Question;
+use crate::kv::operation::{Act, Operation, Script};
 use crate::kv::{Score, Value};
 
-pub use connection::{ConnectionCommand, Replies};
+pub use channels::Subscription;
+pub use connection::{ConnectionCommand, Replies, time};
 pub use split::{Gather, gathered};
 use words::Words;
 
@@ -85,6 +91,17 @@ pub enum Request {
     Replies(Replies),
     /// Answered by the slave from what it knows of the connection and of itself.
     Connection(ConnectionCommand),
+    /// `EVAL` and its like. The slave fills in the digest, or the source.
+    Script {
+        /// As far as the command says it.
+        script: Box<Script>,
+        /// `EVALSHA`
+        is_by_digest: bool,
+    },
+    /// `SUBSCRIBE`, `UNSUBSCRIBE` and their like.
+    Subscription(Subscription),
+    /// `PUBSUB`
+    Channels(Question),
 }
 
 /// A pop that waits for an element.
@@ -114,14 +131,44 @@ pub struct Scan {
 /// What a command asks for. `seed` decides what is drawn by chance.
 pub fn request(words: &[Bytes], seed: u64) -> Result<Request, Refused> {
     let Some(name) = words.first() else { return Err("ERR unknown command".into()) };
-    let lower = name[..name.len().min(NAME_MAX_BYTES)].to_ascii_lowercase();
-    let Some(command) = std::str::from_utf8(&lower).ok().and_then(table::find) else {
+    let Some(command) = named(name) else {
         return Err(unknown(words));
     };
     if !has_arity(command.arity, words) {
         return Err(wrong_number(command.name));
     }
     understand(command, words, seed)
+}
+
+/// The seed of the next command, without a system call.
+pub fn next_seed(seed: u64) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(&seed.to_be_bytes())
+}
+
+/// `request` for a call of a script, where Redis has other words for two mistakes.
+pub fn request_of_script(words: &[Bytes], seed: u64) -> Result<Request, Refused> {
+    let command = words.first().and_then(named).ok_or("ERR Unknown Redis command called from script")?;
+    if !has_arity(command.arity, words) {
+        return Err("ERR Wrong number of args calling Redis command from script".into());
+    }
+    understand(command, words, seed)
+}
+
+fn named(name: &Bytes) -> Option<&'static CommandInfo> {
+    let lower = name[..name.len().min(NAME_MAX_BYTES)].to_ascii_lowercase();
+    std::str::from_utf8(&lower).ok().and_then(table::find)
+}
+
+/// The answer to `Request::Matching`, from that of its operation.
+pub fn matching(mut page: Value, pattern: &[u8], in_pairs: bool) -> Value {
+    if let Value::Array(parts) = &mut page
+        && let Some(Value::Array(elements)) = parts.get_mut(1)
+    {
+        let is_wanted =
+            |element: &&[Value]| matches!(&element[0], Value::Text(name) if matches(pattern, name));
+        *elements = elements.chunks(1 + usize::from(in_pairs)).filter(is_wanted).flatten().cloned().collect();
+    }
+    page
 }
 
 /// `arity` as in the table of commands.
@@ -141,6 +188,9 @@ fn understand(command: &CommandInfo, words: &[Bytes], seed: u64) -> Result<Reque
         "list" => lists::request(&mut words),
         "hash" => hashes::request(&mut words),
         "set" => sets::request(&mut words),
+        "stream" => streams::request(&mut words),
+        "pubsub" => channels::request(&mut words),
+        "scripting" => scripts::request(&mut words),
         _ => sorted_sets::request(&mut words),
     }
 }

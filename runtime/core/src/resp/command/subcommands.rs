@@ -1,4 +1,4 @@
-//! The subcommands of `CLIENT`, `COMMAND`, `CONFIG` and `SLOWLOG`: one table for the check of argument counts and for `HELP`, in Redis's words.
+//! The subcommands of `CLIENT`, `CONFIG` and their like: one table for the check of argument counts and for `HELP`, in Redis's words.
 
 use bytes::Bytes;
 
@@ -69,6 +69,47 @@ const SUBCOMMANDS: &[Subcommand] = &[
     of("slowlog|len", 2, &["LEN", "    Return the length of the slowlog."]),
     of("slowlog|reset", 2, &["RESET", "    Reset the slowlog."]),
     of("slowlog|help", 2, HELP),
+    of(
+        "script|exists",
+        -3,
+        &["EXISTS <sha1> [<sha1> ...]", "    Tell which of these scripts this slave knows."],
+    ),
+    of("script|flush", -2, &["FLUSH [ASYNC|SYNC]", "    Forget all scripts."]),
+    of("script|kill", 2, &["KILL", "    Not needed: a script is ended after script_timeout_ms."]),
+    of("script|load", 3, &["LOAD <script>", "    Remember a script for EVALSHA."]),
+    of("script|help", 2, HELP),
+    of("pubsub|channels", -2, &["CHANNELS [<pattern>]", "    List the channels that have subscribers."]),
+    of("pubsub|numpat", 2, &["NUMPAT", "    Count the patterns that have subscribers."]),
+    of("pubsub|numsub", -2, &["NUMSUB [<channel> ...]", "    Count the subscribers of channels."]),
+    of(
+        "pubsub|shardchannels",
+        -2,
+        &["SHARDCHANNELS [<pattern>]", "    List the shard channels that have subscribers."],
+    ),
+    of(
+        "pubsub|shardnumsub",
+        -2,
+        &["SHARDNUMSUB [<channel> ...]", "    Count the subscribers of shard channels."],
+    ),
+    of("pubsub|help", 2, HELP),
+    of(
+        "xgroup|create",
+        -5,
+        &["CREATE <key> <group> <id|$> [MKSTREAM] [ENTRIESREAD <n>]", "    Make a consumer group."],
+    ),
+    of("xgroup|createconsumer", 5, &["CREATECONSUMER <key> <group> <consumer>", "    Add a consumer."]),
+    of("xgroup|delconsumer", 5, &["DELCONSUMER <key> <group> <consumer>", "    Remove a consumer."]),
+    of("xgroup|destroy", 4, &["DESTROY <key> <group>", "    Remove a group."]),
+    of(
+        "xgroup|setid",
+        -5,
+        &["SETID <key> <group> <id|$> [ENTRIESREAD <n>]", "    Set how far a group has read."],
+    ),
+    of("xgroup|help", 2, HELP),
+    of("xinfo|consumers", 4, &["CONSUMERS <key> <group>", "    List the consumers of a group."]),
+    of("xinfo|groups", 3, &["GROUPS <key>", "    List the groups of a stream."]),
+    of("xinfo|stream", -3, &["STREAM <key> [FULL [COUNT <count>]]", "    Describe a stream."]),
+    of("xinfo|help", 2, HELP),
 ];
 
 const HELP: &[&str] = &["HELP", "    Prints this help."];
@@ -87,6 +128,12 @@ pub fn subcommand(name: &str, words: &[Bytes]) -> Result<&'static str, Refused> 
         true => Ok(found.name),
         false => Err(wrong_number(found.name)),
     }
+}
+
+/// To words that a subcommand does not take.
+pub fn bad_syntax(name: &str, words: &[Bytes]) -> Refused {
+    let (name, sub) = (name.to_ascii_uppercase(), String::from_utf8_lossy(&words[1]));
+    format!("ERR unknown subcommand or wrong number of arguments for '{sub}'. Try {name} HELP.").into()
 }
 
 /// What `HELP` of this command answers.

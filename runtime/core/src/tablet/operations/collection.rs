@@ -110,12 +110,14 @@ impl<R: Rows> View<'_, R> {
     fn elements_behind(&self, open: &Open, after: u64, count: u32) -> Ran<Option<Page>, R> {
         let count = (count as usize).clamp(SCAN_MIN, SCAN_MAX);
         let (mut found, mut is_more, mut is_behind) = (Vec::new(), false, after == 0);
+        let mut bytes = 0;
         self.each(open, ELEMENT, &[], &mut |name, value| {
             if !is_behind {
                 is_behind = cursor(name) == after;
                 return true;
             }
-            is_more = found.len() == count;
+            is_more = found.len() == count || bytes >= SCAN_BYTES;
+            bytes += name.len() + value.len();
             if !is_more {
                 found.push((Bytes::copy_from_slice(name), Bytes::copy_from_slice(value)));
             }
@@ -135,6 +137,8 @@ fn cursor(name: &[u8]) -> u64 {
 const SCAN_MIN: usize = 1000;
 /// Elements of one step of a scan.
 const SCAN_MAX: usize = 10_000;
+/// A step ends with the element that reaches this.
+const SCAN_BYTES: usize = 8 * 1024 * 1024;
 
 pub fn check_count<E>(elements: u64) -> Result<(), super::Stop<E>> {
     if elements > ELEMENTS_MAX as u64 { fault(Fault::TooManyElements) } else { Ok(()) }
@@ -187,10 +191,10 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(old)
     }
 
-    /// Writes the head of a collection that has changed. One without elements is none.
+    /// Writes the head of a collection that has changed. One without elements is none, unless it is a stream.
     pub fn close(&mut self, open: Open) {
         let Open { key_row, head, .. } = open;
-        if head.elements == 0 {
+        if head.elements == 0 && head.kind != CollectionKind::Stream {
             return self.remove_row(key_row);
         }
         let (flags, expires_at_ms) =

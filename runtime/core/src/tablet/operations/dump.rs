@@ -1,7 +1,7 @@
 //! All that a key holds, out of and into rows: `DUMP` and `RESTORE`.
 
 use super::collection::check_count;
-use super::{Ran, fault};
+use super::{Ran, fault, refuse};
 use crate::kv::operation::{AddHow, Content, End, HashAct, ListAct, SetAct, SortedSetAct};
 use crate::kv::{Expiry, Fault, Key, Score, Value, rdb};
 use crate::tablet::Rows;
@@ -9,17 +9,21 @@ use crate::tablet::apply::ApplyContext;
 use crate::tablet::head::CollectionKind;
 use crate::tablet::view::View;
 
+const NO_DUMP: &str = "ERR DUMP of a stream is not supported; use `dkc data export`";
+
 impl<R: Rows> View<'_, R> {
     pub(super) fn dump(&self, key: &Key) -> Ran<Value, R> {
         let key_row = self.find_row(key)?;
         let content = match (key_row.head(), key_row.live()) {
             (None, None) => return Ok(Value::Nil),
             (None, Some(record)) => Content::String(record.value.clone()),
+            (Some(head), _) if head.kind == CollectionKind::Stream => return refuse(NO_DUMP),
             (Some(head), _) => {
                 let Some(open) = self.open(key, head.kind)? else { return Ok(Value::Nil) };
                 let elements = self.elements(&open)?.into_iter();
                 match head.kind {
                     CollectionKind::List => Content::List(elements.map(|(_, element)| element).collect()),
+                    CollectionKind::Stream => return refuse(NO_DUMP),
                     CollectionKind::Hash => Content::Hash(elements.collect()),
                     CollectionKind::Set => Content::Set(elements.map(|(member, _)| member).collect()),
                     CollectionKind::SortedSet => {

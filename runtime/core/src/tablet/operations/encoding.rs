@@ -36,6 +36,7 @@ impl<R: Rows> View<'_, R> {
     fn encoding_of_collection(&self, key_row: &KeyRow, head: &Head) -> Ran<&'static str, R> {
         let (elements_max, small, large) = match head.kind {
             CollectionKind::List => return Ok("quicklist"),
+            CollectionKind::Stream => return Ok("stream"),
             CollectionKind::Hash => (HASH_LISTPACK_MAX_ELEMENTS, "listpack", "hashtable"),
             CollectionKind::SortedSet => (SORTED_SET_LISTPACK_MAX_ELEMENTS, "listpack", "skiplist"),
             CollectionKind::Set => (INTSET_MAX_ELEMENTS, "intset", "hashtable"),

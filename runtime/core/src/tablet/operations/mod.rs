@@ -15,6 +15,7 @@ mod set;
 mod sorted_merge;
 mod sorted_range;
 mod sorted_set;
+mod stream;
 mod string;
 #[cfg(test)]
 mod tests;
@@ -25,6 +26,7 @@ use super::apply::ApplyContext;
 use super::view::View;
 use super::{Changes, Rows, Tablet};
 use crate::ids::Namespace;
+use crate::kv::channels::Published;
 use crate::kv::operation::{Act, Operation, Operations};
 use crate::kv::{Fault, Key, Reply, Value};
 use crate::ring::slot_of;
@@ -37,6 +39,8 @@ pub const ANSWER_MAX_BYTES: usize = 32 * 1024 * 1024;
 /// Why an operation ends early.
 pub enum Stop<E> {
     Fault(Fault),
+    /// A fault in words of its own.
+    Refused(String),
     Rows(E),
 }
 
@@ -52,12 +56,17 @@ fn fault<T, E>(fault: Fault) -> Result<T, Stop<E>> {
     Err(Stop::Fault(fault))
 }
 
+fn refuse<T, E>(words: impl Into<String>) -> Result<T, Stop<E>> {
+    Err(Stop::Refused(words.into()))
+}
+
 /// A fault is an answer.
 fn answer<E>(ran: Result<Value, Stop<E>>) -> Result<Value, E> {
     match ran {
         Ok(value) if value.size_bytes() > ANSWER_MAX_BYTES => Ok(Value::Fault(Fault::AnswerTooLarge)),
         Ok(value) => Ok(value),
         Err(Stop::Fault(fault)) => Ok(Value::Fault(fault)),
+        Err(Stop::Refused(words)) => Ok(Value::error(words)),
         Err(Stop::Rows(error)) => Err(error),
     }
 }
@@ -71,14 +80,15 @@ pub fn read<R: Rows>(tablet: &Tablet, rows: &R, operations: &Operations) -> Resu
     }
     let namespace = &operations.key.namespace;
     let each = operations.all.iter().map(|operation| answer(view.operation(namespace, operation)));
-    Ok(reply(operations, each.collect::<Result<_, _>>()?))
+    Ok(Reply::Value(joined(operations, each.collect::<Result<_, _>>()?)))
 }
 
-fn reply(operations: &Operations, mut answers: Vec<Value>) -> Reply {
-    Reply::Value(match operations.watched {
+/// The answers of all operations as one.
+pub fn joined(operations: &Operations, mut answers: Vec<Value>) -> Value {
+    match operations.watched {
         Some(_) => Value::Array(answers),
         None => answers.pop().unwrap_or(Value::Nil),
-    })
+    }
 }
 
 /// Servers and slaves have checked this before sending; a tablet checks again.
@@ -96,27 +106,39 @@ fn key_of(namespace: &Namespace, bytes: &Bytes) -> Key {
 
 impl<R: Rows> ApplyContext<'_, R> {
     pub fn operations(&mut self, operations: &Operations) -> Result<Reply, R::Error> {
-        if !is_in_one_slot(operations) {
-            return Ok(Reply::Value(Value::Fault(Fault::CrossSlot)));
-        }
-        if operations.check_limits().is_err() {
-            return Ok(Reply::TooLarge);
-        }
-        let namespace = &operations.key.namespace;
-        for (key, version) in operations.watched.iter().flatten() {
-            if self.view().version(&key_of(namespace, key))? != *version {
-                return Ok(Reply::Value(Value::NilArray));
-            }
+        if let Some(refusal) = self.refusal(operations)? {
+            return Ok(refusal);
         }
         let mut answers = Vec::with_capacity(operations.all.len());
         for operation in &operations.all {
-            let ran = match operation.act.is_write() {
-                true => self.operation(namespace, operation),
-                false => self.view().operation(namespace, operation),
-            };
-            answers.push(answer(ran)?);
+            answers.push(self.answer(&operations.key.namespace, operation)?);
         }
-        Ok(reply(operations, answers))
+        Ok(Reply::Value(joined(operations, answers)))
+    }
+
+    /// Why none of them is carried out.
+    pub fn refusal(&self, operations: &Operations) -> Result<Option<Reply>, R::Error> {
+        if !is_in_one_slot(operations) {
+            return Ok(Some(Reply::Value(Value::Fault(Fault::CrossSlot))));
+        }
+        if operations.check_limits().is_err() {
+            return Ok(Some(Reply::TooLarge));
+        }
+        for (key, version) in operations.watched.iter().flatten() {
+            if self.view().version(&key_of(&operations.key.namespace, key))? != *version {
+                return Ok(Some(Reply::Value(Value::NilArray)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Carries out one operation.
+    pub fn answer(&mut self, namespace: &Namespace, operation: &Operation) -> Result<Value, R::Error> {
+        answer(if operation.act.is_write() {
+            self.operation(namespace, operation)
+        } else {
+            self.view().operation(namespace, operation)
+        })
     }
 
     fn operation(&mut self, namespace: &Namespace, operation: &Operation) -> Ran<Value, R> {
@@ -128,6 +150,17 @@ impl<R: Rows> ApplyContext<'_, R> {
             Act::Hash(act) => self.hash(&key, act),
             Act::Set(act) => self.set(&key, act),
             Act::SortedSet(act) => self.sorted_set(&key, act),
+            Act::Stream(act) => self.stream(&key, act),
+            Act::Publish(message) => {
+                let position = self.tablet.next_version();
+                self.tablet.published.push(Published {
+                    position,
+                    namespace: key.namespace,
+                    message: message.clone(),
+                });
+                Ok(Value::Integer(0))
+            }
+            Act::Script(_) => refuse("ERR scripts run at the leader only"),
         }
     }
 }
@@ -142,6 +175,10 @@ impl<R: Rows> View<'_, R> {
             Act::Hash(act) => self.hash(&key, act),
             Act::Set(act) => self.set(&key, act),
             Act::SortedSet(act) => self.sorted_set(&key, act),
+            Act::Stream(act) => self.stream(&key, act),
+            Act::Publish(_) | Act::Script(_) => {
+                unreachable!("an act that writes was taken for one that reads")
+            }
         }
     }
 }

@@ -68,8 +68,10 @@ fn aggregated(aggregate: Aggregate, one: f64, other: f64) -> f64 {
     match aggregate {
         Aggregate::Sum if (one + other).is_nan() => 0.0,
         Aggregate::Sum => one + other,
-        Aggregate::Min => one.min(other),
-        Aggregate::Max => one.max(other),
+        // Not `f64::min`: which of 0 and -0 that gives depends on the build (R1).
+        Aggregate::Min if other < one => other,
+        Aggregate::Max if other > one => other,
+        Aggregate::Min | Aggregate::Max => one,
     }
 }
 

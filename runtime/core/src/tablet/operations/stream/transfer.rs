@@ -1,0 +1,125 @@
+//! A whole stream with its groups, out of and into rows: for exports and backups.
+
+use bytes::Bytes;
+
+use super::rows::{CONSUMER, Consumer, GROUP, Group, Pending, REVERSED, STATE, State, check_name, id_of};
+use crate::kv::codec::pack;
+use crate::kv::operation::stream::{StreamId, StreamPage, StreamPart};
+use crate::kv::{Key, Value};
+use crate::tablet::Rows;
+use crate::tablet::apply::ApplyContext;
+use crate::tablet::operations::collection::ELEMENT;
+use crate::tablet::operations::{Ran, refuse};
+use crate::tablet::view::View;
+
+/// A page ends with the row that reaches this.
+const PAGE_BYTES: usize = 4 * 1024 * 1024;
+
+/// The group at the beginning of a row's name, and the rest.
+fn split_group(name: &[u8]) -> (Bytes, &[u8]) {
+    let split = name
+        .split_first_chunk()
+        .and_then(|(length, rest)| rest.split_at_checked(u16::from_be_bytes(*length).into()));
+    let (group, rest) = split.unwrap_or_default();
+    (Bytes::copy_from_slice(group), rest)
+}
+
+impl<R: Rows> View<'_, R> {
+    pub(super) fn export_stream(&self, key: &Key, from: &[u8]) -> Ran<Value, R> {
+        let Some(stream) = self.open_stream(key)? else { return Ok(Value::Nil) };
+        let mut prefix = stream.open.row(ELEMENT, &[]);
+        prefix.pop();
+        let (mut parts, mut next, mut bytes) = (Vec::new(), None, 0);
+        self.scan(&prefix, from, &mut |row, value| {
+            let Some((mark, name)) = row.split_first().filter(|(mark, _)| **mark != REVERSED) else {
+                return false;
+            };
+            if bytes >= PAGE_BYTES {
+                next = Some(Bytes::copy_from_slice(row));
+                return false;
+            }
+            bytes += row.len() + value.len();
+            parts.push(self.stream_part(*mark, name, value));
+            true
+        })?;
+        let page: StreamPage = (parts.into_iter().collect::<Ran<_, R>>()?, next);
+        Ok(Value::Text(pack(&page)))
+    }
+
+    fn stream_part(&self, mark: u8, name: &[u8], value: &[u8]) -> Ran<StreamPart<Bytes>, R> {
+        Ok(match mark {
+            ELEMENT => StreamPart::Entry { id: id_of(name), fields: self.decoded(value)? },
+            STATE => {
+                let State { last, added, deleted_max, .. } = self.decoded(value)?;
+                StreamPart::State { last, added, deleted_max }
+            }
+            GROUP => {
+                let Group { last, entries_read } = self.decoded(value)?;
+                StreamPart::Group { group: Bytes::copy_from_slice(name), last, entries_read }
+            }
+            CONSUMER => {
+                let (group, consumer) = split_group(name);
+                let Consumer { seen_ms, .. } = self.decoded(value)?;
+                StreamPart::Consumer { group, consumer: Bytes::copy_from_slice(consumer), seen_ms }
+            }
+            _ => {
+                let (group, id) = split_group(name);
+                let Pending { consumer, delivered_ms, deliveries } = self.decoded(value)?;
+                StreamPart::Pending { group, consumer, id: id_of(id), delivered_ms, deliveries }
+            }
+        })
+    }
+}
+
+impl<R: Rows> ApplyContext<'_, R> {
+    pub(super) fn import_stream(&mut self, key: &Key, parts: &[StreamPart<Bytes>]) -> Ran<Value, R> {
+        for part in parts {
+            match part {
+                StreamPart::Entry { id, fields }
+                    if *id == StreamId::MIN || fields.is_empty() || fields.len() % 2 == 1 =>
+                {
+                    return refuse(
+                        "ERR an entry of a stream has an id above 0-0, and names with their values",
+                    );
+                }
+                StreamPart::Entry { fields, .. } => self.check_entry(fields)?,
+                other => other.texts().into_iter().try_for_each(|name| check_name(name))?,
+            }
+        }
+        let mut stream = self.stream_or_new(key)?;
+        for part in parts {
+            if let StreamPart::Consumer { group, .. } | StreamPart::Pending { group, .. } = part
+                && self.view().row(&stream.open.row(GROUP, group))?.is_none()
+            {
+                self.put_group(&stream, group, Group::default());
+            }
+            match part.clone() {
+                StreamPart::Entry { id, fields } => self.put_entry(&mut stream, id, &fields)?,
+                StreamPart::State { last, added, deleted_max } => {
+                    stream.state = State {
+                        last: last.max(stream.state.last),
+                        added: added.max(stream.length()),
+                        deleted_max,
+                        ..stream.state
+                    };
+                }
+                StreamPart::Group { group, last, entries_read } => {
+                    self.put_group(&stream, &group, Group { last, entries_read })
+                }
+                StreamPart::Consumer { group, consumer, seen_ms } => {
+                    self.change_consumer(&stream, &group, &consumer, &|consumer| consumer.seen_ms = seen_ms)?
+                }
+                StreamPart::Pending { group, consumer, id, delivered_ms, deliveries } => {
+                    self.set_pending(
+                        &stream,
+                        &group,
+                        id,
+                        Some(Pending { consumer, delivered_ms, deliveries }),
+                    )?;
+                }
+            }
+        }
+        self.close_stream(stream);
+        Ok(Value::OKAY)
+    }
+}

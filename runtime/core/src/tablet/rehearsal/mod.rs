@@ -1,0 +1,184 @@
+//! Scripts and messages need what only the leader has: an interpreter, and the number of subscribers. So the leader rehearses their batch on
+//! its applied state, and proposes what each of them wrote and answered (`Effects`). No replica runs Lua, and replicas of different
+//! releases stay the same whatever a script does with time or chance.
+//!
+//! *Invariant (S1):* effects are applied to the very state that they were rehearsed on, or not at all: they name their index in the log.
+//! *Invariant:* a rehearsal changes nothing. A script that is ended leaves no effects, nor does the transaction around it.
+
+mod calls;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::apply::ApplyContext;
+use super::operations::{ANSWER_MAX_BYTES, joined};
+use super::sessions::{KEPT_VALUE_MAX_BYTES, Verdict};
+use super::{Batch, Changes, Item, Outcome, Rows, Tablet};
+use crate::ids::Namespace;
+use crate::kv::channels::Message;
+use crate::kv::operation::{Act, Script};
+use crate::kv::{Effects, Fault, Key, Operation, Operations, Reply, Value, Write};
+use crate::mutant::{self, Mutant};
+use calls::Calls;
+
+/// Why a script was ended, as its client is told. The script cannot catch it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Ended(pub String);
+
+impl Ended {
+    /// `why` completes "the script …".
+    pub fn because(why: impl std::fmt::Display) -> Ended {
+        Ended(format!("ERR the script {why}; it was ended and has changed nothing"))
+    }
+}
+
+/// What a script can ask of its tablet.
+pub trait Host {
+    /// `redis.call`. An error of the command is a value.
+    fn call(&mut self, words: &[Bytes]) -> Result<Value, Ended>;
+    /// The script says of itself that it only reads.
+    fn forbid_writes(&mut self);
+}
+
+/// What the leader brings to a rehearsal.
+pub trait Leader {
+    /// Runs a script to its end.
+    fn run(&self, namespace: &Namespace, script: &Script, host: &mut dyn Host) -> Result<Value, Ended>;
+    /// How many clients get a message.
+    fn receivers(&self, namespace: &Namespace, message: &Message) -> u64;
+    /// Whether the entry takes one more item, behind these that it has.
+    fn takes_more(&self, items: &[Item]) -> bool;
+}
+
+/// A batch that can be proposed.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Rehearsed {
+    /// The place of its first item in the batch that was rehearsed.
+    pub first: usize,
+    /// The items from there on, perhaps not all.
+    pub batch: Batch,
+    /// For each of them, an answer that is too large for the log. It counts once the entry is applied.
+    pub large_answers: Vec<Option<Value>>,
+}
+
+/// A copy of what a tablet has in memory, to rehearse one batch on.
+pub struct Rehearsal {
+    tablet: Tablet,
+    index: u64,
+}
+
+impl Batch {
+    /// Whether the entry with this index changes nothing, because it was rehearsed for another (S1).
+    pub fn is_void_at(&self, index: u64) -> bool {
+        let is_misplaced =
+            |item: &Item| matches!(&item.write, Write::Effects(effects) if effects.index != index);
+        self.items.iter().any(is_misplaced) && !mutant::is_active(Mutant::EffectsAtAnyIndex)
+    }
+}
+
+impl Item {
+    /// The same item as what it came to.
+    pub fn with_effects(&self, index: u64, key: &Key, all: Vec<Operation>, answer: Option<Value>) -> Item {
+        let operations = Operations { key: key.clone(), watched: None, all };
+        Item { write: Write::Effects(Box::new(Effects { index, operations, answer })), ..*self }
+    }
+}
+
+impl Rehearsal {
+    /// `index`: that of the entry behind the last one which the tablet has applied.
+    pub fn new(tablet: &Tablet, batch: &Batch, index: u64) -> Rehearsal {
+        let tablet = Tablet {
+            slots: tablet.slots.clone(),
+            namespaces: tablet.namespaces.clone(),
+            sessions: tablet.sessions.copy_for(&batch.items),
+            sweep_from: None,
+            recount: None,
+            published: Vec::new(),
+            ..*tablet
+        };
+        Rehearsal { tablet, index }
+    }
+
+    /// The rows are those of the tablet when it was copied.
+    pub fn run<R: Rows>(
+        mut self,
+        rows: &R,
+        batch: &Batch,
+        leader: &dyn Leader,
+    ) -> Result<Rehearsed, R::Error> {
+        let own = self.tablet.own(rows);
+        let mut context = ApplyContext { tablet: &mut self.tablet, rows: &own, changes: Changes::new() };
+        context.move_clock(batch.now_ms);
+        context.begin_due_flushes();
+        let (mut items, mut large_answers, mut large_bytes) = (Vec::new(), Vec::new(), 0);
+        for (place, item) in batch.items.iter().enumerate() {
+            if large_bytes > ANSWER_MAX_BYTES || !leader.takes_more(&items) {
+                break;
+            }
+            large_answers.push(None);
+            let operations = match &item.write {
+                Write::Operations(operations) if item.write.needs_rehearsal() => operations,
+                _ => {
+                    if !mutant::is_active(Mutant::RehearsalSkipsWrites) {
+                        context.item(item)?;
+                    }
+                    items.push(item.clone());
+                    continue;
+                }
+            };
+            let effects = |all, answer| item.with_effects(self.index, &operations.key, all, answer);
+            if context.admit(item) != Verdict::Apply {
+                items.push(effects(Vec::new(), None));
+                continue;
+            }
+            context.tablet.sessions.keep(item, &Outcome::Unknown);
+            match rehearse(&mut context, operations, leader)? {
+                Ok((written, answer)) if answer.size_bytes() > KEPT_VALUE_MAX_BYTES => {
+                    large_bytes += answer.size_bytes();
+                    large_answers[place] = Some(answer);
+                    items.push(effects(written, None));
+                }
+                Ok((written, answer)) => items.push(effects(written, Some(answer))),
+                // What it has done to the copy must not be seen by the next one.
+                Err(Ended(why)) => {
+                    items.push(effects(Vec::new(), Some(Value::error(why))));
+                    break;
+                }
+            }
+        }
+        Ok(Rehearsed { first: 0, batch: Batch { items, ..*batch }, large_answers })
+    }
+}
+
+/// The operations that wrote, and the answer.
+type Performed = Result<(Vec<Operation>, Value), Ended>;
+
+fn rehearse<R: Rows>(
+    context: &mut ApplyContext<'_, R>,
+    operations: &Operations,
+    leader: &dyn Leader,
+) -> Result<Performed, R::Error> {
+    if let Some(refusal) = context.refusal(operations)? {
+        let answer = if let Reply::Value(value) = refusal { value } else { Value::Fault(Fault::TooLarge) };
+        return Ok(Ok((Vec::new(), answer)));
+    }
+    let mut calls = Calls::new(context, &operations.key, leader);
+    let (mut bytes, mut sources) = (0, BTreeMap::new());
+    let answers = operations.all.iter().map(|operation| {
+        let answer = match &operation.act {
+            Act::Script(script) => {
+                let source = sources.entry(&script.digest).or_insert(&script.source);
+                calls.script(&Script { source: (*source).clone(), ..(**script).clone() })?
+            }
+            _ => calls.operation(operation.clone())?,
+        };
+        bytes += answer.size_bytes();
+        if bytes > ANSWER_MAX_BYTES { Err(Ended::because("has too large an answer")) } else { Ok(answer) }
+    });
+    let answers: Result<Vec<Value>, Ended> = answers.collect();
+    let written = calls.written()?;
+    Ok(answers.map(|answers| (written, joined(operations, answers))))
+}

@@ -1,0 +1,203 @@
+//! `cjson` with its default settings. Not serde_json: strings are any bytes here, and applications compare what is written, byte for byte.
+
+use dkc_core::kv::decimal::float_text;
+use mlua::{Lua, Result, Table, Value};
+
+use crate::arguments::{Arguments, DEPTH_MAX, Native, check_size, fail, number_of, shape};
+
+pub const NATIVES: &[(&str, Native)] = &[("encode", encode), ("decode", decode)];
+
+const DIGITS: i32 = 14;
+/// A longer array is refused if more than half of it are holes.
+const SPARSE_SAFE: usize = 10;
+/// Bytes, and the letters that stand for them behind a backslash.
+const ESCAPES: [(u8, u8); 8] = [
+    (b'"', b'"'),
+    (b'\\', b'\\'),
+    (b'/', b'/'),
+    (8, b'b'),
+    (12, b'f'),
+    (b'\n', b'n'),
+    (b'\r', b'r'),
+    (b'\t', b't'),
+];
+
+fn encode(lua: &Lua, all: &Arguments) -> Result<Value> {
+    let mut out = Vec::new();
+    put(&all.value(1)?, 1, &mut out)?;
+    lua.create_string(out).map(Value::String)
+}
+
+fn put(value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<()> {
+    match (value, number_of(value)) {
+        (_, Some(number)) if number.is_finite() => out.extend(float_text(number, DIGITS).bytes()),
+        (_, Some(_)) => return fail("Cannot serialise number: must not be NaN or Inf"),
+        (Value::Nil | Value::LightUserData(_), _) => out.extend(b"null"),
+        (Value::Boolean(is), _) => out.extend(is.to_string().bytes()),
+        (Value::String(text), _) => put_text(&text.as_bytes(), out)?,
+        (Value::Table(_), _) if depth > DEPTH_MAX => {
+            return fail(format_args!("Cannot serialise, excessive nesting ({depth})"));
+        }
+        (Value::Table(table), _) => put_table(table, depth + 1, out)?,
+        _ => return fail(format_args!("Cannot serialise {}: type not supported", value.type_name())),
+    }
+    check_size(out.len())
+}
+
+fn put_table(table: &Table, depth: usize, out: &mut Vec<u8>) -> Result<()> {
+    if let (count, Some(length @ 1..)) = shape(table)? {
+        if length > SPARSE_SAFE.max(2 * count) {
+            return fail("Cannot serialise table: excessively sparse array");
+        }
+        for index in 1..=length {
+            out.push(if index == 1 { b'[' } else { b',' });
+            put(&table.raw_get(index)?, depth, out)?;
+        }
+        out.push(b']');
+        return Ok(());
+    }
+    out.push(b'{');
+    table.for_each(|name: Value, value: Value| {
+        match (&name, number_of(&name)) {
+            (Value::String(name), _) => put_text(&name.as_bytes(), out)?,
+            (_, Some(number)) => put_text(float_text(number, DIGITS).as_bytes(), out)?,
+            _ => {
+                return fail(format_args!(
+                    "Cannot serialise {}: table key must be a number or string",
+                    name.type_name()
+                ));
+            }
+        }
+        out.push(b':');
+        put(&value, depth, out)?;
+        out.push(b',');
+        Ok(())
+    })?;
+    out.pop_if(|last| *last == b',');
+    out.push(b'}');
+    Ok(())
+}
+
+fn put_text(text: &[u8], out: &mut Vec<u8>) -> Result<()> {
+    out.push(b'"');
+    for &byte in text {
+        if !matches!(byte, ..b' ' | 0x7f | b'"' | b'\\' | b'/') {
+            out.push(byte);
+            continue;
+        }
+        match ESCAPES.iter().find(|(escaped, _)| *escaped == byte) {
+            Some((_, letter)) => out.extend([b'\\', *letter]),
+            None => out.extend(format!("\\u{byte:04x}").bytes()),
+        }
+        check_size(out.len())?;
+    }
+    out.push(b'"');
+    Ok(())
+}
+
+fn decode(lua: &Lua, all: &Arguments) -> Result<Value> {
+    let text = all.text(1)?;
+    let text = text.as_bytes();
+    let mut parser = Parser { lua, rest: &text, length: text.len() };
+    let value = parser.value(1)?;
+    if parser.rest.trim_ascii().is_empty() { Ok(value) } else { parser.expected("the end") }
+}
+
+struct Parser<'a> {
+    lua: &'a Lua,
+    rest: &'a [u8],
+    length: usize,
+}
+
+impl Parser<'_> {
+    fn expected<T>(&self, what: &str) -> Result<T> {
+        fail(format_args!(
+            "Expected {what} but found invalid token at character {}",
+            self.length - self.rest.len() + 1
+        ))
+    }
+
+    fn takes(&mut self, word: &str) -> bool {
+        self.rest = self.rest.trim_ascii_start();
+        self.rest.strip_prefix(word.as_bytes()).map(|rest| self.rest = rest).is_some()
+    }
+
+    fn value(&mut self, depth: usize) -> Result<Value> {
+        if self.takes("\"") {
+            return self.text();
+        }
+        for (begin, end) in [("[", "]"), ("{", "}")] {
+            if self.takes(begin) {
+                return self.table(end, depth).map(Value::Table);
+            }
+        }
+        for (word, value) in
+            [("null", Value::NULL), ("true", Value::Boolean(true)), ("false", Value::Boolean(false))]
+        {
+            if self.takes(word) {
+                return Ok(value);
+            }
+        }
+        let length =
+            self.rest.iter().take_while(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(byte)).count();
+        let (digits, rest) = self.rest.split_at(length);
+        let Ok(number) = String::from_utf8_lossy(digits).parse() else { return self.expected("value") };
+        self.rest = rest;
+        Ok(Value::Number(number))
+    }
+
+    fn table(&mut self, end: &str, depth: usize) -> Result<Table> {
+        if depth > DEPTH_MAX {
+            return fail(format_args!("Found too many nested data structures ({depth})"));
+        }
+        let (table, mut count) = (self.lua.create_table()?, 0);
+        while !self.takes(end) {
+            if count > 0 && !self.takes(",") {
+                return self.expected("comma or end");
+            }
+            count += 1;
+            let name = if end == "]" { Value::Integer(count) } else { self.name()? };
+            table.raw_set(name, self.value(depth + 1)?)?;
+        }
+        Ok(table)
+    }
+
+    fn name(&mut self) -> Result<Value> {
+        if !self.takes("\"") {
+            return self.expected("object key string");
+        }
+        let name = self.text()?;
+        if self.takes(":") { Ok(name) } else { self.expected("colon") }
+    }
+
+    fn text(&mut self) -> Result<Value> {
+        let mut text = Vec::new();
+        loop {
+            match self.rest.split_off_first() {
+                Some(b'"') => return self.lua.create_string(text).map(Value::String),
+                Some(b'\\') => match self.escaped() {
+                    Some(letter) => text.extend(letter.encode_utf8(&mut [0; 4]).bytes()),
+                    None => return self.expected("escape code"),
+                },
+                Some(byte) => text.push(*byte),
+                None => return self.expected("end of string"),
+            }
+        }
+    }
+
+    fn escaped(&mut self) -> Option<char> {
+        let letter = *self.rest.split_off_first()?;
+        if letter != b'u' {
+            return ESCAPES.iter().find(|(_, known)| *known == letter).map(|(byte, _)| char::from(*byte));
+        }
+        let first = self.unit()?;
+        char::from_u32(first.into()).or_else(|| {
+            self.rest = self.rest.strip_prefix(b"\\u")?;
+            char::decode_utf16([first, self.unit()?]).next()?.ok()
+        })
+    }
+
+    fn unit(&mut self) -> Option<u16> {
+        u16::from_str_radix(std::str::from_utf8(self.rest.split_off(..4)?).ok()?, 16).ok()
+    }
+}

@@ -1,0 +1,243 @@
+//! Runs scripts as Redis 7.0 does: Lua 5.1 with `redis`, `cjson`, `cmsgpack`, `struct` and `bit`. What a script's commands do is its
+//! `Host`'s matter.
+//!
+//! *Invariant:* a script reaches no file, loads no code, and cannot catch its own end.
+//! *Invariant:* Rust holds a bounded number of Lua's values at once, because mlua panics at 8,000: lists cross as tables.
+
+mod arguments;
+mod bit;
+mod json;
+mod msgpack;
+mod packing;
+#[cfg(test)]
+mod tests;
+mod values;
+
+use std::cell::RefCell;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use dkc_core::kv::Value;
+use dkc_core::kv::operation::Script;
+use dkc_core::tablet::rehearsal::{Ended, Host};
+use mlua::chunk::ChunkMode;
+use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, VmState};
+
+use arguments::{Arguments, Native};
+
+/// The stack of a thread that runs scripts: Lua nests 200 calls of C with a buffer each, and patterns and JSON nest on top.
+pub const STACK_BYTES: usize = 8 * 1024 * 1024;
+/// Of one interpreter, garbage included.
+const MEMORY_MAX_BYTES: usize = 128 * 1024 * 1024;
+/// An interpreter that holds more after a script is not worth keeping.
+const KEPT_MAX_BYTES: usize = 8 * 1024 * 1024;
+const INSTRUCTIONS_PER_LOOK: u32 = 1000;
+/// Frames that are searched for the line of an error.
+const FRAMES_MAX: usize = 16;
+const CHUNK_NAME: &str = "@user_script";
+/// Lua's own words.
+const NO_MEMORY: &str = "not enough memory";
+/// Of the line `#!lua flags=…`. The others are about states that a cluster does not have.
+const FLAGS: [&str; 5] = ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
+
+/// The name of a script.
+pub fn digest(source: &[u8]) -> Bytes {
+    sha1_smol::Sha1::from(source).digest().to_string().into()
+}
+
+/// Whether it compiles; if not, what its client is told.
+pub fn check(source: &[u8]) -> Result<(), String> {
+    let lua = limited(StdLib::NONE).map_err(|error| format!("ERR {error}"))?;
+    compile(&lua, split_header(source)?.1, lua.globals()).map(drop)
+}
+
+/// Keeps the scripts that it has compiled. Those of different namespaces never share one.
+pub struct Interpreter {
+    lua: Lua,
+    environment: Table,
+    run: Function,
+    compiled: Table,
+}
+
+/// Of the script that runs.
+struct Watch {
+    began: Instant,
+    timeout: Duration,
+    ended: Option<Ended>,
+}
+
+impl Interpreter {
+    pub fn new() -> Result<Interpreter, Ended> {
+        Interpreter::with_sandbox().map_err(failure)
+    }
+
+    fn with_sandbox() -> mlua::Result<Interpreter> {
+        let lua = limited(StdLib::TABLE | StdLib::STRING | StdLib::MATH)?;
+        let given = lua.create_table()?;
+        let sha1: &[(&str, Native)] = &[("sha1hex", |lua, all| {
+            Ok(mlua::Value::String(lua.create_string(digest(&all.text(1)?.as_bytes()))?))
+        })];
+        for (library, natives) in [
+            ("redis", sha1),
+            ("cjson", json::NATIVES),
+            ("cmsgpack", msgpack::NATIVES),
+            ("struct", packing::NATIVES),
+            ("bit", bit::NATIVES),
+        ] {
+            let table = lua.create_table()?;
+            for &(name, native) in natives {
+                table.set(
+                    name,
+                    lua.create_function(move |lua, (all, count)| {
+                        native(lua, &Arguments { name, all, count })
+                    })?,
+                )?;
+            }
+            given.set(library, table)?;
+        }
+        let check_time = lua.create_function(|lua, ()| check_time(lua))?;
+        let words = lua.create_function(|_, error: mlua::Value| Ok(error.as_error().map(words_of)))?;
+        let line = lua.create_function(|lua, ()| Ok(line(lua)))?;
+        let sandbox = lua.load(include_str!("sandbox.lua")).set_name("=sandbox");
+        let (environment, run) = sandbox.call((given, mlua::Value::NULL, check_time, words, line))?;
+        lua.set_global_hook(HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_LOOK), |lua, _| {
+            self::check_time(lua).map(|()| VmState::Continue)
+        })?;
+        Ok(Interpreter { environment, run, compiled: lua.create_table()?, lua })
+    }
+
+    pub fn is_worth_keeping(&self) -> bool {
+        self.lua.used_memory() <= KEPT_MAX_BYTES
+    }
+
+    /// What a script returns; an error of its own is a value, too.
+    pub fn run(&self, script: &Script, timeout: Duration, host: &mut dyn Host) -> Result<Value, Ended> {
+        self.lua.set_app_data(Watch { began: Instant::now(), timeout, ended: None });
+        let returned = self.run_watched(script, host);
+        match self.lua.remove_app_data::<Watch>().and_then(|watch| watch.ended) {
+            Some(ended) => Err(ended),
+            None => returned.map_err(failure),
+        }
+    }
+
+    fn run_watched(&self, script: &Script, host: &mut dyn Host) -> mlua::Result<Value> {
+        let lua = &self.lua;
+        let digest = lua.create_string(&script.digest)?;
+        let known: Option<Function> = self.compiled.raw_get(&digest)?;
+        let function = split_header(&script.source).and_then(|(only_reads, code)| {
+            if only_reads {
+                host.forbid_writes();
+            }
+            known.map_or_else(|| compile(lua, code, self.environment.clone()), Ok)
+        });
+        let function = match function {
+            Ok(function) => function,
+            Err(why) => return Ok(Value::error(why)),
+        };
+        self.compiled.raw_set(&digest, &function)?;
+        let (keys, arguments) = (values::texts(lua, &script.keys)?, values::texts(lua, &script.arguments)?);
+        let host = RefCell::new(host);
+        let (returned, is_resp3): (mlua::Value, bool) = lua.scope(|scope| {
+            let call = scope.create_function(|lua, (all, count, is_resp3)| {
+                check_time(lua)?;
+                let answer = match values::command(&Arguments { name: "call", all, count })? {
+                    Ok(words) => host.borrow_mut().call(&words).map_err(|ended| end(lua, ended))?,
+                    Err(why) => Value::error(why),
+                };
+                values::to_lua(lua, answer, is_resp3)
+            })?;
+            self.run.call((function, digest, keys, arguments, call))
+        })?;
+        values::from_lua(returned, is_resp3)
+    }
+}
+
+fn limited(libraries: StdLib) -> mlua::Result<Lua> {
+    let lua = Lua::new_with(libraries, LuaOptions::new())?;
+    lua.set_memory_limit(MEMORY_MAX_BYTES)?;
+    Ok(lua)
+}
+
+fn compile(lua: &Lua, code: &[u8], environment: Table) -> Result<Function, String> {
+    // The parser of Lua 5.1 does not anchor the chunk's name while it works.
+    let _name: Option<LuaString> = lua.create_string(CHUNK_NAME).ok();
+    let chunk = lua.load(code).set_name(CHUNK_NAME).set_mode(ChunkMode::Text).set_environment(environment);
+    chunk
+        .into_function()
+        .map_err(|error| format!("ERR Error compiling script (new function): {}", words_of(&error)))
+}
+
+/// Whether a first line `#!lua` says that the script only reads, and the code behind it.
+fn split_header(source: &[u8]) -> Result<(bool, &[u8]), String> {
+    if !source.starts_with(b"#!") {
+        return Ok((false, source));
+    }
+    let (header, code) =
+        source.split_at(source.iter().position(|byte| *byte == b'\n').ok_or("ERR Invalid script shebang")?);
+    let header = String::from_utf8_lossy(header);
+    let mut words = header.split_whitespace();
+    if let Some(engine) = words.next().filter(|engine| *engine != "#!lua") {
+        return Err(format!("ERR Unexpected engine in script shebang: {engine}"));
+    }
+    let mut only_reads = false;
+    for word in words {
+        let flags =
+            word.strip_prefix("flags=").ok_or_else(|| format!("ERR Unknown lua shebang option: {word}"))?;
+        for flag in flags.split_terminator(',') {
+            if !FLAGS.contains(&flag) {
+                return Err(format!("ERR Unexpected flag in script shebang: {flag}"));
+            }
+            only_reads |= flag == "no-writes";
+        }
+    }
+    Ok((only_reads, code))
+}
+
+/// An error from the moment on at which the script has to end.
+fn check_time(lua: &Lua) -> mlua::Result<()> {
+    let over = lua
+        .app_data_ref::<Watch>()
+        .filter(|watch| watch.ended.is_some() || watch.began.elapsed() > watch.timeout)
+        .map(|watch| watch.timeout);
+    over.map_or(Ok(()), |timeout| Err(end(lua, too_slow(timeout))))
+}
+
+/// The end of a script that has used its time up.
+pub fn too_slow(timeout: Duration) -> Ended {
+    Ended::because(format_args!("ran for more than {} ms (script_timeout_ms)", timeout.as_millis()))
+}
+
+/// The first reason counts.
+fn end(lua: &Lua, ended: Ended) -> mlua::Error {
+    if let Some(mut watch) = lua.app_data_mut::<Watch>() {
+        watch.ended.get_or_insert(ended);
+    }
+    mlua::Error::runtime("ended")
+}
+
+fn failure(error: mlua::Error) -> Ended {
+    match words_of(&error) {
+        words if words.starts_with(NO_MEMORY) => {
+            Ended::because(format_args!("needs more than {MEMORY_MAX_BYTES} bytes of memory"))
+        }
+        words => Ended::because(format_args!("failed: {}", words.lines().next().unwrap_or_default())),
+    }
+}
+
+fn words_of(error: &mlua::Error) -> String {
+    match error {
+        mlua::Error::CallbackError { cause, .. } => words_of(cause),
+        mlua::Error::RuntimeError(message) | mlua::Error::SyntaxError { message, .. } => message.clone(),
+        mlua::Error::MemoryError(_) => NO_MEMORY.to_owned(),
+        other => other.to_string(),
+    }
+}
+
+/// Where the script is; unknown behind a tail call.
+fn line(lua: &Lua) -> Option<usize> {
+    (1..FRAMES_MAX).find_map(|level| {
+        lua.inspect_stack(level, |frame| {
+            frame.current_line().filter(|_| frame.source().source.as_deref() == Some(CHUNK_NAME))
+        })?
+    })
+}

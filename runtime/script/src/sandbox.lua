@@ -1,0 +1,150 @@
+-- All that a script sees. Returns its environment, and the function that runs one.
+local libraries, null, check_time, words_of, line = ...
+
+-- Patterns are matched by recursion, for which Lua 5.1 has no limit.
+local PATTERN_MAX_BYTES = 4096
+-- `unpack` counts in 32 bits.
+local INDEX_MAX = 2 ^ 29
+local NO_MEMORY = "not enough memory"
+
+-- Of the script that runs.
+local call, is_resp3
+
+local globals = { coroutine = coroutine, math = math, string = string, table = table, _VERSION = _VERSION }
+for name in ([[assert collectgarbage error gcinfo getmetatable ipairs next pairs rawequal rawget select
+    setmetatable tonumber tostring type]]):gmatch("%S+") do
+  globals[name] = _G[name]
+end
+string.dump, string.gfind = nil, nil
+getmetatable("").__metatable = false
+
+for name, library in pairs(libraries) do
+  globals[name] = library
+  for verb, native in pairs(library) do
+    local has_many_results = verb:find("^unpack")
+    library[verb] = function(...)
+      local result = native({ ... }, select("#", ...))
+      if has_many_results then return unpack(result, 1, result.n) end
+      return result
+    end
+  end
+end
+globals.cjson.null = null
+
+for _, name in ipairs({ "find", "gmatch", "gsub", "match" }) do
+  local match = string[name]
+  string[name] = function(text, pattern, third, fourth)
+    if type(pattern) == "string" and #pattern > PATTERN_MAX_BYTES and not (name == "find" and fourth) then
+      error("pattern too complex")
+    end
+    return match(text, pattern, third, fourth)
+  end
+end
+
+function globals.unpack(list, first, last)
+  if not (math.abs(first or 1) < INDEX_MAX and math.abs(last or #list) < INDEX_MAX) then
+    error("too many results to unpack")
+  end
+  return unpack(list, first, last)
+end
+
+local redis = globals.redis
+redis.LOG_DEBUG, redis.LOG_VERBOSE, redis.LOG_NOTICE, redis.LOG_WARNING = 0, 1, 2, 3
+redis.REPL_NONE, redis.REPL_AOF, redis.REPL_SLAVE, redis.REPL_REPLICA, redis.REPL_ALL = 0, 1, 2, 2, 3
+redis.REDIS_VERSION, redis.REDIS_VERSION_NUM = "7.0.15", 0x07000f
+
+function redis.pcall(...) return call({ ... }, select("#", ...), is_resp3) end
+
+function redis.call(...)
+  local answer = call({ ... }, select("#", ...), is_resp3)
+  if type(answer) == "table" and answer.err then error(answer) end
+  return answer
+end
+
+function redis.status_reply(text)
+  if type(text) ~= "string" then return { err = "ERR wrong number or type of arguments" } end
+  return { ok = text }
+end
+
+function redis.error_reply(text)
+  if type(text) ~= "string" then return redis.status_reply(text) end
+  text = text:gsub("^%-", "")
+  return { err = text:find(" ") and text or "ERR " .. text }
+end
+
+function redis.setresp(version)
+  if version ~= 2 and version ~= 3 then error({ err = "ERR RESP version must be 2 or 3." }) end
+  is_resp3 = version == 3
+end
+
+-- Every write is replicated, every command is permitted, and a server's log is not the applications'.
+function redis.replicate_commands() return true end
+function redis.acl_check_cmd() return true end
+function redis.set_repl() end
+function redis.log() end
+
+-- Errors of this file and of Rust are told as the script's own.
+local function own(problem)
+  local words = words_of(problem) or type(problem) == "string" and problem:match("^sandbox:%d+: (.*)")
+  local at = words and words ~= NO_MEMORY and line()
+  return at and "user_script:" .. at .. ": " .. words or words or problem
+end
+
+local function caught(is_ok, ...)
+  if is_ok then return true, ... end
+  check_time()
+  local problem = own((...))
+  return false, type(problem) == "table" and type(problem.err) == "string" and problem.err or problem
+end
+
+local resume = coroutine.resume
+function coroutine.resume(...) return caught(resume(...)) end
+function globals.pcall(...) return caught(pcall(...)) end
+
+function globals.xpcall(body, handler)
+  -- No hook runs inside the handler of a hook's error.
+  return caught(xpcall(body, function(problem) return pcall(check_time) and handler(own(problem)) end))
+end
+
+local is_frozen = {}
+local function refuse_change() error("Attempt to modify a readonly table") end
+
+local function frozen(content)
+  local proxy = setmetatable({}, { __index = content, __newindex = refuse_change, __metatable = false })
+  is_frozen[proxy] = true
+  return proxy
+end
+
+function globals.rawset(target, name, value)
+  if is_frozen[target] then refuse_change() end
+  return rawset(target, name, value)
+end
+
+for name, value in pairs(globals) do
+  if type(value) == "table" then globals[name] = frozen(value) end
+end
+globals._G = frozen(globals)
+setmetatable(globals, {
+  __index = function(_, name)
+    error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'")
+  end,
+})
+
+local failed_at
+local function locate(problem)
+  failed_at = line()
+  return own(problem)
+end
+
+return globals._G, function(script, digest, keys, arguments, host)
+  globals.KEYS, globals.ARGV, call, is_resp3, failed_at = keys, arguments, host, false, nil
+  local is_ok, result = xpcall(script, locate)
+  globals.KEYS, globals.ARGV, call = nil, nil, nil
+  if is_ok then return result, is_resp3 end
+  if result == NO_MEMORY then error(result, 0) end
+  local words = type(result) == "table" and rawget(result, "err")
+  if type(words) ~= "string" then
+    words = "ERR " .. (type(result) == "table" and "unknown error" or tostring(result))
+  end
+  return { err = words .. " script: " .. digest .. ", on @user_script" .. (failed_at and ":" .. failed_at or "") .. "." }
+end

@@ -1,0 +1,115 @@
+//! Limits and the sandbox. That scripts answer as in Redis is shown beside a real one, in `tests/clients/beside_redis`.
+
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+
+use super::*;
+
+const LONG: Duration = Duration::from_secs(120);
+
+/// Answers a command with its words.
+struct Echo;
+
+impl Host for Echo {
+    fn call(&mut self, words: &[Bytes]) -> Result<Value, Ended> {
+        if words[0] == "end" { Err(Ended::because("was asked to")) } else { Ok(Value::texts(words.to_vec())) }
+    }
+
+    fn forbid_writes(&mut self) {}
+}
+
+fn run(source: &str, arguments: Vec<Bytes>, timeout: Duration) -> Result<Value, Ended> {
+    let script = Script { source: source.to_owned().into(), arguments, ..Script::default() };
+    let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
+    thread.spawn(move || Interpreter::new()?.run(&script, timeout, &mut Echo)).unwrap().join().unwrap()
+}
+
+#[test]
+fn an_endless_script_is_ended_whatever_it_catches() {
+    let timeout = Duration::from_millis(20);
+    for rest in [
+        "spin()",
+        "while true do pcall(spin) end",
+        "while true do xpcall(spin, spin) end",
+        "while true do xpcall(error, spin) end",
+        "while true do coroutine.resume(coroutine.create(spin)) end",
+        "while true do pcall(coroutine.wrap(spin)) end",
+        "table.sort({1, 2, 3}, spin)",
+    ] {
+        let source = format!("local function spin() while true do end end {rest}");
+        assert_eq!(run(&source, vec![], timeout), Err(too_slow(timeout)), "{rest}");
+    }
+    assert_eq!(run("pcall(redis.pcall, 'end') return 1", vec![], LONG), Err(Ended::because("was asked to")));
+}
+
+#[test]
+fn memory_is_bounded_in_lua_and_beside_it() {
+    for (rest, want) in [
+        ("while true do s = s .. s end", "bytes of memory"),
+        ("return cmsgpack.pack(t)", "bytes of memory"),
+        ("return redis.call(unpack(t))", "bytes of memory"),
+        ("return t", "answer is too large"),
+    ] {
+        let source = format!("local s, t = ('x'):rep(2^20), {{}} for i = 1, 5000 do t[i] = s end {rest}");
+        let Err(Ended(why)) = run(&source, vec![], LONG) else { panic!("{rest} was not ended") };
+        assert!(why.contains(want), "{rest}: {why}");
+    }
+}
+
+#[test]
+fn what_leaves_the_sandbox_or_the_stack_is_an_error() {
+    let check = |source: &str, want: &str| match run(source, vec![], LONG) {
+        Ok(Value::Error(words)) if String::from_utf8_lossy(&words).contains(want) => {}
+        other => panic!("{source}: {other:?}"),
+    };
+    for name in "os io debug package require load loadstring loadfile dofile getfenv setfenv newproxy print"
+        .split(' ')
+    {
+        check(&format!("return {name}"), "nonexistent global variable");
+    }
+    for change in ["x = 1", "redis.call = 1", "rawset(_G, 'x', 1)", "string.len = nil"] {
+        check(change, "readonly table");
+    }
+    check("setmetatable(_G, {})", "protected metatable");
+    check("\x1bLuaQ", "Error compiling");
+    check("('a'):rep(1e6):find(('a?'):rep(1e6))", "pattern too complex");
+    check("unpack({}, -2^31, 2^31 - 1)", "too many results");
+    check("local function f() return 1 + f() end f()", "stack overflow");
+    check("local function f() ('a'):gsub('a', f) end f()", "stack overflow");
+    check("cjson.decode(('['):rep(1e5))", "too many nested");
+    check("local t = {} t.t = t cjson.encode(t)", "excessive nesting");
+    check("cmsgpack.unpack(('\\145'):rep(1e5))", "Bad data format");
+}
+
+#[test]
+fn long_lists_cross_in_both_directions() {
+    let arguments: Vec<Bytes> = (0..20_000).map(|number| number.to_string().into()).collect();
+    assert_eq!(
+        run("return redis.call(unpack(ARGV, 1, 7990))", arguments.clone(), LONG),
+        Ok(Value::texts(arguments[..7990].to_vec()))
+    );
+    assert_eq!(
+        run("return cjson.decode(cjson.encode(ARGV))", arguments.clone(), LONG),
+        Ok(Value::texts(arguments))
+    );
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    #[test]
+    fn any_bytes_are_decoded_or_refused_and_come_back_as_they_were_encoded(
+        bytes: Vec<u8>,
+        json in r#"([\[\]{}",:]|\\u|d83d|1e3|null|\\){0,12}"#,
+        format in "[<>!xbBhHlLiIcsfd0-9]{0,6}",
+    ) {
+        let source = "for _, text in ipairs(ARGV) do
+                pcall(cjson.decode, text) pcall(cmsgpack.unpack, text)
+                pcall(struct.unpack, ARGV[3], text) pcall(struct.pack, ARGV[3], 1, text, -1e300)
+            end
+            local text = cmsgpack.unpack(cmsgpack.pack(cjson.decode(cjson.encode(ARGV[1]))))
+            return (struct.unpack('Lc0', struct.pack('Lc0', #text, text)))";
+        let arguments = vec![bytes.clone().into(), json.into(), format.into()];
+        prop_assert_eq!(run(source, arguments, LONG), Ok(Value::Text(bytes.into())));
+    }
+}

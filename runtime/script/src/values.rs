@@ -1,0 +1,140 @@
+//! Between answers and Lua's values, by the rules of Redis's "Lua API reference".
+
+use bytes::Bytes;
+use dkc_core::kv::decimal::score_text;
+use dkc_core::kv::{SCRIPT_DEPTH_MAX, Score, Value as Answer};
+use dkc_core::tablet::ANSWER_MAX_BYTES;
+use mlua::{Lua, LuaString, Result, Table, Value};
+
+use crate::arguments::{Arguments, check_size, fail, number_of};
+
+fn bytes_of(text: &LuaString) -> Bytes {
+    Bytes::copy_from_slice(&text.as_bytes())
+}
+
+pub fn texts(lua: &Lua, all: &[Bytes]) -> Result<Table> {
+    list(lua, all.iter().map(|text| lua.create_string(text).map(Value::String)))
+}
+
+fn list(lua: &Lua, all: impl ExactSizeIterator<Item = Result<Value>>) -> Result<Table> {
+    let table = lua.create_table_with_capacity(all.len(), 0)?;
+    for (index, value) in (1..).zip(all) {
+        table.raw_seti(index, value?)?;
+    }
+    Ok(table)
+}
+
+/// The words of `redis.call`, or why they are none.
+pub fn command(arguments: &Arguments) -> Result<std::result::Result<Vec<Bytes>, &'static str>> {
+    let (mut words, mut bytes) = (Vec::with_capacity(arguments.count), 0);
+    for place in 1..=arguments.count {
+        let value = arguments.value(place)?;
+        let Some(word) =
+            value.as_string().map(bytes_of).or_else(|| Some(score_text(number_of(&value)?).into()))
+        else {
+            return Ok(Err("ERR Lua redis lib command arguments must be strings or integers"));
+        };
+        bytes += word.len();
+        check_size(bytes)?;
+        words.push(word);
+    }
+    Ok(if words.is_empty() {
+        Err("ERR Please specify at least one argument for this redis lib call")
+    } else {
+        Ok(words)
+    })
+}
+
+pub fn to_lua(lua: &Lua, answer: Answer, is_resp3: bool) -> Result<Value> {
+    let text = |text: &[u8]| lua.create_string(text).map(Value::String);
+    let marked = |mark: &str, value| lua.create_table_from([(mark, value)]).map(Value::Table);
+    let each = |answer| to_lua(lua, answer, is_resp3);
+    let in_pairs = |all: Vec<Answer>| {
+        list(lua, all.chunks(2).map(|pair| each(Answer::Array(pair.to_vec())))).map(Value::Table)
+    };
+    match answer {
+        Answer::Nil | Answer::NilArray => Ok(if is_resp3 { Value::Nil } else { Value::Boolean(false) }),
+        Answer::Boolean(is) => Ok(Value::Boolean(is)),
+        Answer::Integer(number) => Ok(Value::Number(number as f64)),
+        Answer::Remaining { .. } => fail("the host tells times to live as numbers"),
+        Answer::Text(bytes) => text(&bytes),
+        Answer::Word(word) => marked("ok", text(&word)?),
+        Answer::Error(words) => marked("err", text(&words)?),
+        Answer::Fault(fault) => marked("err", text(fault.to_string().as_bytes())?),
+        Answer::Double(score) if is_resp3 => marked("double", Value::Number(score.0)),
+        Answer::Double(score) => text(score_text(score.0).as_bytes()),
+        Answer::Set(all) if is_resp3 => {
+            let set = lua.create_table()?;
+            all.into_iter().try_for_each(|member| set.raw_set(each(member)?, true))?;
+            marked("set", Value::Table(set))
+        }
+        Answer::Map(all) | Answer::Keyed(all) if is_resp3 => {
+            let map = lua.create_table()?;
+            all.chunks_exact(2)
+                .try_for_each(|pair| map.raw_set(each(pair[0].clone())?, each(pair[1].clone())?))?;
+            marked("map", Value::Table(map))
+        }
+        Answer::Pairs(all) if is_resp3 => in_pairs(all),
+        Answer::Keyed(all) => in_pairs(all),
+        Answer::Array(all) | Answer::Set(all) | Answer::Map(all) | Answer::Pairs(all) => {
+            list(lua, all.into_iter().map(each)).map(Value::Table)
+        }
+    }
+}
+
+pub fn from_lua(value: Value, is_resp3: bool) -> Result<Answer> {
+    Returned { is_resp3, bytes: 0 }.answer(value, SCRIPT_DEPTH_MAX)
+}
+
+struct Returned {
+    is_resp3: bool,
+    bytes: usize,
+}
+
+impl Returned {
+    fn answer(&mut self, value: Value, depth: u8) -> Result<Answer> {
+        self.bytes += size_of::<Answer>();
+        if self.bytes > ANSWER_MAX_BYTES {
+            return fail("its answer is too large");
+        }
+        Ok(match value {
+            Value::Boolean(is) if self.is_resp3 => Answer::Boolean(is),
+            Value::Boolean(true) => Answer::Integer(1),
+            Value::String(text) => Answer::Text(self.text(&text)),
+            Value::Table(_) if depth == 0 => Answer::Error("ERR reached lua stack limit".into()),
+            Value::Table(table) => self.table(&table, depth - 1)?,
+            other => number_of(&other).map_or(Answer::Nil, |number| Answer::Integer(number as i64)),
+        })
+    }
+
+    fn text(&mut self, text: &LuaString) -> Bytes {
+        let text = bytes_of(text);
+        self.bytes += text.len();
+        text
+    }
+
+    fn table(&mut self, table: &Table, depth: u8) -> Result<Answer> {
+        if let Value::String(words) = table.raw_get("err")? {
+            return Ok(Answer::Error(self.text(&words)));
+        }
+        if let Value::String(words) = table.raw_get("ok")? {
+            let in_one_line = |byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte };
+            return Ok(Answer::Word(self.text(&words).into_iter().map(in_one_line).collect()));
+        }
+        if let Some(number) = number_of(&table.raw_get("double")?) {
+            return Ok(Answer::Double(Score(number)));
+        }
+        let mut all = Vec::new();
+        let mut add = |value| self.answer(value, depth).map(|answer| all.push(answer));
+        if let Value::Table(map) = table.raw_get("map")? {
+            map.for_each(|name, value| add(name).and_then(|()| add(value)))?;
+            return Ok(Answer::Map(all));
+        }
+        if let Value::Table(set) = table.raw_get("set")? {
+            set.for_each(|member, _: Value| add(member))?;
+            return Ok(Answer::Set(all));
+        }
+        table.sequence_values().try_for_each(|value| add(value?))?;
+        Ok(Answer::Array(all))
+    }
+}

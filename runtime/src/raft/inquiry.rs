@@ -1,0 +1,75 @@
+//! Answers what slaves ask about channels. It begins as a linearizable read of the tablet's position, so only the leader answers.
+
+use std::time::Duration;
+
+use dkc_core::ids::Namespace;
+use dkc_core::kv::channels::{Delivery, Inquiry, Listen, Question, Topic, TopicKind};
+use dkc_core::kv::codec::pack;
+use dkc_core::kv::{Read, Reply, Value};
+use dkc_core::resp::matches;
+use dkc_core::wire::Answer;
+use tokio::time::Instant;
+
+use super::group::Group;
+use super::read::QueuedRead;
+
+/// How long a slave's question waits for messages: half of the time after which it would ask another server.
+const WAIT_MAX: Duration = Duration::from_millis(500);
+
+impl Group {
+    pub async fn answer_inquiry(&self, read: QueuedRead) {
+        let until = read.until.min(Instant::now() + WAIT_MAX);
+        let answer = match (self.answers(std::slice::from_ref(&read)).await.pop(), &read.read) {
+            (Some(Answer::Reply(Reply::Number { version: now, .. })), Read::Channels(inquiry)) => {
+                Answer::Reply(Reply::Value(self.inquire(inquiry, now, until).await))
+            }
+            (answer, _) => answer.unwrap_or(Answer::Busy),
+        };
+        read.respond.send(answer);
+    }
+
+    async fn inquire(&self, inquiry: &Inquiry, now: u64, until: Instant) -> Value {
+        let (channels, namespace) = (&self.machine.channels, &inquiry.key.namespace);
+        match &inquiry.question {
+            Question::Listen(listen) => Value::Text(pack(&self.listen(namespace, listen, now, until).await)),
+            Question::Names(kind, pattern) => Value::texts(
+                channels
+                    .names(namespace, *kind)
+                    .into_iter()
+                    .filter(|name| pattern.as_ref().is_none_or(|pattern| matches(pattern, name))),
+            ),
+            Question::Subscribers(kind, names) => {
+                let counted = names.iter().flat_map(|name| {
+                    [
+                        Value::Text(name.clone()),
+                        Value::count(
+                            channels.subscribers(namespace, &Topic { kind: *kind, name: name.clone() }),
+                        ),
+                    ]
+                });
+                Value::Array(counted.collect())
+            }
+            Question::Patterns => Value::count(channels.names(namespace, TopicKind::Pattern).len()),
+        }
+    }
+
+    async fn listen(&self, namespace: &Namespace, listen: &Listen, now: u64, until: Instant) -> Delivery {
+        let channels = &self.machine.channels;
+        if !channels.hear(namespace, listen) {
+            return Delivery::UnknownBase;
+        }
+        let mut after = listen.after.unwrap_or(now);
+        loop {
+            let arrived = channels.arrived.notified();
+            let may_wait = listen.base == listen.generation && Instant::now() < until;
+            match channels.delivery(namespace, listen.listener, after, now) {
+                Delivery::Messages { reached, messages, .. } if messages.is_empty() && may_wait => {
+                    after = reached
+                }
+                delivery => return delivery,
+            }
+            // Either way there is one more look.
+            let _ = tokio::time::timeout_at(until, arrived).await;
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! The leader's part of a rehearsal (`dkc_core::tablet::rehearsal`): interpreters, a thread, and the time that it may take.
+//!
+//! *Invariant:* a script holds up the writes of its own tablet, for a bounded time, and nothing else.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use dkc_core::ids::Namespace;
+use dkc_core::kv::Value;
+use dkc_core::kv::channels::Message;
+use dkc_core::kv::operation::Script;
+use dkc_core::tablet::rehearsal::{Ended, Host, Leader, Rehearsed};
+use dkc_core::tablet::{Batch, Item};
+use dkc_script::{Interpreter, too_slow};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::limits::{BATCH_BYTES_MAX, ITEM_REST_MAX_BYTES};
+use super::machine::Machine;
+use super::tuning::Tuning;
+
+/// After this time an entry takes no further write; their senders retry.
+const ENTRY_TIME_MAX: Duration = Duration::from_millis(250);
+/// Beyond a script's timeout. Lua cannot be stopped while it matches a pattern: then its thread is left to itself.
+const GRACE: Duration = Duration::from_secs(1);
+/// While so many threads of a tablet are left to themselves, it runs no script.
+const ABANDONED_MAX: usize = 2;
+/// Namespaces whose interpreter a tablet keeps.
+const INTERPRETERS_MAX: usize = 8;
+
+/// The one that was used last is at the end. Every rehearsal that runs holds a reference.
+type Interpreters = Arc<Mutex<Vec<(Namespace, Interpreter)>>>;
+
+/// Of one tablet.
+pub struct Rehearser {
+    machine: Arc<Machine>,
+    tuning: Arc<Tuning>,
+    interpreters: Interpreters,
+}
+
+/// One rehearsal.
+struct Turn {
+    batch: Batch,
+    machine: Arc<Machine>,
+    interpreters: Interpreters,
+    abandoned: usize,
+    began: Instant,
+    timeout: Duration,
+    /// Of the item that is being rehearsed.
+    place: AtomicUsize,
+    entry_bytes: AtomicUsize,
+}
+
+impl Rehearser {
+    pub fn new(machine: Arc<Machine>, tuning: Arc<Tuning>) -> Rehearser {
+        Rehearser { machine, tuning, interpreters: Arc::default() }
+    }
+
+    /// Without items if the state has changed meanwhile.
+    pub async fn rehearse(&self, batch: Batch) -> Rehearsed {
+        let turn = Arc::new(Turn {
+            batch,
+            machine: self.machine.clone(),
+            abandoned: Arc::strong_count(&self.interpreters) - 1,
+            interpreters: self.interpreters.clone(),
+            began: Instant::now(),
+            timeout: self.tuning.script_timeout(),
+            place: AtomicUsize::new(0),
+            entry_bytes: AtomicUsize::new(0),
+        });
+        if !turn.batch.items.iter().any(|item| item.write.has_script()) {
+            return turn.rehearse();
+        }
+        let running = crate::task::spawn_blocking({
+            let turn = turn.clone();
+            move || turn.rehearse()
+        });
+        match tokio::time::timeout(ENTRY_TIME_MAX + turn.timeout + GRACE, running).await {
+            Ok(rehearsed) => rehearsed.unwrap_or_default(),
+            Err(_) => turn.given_up().unwrap_or_default(),
+        }
+    }
+}
+
+impl Turn {
+    fn rehearse(&self) -> Rehearsed {
+        self.machine.rehearse(&self.batch, self).unwrap_or_default()
+    }
+
+    /// An entry that answers the script which does not return, so that its retries do not run it again.
+    fn given_up(&self) -> Option<Rehearsed> {
+        let first = self.place.load(Ordering::Relaxed);
+        let stuck = self.batch.items.get(first).filter(|item| item.write.has_script())?;
+        tracing::warn!(namespace = %stuck.write.namespace(), "a script cannot be stopped; its thread is abandoned");
+        let item = stuck.with_effects(
+            self.machine.next_index(),
+            stuck.write.key()?,
+            Vec::new(),
+            Some(Value::error(too_slow(self.timeout).0)),
+        );
+        Some(Rehearsed { first, batch: Batch { items: vec![item], ..self.batch }, large_answers: Vec::new() })
+    }
+}
+
+impl Leader for Turn {
+    fn run(&self, namespace: &Namespace, script: &Script, host: &mut dyn Host) -> Result<Value, Ended> {
+        if self.abandoned >= ABANDONED_MAX {
+            return Err(Ended(
+                "BUSY earlier scripts of this tablet cannot be stopped; wait, or restart its leader".into(),
+            ));
+        }
+        // The scripts of one transaction share their time.
+        if self.began.elapsed() > ENTRY_TIME_MAX + self.timeout {
+            return Err(too_slow(self.timeout));
+        }
+        let kept = self.interpreters.lock().extract_if(.., |(of, _)| of == namespace).next();
+        let interpreter = kept.map_or_else(Interpreter::new, |(_, interpreter)| Ok(interpreter))?;
+        let returned = interpreter.run(script, self.timeout, host).inspect_err(|Ended(why)| {
+            tracing::warn!(%namespace, script = ?script.digest, why, "script ended");
+        })?;
+        if interpreter.is_worth_keeping() {
+            let mut interpreters = self.interpreters.lock();
+            if interpreters.len() == INTERPRETERS_MAX {
+                interpreters.remove(0);
+            }
+            interpreters.push((namespace.clone(), interpreter));
+        }
+        Ok(returned)
+    }
+
+    fn receivers(&self, namespace: &Namespace, message: &Message) -> u64 {
+        self.machine.channels.receivers(namespace, message)
+    }
+
+    fn takes_more(&self, items: &[Item]) -> bool {
+        let Some(last) = items.last() else { return true };
+        let bytes = ITEM_REST_MAX_BYTES + last.write.payload_bytes();
+        let has_room = self.entry_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes < BATCH_BYTES_MAX
+            && self.began.elapsed() < ENTRY_TIME_MAX;
+        if has_room {
+            self.place.store(items.len(), Ordering::Relaxed);
+        }
+        has_room
+    }
+}

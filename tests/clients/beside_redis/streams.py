@@ -1,0 +1,64 @@
+"""Random commands on two streams. Ids are given, and times are left out of what is compared."""
+from random import Random
+from typing import Any, Callable
+
+from both import Both
+
+OWN = {b"radix-tree-keys", b"radix-tree-nodes", b"idle", b"seen-time"}
+ROUNDS_PER_STREAM = 200
+
+
+def timeless(answer: Any) -> Any:
+    if not isinstance(answer, list):
+        return answer
+    is_pending = len(answer) in (4, 5) and isinstance(answer[1], bytes) and all(str(part)[0] == ":" for part in answer[-2:])
+    if is_pending:
+        return answer[:-2] + answer[-1:]
+    return [timeless(part) for name, part in zip([None] + answer, answer) if not (isinstance(name, bytes) and name in OWN)]
+
+
+def command(random: Random, step: int) -> str:
+    def one(words: str) -> str:
+        return random.choice(words.split("|"))
+
+    def at() -> str:
+        return f"{random.randint(max(0, step // 8 - 6), step // 8 + 1)}{one('|-0|-0|-1|-2')}"
+
+    key, group, consumer, count = one("s|s|s|t"), one("g|g|h"), one("a|b"), one("||count 1|count 3|count 0")
+    start, end, read = one(f"-|{at()}|({at()}"), one(f"+|{at()}|({at()}"), one("|||entriesread 2")
+    trim = one(f"maxlen 9|maxlen = 4|maxlen 0|minid {at()}|maxlen ~ 3|maxlen -1|maxlen 3 limit 1")
+    return random.choice(
+        [f"xadd {key} {step // 8 + 1}-* f {step}"] * 6
+        + [f"xreadgroup group {group} {consumer} {count} {one('|||noack')} streams {key} {one(f'>|>|0|{at()}')}"] * 4
+        + [
+            f"xadd {key} {one(f'nomkstream|{trim}')} {at()} f v {one('|g w|odd')}",
+            one(f"xtrim {key} {trim}|xlen {key}|type {key}|copy s t replace|object encoding {key}|get {key}"),
+            f"xdel {key} {at()} {at()}",
+            f"xrange {key} {start} {end} {count}",
+            f"xrevrange {key} {end} {start} {count}",
+            f"xread {count} streams s t {at()} {one(f'$|{at()}|bad')}",
+            f"xgroup create {key} {group} {one(f'$|0|{at()}')} {one('|mkstream')} {read}",
+            "xgroup " + one(f"setid {key} {group} {at()} {read}|destroy {key} h|{one('create|del')}consumer {key} {group} {consumer}"),
+            f"xack {key} {group} {at()} {at()}",
+            f"xpending {key} {group} {one(f'|{start} {end} 5|- + 9 {consumer}|idle 9999999 - + 9')}",
+            f"xclaim {key} {group} {consumer} {one('0|0|9999999')} {at()} {at()} {one(f'|force|justid|retrycount 7|lastid {at()}')}",
+            f"xautoclaim {key} {group} {consumer} {one('0|0|9999999')} {start} {count} {one('|justid')}",
+            f"xsetid {key} {at()} {one('|entriesadded 1|entriesadded 99')}",
+            "xinfo " + one(f"stream {key}|stream {key} full {count}|groups {key}|consumers {key} {group}"),
+        ]
+    )
+
+
+def compare(connect: Callable[[], Both], random: Random, rounds: int) -> None:
+    both, waiting = connect(), connect()
+    for _ in range(rounds // ROUNDS_PER_STREAM):
+        both.ask("flushdb")
+        all(both.ask(*command(random, step).split(), by=timeless) for step in range(ROUNDS_PER_STREAM))
+    both.ask("eval", "for id = 1, 350 do redis.call('xadd', 'long', 'maxlen', '~', 120, id, 'f', 'v') end", 0)
+    both.ask("xlen", "long")
+    both.ask("xgroup", "create", "long", "g", "$")
+    for number, wait in [(400, "xreadgroup group g a block {} streams long >"), (401, "xread block {} streams long 400")]:
+        waiting.ask(*wait.format(20).split())
+        waiting.send(*wait.format(0).split())
+        both.ask("xadd", "long", number, "f", "v")
+        waiting.compare()
