@@ -188,7 +188,7 @@ mod tests {
         assert_eq!(ProgramVersions::told_by(&told(&json)), Some(own));
         assert_eq!(
             json,
-            r#"{"release":"0.9.0","wire":[1,4],"state":[1,4],"log":[1,1],"meta":[1,4],"vocabulary":3}"#
+            r#"{"release":"0.9.0","wire":[1,5],"state":[1,5],"log":[1,1],"meta":[1,4],"vocabulary":3}"#
         );
         for silent in [&b""[..], b"#!/bin/sh\n", MARK_BACKWARDS, &told("{}"), &told("{\"release\":\"1\"")] {
             assert_eq!(ProgramVersions::told_by(silent), None);
@@ -217,8 +217,8 @@ mod tests {
         };
         check(1, 1, 1, None);
         check(4, 1, 4, None);
-        check(5, 1, 1, Some("the state on disk has format 5, and 0.9.0 reads 1 to 4"));
-        check(0, 1, 1, Some("the state on disk has format 0, and 0.9.0 reads 1 to 4"));
+        check(6, 1, 1, Some("the state on disk has format 6, and 0.9.0 reads 1 to 5"));
+        check(0, 1, 1, Some("the state on disk has format 0, and 0.9.0 reads 1 to 5"));
         check(2, 2, 1, Some("the Raft log on disk has format 2, and 0.9.0 reads 1"));
         check(2, 1, 5, Some("the meta state on disk has format 5, and 0.9.0 reads 1 to 4"));
     }

@@ -10,7 +10,7 @@ use dkc_core::wire::Kind;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::replicas::Replicas;
+use super::state::replicas::Replicas;
 use crate::clock::agreed::AgreedClock;
 use crate::clock::now_ms;
 use crate::raft::Transport;

@@ -25,9 +25,9 @@ use dkc_core::wire::Kind;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::known_ring::KnownRing;
-use super::local_node::LocalNode;
-use super::replicas::Replicas;
+use super::state::known_ring::KnownRing;
+use super::state::local_node::LocalNode;
+use super::state::replicas::Replicas;
 use crate::raft::Transport;
 use crate::raft::cut::{OpenCut, TabletCut};
 

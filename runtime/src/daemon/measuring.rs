@@ -10,7 +10,7 @@ use dkc_core::ids::NodeId;
 use parking_lot::Mutex;
 
 use super::disk::Disk;
-use super::local_node::LocalNode;
+use super::state::local_node::LocalNode;
 use crate::clock::agreed::AgreedClock;
 use crate::names;
 use crate::raft::Transport;

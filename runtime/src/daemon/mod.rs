@@ -19,52 +19,25 @@
 //! | `OwnProgram` | the digest of the program that runs, and who may fetch it |
 //! | `Requests`, `NodePort`, `Admission` | what comes in at the node port |
 
-mod beats;
 mod clocks;
 mod control;
 mod cuts;
 mod directory_lock;
 mod disk;
-mod disk_space;
-mod drop_replicas;
-mod follow_meta;
+mod drivers;
 #[cfg(not(feature = "simulation"))]
 mod formats;
-mod founding;
-mod hibernation;
 mod holders;
-mod known_ring;
-mod leadership;
-#[cfg(not(feature = "simulation"))]
-mod lineage_file;
-#[cfg(feature = "simulation")]
-#[path = "../simulation/lineage_file.rs"]
-mod lineage_file;
-mod lineage_store;
-mod liveness;
-mod load;
-mod local_node;
 mod measuring;
-mod memory;
-mod merge_driver;
-mod meta_group;
-mod meta_voters;
 mod node_port;
 mod peer_control;
-mod persist;
-mod proposal_codec;
-mod reclaim;
-mod replica_error;
-mod replicas;
 pub mod salvage;
 pub mod server;
-mod serviceout;
 #[cfg(feature = "simulation")]
 pub mod simulated;
-mod split_driver;
 mod standing;
 mod start;
-mod token_sweep;
+mod state;
 
 pub use directory_lock::{DirectoryLock, LockError};
 #[cfg(not(feature = "simulation"))]

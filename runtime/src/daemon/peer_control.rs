@@ -8,11 +8,11 @@ use dkc_core::ids::{NodeId, NodeUuid};
 
 use super::clocks::Clocks;
 use super::cuts::Cuts;
-use super::founding::{BEGIN_META, Founding};
-use super::hibernation::Hibernator;
-use super::liveness::Liveness;
-use super::load::ServerLoads;
+use super::drivers::founding::{BEGIN_META, Founding};
+use super::drivers::hibernation::Hibernator;
 use super::standing::Standing;
+use super::state::liveness::Liveness;
+use super::state::load::ServerLoads;
 
 const DONE: &[u8] = b"\x01done";
 

@@ -19,8 +19,8 @@ use tokio::time::Instant;
 
 use super::clocks::Clocks;
 use super::disk::Disk;
-use super::known_ring::KnownRing;
-use super::local_node::LocalNode;
+use super::state::known_ring::KnownRing;
+use super::state::local_node::LocalNode;
 use crate::raft::Transport;
 
 /// How long a server that has started waits for those that do not answer. A healthy one answers within milliseconds; after a power

@@ -15,8 +15,8 @@ use tokio::time::Instant;
 
 use super::directory_lock::{DirectoryLock, LockError};
 use super::disk::{Disk, DiskError};
-use super::replica_error::ReplicaError;
 use super::server::{Parts, Server};
+use super::state::replica_error::ReplicaError;
 use crate::certificates::Signer;
 use crate::config::ConfigError;
 use crate::control::{self, ControlError};

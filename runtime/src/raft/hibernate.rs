@@ -1,6 +1,6 @@
 //! Hibernation of one replica: an idle group stops its timers on every replica, so that an idle tablet
 //! costs nothing (TiKV's hibernate region). The leader's node then sends one beat for all of its hibernating groups to
-//! each of their followers (`daemon::hibernation`), and a follower that misses those wakes up.
+//! each of their followers (`daemon::drivers::hibernation`), and a follower that misses those wakes up.
 //!
 //! *Invariant:* only timers stop. Votes, leases and acknowledgements follow Raft's own rules all the time, so that a
 //! group that wakes up late answers late, never wrongly: after some seconds without heartbeats the leader's lease

@@ -12,7 +12,7 @@
 //! | randomness | `chance`, openraft's random numbers | derived from the seed |
 //! | TCP and TLS | `net/stream.rs` | delays, in order within a connection, partitions one way or both; identities are claimed, not proved |
 //! | the log's disk | `log` | unsynced bytes are lost, all or in part, when the power is cut; a killed process leaves them in the page cache |
-//! | the lineage | `daemon/lineage_file.rs` | there as a whole or as before |
+//! | the lineage | `daemon/disk/lineage_file.rs` | there as a whole or as before |
 //! | fjall | `storage/disk.rs` | an ingestion is there when it has finished, a power cut before that leaves nothing of it, and now and then everything is compacted |
 //!
 //! Not simulated: certificates, the control socket, the recovery of log and fjall, full disks, threads. Those

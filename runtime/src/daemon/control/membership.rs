@@ -12,7 +12,7 @@ use dkc_core::ring::InRing;
 use dkc_core::token::TokenId;
 use tokio::time::Instant;
 
-use crate::daemon::meta_group::MetaGroup;
+use crate::daemon::state::meta_group::MetaGroup;
 use crate::raft::NotProposed;
 
 /// How long a change is retried while the meta group has no leader: longer than an election.

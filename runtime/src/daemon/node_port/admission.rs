@@ -10,9 +10,9 @@ use futures::future::BoxFuture;
 use super::enrolment::Enroller;
 use super::own_program::OwnProgram;
 use crate::certificates::Certificates;
-use crate::daemon::known_ring::KnownRing;
-use crate::daemon::local_node::LocalNode;
-use crate::daemon::meta_group::MetaGroup;
+use crate::daemon::state::known_ring::KnownRing;
+use crate::daemon::state::local_node::LocalNode;
+use crate::daemon::state::meta_group::MetaGroup;
 use crate::net::{Admit, Alpn, Download, NodeRole, Peer, revocation};
 
 pub struct Admission {

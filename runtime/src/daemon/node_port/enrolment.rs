@@ -13,8 +13,8 @@ use dkc_core::wire::{Enrol, EnrolAnswer, Enrolment};
 use sha2::{Digest, Sha256};
 
 use crate::certificates::{Certificates, Newcomer};
-use crate::daemon::local_node::LocalNode;
-use crate::daemon::meta_group::MetaGroup;
+use crate::daemon::state::local_node::LocalNode;
+use crate::daemon::state::meta_group::MetaGroup;
 use crate::raft::NotProposed;
 
 /// Below the time of a handshake, within which all of this happens.

@@ -9,7 +9,7 @@ use dkc_core::ids::NodeAddress;
 use dkc_core::ring::RingMap;
 use tokio::sync::watch;
 
-use crate::daemon::local_node::LocalNode;
+use crate::daemon::state::local_node::LocalNode;
 use crate::net::MemberSources;
 
 /// Interval of name lookups: a host may return with another address.

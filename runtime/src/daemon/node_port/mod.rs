@@ -25,12 +25,12 @@ use futures::stream::FuturesUnordered;
 use tokio::time::Instant;
 
 use super::disk::Disk;
-use super::known_ring::KnownRing;
-use super::leadership::Leadership;
-use super::meta_group::MetaGroup;
 use super::peer_control::PeerControl;
-use super::replicas::Replicas;
 use super::standing::Standing;
+use super::state::known_ring::KnownRing;
+use super::state::leadership::Leadership;
+use super::state::meta_group::MetaGroup;
+use super::state::replicas::Replicas;
 use crate::certificates::{Certificates, chain_until_s};
 use crate::net::{Alpn, ConnectedSlaves, Connection, Sender, refusal_words};
 use crate::raft::{Group, receive, snapshot_receive};

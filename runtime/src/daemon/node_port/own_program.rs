@@ -12,7 +12,7 @@ use dkc_core::token::TokenId;
 use sha2::{Digest, Sha256};
 use tokio::sync::OnceCell;
 
-use crate::daemon::meta_group::MetaGroup;
+use crate::daemon::state::meta_group::MetaGroup;
 use crate::net::Download;
 
 /// The file that this process runs, also after it was replaced on the disk.

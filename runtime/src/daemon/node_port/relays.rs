@@ -13,8 +13,8 @@ use dkc_core::wire::{Answer, Frame, Kind, Relay};
 use tokio::sync::Semaphore;
 
 use super::requests::{TIMEOUT_MAX, permitted};
-use crate::daemon::known_ring::KnownRing;
-use crate::daemon::replicas::Replicas;
+use crate::daemon::state::known_ring::KnownRing;
+use crate::daemon::state::replicas::Replicas;
 use crate::net::{Connection, NetError};
 use crate::raft::{Respond, Transport};
 

@@ -17,9 +17,9 @@ use dkc_core::wire::{self, Answer, BadBody, Frame, ReadAny, Request};
 use tokio::time::Instant;
 
 use crate::daemon::disk::Disk;
-use crate::daemon::known_ring::KnownRing;
-use crate::daemon::local_node::LocalNode;
-use crate::daemon::replicas::Replicas;
+use crate::daemon::state::known_ring::KnownRing;
+use crate::daemon::state::local_node::LocalNode;
+use crate::daemon::state::replicas::Replicas;
 use crate::net::{Connection, Peer};
 use crate::raft::{Group, QueuedRead, QueuedWrite, Respond};
 

@@ -7,8 +7,8 @@ use dkc_core::ids::NodeId;
 use dkc_core::meta::MetaState;
 use dkc_core::ring::{InRing, MemberAction, Node, RingMap, next_voters_of_meta};
 
-use super::leadership::Leadership;
-use super::meta_group::MetaGroup;
+use crate::daemon::state::leadership::Leadership;
+use crate::daemon::state::meta_group::MetaGroup;
 use crate::raft::GroupError;
 
 /// Largest lag of a follower that becomes a voter.

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use dkc_core::meta::{MetaCommand, MetaReply, MetaState};
 
-use super::meta_group::MetaGroup;
-use super::replicas::Replicas;
+use crate::daemon::state::meta_group::MetaGroup;
+use crate::daemon::state::replicas::Replicas;
 
 /// Timeout of a report to the meta group; the next round retries.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -16,11 +16,11 @@ use dkc_core::wire::Kind;
 use tokio::time::Instant;
 
 use super::beats::Beats;
-use super::leadership::Leadership;
-use super::liveness::Liveness;
-use super::local_node::LocalNode;
-use super::meta_group::MetaGroup;
-use super::replicas::Replicas;
+use crate::daemon::state::leadership::Leadership;
+use crate::daemon::state::liveness::Liveness;
+use crate::daemon::state::local_node::LocalNode;
+use crate::daemon::state::meta_group::MetaGroup;
+use crate::daemon::state::replicas::Replicas;
 use crate::raft::hibernate::Keeper;
 use crate::raft::types::{LogId, log_id};
 use crate::raft::{Group, Transport};

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::disk::Disk;
-use super::local_node::LocalNode;
-use super::replicas::Replicas;
+use crate::daemon::disk::Disk;
+use crate::daemon::state::local_node::LocalNode;
+use crate::daemon::state::replicas::Replicas;
 use crate::fatal;
 
 /// More than so many segments' worth in the log makes every group purge all it can, however few its entries:

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::disk::Disk;
-use super::replicas::Replicas;
+use crate::daemon::disk::Disk;
+use crate::daemon::state::replicas::Replicas;
 use crate::fatal;
 use crate::storage::Reclaimed;
 

@@ -13,10 +13,10 @@ use dkc_core::ids::NodeId;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::disk::Disk;
 use super::known_ring::KnownRing;
 use super::liveness::Liveness;
 use super::replicas::Replicas;
+use crate::daemon::disk::Disk;
 use crate::raft::Group;
 
 /// Interval of balancing; at most one leadership is transferred each time.

@@ -2,15 +2,23 @@
 //!
 //! A node stops acknowledging before the disk is full: after a full disk the state store takes no more writes until a restart.
 
+#[cfg(not(feature = "simulation"))]
+mod lineage_file;
+#[cfg(feature = "simulation")]
+#[path = "../../simulation/lineage_file.rs"]
+mod lineage_file;
+pub mod lineage_store;
+pub mod memory;
+
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use dkc_core::config::{NodeConfig, ServerRole, layout};
 
-use super::lineage_store::{LineageError, LineageStore};
-use super::memory::MemorySplit;
 use crate::log::{LogError, LogOptions, LogUsage, SharedLog};
 use crate::storage::{Storage, StorageError, StorageOptions};
+use lineage_store::{LineageError, LineageStore};
+use memory::MemorySplit;
 
 /// Reserve for the state store to ingest what it has accepted, and for one compaction.
 const RESERVE_BYTES: u64 = 128 * 1024 * 1024;

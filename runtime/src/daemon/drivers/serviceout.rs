@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use dkc_core::meta::{MemberChange, MetaCommand};
 
-use super::liveness::Liveness;
-use super::local_node::LocalNode;
-use super::meta_group::MetaGroup;
+use crate::daemon::state::liveness::Liveness;
+use crate::daemon::state::local_node::LocalNode;
+use crate::daemon::state::meta_group::MetaGroup;
 
 /// Interval of looks.
 const LOOK: Duration = Duration::from_secs(1);

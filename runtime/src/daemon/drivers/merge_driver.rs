@@ -18,11 +18,11 @@ use dkc_core::mutant::{self, Mutant};
 
 use tokio::time::Instant;
 
-use super::leadership::Leadership;
-use super::liveness::Liveness;
-use super::local_node::LocalNode;
-use super::meta_group::MetaGroup;
-use super::replicas::Replicas;
+use crate::daemon::state::leadership::Leadership;
+use crate::daemon::state::liveness::Liveness;
+use crate::daemon::state::local_node::LocalNode;
+use crate::daemon::state::meta_group::MetaGroup;
+use crate::daemon::state::replicas::Replicas;
 use crate::raft::{Group, GroupError, NotProposed};
 
 /// Poll interval while a merge runs.

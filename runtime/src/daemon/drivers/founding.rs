@@ -11,9 +11,9 @@ use dkc_core::ring::{RingMap, voters_of_meta};
 use dkc_core::wire::Kind;
 use tokio::time::Instant;
 
-use super::local_node::LocalNode;
-use super::meta_group::MetaGroup;
-use super::replicas::Replicas;
+use crate::daemon::state::local_node::LocalNode;
+use crate::daemon::state::meta_group::MetaGroup;
+use crate::daemon::state::replicas::Replicas;
 use crate::raft::Transport;
 
 /// Timeout of the whole founding; on three nodes it takes about a second.

@@ -11,12 +11,12 @@ use dkc_core::meta::{MetaCommand, MetaState};
 use dkc_core::ring::{RingMap, SlotId, TabletPlace, founding_slots};
 
 use super::drop_replicas::drop_replicas;
-use super::known_ring::KnownRing;
-use super::leadership::Leadership;
-use super::local_node::LocalNode;
-use super::meta_group::MetaGroup;
 use super::meta_voters::keep_meta_members;
-use super::replicas::Replicas;
+use crate::daemon::state::known_ring::KnownRing;
+use crate::daemon::state::leadership::Leadership;
+use crate::daemon::state::local_node::LocalNode;
+use crate::daemon::state::meta_group::MetaGroup;
+use crate::daemon::state::replicas::Replicas;
 use crate::net::Target;
 use crate::raft::{TabletBounds, Transport};
 

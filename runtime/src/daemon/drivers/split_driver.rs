@@ -13,11 +13,11 @@ use dkc_core::ring::{ClusterLoad, RingMap, TabletLoad, is_worth_a_split};
 use dkc_core::tablet;
 use tokio::time::Instant;
 
-use super::disk::Disk;
-use super::load::{LoadWindows, ServerLoads};
-use super::local_node::LocalNode;
-use super::meta_group::MetaGroup;
-use super::replicas::Replicas;
+use crate::daemon::disk::Disk;
+use crate::daemon::state::load::{LoadWindows, ServerLoads};
+use crate::daemon::state::local_node::LocalNode;
+use crate::daemon::state::meta_group::MetaGroup;
+use crate::daemon::state::replicas::Replicas;
 
 /// A tablet with more bytes of records is split: snapshots and moves of a larger one take long.
 const SPLIT_FROM_BYTES: u64 = 8 << 30;

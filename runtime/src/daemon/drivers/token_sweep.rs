@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dkc_core::meta::MetaCommand;
 
-use super::meta_group::MetaGroup;
+use crate::daemon::state::meta_group::MetaGroup;
 
 /// Interval of looks at the tokens; each is one pass over a bounded table in memory.
 const LOOK: Duration = Duration::from_secs(5);

@@ -9,8 +9,8 @@ use dkc_core::ids::{NodeId, RingVersion};
 use dkc_core::wire::Hello;
 use tokio::time::Instant;
 
-use super::memory;
 use crate::config::InUse;
+use crate::daemon::disk::memory;
 use crate::histogram::Histogram;
 use crate::raft::Tuning;
 

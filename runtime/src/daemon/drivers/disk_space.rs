@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::disk::Disk;
-use super::leadership::Leadership;
+use crate::daemon::disk::Disk;
+use crate::daemon::state::leadership::Leadership;
 
 /// At 1 GB/s the larger part of the reserve is left after one interval.
 const LOOK: Duration = Duration::from_millis(100);

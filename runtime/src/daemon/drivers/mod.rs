@@ -1,0 +1,15 @@
+//! The loops of a server. Each looks at its `state`, and takes the next step towards what should be.
+
+pub mod beats;
+pub mod disk_space;
+pub mod drop_replicas;
+pub mod follow_meta;
+pub mod founding;
+pub mod hibernation;
+pub mod merge_driver;
+pub mod meta_voters;
+pub mod persist;
+pub mod reclaim;
+pub mod serviceout;
+pub mod split_driver;
+pub mod token_sweep;
