@@ -3,8 +3,8 @@
 use dkc_core::kv::VALUE_MAX_BYTES_LIMIT;
 use mlua::{Error, FromLua, IntoLua, Lua, LuaString, Result, Table, Value};
 
-/// Tables inside of tables that are encoded or decoded.
-pub const DEPTH_MAX: usize = 256;
+/// Tables inside of tables that are encoded or decoded. Each is a call of C, of which Lua nests 200.
+pub const DEPTH_MAX: usize = 128;
 
 /// A function of a library. One whose name begins with `unpack` answers with `Results`.
 pub type Native = fn(&Lua, &Arguments) -> Result<Value>;

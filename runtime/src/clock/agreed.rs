@@ -2,7 +2,7 @@
 //! ahead by years, everything with a time to live would be gone for good.
 //!
 //! *Invariant:* a clock that is far from the others' moves no log, whichever way it is off and whoever leads: the median counts. Between two
-//! clocks it is the earlier one, unless the logs have been further already.
+//! clocks it is the earlier one, unless the logs have been further already and are nearer to the later one.
 //! *Invariant:* a server that hears nobody, and servers that are all off together, go by what they have.
 
 use std::collections::BTreeMap;
@@ -107,7 +107,8 @@ impl AgreedClock {
 fn median(mut clocks: Vec<i64>, logged_ms: i64) -> i64 {
     clocks.sort_unstable();
     let (lower, upper) = (clocks[(clocks.len() - 1) / 2], clocks[clocks.len() / 2]);
-    if lower.saturating_add(OFF_MAX_MS as i64) < logged_ms { upper } else { lower }
+    let is_behind = lower.saturating_add(OFF_MAX_MS as i64) < logged_ms;
+    if is_behind && upper.abs_diff(logged_ms) < lower.abs_diff(logged_ms) { upper } else { lower }
 }
 
 #[cfg(test)]
@@ -131,6 +132,8 @@ mod tests {
         check(&[NOW + YEARS, NOW], NOW - 60_000, NOW);
         check(&[NOW - YEARS, NOW], NOW - 60_000, NOW);
         check(&[NOW - 10, NOW], NOW, NOW - 10);
+        // A clock that is a little behind the logs is no reason to believe one that is years ahead.
+        check(&[NOW - 3_000, NOW + YEARS], NOW, NOW - 3_000);
     }
 
     #[tokio::test]

@@ -7,6 +7,7 @@ use dkc_core::kv::channels::{Delivery, Inquiry, Listen, Question, Topic, TopicKi
 use dkc_core::kv::codec::pack;
 use dkc_core::kv::{Read, Reply, Value};
 use dkc_core::resp::matches;
+use dkc_core::ring::slot_of;
 use dkc_core::wire::Answer;
 use tokio::time::Instant;
 
@@ -21,7 +22,14 @@ impl Group {
         let until = read.until.min(Instant::now() + WAIT_MAX);
         let answer = match (self.answers(std::slice::from_ref(&read)).await.pop(), &read.read) {
             (Some(Answer::Reply(Reply::Number { version: now, .. })), Read::Channels(inquiry)) => {
-                Answer::Reply(Reply::Value(self.inquire(inquiry, now, until).await))
+                let value = self.inquire(inquiry, now, until).await;
+                // After a split during the wait this tablet's position says nothing of the channels (P1).
+                let slot = slot_of(&inquiry.key.namespace, &inquiry.key.bytes);
+                if self.machine.slots().is_some_and(|slots| slots.contains(&slot)) {
+                    Answer::Reply(Reply::Value(value))
+                } else {
+                    Answer::NotHere { ring_version: self.ring_version.get() }
+                }
             }
             (answer, _) => answer.unwrap_or(Answer::Busy),
         };

@@ -124,7 +124,7 @@ fn every_seed_keeps_every_property() {
 
 #[test]
 fn a_seed_runs_the_same_each_time() {
-    for seed in [1, 7, 11] {
+    for seed in [1, 7, 11, 12] {
         assert_eq!(scenario::run(seed, None).digest, scenario::run(seed, None).digest, "seed {seed}");
     }
 }
