@@ -57,6 +57,27 @@ fn memory_is_bounded_in_lua_and_beside_it() {
 }
 
 #[test]
+fn a_script_that_goes_on_without_memory_does_not_end_the_process() {
+    for spared in [0, 10, 100, 300, 1000] {
+        let source = format!(
+            "local json, kept, deep = ('['):rep(120) .. (']'):rep(120), nil, {{}}
+            for _ = 1, 120 do deep = {{a = deep}} end
+            local large = ('x'):rep(2^18)
+            pcall(function() for n = 1, 1e9 do kept = {{kept, n .. large}} end end)
+            pcall(function() while true do kept = {{kept}} end end)
+            for _ = 1, {spared} do kept = kept[1] end
+            collectgarbage()
+            pcall(cjson.encode, deep) pcall(cjson.decode, json) pcall(redis.call, 'a', 1)
+            return deep"
+        );
+        match run(&source, vec![], LONG) {
+            Err(Ended(why)) => assert!(why.contains("bytes of memory"), "{why}"),
+            Ok(returned) => assert_eq!(returned, Value::Array(vec![])),
+        }
+    }
+}
+
+#[test]
 fn what_leaves_the_sandbox_or_the_stack_is_an_error() {
     let check = |source: &str, want: &str| match run(source, vec![], LONG) {
         Ok(Value::Error(words)) if String::from_utf8_lossy(&words).contains(want) => {}

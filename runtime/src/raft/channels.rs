@@ -118,9 +118,13 @@ impl Channels {
     }
 
     /// The messages for a slave behind a position.
-    pub fn delivery(&self, namespace: &Namespace, listener: u64, after: u64, now: u64) -> Delivery {
+    pub fn delivery(&self, namespace: &Namespace, listen: &Listen, after: u64, now: u64) -> Delivery {
         let (listeners, recent) = (self.listeners.lock(), self.recent.lock());
-        let Some(listener) = listeners.get(namespace).and_then(|all| all.get(&listener)) else {
+        let Some(listener) = listeners
+            .get(namespace)
+            .and_then(|all| all.get(&listen.listener))
+            .filter(|known| known.generation >= listen.generation)
+        else {
             return Delivery::UnknownBase;
         };
         if after < recent.whole_behind {
@@ -215,12 +219,12 @@ mod tests {
             );
         }
         channels.hear(&namespace, &listen(0, 1, 1));
-        assert!(channels.delivery(&namespace, 1, 0, 3) == Delivery::Gap);
+        assert!(channels.delivery(&namespace, &listen(0, 1, 1), 0, 3) == Delivery::Gap);
         assert!(
-            channels.delivery(&namespace, 1, 1, 3)
+            channels.delivery(&namespace, &listen(0, 1, 1), 1, 3)
                 == Delivery::Messages { now: 3, reached: 2, messages: vec![(2, large)] }
         );
         channels.skip_to(9);
-        assert!(channels.delivery(&namespace, 1, 3, 9) == Delivery::Gap);
+        assert!(channels.delivery(&namespace, &listen(0, 1, 1), 3, 9) == Delivery::Gap);
     }
 }

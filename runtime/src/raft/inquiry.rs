@@ -70,7 +70,7 @@ impl Group {
         loop {
             let arrived = channels.arrived.notified();
             let may_wait = listen.base == listen.generation && Instant::now() < until;
-            match channels.delivery(namespace, listen.listener, after, now) {
+            match channels.delivery(namespace, listen, after, now) {
                 Delivery::Messages { reached, messages, .. } if messages.is_empty() && may_wait => {
                     after = reached
                 }

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use dkc_core::control::{ControlReply, ControlRequest, DataRequest, ExportedRecord, NodeStatus, RoleStatus};
+use dkc_core::control::{
+    ControlReply, ControlRequest, DataRequest, ExportedContent, ExportedRecord, NodeStatus, RoleStatus,
+};
 use dkc_core::ids::{ClusterName, Namespace, NodeId, TabletId};
 use dkc_core::kv::Reply;
 use dkc_inventory::plan::{Endpoint, Restoration};
@@ -324,6 +326,11 @@ impl Servers<'_> {
     }
 }
 
+/// A later part of a list would be appended twice. Its restore has to begin again, which replaces the list.
+fn is_repeatable(batch: &[ExportedRecord]) -> bool {
+    !matches!(batch, [ExportedRecord { continues: true, content: ExportedContent::List(_), .. }, ..])
+}
+
 /// Records on their way into the cluster.
 struct Restored<'s, 'a> {
     steps: &'s Servers<'a>,
@@ -339,9 +346,10 @@ impl Restored<'_, '_> {
         if count == 0 {
             return Ok(());
         }
+        let attempts = if is_repeatable(&records) { ATTEMPTS_MAX } else { 1 };
         let request = ControlRequest::Import { namespace: namespace.clone(), records, keeps_existing: false };
         let mut last = String::new();
-        for attempt in 0..ATTEMPTS_MAX {
+        for attempt in 0..attempts {
             self.steps.stop_if_asked()?;
             match self.try_store(attempt, &request).await? {
                 None => {
@@ -395,5 +403,22 @@ pub(super) fn unexpected(to: &str, reply: &ControlReply) -> StepError {
     match reply {
         ControlReply::Error { message, .. } => StepError::Refused(message.clone()),
         _ => StepError::Refused(format!("unexpected reply to {to}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_that_begins_within_a_list_is_not_stored_twice() {
+        let part = |kind: &str, continues: bool| -> ExportedRecord {
+            let line =
+                format!(r#"{{"key":{{"text":"k"}},"type":"{kind}","value":[],"continues":{continues}}}"#);
+            serde_json::from_str(&line).unwrap()
+        };
+        assert!(is_repeatable(&[part("list", false), part("list", true)]));
+        assert!(is_repeatable(&[part("set", true)]));
+        assert!(!is_repeatable(&[part("list", true), part("set", false)]));
     }
 }

@@ -113,6 +113,8 @@ impl Rehearsal {
         let mut context = ApplyContext { tablet: &mut self.tablet, rows: &own, changes: Changes::new() };
         context.move_clock(batch.now_ms);
         context.begin_due_flushes();
+        // A flush goes by the epoch. A batch of an old one is refused when it is applied.
+        context.is_of_this_epoch(batch.epoch);
         let (mut items, mut large_answers, mut large_bytes) = (Vec::new(), Vec::new(), 0);
         for (place, item) in batch.items.iter().enumerate() {
             if large_bytes > ANSWER_MAX_BYTES || !leader.takes_more(&items) {
