@@ -108,7 +108,7 @@ impl Cluster {
 
     /// What lies on the disk of every host, and whether its program runs.
     pub fn disks(&self) -> String {
-        let look = "cd /var/lib/dkc && df -k . && ls -lR . | head -150; sha256sum bin/*/dkc; \
+        let look = "cd /var/lib/dkc && df -k . && ls -lR . | head -150; openssl sha256 bin/*/dkc; \
                     for d in c0-*; do echo $d; ./$d/dkcd version; echo status $?; done";
         let told = |host: &&str| {
             format!("--- {host}\n{}\n", self.lab.sh(host, &format!("{{ {look}; }} 2>&1")).stdout)
