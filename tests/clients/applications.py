@@ -100,9 +100,22 @@ def a_subscriber_that_does_not_read() -> None:
     raise AssertionError("the slave has kept 60 MB for one subscriber")
 
 
+def too_many_subscriptions() -> None:
+    listeners = [plain.pubsub() for _ in range(40)]
+    try:
+        for listener in listeners:
+            listener.subscribe("c" * 1_000_000)
+            listener.get_message(timeout=TIMEOUT_S)
+    except redis.ResponseError as error:
+        assert "the subscriptions of a pair have at most" in str(error)
+        return
+    raise AssertionError("the slave keeps 40 MB of channels' names")
+
+
 locks_and_limits()
 workers()
 asyncio.run(asyncio.wait_for(django_channels(), TIMEOUT_S))
 without_a_tag()
 a_read_from_the_end()
 a_subscriber_that_does_not_read()
+too_many_subscriptions()

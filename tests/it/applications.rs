@@ -1,5 +1,5 @@
-//! Scripts, messages and streams through two slaves of a real cluster: beside a real Redis, under the applications that need them, while
-//! servers are killed, and through a backup.
+//! Scripts, messages and streams through two slaves of a real cluster: beside a real Redis, under the
+//! applications that need them, while servers are killed, and through a backup.
 
 use crate::backup::Two;
 use crate::clients::{PYTHON, runs};

@@ -1,4 +1,5 @@
-//! What the libraries' functions have in common: their arguments, their results, and the size of what they build.
+//! What the libraries' functions have in common: their arguments, their results, and the size of what they
+//! build.
 
 use dkc_core::kv::VALUE_MAX_BYTES_LIMIT;
 use mlua::{Error, FromLua, IntoLua, Lua, LuaString, Result, Table, Value};

@@ -1,4 +1,5 @@
-//! `cjson` with its default settings. Not serde_json: strings are any bytes here, and applications compare what is written, byte for byte.
+//! `cjson` with its default settings. Not serde_json: strings are any bytes here, and applications compare
+//! what is written, byte for byte.
 
 use dkc_core::kv::decimal::float_text;
 use mlua::{Lua, Result, Table, Value};

@@ -1,8 +1,9 @@
-//! Runs scripts as Redis 7.0 does: Lua 5.1 with `redis`, `cjson`, `cmsgpack`, `struct` and `bit`. What a script's commands do is its
-//! `Host`'s matter.
+//! Runs scripts as Redis 7.0 does: Lua 5.1 with `redis`, `cjson`, `cmsgpack`, `struct` and `bit`. What a
+//! script's commands do is its `Host`'s matter.
 //!
 //! *Invariant:* a script reaches no file, loads no code, and cannot catch its own end.
-//! *Invariant:* Rust holds a bounded number of Lua's values at once, because mlua panics at 8,000: lists cross as tables.
+//! *Invariant:* Rust holds a bounded number of Lua's values at once, because mlua panics at 8,000: lists
+//! cross as tables.
 
 mod arguments;
 mod bit;
@@ -25,7 +26,8 @@ use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Vm
 
 use arguments::{Arguments, Native};
 
-/// The stack of a thread that runs scripts: Lua nests 200 calls of C with a buffer each, and patterns and JSON nest on top.
+/// The stack of a thread that runs scripts: Lua nests 200 calls of C with a buffer each, and patterns and
+/// JSON nest on top.
 pub const STACK_BYTES: usize = 8 * 1024 * 1024;
 /// Of one interpreter, garbage included.
 const MEMORY_MAX_BYTES: usize = 128 * 1024 * 1024;

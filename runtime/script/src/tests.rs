@@ -1,4 +1,5 @@
-//! Limits and the sandbox. That scripts answer as in Redis is shown beside a real one, in `tests/clients/beside_redis`.
+//! Limits and the sandbox. That scripts answer as in Redis is shown beside a real one, in
+//! `tests/clients/beside_redis`.
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;

@@ -1,6 +1,8 @@
-//! What a replica has in memory of publish and subscribe (`dkc_core::kv::channels`): the recent messages, and the slaves that listen.
+//! What a replica has in memory of publish and subscribe (`dkc_core::kv::channels`): the recent messages, and
+//! the slaves that listen.
 //!
-//! *Invariant (P1):* a slave gets every message behind its position once and in order, or is told that there is a gap.
+//! *Invariant (P1):* a slave gets every message behind its position once and in order, or is told that there
+//! is a gap.
 //! *Invariant:* a write never waits for a slave.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -86,7 +88,8 @@ impl Channels {
         }
     }
 
-    /// Takes the changes of a slave, unless they have come before. False if they build on what is not known here.
+    /// Takes the changes of a slave, unless they have come before. False if they build on what is not known
+    /// here.
     pub fn hear(&self, namespace: &Namespace, listen: &Listen) -> bool {
         let mut listeners = self.listeners.lock();
         let listeners = listeners.entry(namespace.clone()).or_default();

@@ -1,4 +1,5 @@
-//! Answers what slaves ask about channels. It begins as a linearizable read of the tablet's position, so only the leader answers.
+//! Answers what slaves ask about channels. It begins as a linearizable read of the tablet's position, so only
+//! the leader answers.
 
 use std::time::Duration;
 

@@ -61,7 +61,8 @@ impl State {
     }
 }
 
-/// The rows for as long as the entry with this index is the next one. The lock is taken for each look, so that a slow script holds up no applying.
+/// The rows for as long as the entry with this index is the next one. The lock is taken for each look, so
+/// that a slow script holds up no applying.
 struct RowsBefore<'m> {
     machine: &'m Machine,
     index: u64,

@@ -100,11 +100,13 @@ impl Proposer {
         let mut waiting: Vec<Queued> = Vec::new();
         let mut pace = Pace::new(Instant::now());
         let mut holds = self.hold.changes();
-        // An entry that is rehearsed is in flight alone: any other could come between the state that it saw and itself.
+        // An entry that is rehearsed is in flight alone: any other could come between the state that it saw
+        // and itself.
         let mut is_alone = false;
         loop {
             let held_until = self.hold.held_until();
-            // Rehearsed entries may follow each other without a gap; what has expired is removed between two of them.
+            // Rehearsed entries may follow each other without a gap; what has expired is removed between two
+            // of them.
             if is_alone
                 && in_flight.is_empty()
                 && held_until.is_none()

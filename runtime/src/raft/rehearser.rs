@@ -1,4 +1,5 @@
-//! The leader's part of a rehearsal (`dkc_core::tablet::rehearsal`): interpreters, a thread, and the time that it may take.
+//! The leader's part of a rehearsal (`dkc_core::tablet::rehearsal`): interpreters, a thread, and the time
+//! that it may take.
 //!
 //! *Invariant:* a script holds up the writes of its own tablet, for a bounded time, and nothing else.
 
@@ -22,7 +23,8 @@ use super::tuning::Tuning;
 
 /// After this time an entry takes no further write; their senders retry.
 const ENTRY_TIME_MAX: Duration = Duration::from_millis(250);
-/// Beyond a script's timeout. Lua cannot be stopped while it matches a pattern: then its thread is left to itself.
+/// Beyond a script's timeout. Lua cannot be stopped while it matches a pattern: then its thread is left to
+/// itself.
 const GRACE: Duration = Duration::from_secs(1);
 /// While so many threads of a tablet are left to themselves, it runs no script.
 const ABANDONED_MAX: usize = 2;

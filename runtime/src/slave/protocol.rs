@@ -86,12 +86,14 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
     /// remaining bytes. `Stop` ends the connection.
     fn refuse_unfinished(&mut self, input: &mut BytesMut, output: &mut Output) -> Flow;
 
-    /// Whether the client gets more than answers: then its silence is not idleness, and `pushed` is waited for beside its requests.
+    /// Whether the client gets more than answers: then its silence is not idleness, and `pushed` is waited
+    /// for beside its requests.
     fn is_subscribed(&self) -> bool {
         false
     }
 
-    /// Waits until there is such output, and appends it. May be dropped meanwhile. `Stop` ends the connection.
+    /// Waits until there is such output, and appends it. May be dropped meanwhile. `Stop` ends the
+    /// connection.
     fn pushed(&mut self, _output: &mut Output) -> impl Future<Output = Flow> + Send {
         std::future::pending()
     }

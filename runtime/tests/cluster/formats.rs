@@ -2,9 +2,9 @@
 //! is refused before anything is changed.
 //!
 //! `KEEP=node-6 cargo test -p dkcd --test cluster -- --ignored keeps_a_directory` made `tests/formats/node-6`: a server's data after
-//! writes, a split, a token, a stale record and a script with a stream, stopped by `kill -9`. `node-5` has no script,
-//! `node-4` has no stale record, and `node-3` is from before there
-//! were tokens. A release that changes a format keeps one more, and leaves these as they are.
+//! writes, a split, a token, a stale record and a script with a stream, stopped by `kill -9`. `node-5` has no
+//! script, `node-4` has no stale record, and `node-3` is from before there were tokens. A release that
+//! changes a format keeps one more, and leaves these as they are.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! A cluster in the middle of an upgrade: one server speaks an earlier wire version. Applications notice nothing, whoever leads.
+//! A cluster in the middle of an upgrade: one server speaks an earlier wire version. Applications notice
+//! nothing, whoever leads.
 
 use dkc_core::config::PairCache;
 use dkc_core::control::{ControlReply, ControlRequest};

@@ -1,4 +1,5 @@
-//! Scripts, messages and streams on servers that are of two releases, or are given a script that does not end.
+//! Scripts, messages and streams on servers that are of two releases, or are given a script that does not
+//! end.
 
 use dkc_core::config::Protocol;
 use dkc_core::control::ControlRequest;

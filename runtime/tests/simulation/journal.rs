@@ -1,5 +1,5 @@
-//! A counter that scripts and plain writes share. Each script reads it, writes the next number, adds that to a stream and publishes it;
-//! a listener follows the channel as a slave does.
+//! A counter that scripts and plain writes share. Each script reads it, writes the next number, adds that to
+//! a stream and publishes it; a listener follows the channel as a slave does.
 
 use std::time::Duration;
 

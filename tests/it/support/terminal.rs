@@ -51,6 +51,8 @@ impl Terminal {
         let child = Command::new("setsid")
             .args(["-c", "-w"])
             .args(words)
+            // What this terminal is, whatever the tests are started from.
+            .env("TERM", "xterm")
             .envs(environment.iter().copied())
             .stdin(end(&pty.slave))
             .stdout(end(&pty.slave))

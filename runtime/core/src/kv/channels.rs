@@ -1,8 +1,9 @@
-//! Publish and subscribe between slaves and servers. All channels of a namespace lie in the slot of its empty key, so that its messages
-//! have one order and a slave listens at one server.
+//! Publish and subscribe between slaves and servers. All channels of a namespace lie in the slot of its empty
+//! key, so that its messages have one order and a slave listens at one server.
 //!
-//! A message is a write and takes the tablet's next version as its position. Every replica keeps the recent ones in memory; a slave asks
-//! the leader for those behind the position that it has reached, so that a change of leaders loses none and repeats none.
+//! A message is a write and takes the tablet's next version as its position. Every replica keeps the recent
+//! ones in memory; a slave asks the leader for those behind the position that it has reached, so that a
+//! change of leaders loses none and repeats none.
 //!
 //! Written with postcard: variants and fields are only ever added at the end of their lists.
 
@@ -104,7 +105,8 @@ pub enum Question {
     Patterns,
 }
 
-/// A slave says what has changed about its subscribers, and asks for their messages. Without changes the answer waits a moment for some.
+/// A slave says what has changed about its subscribers, and asks for their messages. Without changes the
+/// answer waits a moment for some.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listen {
     /// Drawn by the slave.

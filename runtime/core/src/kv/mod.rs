@@ -415,8 +415,8 @@ impl Write {
     }
 }
 
-/// The kinds of writes, in the order in which programs learnt them. One is refused while a server does not know it, and its first use
-/// raises the format of the state.
+/// The kinds of writes, in the order in which programs learnt them. One is refused while a server does not
+/// know it, and its first use raises the format of the state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Feature {
     /// Known to all.

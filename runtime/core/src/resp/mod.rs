@@ -8,7 +8,8 @@
 //!   key and side by side, as a proxy does, and are not atomic then; every other command is refused with `CROSSSLOT`, and so is a
 //!   transaction. With a `{tag}` all of them are atomic.
 //! - Hashes and sets are returned in byte order. A scan's `COUNT` is a lower bound.
-//! - Functions, key events, geography and modules are unknown. The book says what differs about scripts, channels and streams.
+//! - Functions, key events, geography and modules are unknown. The book says what differs about scripts,
+//!   channels and streams.
 //! - Who blocks in a pop is not served in the order of coming.
 //! - `OBJECT ENCODING` answers what Redis would of a value that was written at once, `REFCOUNT` always 1, `IDLETIME` the time since the key
 //!   was written: reads leave no trace.

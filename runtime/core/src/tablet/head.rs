@@ -1,4 +1,5 @@
-//! Lists, hashes, sets, sorted sets and streams as rows. The key's row holds the head; each element has its own row.
+//! Lists, hashes, sets, sorted sets and streams as rows. The key's row holds the head; each element has its
+//! own row.
 //!
 //! ```text
 //! head     in the data row: format 2, u32 flags, u64 version, u64 expires_at_ms, u64 modified_at_ms as a record has them,

@@ -88,7 +88,8 @@ pub enum Outcome {
     /// Whether it was applied before cannot be said any more, and it was not applied now: a retry whose session
     /// has been forgotten, a sequence below `answered_below`, or a new session where there is no room for one.
     Unknown,
-    /// Not applied, because the key's slot or the epoch is not this tablet's (M5): the sender's ring map is too old. Or the entry was void (S1).
+    /// Not applied, because the key's slot or the epoch is not this tablet's (M5): the sender's ring map is
+    /// too old. Or the entry was void (S1).
     NotHere,
 }
 

@@ -86,7 +86,8 @@ impl Sessions {
         Ok(())
     }
 
-    /// A copy that judges these items as this one does. Other sessions matter only where the table may be full.
+    /// A copy that judges these items as this one does. Other sessions matter only where the table may be
+    /// full.
     pub fn copy_for(&self, items: &[Item]) -> Sessions {
         let ids: BTreeSet<u64> = items.iter().map(|item| item.session).collect();
         let mut by_id: BTreeMap<u64, Session> =

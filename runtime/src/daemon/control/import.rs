@@ -1,4 +1,5 @@
-//! Records of an export, written back. Each is one write, or several if it is a large collection; records of one key keep their order.
+//! Records of an export, written back. Each is one write, or several if it is a large collection; records of
+//! one key keep their order.
 //!
 //! *Invariant:* importing the same records again leads to the same state, unless existing keys are kept.
 

@@ -1,4 +1,5 @@
-//! What a server knows and holds while it runs: itself, the ring, its peers and its replicas. `drivers` act on it.
+//! What a server knows and holds while it runs: itself, the ring, its peers and its replicas. `drivers` act
+//! on it.
 
 pub mod known_ring;
 pub mod leadership;

@@ -1,5 +1,5 @@
-//! Blocking pops and reads of streams. The slave polls until there is an element, and then pops it with one log entry. Waiting clients are not
-//! served in order of arrival.
+//! Blocking pops and reads of streams. The slave polls until there is an element, and then pops it with one
+//! log entry. Waiting clients are not served in order of arrival.
 
 use std::time::Duration;
 

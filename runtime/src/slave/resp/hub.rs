@@ -1,8 +1,8 @@
-//! All subscribers of one namespace on one pair are one listener to the servers (`dkc_core::kv::channels`). One task asks for their
-//! messages, for as long as there are any subscribers.
+//! All subscribers of one namespace on one pair are one listener to the servers (`dkc_core::kv::channels`).
+//! One task asks for their messages, for as long as there are any subscribers.
 //!
-//! *Invariant (P1):* a subscriber gets what is published between the confirmations of its subscription and of its end, once and in
-//! order, or its connection is closed.
+//! *Invariant (P1):* a subscriber gets what is published between the confirmations of its subscription and of
+//! its end, once and in order, or its connection is closed.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -20,7 +20,8 @@ use super::inbox::{Inbox, Letter};
 use crate::chance;
 use crate::router::{RouteError, Router};
 
-/// Of the topics of one hub: all of them fit into one question, and its leader keeps them.
+/// Of the topics of one hub, counted for each subscriber: all of them fit into one question, and its leader
+/// keeps them.
 const TOPICS_MAX_BYTES: usize = 32 * 1024 * 1024;
 /// What a topic takes beside its name, about.
 const TOPIC_BYTES: usize = 128;
@@ -158,13 +159,16 @@ impl Hub {
                 ))));
             }
             for topic in &change.topics {
-                let members = self.topics.entry(topic.clone()).or_insert_with(|| {
+                let member = Member { inbox: change.inbox.clone(), since: u64::MAX };
+                if self
+                    .topics
+                    .entry(topic.clone())
+                    .or_default()
+                    .insert(address(&change.inbox), member)
+                    .is_none()
+                {
                     self.topics_bytes += size_bytes(topic);
-                    HashMap::new()
-                });
-                members
-                    .entry(address(&change.inbox))
-                    .or_insert(Member { inbox: change.inbox.clone(), since: u64::MAX });
+                }
                 self.changed.insert(topic.clone());
             }
         }
@@ -229,10 +233,11 @@ impl Hub {
     fn end(&mut self, change: Change) {
         for topic in &change.topics {
             let Some(members) = self.topics.get_mut(topic) else { continue };
-            members.remove(&address(&change.inbox));
+            if members.remove(&address(&change.inbox)).is_some() {
+                self.topics_bytes -= size_bytes(topic);
+            }
             if members.is_empty() {
                 self.topics.remove(topic);
-                self.topics_bytes -= size_bytes(topic);
             }
             self.changed.insert(topic.clone());
         }

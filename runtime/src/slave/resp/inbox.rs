@@ -1,5 +1,5 @@
-//! The messages that wait for one subscriber. They count for the slave's memory; a subscriber that has too many is closed, as by Redis's
-//! `client-output-buffer-limit`.
+//! The messages that wait for one subscriber. They count for the slave's memory; a subscriber that has too
+//! many is closed, as by Redis's `client-output-buffer-limit`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! P1: between two gaps that it is told, a listener hears every message that was committed, once and in order, and no other.
+//! P1: between two gaps that it is told, a listener hears every message that was committed, once and in
+//! order, and no other.
 
 use dkc_history::Report;
 

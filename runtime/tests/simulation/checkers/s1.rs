@@ -1,4 +1,5 @@
-//! S1: a script is atomic and runs once. No number is counted twice, and the stream has each call that was answered, once and in order.
+//! S1: a script is atomic and runs once. No number is counted twice, and the stream has each call that was
+//! answered, once and in order.
 
 use std::collections::BTreeSet;
 

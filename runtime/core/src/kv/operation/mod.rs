@@ -1,5 +1,6 @@
-//! What an operation on a string, a key, a list, a hash, a set, a sorted set or a stream is. The words are those of Redis's command
-//! reference; one command of an application is one operation, and one log entry carries it out.
+//! What an operation on a string, a key, a list, a hash, a set, a sorted set or a stream is. The words are
+//! those of Redis's command reference; one command of an application is one operation, and one log entry
+//! carries it out.
 //!
 //! Written with postcard: variants and fields are only ever added at the end of their lists.
 

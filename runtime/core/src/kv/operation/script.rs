@@ -20,14 +20,16 @@ pub struct Script {
     pub arguments: Vec<Bytes>,
     /// `EVAL_RO`
     pub is_read_only: bool,
-    /// Only `keys` were fetched from the pair's upstream: any other key would seem to be missing, and is refused.
+    /// Only `keys` were fetched from the pair's upstream: any other key would seem to be missing, and is
+    /// refused.
     pub has_upstream: bool,
     /// Decides what commands draw by chance.
     pub seed: u64,
 }
 
 impl Script {
-    /// What the script returned, with the messages that the slave has to publish because the channels lie in another slot.
+    /// What the script returned, with the messages that the slave has to publish because the channels lie in
+    /// another slot.
     pub fn answer(returned: Value, unpublished: Vec<Message>) -> Value {
         Value::Array(
             std::iter::once(returned).chain(unpublished.into_iter().map(Message::into_value)).collect(),

@@ -1,4 +1,5 @@
-//! Operations on streams, and which of them write. *Invariant:* variants and fields are only ever added at the end of their lists.
+//! Operations on streams, and which of them write. *Invariant:* variants and fields are only ever added at
+//! the end of their lists.
 
 // Fields are the arguments of the command that their variant names.
 #![allow(missing_docs)]

@@ -1,4 +1,5 @@
-//! The subcommands of `CLIENT`, `CONFIG` and their like: one table for the check of argument counts and for `HELP`, in Redis's words.
+//! The subcommands of `CLIENT`, `CONFIG` and their like: one table for the check of argument counts and for
+//! `HELP`, in Redis's words.
 
 use bytes::Bytes;
 

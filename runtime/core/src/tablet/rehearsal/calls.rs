@@ -1,4 +1,5 @@
-//! The commands of one write that is rehearsed: which of them a script may call, and the record of those that wrote.
+//! The commands of one write that is rehearsed: which of them a script may call, and the record of those that
+//! wrote.
 
 use bytes::Bytes;
 

@@ -1,9 +1,12 @@
-//! Scripts and messages need what only the leader has: an interpreter, and the number of subscribers. So the leader rehearses their batch on
-//! its applied state, and proposes what each of them wrote and answered (`Effects`). No replica runs Lua, and replicas of different
-//! releases stay the same whatever a script does with time or chance.
+//! Scripts and messages need what only the leader has: an interpreter, and the number of subscribers. So the
+//! leader rehearses their batch on its applied state, and proposes what each of them wrote and answered
+//! (`Effects`). No replica runs Lua, and replicas of different releases stay the same whatever a script does
+//! with time or chance.
 //!
-//! *Invariant (S1):* effects are applied to the very state that they were rehearsed on, or not at all: they name their index in the log.
-//! *Invariant:* a rehearsal changes nothing. A script that is ended leaves no effects, nor does the transaction around it.
+//! *Invariant (S1):* effects are applied to the very state that they were rehearsed on, or not at all: they
+//! name their index in the log.
+//! *Invariant:* a rehearsal changes nothing. A script that is ended leaves no effects, nor does the
+//! transaction around it.
 
 mod calls;
 #[cfg(test)]

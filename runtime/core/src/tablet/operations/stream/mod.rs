@@ -1,5 +1,5 @@
-//! Streams: entries in the order of their ids, and consumer groups that remember what was delivered and not acknowledged. An operation
-//! costs what it touches, however long the stream is.
+//! Streams: entries in the order of their ids, and consumer groups that remember what was delivered and not
+//! acknowledged. An operation costs what it touches, however long the stream is.
 
 mod entries;
 mod groups;

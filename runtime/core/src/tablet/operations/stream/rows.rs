@@ -33,7 +33,8 @@ pub const REVERSED: u8 = b'r';
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct State {
-    /// Of the oldest entry; 0-0 without any. Reads begin here, and not among the rows that were removed before it.
+    /// Of the oldest entry; 0-0 without any. Reads begin here, and not among the rows that were removed
+    /// before it.
     pub first: StreamId,
     /// The greatest that was ever added.
     pub last: StreamId,
