@@ -137,7 +137,7 @@ fn unknown_names_are_told_with_what_was_probably_meant() {
     check(
         Selection { hosts: lab::hosts("10.77.0.31"), ..Selection::default() },
         "deploy: host 10.77.0.31 is not registered",
-        &["did you mean 10.77.0.11, 10.77.0.21?", "list host"],
+        &["did you mean 10.77.0.11, 10.77.0.13, 10.77.0.21?", "list host"],
     );
     assert_eq!(refused(slave(9).nodes(&inventory).map(|_| ())), "UnknownName: slave 9 is not registered");
     assert_eq!(
