@@ -97,8 +97,9 @@ fn a_slave_takes_over_its_limits_for_connections_that_stand_too() {
 #[test]
 fn reads_ask_a_majority_from_the_reload_on() {
     let lab = Lab::founded(3, 1, |parameters| {
-        (parameters.heartbeat_ms, parameters.election_timeout_min_ms) = (5_000, 55_000);
-        (parameters.election_timeout_max_ms, parameters.request_deadline_ms) = (60_000, 1_000);
+        // A first request for votes may come before the replicas are open: the founding has time for another.
+        (parameters.heartbeat_ms, parameters.election_timeout_min_ms) = (1_000, 14_000);
+        (parameters.election_timeout_max_ms, parameters.request_deadline_ms) = (15_000, 1_000);
     });
     let key = Key { namespace: Namespace::default(), bytes: "k".into() };
     let (mode, expiry) = (StoreMode::Set, Expiry::Never);
