@@ -207,7 +207,7 @@ mod tests {
     async fn a_left_over_socket_is_removed_and_a_living_one_is_not() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("control.sock");
-        drop(open(&path).expect("opens the first time"));
+        crate::unix_socket::abandon(open(&path).expect("opens the first time"));
         assert!(path.exists(), "dropping a listener leaves the file");
         let living = open(&path).expect("the left-over is replaced");
         assert!(matches!(open(&path), Err(ControlError::InUse(_))));

@@ -43,6 +43,14 @@ fn is_socket(path: &Path) -> io::Result<bool> {
     }
 }
 
+/// Ends a listener as the death of its process does. To drop it is not enough: a child that another test
+/// starts has a copy until its `exec`.
+#[cfg(test)]
+pub fn abandon(listener: UnixListener) {
+    use nix::sys::socket::{Shutdown, shutdown};
+    shutdown(std::os::fd::AsRawFd::as_raw_fd(&listener), Shutdown::Both).expect("a socket");
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -53,7 +61,8 @@ mod tests {
         let path = folder.path().join("socket");
         let first = bind(&path, 0o600).unwrap();
         assert_eq!(bind(&path, 0o600).unwrap_err().kind(), io::ErrorKind::AddrInUse);
-        drop(first);
+        let _of_a_child = nix::unistd::dup(&first).unwrap();
+        abandon(first);
         assert!(path.exists());
         let _second = bind(&path, 0o640).unwrap();
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o640);
