@@ -173,26 +173,17 @@ impl Machine {
     }
 
     pub fn next_expiry_ms(&self) -> Option<u64> {
-        match &self.read_state().kind {
-            Kind::Tablet(tablet) => tablet.next_expiry_ms(),
-            Kind::Meta(_) => None,
-        }
+        self.read_state().tablet().and_then(Tablet::next_expiry_ms)
     }
 
     /// About how many bytes the records of the tablet have.
     pub fn size_bytes(&self) -> u64 {
-        match &self.read_state().kind {
-            Kind::Tablet(tablet) => tablet.size_bytes(),
-            Kind::Meta(_) => 0,
-        }
+        self.read_state().tablet().map_or(0, Tablet::size_bytes)
     }
 
     /// The slots that the tablet answers for.
     pub fn slots(&self) -> Option<RangeInclusive<SlotId>> {
-        match &self.read_state().kind {
-            Kind::Tablet(tablet) => Some(tablet.slots().clone()),
-            Kind::Meta(_) => None,
-        }
+        self.read_state().tablet().map(|tablet| tablet.slots().clone())
     }
 
     /// Reads from one applied state, each with the epoch that it was sent by; the caller checks whether the replies may be used.
@@ -242,18 +233,12 @@ impl Machine {
 
     /// Records and bytes of all namespaces of a tablet.
     pub fn counted(&self) -> (u64, u64) {
-        match &self.read_state().kind {
-            Kind::Tablet(tablet) => tablet.counted(),
-            Kind::Meta(_) => (0, 0),
-        }
+        self.read_state().tablet().map_or((0, 0), Tablet::counted)
     }
 
     /// The time that the writes of a tablet have reached.
     pub fn clock_ms(&self) -> u64 {
-        match &self.read_state().kind {
-            Kind::Tablet(tablet) => tablet.clock_ms(),
-            Kind::Meta(_) => 0,
-        }
+        self.read_state().tablet().map_or(0, Tablet::clock_ms)
     }
 
     pub fn membership(&self) -> StoredMembership {

@@ -36,7 +36,7 @@ mod tests;
 
 pub use command::{
     Blocking, ConnectionCommand, Gather, Replies, Request, SCAN_COUNT_DEFAULT, Scan, Subscription, gathered,
-    matching, next_seed, request, request_of_script, time,
+    matching, named, next_seed, request, request_of_script, time,
 };
 pub use cursor::Cursor;
 pub use encode::{

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dkc_core::ids::Namespace;
 use dkc_core::kv::operation::{Act, KeyAct};
 use dkc_core::kv::{Operation, Operations, Value};
-use dkc_core::resp::{COMMANDS, CommandInfo, ConnectionCommand, Version, find, matches, time, write_error};
+use dkc_core::resp::{COMMANDS, CommandInfo, ConnectionCommand, Version, matches, named, time, write_error};
 
 use super::statistics::name_in_info;
 use super::{REDIS_VERSION, Resp, as_command};
@@ -308,10 +308,6 @@ fn client_name(name: &Bytes) -> Result<Bytes, String> {
         return Ok(name.clone());
     }
     Err("ERR Client names cannot contain spaces, newlines or special characters.".into())
-}
-
-fn named(name: &Bytes) -> Option<&'static CommandInfo> {
-    std::str::from_utf8(&name.to_ascii_lowercase()).ok().and_then(find)
 }
 
 fn command_info(names: &[Bytes]) -> Value {

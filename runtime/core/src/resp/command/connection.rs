@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::words::Words;
-use super::{Refused, Request, has_arity, subcommands, table, wrong_number};
+use super::{Refused, Request, has_arity, named, subcommands, wrong_number};
 use crate::kv::Value;
 use crate::kv::operation::{Act, Operation, SortedSetAct};
 
@@ -95,9 +95,7 @@ fn replies(words: &mut Words<'_>) -> Result<Replies, Refused> {
 /// The keys of a whole command. It is understood for that, as if it were to be carried out.
 fn keys(words: &[Bytes]) -> Result<Vec<Bytes>, Refused> {
     const NONE: Refused = Refused::Borrowed("ERR The command has no key arguments");
-    let name = words[0].to_ascii_lowercase();
-    let command = std::str::from_utf8(&name).ok().and_then(table::find);
-    let command = command.ok_or("ERR Invalid command specified")?;
+    let command = named(&words[0]).ok_or("ERR Invalid command specified")?;
     // Checked first: a `COMMAND GETKEYS` may hold thousands of itself.
     if matches!(command.group, "connection" | "server" | "pubsub") {
         return Err(NONE);

@@ -154,7 +154,8 @@ pub fn request_of_script(words: &[Bytes], seed: u64) -> Result<Request, Refused>
     understand(command, words, seed)
 }
 
-fn named(name: &Bytes) -> Option<&'static CommandInfo> {
+/// The command of that name, in any case.
+pub fn named(name: &Bytes) -> Option<&'static CommandInfo> {
     let lower = name[..name.len().min(NAME_MAX_BYTES)].to_ascii_lowercase();
     std::str::from_utf8(&lower).ok().and_then(table::find)
 }
