@@ -11,9 +11,11 @@ mod keys;
 mod outcome;
 mod prompt;
 mod queue;
+mod saved;
 mod sealed;
 mod server;
 mod sub;
+mod user;
 mod values;
 
 use std::time::Duration;
@@ -194,8 +196,10 @@ pub enum DataCommand {
     Count,
     /// Write all keys with what they hold, as lines of JSON
     Export(export::Args),
-    /// Store the keys of an export
+    /// Store the keys of an export, or of an RDB file of Redis or Valkey
     Import(import::Args),
+    #[command(subcommand)]
+    User(user::UserCommand),
 }
 
 impl Args {
@@ -212,6 +216,7 @@ impl Args {
                 | DataCommand::Attr { .. }
                 | DataCommand::History { .. }
                 | DataCommand::Count
+                | DataCommand::User(user::UserCommand::List)
                 | DataCommand::Export { .. },
             ) => false,
             Some(_) => true,
@@ -233,6 +238,11 @@ impl Args {
         match &self.command {
             Some(DataCommand::Set { given, .. }) => given.value.as_deref().into_iter().collect(),
             Some(DataCommand::Sub(command)) => command.values(),
+            Some(DataCommand::User(user::UserCommand::Set { rules, .. })) => rules
+                .iter()
+                .filter(|rules| rules.contains(['>', '<', '#', '!']))
+                .map(String::as_str)
+                .collect(),
             Some(DataCommand::Queue(command)) => command.values(),
             Some(DataCommand::Keyqueue(command)) => command.values(),
             _ => Vec::new(),
@@ -248,6 +258,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         DataCommand::Export(args) => export::run(session, &mut server, &cluster, args).await,
         DataCommand::Import(args) => import::run(session, &mut server, &cluster, args).await,
         DataCommand::Keys { prefix, limit } => keys::list(session, &mut server, prefix, limit).await,
+        DataCommand::User(command) => user::run(session, &mut server, command).await,
         DataCommand::Sub(command) => sub::run(session, &mut server, command).await,
         DataCommand::Queue(command) => queue::run(session, &mut server, command).await,
         DataCommand::Keyqueue(command) => queue::run_keys(session, &mut server, command).await,
@@ -305,7 +316,7 @@ fn answer(key: &str, value: Value) -> Result<i64, CommandError> {
 fn texts(value: Value) -> Vec<Vec<u8>> {
     match value {
         Value::Text(text) => vec![text.to_vec()],
-        Value::Array(all) | Value::Set(all) => all.into_iter().flat_map(texts).collect(),
+        Value::Array(all) | Value::Set(all) | Value::Map(all) => all.into_iter().flat_map(texts).collect(),
         _ => Vec::new(),
     }
 }

@@ -6,26 +6,31 @@
 LC_ALL=C; export LC_ALL
 PATH=$PATH:/usr/sbin:/sbin
 say() { printf '%s\t%s\n' "$1" "$2"; }
-digest() {
-  if command -v sha256sum >/dev/null 2>&1; then sha256sum; elif command -v shasum >/dev/null 2>&1; then shasum -a 256
-  else openssl dgst -sha256 -r; fi 2>/dev/null | cut -d' ' -f1
+# Nearly every command of the shell begins with this script, whose time goes into starting processes: what sh can do itself, it does.
+say_first() { first_line "$2"; say "$1" "$line"; }
+digests() {
+  if command -v sha256sum >/dev/null 2>&1; then sha256sum "$@"; elif command -v shasum >/dev/null 2>&1; then shasum -a 256 "$@"
+  else openssl dgst -sha256 -r "$@"; fi 2>/dev/null
 }
 asked_root=$1 service=$2 wanted=$2 sudo=$3 count=$4; shift 4
 
-say architecture "$(uname -m)"
-say kernel "$(uname -sr)"
-say libc "$( (ldd --version 2>&1 || echo unknown) | head -n 1)"
-say machine "$(cat /etc/machine-id 2>/dev/null)"
-say user "$(id -un)"
+system=$(uname -srm) libc=$(ldd --version 2>&1) user=$(id -un) uid=$(id -u)
+say architecture "${system##* }"
+say kernel "${system% *}"
+libc=${libc%%'
+'*}
+say libc "${libc:-unknown}"
+say_first machine /etc/machine-id
+say user "$user"
 
-user_dir=${XDG_RUNTIME_DIR:-/run/user/$(id -u)}
+user_dir=${XDG_RUNTIME_DIR:-/run/user/$uid}
 may_linger() {
-  [ -e "/var/lib/systemd/linger/$(id -un)" ] && return 0
+  [ -e "/var/lib/systemd/linger/$user" ] && return 0
   command -v pkcheck >/dev/null 2>&1 || return 1
   pkcheck --action-id org.freedesktop.login1.set-self-linger --process $$ >/dev/null 2>&1
 }
 may_be_root() {
-  [ "$(id -u)" = 0 ] && return 0
+  [ "$uid" = 0 ] && return 0
   if [ "$sudo" = try ]; then
     sudo=no
     sudo -n true 2>/dev/null && sudo=yes
@@ -63,9 +68,10 @@ while [ ! -e "$at" ] && [ "$at" != / ] && [ -n "$at" ]; do at=${at%/*}; [ -n "$a
 [ -d "$at" ] && { [ -w "$at" ] || [ -n "${is_made_by_root:-}" ]; } && say writable yes
 # Whoever else may write there can put a program of his own in the place of ours. The sticky bit is not enough.
 exposed() { # exposed DIR: why it is; nothing where it is not
-  [ -d "$1" ] && ls -ldnL "$1" 2>/dev/null | awk -v me="$(id -u)" '
-    $3 != me && $3 != 0 { print "it belongs to user " $3; next }
-    substr($1, 6, 1) == "w" || substr($1, 9, 1) == "w" { print "others may write there (" substr($1, 1, 10) ")" }'
+  [ -d "$1" ] && listed=$(ls -ldnL "$1" 2>/dev/null) || return 0
+  set -- $listed
+  if [ "$3" != "$uid" ] && [ "$3" != 0 ]; then echo "it belongs to user $3"
+  else case $1 in ?????w*|????????w*) printf 'others may write there (%.10s)\n' "$1";; esac; fi
 }
 why=$(exposed "$root")
 [ -n "$why" ] && say exposed "$why"
@@ -106,10 +112,10 @@ passes() { # may everybody pass through the directories on the way to $1?
   done
 }
 others_in_group() {
-  getent group "$(id -gn)" | cut -d: -f4 | tr ',' '\n' | grep -vx -e "$(id -un)" -e ''
+  getent group "$(id -gn)" | cut -d: -f4 | tr ',' '\n' | grep -vx -e "$user" -e ''
 }
 if [ "$service" = system ]; then
-  if [ "$(id -gn)" != "$(id -un)" ]; then say login_user_only "the login user's group $(id -gn) is not its own"
+  if [ "$(id -gn)" != "$user" ]; then say login_user_only "the login user's group $(id -gn) is not its own"
   elif [ -n "$(others_in_group)" ]; then say login_user_only "the login user's group $(id -gn) has other members"
   elif ! passes "$root"; then say login_user_only "other users may not pass through the directories to $root"
   else
@@ -122,8 +128,9 @@ fi
 for program in "$root"/bin/*/dkc; do
   [ -x "$program" ] && { d=${program%/dkc}; say program "${d##*/} $(wc -c < "$program")"; }
 done
+# Sockets that listen come first, and a busy host has many others.
 for table in tcp tcp6; do
-  [ -r "/proc/net/$table" ] && awk '$4 == "0A" {print "listen\t" $2}' "/proc/net/$table"
+  [ -r "/proc/net/$table" ] && awk 'NR > 1 { if ($4 != "0A") exit; print "listen\t" $2 }' "/proc/net/$table"
 done
 
 ask_systemd() {
@@ -135,32 +142,34 @@ certificates() {
   if [ -r "$1.pem" ]; then set -- "$1.pem" "$2"; else set -- "$1.crt" "$2"; fi
   [ -f "$1" ] && sed -n "/-BEGIN CERTIFICATE-/,/-END CERTIFICATE-/s/^/$2	/p" "$1"
 }
+say_third() { say "$1" "${4:-}"; }
+now=$(date +%s)
 # Seconds since this file was written.
-age() { [ -f "$1" ] && at=$(stat -c %Y "$1" 2>/dev/null) && echo $(($(date +%s) - at)); }
+age() { [ -f "$1" ] && at=$(stat -c %Y "$1" 2>/dev/null) && echo $((now > at ? now - at : 0)); }
 node() {
   name=$1 dir=$root/$1
   say node "$name"
   [ -d "$dir" ] || return
   say exists yes
-  say owner "$(ls -ld "$dir" | awk '{print $3}')"
+  say_third owner $(ls -ld "$dir")
   [ -r "$dir" ] && [ -x "$dir" ] || { say closed yes; return; }
-  say node_marker "$(head -n 1 "$dir/.dkc-node" 2>/dev/null)"
+  say_first node_marker "$dir/.dkc-node"
   # What a power cut left empty; zeros are what some file systems make of it.
   for file in .dkc-node tls/node.pem; do
+    first_line "$dir/$file"
+    case $line in *[!' ']*) continue;; esac
     [ -r "$dir/$file" ] && [ -z "$(head -c 64 "$dir/$file" | tr -d '\0\n ')" ] && say torn "$file"
   done
-  say identity "$(head -n 1 "$dir/data/identity" 2>/dev/null)"
+  say_first identity "$dir/data/identity"
   say link "$(readlink "$dir/dkcd" 2>/dev/null)"
-  say link_before "$(readlink "$dir/dkcd.before" 2>/dev/null)"
+  [ -L "$dir/dkcd.before" ] && say link_before "$(readlink "$dir/dkcd.before" 2>/dev/null)"
   case $service in
     system) unit=/etc/systemd/system/dkcd@$name.service;;
     user) unit=$user_units/dkcd@$name.service;;
     *) unit=;;
   esac
-  for file in node.yaml tls/ca.pem tls/node.pem; do
-    [ -r "$dir/$file" ] && say "file" "$(digest < "$dir/$file") $file"
-  done
-  [ -n "$unit" ] && [ -f "$unit" ] && say "file" "$(digest < "$unit") unit"
+  (cd "$dir" && digests node.yaml tls/ca.pem tls/node.pem) | while read -r sum file; do say file "$sum ${file#\*}"; done
+  [ -n "$unit" ] && [ -f "$unit" ] && sum=$(digests < "$unit") && say file "${sum%% *} unit"
   [ -n "$unit" ] && [ -f "$unit" ] && sed 's/^/unit_text	/' "$unit"
   [ -f "$dir/node.yaml" ] && sed 's/^/config	/' "$dir/node.yaml"
   # The keys in the same files stay where they are.
@@ -170,25 +179,26 @@ node() {
   pid=$(holder "$dir" dkcd.pid)
   [ -n "$pid" ] && say pid "$pid"
   # Whoever ends as asked takes his number out of the file.
-  case $(head -n 1 "$dir/run/dkcd.pid" 2>/dev/null) in [0-9]*) say wanted yes;; esac
+  first_line "$dir/run/dkcd.pid"
+  case $line in [0-9]*) say wanted yes;; esac
   pid=$(holder "$dir" daemon.lock)
   [ -n "$pid" ] && say daemon "$pid"
-  [ -s "$dir/run/waiting" ] && say waiting "$(head -n 1 "$dir/run/waiting")"
-  [ -f "$dir/run/restarts" ] && { say restarts "$(head -n 1 "$dir/run/restarts")"; say ended_s "$(age "$dir/run/restarts")"; }
+  [ -s "$dir/run/waiting" ] && say_first waiting "$dir/run/waiting"
+  [ -f "$dir/run/restarts" ] && { say_first restarts "$dir/run/restarts"; say ended_s "$(age "$dir/run/restarts")"; }
   [ -s "$dir/data/lineage" ] && say has_run yes
   [ -f "$dir/REMOVED" ] && say removed yes
-  [ -f "$dir/data/PUT_BACK" ] && say put_back "$(head -n 1 "$dir/data/PUT_BACK")"
-  [ -f "$dir/run/damaged" ] && say damaged "$(head -n 1 "$dir/run/damaged")"
-  [ -f "$dir/run/gave-up" ] && { say gave_up "$(head -n 1 "$dir/run/gave-up")"; say ended_s "$(age "$dir/run/gave-up")"; }
+  [ -f "$dir/data/PUT_BACK" ] && say_first put_back "$dir/data/PUT_BACK"
+  [ -f "$dir/run/damaged" ] && say_first damaged "$dir/run/damaged"
+  [ -f "$dir/run/gave-up" ] && { say_first gave_up "$dir/run/gave-up"; say ended_s "$(age "$dir/run/gave-up")"; }
   if [ -n "$unit" ] && [ -f "$unit" ]; then
     say up_s "$(cut -d. -f1 /proc/uptime 2>/dev/null)"
     ask_systemd show -p ActiveState -p SubState -p MainPID -p Result -p NRestarts -p StatusText -p UnitFileState \
       -p InactiveEnterTimestampMonotonic "dkcd@$name.service" 2>/dev/null | sed 's/^/unit	/'
   fi
-  if [ -f "$dir/log/dkcd.log" ]; then tail -n 12 "$dir/log/dkcd.log" | cut -c 1-400 | sed 's/^/log	/'
+  if [ -f "$dir/log/dkcd.log" ]; then tail -n 12 "$dir/log/dkcd.log" | awk '{ print "log\t" substr($0, 1, 400) }'
   elif [ -n "$unit" ] && command -v journalctl >/dev/null 2>&1; then
     if [ "$service" = user ]; then set -- --user; else set --; fi
-    journalctl "$@" -q -n 12 -o cat -u "dkcd@$name.service" 2>/dev/null | cut -c 1-400 | sed 's/^/log	/'
+    journalctl "$@" -q -n 12 -o cat -u "dkcd@$name.service" 2>/dev/null | awk '{ print "log\t" substr($0, 1, 400) }'
   fi
 }
 # Directories of nodes that nobody asked about.

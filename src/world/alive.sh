@@ -5,11 +5,14 @@ alive() {
   case $1 in *[!0-9]*|'') return 1;; esac
   { tr '\0' '\n' < "/proc/$1/cmdline"; } 2>/dev/null | {
     read -r _ && read -r verb || return 1
-    case $verb in run|supervise) grep -qxF -e "$2";; *) return 1;; esac
+    case $verb in run|supervise) while IFS= read -r word; do [ "$word" != "$2" ] || return 0; done; return 1;; *) return 1;; esac
   }
 }
+# Sets $line to the first line of a file; to nothing if there is none.
+first_line() { line=; { IFS= read -r line < "$1"; } 2>/dev/null || :; }
 # The process that file $2 of directory $1 names, if it lives.
 holder() {
-  set -- "$1" "$(head -n 1 "$1/run/$2" 2>/dev/null)"
+  first_line "$1/run/$2"
+  set -- "$1" "$line"
   if alive "$2" "$1"; then echo "$2"; fi
 }

@@ -21,6 +21,8 @@ macro_rules! with_digest {
   if command -v sha256sum >/dev/null 2>&1; then sha256sum; elif command -v shasum >/dev/null 2>&1; then shasum -a 256
   else openssl dgst -sha256 -r; fi | cut -d' ' -f1
 }
+# OpenSSL knows the processor's own instructions, and is several times as fast for a program.
+digest_of_large() { sum=$(openssl dgst -sha256 -r < "$1" 2>/dev/null) && echo "${sum%% *}" || digest < "$1"; }
 settle() { sync "$1" 2>/dev/null || sync; }
 "#,
             $script
@@ -52,7 +54,7 @@ settle "${1%/*}""#
 
 /// $1 path, $2 digest: prints whether the program is present, otherwise how to unpack it.
 const HAS_PROGRAM: &str = with_digest!(
-    r#"if [ -x "$1" ] && [ "$(digest < "$1")" = "$2" ]; then settle "$1"; settle "${1%/*}"; echo present
+    r#"if [ -x "$1" ] && [ "$(digest_of_large "$1")" = "$2" ]; then settle "$1"; settle "${1%/*}"; echo present
 elif command -v gzip >/dev/null 2>&1; then echo gzip -dc
 else echo cat; fi"#
 );
@@ -69,7 +71,7 @@ if [ "$free" -lt "$need" ]; then
 fi
 part="$1/$2.part-$3"
 $6 > "$part"
-got=$(digest < "$part")
+got=$(digest_of_large "$part")
 if [ "$got" != "$4" ]; then rm -f "$part"; echo "digest mismatch after transfer" >&2; exit 65; fi
 chmod 755 "$part"
 settle "$part"

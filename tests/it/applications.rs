@@ -1,13 +1,20 @@
 //! Scripts, messages and streams through two slaves of a real cluster: beside a real Redis, under the
 //! applications that need them, while servers are killed, and through a backup.
 
+use std::time::Duration;
+
+use dkc_core::control::{NodeStatus, RoleStatus};
+
 use crate::backup::Two;
 use crate::clients::{PYTHON, runs};
 use crate::export::Redis;
 use crate::here::Here;
+use crate::support::wait_for;
+
+pub const LIMIT: Duration = Duration::from_secs(90);
 
 /// Starts a slave for each cluster and namespace, and answers with their ports.
-fn slaves<const N: usize>(here: &Here, all: [(&str, &str); N]) -> [String; N] {
+pub fn slaves<const N: usize>(here: &Here, all: [(&str, &str); N]) -> [String; N] {
     let ports = all.map(|_| here.free_port().to_string());
     for (id, ((cluster, namespace), port)) in all.iter().zip(&ports).enumerate() {
         here.ok(&format!("register slave -n {cluster} --host 127.0.0.1 --id {id}"));
@@ -21,23 +28,86 @@ fn slaves<const N: usize>(here: &Here, all: [(&str, &str); N]) -> [String; N] {
     ports
 }
 
+/// What `redis-cli` says to a line.
+pub fn ask(port: &str, line: &str) -> String {
+    let words = shlex::split(line).expect("words");
+    runs("redis-cli", &["-p", port].into_iter().chain(words.iter().map(String::as_str)).collect::<Vec<_>>())
+        .trim()
+        .to_owned()
+}
+
+/// Gives slave 0 one more pair, and answers with its port. It is not deployed yet.
+pub fn pair(here: &Here, options: &str) -> String {
+    let port = here.free_port();
+    here.ok(&format!("register pair --id 0 --listen 127.0.0.1:{port} {options}"));
+    port.to_string()
+}
+
 #[test]
-fn scripts_messages_and_streams_answer_as_in_redis_and_their_applications_run() {
+fn scripts_messages_and_streams_answer_as_in_redis() {
     let here = Here::registered(1);
     here.ok("modify config -n c0 script_timeout_ms=20000");
     let [one, other, plain] = slaves(&here, [("c0", "{app}"), ("c0", "{app}"), ("c0", "default")]);
-    runs(PYTHON, &["-B", "tests/clients/beside_redis", &one]);
-    runs(PYTHON, &["tests/clients/applications.py", &one, &other, &plain]);
-    runs("node", &["tests/clients/bullmq.js", &one, &other]);
+    runs(PYTHON, &["tests/clients/beside_redis", &one]);
+
+    runs(PYTHON, &["tests/clients/connections.py", &one, &other, &plain]);
+    assert!(ask(&plain, "rename a b").starts_with("CROSSSLOT"));
+    assert!(here.ok("status slave --id 2").contains("--one-slot"));
+}
+
+#[test]
+fn applications_do_their_work_although_their_leader_is_killed() {
+    let here = Here::bare(3);
+    let [one, other] = one_tablet(&here);
+    let memcache = pair(&here, "");
+    here.ok("deploy --yes");
+    let all: [(&str, &[&str]); 6] = [
+        (PYTHON, &["tests/clients/applications.py", &one, &other]),
+        (PYTHON, &["tests/clients/workers.py", &one]),
+        ("node", &["tests/clients/bullmq.js", &one, &other]),
+        ("node", &["tests/clients/sockets.js", &one, &other]),
+        ("ruby", &["tests/clients/sidekiq_jobs.rb", &one, &memcache]),
+        ("php", &["tests/clients/sessions.php", &memcache]),
+    ];
+    for (program, words) in all {
+        let (leader, applied) = wait_for("a leader", LIMIT, || leader_of(&here));
+        let pid = here.pid(leader).to_string();
+        std::thread::scope(|scope| {
+            let application = scope.spawn(|| runs(program, words));
+            wait_for("its first write", LIMIT, || {
+                (application.is_finished() || leader_of(&here)?.1 > applied).then_some(())
+            });
+            runs("kill", &["-9", &pid]);
+        });
+    }
+}
+
+/// Which server leads the only tablet, and how far it has applied its log; none unless all three run.
+fn leader_of(here: &Here) -> Option<(usize, u64)> {
+    let tablet =
+        |number| match serde_json::from_value(here.ask(number, r#"{"do":"status"}"#)["status"].take()) {
+            Ok(NodeStatus { role: RoleStatus::Server(server), .. }) => server
+                .tablets
+                .first()
+                .map(|tablet| (tablet.leader == Some(server.node_id), tablet.applied_index)),
+            _ => None,
+        };
+    let all: Vec<_> = (0..3).map(tablet).collect::<Option<_>>()?;
+    all.iter().position(|(leads, _)| *leads).map(|number| (number, all[number].1))
+}
+
+/// Three servers with one tablet, and two slaves.
+fn one_tablet(here: &Here) -> [String; 2] {
+    let members = [0, 1, 2].map(|number| format!("127.0.0.1:{}", here.port(number)));
+    here.ok(&format!("register cluster -n c0 --tablets 1 {}", members.join(" ")));
+    here.ok("modify config -n c0 script_timeout_ms=20000 request_deadline_ms=30000");
+    slaves(here, [("c0", "{app}"); 2])
 }
 
 #[test]
 fn no_script_message_or_entry_is_lost_or_double_while_each_server_is_killed() {
     let here = Here::bare(3);
-    let members = [0, 1, 2].map(|number| format!("127.0.0.1:{}", here.port(number)));
-    here.ok(&format!("register cluster -n c0 --tablets 1 {}", members.join(" ")));
-    here.ok("modify config -n c0 script_timeout_ms=20000 request_deadline_ms=30000");
-    let [one, other] = slaves(&here, [("c0", "{app}"); 2]);
+    let [one, other] = one_tablet(&here);
     let [first, second, third] = [0, 1, 2].map(|number| here.pid(number).to_string());
     runs(PYTHON, &["tests/clients/failover.py", &one, &other, &first, &second, &third]);
 }
@@ -47,9 +117,6 @@ fn streams_and_collections_larger_than_a_write_or_an_answer_come_back_from_a_bac
     let two = Two::started(0);
     let here = &two.here;
     let [from, to] = slaves(here, [("c0", "default"), ("c1", "default")]);
-    let ask = |port: &str, line: &str| {
-        runs("redis-cli", &["-p", port].into_iter().chain(line.split(' ')).collect::<Vec<_>>())
-    };
     let large = "x".repeat(100_000);
     for line in [
         &format!("-r 350 rpush big-list {large}"),
@@ -58,18 +125,25 @@ fn streams_and_collections_larger_than_a_write_or_an_answer_come_back_from_a_bac
         "xreadgroup group g one count 2 streams stream-long >",
         "xgroup createconsumer stream-long g idle",
         "xgroup create stream-empty g $ mkstream",
+        "hset hash z 1 a 2",
+        "hexpireat hash 9000000000 fields 1 a",
+        "acl setuser shop on >word ~shop:* +@read",
+        "function load \"#!lua name=l\nredis.register_function('seven', function() return 7 end)\"",
     ] {
         ask(&from, line);
     }
     let at = here.stage.state().join("backups").display().to_string();
     here.ok(&format!("backup create -n c0 --backup one --to {at} --yes"));
     here.ok(&format!("restore -n c1 --backup one --from {at} --yes"));
-    assert_eq!(ask(&to, "llen big-list"), "350\n");
+    assert_eq!(ask(&to, "llen big-list"), "350");
     for line in
         ["lindex big-list -1", "xinfo stream stream-long full count 0", "xinfo stream stream-empty full"]
     {
         assert!(ask(&to, line) == ask(&from, line), "{line}");
     }
+    assert_eq!(ask(&to, "hexpiretime hash fields 2 z a"), "-1\n9000000000");
+    wait_for("the library", LIMIT, || (ask(&to, "fcall seven 0") == "7").then_some(()));
+    assert!(ask(&to, "acl getuser shop").contains("~shop:*"));
     let redis = Redis::start();
     let said = redis.cli(&["--pipe"], &here.run("data export -n c1 --format redis --prefix stream-").stdout);
     assert!(said.contains("errors: 0"), "{said}");
@@ -84,4 +158,29 @@ fn streams_and_collections_larger_than_a_write_or_an_answer_come_back_from_a_bac
             "{line}"
         );
     }
+}
+
+#[test]
+fn a_user_of_the_shell_has_its_rights_at_every_slave_until_it_is_removed() {
+    let here = Here::registered(1);
+    let ports = slaves(&here, [("c0", "default"); 2]);
+    let all_say = |line: &str, want: &str| {
+        for port in &ports {
+            let line = format!("--no-auth-warning --user shop --pass word {line}");
+            wait_for(want, LIMIT, || ask(port, &line).contains(want).then_some(()));
+        }
+    };
+    here.ok("data user set -n c0 shop 'on >word ~shop:* +@all -@dangerous'");
+    all_say("acl whoami", "shop");
+    all_say("set shop:k v", "OK");
+    ["get other", "flushall", "acl setuser shop +@all"].iter().for_each(|line| all_say(line, "NOPERM"));
+    assert_eq!(ask(&ports[0], "acl setuser shop -set"), "OK");
+    all_say("set shop:k v", "NOPERM");
+    ask(&ports[0], "flushall");
+    assert!(here.ok("data user list -n c0").contains("-set"));
+    for refused in ["set -n c0 shop +nothing", "set -n c0 default off", "rm -n c0 nobody"] {
+        assert!(here.exits(&format!("data user {refused}"), 1).contains("nothing changed"));
+    }
+    here.ok("data user rm -n c0 shop");
+    all_say("ping", "WRONGPASS");
 }

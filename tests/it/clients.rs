@@ -12,20 +12,20 @@ use crate::support::wait_for;
 /// Debian's, which has the packages, whatever else is called so.
 pub const PYTHON: &str = "/usr/bin/python3";
 /// Debian's, and what `tests/run` installs.
-const NODE_PATH: &str = concat!(
-    "/usr/share/nodejs:",
-    env!("CARGO_MANIFEST_DIR"),
-    "/target/memcached/node_modules:",
-    env!("CARGO_MANIFEST_DIR"),
-    "/target/memjs/node_modules:",
-    env!("CARGO_MANIFEST_DIR"),
-    "/target/bullmq/node_modules"
-);
+const NODE_PATH: &str =
+    concat!("/usr/share/nodejs:", env!("CARGO_MANIFEST_DIR"), "/target/node/node_modules");
+const PYTHONPATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/target/python");
 
 /// Runs a client; what it says is shown if it fails.
 #[track_caller]
 pub fn runs(program: &str, words: &[&str]) -> String {
-    let output = Command::new(program).args(words).env("NODE_PATH", NODE_PATH).output().expect(program);
+    let output = Command::new(program)
+        .args(words)
+        .env("NODE_PATH", NODE_PATH)
+        .env("PYTHONPATH", PYTHONPATH)
+        .env("PYTHONDONTWRITEBYTECODE", "1")
+        .output()
+        .expect(program);
     let said =
         format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{program} {words:?}: {said}");

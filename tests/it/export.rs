@@ -173,19 +173,29 @@ fn an_import_that_was_killed_ends_the_same_when_it_is_repeated(here: &Here, from
 /// A Redis of this machine on a port of its own.
 pub struct Redis {
     child: Child,
-    port: u16,
+    pub port: u16,
+    pub directory: tempfile::TempDir,
 }
 
 impl Redis {
     pub fn start() -> Redis {
+        Redis::with("save \"\"")
+    }
+
+    /// With these lines in its configuration.
+    pub fn with(lines: &str) -> Redis {
+        let directory = tempfile::tempdir().unwrap();
+        fs::write(directory.path().join("redis.conf"), lines).unwrap();
         let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
         let child = Command::new("redis-server")
-            .args(["--port", &port.to_string(), "--save", "", "--appendonly", "no"])
+            .current_dir(&directory)
+            .args(["redis.conf", "--port", &port.to_string(), "--bind", "127.0.0.1"])
+            .args(lines.starts_with("sentinel").then_some("--sentinel"))
             .stdout(Stdio::null())
             .spawn()
             .unwrap();
         wait_for("redis", Duration::from_secs(20), || TcpStream::connect(("127.0.0.1", port)).ok());
-        Redis { child, port }
+        Redis { child, port, directory }
     }
 
     pub fn cli(&self, words: &[&str], input: &[u8]) -> String {

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use dkc_core::config::{Pair, PairCache, PasswordHash, Protocol, Upstream, UpstreamWrites};
+use dkc_core::config::{Pair, PairCache, PasswordHash, Protocol, Upstream, UpstreamAccess, UpstreamWrites};
 use dkc_core::ids::{Namespace, NodeAddress, SlaveId};
 
 use super::unknown::unknown_slave;
@@ -24,6 +24,8 @@ pub struct RegisterPair {
     pub upstream: Option<NodeAddress>,
     /// `None`: to the cluster only.
     pub upstream_writes: Option<UpstreamWrites>,
+    /// How the upstream is reached.
+    pub upstream_access: UpstreamAccess,
     /// Any replica answers reads, with what is older than this.
     pub staleness_max_ms: Option<u32>,
     /// What was read is answered again from memory.
@@ -49,6 +51,8 @@ pub struct ModifyPair {
     pub upstream: Change<NodeAddress>,
     /// Refused without an upstream.
     pub upstream_writes: Option<UpstreamWrites>,
+    /// How the upstream is reached.
+    pub upstream_access: UpstreamAccess,
     /// Reset: the leader answers reads.
     pub staleness_max_ms: Change<u32>,
     /// Reset: nothing is cached.
@@ -73,6 +77,7 @@ pub fn register_pair(inventory: &Inventory, request: &RegisterPair) -> Result<Ed
     let listen = request.listen.clone().unwrap_or_else(|| protocol.default_listen().into());
     let mut pair = Pair::new(listen, protocol, request.namespace.clone().unwrap_or_default());
     pair.upstream = upstream(request.upstream.clone(), request.upstream_writes)?;
+    pair.upstream_access = request.upstream_access.clone().if_any();
     pair.staleness_max_ms = request.staleness_max_ms;
     pair.cache = request.cache.clone();
     pair.password_sha256 = request.password;
@@ -131,7 +136,7 @@ fn same_or_different(
     if present.namespace != wanted.namespace {
         differences.push(format!("current namespace: {}", present.namespace));
     }
-    if present.upstream != wanted.upstream {
+    if (&present.upstream, &present.upstream_access) != (&wanted.upstream, &wanted.upstream_access) {
         let current = present.upstream.as_ref().map_or("none".into(), upstream_word);
         differences.push(format!("current upstream: {current}"));
     }
@@ -184,6 +189,13 @@ pub fn modify_pair(inventory: &Inventory, request: &ModifyPair) -> Result<Edited
     pair.namespace = request.namespace.clone().unwrap_or(pair.namespace);
     let mut address = pair.upstream.as_ref().map(|upstream| upstream.address.clone());
     request.upstream.apply_optional(&mut address);
+    // A password is never shown to another server than the one that it was given for.
+    let is_same = address.as_ref() == pair.upstream.as_ref().map(|upstream| &upstream.address);
+    pair.upstream_access = request
+        .upstream_access
+        .clone()
+        .over(*pair.upstream_access.filter(|_| is_same).unwrap_or_default())
+        .if_any();
     let before = pair.upstream.filter(|_| address.is_some()).map(|upstream| upstream.writes);
     pair.upstream = upstream(address, request.upstream_writes.or(before))?;
     request.staleness_max_ms.apply_optional(&mut pair.staleness_max_ms);

@@ -1,6 +1,6 @@
 //! Reports on a cluster and its servers.
 
-use dkc_core::control::{NodeStatus, RoleStatus, ServerStatus};
+use dkc_core::control::{NodeStatus, QuotaStatus, RoleStatus, ServerStatus};
 use dkc_core::ids::{ClusterName, MemberNo};
 use serde::Serialize;
 
@@ -35,6 +35,9 @@ pub struct ClusterReport {
     /// Further server failures that it tolerates.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tolerates: Option<u32>,
+    /// Of all servers that answer.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub quotas: Vec<QuotaStatus>,
     /// Its members.
     pub server: Vec<ServerReport>,
 }
@@ -85,6 +88,7 @@ impl ClusterReport {
         let mut server: Vec<ServerReport> = cluster.servers.iter().map(report).collect();
         let founded: Vec<(u64, &ServerStatus)> = server.iter().filter_map(ServerReport::founded).collect();
         let all: Vec<&ServerStatus> = founded.iter().map(|(_, said)| *said).collect();
+        let quotas = quotas(&all);
         let speaker = founded.iter().copied().max_by_key(|(ring, said)| (*ring, is_in_touch(said, &all)));
         let ring_version = speaker.map(|(ring, _)| ring).filter(|ring| *ring > 0);
         let ring = RingReport::of(inventory, observed, name);
@@ -118,6 +122,7 @@ impl ClusterReport {
             tolerates,
             ring,
             server,
+            quotas,
         })
     }
 
@@ -154,6 +159,18 @@ impl ClusterReport {
         let why = self.why.iter().cloned();
         why.chain((!self.what.is_empty()).then(|| self.what.clone())).collect::<Vec<_>>().join("; ")
     }
+}
+
+/// Each server tells of the tablets that it leads.
+fn quotas(servers: &[&ServerStatus]) -> Vec<QuotaStatus> {
+    let mut sums: Vec<QuotaStatus> = Vec::new();
+    for part in servers.iter().flat_map(|said| &said.quotas) {
+        match sums.iter_mut().find(|sum| sum.namespace == part.namespace) {
+            Some(sum) => (sum.bytes, sum.evicted) = (sum.bytes + part.bytes, sum.evicted + part.evicted),
+            None => sums.push(part.clone()),
+        }
+    }
+    sums
 }
 
 /// Only for a cluster that serves; otherwise the reason is reported.
@@ -289,6 +306,7 @@ mod tests {
             tablets_without_leader: (0..without_leader as u16).map(TabletId).collect(),
             tolerates: 1,
             disk_free_bytes: 0,
+            quotas: Vec::new(),
             trouble: None,
             merge: None,
             operation: None,

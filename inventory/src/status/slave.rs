@@ -66,7 +66,16 @@ impl SlaveReport {
             RoleStatus::Slave(slave) => upstream_words(&slave.upstreams),
             RoleStatus::Server(_) => None,
         });
-        let notices: Vec<String> = notice.into_iter().chain(upstreams).collect();
+        let cross_slot = said
+            .iter()
+            .flat_map(|status| match &status.role {
+                RoleStatus::Slave(slave) => &slave.cross_slot[..],
+                RoleStatus::Server(_) => &[],
+            })
+            .map(|listen| {
+                format!("{listen} has refused CROSSSLOT: its application needs register pair --one-slot")
+            });
+        let notices: Vec<String> = notice.into_iter().chain(upstreams).chain(cross_slot).collect();
         let notice = (!notices.is_empty()).then(|| notices.join("; "));
         Some(SlaveReport {
             id,

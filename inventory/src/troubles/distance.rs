@@ -22,7 +22,8 @@ pub(super) fn far_apart(look: &Look<'_>) -> Option<Trouble> {
         .filter_map(|server| to_majority_us(look.health(server.number)?, &nodes, replicas))
         .max()?;
     let round_trip_ms = farthest_us.div_ceil(1_000);
-    if parameters.has_lease_over(round_trip_ms) {
+    // A busy host measures more than the distance: a value that is right within a quarter is not worth a restart.
+    if parameters.has_lease_over(round_trip_ms) || round_trip_ms <= parameters.round_trip_ms * 5 / 4 {
         return None;
     }
     let what = format!("its servers are {round_trip_ms} ms apart: reads wait for their leader's lease");

@@ -38,7 +38,20 @@ pub(super) fn server(look: &Look<'_>, node: &NodeName) -> Vec<Trouble> {
         .map(|(severity, ill)| ill.of(subject(), severity))
         .collect();
     found.extend(hindered(look, node, facts, said).map(|ill| ill.of(subject(), Severity::Weak)));
+    found.extend(filling(said).map(|ill| ill.of(subject(), Severity::Notice)));
     super::each_remedy_once(found)
+}
+
+/// Its state can grow by less than a quarter.
+fn filling(said: &ServerStatus) -> Option<Ill> {
+    let room = said
+        .disk_free_bytes
+        .checked_sub(said.state.reserve_bytes)
+        .filter(|room| *room < said.state.disk_bytes / 4)?;
+    Some(Ill::new(
+        format!("its disk has room for {} MiB more", room >> 20),
+        "add space or servers, or bound a cache: help quotas",
+    ))
 }
 
 /// Why a server that runs takes no writes.

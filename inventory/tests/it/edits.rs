@@ -279,6 +279,7 @@ fn a_password_is_made_once_and_replaced_or_removed_on_request() {
 
     let modify = |new_listen: Option<&str>, password| {
         let request = edit::ModifyPair {
+            upstream_access: Default::default(),
             id: SlaveId(0),
             listen: Some("0.0.0.0:11311".into()),
             new_listen: new_listen.map(Into::into),

@@ -201,6 +201,7 @@ pub fn server_status(inventory: &Inventory, node: &NodeName, up: &[u32], leader:
             tablets_without_leader: Vec::new(),
             tolerates: 1,
             disk_free_bytes: 1,
+            quotas: Vec::new(),
             trouble: None,
             merge: None,
             operation: None,
@@ -231,6 +232,7 @@ pub fn slave_status(inventory: &Inventory, node: &NodeName) -> NodeStatus {
         client_connections: 0,
         latency: Default::default(),
         upstreams: Vec::new(),
+        cross_slot: Vec::new(),
         reloads_pairs: true,
     });
     let server = inventory.servers_of(name).remove(0);

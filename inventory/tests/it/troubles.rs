@@ -342,5 +342,7 @@ fn servers_in_different_regions_get_the_one_parameter_that_they_need() {
     let what = "its servers are 143 ms apart: reads wait for their leader's lease";
     assert_eq!(apart([143, 180], 0), format!("slow {what} → modify config -c c0 round_trip_ms=140"));
     assert_eq!(apart([143, 180], 140), "");
+    assert_eq!(apart([230, 230], 200), "");
+    assert!(apart([260, 260], 200).contains("260 ms apart"));
     assert!(apart([202, 202], 0).ends_with("=200"));
 }

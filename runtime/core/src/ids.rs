@@ -115,6 +115,9 @@ impl FromStr for Namespace {
     type Err = BadWord;
     fn from_str(word: &str) -> Result<Self, BadWord> {
         const WHAT: &str = "a namespace";
+        if let Some(owner) = word.strip_suffix(SETTINGS).filter(|owner| !owner.contains('.')) {
+            return Ok(owner.parse::<Namespace>()?.settings());
+        }
         let Some((tag, rest)) = word.strip_prefix('{').and_then(|word| word.split_once('}')) else {
             return check_name(word, WHAT).map(Namespace);
         };
@@ -130,7 +133,24 @@ impl FromStr for Namespace {
         }
     }
 }
+/// Behind the name of a namespace, for the one that has its settings.
+const SETTINGS: &str = ".settings";
 impl Namespace {
+    /// Where its users and functions are kept: no flush reaches them there, and backups have them.
+    pub fn settings(&self) -> Namespace {
+        Namespace(format!("{}{SETTINGS}", self.owner()).into())
+    }
+
+    /// Whether it has the settings of another one.
+    pub fn is_settings(&self) -> bool {
+        self.0.ends_with(SETTINGS)
+    }
+
+    /// The name of that one, or its own.
+    pub fn owner(&self) -> &str {
+        self.0.strip_suffix(SETTINGS).unwrap_or(&self.0)
+    }
+
     /// What decides the slot of all its keys, if they lie in one.
     pub fn tag(&self) -> Option<&str> {
         self.0.strip_prefix('{')?.split_once('}').map(|(tag, _)| tag)

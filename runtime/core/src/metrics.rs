@@ -55,6 +55,9 @@ metrics! {
     MEMORY_MAX = "dkc_memory_max_bytes", Gauge, "What memory_bytes allows.";
     STATE_DISK = "dkc_state_disk_bytes", Gauge, "Files of the state.";
     STATE_LIVE = "dkc_state_live_bytes", Gauge, "What lives in them.";
+    QUOTA = "dkc_quota_bytes", Gauge, "The quota of the namespace.";
+    QUOTA_USED = "dkc_quota_used_bytes", Gauge, "What the tablets that are led here hold of it.";
+    QUOTA_EVICTED = "dkc_quota_evicted_keys", Gauge, "Keys that these tablets have evicted; the sum over all servers only grows.";
     STATE_GROWING = "dkc_state_growing_bytes", Gauge, "Rows applied since the last freeze.";
     STATE_FROZEN = "dkc_state_frozen_bytes", Gauge, "Rows that are being ingested.";
     STATE_WAITS = "dkc_state_waits_total", Counter, "Times that applying waited for an ingestion.";

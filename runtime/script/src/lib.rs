@@ -8,6 +8,7 @@
 mod arguments;
 mod bit;
 mod json;
+mod library;
 mod msgpack;
 mod packing;
 #[cfg(test)]
@@ -25,6 +26,7 @@ use mlua::chunk::ChunkMode;
 use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, VmState};
 
 use arguments::{Arguments, Native};
+pub use library::library;
 
 /// The stack of a thread that runs scripts: Lua nests 200 calls of C with a buffer each, and patterns and
 /// JSON nest on top.
@@ -58,6 +60,7 @@ pub struct Interpreter {
     lua: Lua,
     environment: Table,
     run: Function,
+    register: Function,
     compiled: Table,
 }
 
@@ -101,11 +104,12 @@ impl Interpreter {
         let words = lua.create_function(|_, error: mlua::Value| Ok(error.as_error().map(words_of)))?;
         let line = lua.create_function(|lua, ()| Ok(line(lua)))?;
         let sandbox = lua.load(include_str!("sandbox.lua")).set_name("=sandbox");
-        let (environment, run) = sandbox.call((given, mlua::Value::NULL, check_time, words, line))?;
+        let (environment, run, register) =
+            sandbox.call((given, mlua::Value::NULL, check_time, words, line))?;
         lua.set_global_hook(HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_LOOK), |lua, _| {
             self::check_time(lua).map(|()| VmState::Continue)
         })?;
-        Ok(Interpreter { environment, run, compiled: lua.create_table()?, lua })
+        Ok(Interpreter { environment, run, register, compiled: lua.create_table()?, lua })
     }
 
     pub fn is_worth_keeping(&self) -> bool {
@@ -114,41 +118,62 @@ impl Interpreter {
 
     /// What a script returns; an error of its own is a value, too.
     pub fn run(&self, script: &Script, timeout: Duration, host: &mut dyn Host) -> Result<Value, Ended> {
+        self.watched(timeout, || self.run_watched(script, host))
+    }
+
+    fn watched<T>(&self, timeout: Duration, work: impl FnOnce() -> mlua::Result<T>) -> Result<T, Ended> {
         self.lua.set_app_data(Watch { began: Instant::now(), timeout, ended: None });
-        let returned = self.run_watched(script, host);
+        let returned = work();
         match self.lua.remove_app_data::<Watch>().and_then(|watch| watch.ended) {
             Some(ended) => Err(ended),
             None => returned.map_err(failure),
         }
     }
 
-    fn run_watched(&self, script: &Script, host: &mut dyn Host) -> mlua::Result<Value> {
-        let lua = &self.lua;
-        let digest = lua.create_string(&script.digest)?;
-        let known: Option<Function> = self.compiled.raw_get(&digest)?;
+    fn script(&self, script: &Script, host: &mut dyn Host) -> mlua::Result<Result<Function, String>> {
+        let digest = self.lua.create_string(&script.digest)?;
         let function = split_header(&script.source).and_then(|(only_reads, code)| {
             if only_reads {
                 host.forbid_writes();
             }
-            known.map_or_else(|| compile(lua, code, self.environment.clone()), Ok)
+            self.compiled.raw_get(&digest).or_else(|_| compile(&self.lua, code, self.environment.clone()))
         });
+        if let Ok(function) = &function {
+            self.compiled.raw_set(&digest, function)?;
+        }
+        Ok(function)
+    }
+
+    fn run_watched(&self, script: &Script, host: &mut dyn Host) -> mlua::Result<Value> {
+        let lua = &self.lua;
+        let (function, name) = match &script.caller.function {
+            Some(name) => (self.function(script, name)?, name.as_bytes()),
+            None => (self.script(script, host)?, &script.digest[..]),
+        };
         let function = match function {
             Ok(function) => function,
             Err(why) => return Ok(Value::error(why)),
         };
-        self.compiled.raw_set(&digest, &function)?;
         let (keys, arguments) = (values::texts(lua, &script.keys)?, values::texts(lua, &script.arguments)?);
         let host = RefCell::new(host);
         let (returned, is_resp3): (mlua::Value, bool) = lua.scope(|scope| {
-            let call = scope.create_function(|lua, (all, count, is_resp3)| {
+            let call = scope.create_function(|lua, (all, count, is_resp3, only_asks)| {
                 check_time(lua)?;
                 let answer = match values::command(&Arguments { name: "call", all, count })? {
+                    Ok(words) if only_asks => host.borrow().may_call(&words),
                     Ok(words) => host.borrow_mut().call(&words).map_err(|ended| end(lua, ended))?,
                     Err(why) => Value::error(why),
                 };
                 values::to_lua(lua, answer, is_resp3)
             })?;
-            self.run.call((function, digest, keys, arguments, call))
+            self.run.call((
+                function,
+                lua.create_string(name)?,
+                keys,
+                arguments,
+                call,
+                script.caller.function.is_some(),
+            ))
         })?;
         values::from_lua(returned, is_resp3)
     }

@@ -1,4 +1,4 @@
--- All that a script sees. Returns its environment, and the function that runs one.
+-- All that a script sees. Returns its environment, the function that runs one, and that which runs a library.
 local libraries, null, check_time, words_of, line = ...
 
 -- Patterns are matched by recursion, for which Lua 5.1 has no limit.
@@ -77,9 +77,29 @@ function redis.setresp(version)
   is_resp3 = version == 3
 end
 
--- Every write is replicated, every command is permitted, and a server's log is not the applications'.
+function redis.acl_check_cmd(...)
+  local answer = call({ ... }, select("#", ...), true, true)
+  if type(answer) == "table" then error(answer) end
+  return answer
+end
+
+-- While a library is loaded.
+local registered
+
+function redis.register_function(name, callback, more)
+  if not registered then error("redis.register_function can only be called on FUNCTION LOAD command") end
+  local given = type(name) == "table" and name or { function_name = name, callback = callback }
+  if type(given.function_name) ~= "string" or type(given.callback) ~= "function" or more ~= nil then
+    error("redis.register_function takes a name and a callback, or a table with function_name and callback")
+  end
+  name = given.function_name:lower()
+  if registered[name] then error("Function already exists in the library") end
+  registered[name] = { given.function_name, given.callback, given.description, given.flags or {} }
+  registered[#registered + 1] = registered[name]
+end
+
+-- Every write is replicated, and a server's log is not the applications'.
 function redis.replicate_commands() return true end
-function redis.acl_check_cmd() return true end
 function redis.set_repl() end
 function redis.log() end
 
@@ -136,9 +156,16 @@ local function locate(problem)
   return own(problem)
 end
 
-return globals._G, function(script, digest, keys, arguments, host)
+local function register(library)
+  registered = {}
+  local all, is_ok, problem = registered, caught(pcall(library))
+  registered = nil
+  return is_ok and all or nil, tostring(problem)
+end
+
+local function run(script, digest, keys, arguments, host, is_function)
   globals.KEYS, globals.ARGV, call, is_resp3, failed_at = keys, arguments, host, false, nil
-  local is_ok, result = xpcall(script, locate)
+  local is_ok, result = xpcall(is_function and function() return script(keys, arguments) end or script, locate)
   globals.KEYS, globals.ARGV, call = nil, nil, nil
   if is_ok then return result, is_resp3 end
   if result == NO_MEMORY then error(result, 0) end
@@ -148,3 +175,5 @@ return globals._G, function(script, digest, keys, arguments, host)
   end
   return { err = words .. " script: " .. digest .. ", on @user_script" .. (failed_at and ":" .. failed_at or "") .. "." }
 end
+
+return globals._G, run, register

@@ -12,6 +12,10 @@ const LONG: Duration = Duration::from_secs(120);
 struct Echo;
 
 impl Host for Echo {
+    fn may_call(&self, _: &[Bytes]) -> Value {
+        Value::Boolean(true)
+    }
+
     fn call(&mut self, words: &[Bytes]) -> Result<Value, Ended> {
         if words[0] == "end" { Err(Ended::because("was asked to")) } else { Ok(Value::texts(words.to_vec())) }
     }

@@ -15,6 +15,8 @@ use tokio::time::Instant;
 
 use super::directory_lock::{DirectoryLock, LockError};
 use super::disk::{Disk, DiskError};
+use super::drivers::eviction::keep_quotas;
+use super::drivers::key_events::publish_key_events;
 use super::server::{Parts, Server};
 use super::state::replica_error::ReplicaError;
 use crate::certificates::Signer;
@@ -256,6 +258,12 @@ impl Running {
         let server = Server::start(parts, &mut tasks).await?;
         let router = make_router(&server, &tls);
         tasks.spawn(of_this_node(super::control::feed_router(server.clone(), router.clone())));
+        let (of, through) = (server.clone(), router.clone());
+        tasks.spawn(of_this_node(async move {
+            let tuning = of.local().tuning();
+            let evicting = keep_quotas(&tuning.quotas, of.replicas(), through.clone());
+            futures::future::join(evicting, publish_key_events(&tuning.outbox, through)).await;
+        }));
         Ok(Running { server, router, tasks })
     }
 }

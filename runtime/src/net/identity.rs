@@ -138,7 +138,9 @@ impl Peer {
     }
 
     pub fn may_use(&self, namespace: &Namespace) -> bool {
-        self.namespaces.as_ref().is_none_or(|allowed| allowed.contains(namespace))
+        self.namespaces
+            .as_ref()
+            .is_none_or(|allowed| allowed.iter().any(|own| own.as_str() == namespace.owner()))
     }
 }
 

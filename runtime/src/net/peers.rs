@@ -148,13 +148,11 @@ impl Link {
         let mut inner = self.lock();
         match &inner.state {
             State::Connected(client, _) if client.is_open() => return Ok(client.clone()),
-            State::Connecting(_) => {
-                return Err(NetError::not_sent(format_args!("connecting to {}", self.target.address)));
-            }
-            _ => {}
+            State::Connecting(_) => {}
+            _ => drop(self.begin(&mut inner)?),
         }
-        self.begin(&mut inner).map(|_| ())?;
-        Err(NetError::not_sent(format_args!("connecting to {}", self.target.address)))
+        let before = inner.error.as_ref().map(|error| format!(" again ({error})")).unwrap_or_default();
+        Err(NetError::not_sent(format_args!("connecting to {}{before}", self.target.address)))
     }
 
     /// The connection; waits for an attempt in progress or starts one. Fails at once during the backoff.

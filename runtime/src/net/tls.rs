@@ -459,7 +459,7 @@ pub fn new_secret() -> Result<Secret, String> {
     Ok(Secret(bytes))
 }
 
-pub(super) fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+pub fn provider() -> Arc<rustls::crypto::CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 

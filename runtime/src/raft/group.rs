@@ -3,13 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_core::config::Parameters;
-use dkc_core::ids::{GroupId, NodeId};
-use dkc_core::kv::Feature;
+use dkc_core::ids::{GroupId, Namespace, NodeId};
+use dkc_core::kv::{Feature, NOT_EVERYWHERE};
 use dkc_core::meta::{MetaCommand, MetaReply};
 use dkc_core::mutant::{self, Mutant};
 use dkc_core::ring::SlotId;
@@ -35,6 +35,7 @@ use super::machine::{Machine, Raft, StateMachine};
 use super::operations::Operations;
 use super::promise::Promise;
 use super::propose::{NotProposed, Proposer, Queued, QueuedWrite, propose, size_bytes};
+use super::quotas::Excess;
 use super::rehearser::Rehearser;
 use super::ring_version::RingVersionSource;
 use super::transport::{NetworkOfGroup, Transport};
@@ -60,9 +61,6 @@ const WAITED_ENTRIES_MAX: u64 = 250_000;
 
 /// A new replica applies a log of so few entries from its beginning; for a longer one it gets a snapshot.
 const SHORT_LOG_ENTRIES: u64 = if cfg!(feature = "simulation") { 10 } else { 100 };
-/// To a command that not every server knows.
-const NOT_EVERYWHERE: &str =
-    "a server of the cluster runs a release that does not know this command; upgrade it";
 /// Naming an index and purging up to it takes a few rounds of the group's own tasks.
 const SHORTEN_MAX: Duration = Duration::from_secs(2);
 
@@ -98,6 +96,10 @@ pub struct Group {
     /// A read has found what has expired.
     pub(super) overdue: Arc<Notify>,
     pub operations: Operations,
+    /// Too many of its voters have a full disk.
+    pub is_full: AtomicBool,
+    /// The namespaces that are being evicted from.
+    pub excess: Mutex<BTreeMap<Namespace, Excess>>,
     /// What time it is, for whatever depends on the time of day.
     pub clock: Arc<AgreedClock>,
     pub(super) standstill: Arc<Standstill>,
@@ -196,9 +198,15 @@ impl Group {
         let may_elect = floor.is_none() && promise.is_none() && *context.takes_part.borrow();
         let settings = Arc::new(settings(id, &context.parameters, may_elect)?);
         let network = NetworkOfGroup { transport: context.transport.clone(), group: id };
-        let raft = Raft::new(context.node.0, settings, network, LogStore(log), StateMachine(machine.clone()))
-            .await
-            .map_err(|fatal| failed(fatal.to_string()))?;
+        let raft = Raft::new(
+            context.node.0,
+            settings,
+            network,
+            LogStore(log),
+            StateMachine(machine.clone(), context.tuning.outbox.clone()),
+        )
+        .await
+        .map_err(|fatal| failed(fatal.to_string()))?;
         let metrics = raft.metrics();
         let (writes, queue) = mpsc::channel(QUEUE_ROOM_MAX);
         let mut tasks = vec![crate::task::spawn(follow_role(id, raft.clone(), machine.clone()))];
@@ -219,7 +227,8 @@ impl Group {
             let latency = context.write_latency.clone();
             let overdue = overdue.clone();
             let clock = EntryClock::new(context.node, raft.clone(), context.clock.clone());
-            let rehearser = Rehearser::new(machine.clone(), context.tuning.clone());
+            let rehearser =
+                Rehearser::new(machine.clone(), context.tuning.clone(), context.transport.clone());
             let proposer = Proposer {
                 raft,
                 machine,
@@ -248,6 +257,8 @@ impl Group {
             hold,
             overdue,
             operations: Operations::default(),
+            is_full: AtomicBool::new(false),
+            excess: Mutex::default(),
             clock: context.clock.clone(),
             standstill: context.standstill.clone(),
             transport: context.transport.clone(),

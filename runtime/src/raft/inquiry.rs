@@ -1,18 +1,20 @@
-//! Answers what slaves ask about channels. It begins as a linearizable read of the tablet's position, so only
+//! Answers what slaves ask about channels, blocked clients and quotas. It begins as a linearizable read of the tablet's position, so only
 //! the leader answers.
 
 use std::time::Duration;
 
 use dkc_core::ids::Namespace;
-use dkc_core::kv::channels::{Delivery, Inquiry, Listen, Question, Topic, TopicKind};
+use dkc_core::kv::channels::{Delivery, Inquiry, Listen, Question, Topic, TopicKind, Turn, Wait};
 use dkc_core::kv::codec::pack;
-use dkc_core::kv::{Read, Reply, Value};
+use dkc_core::kv::operation::{Act, StreamAct};
+use dkc_core::kv::{Operation, Operations, Read, Reply, Value, fingerprint};
 use dkc_core::resp::matches;
 use dkc_core::ring::slot_of;
 use dkc_core::wire::Answer;
 use tokio::time::Instant;
 
 use super::group::Group;
+use super::lines::{KEPT, LineId};
 use super::read::QueuedRead;
 
 /// How long a slave's question waits for messages: half of the time after which it would ask another server.
@@ -58,8 +60,53 @@ impl Group {
                 });
                 Value::Array(counted.collect())
             }
+            Question::Wait(wait) => Value::Text(pack(&self.wait(namespace, wait, until).await)),
+            Question::Quota => Value::Text(pack(&self.tuning.quotas.of(namespace))),
             Question::Patterns => Value::count(channels.names(namespace, TopicKind::Pattern).len()),
         }
+    }
+
+    async fn wait(&self, namespace: &Namespace, wait: &Wait, until: Instant) -> Turn {
+        let lines = &self.machine.lines;
+        let ticket = wait.ticket.unwrap_or_else(|| lines.ticket(self.clock.now_ms()));
+        let line = |look: &Operation| {
+            let rivals = match &look.act {
+                Act::Stream(StreamAct::HasUndelivered { group, .. }) => fingerprint("", group),
+                // A read takes nothing from others.
+                Act::Stream(_) => ticket,
+                _ => 0,
+            };
+            (fingerprint(namespace.as_str(), &look.key), rivals)
+        };
+        let ids: Vec<LineId> = wait.looks.iter().map(line).collect();
+        let end =
+            Instant::now() + wait.left_ms.map_or(Duration::MAX, Duration::from_millis).min(WAIT_MAX + KEPT);
+        let (wake, until) = (lines.enter(&ids, ticket, end), until.min(end));
+        while Instant::now() < until {
+            let mut next = until;
+            for (id, look) in ids.iter().zip(&wait.looks) {
+                match lines.ahead(*id, ticket) {
+                    Some(taken_until) => next = next.min(taken_until),
+                    None if self.has_something(namespace, look) => {
+                        lines.tell(&ids, ticket, *id);
+                        return Turn { ticket, has_come: true };
+                    }
+                    None => {}
+                }
+            }
+            let _ = tokio::time::timeout_at(next, wake.notified()).await;
+        }
+        Turn { ticket, has_come: false }
+    }
+
+    /// A hint, which needs no lease. What is wrong with the key or the look, the pop tells.
+    fn has_something(&self, namespace: &Namespace, look: &Operation) -> bool {
+        let look = Operations::one(namespace.clone(), look.clone());
+        if look.is_write() || look.check_limits().is_err() {
+            return true;
+        }
+        let found = self.machine.read(std::iter::once((&Read::Operations(Box::new(look)), 0)), usize::MAX, 0);
+        !matches!(found.replies[..], [Some(Reply::Value(Value::Integer(0) | Value::NilArray))])
     }
 
     async fn listen(&self, namespace: &Namespace, listen: &Listen, now: u64, until: Instant) -> Delivery {

@@ -11,11 +11,14 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dkc_core::ids::{GroupId, NodeId};
+use dkc_core::ids::{GroupId, Namespace, NodeId};
+use dkc_core::kv::channels::{self, Published};
+use dkc_core::kv::quota::Quota;
 use dkc_core::kv::{Feature, Read, Reply};
 use dkc_core::meta::{MetaCommand, MetaReply, MetaState};
 use dkc_core::mutant::{self, Mutant};
-use dkc_core::ring::SlotId;
+use dkc_core::ring::{SlotId, slot_of};
+use dkc_core::tablet::eviction::{Hand, Usage, Victims};
 use dkc_core::tablet::rehearsal::{Leader, Rehearsal, Rehearsed};
 use dkc_core::tablet::{Batch, Changes, Outcome, Rows, Split, Tablet, rows};
 use futures::{Stream, TryStreamExt};
@@ -27,6 +30,8 @@ use tokio::sync::watch;
 
 use super::channels::Channels;
 use super::codec;
+use super::lines::Lines;
+use super::outbox::Outbox;
 use super::snapshot::SnapshotData;
 use super::tracking::Tracking;
 use super::types::{
@@ -126,6 +131,9 @@ pub struct Machine {
     /// For the meta group: notified after every change.
     meta: watch::Sender<Arc<MetaState>>,
     pub(super) channels: Channels,
+    pub(super) lines: Lines,
+    /// Key events of the last entry whose channels another tablet has.
+    events: Mutex<Vec<Published>>,
     /// The newest kind of write since the store was last told.
     feature: Mutex<Feature>,
 }
@@ -153,7 +161,18 @@ impl Machine {
         let channels = Channels::behind(state.tablet().map_or(0, Tablet::position));
         let (state, meta) = (RwLock::new(state), watch::channel(meta).0);
         let (tracking, feature) = (Tracking::new(group), Mutex::default());
-        Ok(Machine { group, store, bounds, state, tracking, meta, channels, feature })
+        Ok(Machine {
+            group,
+            store,
+            bounds,
+            state,
+            tracking,
+            meta,
+            channels,
+            feature,
+            lines: Lines::default(),
+            events: Mutex::default(),
+        })
     }
 
     fn read_state(&self) -> RwLockReadGuard<'_, State> {
@@ -231,6 +250,19 @@ impl Machine {
         }
     }
 
+    pub fn usage(&self, namespace: &Namespace, quota: Quota) -> Option<Usage> {
+        self.read_state().tablet()?.usage(namespace, quota)
+    }
+
+    /// See `Tablet::victims`. Blocks.
+    pub fn victims(&self, of: (&Namespace, Quota), hand: &mut Hand, read_ms: &dyn Fn(u64) -> u64) -> Victims {
+        match self.read_state().tablet().map(|tablet| tablet.victims(&self.store, of, hand, read_ms)) {
+            Some(Ok(victims)) => victims,
+            None | Some(Err(StorageError::Dropped(_))) => Victims::default(),
+            Some(Err(error)) => crate::fatal::disk(&error),
+        }
+    }
+
     /// Records and bytes of all namespaces of a tablet.
     pub fn counted(&self) -> (u64, u64) {
         self.read_state().tablet().map_or((0, 0), Tablet::counted)
@@ -303,7 +335,12 @@ impl Machine {
                     Some(_) => self.tracking.changed(rows::changed_keys(&changes)),
                     None => {}
                 }
-                self.channels.add(tablet.take_published(), tablet.position());
+                self.lines.changed(rows::changed_keys(&changes));
+                let published = tablet.take_published().into_iter();
+                let (here, elsewhere) = published
+                    .partition(|it| tablet.slots().contains(&slot_of(&it.namespace, &channels::KEY)));
+                self.channels.add(here, tablet.position());
+                *self.events.lock() = elsewhere;
                 Ok((Applied::Batch(outcomes), changes))
             }
             Kind::Meta(meta) => {
@@ -464,7 +501,7 @@ fn load(group: GroupId, store: &TabletStore, bounds: &TabletBounds) -> Result<St
 }
 
 /// The handle that openraft owns.
-pub struct StateMachine(pub Arc<Machine>);
+pub struct StateMachine(pub Arc<Machine>, pub Arc<Outbox>);
 
 fn io_error(error: MachineError) -> io::Error {
     io::Error::other(error)
@@ -491,7 +528,10 @@ impl RaftStateMachine<Types> for StateMachine {
             if feature > Feature::Basic {
                 self.0.store.note_feature(feature).map_err(|error| io_error(error.into()))?;
             }
+            let events = std::mem::take(&mut *self.0.events.lock());
+            // Only where the entry was proposed.
             if let Some(responder) = responder {
+                self.1.put(events);
                 responder.send(applied);
             }
         }

@@ -37,6 +37,8 @@ const BATCH_ITEMS_MAX: usize = 4096;
 const LEASE_PAUSE: Duration = Duration::from_millis(10);
 /// Interval at which the leader checks for expired records.
 const EXPIRY_LOOK: Duration = Duration::from_millis(500);
+/// The same after an entry that has left some: the disk must not fill faster than it is cleared.
+const REMOVAL_PAUSE: Duration = Duration::from_millis(20);
 /// Timeout of a proposal without a sender's own (an idle tick).
 const TICK_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -137,7 +139,12 @@ impl Proposer {
             let look_again_at = held_until.or(time_at).or_else(|| pace.look_again_at(waiting.len()));
             tokio::select! {
                 biased;
-                Some(answered) = in_flight.next() => pace.ended(answered, waiting.len(), Instant::now()),
+                Some(answered) = in_flight.next() => {
+                    pace.ended(answered, waiting.len(), Instant::now());
+                    if answered == 0 && self.machine.next_expiry_ms().is_some_and(|at| at <= self.machine.clock_ms()) {
+                        look.reset_after(REMOVAL_PAUSE);
+                    }
+                }
                 count = queue.recv_many(&mut waiting, BATCH_ITEMS_MAX), if waiting.len() < BATCH_ITEMS_MAX => {
                     if count == 0 { break }
                 }

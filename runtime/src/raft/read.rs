@@ -99,9 +99,11 @@ impl Group {
     async fn try_read(&self, reads: &[QueuedRead]) -> Result<Vec<Answer>, NotReadable> {
         self.check_is_leader()?;
         self.hibernation.touch();
+        let now_ms = self.clock.now_ms();
+        reads.iter().for_each(|read| self.tuning.quotas.note_read(&read.read, now_ms));
         let routed = reads.iter().map(|read| (&read.read, read.epoch));
         let ReadState { replies, applied, last_slot, is_overdue } =
-            self.machine.read(routed, REPLIES_AT_ONCE_MAX_BYTES, self.clock.now_ms());
+            self.machine.read(routed, REPLIES_AT_ONCE_MAX_BYTES, now_ms);
         let leading_term = match mutant::is_active(Mutant::ReadWithoutLease) {
             true => applied.map_or(0, |applied| applied.leader_id.term),
             false => self.check_leadership().await?,

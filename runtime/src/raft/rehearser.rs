@@ -8,17 +8,19 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use dkc_core::ids::Namespace;
-use dkc_core::kv::Value;
 use dkc_core::kv::channels::Message;
 use dkc_core::kv::operation::Script;
+use dkc_core::kv::{Feature, Value};
 use dkc_core::tablet::rehearsal::{Ended, Host, Leader, Rehearsed};
 use dkc_core::tablet::{Batch, Item};
+use dkc_core::wire::first_version_with;
 use dkc_script::{Interpreter, too_slow};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::limits::{BATCH_BYTES_MAX, ITEM_REST_MAX_BYTES};
 use super::machine::Machine;
+use super::transport::Transport;
 use super::tuning::Tuning;
 
 /// After this time an entry takes no further write; their senders retry.
@@ -37,12 +39,14 @@ type Interpreters = Arc<Mutex<Vec<(Namespace, Interpreter)>>>;
 /// Of one tablet.
 pub struct Rehearser {
     machine: Arc<Machine>,
+    transport: Arc<Transport>,
     tuning: Arc<Tuning>,
     interpreters: Interpreters,
 }
 
 /// One rehearsal.
 struct Turn {
+    transport: Arc<Transport>,
     batch: Batch,
     machine: Arc<Machine>,
     interpreters: Interpreters,
@@ -55,8 +59,8 @@ struct Turn {
 }
 
 impl Rehearser {
-    pub fn new(machine: Arc<Machine>, tuning: Arc<Tuning>) -> Rehearser {
-        Rehearser { machine, tuning, interpreters: Arc::default() }
+    pub fn new(machine: Arc<Machine>, tuning: Arc<Tuning>, transport: Arc<Transport>) -> Rehearser {
+        Rehearser { transport, machine, tuning, interpreters: Arc::default() }
     }
 
     /// Without items if the state has changed meanwhile.
@@ -64,6 +68,7 @@ impl Rehearser {
         let turn = Arc::new(Turn {
             batch,
             machine: self.machine.clone(),
+            transport: self.transport.clone(),
             abandoned: Arc::strong_count(&self.interpreters) - 1,
             interpreters: self.interpreters.clone(),
             began: Instant::now(),
@@ -129,6 +134,10 @@ impl Leader for Turn {
             interpreters.push((namespace.clone(), interpreter));
         }
         Ok(returned)
+    }
+
+    fn is_known(&self, feature: Feature) -> bool {
+        self.transport.all_speak(first_version_with(feature))
     }
 
     fn receivers(&self, namespace: &Namespace, message: &Message) -> u64 {

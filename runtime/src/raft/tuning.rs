@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use dkc_core::config::{Parameters, ReadPolicy};
 
+use super::outbox::Outbox;
 use super::queue_room::QueueRoom;
+use super::quotas::Quotas;
 
 /// Room in the queue of a tablet, whatever `tablet_queue_max` is: its upper bound. An empty queue takes no memory for it.
 pub const QUEUE_ROOM_MAX: usize = 1_000_000;
@@ -17,6 +19,8 @@ pub struct Tuning {
     script_timeout_ms: AtomicU64,
     /// In bytes, of all tablets together.
     pub(super) room: Arc<QueueRoom>,
+    pub quotas: Quotas,
+    pub outbox: Arc<Outbox>,
 }
 
 impl Tuning {
@@ -26,6 +30,8 @@ impl Tuning {
             queue_max: AtomicUsize::default(),
             script_timeout_ms: AtomicU64::default(),
             room: QueueRoom::new(queue_bytes_max),
+            quotas: Quotas::default(),
+            outbox: Arc::default(),
         };
         tuning.set(parameters);
         Arc::new(tuning)
@@ -33,6 +39,7 @@ impl Tuning {
 
     pub fn set(&self, parameters: &Parameters) {
         self.asks_majority.store(parameters.read == ReadPolicy::Index, Ordering::Relaxed);
+        self.quotas.set(parameters.quotas().unwrap_or_default());
         self.queue_max.store(parameters.tablet_queue_max as usize, Ordering::Relaxed);
         self.script_timeout_ms.store(parameters.script_timeout_ms, Ordering::Relaxed);
     }

@@ -387,7 +387,10 @@ impl InFlight {
         if let Some(session) = &self.session {
             session.finish(self.request.sequence);
         }
-        if self.is_cached && !self.request.is_tracked && outcome.is_ok() {
+        if self.is_cached
+            && !self.request.is_tracked
+            && matches!(outcome, Ok(_) | Err(RouteError::NoRoom { .. }))
+        {
             self.shared.cache.iter().for_each(|cache| cache.note_untracked());
         }
         // What a write took away exists nowhere else.

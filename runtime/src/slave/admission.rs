@@ -17,7 +17,7 @@ use super::databases::Databases;
 use super::statistics::{Traffic, add};
 use crate::net::{Eviction, HandshakePlace};
 
-/// The only user; Redis has the same without a list of users.
+/// The user of the pair's own password.
 pub(super) const USER: &[u8] = b"default";
 /// Wrong passwords before a connection is closed.
 const WRONG_MAX: u32 = 10;
@@ -83,7 +83,11 @@ impl Admission {
     /// Whether both are right, which admits the connection. If not, nothing changes.
     pub fn log_in(&mut self, user: &[u8], password: &[u8]) -> bool {
         let Some(wanted) = &self.password else { return user == USER };
-        let is_right = wanted.is_of(password) && user == USER;
+        self.count_login(wanted.is_of(password) && user == USER)
+    }
+
+    /// The same for a password that was checked elsewhere.
+    pub fn count_login(&mut self, is_right: bool) -> bool {
         add(&self.traffic.counters.auth_cmds, 1);
         match is_right {
             true => (self.is_admitted, self._place) = (true, None),

@@ -3,9 +3,12 @@
 //!
 //! *Invariant:* two requests of a batch that name the same key both only read it, so that an application that pipelines
 //! sees its own writes, in its own order.
+//! *Invariant:* what a worker may wait for is sent when the other writes before it are done, so that no job
+//! is seen before its data.
 
 use std::ops::Range;
 
+use dkc_core::kv::operation::{Act, ListAct, SortedSetAct, StreamAct};
 use dkc_core::kv::{Command, Read, Write};
 
 use super::protocol::{Again, Commands, Outcome, Part, Protocol, Request, Touched};
@@ -23,6 +26,8 @@ pub(super) struct PipelineBatch<P: Protocol> {
     touched: Vec<Touched>,
     answers: Vec<Pending<P::Answer>>,
     has_writes: bool,
+    /// Some of them are no jobs.
+    has_data: bool,
     written_bytes: usize,
 }
 
@@ -43,6 +48,7 @@ impl<P: Protocol> PipelineBatch<P> {
             touched: Vec::new(),
             answers: Vec::new(),
             has_writes: false,
+            has_data: false,
             written_bytes: 0,
         }
     }
@@ -78,6 +84,7 @@ impl<P: Protocol> PipelineBatch<P> {
         let mut touched = touched(&command);
         touched.is_write |= may_write;
         self.has_writes |= touched.is_write;
+        self.has_data |= touched.is_write && !is_job(&command);
         if let Command::Write(write) = &command {
             self.written_bytes += write.payload_bytes();
         }
@@ -90,6 +97,7 @@ impl<P: Protocol> PipelineBatch<P> {
     fn has_room_for(&self, commands: &Commands<P::Many>, may_write: bool) -> bool {
         match commands {
             Commands::None => true,
+            Commands::One(command) if self.has_data && is_job(command) => false,
             Commands::One(command) => !self.is_in_use(command, may_write),
             Commands::Many(_) if self.calls.is_empty() => true,
             Commands::Many(many) => {
@@ -147,6 +155,18 @@ impl<P: Protocol> PipelineBatch<P> {
             outcomes: &mut outcomes[places],
         }
     }
+}
+
+fn is_job(command: &Command) -> bool {
+    let adds = |act: &Act| {
+        matches!(
+            act,
+            Act::List(ListAct::Push { .. })
+                | Act::Stream(StreamAct::Add { .. })
+                | Act::SortedSet(SortedSetAct::Add { .. })
+        )
+    };
+    matches!(command, Command::Write(Write::Operations(all)) if all.has(adds))
 }
 
 fn touched(command: &Command) -> Touched {

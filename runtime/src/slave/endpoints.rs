@@ -83,6 +83,7 @@ fn listen<P: Protocol>(
         .clone()
         .map(|configured| Arc::new(Upstream::new(pair, configured, P::UPSTREAM, shared.router.clone())));
     let service = Arc::new(Service::<P> {
+        listen: pair.listen.clone(),
         router: shared.router.clone(),
         namespace: pair.namespace.clone(),
         password: pair.password_sha256,

@@ -141,6 +141,7 @@ impl Slave {
             latency: self.traffic.latency.counted(),
             upstreams: self.pairs.upstreams(),
             reloads_pairs: true,
+            cross_slot: self.pairs.cross_slot(),
         }
     }
 

@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_core::ids::{Namespace, TabletId};
-use dkc_core::kv::{Command, Read, Reply};
+use dkc_core::kv::channels::{Inquiry, Question};
+use dkc_core::kv::codec::unpack;
+use dkc_core::kv::quota::Quota;
+use dkc_core::kv::{Command, Read, Reply, Value};
 use dkc_core::resp::Cursor;
 use dkc_core::ring::{RingMap, SLOTS, SlotId};
 
@@ -45,7 +48,23 @@ impl<P: Protocol> Service<P> {
 
     /// Live records and bytes of a namespace, over all tablets.
     pub async fn count(&self, namespace: &Namespace) -> Result<(u64, u64), RouteError> {
-        let command = Command::Read(Read::Count { namespace: namespace.clone() });
+        self.sum(Read::Count { namespace: namespace.clone() }).await
+    }
+
+    /// For statistics: the quota of a namespace if it has one, and the keys that were evicted.
+    pub async fn quota_soon(&self, namespace: &Namespace) -> Option<(Quota, u64)> {
+        let question = Read::Channels(Box::new(Inquiry::new(namespace.clone(), Question::Quota)));
+        let Reply::Value(Value::Text(packed)) =
+            soon(self.router.execute(Command::Read(question))).await?.ok()?
+        else {
+            return None;
+        };
+        let quota = unpack::<Option<Quota>>(&packed, "quota").ok()??;
+        Some((quota, soon(self.sum(Read::Evicted { namespace: namespace.clone() })).await?.ok()?.0))
+    }
+
+    async fn sum(&self, read: Read) -> Result<(u64, u64), RouteError> {
+        let command = Command::Read(read);
         let (mut all_records, mut all_bytes) = (0, 0);
         for outcome in self.router.execute_everywhere(command).await? {
             if let Reply::Count { records, bytes } = outcome? {

@@ -27,6 +27,7 @@ mod statistics;
 #[cfg(test)]
 mod tests;
 mod timeouts;
+mod tracked;
 mod upstream;
 mod uses;
 
@@ -173,7 +174,7 @@ pub async fn run(
         value_max_bytes: config.parameters.value_max_bytes as usize,
         connections_max: connections_max.clone(),
         sources: Arc::default(),
-        own,
+        own: own.clone(),
         started: started_at,
     });
     let sockets = pairs.bind(&role.pairs).await?;
@@ -197,7 +198,8 @@ pub async fn run(
     });
     // Nothing is in flight yet, and nothing has to be ready first.
     slave.pairs.replace(&role.pairs, sockets, Duration::ZERO, &async {}.boxed().shared());
-    let _tasks = serve(&slave, control);
+    let mut tasks = serve(&slave, control);
+    tasks.spawn(async move { own.tracked.keep_young().await });
     tracing::info!(id = %slave.id, pairs = role.pairs.len(), "serving");
     started();
     // An error means that the sender is gone: stop.

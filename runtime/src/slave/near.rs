@@ -18,6 +18,7 @@ use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 
 use super::statistics::{add, counters};
+use super::tracked::Tracked;
 use super::uses::uses_of;
 use crate::clock;
 use crate::clock::standstill::Standstill;
@@ -63,6 +64,7 @@ pub(crate) struct Own {
     /// An age is measured with a clock that stands still while the host does.
     standstill: Standstill,
     pub counters: CacheCounters,
+    pub tracked: Tracked,
 }
 
 #[derive(Clone)]
@@ -124,6 +126,7 @@ impl Own {
             cache: OnceLock::new(),
             standstill: Standstill::default(),
             counters: CacheCounters::default(),
+            tracked: Tracked::default(),
         }
     }
 
@@ -155,7 +158,7 @@ impl Own {
     /// Called when a write begins, and when it has ended, however it did.
     pub fn note(&self, command: &Command) {
         let Command::Write(write) = command else { return };
-        if write.key().is_none() || write.has_script() {
+        if write.has_unnamed_keys() {
             return self.drop_all(&self.written);
         }
         for (key, _) in uses_of(command).into_iter().filter(|(_, of)| of.writes) {
@@ -195,13 +198,16 @@ impl Own {
 impl CachedReads for Own {
     fn forget(&self, fingerprints: &[u64]) {
         fingerprints.iter().for_each(|fingerprint| self.drop_one(&self.told, *fingerprint));
+        self.tracked.changed(fingerprints);
     }
 
     fn forget_all(&self) {
         self.drop_all(&self.told);
+        self.tracked.changed_all();
     }
 
     fn note_untracked(&self) {
+        self.tracked.changed_all();
         self.untracked.fetch_max(self.now_ms(), Ordering::SeqCst);
     }
 }
@@ -221,6 +227,11 @@ pub(crate) struct Asked {
 }
 
 impl Near {
+    /// Whether the pair may answer with what is not the latest.
+    pub fn may_be_stale(&self) -> bool {
+        self.staleness_max_ms.is_some() || self.cache_ttl.is_some()
+    }
+
     pub fn of(pair: &Pair, own: &Arc<Own>) -> Near {
         Near {
             own: own.clone(),

@@ -138,6 +138,20 @@ impl Pairs {
         self.state.lock().open.iter().map(listener).collect()
     }
 
+    /// Where those listen that have refused a command with `CROSSSLOT`.
+    pub fn cross_slot(&self) -> Vec<String> {
+        let has_refused = |endpoint: &&Endpoint| {
+            endpoint.statistics.counts().iter().any(|counted| matches!(counted, ("errors_cross_slot", 1..)))
+        };
+        self.state
+            .lock()
+            .open
+            .iter()
+            .filter(has_refused)
+            .map(|endpoint| endpoint.pair.listen.clone())
+            .collect()
+    }
+
     pub fn upstreams(&self) -> Vec<UpstreamStatus> {
         let state = self.state.lock();
         state.open.iter().filter_map(|endpoint| endpoint.upstream.as_ref()).map(|it| it.status()).collect()

@@ -98,6 +98,11 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
         std::future::pending()
     }
 
+    /// Ends when another client has this connection closed.
+    fn killed(&self) -> impl Future<Output = ()> + Send + use<Self> {
+        std::future::pending()
+    }
+
     /// Whether the request waits for other applications. It then ends when the client closes the connection.
     fn waits_for_others(_request: &Self::Alone) -> bool {
         false
@@ -198,6 +203,7 @@ pub(crate) enum Flow {
 /// Shared by the connections of one pair.
 pub(crate) struct Service<P: Protocol> {
     pub router: Router,
+    pub listen: String,
     pub namespace: Namespace,
     /// What applications have to show.
     pub password: Option<PasswordHash>,

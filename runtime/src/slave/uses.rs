@@ -50,7 +50,7 @@ pub(crate) fn all_uses_of<'c>(commands: impl Iterator<Item = &'c Command>) -> Ha
 /// The others have a key only to be routed by.
 fn has_keys(act: &Act) -> bool {
     match act {
-        Act::Publish(_) => false,
+        Act::Publish(_) | Act::Namespace(_) => false,
         Act::Script(script) => !script.keys.is_empty(),
         _ => true,
     }

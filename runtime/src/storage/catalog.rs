@@ -23,7 +23,9 @@ pub const FORMAT_WITH_SHARED_ROWS: u32 = 3;
 /// Since the first write about `kv::Recache`; the state is as in 3, but the log has what no release before knows.
 pub const FORMAT_WITH_RECACHE: u32 = 4;
 /// Since the first script, message or stream.
-pub const FORMAT_WITH_SCRIPTS: u32 = dkc_core::versions::STATE_FORMAT_NEWEST;
+pub const FORMAT_WITH_SCRIPTS: u32 = 5;
+/// Since the first write of `Feature::Settings`.
+pub const FORMAT_WITH_SETTINGS: u32 = dkc_core::versions::STATE_FORMAT_NEWEST;
 /// Of a word that stands in the place of a format's number, in an error.
 const FORMAT_SHOWN_MAX: usize = 20;
 const FIRST_WORDS: &str = "dkcd state";
@@ -54,6 +56,7 @@ impl Catalog {
         let is_shared = self.groups.values().any(|entry| entry.rows.is_some());
         match (self.feature, is_shared) {
             (Feature::Scripts, _) => FORMAT_WITH_SCRIPTS,
+            (Feature::Settings, _) => FORMAT_WITH_SETTINGS,
             (Feature::Recache, _) => FORMAT_WITH_RECACHE,
             (Feature::Basic, true) => FORMAT_WITH_SHARED_ROWS,
             (Feature::Basic, false) => FORMAT_VERSION,
@@ -78,6 +81,7 @@ impl Catalog {
             Feature::Basic => "",
             Feature::Recache => "recache\n",
             Feature::Scripts => "scripts\n",
+            Feature::Settings => "settings\n",
         });
         let checksum = crc32fast::hash(text.as_bytes());
         format!("{text}checksum {checksum:08x}\n")
@@ -89,7 +93,7 @@ impl Catalog {
             version
                 if version
                     .parse()
-                    .is_ok_and(|version| (FORMAT_VERSION..=FORMAT_WITH_SCRIPTS).contains(&version)) =>
+                    .is_ok_and(|version| (FORMAT_VERSION..=FORMAT_WITH_SETTINGS).contains(&version)) =>
             {
                 Catalog::parse_any(text, path)
             }
@@ -112,7 +116,7 @@ impl Catalog {
 
 pub(super) fn unknown_version(found: &str, path: &Path) -> StorageError {
     let found = found.chars().take(FORMAT_SHOWN_MAX).collect();
-    StorageError::Version { path: path.into(), found, known: FORMAT_WITH_SCRIPTS }
+    StorageError::Version { path: path.into(), found, known: FORMAT_WITH_SETTINGS }
 }
 
 /// The format version that a catalog names.
@@ -138,6 +142,7 @@ fn parse_lines(body: &str) -> Option<Catalog> {
                 catalog.vote_floors.insert(group.parse().ok()?, from_hex(vote_floor)?);
             }
             ["recache"] => catalog.feature = Feature::Recache,
+            ["settings"] => catalog.feature = Feature::Settings,
             ["scripts"] => catalog.feature = Feature::Scripts,
             _ => return None,
         }
@@ -221,8 +226,8 @@ mod tests {
         let good = catalog().render();
         check("", "does not begin as one of ours does");
         check("garbage\n", "does not begin as one of ours does");
-        check(&good.replace("state 2", "state 6"), "has state format 6, this program knows 5");
-        check(&good.replace("state 2", "state 1"), "has state format 1, this program knows 5");
+        check(&good.replace("state 2", "state 7"), "has state format 7, this program knows 6");
+        check(&good.replace("state 2", "state 1"), "has state format 1, this program knows 6");
         check(&good.replace("commits 9", "commits 8"), "checksum of the catalog does not agree");
         check(&good[..good.len() - 3], "checksum of the catalog does not agree");
         check(&good[..good.len() - 20], "has no end");

@@ -131,6 +131,7 @@ struct Shared {
     reclaiming: Mutex<reclaim::Run>,
     /// Of all files of the engine, as `reclaim` has seen them last.
     files_bytes: AtomicU64,
+    tables_bytes: AtomicU64,
 }
 
 /// Refuses a state in a format that this program does not know, without opening it: nothing is changed.
@@ -173,6 +174,7 @@ impl Storage {
             ingested: tokio::sync::Notify::new(),
             reclaiming: Mutex::default(),
             files_bytes: AtomicU64::default(),
+            tables_bytes: AtomicU64::default(),
         });
         let stores = open_stores(&shared, kept)?;
         Ok(Storage { stores: Arc::new(Mutex::new(stores)), generation: Arc::default(), shared })

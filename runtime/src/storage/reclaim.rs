@@ -25,8 +25,10 @@ const PARTS: u64 = 4;
 const ROUNDS_MAX: u8 = 2;
 /// Moving does not help if values have less than this part of the files.
 const VALUES_PART: u64 = 4;
-/// Free space that is left for everything else: more than a server needs to take writes.
-const ROOM_KEPT_BYTES: u64 = 256 << 20;
+/// Free space that is left for everything else.
+const ROOM_KEPT_BYTES: u64 = 64 << 20;
+/// With less room than a task needs and this, the disk is as good as full: a sixth of waste is worth a run.
+const PRESSED_BYTES: u64 = 256 << 20;
 
 /// Tables of up to so many bytes in all are merged into one level at once, which takes a second or so.
 pub const MERGED_AT_ONCE_BYTES: u64 = 128 << 20;
@@ -172,8 +174,14 @@ impl Storage {
         Ok(())
     }
 
+    /// The free space that a task may need, as of the last look at the files.
+    pub fn reclaim_room_bytes(&self) -> u64 {
+        self.shared.tables_bytes.load(Ordering::Relaxed).clamp(2 * STEP_BYTES, MERGE_BYTES_MAX)
+    }
+
     fn sizes(&self) -> Result<Sizes, StorageError> {
         let sizes = self.shared.engine.sizes()?;
+        self.shared.tables_bytes.store(sizes.tables_bytes, Ordering::Relaxed);
         self.shared.files_bytes.store(sizes.files_bytes, Ordering::Relaxed);
         Ok(sizes)
     }
@@ -181,6 +189,8 @@ impl Storage {
     fn choose(&self, live_bytes: u64) -> Result<Option<Chosen>, StorageError> {
         let (engine, mut run) = (&self.shared.engine, self.shared.reclaiming.lock());
         let mut sizes = self.sizes()?;
+        let is_pressed = engine.free_bytes()? < self.reclaim_room_bytes() + PRESSED_BYTES;
+        let live_bytes = if is_pressed { live_bytes / 3 * 2 } else { live_bytes };
         if !run.is_due(live_bytes, sizes) || engine.is_pinned() {
             return Ok(None);
         }
@@ -193,7 +203,7 @@ impl Storage {
             }
         }
         let room_bytes = engine.free_bytes()?.saturating_sub(ROOM_KEPT_BYTES);
-        let needed_bytes = sizes.tables_bytes.clamp(2 * STEP_BYTES, MERGE_BYTES_MAX);
+        let needed_bytes = self.reclaim_room_bytes();
         if room_bytes < needed_bytes {
             tracing::debug!(room_bytes, needed_bytes, "no room to reclaim space");
             return Ok(None);

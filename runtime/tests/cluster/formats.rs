@@ -1,10 +1,10 @@
 //! Directories of landed formats: each starts with this program, has what was written, and takes more. What a later program has written
 //! is refused before anything is changed.
 //!
-//! `KEEP=node-6 cargo test -p dkcd --test cluster -- --ignored keeps_a_directory` made `tests/formats/node-6`: a server's data after
-//! writes, a split, a token, a stale record and a script with a stream, stopped by `kill -9`. `node-5` has no
-//! script, `node-4` has no stale record, and `node-3` is from before there were tokens. A release that
-//! changes a format keeps one more, and leaves these as they are.
+//! `KEEP=node-7 cargo test -p dkcd --test cluster -- --ignored keeps_a_directory` made `tests/formats/node-7`:
+//! a server's data after writes, a split, a token (from `node-4` on), a stale record (5), a script with a
+//! stream (6), a user and a field that expires (7), stopped by `kill -9`. A release that changes a format
+//! keeps one more, and leaves these as they are.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -172,6 +172,8 @@ fn keeps_a_directory_of_the_present_format() {
     write(KEYS / 2..KEYS);
     let (_slave, mut application) = redis(&lab);
     application.check(&format!("EVAL \"{SCRIPT}\" 1 s\r\n"), ":0\r\n");
+    application.check("HSET h f v\r\nHEXPIREAT h 9000000000 FIELDS 1 f\r\n", ":1\r\n*1\r\n:1\r\n");
+    application.check("ACL SETUSER shop on\r\n", "+OK\r\n");
     wait_for("the new tablet has records", || {
         server.status().tablets.iter().any(|tablet| tablet.tablet == child && tablet.records > 0)
     });
@@ -189,6 +191,7 @@ fn a_directory_of_each_landed_format_starts_and_has_what_was_written() {
         ("node-4", DiskFormats { state: 3, log: 1, meta: 4 }, vec![TOKEN]),
         ("node-5", DiskFormats { state: 4, log: 1, meta: 4 }, vec![TOKEN]),
         ("node-6", DiskFormats { state: 5, log: 1, meta: 4 }, vec![TOKEN]),
+        ("node-7", DiskFormats { state: 6, log: 1, meta: 4 }, vec![TOKEN]),
     ];
     for (name, formats, labels) in landed {
         let mut lab = server_of(&kept(name));
@@ -211,7 +214,11 @@ fn a_directory_of_each_landed_format_starts_and_has_what_was_written() {
         let (_slave, mut application) = redis(&lab);
         let kept = u8::from(formats.state >= 5);
         application.check("XLEN s\r\nXACK s g 1-1\r\n", &format!(":{kept}\r\n:{kept}\r\n"));
-        assert_eq!(formats_of(server).state, 5, "{name}");
+        assert_eq!(formats_of(server).state, formats.state.max(5), "{name}");
+        let want = if formats.state >= 6 { "*1\r\n:9000000000\r\n:1\r\n" } else { "*1\r\n:-2\r\n:0\r\n" };
+        application.check("HEXPIRETIME h FIELDS 1 f\r\nACL DELUSER shop\r\n", want);
+        application.check("PFADD p a\r\n", ":1\r\n");
+        assert_eq!(formats_of(server).state, 6, "{name}");
     }
 }
 
@@ -237,9 +244,9 @@ fn what_a_later_program_has_written_is_refused_and_stays_as_it_is() {
     let catalog = data.join("state/catalog");
     let later = |bytes: &mut Vec<u8>| {
         let text = String::from_utf8(bytes.clone()).expect("text");
-        *bytes = text.replace("dkcd state 3", "dkcd state 6").into_bytes();
+        *bytes = text.replace("dkcd state 3", "dkcd state 7").into_bytes();
     };
-    check(&catalog, &later, "has state format 6, this program knows 5");
+    check(&catalog, &later, "has state format 7, this program knows 6");
     let is_segment = |path: &PathBuf| path.extension().is_some_and(|end| end == "seg");
     let log = data.join("log");
     let segment = files(&log, Path::new("")).into_iter().find(is_segment).expect("a segment");

@@ -3,7 +3,7 @@
 
 use dkc_core::config::Protocol;
 use dkc_core::control::ControlRequest;
-use dkc_core::wire::WIRE_VERSION_SCRIPTS;
+use dkc_core::wire::{WIRE_VERSION_SCRIPTS, WIRE_VERSION_SETTINGS};
 use dkcd::net::tls::TEST_WIRE_NEWEST;
 
 use crate::lab::{Lab, Server};
@@ -18,17 +18,30 @@ pub fn redis(lab: &Lab) -> (Server, Application) {
 
 #[test]
 fn they_are_refused_while_a_server_does_not_know_them() {
+    are_refused_before(WIRE_VERSION_SCRIPTS, &["EVAL return 0", "PUBLISH c m", "XADD s * f v"]);
+    let commands = [
+        "PFADD p a",
+        "SORT a STORE a",
+        "HEXPIRE h 9 FIELDS 1 f",
+        "ACL SETUSER u",
+        "CONFIG SET notify-keyspace-events KA",
+    ];
+    are_refused_before(WIRE_VERSION_SETTINGS, &commands);
+}
+
+fn are_refused_before(version: u8, commands: &[&str]) {
     let mut lab = Lab::new(3, 1, |_| {});
-    lab.servers[0].start_under(&["env", &format!("{TEST_WIRE_NEWEST}={}", WIRE_VERSION_SCRIPTS - 1)]);
+    lab.servers[0].start_under(&["env", &format!("{TEST_WIRE_NEWEST}={}", version - 1)]);
     lab.servers[1..].iter_mut().for_each(Server::start);
     lab.servers.iter().for_each(Server::wait_until_it_answers);
     lab.found();
     lab.wait_for_leaders();
     let (_slave, mut application) = redis(&lab);
     application.check("SET k v\r\n", "+OK\r\n");
-    for command in ["EVAL return 0\r\n", "PUBLISH c m\r\n", "XADD s * f v\r\n"] {
+    application.check("BLPOP l 0.05\r\n", "*-1\r\n");
+    for command in commands {
         application.check(
-            command,
+            &format!("{command}\r\n"),
             "-ERR a server of the cluster runs a release that does not know this command; upgrade it\r\n",
         );
     }

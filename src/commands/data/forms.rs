@@ -23,6 +23,10 @@ pub fn redis(record: &ExportedRecord) -> Result<Vec<u8>, BadBase64> {
         ExportedContent::Stream(_) => (b"", 1, Vec::new()),
         ExportedContent::List(elements) => (b"RPUSH", 1, all(elements)?),
         ExportedContent::Set(members) => (b"SADD", 1, all(members)?),
+        ExportedContent::ExpiringHash(fields) => {
+            let words = fields.iter().flat_map(|(field, value, _)| [field.to_bytes(), value.to_bytes()]);
+            (b"HSET", 2, words.collect::<Result<_, _>>()?)
+        }
         ExportedContent::Hash(pairs) => {
             let words = pairs.iter().flat_map(|(field, value)| [field.to_bytes(), value.to_bytes()]);
             (b"HSET", 2, words.collect::<Result<_, _>>()?)
@@ -46,6 +50,20 @@ pub fn redis(record: &ExportedRecord) -> Result<Vec<u8>, BadBase64> {
     if let ExportedContent::Stream(parts) = &record.content {
         for part in parts {
             put_stream_part(&key, part.spelled(Blob::to_bytes)?, &mut out);
+        }
+    }
+    if let ExportedContent::ExpiringHash(fields) = &record.content {
+        for (field, at_ms) in
+            fields.iter().filter_map(|(field, _, at_ms)| Some((field, (*at_ms)?.to_string())))
+        {
+            out.extend(resp::command(&[
+                b"HPEXPIREAT",
+                &key,
+                at_ms.as_bytes(),
+                b"FIELDS",
+                b"1",
+                &field.to_bytes()?,
+            ]));
         }
     }
     if let Some(at) = expires_at {

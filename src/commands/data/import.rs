@@ -1,4 +1,4 @@
-//! `data import`: stores the records of an export. A file is read twice: whole and valid, or nothing is changed.
+//! `data import`: stores the records of an export or of an RDB file. A file is read twice: whole and valid, or nothing is changed.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read as _};
@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use dkc_core::control::{Blob, ControlReply, ControlRequest, ExportedRecord, IMPORT_RECORDS};
 use dkc_core::ids::ClusterName;
+use dkc_core::kv::rdb;
 
 use super::Server;
+use super::saved::{SavedRecords, Wanted};
 use crate::archive::lines::{LINE_MAX_BYTES, Lines};
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
@@ -21,16 +23,19 @@ const BATCH_BYTES: usize = 2 * 1024 * 1024;
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "A file is checked as a whole before the first record is stored. An import that was interrupted can be repeated.\n\n\
-                  EXAMPLES\n  data import -n c1 c0.jsonl\n  data import -n c1 --keep-existing c0.jsonl\n  \
+                  EXAMPLES\n  data import -n c1 c0.jsonl\n  data import -n c1 --keep-existing c0.jsonl\n  data import -n c1 dump.rdb\n  \
                   dkc data export -n c0 | dkc data import -n c1 -"
 )]
 pub struct Args {
-    /// The export; - reads standard input
+    /// An export, or the RDB file of a SAVE; - reads standard input
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Leave keys alone that exist; otherwise they are replaced
     #[arg(long)]
     keep_existing: bool,
+    /// The database of an RDB file (default: 0)
+    #[arg(long, value_name = "NUMBER")]
+    database: Option<u64>,
 }
 
 pub async fn run(
@@ -41,22 +46,26 @@ pub async fn run(
 ) -> Result<(), CommandError> {
     let (path, is_dry) = (&args.file, session.settings.dry_run);
     let open = || File::open(path).map(BufReader::new).map_err(|error| cannot_read(path, &error));
-    let total = match path == Path::new("-") {
-        true if is_dry => count(path, std::io::stdin().lock())?,
-        true => return store(session, server, &args, BufReader::new(std::io::stdin()), 0).await,
-        false => count(path, open()?)?,
-    };
-    match is_dry {
-        true => show_dry(session, cluster, &args, total),
-        false => store(session, server, &args, open()?, total).await,
+    let wanted = Wanted { database: args.database, value_max_bytes: server.value_max_bytes };
+    let is_file = path != Path::new("-") && path.metadata().is_ok_and(|found| found.is_file());
+    let mut from: Box<dyn BufRead> =
+        if path == Path::new("-") { Box::new(BufReader::new(std::io::stdin())) } else { Box::new(open()?) };
+    let mut source = Source::new(path, &mut *from, wanted)?;
+    if is_dry {
+        let total = source.count()?;
+        source.left_out().iter().for_each(|line| session.ui.say(&format!("would leave out {line}")));
+        return show_dry(session, cluster, &args, total);
     }
-}
-
-/// Reads everything; only a whole export has a number of records.
-fn count(path: &Path, from: impl BufRead) -> Result<u64, CommandError> {
-    let (mut source, mut lines) = (Source::new(path, from), Lines::default());
-    while source.next(&mut lines).map_err(nothing_changed)?.is_some() {}
-    lines.end().map_err(|why| nothing_changed(bad(path, why)))
+    // A pipe can be read once.
+    let total = if is_file { Source::new(path, &mut open()?, wanted)?.count()? } else { 0 };
+    store(session, server, &args, &mut source, total).await?;
+    let left_out = source.left_out();
+    if left_out.is_empty() {
+        return Ok(());
+    }
+    let error = CommandError::new(&codes::DATA_REFUSED, "a part of the file is left out")
+        .now("all other keys are stored");
+    Err(left_out.into_iter().fold(error, CommandError::cause))
 }
 
 fn show_dry(session: &Session, cluster: &ClusterName, args: &Args, total: u64) -> Result<(), CommandError> {
@@ -72,21 +81,19 @@ async fn store(
     session: &Session,
     server: &mut Server,
     args: &Args,
-    from: impl BufRead,
+    source: &mut Source<'_>,
     total: u64,
 ) -> Result<(), CommandError> {
-    let (mut source, mut lines) = (Source::new(&args.file, from), Lines::default());
     let progress = session.ui.progress(session.settings.output);
     progress.begin("import", total);
     let mut import =
         Import { server, keeps_existing: args.keep_existing, is_kept: false, stored: 0, kept: 0 };
     let (mut batch, mut batch_bytes) = (Vec::new(), 0);
     let outcome = loop {
-        let next = match source.next(&mut lines) {
-            Ok(next) => next,
-            Err(error) => break Err(error),
+        let record = match source.next() {
+            Ok(Some(record)) => record,
+            end => break end,
         };
-        let Some((record, bytes)) = next else { break lines.end().map_err(|why| bad(&args.file, why)) };
         // What continues a key is sent once it is known whether the key was stored.
         let is_full = batch.len() >= IMPORT_RECORDS || batch_bytes >= BATCH_BYTES;
         if is_full || record.continues {
@@ -94,8 +101,8 @@ async fn store(
             batch_bytes = 0;
             progress.advance("import", import.stored, &format!("{} records", import.stored));
         }
+        batch_bytes += record.size_bytes();
         batch.push(record);
-        batch_bytes += bytes;
     };
     // What was read before a bad line belongs to the import.
     import.store(batch).await?;
@@ -146,35 +153,64 @@ impl Import<'_> {
     }
 }
 
-/// Lines of a file, one record after the other.
-struct Source<'p, R> {
-    path: &'p Path,
-    from: R,
-    number: u64,
+/// A file, one record after the other.
+struct Source<'r> {
+    path: &'r Path,
+    form: Form<'r>,
 }
 
-impl<'p, R: BufRead> Source<'p, R> {
-    fn new(path: &'p Path, from: R) -> Source<'p, R> {
-        Source { path, from, number: 0 }
+enum Form<'r> {
+    Lines { from: &'r mut dyn BufRead, lines: Lines, number: u64 },
+    Saved(SavedRecords<'r>),
+}
+
+impl<'r> Source<'r> {
+    fn new(path: &'r Path, from: &'r mut dyn BufRead, wanted: Wanted) -> Result<Source<'r>, CommandError> {
+        let form = match rdb::file::is_one(from.fill_buf().map_err(|error| cannot_read(path, &error))?) {
+            true => Form::Saved(SavedRecords::new(from, wanted)),
+            false if wanted.database.is_some() => {
+                return Err(CommandError::new(
+                    &codes::USAGE,
+                    "--database is for RDB files, and this is none",
+                ));
+            }
+            false => Form::Lines { from, lines: Lines::default(), number: 0 },
+        };
+        Ok(Source { path, form })
     }
 
-    /// The next record and the bytes of its line.
-    fn next(&mut self, lines: &mut Lines) -> Result<Option<(ExportedRecord, usize)>, CommandError> {
+    /// Reads everything; only a whole file has a number of records.
+    fn count(&mut self) -> Result<u64, CommandError> {
+        std::iter::from_fn(|| self.next().transpose())
+            .try_fold(0, |count, record| record.map(|_| count + 1))
+            .map_err(nothing_changed)
+    }
+
+    fn left_out(&self) -> Vec<String> {
+        if let Form::Saved(saved) = &self.form { saved.left_out() } else { Vec::new() }
+    }
+
+    /// `None` at the end of a whole file.
+    fn next(&mut self) -> Result<Option<ExportedRecord>, CommandError> {
+        let bad = |why| bad(self.path, why);
+        let (from, lines, number) = match &mut self.form {
+            Form::Saved(saved) => return saved.next().map_err(bad),
+            Form::Lines { from, lines, number } => (from, lines, number),
+        };
         loop {
             let mut line = Vec::new();
-            let read = (&mut self.from).take(LINE_MAX_BYTES + 1).read_until(b'\n', &mut line);
-            let bytes = read.map_err(|error| cannot_read(self.path, &error))?;
-            if bytes == 0 {
-                return Ok(None);
+            *number += 1;
+            match from
+                .take(LINE_MAX_BYTES + 1)
+                .read_until(b'\n', &mut line)
+                .map_err(|error| cannot_read(self.path, &error))? as u64
+            {
+                0 => return lines.end().map(|_| None).map_err(bad),
+                1..=LINE_MAX_BYTES => {}
+                _ => return Err(bad(format!("line {number} is longer than {LINE_MAX_BYTES} bytes"))),
             }
-            self.number += 1;
-            if bytes as u64 > LINE_MAX_BYTES {
-                let why = format!("line {} is longer than {LINE_MAX_BYTES} bytes", self.number);
-                return Err(bad(self.path, why));
-            }
-            let record = lines.take(self.number, &line).map_err(|why| bad(self.path, why))?;
-            if let Some(record) = record {
-                return Ok(Some((record, bytes)));
+            if let Some(record) = lines.take(*number, &line).map_err(bad)? {
+                return Ok(Some(record));
             }
         }
     }

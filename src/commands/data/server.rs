@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dkc_core::control::{ControlReply, ControlRequest, DataRequest};
+use dkc_core::control::{ControlReply, ControlRequest, DataRequest, VERSION_WORD};
 use dkc_core::ids::{ClusterName, Namespace};
 use dkc_core::kv::{Command, Fault, Key, Read, Record, Reply, Value};
 use dkc_inventory::model::{Inventory, node_dir};
@@ -28,6 +28,7 @@ pub struct Server {
     client: ControlClient,
     cluster: ClusterName,
     pub namespace: Namespace,
+    pub value_max_bytes: usize,
 }
 
 impl Server {
@@ -46,7 +47,15 @@ impl Server {
             match opened {
                 Ok(client) => {
                     operation::pin_learned(session)?;
-                    return Ok(Server { client, cluster, namespace });
+                    let parameters = dkc_inventory::render::node_config(&inventory, node)
+                        .map(|config| config.parameters)
+                        .unwrap_or_default();
+                    return Ok(Server {
+                        client,
+                        cluster,
+                        namespace,
+                        value_max_bytes: parameters.value_max_bytes as usize,
+                    });
                 }
                 Err(error) => {
                     is_stopped &= matches!(error, WorldError::NoDaemon { .. });
@@ -77,6 +86,11 @@ impl Server {
             Reply::WrongType => Err(fault(key, Fault::WrongType)),
             other => Err(CommandError::bug(format!("unexpected reply to a get: {other:?}"))),
         }
+    }
+
+    /// Of a key of any type, for `run_together`; 0 if there is none.
+    pub async fn version(&mut self, key: &str) -> Result<u64, CommandError> {
+        Ok(super::answer(key, self.run(super::words(&[VERSION_WORD, key])).await?)? as u64)
     }
 
     /// Carries out one command of RESP; a fault is an error.

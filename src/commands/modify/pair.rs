@@ -5,7 +5,7 @@ use dkc_core::ids::{Namespace, NodeAddress, SlaveId};
 use dkc_inventory::edit::{self, ModifyPair};
 
 use super::change;
-use crate::commands::register::{Near, NewPassword, edit_pair, protocol, upstream, upstream_writes};
+use crate::commands::register::{Access, Near, NewPassword, edit_pair, protocol, upstream, upstream_writes};
 use crate::error::CommandError;
 use crate::session::Session;
 
@@ -39,6 +39,8 @@ pub struct Args {
     #[arg(long, value_name = "WHERE", value_parser = upstream_writes())]
     pub upstream_writes: Option<UpstreamWrites>,
     #[command(flatten)]
+    pub access: Access,
+    #[command(flatten)]
     pub near: Near,
     /// Reset a field to its default; repeatable
     #[arg(long, value_name = "FIELD")]
@@ -63,6 +65,7 @@ pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
         namespace: args.namespace,
         upstream: change(args.upstream, args.reset.contains(&Field::Upstream)),
         upstream_writes: args.upstream_writes,
+        upstream_access: args.access.into(),
         staleness_max_ms: args.near.staleness_max_ms(),
         cache: args.near.cache(),
         password: change(password.as_ref().map(NewPassword::hash), args.reset.contains(&Field::Password)),

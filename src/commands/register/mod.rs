@@ -8,7 +8,7 @@ pub mod pair;
 mod slave;
 
 pub use config::{parse_config, parse_parameters, target as config_target};
-pub use pair::{Near, NewPassword, edit_pair, protocol, upstream, upstream_writes};
+pub use pair::{Access, Near, NewPassword, edit_pair, print_password, protocol, upstream, upstream_writes};
 
 use crate::error::CommandError;
 use crate::session::Session;

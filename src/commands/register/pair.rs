@@ -3,20 +3,20 @@
 use std::time::Duration;
 
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
-use dkc_core::config::{PairCache, PasswordHash, Protocol, UpstreamWrites, password_text};
+use dkc_core::config::{PairCache, PasswordHash, Protocol, UpstreamAccess, UpstreamWrites, password_text};
 use dkc_core::ids::{Namespace, NodeAddress, SlaveId};
 use dkc_inventory::edit::{self, Change, EditError, Edited, RegisterPair};
 use dkc_inventory::model::Inventory;
 use serde::Serialize;
 
 use crate::arguments::parse_duration;
-use crate::error::CommandError;
+use crate::error::{CommandError, codes};
 use crate::session::Session;
 use crate::ui::{Format, Listing};
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "EXAMPLES\n  register pair --id 0\n  register pair --id 0 --protocol redis --listen /run/app/redis.sock\n  register pair --id 0 --listen 10.0.0.5:11211 --password\n  register pair --id 0 --upstream 10.0.0.9:11211 --upstream-writes both\n  register pair --id 0 --read any --staleness-max 2s\n  register pair --id 0 --cache-bytes 67108864"
+    after_help = "EXAMPLES\n  register pair --id 0\n  register pair --id 0 --protocol redis --one-slot --listen /run/app/redis.sock\n  register pair --id 0 --listen 10.0.0.5:11211 --password\n  register pair --id 0 --upstream 10.0.0.9:11211 --upstream-writes both\n  register pair --id 0 --read any --staleness-max 2s\n  register pair --id 0 --cache-bytes 67108864"
 )]
 pub struct Args {
     /// Slave id
@@ -31,10 +31,12 @@ pub struct Args {
     /// Protocol for applications (default: memcache)
     #[arg(long, value_name = "PROTOCOL", value_parser = protocol())]
     pub protocol: Option<Protocol>,
-    /// Namespace for applications (default: default). One that begins with a {tag}, such as {app}, has all its keys in one slot,
-    /// so that any of them can change together
+    /// Namespace for applications (default: default)
     #[arg(long, value_name = "NS")]
     pub namespace: Option<Namespace>,
+    /// Keep all keys in one slot, so that any of them can change together: no CROSSSLOT. The namespace is then {NS}
+    #[arg(long)]
+    pub one_slot: bool,
     /// An existing memcached or Redis to move away from: keys that the cluster does not have are taken from there
     #[arg(long, value_name = "HOST:PORT", value_parser = upstream)]
     pub upstream: Option<NodeAddress>,
@@ -42,7 +44,45 @@ pub struct Args {
     #[arg(long, value_name = "WHERE", value_parser = upstream_writes())]
     pub upstream_writes: Option<UpstreamWrites>,
     #[command(flatten)]
+    pub access: Access,
+    #[command(flatten)]
     pub near: Near,
+}
+
+/// How an upstream is reached.
+#[derive(Debug, clap::Args)]
+pub struct Access {
+    /// File on the slave's host with the upstream's password
+    #[arg(long, value_name = "PATH")]
+    upstream_password_file: Option<String>,
+    /// User of that password
+    #[arg(long, value_name = "NAME")]
+    upstream_user: Option<String>,
+    /// Speak TLS to the upstream, and trust the authorities in this file on the slave's host
+    #[arg(long, value_name = "PATH")]
+    upstream_ca_file: Option<String>,
+    /// Database of the upstream (default: 0)
+    #[arg(long, value_name = "NUMBER")]
+    upstream_database: Option<u16>,
+    /// The upstream is a Sentinel: use its master of this name
+    #[arg(long, value_name = "NAME")]
+    upstream_sentinel: Option<String>,
+    /// The upstream is a node of a Redis Cluster
+    #[arg(long)]
+    upstream_cluster: bool,
+}
+
+impl From<Access> for UpstreamAccess {
+    fn from(given: Access) -> UpstreamAccess {
+        UpstreamAccess {
+            user: given.upstream_user,
+            password_file: given.upstream_password_file,
+            ca_file: given.upstream_ca_file,
+            database: given.upstream_database,
+            sentinel: given.upstream_sentinel,
+            cluster: given.upstream_cluster,
+        }
+    }
 }
 
 /// Reads that need not go to the leader.
@@ -130,11 +170,18 @@ pub fn protocol() -> impl TypedValueParser<Value = Protocol> {
 
 pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let password = NewPassword::wanted(args.password)?;
+    let mut namespace = args.namespace.unwrap_or_default();
+    if args.one_slot && namespace.tag().is_none() {
+        namespace = format!("{{{namespace}}}")
+            .parse()
+            .map_err(|error: dkc_core::ids::BadWord| CommandError::new(&codes::USAGE, error.to_string()))?;
+    }
     let request = RegisterPair {
         id: args.id,
         listen: args.listen,
         protocol: args.protocol,
-        namespace: args.namespace,
+        namespace: Some(namespace),
+        upstream_access: args.access.into(),
         upstream: args.upstream,
         upstream_writes: args.upstream_writes,
         staleness_max_ms: args.near.staleness_max_ms().given(),
@@ -145,7 +192,7 @@ pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
 }
 
 /// A password that was just made. It is printed once and is in no file, journal or log.
-pub struct NewPassword(String);
+pub struct NewPassword(pub String);
 
 impl NewPassword {
     pub fn wanted(is_wanted: bool) -> Result<Option<NewPassword>, CommandError> {
@@ -171,13 +218,13 @@ pub fn edit_pair(
         Ok(edited)
     })?;
     if let Some(NewPassword(password)) = password.filter(|_| is_changed && !session.settings.dry_run) {
-        print(session, &password);
+        print_password(session, &password);
     }
     Ok(())
 }
 
 /// The only place where a password is written.
-fn print(session: &Session, password: &str) {
+pub fn print_password(session: &Session, password: &str) {
     #[derive(Serialize)]
     struct Made<'a> {
         password: &'a str,

@@ -1,6 +1,6 @@
 //! Draws reports: table rows, documents for yaml and json, and the exit status of a state.
 
-use dkc_core::control::NodeStatus;
+use dkc_core::control::{NodeStatus, QuotaStatus};
 use dkc_core::ids::HostAddress;
 use dkc_inventory::enrolled::UnknownSlave;
 use dkc_inventory::model::NodeName;
@@ -38,7 +38,15 @@ pub fn answer(cluster: &ClusterReport, slaves: &[SlaveReport]) -> String {
     // What follows from another trouble ends with it.
     troubles.retain(|trouble| trouble.severity < Severity::Notice || trouble.advice.is_some());
     troubles.sort_by_key(|trouble| trouble.severity);
-    screen(&cluster.name, &cluster.verdict(), &troubles)
+    let mut text = screen(&cluster.name, &cluster.verdict(), &troubles);
+    for QuotaStatus { namespace, quota, bytes, evicted } in &cluster.quotas {
+        let (used, most) = (numbers::bytes(*bytes), numbers::bytes(quota.bytes_max));
+        text += &format!(
+            "  namespace {namespace}: {used} of {most} ({}), {evicted} keys evicted\n",
+            quota.policy
+        );
+    }
+    text
 }
 
 /// The same of a slave that was asked for without its cluster.

@@ -1,4 +1,4 @@
-"""Scripts, streams and messages, sent to a slave and to a real redis-server: exits with 0 if both answer alike.
+"""Random commands, sent to a slave and to a real redis-server: exits with 0 if both answer alike.
 
     python3 tests/clients/beside_redis PORT [ROUNDS]     the pair's namespace has a {tag}, and is flushed
 """
@@ -9,8 +9,11 @@ import tempfile
 from functools import partial
 
 import channels
+import functions
+import keys
 import scripts
 import streams
+import users
 from both import Both, differences
 
 port, rounds = int(sys.argv[1]), int(sys.argv[2]) if len(sys.argv) > 2 else 1000
@@ -19,7 +22,7 @@ with tempfile.TemporaryDirectory() as directory:
     server = subprocess.Popen(["redis-server", "--port", "0", "--unixsocket", path, "--save", ""], stdout=subprocess.DEVNULL)
     try:
         for version in 2, 3:
-            for part in scripts, streams, channels:
+            for part in scripts, streams, channels, keys, functions, users:
                 part.compare(partial(Both, port, path, version), random.Random(version), rounds)
     finally:
         server.kill()

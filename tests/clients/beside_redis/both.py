@@ -2,10 +2,15 @@
 import io
 import socket
 import time
+from random import Random
 from typing import Any, Callable
 
 TIMEOUT_S = 60
 differences: list[str] = []
+
+
+def choose(random: Random, words: str) -> str:
+    return random.choice(words.split("|"))
 
 
 def read(stream: io.BufferedRWPair) -> Any:

@@ -1,8 +1,9 @@
 """Random commands on two streams. Ids are given, and times are left out of what is compared."""
+from functools import partial
 from random import Random
 from typing import Any, Callable
 
-from both import Both
+from both import Both, choose
 
 OWN = {b"radix-tree-keys", b"radix-tree-nodes", b"idle", b"seen-time"}
 ROUNDS_PER_STREAM = 200
@@ -18,8 +19,7 @@ def timeless(answer: Any) -> Any:
 
 
 def command(random: Random, step: int) -> str:
-    def one(words: str) -> str:
-        return random.choice(words.split("|"))
+    one = partial(choose, random)
 
     def at() -> str:
         return f"{random.randint(max(0, step // 8 - 6), step // 8 + 1)}{one('|-0|-0|-1|-2')}"

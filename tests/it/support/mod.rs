@@ -15,11 +15,13 @@ use std::time::{Duration, Instant};
 pub fn wait_for<T>(what: &str, limit: Duration, mut ask: impl FnMut() -> Option<T>) -> T {
     let begun = Instant::now();
     loop {
+        let asked = Instant::now();
         if let Some(answer) = ask() {
             return answer;
         }
         assert!(begun.elapsed() < limit, "waited {limit:?} in vain for: {what}");
-        std::thread::sleep(Duration::from_millis(50));
+        // A question such as `status` takes the processors from what it waits for.
+        std::thread::sleep((2 * asked.elapsed()).clamp(Duration::from_millis(50), Duration::from_secs(1)));
     }
 }
 

@@ -23,7 +23,7 @@ impl S3Server {
         let port = listener.local_addr().expect("its address").port();
         drop(listener);
         let directory = tempfile::tempdir().expect("a directory");
-        let program = concat!(env!("CARGO_MANIFEST_DIR"), "/target/s3rver/node_modules/s3rver/bin/s3rver.js");
+        let program = concat!(env!("CARGO_MANIFEST_DIR"), "/target/node/node_modules/s3rver/bin/s3rver.js");
         assert!(Path::new(program).exists(), "{program} is missing: tests/run installs it");
         let child = Command::new("node")
             .args([program, "--silent", "--address", "127.0.0.1", "--port", &port.to_string()])

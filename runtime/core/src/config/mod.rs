@@ -18,7 +18,7 @@ mod tests;
 mod vocabulary;
 
 pub use change::ConfigChange;
-pub use pair::{Pair, PairCache, Upstream, UpstreamWrites};
+pub use pair::{Pair, PairCache, Upstream, UpstreamAccess, UpstreamWrites};
 pub use parameters::{
     Change, LogFormat, PARAMETERS, Parameter, Parameters, RETIRED, Range, ReadPolicy, Retired,
     SERVICEOUT_AFTER_MIN_MS, Switch,

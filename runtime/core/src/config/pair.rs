@@ -18,6 +18,9 @@ pub struct Pair {
     /// The store that applications move away from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upstream: Option<Upstream>,
+    /// How that is reached, if it takes more than its address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upstream_access: Option<Box<UpstreamAccess>>,
     /// Any replica answers reads, with all that was acknowledged longer ago than this. Without it the leader does, with everything.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub staleness_max_ms: Option<u32>,
@@ -55,6 +58,7 @@ impl Pair {
             protocol,
             namespace,
             upstream: None,
+            upstream_access: None,
             staleness_max_ms: None,
             cache: None,
             password_sha256: None,
@@ -63,6 +67,15 @@ impl Pair {
 
     /// What is wrong with its options: the value, and the rule that it breaks.
     pub fn fault(&self) -> Option<(String, String)> {
+        if self.namespace.is_settings() {
+            return Some((
+                format!("namespace {}", self.namespace),
+                "it holds the users and functions of another one".into(),
+            ));
+        }
+        if let Some(rule) = self.upstream_access.as_ref().and_then(|access| access.fault(self)) {
+            return Some(("option of an upstream".into(), rule.into()));
+        }
         if self.password_sha256.is_some() && self.listen.starts_with('/') {
             let rule = "a Unix socket has none; the mode of its directory says who may connect";
             return Some(("password".into(), rule.into()));
@@ -99,6 +112,70 @@ pub struct Upstream {
     /// Whether it is notified of writes.
     #[serde(default)]
     pub writes: UpstreamWrites,
+}
+
+/// Files are on the slave's host, and are read for each new connection: no secret is in the inventory.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct UpstreamAccess {
+    /// Of Redis's ACL.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// Its first line is the password.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password_file: Option<String>,
+    /// TLS is spoken, and these authorities are trusted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca_file: Option<String>,
+    /// The one that stands for the pair's database 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub database: Option<u16>,
+    /// The address is that of a Sentinel, which knows a master of this name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sentinel: Option<String>,
+    /// The address is that of a node of a Redis Cluster.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cluster: bool,
+}
+
+impl UpstreamAccess {
+    fn fault(&self, pair: &Pair) -> Option<&'static str> {
+        let only_tls = UpstreamAccess { ca_file: self.ca_file.clone(), ..UpstreamAccess::default() };
+        let rules = [
+            (pair.upstream.is_none(), "the pair has no upstream; name it with --upstream HOST:PORT"),
+            (
+                pair.protocol != Protocol::Redis && *self != only_tls,
+                "a memcached takes only --upstream-ca-file",
+            ),
+            (self.user.is_some() && self.password_file.is_none(), "a user needs --upstream-password-file"),
+            (
+                self.password_file.iter().chain(&self.ca_file).any(|path| !path.starts_with('/')),
+                "a file is named by its whole path on the slave's host",
+            ),
+            (
+                self.cluster && (self.sentinel.is_some() || self.database > Some(0)),
+                "a Redis Cluster has neither Sentinels nor further databases",
+            ),
+        ];
+        rules.into_iter().find_map(|(is_broken, rule)| is_broken.then_some(rule))
+    }
+
+    /// With what is not said here taken from before.
+    pub fn over(self, before: UpstreamAccess) -> UpstreamAccess {
+        UpstreamAccess {
+            user: self.user.or(before.user),
+            password_file: self.password_file.or(before.password_file),
+            ca_file: self.ca_file.or(before.ca_file),
+            database: self.database.or(before.database),
+            sentinel: self.sentinel.or(before.sentinel),
+            cluster: self.cluster || before.cluster,
+        }
+    }
+
+    /// As a pair keeps it.
+    pub fn if_any(self) -> Option<Box<UpstreamAccess>> {
+        (self != UpstreamAccess::default()).then(|| Box::new(self))
+    }
 }
 
 /// Where the writes of a pair with an upstream go.

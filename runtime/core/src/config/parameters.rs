@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::setting::{Setting, ValueKind, choice};
+use crate::ids::Namespace;
+use crate::kv::quota::{self, Quota};
 use crate::kv::{VALUE_MAX_BYTES_DEFAULT, VALUE_MAX_BYTES_LIMIT};
 
 /// An election may begin only after several heartbeats were missed, or one late packet replaces a leader.
@@ -182,6 +184,9 @@ parameters! {
     script_timeout_ms: u64 = 2_000, "ms", number(0, 20_000), Dynamic,
         "How long a Lua script may hold up the writes of its tablet; then it is ended and has changed nothing. 0 refuses \
          all scripts.";
+    quotas: String = NONE.to_owned(), "", Range::Text { max_bytes: 8000 }, Dynamic,
+        "Most that namespaces hold, as in `cache:2GiB:lru,jobs:500MB:refuse`. Then `lru` deletes the keys that were not used \
+         for longest, `ttl` those that expire soonest, and `refuse` refuses writes.";
     tablet_queue_max: u32 = 16_384, "writes", number(16, 1_000_000), Dynamic,
         "Most writes queued for one tablet; more are refused as busy.";
     log_segment_bytes: u64 = 64 * MIB, "bytes", number(2 * MIB, 1024 * MIB), Dynamic,
@@ -331,7 +336,13 @@ impl Parameters {
         self.check_elections()?;
         self.check_serviceout()?;
         self.check_segments()?;
+        self.quotas().map_err(|why| ("quotas", why))?;
         self.check_before_start()
+    }
+
+    /// The namespaces that have one. Checked parameters give no error.
+    pub fn quotas(&self) -> Result<BTreeMap<Namespace, Quota>, String> {
+        quota::parse(some_text(&self.quotas).unwrap_or_default())
     }
 
     /// What is awaited before a start; `None` for `none`.

@@ -45,6 +45,37 @@ pub enum ExportedContent {
     SortedSet(Vec<(Blob, String)>),
     /// Entries, then the stream's counters, its groups, their consumers and what these have not acknowledged.
     Stream(Vec<StreamPart<Blob>>),
+    /// Fields, values, and when each expires: for a part of a hash in which some do.
+    ExpiringHash(Vec<ExpiringField>),
+}
+
+/// With milliseconds since the Unix epoch.
+pub type ExpiringField = (Blob, Blob, Option<u64>);
+
+impl ExportedContent {
+    /// A hash with the times of its fields, in their order.
+    pub fn of_hash(pairs: Vec<(Blob, Blob)>, times: Vec<Option<u64>>) -> ExportedContent {
+        if times.iter().all(Option::is_none) {
+            return ExportedContent::Hash(pairs);
+        }
+        ExportedContent::ExpiringHash(
+            pairs.into_iter().zip(times).map(|((field, value), at_ms)| (field, value, at_ms)).collect(),
+        )
+    }
+
+    /// Of a stream's parts.
+    pub fn of_stream(parts: &[StreamPart<bytes::Bytes>]) -> ExportedContent {
+        let Ok(parts) = parts
+            .iter()
+            .map(|part| part.spelled(|bytes| Ok::<_, std::convert::Infallible>(Blob::from_bytes(bytes))))
+            .collect();
+        ExportedContent::Stream(parts)
+    }
+}
+
+/// Its time is an operation of its own, with the key and the field.
+fn expiring_bytes(key: &Blob, (field, value, _): &ExpiringField) -> usize {
+    blob_bytes(key) + 2 * blob_bytes(field) + blob_bytes(value)
 }
 
 /// What an element takes in a log entry beside its bytes, at most.
@@ -70,7 +101,7 @@ fn part_bytes(part: &StreamPart<Blob>) -> usize {
 fn pieces<T>(
     all: Vec<T>,
     bytes_max: usize,
-    bytes_of: fn(&T) -> usize,
+    bytes_of: impl Fn(&T) -> usize,
     content: fn(Vec<T>) -> ExportedContent,
 ) -> Vec<ExportedContent> {
     let (mut pieces, mut piece, mut bytes) = (Vec::new(), Vec::new(), 0);
@@ -94,6 +125,9 @@ impl ExportedRecord {
             + match &self.content {
                 ExportedContent::String(value) => blob_bytes(value),
                 ExportedContent::List(all) | ExportedContent::Set(all) => all.iter().map(blob_bytes).sum(),
+                ExportedContent::ExpiringHash(all) => {
+                    all.iter().map(|field| expiring_bytes(&self.key, field)).sum()
+                }
                 ExportedContent::Hash(all) => all.iter().map(pair_bytes).sum(),
                 ExportedContent::SortedSet(all) => all.iter().map(scored_bytes).sum(),
                 ExportedContent::Stream(all) => all.iter().map(part_bytes).sum(),
@@ -106,6 +140,12 @@ impl ExportedRecord {
             ExportedContent::String(_) => return vec![self],
             ExportedContent::List(all) => pieces(all, bytes_max, blob_bytes, ExportedContent::List),
             ExportedContent::Set(all) => pieces(all, bytes_max, blob_bytes, ExportedContent::Set),
+            ExportedContent::ExpiringHash(all) => pieces(
+                all,
+                bytes_max,
+                |field| expiring_bytes(&self.key, field),
+                ExportedContent::ExpiringHash,
+            ),
             ExportedContent::Hash(all) => pieces(all, bytes_max, pair_bytes, ExportedContent::Hash),
             ExportedContent::SortedSet(all) => {
                 pieces(all, bytes_max, scored_bytes, ExportedContent::SortedSet)

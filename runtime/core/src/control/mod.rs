@@ -451,6 +451,9 @@ pub struct ServerStatus {
     /// What its replicas take.
     #[serde(default)]
     pub state: StateSize,
+    /// Of the tablets that it leads.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub quotas: Vec<QuotaStatus>,
 }
 
 /// The replicas of a server: what lives, and the files it is in.
@@ -460,6 +463,25 @@ pub struct StateSize {
     pub live_bytes: u64,
     /// With what was replaced and is not cleared away yet; without the Raft log.
     pub disk_bytes: u64,
+    /// The free space below which the server takes no more data; 0 if it does not say.
+    #[serde(default)]
+    pub reserve_bytes: u64,
+}
+
+/// A command of `DataRequest::Run` beside those of RESP: the version of a key, whatever it holds.
+pub const VERSION_WORD: &str = "VERSION";
+
+/// A namespace with a quota.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuotaStatus {
+    /// Its name.
+    pub namespace: Namespace,
+    /// Of the whole namespace.
+    pub quota: crate::kv::quota::Quota,
+    /// As a quota counts.
+    pub bytes: u64,
+    /// Keys, ever.
+    pub evicted: u64,
 }
 
 /// What a server had to do.
@@ -531,6 +553,9 @@ pub struct SlaveStatus {
     /// The stores that its pairs move away from.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub upstreams: Vec<UpstreamStatus>,
+    /// Where the pairs listen that have refused a command with `CROSSSLOT`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cross_slot: Vec<String>,
     /// Its program takes over other pairs when it reloads. Earlier ones read them only when they start, and do not say this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reloads_pairs: bool,

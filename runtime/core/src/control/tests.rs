@@ -164,6 +164,7 @@ fn the_json_of_a_status_never_changes() {
         client_connections: 1,
         latency: Default::default(),
         upstreams: Vec::new(),
+        cross_slot: Vec::new(),
         reloads_pairs: true,
     };
     check(

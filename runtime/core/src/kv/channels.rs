@@ -10,7 +10,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Key, Value};
+use super::{Key, Operation, Value};
 use crate::ids::Namespace;
 
 /// The key whose slot the channels have.
@@ -86,7 +86,7 @@ pub struct Topic {
 /// A question to the leader of the channels' slot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inquiry {
-    /// `KEY` in the namespace.
+    /// `KEY` in the namespace, or the first key of a `Wait`.
     pub key: Key,
     /// What is asked.
     pub question: Question,
@@ -103,6 +103,10 @@ pub enum Question {
     Subscribers(TopicKind, Vec<Bytes>),
     /// `PUBSUB NUMPAT`
     Patterns,
+    /// A blocked client waits for its turn. Answered with a packed `Turn`.
+    Wait(Wait),
+    /// Answered with the namespace's packed `Option<Quota>`.
+    Quota,
 }
 
 /// A slave says what has changed about its subscribers, and asks for their messages. Without changes the
@@ -137,6 +141,26 @@ pub enum Delivery {
     UnknownBase,
     /// Messages behind that position are no longer kept.
     Gap,
+}
+
+/// A client that waits for any of some keys.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Wait {
+    /// Its place in line, from the answer before.
+    pub ticket: Option<u64>,
+    /// A read for each key, which answers 0 or nil while there is nothing for the client.
+    pub looks: Vec<Operation>,
+    /// When it gives up.
+    pub left_ms: Option<u64>,
+}
+
+/// The answer to `Wait`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Turn {
+    /// Smaller for those who came earlier.
+    pub ticket: u64,
+    /// There is something, and no earlier client waits for it.
+    pub has_come: bool,
 }
 
 impl Inquiry {

@@ -13,6 +13,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use super::events::KeyEvents;
 pub use super::reader::{BadBytes, Reader, pack, unpack};
 use super::{
     Adjustment, Command, Delta, Effects, Expiry, Initial, Key, Operations, Read, Recache, Record, Reply,
@@ -26,6 +27,7 @@ mod tag {
     pub const COUNT: u8 = 3;
     pub const READ_OPERATIONS: u8 = 4;
     pub const CHANNELS: u8 = 5;
+    pub const EVICTED: u8 = 6;
     pub const STORE: u8 = 16;
     pub const DELETE: u8 = 17;
     pub const INCREMENT: u8 = 18;
@@ -37,6 +39,7 @@ mod tag {
     pub const INVALIDATE: u8 = 24;
     pub const WIN: u8 = 25;
     pub const EFFECTS: u8 = 26;
+    pub const NOTIFY: u8 = 27;
 
     pub const SET: u8 = 1;
     pub const ADD: u8 = 2;
@@ -147,6 +150,10 @@ fn encode_read(read: &Read, out: &mut BytesMut) {
             out.put_u8(tag::COUNT);
             put_namespace(namespace, out);
         }
+        Read::Evicted { namespace } => {
+            out.put_u8(tag::EVICTED);
+            put_namespace(namespace, out);
+        }
         Read::Channels(inquiry) => {
             out.put_u8(tag::CHANNELS);
             put_bytes(&pack(inquiry), out);
@@ -219,6 +226,11 @@ pub fn encode_write(write: &Write, out: &mut BytesMut) {
             if let Some(answer) = &effects.answer {
                 answer.encode(out);
             }
+        }
+        Write::Notify { namespace, events } => {
+            out.put_u8(tag::NOTIFY);
+            put_namespace(namespace, out);
+            events.encode(out);
         }
         Write::Win { key, version } => {
             out.put_u8(tag::WIN);
@@ -421,6 +433,7 @@ impl Reader<'_> {
                 limit: self.u32()?,
             }),
             tag::COUNT => Command::Read(Read::Count { namespace: self.namespace()? }),
+            tag::EVICTED => Command::Read(Read::Evicted { namespace: self.namespace()? }),
             tag::CHANNELS => Command::Read(Read::Channels(unpack(&self.bytes()?, "inquiry")?)),
             tag::EFFECTS => return Err(self.bad("effects are made by leaders")),
             tag::READ_OPERATIONS => {
@@ -463,6 +476,7 @@ impl Reader<'_> {
                 version: self.option_u64()?,
                 expiry: self.option_expiry()?,
             },
+            tag::NOTIFY => Write::Notify { namespace: self.namespace()?, events: KeyEvents::decode(self)? },
             tag::WIN => Write::Win { key: self.key()?, version: self.u64()? },
             tag::EFFECTS => Write::Effects(Box::new(Effects {
                 index: self.u64()?,

@@ -6,8 +6,12 @@
 pub mod channels;
 pub mod codec;
 pub mod decimal;
+pub mod events;
+pub mod geo;
+pub mod hyperloglog;
 pub mod number;
 pub mod operation;
+pub mod quota;
 pub mod rdb;
 mod reader;
 mod recache;
@@ -121,6 +125,11 @@ pub enum Read {
     Operations(Box<Operations>),
     /// About publish and subscribe. The tablet answers with its position, and its server with the rest.
     Channels(Box<channels::Inquiry>),
+    /// How many keys the tablet has evicted, as the records of `Reply::Count`.
+    Evicted {
+        /// Only its keys are counted.
+        namespace: Namespace,
+    },
 }
 
 /// A command that goes through the log.
@@ -205,6 +214,13 @@ pub enum Write {
     },
     /// Made by a leader, in the place of operations with a script or a message.
     Effects(Box<Effects>),
+    /// Says to one tablet which changes it publishes from now on.
+    Notify {
+        /// Whose keys.
+        namespace: Namespace,
+        /// Which changes.
+        events: events::KeyEvents,
+    },
 }
 
 /// How a number is counted.
@@ -245,7 +261,7 @@ impl Read {
             Read::Get { key } => Some(key),
             Read::Operations(operations) => Some(&operations.key),
             Read::Channels(inquiry) => Some(&inquiry.key),
-            Read::Scan { .. } | Read::Count { .. } => None,
+            Read::Scan { .. } | Read::Count { .. } | Read::Evicted { .. } => None,
         }
     }
 }
@@ -256,7 +272,9 @@ impl Command {
         match self {
             Command::Read(Read::Get { key }) => &key.namespace,
             Command::Read(Read::Operations(operations)) => &operations.key.namespace,
-            Command::Read(Read::Scan { namespace, .. } | Read::Count { namespace }) => namespace,
+            Command::Read(
+                Read::Scan { namespace, .. } | Read::Count { namespace } | Read::Evicted { namespace },
+            ) => namespace,
             Command::Read(Read::Channels(inquiry)) => &inquiry.key.namespace,
             Command::Write(write) => write.namespace(),
         }
@@ -367,7 +385,7 @@ impl Write {
             | Write::Win { key, .. } => Some(key),
             Write::Operations(operations) => Some(&operations.key),
             Write::Effects(effects) => Some(&effects.operations.key),
-            Write::Flush { .. } => None,
+            Write::Flush { .. } | Write::Notify { .. } => None,
         }
     }
 
@@ -384,19 +402,17 @@ impl Write {
             | Write::Win { key, .. } => &key.namespace,
             Write::Operations(operations) => &operations.key.namespace,
             Write::Effects(effects) => &effects.operations.key.namespace,
-            Write::Flush { namespace, .. } => namespace,
+            Write::Flush { namespace, .. } | Write::Notify { namespace, .. } => namespace,
         }
     }
 
     /// What a program must know to read it.
     pub fn feature(&self) -> Feature {
         match self {
-            Write::Effects(_) => Feature::Scripts,
-            Write::Operations(all)
-                if all.has(|act| matches!(act, Act::Stream(_) | Act::Script(_) | Act::Publish(_))) =>
-            {
-                Feature::Scripts
-            }
+            Write::Notify { .. } => Feature::Settings,
+            write if write.namespace().is_settings() => Feature::Settings,
+            Write::Effects(effects) => effects.operations.feature().max(Feature::Scripts),
+            Write::Operations(all) if all.feature() > Feature::Basic => all.feature(),
             Write::Invalidate { .. } | Write::Win { .. } => Feature::Recache,
             Write::Store { mode, .. } if mode.is_about_recache() => Feature::Recache,
             write if write.namespace().tag().is_some() => Feature::Recache,
@@ -409,7 +425,24 @@ impl Write {
         matches!(self, Write::Operations(all) if all.has(|act| matches!(act, Act::Script(_) | Act::Publish(_))))
     }
 
+    /// It adds no data, and so is taken where space has run out.
+    pub fn only_frees(&self) -> bool {
+        match self {
+            Write::Delete { .. } | Write::Flush { .. } | Write::Touch { .. } | Write::GetAndTouch { .. } => {
+                true
+            }
+            Write::Operations(all) => !all.has(quota::may_grow),
+            _ => false,
+        }
+    }
+
     /// It may change keys that it does not name.
+    pub fn has_unnamed_keys(&self) -> bool {
+        self.key().is_none()
+            || matches!(self, Write::Operations(all) if all.has(|act| matches!(act, Act::Script(_) | Act::Namespace(_))))
+    }
+
+    /// It needs an interpreter.
     pub fn has_script(&self) -> bool {
         matches!(self, Write::Operations(all) if all.has(|act| matches!(act, Act::Script(_))))
     }
@@ -426,7 +459,13 @@ pub enum Feature {
     Recache,
     /// Scripts, messages and streams.
     Scripts,
+    /// A namespace's settings, key events and eviction; fields that expire, places, HyperLogLogs, `SORT`.
+    Settings,
 }
+
+/// To a command whose `Feature` not every server knows.
+pub const NOT_EVERYWHERE: &str =
+    "a server of the cluster runs a release that does not know this command; upgrade it";
 
 /// A record as a reader sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]

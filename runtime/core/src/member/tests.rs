@@ -60,6 +60,7 @@ fn server() -> NodeStatus {
         tablets_without_leader: vec![],
         tolerates: 0,
         disk_free_bytes: 2000,
+        quotas: Vec::new(),
         trouble: Some("the disk\nis full".into()),
         merge: None,
         operation: None,
@@ -67,7 +68,7 @@ fn server() -> NodeStatus {
         transfers: Vec::new(),
         served: Default::default(),
         health: None,
-        state: StateSize { live_bytes: 1000, disk_bytes: 1500 },
+        state: StateSize { live_bytes: 1000, disk_bytes: 1500, reserve_bytes: 0 },
     }))
 }
 
@@ -88,6 +89,7 @@ fn slave() -> NodeStatus {
         client_connections: 2,
         latency: Default::default(),
         upstreams: Vec::new(),
+        cross_slot: Vec::new(),
         reloads_pairs: true,
     }))
 }

@@ -69,7 +69,7 @@ fn server_self(block: &mut Block, status: &NodeStatus, server: &ServerStatus) {
     block.group("Stats", |block| {
         block.line("Records", &records);
         block.line("Memory", &memory(status));
-        let StateSize { live_bytes, disk_bytes } = server.state;
+        let StateSize { live_bytes, disk_bytes, .. } = server.state;
         block.line("State", &format!("{live_bytes} bytes in files of {disk_bytes} bytes"));
         block.line("Disk free", &format!("{} bytes", server.disk_free_bytes));
         block.line("Process", &format!("{} ({} s up)", status.pid, status.uptime_s));

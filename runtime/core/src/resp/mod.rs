@@ -7,27 +7,27 @@
 //! - Keys of one command that lie in different slots: `MGET`, `MSET`, `DEL`, `UNLINK`, `EXISTS` and `TOUCH` are carried out key by
 //!   key and side by side, as a proxy does, and are not atomic then; every other command is refused with `CROSSSLOT`, and so is a
 //!   transaction. With a `{tag}` all of them are atomic.
-//! - Hashes and sets are returned in byte order. A scan's `COUNT` is a lower bound.
-//! - Functions, key events, geography and modules are unknown. The book says what differs about scripts,
-//!   channels and streams.
-//! - Who blocks in a pop is not served in the order of coming.
+//! - Sets and large hashes are returned in byte order. A scan's `COUNT` is a lower bound.
+//! - Modules are unknown. The book says what differs about scripts, channels, streams, users and clients.
 //! - `OBJECT ENCODING` answers what Redis would of a value that was written at once, `REFCOUNT` always 1, `IDLETIME` the time since the key
 //!   was written: reads leave no trace.
 //! - `HELP` of a command lists the subcommands that are known here. `COMMAND GETKEYS` wants a command without mistakes.
 //! - `INFO` counts keys of the selected database alone, and not which of them expire.
 //! - A connection that begins with a request line of HTTP, of any method and version, is closed.
 //! - `CONFIG SET` accepts the values that are in use; others are parameters of the cluster.
-//! - `RESTORE` looks at its payload before it looks at the key. `DUMP` writes the plainest form, which is larger than Redis's.
+//! - `DUMP` writes the plainest form, which is larger than Redis's.
 //!
 //! Transactions over several slots are not offered: they need locks that outlive leaders. A namespace that
 //! begins with a `{tag}` has all its keys in one slot instead.
 
+pub mod acl;
 mod command;
 mod cursor;
 mod encode;
 mod glob;
 mod inline;
 mod parse;
+pub mod settings;
 mod table;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
@@ -36,7 +36,7 @@ mod tests;
 
 pub use command::{
     Blocking, ConnectionCommand, Gather, Replies, Request, SCAN_COUNT_DEFAULT, Scan, Subscription, gathered,
-    matching, named, next_seed, request, request_of_script, time,
+    key_uses, matching, named, next_seed, request, request_of_script, time, whole_name,
 };
 pub use cursor::Cursor;
 pub use encode::{

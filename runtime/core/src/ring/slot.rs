@@ -33,7 +33,7 @@ fn slot_of_hash(hash: u64) -> SlotId {
 }
 
 /// Redis's rule: the bytes between the first `{` and the first `}` after it, unless empty; else the whole key.
-fn routing_part(key: &[u8]) -> &[u8] {
+pub fn routing_part(key: &[u8]) -> &[u8] {
     let Some(open) = memchr::memchr(b'{', key) else { return key };
     match memchr::memchr(b'}', &key[open + 1..]) {
         Some(length) if length > 0 => &key[open + 1..open + 1 + length],

@@ -5,8 +5,8 @@ use bytes::Bytes;
 
 use super::head::{Head, garbage_row, slot_of_row};
 use super::rows::{
-    KIND_DATA, NamespaceState, RECOUNT_ROW, RecordHeader, SCRIPTS_ROW, STATE_ROW, SWEEP_ROW, encode_record,
-    encode_sweep, expiry_row,
+    KIND_DATA, NamespaceState, RECOUNT_ROW, RecordHeader, STATE_ROW, SWEEP_ROW, encode_record, encode_sweep,
+    expiry_row, feature_row,
 };
 use super::sessions::{CLOCK_STEP_MAX_MS, Verdict};
 use super::view::{KeyRow, View};
@@ -75,9 +75,10 @@ impl<R: Rows> ApplyContext<'_, R> {
         if let Verdict::Answer(outcome) = self.admit(item) {
             return Ok(outcome);
         }
-        if !self.tablet.has_scripts && item.write.feature() == Feature::Scripts {
-            self.tablet.has_scripts = true;
-            self.changes.insert(SCRIPTS_ROW.to_vec(), Some(Bytes::new()));
+        let feature = item.write.feature();
+        if feature > self.tablet.feature.max(Feature::Recache) {
+            self.tablet.feature = feature;
+            self.changes.extend(feature_row(feature));
         }
         let reply = self.write(&item.write)?;
         let outcome = match &item.write {
@@ -96,7 +97,26 @@ impl<R: Rows> ApplyContext<'_, R> {
         if write.key().is_some_and(|key| key.bytes.len() > KEY_MAX_BYTES) {
             return Ok(Reply::TooLarge);
         }
+        // Operations do this for each of their keys.
+        let is_plain = !matches!(write, Write::Operations(_) | Write::Effects(_));
+        let Some(key) = write.key().filter(|_| is_plain) else { return self.carry_out(write) };
+        self.settle(&key.namespace, &key.bytes)?;
+        if !self.tablet.events(&key.namespace).is_on() {
+            return self.carry_out(write);
+        }
+        let before = self.glance(key)?;
+        let reply = self.carry_out(write)?;
+        self.notify_write(write, key, before)?;
+        Ok(reply)
+    }
+
+    fn carry_out(&mut self, write: &Write) -> Result<Reply, R::Error> {
         match write {
+            Write::Notify { namespace, events } => {
+                let state = self.tablet.namespaces.entry(namespace.clone()).or_default();
+                (state.events, state.is_changed) = (*events, true);
+                Ok(Reply::Done)
+            }
             Write::Store { key, mode, flags, expiry, value } => {
                 self.store(key, *mode, *flags, *expiry, value)
             }
@@ -304,7 +324,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(Reply::Stored { version })
     }
 
-    fn flush(&mut self, namespace: &Namespace, after_ms: u64) {
+    pub fn flush(&mut self, namespace: &Namespace, after_ms: u64) {
         let Tablet { state, namespaces, sweep_from, recount, .. } = &mut *self.tablet;
         if after_ms > 0 {
             // Also for a namespace without records: what is stored before that time dies then.
@@ -328,7 +348,7 @@ impl<R: Rows> ApplyContext<'_, R> {
 
     /// What is there now, with what this batch did.
     pub fn view(&self) -> View<'_, R> {
-        View { tablet: self.tablet, rows: self.rows, changes: &self.changes }
+        View { tablet: self.tablet, rows: self.rows, changes: &self.changes, cursors: None }
     }
 
     pub fn find_row(&self, key: &Key) -> Result<KeyRow, R::Error> {
@@ -338,7 +358,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     /// Writes a record into its place; one that has expired already is not written, and what was there goes.
     pub fn put(&mut self, key_row: KeyRow, header: &RecordHeader, encoded: Bytes, value_bytes: usize) {
         self.abandon_elements(&key_row);
-        self.put_row(key_row, header, encoded, value_bytes as u64);
+        self.put_row(key_row, header, encoded, value_bytes as u64, None);
     }
 
     /// Writes a head, whose elements stay.
@@ -350,23 +370,31 @@ impl<R: Rows> ApplyContext<'_, R> {
         if self.is_over(header.expires_at_ms) {
             self.add_garbage(&key_row, head);
         }
-        self.put_row(key_row, header, head.encode(header), head.bytes);
+        self.put_row(key_row, header, head.encode(header), head.bytes, head.fields_due_ms());
     }
 
     fn is_over(&self, expires_at_ms: Option<u64>) -> bool {
         expires_at_ms.is_some_and(|at| at <= self.tablet.state.clock_ms)
     }
 
-    fn put_row(&mut self, key_row: KeyRow, header: &RecordHeader, encoded: Bytes, value_bytes: u64) {
+    fn put_row(
+        &mut self,
+        key_row: KeyRow,
+        header: &RecordHeader,
+        encoded: Bytes,
+        value_bytes: u64,
+        fields_due_ms: Option<u64>,
+    ) {
         if self.is_over(header.expires_at_ms) {
             return self.remove_row(key_row);
         }
-        let old_expiry = key_row.present.as_ref().and_then(|present| present.record.expires_at_ms);
-        if old_expiry != header.expires_at_ms {
+        let old_expiry = key_row.present.as_ref().and_then(|present| present.due_ms());
+        let new_expiry = header.expires_at_ms.into_iter().chain(fields_due_ms).min();
+        if old_expiry != new_expiry {
             if let Some(at_ms) = old_expiry {
                 self.changes.insert(expiry_row(at_ms, &key_row.row), None);
             }
-            if let Some(at_ms) = header.expires_at_ms {
+            if let Some(at_ms) = new_expiry {
                 self.changes.insert(expiry_row(at_ms, &key_row.row), Some(Bytes::new()));
                 let bound = &mut self.tablet.expiry_not_before_ms;
                 *bound = Some(bound.map_or(at_ms, |earliest| earliest.min(at_ms)));
@@ -384,7 +412,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     /// Removes a record or a head, whose elements have another head by now or are gone.
     pub fn remove_row(&mut self, key_row: KeyRow) {
         let Some(present) = &key_row.present else { return };
-        if let Some(at_ms) = present.record.expires_at_ms {
+        if let Some(at_ms) = present.due_ms() {
             self.changes.insert(expiry_row(at_ms, &key_row.row), None);
         }
         self.count(&key_row, None);
@@ -479,7 +507,14 @@ fn after_counting(before: Option<&Record>, value: &[u8]) -> Recache {
 }
 
 fn kill_all(namespace: &mut NamespaceState, version: u64) {
-    *namespace = NamespaceState { flushed_version: version, is_changed: true, ..NamespaceState::default() };
+    *namespace = NamespaceState {
+        records: 0,
+        bytes: 0,
+        flushed_version: version,
+        flush_at_ms: 0,
+        is_changed: true,
+        ..*namespace
+    };
 }
 
 /// From the beginning, also when a sweep is under way: it may have passed rows that died only now.

@@ -3,7 +3,8 @@
 //!
 //! ```text
 //! head     in the data row: format 2, u32 flags, u64 version, u64 expires_at_ms, u64 modified_at_ms as a record has them,
-//!          then u8 type, u64 incarnation, u64 elements, u64 bytes, u64 position of a list's first element
+//!          then u8 type, u64 incarnation, u64 elements, u64 bytes, u64 position of a list's first element,
+//!          or a time before which no field of a hash expires
 //! element  5 u16 slot, u64 incarnation, then by type
 //!            list        'e' u64 position         → the element
 //!            hash        'e' field                → the value
@@ -22,7 +23,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::rows::{FORMAT_HEAD, HEAD_BYTES, KIND_ELEMENT, KIND_GARBAGE, RecordHeader};
+use super::rows::{FORMAT_HEAD, HEAD_BYTES, KIND_ELEMENT, KIND_GARBAGE, RecordHeader, peek_record};
 use crate::kv::codec::{BadBytes, Reader};
 use crate::ring::SlotId;
 
@@ -31,6 +32,8 @@ pub const PREFIX_BYTES: usize = 1 + 2 + 8;
 
 /// Lists begin in the middle, so that they grow both ways.
 pub const LIST_MIDDLE: u64 = 1 << 63;
+/// As `Head::first` of a hash.
+pub const NO_FIELD_EXPIRES: u64 = LIST_MIDDLE;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CollectionKind {
@@ -63,7 +66,19 @@ pub struct Head {
     pub first: u64,
 }
 
+/// The time of a data row's expiry row: when the key expires, or one of its fields may.
+pub fn due_ms(value: &[u8]) -> Result<Option<u64>, BadBytes> {
+    let (_, expires_at_ms, _) = peek_record(value)?;
+    let head = value.last_chunk::<HEAD_BYTES>().filter(|_| value[0] == FORMAT_HEAD);
+    let head = head.map(|head| Head::decode(&Bytes::copy_from_slice(head))).transpose()?;
+    Ok(expires_at_ms.into_iter().chain(head.and_then(|head| head.fields_due_ms())).min())
+}
+
 impl Head {
+    pub fn fields_due_ms(&self) -> Option<u64> {
+        (self.kind == CollectionKind::Hash && self.first != NO_FIELD_EXPIRES).then_some(self.first)
+    }
+
     pub fn encode(&self, header: &RecordHeader) -> Bytes {
         let mut out = BytesMut::with_capacity(29 + HEAD_BYTES);
         out.put_u8(FORMAT_HEAD);

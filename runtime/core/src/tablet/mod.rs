@@ -16,6 +16,8 @@
 
 mod apply;
 pub mod batch;
+mod cursors;
+pub mod eviction;
 mod head;
 mod operations;
 mod own_rows;
@@ -38,12 +40,13 @@ use bytes::Bytes;
 use crate::ids::Namespace;
 use crate::kv::channels::Published;
 use crate::kv::codec::BadBytes;
+use crate::kv::events::KeyEvents;
 use crate::kv::{Feature, Key, Read, Reply, Write};
 use crate::ring::{SlotId, slot_of};
 use apply::ApplyContext;
 use recount::Recount;
 use rows::{
-    KIND_SESSION, KIND_SYSTEM, NamespaceState, RANGE_ROW, RECOUNT_ROW, SCRIPTS_ROW, STATE_ROW, SWEEP_ROW,
+    FEATURE_ROW, KIND_SESSION, KIND_SYSTEM, NamespaceState, RANGE_ROW, RECOUNT_ROW, STATE_ROW, SWEEP_ROW,
     State,
 };
 use sessions::Sessions;
@@ -127,8 +130,9 @@ pub struct Tablet {
     expiry_not_before_ms: Option<u64>,
     /// There are elements without a head. It may be said too long: the next empty batch sets it right.
     has_garbage: bool,
-    /// Its rows may be what only programs with `Feature::Scripts` read.
-    has_scripts: bool,
+    /// What a program must know to read its rows.
+    feature: Feature,
+    cursors: cursors::Cursors,
     /// By the last batch.
     published: Vec<Published>,
 }
@@ -154,7 +158,8 @@ impl Tablet {
             recount: None,
             expiry_not_before_ms: None,
             has_garbage: false,
-            has_scripts: false,
+            feature: Feature::Basic,
+            cursors: Default::default(),
             published: Vec::new(),
         };
         rows::try_scan(rows, &[KIND_SYSTEM], |row, value| match row.first() {
@@ -185,8 +190,8 @@ impl Tablet {
             (self.slots, self.since_epoch, self.is_split) = (slots, since_epoch, true);
         } else if row == RECOUNT_ROW {
             self.recount = Some(Recount::decode(value)?);
-        } else if row == SCRIPTS_ROW {
-            self.has_scripts = true;
+        } else if row == FEATURE_ROW {
+            self.feature = if value.is_empty() { Feature::Scripts } else { Feature::Settings };
         } else if row == SWEEP_ROW {
             self.sweep_from = Some(rows::decode_sweep(value)?);
         } else if let Some(namespace) = NamespaceState::namespace_of(row) {
@@ -309,7 +314,7 @@ impl Tablet {
         self.namespaces.values().map(|n| n.bytes + n.records * rows::ROW_OVERHEAD_BYTES).sum()
     }
 
-    /// The messages of the batch that was applied last.
+    /// The messages of the batch that was applied last. Key events may be for the channels of another tablet.
     pub fn take_published(&mut self) -> Vec<Published> {
         std::mem::take(&mut self.published)
     }
@@ -321,7 +326,14 @@ impl Tablet {
 
     /// What a program must know to read the rows, as far as they say it.
     pub fn feature(&self) -> Feature {
-        if self.has_scripts { Feature::Scripts } else { Feature::Basic }
+        self.feature
+    }
+
+    fn events(&self, namespace: &Namespace) -> KeyEvents {
+        if self.feature < Feature::Settings {
+            return KeyEvents::default();
+        }
+        self.namespaces.get(namespace).map(|state| state.events).unwrap_or_default()
     }
 
     /// The replicated clock.

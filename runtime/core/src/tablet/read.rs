@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::head::due_ms;
 use super::rows::{FORMAT_HEAD, KIND_DATA, data_row, decode_record, peek_record, split_data_row, try_scan};
 use super::{Rows, Tablet};
 use crate::ids::Namespace;
@@ -20,10 +21,17 @@ pub fn read<R: Rows>(tablet: &Tablet, rows: &R, read: &Read) -> Result<Reply, R:
         Read::Operations(operations) => super::operations::read(tablet, rows, operations),
         Read::Channels(_) => Ok(Reply::Number { value: 0, version: tablet.position() }),
         Read::Scan { namespace, after, limit } => scan(tablet, rows, namespace, after, *limit),
-        Read::Count { namespace } => Ok(match tablet.namespaces.get(namespace) {
-            Some(state) => Reply::Count { records: state.records, bytes: state.bytes },
-            None => Reply::Count { records: 0, bytes: 0 },
+        Read::Evicted { namespace } => Ok(Reply::Count {
+            records: tablet.namespaces.get(namespace).map_or(0, |state| state.evicted),
+            bytes: 0,
         }),
+        Read::Count { namespace } => {
+            Ok(match (super::recount::ahead(tablet, rows, namespace)?, tablet.namespaces.get(namespace)) {
+                (Some(exact), _) => Reply::Count { records: exact.records, bytes: exact.bytes },
+                (None, Some(state)) => Reply::Count { records: state.records, bytes: state.bytes },
+                (None, None) => Reply::Count { records: 0, bytes: 0 },
+            })
+        }
     }
 }
 
@@ -43,7 +51,7 @@ pub fn is_key_overdue<R: Rows>(tablet: &Tablet, rows: &R, key: &Key, now_ms: u64
     let Some(state) = tablet.namespaces.get(&key.namespace) else { return Ok(false) };
     let Some(value) = rows.get(&data_row(key))? else { return Ok(false) };
     let (version, expires_at_ms, _) = peek_record(&value)?;
-    Ok(expires_at_ms.is_some_and(|at| at <= now_ms) && tablet.is_live(state, version, expires_at_ms))
+    Ok(due_ms(&value)?.is_some_and(|at| at <= now_ms) && tablet.is_live(state, version, expires_at_ms))
 }
 
 /// The cursor is the last data row that was looked at, without its kind byte. An answer may be empty and still have

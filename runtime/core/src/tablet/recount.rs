@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::Rows;
 use super::apply::ApplyContext;
 use super::rows::{FORMAT, KIND_DATA, RECOUNT_ROW, check_format, peek_record, split_data_row, try_scan};
+use super::{Rows, Tablet};
 use crate::ids::Namespace;
 use crate::kv::codec::{BadBytes, Reader};
 
@@ -98,12 +98,15 @@ impl Recount {
     }
 }
 
-/// Counts some more rows, before this batch removes any. At the end the counts take the place of the estimates.
-pub fn go_on<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), R::Error> {
-    let Some(mut recount) = context.tablet.recount.take() else { return Ok(()) };
-    let namespaces = &context.tablet.namespaces;
+/// Counts the rows of one batch. Answers with the row at which it goes on.
+fn count_some<R: Rows>(
+    recount: &mut Recount,
+    tablet: &Tablet,
+    rows: &R,
+) -> Result<Option<Vec<u8>>, R::Error> {
+    let namespaces = &tablet.namespaces;
     let (mut visited, mut bytes, mut next) = (0, 0, None);
-    try_scan(context.rows, &recount.at, |row, value| {
+    try_scan(rows, &recount.at, |row, value| {
         if row.first() != Some(&KIND_DATA) {
             return Ok(false);
         }
@@ -121,7 +124,20 @@ pub fn go_on<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), R::Error>
         }
         Ok(true)
     })?;
-    match next {
+    Ok(next)
+}
+
+/// For a read: the exact count, if no more than one batch is left of a recount.
+pub fn ahead<R: Rows>(tablet: &Tablet, rows: &R, namespace: &Namespace) -> Result<Option<Count>, R::Error> {
+    let Some(mut recount) = tablet.recount.clone() else { return Ok(None) };
+    let next = count_some(&mut recount, tablet, rows)?;
+    Ok(next.is_none().then(|| recount.counted.remove(namespace).unwrap_or_default()))
+}
+
+/// Counts some more rows, before this batch removes any. At the end the counts take the place of the estimates.
+pub fn go_on<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), R::Error> {
+    let Some(mut recount) = context.tablet.recount.take() else { return Ok(()) };
+    match count_some(&mut recount, context.tablet, context.rows)? {
         Some(at) => {
             (recount.at, recount.is_changed) = (at, true);
             context.tablet.recount = Some(recount);

@@ -5,11 +5,12 @@ use bytes::Bytes;
 
 use super::Rows;
 use super::apply::ApplyContext;
-use super::head::{Head, garbage_row, slot_of_row};
+use super::head::{Head, due_ms, garbage_row, slot_of_row};
 use super::rows::{
     FORMAT_HEAD, KIND_DATA, KIND_ELEMENT, KIND_EXPIRY, KIND_GARBAGE, SWEEP_ROW, decode_record, encode_sweep,
     expiry_row, peek_record, split_data_row, split_expiry_row, try_scan,
 };
+use crate::kv::Feature;
 use crate::kv::codec::BadBytes;
 
 /// Expired records that one empty batch removes: a few milliseconds of work.
@@ -18,6 +19,8 @@ pub const EXPIRE_PER_BATCH_MAX: usize = 1024;
 pub const SWEEP_PER_BATCH_MAX: usize = 2048;
 /// Elements without a head that one empty batch removes.
 pub const GARBAGE_PER_BATCH_MAX: usize = 2048;
+/// Collections that they may be of.
+const COLLECTIONS_PER_BATCH_MAX: usize = 256;
 
 /// The earliest expiry row.
 pub fn first_expiry_ms<R: Rows>(rows: &R) -> Result<Option<u64>, R::Error> {
@@ -51,10 +54,28 @@ pub fn remove_expired<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), 
         expired.push((row.to_vec(), data_row));
         Ok(true)
     })?;
-    context.tablet.expiry_not_before_ms = next_ms;
     for (expiry_row, data_row) in expired {
-        remove_one(context, expiry_row, data_row)?;
+        let (name, key) = split_data_row(&data_row)?;
+        let may_have_events = context.tablet.feature >= Feature::Settings;
+        match context
+            .tablet
+            .namespaces
+            .keys()
+            .find(|known| may_have_events && known.as_str() == name)
+            .cloned()
+        {
+            Some(namespace) => {
+                context.settle(&namespace, &Bytes::copy_from_slice(key))?;
+                context.changes.insert(expiry_row, None);
+            }
+            None => remove_one(context, expiry_row, data_row)?,
+        }
     }
+    // A hash has a new row for its next field.
+    let added =
+        context.changes.range(vec![KIND_EXPIRY]..vec![KIND_EXPIRY + 1]).find(|(_, value)| value.is_some());
+    let added_ms = added.map(|(row, _)| split_expiry_row(row)).transpose()?.map(|(at_ms, _)| at_ms);
+    context.tablet.expiry_not_before_ms = next_ms.into_iter().chain(added_ms).min();
     Ok(())
 }
 
@@ -102,39 +123,43 @@ fn abandon_elements<R: Rows>(
 
 /// Whether there are elements to remove.
 pub fn has_garbage<R: Rows>(rows: &R) -> Result<bool, R::Error> {
-    Ok(first_garbage(rows)?.is_some())
+    Ok(!first_garbage(rows, 1)?.is_empty())
 }
 
-fn first_garbage<R: Rows>(rows: &R) -> Result<Option<Vec<u8>>, R::Error> {
-    let mut first = None;
+fn first_garbage<R: Rows>(rows: &R, count: usize) -> Result<Vec<Vec<u8>>, R::Error> {
+    let mut first = Vec::new();
     rows.scan(&[KIND_GARBAGE], &mut |row, _| {
-        first = Some(row.to_vec()).filter(|row| row[0] == KIND_GARBAGE);
-        false
+        let is_garbage = row[0] == KIND_GARBAGE;
+        first.extend(is_garbage.then(|| row.to_vec()));
+        is_garbage && first.len() < count
     })?;
     Ok(first)
 }
 
-/// Removes elements that lost their head before this batch.
+/// Removes elements that lost their head before this batch. No command sees them, so releases may differ in
+/// how many.
 pub fn remove_garbage<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), R::Error> {
-    let Some(garbage) = first_garbage(context.rows)? else {
-        context.tablet.has_garbage = context.changes.keys().any(|row| row.first() == Some(&KIND_GARBAGE));
-        return Ok(());
-    };
-    let prefix = [&[KIND_ELEMENT], &garbage[1..]].concat();
+    let (all, changes) = (first_garbage(context.rows, COLLECTIONS_PER_BATCH_MAX)?, &mut context.changes);
+    context.tablet.has_garbage = changes.keys().any(|row| row.first() == Some(&KIND_GARBAGE));
     let (mut removed, mut is_more) = (0, false);
-    let changes = &mut context.changes;
-    context.rows.scan(&prefix, &mut |row, _| {
-        let is_element = row.starts_with(&prefix);
-        is_more = is_element && removed == GARBAGE_PER_BATCH_MAX;
-        if !is_element || is_more {
-            return false;
+    context.tablet.has_garbage |= all.len() == COLLECTIONS_PER_BATCH_MAX;
+    for garbage in all {
+        let prefix = [&[KIND_ELEMENT], &garbage[1..]].concat();
+        context.rows.scan(&prefix, &mut |row, _| {
+            let is_element = row.starts_with(&prefix);
+            is_more = is_element && removed == GARBAGE_PER_BATCH_MAX;
+            if !is_element || is_more {
+                return false;
+            }
+            changes.insert(row.to_vec(), None);
+            removed += 1;
+            true
+        })?;
+        if is_more {
+            context.tablet.has_garbage = true;
+            break;
         }
-        changes.insert(row.to_vec(), None);
-        removed += 1;
-        true
-    })?;
-    if !is_more {
-        context.changes.insert(garbage, None);
+        changes.insert(garbage, None);
     }
     Ok(())
 }
@@ -155,12 +180,12 @@ pub fn sweep<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), R::Error>
             return Ok(false);
         }
         visited += 1;
-        let (version, expires_at_ms, _) = peek_record(value)?;
+        let (version, ..) = peek_record(value)?;
         let (name, _) = split_data_row(row)?;
         let state = tablet.namespaces.iter().find(|(namespace, _)| namespace.as_str() == name);
         if state.is_some_and(|(_, state)| version <= state.flushed_version) {
             let head = if value.first() == Some(&FORMAT_HEAD) { Some(value.to_vec()) } else { None };
-            dead.push((row.to_vec(), expires_at_ms, head));
+            dead.push((row.to_vec(), due_ms(value)?, head));
         }
         Ok(true)
     })?;

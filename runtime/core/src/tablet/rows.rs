@@ -4,10 +4,11 @@
 //! ```text
 //! system   1 's'                                       → format, u64 clock_ms, u64 session_clock_ms, u64 version,
 //!                                                        u32 epoch
-//!          1 'n' namespace                             → format, u64 records, u64 bytes, u64 flushed_version, u64 flush_at_ms
+//!          1 'n' namespace                             → format, u64 records, u64 bytes, u64 flushed_version, u64 flush_at_ms,
+//!                                                        and where either is used: key events, u64 evicted
 //!          1 'r'                                       → format, u16 first slot, u16 last slot, u32 since epoch (absent: as founded)
 //!          1 'c'                                       → see `recount` (absent: the counts are right)
-//!          1 'f'                                       → nothing; see `SCRIPTS_ROW`
+//!          1 'f'                                       → see `feature_row`
 //!          1 'w'                                       → format, data row at which the sweep goes on (absent = no sweep)
 //! session  2 u64 session                               → see `sessions`
 //! expiry   3 u64 expires_at_ms, then as the data row   → nothing
@@ -23,7 +24,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::{Changes, Rows};
 use crate::ids::Namespace;
 use crate::kv::codec::{BadBytes, Reader};
-use crate::kv::{Key, Recache, Record, fingerprint};
+use crate::kv::events::KeyEvents;
+use crate::kv::{Feature, Key, Recache, Record, fingerprint};
 use crate::ring::slot_of;
 
 /// Clock, counters, namespaces, sweep.
@@ -41,8 +43,8 @@ pub const KIND_GARBAGE: u8 = 6;
 
 /// Holds a `State`.
 pub const STATE_ROW: &[u8] = &[KIND_SYSTEM, b's'];
-/// There from the first write of `kv::Feature::Scripts` on, so that a snapshot tells it, too.
-pub const SCRIPTS_ROW: &[u8] = &[KIND_SYSTEM, b'f'];
+/// See `feature_row`.
+pub const FEATURE_ROW: &[u8] = &[KIND_SYSTEM, b'f'];
 /// Where the sweep goes on.
 pub const SWEEP_ROW: &[u8] = &[KIND_SYSTEM, b'w'];
 /// The slots, once there was a split.
@@ -64,9 +66,20 @@ const RECORD_HEADER_BYTES: usize = 1 + 4 + 8 + 8 + 8;
 /// Kind and slot, before the namespace of a data row.
 const DATA_HEADER_BYTES: usize = 1 + 2;
 const EXPIRY_HEADER_BYTES: usize = 1 + 8;
+const NAMESPACE_MIN_BYTES: usize = 1 + 4 * 8;
 
 /// What a record takes beside its key and value, about.
 pub const ROW_OVERHEAD_BYTES: u64 = 48;
+
+/// There from the first write of `Feature::Scripts` on, so that a snapshot tells what a program must know.
+pub fn feature_row(feature: Feature) -> Option<(Vec<u8>, Option<Bytes>)> {
+    let value: &[u8] = match feature {
+        Feature::Basic | Feature::Recache => return None,
+        Feature::Scripts => &[],
+        Feature::Settings => &[1],
+    };
+    Some((FEATURE_ROW.to_vec(), Some(Bytes::from_static(value))))
+}
 
 /// The format byte is the one this release writes.
 pub fn check_format(reader: &mut Reader<'_>) -> Result<(), BadBytes> {
@@ -177,6 +190,12 @@ pub fn peek_record(bytes: &[u8]) -> Result<(u64, Option<u64>, usize), BadBytes> 
     Ok((number(5)?, expires_at_ms, value_bytes))
 }
 
+/// When a record that `peek_record` has read was written.
+pub fn peek_modified_ms(bytes: &[u8]) -> u64 {
+    let time = bytes.get(..RECORD_HEADER_BYTES).and_then(<[u8]>::last_chunk);
+    time.map_or(0, |time| Recache::split(u64::from_be_bytes(*time)).0)
+}
+
 /// The clock and counters of a tablet.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct State {
@@ -228,6 +247,10 @@ pub struct NamespaceState {
     pub flushed_version: u64,
     /// A flush waits for the clock to reach this; 0 = none.
     pub flush_at_ms: u64,
+    /// Which changes are published.
+    pub events: KeyEvents,
+    /// Keys that went for the sake of a quota.
+    pub evicted: u64,
     /// Changed by the batch that is being applied.
     pub is_changed: bool,
 }
@@ -253,12 +276,16 @@ impl NamespaceState {
 
     /// `FORMAT`, then the counters in their order.
     pub fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(33);
+        let mut out = BytesMut::with_capacity(NAMESPACE_MIN_BYTES);
         out.put_u8(FORMAT);
         out.put_u64(self.records);
         out.put_u64(self.bytes);
         out.put_u64(self.flushed_version);
         out.put_u64(self.flush_at_ms);
+        if self.events != KeyEvents::default() || self.evicted > 0 {
+            self.events.encode(&mut out);
+            out.put_u64(self.evicted);
+        }
         out.freeze()
     }
 
@@ -266,13 +293,16 @@ impl NamespaceState {
     pub fn decode(bytes: &Bytes) -> Result<NamespaceState, BadBytes> {
         let mut reader = Reader::new(bytes, "namespace row");
         check_format(&mut reader)?;
-        let state = NamespaceState {
+        let mut state = NamespaceState {
             records: reader.u64()?,
             bytes: reader.u64()?,
             flushed_version: reader.u64()?,
             flush_at_ms: reader.u64()?,
-            is_changed: false,
+            ..NamespaceState::default()
         };
+        if bytes.len() > NAMESPACE_MIN_BYTES {
+            (state.events, state.evicted) = (KeyEvents::decode(&mut reader)?, reader.u64()?);
+        }
         reader.end()?;
         Ok(state)
     }

@@ -15,8 +15,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::recount::Recount;
 use super::rows::{
-    FORMAT, KIND_DATA, NamespaceState, RANGE_ROW, RECOUNT_ROW, SCRIPTS_ROW, STATE_ROW, SWEEP_ROW, State,
-    check_format, encode_sweep,
+    FORMAT, KIND_DATA, NamespaceState, RANGE_ROW, RECOUNT_ROW, STATE_ROW, SWEEP_ROW, State, check_format,
+    encode_sweep, feature_row,
 };
 use super::{Changes, Tablet};
 use crate::ids::{NodeId, TabletId};
@@ -147,9 +147,7 @@ impl Tablet {
         for (namespace, state) in &self.namespaces {
             rows.insert(NamespaceState::row(namespace), Some(share(state, slots, &self.slots).encode()));
         }
-        if self.has_scripts {
-            rows.insert(SCRIPTS_ROW.to_vec(), Some(Bytes::new()));
-        }
+        rows.extend(feature_row(self.feature));
         if self.sweep_from.is_some() {
             rows.insert(SWEEP_ROW.to_vec(), Some(encode_sweep(&[KIND_DATA])));
         }
@@ -181,6 +179,7 @@ fn share(
     NamespaceState {
         records: share(state.records),
         bytes: share(state.bytes),
+        evicted: if part.start() == whole.start() { state.evicted } else { 0 },
         is_changed: false,
         ..state.clone()
     }

@@ -4,6 +4,7 @@ use std::collections::Bound;
 
 use bytes::Bytes;
 
+use super::cursors::Cursors;
 use super::head::Head;
 use super::rows::{FORMAT_HEAD, data_row, decode_record};
 use super::{Changes, Rows, Tablet};
@@ -13,6 +14,7 @@ pub struct View<'a, R: Rows> {
     pub tablet: &'a Tablet,
     pub rows: &'a R,
     pub changes: &'a Changes,
+    pub cursors: Option<&'a Cursors>,
 }
 
 /// What is in the place of a key.
@@ -27,6 +29,11 @@ pub struct ExistingRecord {
 }
 
 impl ExistingRecord {
+    /// The time of its expiry row.
+    pub fn due_ms(&self) -> Option<u64> {
+        self.record.expires_at_ms.into_iter().chain(self.head.and_then(|head| head.fields_due_ms())).min()
+    }
+
     /// As they are counted in the namespace.
     pub fn value_bytes(&self) -> u64 {
         self.head.map_or(self.record.value.len() as u64, |head| head.bytes)

@@ -27,7 +27,7 @@ pub use body::{
 pub use frame::{BadFrame, FrameDecoder, encode_with, header};
 
 /// The newest version of what nodes say to each other: frames, bodies, and what a kind means.
-pub const WIRE_VERSION: u8 = 5;
+pub const WIRE_VERSION: u8 = 6;
 /// The oldest version that is still spoken: that of the release before, so that a cluster changes its program node by node.
 pub const WIRE_VERSION_OLDEST: u8 = 1;
 /// The first version with `Kind::Relay`.
@@ -43,6 +43,8 @@ pub const WIRE_VERSION_RECACHE: u8 = 4;
 pub const WIRE_VERSION_TRACKING: u8 = 4;
 /// The first version whose programs know scripts, messages and streams.
 pub const WIRE_VERSION_SCRIPTS: u8 = 5;
+/// The first version whose programs know `Feature::Settings`.
+pub const WIRE_VERSION_SETTINGS: u8 = 6;
 /// Most reads in one `Reads`: with bounded replies its answer has 2 MiB of values at most.
 pub const READS_MAX: usize = 32;
 /// Bytes before the body: length, version, kind, id, group.
@@ -61,6 +63,7 @@ pub fn first_version_with(feature: Feature) -> u8 {
         Feature::Basic => WIRE_VERSION_OLDEST,
         Feature::Recache => WIRE_VERSION_RECACHE,
         Feature::Scripts => WIRE_VERSION_SCRIPTS,
+        Feature::Settings => WIRE_VERSION_SETTINGS,
     }
 }
 

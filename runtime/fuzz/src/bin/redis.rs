@@ -5,6 +5,7 @@
 use bytes::{Bytes, BytesMut};
 use dkc_core::ids::Namespace;
 use dkc_core::kv::{Command, Key, Operation, Operations, Read, Reply, Write};
+use dkc_core::resp::acl::User;
 use dkc_core::resp::testing::parsed;
 use dkc_core::resp::{Parsed, Request, Version, request, write_value};
 use dkc_core::ring::slot_of;
@@ -22,6 +23,10 @@ fuzz_target!(|data: &[u8]| {
     let (mut replicas, mut out) = (Replicas::new(STEP_MS), BytesMut::new());
     for (seed, found) in (1..).zip(whole) {
         let Parsed::Command(words) = found else { continue };
+        // As rules, the words give a user that is stored and read back the same.
+        if let Ok(user) = User::of_text("").with(words.iter().filter_map(|word| str::from_utf8(word).ok())) {
+            assert_eq!(User::of_text(&user.to_string()).to_string(), user.to_string());
+        }
         let operation = match request(&words, seed) {
             Ok(Request::Operation(operation) | Request::Matching { operation, .. }) => operation,
             Ok(Request::Blocking(blocking)) => blocking.operation,

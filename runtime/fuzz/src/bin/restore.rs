@@ -1,16 +1,25 @@
-//! The payload of `RESTORE`, which a client chooses freely. What is made of it is written again as `DUMP` would, and read the same.
+//! The payload of `RESTORE`, which a client chooses freely, and the file of a `SAVE`.
+//! What is made of it is written again as `DUMP` would, and read the same.
 
 #![no_main]
 
 use bytes::Bytes;
-use dkc_core::kv::rdb::{decode, encode};
+use dkc_core::kv::rdb::file::SaveFile;
+use dkc_core::kv::rdb::{decode, decode_any, decode_libraries, encode};
 use libfuzzer_sys::fuzz_target;
 
 /// Version 10, and no checksum, which Redis allows.
 const FOOTER: [u8; 10] = [10, 0, 0, 0, 0, 0, 0, 0, 0, 0];
 
 fuzz_target!(|data: &[u8]| {
-    if let Ok(content) = decode(&Bytes::from([data, &FOOTER].concat())) {
+    for beginning in [b"REDIS0012", b"VALKEY080"] {
+        let mut from = std::io::Read::chain(&beginning[..], data);
+        let mut file = SaveFile::new(&mut from);
+        while let Ok(Some(_)) = file.next_key() {}
+    }
+    let payload = Bytes::from([data, &FOOTER].concat());
+    drop((decode_any(&payload), decode_libraries(&payload)));
+    if let Ok(content) = decode(&payload) {
         // Compared as text: a score may be no number.
         let again = decode(&encode(&content)).expect("what was written here");
         assert_eq!(format!("{again:?}"), format!("{content:?}"));

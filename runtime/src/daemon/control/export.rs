@@ -1,14 +1,14 @@
 //! Pages of an export: keys with all that they hold, tablet by tablet. Each key is as of one moment, also a collection that takes
 //! several pages: when it changes meanwhile it is sent again from its beginning. Different keys are of different moments.
 
-use std::convert::Infallible;
-
 use bytes::Bytes;
 use dkc_core::control::{Blob, ControlReply, ExportedContent, ExportedRecord};
 use dkc_core::ids::{Namespace, TabletId};
 use dkc_core::kv::codec::unpack;
 use dkc_core::kv::operation::stream::StreamPage;
-use dkc_core::kv::operation::{Act, HashAct, KeyAct, ListAct, SetAct, SortedSetAct, Span, StreamAct};
+use dkc_core::kv::operation::{
+    Act, FieldAct, HashAct, KeyAct, ListAct, SetAct, SortedSetAct, Span, StreamAct,
+};
 use dkc_core::kv::{Command, Fault, Key, Operation, Operations, Read, Recache, Reply, Value};
 use dkc_core::tablet::rows::data_row;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -16,7 +16,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use super::ServerControl;
 use super::kv::{Cursor, Failed, SCANS_MAX, failed, not_given_out, shown};
 use crate::raft::cut::OpenCut;
-use crate::router::Router;
+use crate::router::{RouteError, Router};
 
 /// Keys of one page.
 pub(super) const PAGE_KEYS_MAX: u32 = 1000;
@@ -24,7 +24,7 @@ pub(super) const PAGE_KEYS_MAX: u32 = 1000;
 const PAGE_BYTES: usize = 4 * 1024 * 1024;
 /// Keys that are read at once; as many of the largest values may stand in memory.
 const READ_AT_ONCE: usize = 16;
-/// Elements of one part of a collection: a scan begins at its beginning to find its place, so few parts are better.
+/// Elements of one part of a collection.
 const PART_ELEMENTS: u32 = 10_000;
 /// A collection that changes while it is read is begun again so often.
 const ATTEMPTS_MAX: u32 = 20;
@@ -236,8 +236,40 @@ impl Keys<'_> {
         let (content, next) = kind
             .content(elements, position.number, count)
             .ok_or_else(|| unexpected(key, std::slice::from_ref(elements)))?;
+        let content = match content {
+            ExportedContent::Hash(pairs) => match self.field_times(key, *version, &pairs).await? {
+                Some(times) => ExportedContent::of_hash(pairs, times),
+                None => return Ok(None),
+            },
+            other => other,
+        };
         let expires_at_ms = u64::try_from(*expires_at_ms).ok();
         Ok(Some(PartRead { version: *version as u64, expires_at_ms, content, next }))
+    }
+
+    /// `None` if some expire, and the hash has changed since it was read.
+    async fn field_times(
+        &self,
+        key: &Key,
+        version: i64,
+        pairs: &[(Blob, Blob)],
+    ) -> Result<Option<Vec<Option<u64>>>, Failed> {
+        let fields =
+            pairs.iter().map(|(field, _)| Ok(field.to_bytes()?.into())).collect::<Result<_, Failed>>()?;
+        let acts = vec![
+            Act::Key(KeyAct::Version),
+            Act::Fields(fields, FieldAct::Time { is_absolute: true, in_seconds: false }),
+        ];
+        let answers = match self.read_operations(key, acts).await {
+            // A server that does not know the question has no such fields.
+            Err(Failed::Route(RouteError::Refused(_))) => return Ok(Some(Vec::new())),
+            answers => answers?,
+        };
+        let [Value::Integer(now), Value::Array(times)] = &answers[..] else { return Ok(None) };
+        let time =
+            |time: &Value| if let Value::Integer(at_ms @ 0..) = time { Some(*at_ms as u64) } else { None };
+        let is_of_that_moment = *now == version || times.iter().all(|time| *time == Value::Integer(-1));
+        Ok(is_of_that_moment.then(|| times.iter().map(time).collect()))
     }
 
     async fn read_operations(&self, key: &Key, acts: Vec<Act>) -> Result<Vec<Value>, Failed> {
@@ -335,9 +367,7 @@ impl Kind {
 
 fn stream_content(page: &[u8]) -> Option<(ExportedContent, Option<Position>)> {
     let (parts, next): StreamPage = unpack(page, "part of a stream").ok()?;
-    let parts = parts.iter().map(|part| part.spelled(|bytes| Ok::<_, Infallible>(Blob::from_bytes(bytes))));
-    let Ok(parts) = parts.collect();
-    Some((ExportedContent::Stream(parts), next.map(|row| Position { number: 0, row })))
+    Some((ExportedContent::of_stream(&parts), next.map(|row| Position { number: 0, row })))
 }
 
 fn blob(value: &Value) -> Option<Blob> {

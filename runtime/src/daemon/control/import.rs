@@ -8,7 +8,9 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use dkc_core::control::{BadBase64, Blob, ControlReply, ExportedContent, ExportedRecord, IMPORT_RECORDS};
 use dkc_core::ids::Namespace;
-use dkc_core::kv::operation::{Act, AddHow, End, HashAct, KeyAct, ListAct, SetAct, SortedSetAct, StreamAct};
+use dkc_core::kv::operation::{
+    Act, AddHow, End, FieldAct, HashAct, KeyAct, ListAct, SetAct, SortedSetAct, StreamAct,
+};
 use dkc_core::kv::{
     Command, Expiry, Key, OPERATIONS_ROOM_BYTES, Operation, Operations, Recache, Reply, Score, StoreMode,
     Value, Write,
@@ -128,7 +130,19 @@ fn runs(records: Vec<ExportedRecord>) -> Vec<Vec<ExportedRecord>> {
 
 fn write_of(key: &Key, record: ExportedRecord, keeps_existing: bool) -> Result<Write, Failed> {
     let expiry = record.expires_at_ms.map_or(Expiry::Never, Expiry::At);
+    let mut times = Vec::new();
     let add = match record.content {
+        ExportedContent::ExpiringHash(fields) => {
+            let mut pairs = Vec::new();
+            for (field, value, at_ms) in &fields {
+                let field = bytes(field)?;
+                times.extend(at_ms.map(|at_ms| {
+                    Act::Fields(vec![field.clone()], FieldAct::Expire(Expiry::At(at_ms), None))
+                }));
+                pairs.push((field, bytes(value)?));
+            }
+            Act::Hash(HashAct::Set { pairs, says_okay: false })
+        }
         ExportedContent::String(value) => {
             let mode = match (keeps_existing, record.recache == Recache::default()) {
                 (false, true) => StoreMode::Set,
@@ -158,6 +172,7 @@ fn write_of(key: &Key, record: ExportedRecord, keeps_existing: bool) -> Result<W
         }
     };
     let mut acts = vec![add];
+    acts.extend(times);
     if !record.continues {
         acts.insert(0, Act::Key(KeyAct::Delete { others: Vec::new() }));
     }

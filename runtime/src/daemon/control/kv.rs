@@ -1,8 +1,9 @@
 //! Key-value operations through the control socket: JSON in, JSON out, and the same routing as every slave's.
 
 use bytes::Bytes;
-use dkc_core::control::{ControlReply, DataRequest};
+use dkc_core::control::{ControlReply, DataRequest, VERSION_WORD};
 use dkc_core::ids::{Namespace, TabletId};
+use dkc_core::kv::operation::{Act, KeyAct};
 use dkc_core::kv::{Command, KEY_MAX_BYTES, Key, Operation, Operations, Read, Reply, Write};
 use dkc_core::resp;
 
@@ -144,6 +145,12 @@ fn as_command(
     }
     let mut all = Vec::with_capacity(commands.len());
     for words in commands {
+        if let [name, key] = &words[..]
+            && name == VERSION_WORD
+        {
+            all.push(Operation { key: key.clone(), act: Act::Key(KeyAct::Version) });
+            continue;
+        }
         match resp::request(words, chance::unique_u64()) {
             Ok(resp::Request::Operation(operation)) => all.push(operation),
             Ok(_) => return Err(Failed::Bad(format!("{} is not a command on keys", shown(&words[0])))),

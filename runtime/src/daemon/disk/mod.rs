@@ -25,6 +25,9 @@ const RESERVE_BYTES: u64 = 128 * 1024 * 1024;
 /// Free space at which the node resumes: more than the lower limit, so that it does not flap.
 const ENOUGH_BYTES: u64 = RESERVE_BYTES + 64 * 1024 * 1024;
 
+/// The same between full and not.
+const FULL_MARGIN_BYTES: u64 = 16 * 1024 * 1024;
+
 #[derive(Debug, thiserror::Error)]
 pub enum DiskError {
     #[error(transparent)]
@@ -50,7 +53,9 @@ pub struct Disk {
     log: SharedLog,
     store: Storage,
     lineage: LineageStore,
-    /// Set before the disk is full: no entry is taken any more.
+    /// Only what frees space is taken from clients: the rest is needed to give that space back.
+    is_full: AtomicBool,
+    /// Even less is free: no entry is taken any more.
     is_short: AtomicBool,
 }
 
@@ -70,7 +75,7 @@ impl Disk {
         let (log, store, lineage) = opening
             .await
             .unwrap_or_else(|error| panic!("opening the disk ended without a result: {error}"))?;
-        Ok(Disk { log, store, lineage, is_short: AtomicBool::new(false) })
+        Ok(Disk { log, store, lineage, is_short: AtomicBool::new(false), is_full: AtomicBool::new(false) })
     }
 
     /// What a server has on its disk, without beginning another run. Blocks.
@@ -139,13 +144,24 @@ impl Disk {
         let was_short = self.is_short();
         let is_short = is_short(was_short, free_bytes);
         self.is_short.store(is_short, Ordering::Relaxed);
-        match (was_short, is_short) {
+        let reserve_bytes = self.reserve_bytes();
+        let is_full = free_bytes < reserve_bytes;
+        match (self.is_full.swap(is_full, Ordering::Relaxed), is_full) {
             (false, true) => {
-                tracing::error!(free_bytes, reserve_bytes = RESERVE_BYTES, "disk almost full: writes refused")
+                tracing::error!(free_bytes, reserve_bytes, "disk almost full: writes refused")
             }
             (true, false) => tracing::info!(free_bytes, "disk space available: writes accepted"),
             _ => {}
         }
+    }
+
+    /// The free space below which the disk counts as full.
+    pub fn reserve_bytes(&self) -> u64 {
+        ENOUGH_BYTES + self.store.reclaim_room_bytes() + if self.is_full() { FULL_MARGIN_BYTES } else { 0 }
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.is_full.load(Ordering::Relaxed)
     }
 
     pub fn is_short(&self) -> bool {
@@ -159,10 +175,10 @@ impl Disk {
             format!(
                 "short of disk space: {} MiB are free, {} MiB are needed before this node takes writes again",
                 free_bytes >> 20,
-                ENOUGH_BYTES >> 20
+                self.reserve_bytes() >> 20
             )
         };
-        self.log.trouble().or_else(|| self.is_short().then(short))
+        self.log.trouble().or_else(|| self.is_full().then(short))
     }
 }
 

@@ -1,27 +1,51 @@
-//! A node that is short of disk space stops accepting data before the disk is full: it answers clients with `Busy`,
-//! ignores appends with data and transfers its leadership. Once there is space again, it resumes.
+//! A node stops accepting data before its disk is full, and transfers its leadership. A tablet that has no
+//! majority without such nodes refuses at once what would add to it. Once there is space again, it resumes.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::daemon::disk::Disk;
 use crate::daemon::state::leadership::Leadership;
+use crate::daemon::state::liveness::Liveness;
+use crate::daemon::state::replicas::Replicas;
 
 /// At 1 GB/s the larger part of the reserve is left after one interval.
 const LOOK: Duration = Duration::from_millis(100);
 /// Others forget it after 30 s, and nodes that were down must learn it too.
 const DECLINE_AGAIN: Duration = Duration::from_secs(2);
 
-pub async fn watch_disk(disk: Arc<Disk>, leadership: Arc<Leadership>) {
-    let mut declined_at: Option<Instant> = None;
+pub async fn watch_disk(
+    disk: Arc<Disk>,
+    leadership: Arc<Leadership>,
+    liveness: Arc<Liveness>,
+    replicas: Arc<Replicas>,
+) {
+    let (mut declined_at, mut was_any_full) = (None, false);
     loop {
         disk.look();
-        declined_at = match disk.is_short() {
-            true => Some(decline_leadership(&leadership, declined_at).await),
-            false => None,
-        };
+        let mut full = liveness.full();
+        full.extend(disk.is_full().then(|| replicas.node()));
+        if std::mem::replace(&mut was_any_full, !full.is_empty()) || was_any_full {
+            for group in replicas.tablets() {
+                let voters = group.voters();
+                let able =
+                    voters.iter().filter(|voter| !full.contains(voter) && liveness.is_up(**voter)).count();
+                group.is_full.store(
+                    able <= voters.len() / 2 && full.iter().any(|node| voters.contains(node)),
+                    Ordering::Relaxed,
+                );
+            }
+        }
+        let before = declined_at.take();
+        if disk.is_full() {
+            declined_at = Some(decline_leadership(&leadership, before).await);
+        }
+        if declined_at != before {
+            liveness.say_disk_is(disk.is_full()).await;
+        }
         tokio::time::sleep(LOOK).await;
     }
 }

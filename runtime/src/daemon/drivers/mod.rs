@@ -3,9 +3,11 @@
 pub mod beats;
 pub mod disk_space;
 pub mod drop_replicas;
+pub mod eviction;
 pub mod follow_meta;
 pub mod founding;
 pub mod hibernation;
+pub mod key_events;
 pub mod merge_driver;
 pub mod meta_voters;
 pub mod persist;

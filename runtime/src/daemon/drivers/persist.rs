@@ -58,7 +58,8 @@ impl Persister {
         loop {
             let until = since + Duration::from_millis(self.local.parameters().persist_interval_ms);
             let now = Instant::now();
-            if now >= until {
+            // What was deleted leaves a full disk only after an ingestion.
+            if now >= until || self.disk.is_full() && now >= since + INTERVAL_LOOK {
                 return;
             }
             tokio::time::sleep_until(until.min(now + INTERVAL_LOOK)).await;
@@ -67,7 +68,8 @@ impl Persister {
 
     async fn purge(&self) {
         let log_bytes = self.disk.log_usage().live_bytes;
-        let is_pressed = log_bytes > LOG_PRESSED_SEGMENTS * self.local.parameters().log_segment_bytes;
+        let is_pressed = self.disk.is_full()
+            || log_bytes > LOG_PRESSED_SEGMENTS * self.local.parameters().log_segment_bytes;
         let may_wait =
             self.disk.free_bytes().is_ok_and(|free_bytes| log_bytes < free_bytes / WAITED_FREE_PART);
         for group in self.replicas.all() {

@@ -186,8 +186,13 @@ impl Requests {
                     respond,
                 });
             }
-            Command::Write(_) if self.disk.is_short() => respond.send(Answer::Busy),
+            Command::Write(_) if self.disk.is_short() => {
+                respond.send(group.disks_are_full().unwrap_or(Answer::Busy))
+            }
             Command::Write(write) => {
+                if let Some(answer) = group.lacks_space(&write) {
+                    return respond.send(answer);
+                }
                 self.writes.fetch_add(1, Ordering::Relaxed);
                 let Request { session, sequence, answered_below, is_retry, epoch, reply_is_bounded, .. } =
                     request;

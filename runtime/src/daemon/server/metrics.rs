@@ -1,7 +1,7 @@
 //! Figures of a server as Prometheus text: operations, connections, memory, the log, and the Raft state of each
 //! group. Their names stand in `dkc_core::metrics`.
 
-use dkc_core::control::PeerHealth;
+use dkc_core::control::{PeerHealth, QuotaStatus};
 use dkc_core::ids::NodeId;
 use dkc_core::metrics::{self, Metric};
 
@@ -41,8 +41,21 @@ impl Server {
         figures.into_iter().for_each(|(metric, value)| text.sample(metric, "", value));
         text.seconds(&metrics::STATE_WAITED, state.waited_ms);
         self.health_metrics(&mut text);
+        self.quota_metrics(&mut text);
         self.group_metrics(&mut text);
         text.end()
+    }
+
+    fn quota_metrics(&self, text: &mut Text) {
+        let quotas = self.quotas();
+        let mut each = |metric: &'static Metric, value: fn(&QuotaStatus) -> u64| {
+            quotas.iter().for_each(|of| {
+                text.sample(metric, &format!("{{namespace=\"{}\"}}", of.namespace), value(of))
+            });
+        };
+        each(&metrics::QUOTA, |of| of.quota.bytes_max);
+        each(&metrics::QUOTA_USED, |of| of.bytes);
+        each(&metrics::QUOTA_EVICTED, |of| of.evicted);
     }
 
     /// What is slow, of this server and of the ways to the others.

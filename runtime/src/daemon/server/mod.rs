@@ -260,7 +260,12 @@ impl Server {
         tasks.spawn(of_this_node(keep_tokens_swept(self.meta.clone())));
         let (local, meta, liveness) = (self.local.clone(), self.meta.clone(), self.liveness.clone());
         tasks.spawn(of_this_node(take_out_the_overdue(local, meta, liveness)));
-        tasks.spawn(of_this_node(watch_disk(self.disk.clone(), self.leadership.clone())));
+        tasks.spawn(of_this_node(watch_disk(
+            self.disk.clone(),
+            self.leadership.clone(),
+            self.liveness.clone(),
+            self.replicas.clone(),
+        )));
     }
 
     /// Shuts down cleanly after the loops have ended: closes the groups and makes everything durable.

@@ -1,6 +1,8 @@
 //! This node's status report: its own state and its view of the cluster, without asking other nodes.
 
-use dkc_core::control::{MemberView, NodeStatus, RoleStatus, Served, ServerStatus, StateSize, TabletStatus};
+use dkc_core::control::{
+    MemberView, NodeStatus, QuotaStatus, RoleStatus, Served, ServerStatus, StateSize, TabletStatus,
+};
 use dkc_core::ids::{NodeId, TabletId};
 use dkc_core::ring::{Node, RingMap, TabletPlace};
 use dkc_core::versions::{DiskFormats, LOG_FORMAT};
@@ -66,8 +68,24 @@ impl Server {
             state: StateSize {
                 live_bytes: self.replicas.live_bytes(),
                 disk_bytes: self.disk.store().disk_bytes(),
+                reserve_bytes: self.disk.reserve_bytes(),
             },
+            quotas: self.quotas(),
         }
+    }
+
+    pub(super) fn quotas(&self) -> Vec<QuotaStatus> {
+        let tablets = self.replicas.tablets();
+        let status = |(namespace, quota)| {
+            let led = tablets
+                .iter()
+                .filter(|group| group.is_leader())
+                .filter_map(|group| group.machine.usage(&namespace, quota));
+            let (bytes, evicted) =
+                led.fold((0, 0), |sum, usage| (sum.0 + usage.bytes, sum.1 + usage.evicted));
+            QuotaStatus { namespace, quota, bytes, evicted }
+        };
+        self.local.tuning().quotas.all().into_iter().map(status).collect()
     }
 
     fn holder_silent_ms(&self) -> Option<u64> {

@@ -69,7 +69,7 @@ impl Leadership {
 
     /// Whether this node may accept leadership and transfer its own to others.
     pub fn is_willing(&self) -> bool {
-        !self.is_stopping() && !self.disk.is_short()
+        !self.is_stopping() && !self.disk.is_full()
     }
 
     /// Transfers leadership to the preferred leaders, for as long as it is polled.

@@ -15,6 +15,10 @@ use crate::raft::Transport;
 /// Body of a `PeerControl`: the node with this id (u64) is about to stop, or cannot lead for another reason.
 const STOPPING: &[u8] = b"\x01stopping";
 
+/// The same for a full disk, which it says beside that.
+const FULL: &[u8] = b"\x01full";
+/// The same once there is room again.
+const ROOMY: &[u8] = b"\x01roomy";
 /// How long a draining peer gets no leadership. Reconnecting ends it: the peer has restarted.
 const DRAINING_MAX: Duration = Duration::from_secs(30);
 /// An announcement that is older does not hold any more where the reason lasts: a server without disk space makes it every two seconds.
@@ -30,12 +34,14 @@ pub struct Liveness {
     /// When each peer was last seen connected, looked at once a second.
     seen: Mutex<BTreeMap<NodeId, Instant>>,
     since: Instant,
+    /// When peers have last said that their disk is full.
+    full: Mutex<BTreeMap<NodeId, Instant>>,
 }
 
 impl Liveness {
     pub fn new(node: NodeId, transport: Arc<Transport>) -> Liveness {
         let (draining, seen) = Default::default();
-        Liveness { node, transport, draining, seen, since: Instant::now() }
+        Liveness { node, transport, draining, seen, since: Instant::now(), full: Mutex::default() }
     }
 
     /// Whether a connection to the node is open; this node itself is always up.
@@ -98,12 +104,32 @@ impl Liveness {
         self.transport.tell_connected(body).await;
     }
 
+    pub async fn say_disk_is(&self, is_full: bool) {
+        self.transport
+            .tell_connected([if is_full { FULL } else { ROOMY }, &self.node.0.to_be_bytes()].concat().into())
+            .await;
+    }
+
+    /// The other servers whose disk is full.
+    pub fn full(&self) -> Vec<NodeId> {
+        self.full
+            .lock()
+            .iter()
+            .filter(|(_, said)| said.elapsed() < DECLINING_MAX)
+            .map(|(node, _)| *node)
+            .collect()
+    }
+
     /// Records another server's announcement; false for other messages.
     pub fn hear_declined(&self, body: &[u8]) -> bool {
-        let id = body.strip_prefix(STOPPING).and_then(|id| id.try_into().ok());
-        let Some(node) = id.map(|id| NodeId(u64::from_be_bytes(id))) else { return false };
-        let mut draining = self.draining.lock();
-        draining.insert(node, Instant::now() + DRAINING_MAX);
+        let Some((word, id)) = body.split_last_chunk() else { return false };
+        let node = NodeId(u64::from_be_bytes(*id));
+        match word {
+            STOPPING => self.draining.lock().insert(node, Instant::now() + DRAINING_MAX),
+            FULL => self.full.lock().insert(node, Instant::now()),
+            ROOMY => self.full.lock().remove(&node),
+            _ => return false,
+        };
         true
     }
 }

@@ -58,9 +58,17 @@ pub(super) async fn serve<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
         held: None,
         window: Window::default(),
     };
-    while !connection.is_over() && connection.step().await? {}
-    connection.write().await?;
-    connection.stream.shutdown().await
+    let killed = connection.protocol.killed();
+    let serving = async {
+        while !connection.is_over() && connection.step().await? {}
+        connection.write().await?;
+        connection.stream.shutdown().await
+    };
+    tokio::select! {
+        biased;
+        () = killed => Ok(()),
+        ended = serving => ended,
+    }
 }
 
 /// Waits until the client disconnects. Keeps a bounded amount of input meanwhile.

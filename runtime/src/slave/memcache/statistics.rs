@@ -130,7 +130,8 @@ impl WriteKind {
             | Write::Flush { .. }
             | Write::Operations(_)
             | Write::Effects(_)
-            | Write::Win { .. } => WriteKind::Store,
+            | Write::Win { .. }
+            | Write::Notify { .. } => WriteKind::Store,
         }
     }
 }

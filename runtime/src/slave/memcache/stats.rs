@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::sync::atomic::Ordering;
 
 use bytes::BytesMut;
+use dkc_core::kv::quota::Policy;
 use dkc_core::memcache::{ERROR, write_end, write_stat};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeVal;
@@ -14,9 +15,8 @@ use crate::clock;
 use crate::slave::output::Output;
 use crate::slave::protocol::Service;
 
-/// Nothing is evicted, moved between lists or crawled for, and the listener never pauses. A limit of 0 is none.
-const ZEROS: [&str; 24] = [
-    "limit_maxbytes",
+/// Nothing is moved between lists or crawled for, and the listener never pauses.
+const ZEROS: [&str; 22] = [
     "listen_disabled_num",
     "time_in_listen_disabled_us",
     "conn_yields",
@@ -29,7 +29,6 @@ const ZEROS: [&str; 24] = [
     "log_watcher_sent",
     "log_watcher_skipped",
     "slab_global_page_pool",
-    "evictions",
     "evicted_unfetched",
     "evicted_active",
     "reclaimed",
@@ -43,21 +42,12 @@ const ZEROS: [&str; 24] = [
 ];
 
 /// The same of the class that all keys are in.
-const ITEMS_ZEROS: [&str; 7] = [
-    "evicted",
-    "evicted_nonzero",
-    "evicted_time",
-    "evicted_unfetched",
-    "tailrepairs",
-    "reclaimed",
-    "crawler_reclaimed",
-];
+const ITEMS_ZEROS: [&str; 6] =
+    ["evicted_nonzero", "evicted_time", "evicted_unfetched", "tailrepairs", "reclaimed", "crawler_reclaimed"];
 
 /// What cannot be changed, or changes nothing.
-const SETTINGS: [(&str, &str); 18] = [
-    ("maxbytes", "0"),
+const SETTINGS: [(&str, &str); 16] = [
     ("udpport", "0"),
-    ("evictions", "off"),
     ("shutdown_command", "no"),
     ("stat_key_prefix", ":"),
     ("cas_enabled", "yes"),
@@ -83,7 +73,7 @@ pub(super) async fn stats(service: &Service<Memcache>, word: &[u8], output: &mut
             service.reset_shown_counts();
             return output.put(b"RESET\r\n");
         }
-        b"settings" => settings(service, output.buffer()),
+        b"settings" => settings(service, output.buffer()).await,
         b"items" => items(service, output.buffer()).await,
         // Memory for data is on the servers.
         b"slabs" => {
@@ -97,7 +87,8 @@ pub(super) async fn stats(service: &Service<Memcache>, word: &[u8], output: &mut
 }
 
 async fn general(service: &Service<Memcache>, out: &mut BytesMut) {
-    let counted = service.count_soon(&service.namespace).await;
+    let (counted, quota) =
+        futures::join!(service.count_soon(&service.namespace), service.quota_soon(&service.namespace));
     let usage = getrusage(UsageWho::RUSAGE_SELF).ok();
     let connections = service.traffic.connections();
     let facts: [(&str, &dyn Display); 10] = [
@@ -126,6 +117,8 @@ async fn general(service: &Service<Memcache>, out: &mut BytesMut) {
         write_stat(out, "curr_items", &records);
         write_stat(out, "bytes", &bytes);
     }
+    write_stat(out, "limit_maxbytes", &quota.map_or(0, |(quota, _)| quota.bytes_max));
+    write_stat(out, "evictions", &quota.map_or(0, |(_, evicted)| evicted));
     ZEROS.iter().for_each(|name| write_stat(out, name, &0));
 }
 
@@ -138,7 +131,7 @@ fn seconds(time: TimeVal) -> String {
     format!("{}.{:06}", time.tv_sec(), time.tv_usec())
 }
 
-fn settings(service: &Service<Memcache>, out: &mut BytesMut) {
+async fn settings(service: &Service<Memcache>, out: &mut BytesMut) {
     let is_detailed = if service.statistics.prefixes.is_on() { "yes" } else { "no" };
     write_stat(out, "item_size_max", &service.value_max_bytes);
     write_stat(out, "maxconns", &service.connections_max.load(Ordering::Relaxed));
@@ -146,6 +139,13 @@ fn settings(service: &Service<Memcache>, out: &mut BytesMut) {
     write_stat(out, "detail_enabled", &is_detailed);
     let has_password = if service.password.is_some() { "yes" } else { "no" };
     ["auth_enabled_ascii", "ssl_enabled"].iter().for_each(|name| write_stat(out, name, &has_password));
+    let quota = service.quota_soon(&service.namespace).await.map(|(quota, _)| quota);
+    write_stat(out, "maxbytes", &quota.map_or(0, |quota| quota.bytes_max));
+    write_stat(
+        out,
+        "evictions",
+        if quota.is_some_and(|quota| quota.policy != Policy::Refuse) { &"on" } else { &"off" },
+    );
     SETTINGS.iter().for_each(|(name, value)| write_stat(out, name, value));
 }
 
@@ -154,5 +154,7 @@ async fn items(service: &Service<Memcache>, out: &mut BytesMut) {
     let Some((records @ 1.., bytes)) = service.count_soon(&service.namespace).await else { return };
     write_stat(out, "items:1:number", &records);
     write_stat(out, "items:1:mem_requested", &bytes);
+    let quota = service.quota_soon(&service.namespace).await;
+    write_stat(out, "items:1:evicted", &quota.map_or(0, |(_, evicted)| evicted));
     ITEMS_ZEROS.iter().for_each(|name| write_stat(out, &format!("items:1:{name}"), &0));
 }

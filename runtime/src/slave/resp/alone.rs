@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dkc_core::kv::operation::{Act, KeyAct};
 use dkc_core::kv::{Command, Operation, Operations, Value, Write};
-use dkc_core::resp::{matching, write_error};
+use dkc_core::resp::{Request, matching, write_error};
 
 use super::answer::{partly_done, value_of};
 use super::hub::inquire;
@@ -25,24 +25,57 @@ impl Resp {
             }
             Alone::Script(operation) => self.run_script(operation, share).await,
             Alone::Subscription(change) => return self.change_subscription(change, output).await,
-            Alone::Channels(question) => inquire(&self.service.router, &self.namespace, question).await,
-            Alone::Scan(scan) => self.scan(scan).await,
-            Alone::Keys { pattern } => self.keys(&pattern).await,
-            Alone::RandomKey => self.random_key().await,
-            Alone::Count => {
-                let counted = self.service.count(&self.namespace).await;
-                counted.map(|(records, _)| Value::Integer(records as i64))
-            }
-            Alone::Flush => self.flush().await,
+            Alone::Server(request) => self.serve(request, share).await,
+            Alone::Prepare(keys) => return self.prepare(keys, output).await,
             Alone::Watch { keys } => return self.watch(keys, output).await,
             Alone::Exec => return self.exec(share, output).await,
-            Alone::Connection(command) => return self.connection(command, output).await,
+
             Alone::Blocking(blocking) => return self.block(blocking, output).await,
         };
         match told {
             Ok(value) => self.write(&value, output),
             Err(error) => self.fail(&error, output),
         }
+    }
+
+    /// A command on all keys, on the connection or on the slave.
+    pub(super) async fn serve(&mut self, request: Request, share: &Arc<Share>) -> Result<Value, RouteError> {
+        match request {
+            Request::Channels(question) => inquire(&self.service.router, &self.namespace, question).await,
+            Request::Scan(scan) => self.scan(scan).await,
+            Request::Keys { pattern } => self.keys(&pattern).await,
+            Request::RandomKey => self.random_key().await,
+            Request::Count => {
+                let counted = self.service.count(&self.namespace).await;
+                counted.map(|(records, _)| Value::Integer(records as i64))
+            }
+            Request::Flush => self.flush().await,
+            // In a box, so that connections do not cost the memory of what they rarely do.
+            Request::Connection(command) => {
+                Ok(Box::pin(self.connection(command, share)).await.unwrap_or_else(Value::error))
+            }
+            other => unreachable!("{other:?} was taken for a command of the server"),
+        }
+    }
+
+    /// Brings about what the command that is held needs.
+    async fn prepare(&mut self, keys: Vec<Bytes>, output: &mut Output) {
+        let Some((words, mut request)) = self.held.take().map(|held| *held) else { return };
+        self.service.common.clients.end_of_pause(self.is_write(&request)).await;
+        if self.lacks_library(&request)
+            && let Err(why) = self.service.common.libraries.latest(&self.service).await
+        {
+            self.transaction.spoil();
+            request = Request::Known(Value::error(why));
+        }
+        self.track(keys).await;
+        if !self.renew_user().await {
+            return write_error(
+                output.buffer(),
+                "NOAUTH this user is gone, has lost a right that is in use, or cannot be read",
+            );
+        }
+        self.held = Some(Box::new((words, request)));
     }
 
     pub(super) async fn run(&self, operation: Operation, share: &Arc<Share>) -> Result<Value, RouteError> {

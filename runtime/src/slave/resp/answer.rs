@@ -1,5 +1,6 @@
 //! Writes outcomes as Redis's replies.
 
+use dkc_core::kv::quota::NO_SPACE;
 use dkc_core::kv::{Record, Reply, Value};
 use dkc_core::resp::{Gather, gathered, write_array_head, write_bulk_head, write_error, write_value};
 
@@ -108,15 +109,7 @@ impl Resp {
 
     pub(super) fn fail(&self, error: &RouteError, output: &mut Output) {
         self.count_failure(error);
-        let text = match error {
-            RouteError::Unknown { .. } => {
-                "UNKNOWN outcome unknown: the write may or may not have been carried out".to_owned()
-            }
-            RouteError::NoRoom { .. } => NO_ROOM.to_owned(),
-            RouteError::Unreachable { .. } => format!("CLUSTERDOWN {error}"),
-            RouteError::Refused(_) => format!("ERR {error}"),
-        };
-        write_error(output.buffer(), &text);
+        write_error(output.buffer(), &words_of(error));
     }
 }
 
@@ -146,4 +139,16 @@ pub(super) fn value_of(outcome: Outcome) -> Result<Value, RouteError> {
         Reply::TooLarge => Value::Fault(Fault::TooLarge),
         other => return Err(RouteError::Refused(format!("unexpected reply: {other:?}"))),
     })
+}
+
+pub(super) fn words_of(error: &RouteError) -> String {
+    match error {
+        RouteError::Unknown { .. } => {
+            "UNKNOWN outcome unknown: the write may or may not have been carried out".to_owned()
+        }
+        RouteError::NoRoom { .. } => NO_ROOM.to_owned(),
+        RouteError::Unreachable { .. } => format!("CLUSTERDOWN {error}"),
+        RouteError::Refused(why) if why.starts_with(NO_SPACE) => why.clone(),
+        RouteError::Refused(_) => format!("ERR {error}"),
+    }
 }

@@ -1,56 +1,68 @@
 //! Commands about the connection and the server, sent by clients when they connect and by operators.
 
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use dkc_core::ids::Namespace;
+use dkc_core::kv::number::parse_exact;
 use dkc_core::kv::operation::{Act, KeyAct};
 use dkc_core::kv::{Operation, Operations, Value};
-use dkc_core::resp::{COMMANDS, CommandInfo, ConnectionCommand, Version, matches, named, time, write_error};
+use dkc_core::resp::{COMMANDS, CommandInfo, ConnectionCommand, Version, named, time};
 
-use super::statistics::name_in_info;
-use super::{REDIS_VERSION, Resp, as_command};
+use super::answer::words_of;
+use super::{REDIS_VERSION, Resp, Told, as_command, text};
 use crate::clock;
-use crate::resident::resident_bytes;
+
 use crate::router::RouteError;
 use crate::slave::admission::USER;
 use crate::slave::databases::{DATABASES, namespace_of};
 use crate::slave::keys::soon;
-use crate::slave::output::Output;
+use crate::slave::memory::Share;
 
 const HELLO_NOAUTH: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO AUTH <user> <pass> \
     option can be used to authenticate the client and select the RESP protocol version at the same time";
-
-fn text(text: impl Into<String>) -> Value {
-    Value::Text(Bytes::from(text.into()))
-}
 
 fn word(word: &'static str) -> Value {
     Value::Word(Bytes::from_static(word.as_bytes()))
 }
 
 impl Resp {
-    pub(super) async fn connection(&mut self, command: ConnectionCommand, output: &mut Output) {
+    pub(super) async fn connection(&mut self, command: ConnectionCommand, share: &Arc<Share>) -> Told {
         let words = &command.words;
-        let told = match command.name {
-            "hello" => self.hello(words),
-            "auth" => self.auth(words).map(|()| Value::OKAY),
+        match command.name {
+            "hello" => self.hello(words).await,
+            "auth" => self.auth(words).await.map(|()| Value::OKAY),
             "select" => self.select(&words[0]).await,
-            "client|id" => Ok(Value::Integer(self.number as i64)),
-            "client|getname" if self.name.is_empty() => Ok(Value::Nil),
-            "client|getname" => Ok(Value::Text(self.name.clone())),
-            "client|setname" => client_name(&words[0]).map(|name| {
-                self.name = name;
-                Value::OKAY
-            }),
-            "client|info" | "client|list" => Ok(text(self.client_line())),
+            "monitor" => self.monitor(),
+            "wait" | "waitaof" => self.wait(words).await,
+            "lastsave" => Ok(Value::Integer((clock::now_ms() / 1000) as i64)),
+            name if name.starts_with("acl|") => self.acl(&command).await,
+            name if name.starts_with("function|") => self.function(&command, share).await,
+            "client|id" => Ok(Value::Integer(self.client.id as i64)),
+            "client|getname" => {
+                Ok(Value::of(Some(self.client.shown.lock().name.clone()).filter(|name| !name.is_empty())))
+            }
+            "client|setname" => {
+                self.client.shown.lock().name = client_name(&words[0])?;
+                Ok(Value::OKAY)
+            }
+            "client|info" => Ok(text(self.client_line(&self.client))),
+            "client|list" => self.list_clients(words),
+            "client|kill" => self.kill_clients(words),
+            "client|unblock" => self.service.common.clients.unblock(words),
+            "client|pause" => self.service.common.clients.pause(words),
+            "client|unpause" => Ok(self.service.common.clients.unpause()),
+            "client|tracking" => self.set_tracking(words),
+            "client|caching" => self.opt(&words[0]),
+            "client|getredir" => Ok(self.redirect()),
+            "client|trackinginfo" => Ok(self.tracking_info()),
             "client|setinfo" => Ok(Value::OKAY),
             "command|count" => Ok(Value::count(COMMANDS.len())),
             "command" | "command|info" => Ok(command_info(words)),
             "command|list" => Ok(Value::Array(COMMANDS.iter().map(|command| text(command.name)).collect())),
             "command|docs" => Ok(command_docs(words)),
-            "config|get" => Ok(self.config_get(words)),
-            "config|set" => self.config_set(words),
+            "config|get" => self.config_get(words).await,
+            "config|set" => self.config_set(words).await,
             "config|resetstat" => {
                 self.service.reset_shown_counts();
                 Ok(Value::OKAY)
@@ -58,14 +70,10 @@ impl Resp {
             "time" => Ok(time(clock::now_ms())),
             "script|load" | "script|exists" | "script|flush" => self.service.common.scripts.answer(&command),
             _ => Ok(text(self.info(words).await)),
-        };
-        match told {
-            Ok(value) => self.write(&value, output),
-            Err(why) => write_error(output.buffer(), &why),
         }
     }
 
-    fn hello(&mut self, words: &[Bytes]) -> Result<Value, String> {
+    async fn hello(&mut self, words: &[Bytes]) -> Result<Value, String> {
         let mut version = self.version;
         if let Some(number) = words.first() {
             version = match &number[..] {
@@ -82,7 +90,7 @@ impl Resp {
             let option = words[at].to_ascii_lowercase();
             match (&option[..], words.len() - at) {
                 (b"auth", 3..) => {
-                    self.auth(&words[at + 1..at + 3])?;
+                    self.auth(&words[at + 1..at + 3]).await?;
                     at += 3;
                 }
                 (b"setname", 2..) => {
@@ -99,7 +107,11 @@ impl Resp {
             return Err(HELLO_NOAUTH.into());
         }
         self.version = version;
-        self.name = name.unwrap_or_else(|| self.name.clone());
+        let mut shown = self.client.shown.lock();
+        shown.is_resp3 = version == Version::Three;
+        if let Some(name) = name {
+            shown.name = name;
+        }
         let number = if version == Version::Three { 3 } else { 2 };
         Ok(Value::Map(vec![
             text("server"),
@@ -109,7 +121,7 @@ impl Resp {
             text("proto"),
             Value::Integer(number),
             text("id"),
-            Value::Integer(self.number as i64),
+            Value::Integer(self.client.id as i64),
             text("mode"),
             text("standalone"),
             text("role"),
@@ -119,7 +131,7 @@ impl Resp {
         ]))
     }
 
-    fn auth(&mut self, words: &[Bytes]) -> Result<(), String> {
+    async fn auth(&mut self, words: &[Bytes]) -> Result<(), String> {
         let (user, password) = match words {
             [password] => (USER, password),
             [user, password] => (&user[..], password),
@@ -133,7 +145,12 @@ impl Resp {
                 Are you sure your configuration is correct?"
                 .into());
         }
-        if self.admission.log_in(user, password) {
+        if user != USER {
+            if self.log_in_as(user, password).await? {
+                return Ok(());
+            }
+        } else if self.admission.log_in(user, password) {
+            self.set_user(None);
             return Ok(());
         }
         self.is_closing = self.admission.is_over();
@@ -158,6 +175,7 @@ impl Resp {
         }
         self.namespace = namespace;
         self.database = number;
+        self.client.shown.lock().database = number;
         Ok(Value::OKAY)
     }
 
@@ -179,133 +197,32 @@ impl Resp {
         Ok(())
     }
 
-    fn client_line(&self) -> String {
-        let name = String::from_utf8_lossy(&self.name);
-        let protocol = if self.version == Version::Three { 3 } else { 2 };
-        let peer = self.admission.peer.map_or("unix:0".to_owned(), |peer| peer.to_string());
-        format!(
-            "id={} addr={peer} name={name} flags=N db={} user=default resp={protocol}\n",
-            self.number, self.database
-        )
-    }
-
-    fn config_get(&self, patterns: &[Bytes]) -> Value {
-        let is_asked = |name: &str| {
-            patterns.iter().any(|pattern| matches(&pattern.to_ascii_lowercase(), name.as_bytes()))
+    /// As bits: those whose passwords the connection has shown, if they have any.
+    pub(super) fn open_databases(&self) -> u32 {
+        let is_open = |number: &u32| {
+            namespace_of(&self.service.namespace, *number).is_ok_and(|namespace| {
+                self.admission.has_shown(self.service.databases.passwords_of(&namespace))
+            })
         };
-        let found = self.settings().into_iter().filter(|(name, _)| is_asked(name));
-        Value::Map(found.flat_map(|(name, value)| [text(name), text(value)]).collect())
+        (0..DATABASES).filter(is_open).map(|number| 1 << number).sum()
     }
 
-    /// What `CONFIG` knows.
-    fn settings(&self) -> [(&'static str, String); 10] {
-        [
-            ("appendonly", "yes".to_owned()),
-            ("appendfsync", "always".to_owned()),
-            ("databases", DATABASES.to_string()),
-            ("maxclients", self.service.connections_max.load(Ordering::Relaxed).to_string()),
-            ("maxmemory", "0".to_owned()),
-            ("maxmemory-policy", "noeviction".to_owned()),
-            ("proto-max-bulk-len", self.service.value_max_bytes.to_string()),
-            ("save", String::new()),
-            ("slowlog-log-slower-than", "-1".to_owned()),
-            ("slowlog-max-len", "0".to_owned()),
-        ]
-    }
-
-    /// Parameters are those of the cluster: a value that is in use already is accepted, no other is.
-    fn config_set(&self, pairs: &[Bytes]) -> Result<Value, String> {
-        if !pairs.len().is_multiple_of(2) {
-            return Err("ERR syntax error".into());
+    /// `WAIT` and `WAITAOF`: a write was on the disks of a majority before it was answered.
+    async fn wait(&self, words: &[Bytes]) -> Told {
+        if !words.iter().all(|word| parse_exact(word).is_some_and(|number| number >= 0)) {
+            return Err("ERR value is not an integer or out of range".into());
         }
-        let settings = self.settings();
-        let told = |word: &Bytes| String::from_utf8_lossy(word).into_owned();
-        for pair in pairs.chunks(2) {
-            let name = pair[0].to_ascii_lowercase();
-            let found = settings.iter().find(|(known, _)| known.as_bytes() == name);
-            let (Some((known, value)), [_, wanted]) = (found, pair) else {
-                return Err(format!(
-                    "ERR Unknown option or number of arguments for CONFIG SET - '{}'",
-                    told(&pair[0])
-                ));
-            };
-            let why = match *known {
-                "databases" => "can't set immutable config",
-                _ if value.as_bytes() == wanted => continue,
-                _ => "parameters are set with dkc",
-            };
-            let name = told(&pair[0]);
-            return Err(format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}"));
-        }
-        Ok(Value::OKAY)
-    }
-
-    async fn info(&self, words: &[Bytes]) -> String {
-        let wanted = |section: &str| {
-            let is_it = |word: &Bytes| {
-                let word = word.to_ascii_lowercase();
-                word == section.as_bytes() || matches!(&word[..], b"all" | b"default" | b"everything")
-            };
-            words.is_empty() || words.iter().any(is_it)
-        };
-        let mut all = String::new();
-        if wanted("server") {
-            all += &format!(
-                "# Server\r\nredis_version:{REDIS_VERSION}\r\ndkcd_version:{}\r\nredis_mode:standalone\r\n\
-                 arch_bits:64\r\nprocess_id:{}\r\nuptime_in_seconds:{}\r\n\r\n",
-                env!("CARGO_PKG_VERSION"),
-                std::process::id(),
-                self.service.started.elapsed().as_secs(),
-            );
-        }
-        if wanted("clients") {
-            let traffic = &self.service.traffic;
-            all += &format!(
-                "# Clients\r\nconnected_clients:{}\r\nmaxclients:{}\r\nblocked_clients:{}\r\n\r\n",
-                traffic.connections(),
-                self.service.connections_max.load(Ordering::Relaxed),
-                traffic.blocked(),
-            );
-        }
-        if wanted("memory") {
-            // Of the slave; the data is on the servers.
-            let used = resident_bytes();
-            all += &format!(
-                "# Memory\r\nused_memory:{used}\r\nused_memory_rss:{used}\r\nmaxmemory:0\r\n\
-                 maxmemory_policy:noeviction\r\n\r\n"
-            );
-        }
-        if wanted("stats") {
-            all += "# Stats\r\n";
-            for (name, count) in self.service.shown_counts() {
-                all += &format!("{}:{count}\r\n", name_in_info(name));
-            }
-            all += "evicted_keys:0\r\n\r\n";
-        }
-        if wanted("replication") {
-            all += "# Replication\r\nrole:master\r\nconnected_slaves:0\r\n\r\n";
-        }
-        if wanted("persistence") {
-            all += "# Persistence\r\nloading:0\r\n\r\n";
-        }
-        if wanted("cluster") {
-            all += "# Cluster\r\ncluster_enabled:0\r\n\r\n";
-        }
-        if wanted("keyspace") {
-            all += "# Keyspace\r\n";
-            // Which keys expire is not counted, but monitoring looks for all three numbers, and takes a fourth for another one.
-            if let Some((records @ 1.., bytes)) = self.service.count_soon(&self.namespace).await {
-                all += &format!("db{}:keys={records},expires=0,avg_ttl=0\r\n", self.database);
-                all += &format!("keyspace_bytes:{bytes}\r\n");
-            }
-        }
-        all
+        self.service.router.tablets().await.map_err(|error| words_of(&error))?;
+        let ring = self.service.router.ring().borrow().clone();
+        let followers = ring.iter().flat_map(|ring| &ring.tablets).map(|place| place.voters.len() / 2).min();
+        let followers = Value::count(followers.unwrap_or(0));
+        Ok(if words.len() == 2 { followers } else { Value::Array(vec![Value::Integer(1), followers]) })
     }
 }
 
 fn client_name(name: &Bytes) -> Result<Bytes, String> {
     if name.iter().all(|byte| (b'!'..=b'~').contains(byte)) {
-        return Ok(name.clone());
+        return Ok(Bytes::copy_from_slice(name));
     }
     Err("ERR Client names cannot contain spaces, newlines or special characters.".into())
 }

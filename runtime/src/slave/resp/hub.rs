@@ -225,7 +225,7 @@ impl Hub {
             let counted_bytes = size_of::<Letter>() + message.size_bytes() / members.len();
             for member in members.values().filter(|member| member.since < position) {
                 let pattern = (topic.kind == TopicKind::Pattern).then(|| topic.name.clone());
-                member.inbox.put(Letter { pattern, message: message.clone(), counted_bytes });
+                member.inbox.put(Letter::Message { pattern, message: message.clone(), counted_bytes });
             }
         }
     }

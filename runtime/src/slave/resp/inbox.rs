@@ -16,12 +16,30 @@ const WAITING_MAX_BYTES: usize = 32 * 1024 * 1024;
 /// What is written to the connection at once ends with the message that reaches this.
 const TAKEN_BYTES: usize = 64 * 1024;
 
-pub struct Letter {
-    /// Through which it came.
-    pub pattern: Option<Bytes>,
-    pub message: Arc<Message>,
-    /// This subscriber's part of the memory, which all receivers share.
-    pub counted_bytes: usize,
+pub enum Letter {
+    Message {
+        /// Through which it came.
+        pattern: Option<Bytes>,
+        message: Arc<Message>,
+        /// This subscriber's part of the memory, which all receivers share.
+        counted_bytes: usize,
+    },
+    /// A line of `MONITOR`.
+    Command(Bytes),
+    /// `CLIENT TRACKING`: this key has changed, or any may have.
+    Invalid(Option<Bytes>),
+}
+
+impl Letter {
+    /// What it takes, and how much of that counts for its receiver.
+    fn bytes(&self) -> (usize, usize) {
+        let own = |bytes| (size_of::<Letter>() + bytes, size_of::<Letter>() + bytes);
+        match self {
+            Letter::Message { message, counted_bytes, .. } => (message.size_bytes(), *counted_bytes),
+            Letter::Command(text) | Letter::Invalid(Some(text)) => own(text.len()),
+            Letter::Invalid(None) => own(0),
+        }
+    }
 }
 
 pub struct Inbox {
@@ -48,9 +66,10 @@ impl Inbox {
         if waiting.is_closed {
             return;
         }
-        if waiting.bytes <= WAITING_MAX_BYTES && self.share.try_take(letter.counted_bytes) {
-            waiting.bytes += letter.message.size_bytes();
-            waiting.counted_bytes += letter.counted_bytes;
+        let (bytes, counted_bytes) = letter.bytes();
+        if waiting.bytes <= WAITING_MAX_BYTES && self.share.try_take(counted_bytes) {
+            waiting.bytes += bytes;
+            waiting.counted_bytes += counted_bytes;
             waiting.letters.push_back(letter);
         } else {
             tracing::warn!(
@@ -76,21 +95,20 @@ impl Inbox {
         while before - waiting.bytes < TAKEN_BYTES
             && let Some(letter) = waiting.letters.pop_front()
         {
-            waiting.bytes -= letter.message.size_bytes();
-            waiting.counted_bytes -= letter.counted_bytes;
+            let (bytes, counted_bytes) = letter.bytes();
+            waiting.bytes -= bytes;
+            waiting.counted_bytes -= counted_bytes;
             letters.push(letter);
         }
         self.share.settle(waiting.counted_bytes);
         (!letters.is_empty() || !waiting.is_closed).then_some(letters)
     }
 
-    /// The same, once there are some.
-    pub async fn next(&self) -> Option<Vec<Letter>> {
-        loop {
-            match self.take() {
-                Some(none) if none.is_empty() => self.changed.notified().await,
-                taken => return taken,
-            }
+    /// Returns once there are some, or the end.
+    pub async fn filled(&self) {
+        let is_empty = |waiting: &Waiting| waiting.letters.is_empty() && !waiting.is_closed;
+        while is_empty(&self.waiting.lock()) {
+            self.changed.notified().await;
         }
     }
 }

@@ -7,26 +7,34 @@
 mod alone;
 mod answer;
 mod blocking;
+mod clients;
+mod config;
 mod connection;
+mod functions;
 mod hub;
 mod inbox;
+mod info;
 mod places;
 mod replies;
 mod scan;
 mod scripts;
+mod settings;
 mod statistics;
 mod subscriber;
+mod tracking;
 mod transaction;
 mod upstream;
+mod users;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::{Bytes, BytesMut};
 use dkc_core::ids::Namespace;
-use dkc_core::kv::channels::Question;
 use dkc_core::kv::operation::{Act, KeyAct, SetAnswer, StringAct};
 use dkc_core::kv::{Command, Key, Operation, Operations, Read, StoreMode, Value, Write};
-use dkc_core::resp::{self, Blocking, ConnectionCommand, Gather, Parser, Scan, Subscription, Version};
+use dkc_core::resp::acl::{ALWAYS_ALLOWED, User};
+use dkc_core::resp::settings::Library;
+use dkc_core::resp::{self, Blocking, Gather, Parser, Subscription, Version};
 use dkc_core::ring::slot_of;
 
 use super::admission::Admission;
@@ -35,21 +43,24 @@ use super::output::Output;
 use super::protocol::{Commands, Flow, Parsed, Part, Protocol, Request, Service};
 use super::upstream::Dialect;
 use crate::chance;
+use clients::{Client, Clients, Shown};
 use hub::Hubs;
 use places::Places;
 use replies::Unanswered;
 use scripts::Scripts;
+use settings::Settings;
 use statistics::Statistics;
 use subscriber::Subscriber;
+use tracking::Tracking;
 use transaction::Transaction;
+use users::Denials;
 
 /// The reported release of Redis, by which clients choose their commands.
 pub(super) const REDIS_VERSION: &str = "7.0.15";
 
 const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
 const NOAUTH: &str = "NOAUTH Authentication required.";
-/// What is accepted before a password.
-const BEFORE_LOGIN: [&str; 4] = ["auth", "hello", "quit", "reset"];
+const SYNTAX: &str = "ERR syntax error";
 /// Largest command before a password; Redis bounds each of its strings so.
 const BEFORE_LOGIN_MAX_BYTES: usize = 16 * 1024;
 const NO_ROOM: &str = "OOM command not allowed: no memory for it in this slave (slave_memory_bytes)";
@@ -60,7 +71,16 @@ pub(super) struct Common {
     places: Places,
     scripts: Scripts,
     hubs: Hubs,
+    clients: Clients,
+    users: Settings<User>,
+    libraries: Settings<Library>,
+    denials: Denials,
+    /// `run_id`
+    run: OnceLock<u64>,
 }
+
+/// An answer, or the words of an error.
+type Told = Result<Value, String>;
 
 /// One connection.
 pub(super) struct Resp {
@@ -73,8 +93,12 @@ pub(super) struct Resp {
     database: u32,
     /// Databases that servers have let this connection use.
     databases_allowed: u32,
-    name: Bytes,
-    number: u64,
+    client: Arc<Client>,
+    /// With its name, unless it is `default`.
+    user: Option<(String, Arc<User>)>,
+    tracking: Option<Tracking>,
+    /// The command that waits for `Alone::Prepare`.
+    held: Option<Box<(Vec<Bytes>, resp::Request)>>,
     /// Of what its commands draw by chance.
     seed: u64,
     transaction: Transaction,
@@ -111,18 +135,21 @@ pub(super) enum Answer {
 pub(super) enum Alone {
     Operation(Operation),
     Blocking(Blocking),
-    Matching { operation: Operation, pattern: Bytes, in_pairs: bool },
-    Scan(Scan),
-    Keys { pattern: Bytes },
-    RandomKey,
-    Count,
-    Flush,
-    Watch { keys: Vec<Bytes> },
+    Matching {
+        operation: Operation,
+        pattern: Bytes,
+        in_pairs: bool,
+    },
+    Server(resp::Request),
+    /// With the keys to track.
+    Prepare(Vec<Bytes>),
+    Watch {
+        keys: Vec<Bytes>,
+    },
     Exec,
-    Connection(ConnectionCommand),
+
     Script(Operation),
     Subscription(Subscription),
-    Channels(Question),
 }
 
 /// The commands of a request on several keys.
@@ -139,7 +166,8 @@ impl Protocol for Resp {
     const UPSTREAM: &'static dyn Dialect = &upstream::RedisDialect;
 
     fn new(service: Arc<Service<Resp>>, admission: Admission) -> Resp {
-        let number = service.statistics.next_client();
+        let address = admission.peer.map_or("unix:0".to_owned(), |peer| peer.to_string());
+        let client = service.common.clients.add(service.statistics.next_client(), address);
         Resp {
             admission,
             parser: Parser::new(service.value_max_bytes),
@@ -147,8 +175,10 @@ impl Protocol for Resp {
             namespace: service.namespace.clone(),
             database: 0,
             databases_allowed: 1,
-            name: Bytes::new(),
-            number,
+            client,
+            user: None,
+            tracking: None,
+            held: None,
             transaction: Transaction::default(),
             subscriber: None,
             seed: chance::unique_u64(),
@@ -194,7 +224,12 @@ impl Protocol for Resp {
     }
 
     fn is_subscribed(&self) -> bool {
-        self.subscriber.is_some()
+        self.subscriber.is_some() || self.client.inbox.get().is_some()
+    }
+
+    fn killed(&self) -> impl Future<Output = ()> + Send + use<> {
+        let client = self.client.clone();
+        async move { client.killed.notified().await }
     }
 
     async fn pushed(&mut self, output: &mut Output) -> Flow {
@@ -204,6 +239,16 @@ impl Protocol for Resp {
     fn waits_for_others(request: &Alone) -> bool {
         matches!(request, Alone::Blocking(_))
     }
+}
+
+impl Drop for Resp {
+    fn drop(&mut self) {
+        self.service.common.clients.remove(self.client.id);
+    }
+}
+
+fn text(text: impl Into<String>) -> Value {
+    Value::Text(Bytes::from(text.into()))
 }
 
 fn error(why: impl Into<Arc<str>>) -> Parsed<Resp> {
@@ -220,6 +265,9 @@ fn known_as(answer: Answer) -> Parsed<Resp> {
 
 impl Resp {
     fn next(&mut self, input: &mut BytesMut) -> Parsed<Resp> {
+        if let Some(held) = self.held.take() {
+            return self.begin(&held.0, held.1);
+        }
         let parsed = self.parser.next(input);
         if !self.admission.is_admitted()
             && let Some(refused) = self.refused_before_login(&parsed, input.len())
@@ -228,7 +276,7 @@ impl Resp {
         }
         match parsed {
             resp::Parsed::NeedMore { bytes_min } => Parsed::NeedMore { bytes_min },
-            resp::Parsed::Command(words) => self.understand(&words),
+            resp::Parsed::Command(words) => self.understand(words),
             resp::Parsed::TooLarge => {
                 let limit = self.service.value_max_bytes;
                 self.refused(format!(
@@ -249,7 +297,7 @@ impl Resp {
 
     fn refused_before_login(&mut self, parsed: &resp::Parsed, input_bytes: usize) -> Option<Parsed<Resp>> {
         let is_login =
-            |name: &Bytes| BEFORE_LOGIN.iter().any(|word| name.eq_ignore_ascii_case(word.as_bytes()));
+            |name: &Bytes| ALWAYS_ALLOWED.iter().any(|word| name.eq_ignore_ascii_case(word.as_bytes()));
         match parsed {
             resp::Parsed::Command(words) if is_login(&words[0]) => None,
             resp::Parsed::Broken(_) | resp::Parsed::Foreign => None,
@@ -268,18 +316,60 @@ impl Resp {
         error(why)
     }
 
-    fn understand(&mut self, words: &[Bytes]) -> Parsed<Resp> {
+    fn understand(&mut self, words: Vec<Bytes>) -> Parsed<Resp> {
         self.service.statistics.count_command();
         self.seed = resp::next_seed(self.seed);
-        let request = match resp::request(words, self.seed) {
+        let request = match resp::request(&words, self.seed) {
             Ok(request) => request,
             Err(why) => return self.refused(why.into_owned()),
         };
+        let keys = self.keys_to_track(&request);
+        let is_paused = self.service.common.clients.paused_until(|| self.is_write(&request)).is_some();
+        if is_paused || !keys.is_empty() || !self.is_user_fresh() || self.lacks_library(&request) {
+            self.held = Some(Box::new((words, request)));
+            return Parsed::Alone(Alone::Prepare(keys));
+        }
+        self.begin(&words, request)
+    }
+
+    fn is_write(&self, request: &resp::Request) -> bool {
+        request.is_write()
+            || *request == resp::Request::Exec
+                && self.transaction.operations().any(|queued| queued.act.is_write())
+    }
+
+    fn lacks_library(&self, request: &resp::Request) -> bool {
+        let resp::Request::Script { script, .. } = request else { return false };
+        let lacks = |name| {
+            self.service.common.libraries.if_fresh().is_none_or(|all| functions::find(&all, name).is_none())
+        };
+        script.caller.function.as_deref().is_some_and(lacks)
+    }
+
+    fn begin(&mut self, words: &[Bytes], request: resp::Request) -> Parsed<Resp> {
+        if let Err(why) = self.check_rights(words, &request) {
+            return self.refused(why);
+        }
+        if self.service.upstream.is_some()
+            && request.operation().is_some_and(|operation| operation.act.has_patterns())
+        {
+            return self.refused("ERR on a pair with an upstream SORT takes no patterns");
+        }
+        let name = resp::whole_name(words);
+        self.tell_monitors(name, words);
+        let parsed = self.route(words, request);
+        let mut shown = self.client.shown.lock();
+        (shown.last, shown.queued) =
+            (Some((name, tokio::time::Instant::now())), self.transaction.length().filter(|_| name != "exec"));
+        parsed
+    }
+
+    fn route(&mut self, words: &[Bytes], request: resp::Request) -> Parsed<Resp> {
         if let Some(answer) = self.answer_to_subscriber(words, &request) {
             return known(answer);
         }
         if self.transaction.is_open() && !matches!(request, resp::Request::Quit | resp::Request::Reset) {
-            return self.within_transaction(request);
+            return self.within_transaction(request, words.iter().map(Bytes::len).sum());
         }
         match request {
             resp::Request::Operation(operation) => self.operation(operation),
@@ -298,12 +388,13 @@ impl Resp {
                 }
             }
             resp::Request::Subscription(change) => Parsed::Alone(Alone::Subscription(change)),
-            resp::Request::Channels(question) => Parsed::Alone(Alone::Channels(question)),
-            resp::Request::Scan(scan) => Parsed::Alone(Alone::Scan(scan)),
-            resp::Request::Keys { pattern } => Parsed::Alone(Alone::Keys { pattern }),
-            resp::Request::RandomKey => Parsed::Alone(Alone::RandomKey),
-            resp::Request::Count => Parsed::Alone(Alone::Count),
-            resp::Request::Flush => Parsed::Alone(Alone::Flush),
+            resp::Request::Channels(_)
+            | resp::Request::Scan(_)
+            | resp::Request::Keys { .. }
+            | resp::Request::RandomKey
+            | resp::Request::Count
+            | resp::Request::Flush
+            | resp::Request::Connection(_) => Parsed::Alone(Alone::Server(request)),
             resp::Request::Multi => {
                 self.transaction.open();
                 known(Value::OKAY)
@@ -327,7 +418,6 @@ impl Resp {
                 self.unanswered.choose(replies);
                 known(Value::OKAY)
             }
-            resp::Request::Connection(command) => Parsed::Alone(Alone::Connection(command)),
         }
     }
 
@@ -339,7 +429,16 @@ impl Resp {
         self.version = Version::Two;
         self.namespace = self.service.namespace.clone();
         self.database = 0;
-        self.name = Bytes::new();
+        (self.user, self.tracking) = (None, None);
+        self.service.common.clients.end_monitor(self.client.id);
+        while self
+            .client
+            .inbox
+            .get()
+            .and_then(|inbox| inbox.take())
+            .is_some_and(|letters| !letters.is_empty())
+        {}
+        *self.client.shown.lock() = Shown::default();
     }
 
     /// The error where they do not.

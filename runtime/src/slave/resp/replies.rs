@@ -46,7 +46,7 @@ impl Unanswered {
 impl Resp {
     /// Takes the answer from a command that gets none.
     pub(super) fn heard(&mut self, mut parsed: Parsed<Resp>) -> Parsed<Resp> {
-        if matches!(parsed, Parsed::Request(_) | Parsed::Alone(_)) {
+        if matches!(parsed, Parsed::Request(_) | Parsed::Alone(_)) && self.held.is_none() {
             self.is_unheard = self.unanswered.take();
         }
         if let Parsed::Request(request) = &mut parsed

@@ -84,13 +84,16 @@ impl Resp {
         is_by_digest: bool,
     ) -> Result<Operation, String> {
         let scripts = &self.service.common.scripts;
-        if is_by_digest {
+        if let Some(name) = script.caller.function.clone() {
+            self.fill_in_library(&mut script, &name)?;
+        } else if is_by_digest {
             script.source =
                 scripts.source(&script.digest).ok_or("NOSCRIPT No matching script. Please use EVAL.")?;
         } else {
             script.digest = scripts.load(&script.source)?;
         }
-        script.has_upstream = self.service.upstream.is_some();
+        script.caller.rights = self.user.as_ref().map(|(_, user)| user.rights());
+        script.caller.has_upstream = self.service.upstream.is_some();
         Ok(Operation { key: script.keys.first().cloned().unwrap_or_default(), act: Act::Script(script) })
     }
 

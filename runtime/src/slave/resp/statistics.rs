@@ -1,8 +1,10 @@
 //! Counters of Redis's commands, under the names of `INFO`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use dkc_core::ids::Namespace;
+use parking_lot::Mutex;
 
 use crate::slave::statistics::{Counters, add, counters};
 
@@ -20,6 +22,8 @@ counters!(
 #[derive(Default)]
 pub struct Statistics {
     pub commands: CommandCounters,
+    /// The uptime and the count when the rate was last taken, and that rate.
+    rate: Mutex<(Duration, u64, u64)>,
 }
 
 impl Counters for Statistics {
@@ -44,6 +48,16 @@ impl Statistics {
         add(&self.commands.total_commands_processed, 1);
     }
 
+    /// Since it was last asked for, over a second at least.
+    pub fn commands_per_s(&self, uptime: Duration) -> u64 {
+        let (mut rate, count) =
+            (self.rate.lock(), self.commands.total_commands_processed.load(Ordering::Relaxed));
+        if let ms @ 1000.. = uptime.saturating_sub(rate.0).as_millis() as u64 {
+            *rate = (uptime, count, (count - rate.1) * 1000 / ms);
+        }
+        rate.2
+    }
+
     pub fn count_read(&self, is_hit: bool) {
         let CommandCounters { keyspace_hits, keyspace_misses, .. } = &self.commands;
         add(if is_hit { keyspace_hits } else { keyspace_misses }, 1);
@@ -52,8 +66,7 @@ impl Statistics {
     /// Says once what helps.
     pub fn count_cross_slot(&self, namespace: &Namespace) {
         if self.commands.errors_cross_slot.fetch_add(1, Ordering::Relaxed) == 0 {
-            let helps =
-                format!("a pair of a namespace such as {{{namespace}}}, whose keys all lie in one slot");
+            let helps = "register pair --one-slot: a namespace whose keys all lie in one slot";
             tracing::warn!(%namespace, helps, "a client's command or transaction has keys in different slots: refused");
         }
     }

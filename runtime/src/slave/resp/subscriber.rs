@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dkc_core::kv::Value;
-use dkc_core::kv::channels::{Topic, TopicKind};
+use dkc_core::kv::channels::{Message, Topic, TopicKind};
 use dkc_core::resp::{Request, Subscription, Version, write_error, write_push};
 use tokio::sync::oneshot;
 
@@ -19,7 +19,7 @@ use crate::slave::protocol::Flow;
 pub(super) struct Subscriber {
     hub: Changes,
     inbox: Arc<Inbox>,
-    topics: BTreeSet<Topic>,
+    pub topics: BTreeSet<Topic>,
     /// Those among them that Redis counts apart.
     shards: usize,
 }
@@ -58,6 +58,13 @@ impl Drop for Subscriber {
 
 fn text(text: &'static str) -> Value {
     Value::Text(text.into())
+}
+
+async fn filled(inbox: &Option<Arc<Inbox>>) {
+    match inbox {
+        Some(inbox) => inbox.filled().await,
+        None => std::future::pending().await,
+    }
 }
 
 impl Resp {
@@ -104,6 +111,10 @@ impl Resp {
         let mut confirmations = Vec::new();
         topics.retain(|topic| {
             let is_change = subscriber.note(topic, is_ending);
+            if is_change {
+                let count = &mut self.client.shown.lock().topics[kind as usize];
+                *count = if is_ending { *count - 1 } else { *count + 1 };
+            }
             confirmations.push([text(verb), Value::Text(topic.name.clone()), subscriber.count(kind)]);
             is_change
         });
@@ -129,22 +140,55 @@ impl Resp {
         self.subscriber = Some(subscriber).filter(|subscriber| !subscriber.topics.is_empty());
     }
 
-    pub(super) async fn next_messages(&self, output: &mut Output) -> Flow {
-        let Some(subscriber) = &self.subscriber else { return Flow::GoOn };
-        let Some(letters) = subscriber.inbox.next().await else { return Flow::Stop };
-        self.write_letters(letters, output);
+    pub(super) async fn next_messages(&mut self, output: &mut Output) -> Flow {
+        let inboxes = [
+            self.subscriber.as_ref().map(|subscriber| subscriber.inbox.clone()),
+            self.client.inbox.get().cloned(),
+        ];
+        tokio::select! {
+            () = filled(&inboxes[0]) => {}
+            () = filled(&inboxes[1]) => {}
+            () = self.client.has_inbox.notified() => return Flow::GoOn,
+        }
+        if !self.renew_user().await {
+            return Flow::Stop;
+        }
+        for inbox in inboxes.into_iter().flatten() {
+            let Some(letters) = inbox.take() else { return Flow::Stop };
+            self.write_letters(letters, output);
+        }
         Flow::GoOn
     }
 
-    fn write_letters(&self, letters: Vec<Letter>, output: &mut Output) {
-        for Letter { pattern, message, .. } in letters {
-            let (channel, payload) =
-                (Value::Text(message.channel.clone()), Value::Text(message.payload.clone()));
-            let all: &[Value] = match pattern {
-                Some(pattern) => &[text("pmessage"), Value::Text(pattern), channel, payload],
-                None => &[text(if message.is_sharded { "smessage" } else { "message" }), channel, payload],
-            };
-            write_push(output.buffer(), all, self.version);
+    fn write_invalidation(&self, key: Option<Bytes>, output: &mut Output) {
+        let keys = key.map_or(Value::Nil, |key| Value::texts([key]));
+        match self.version {
+            Version::Three => write_push(output.buffer(), &[text("invalidate"), keys], self.version),
+            Version::Two if self.subscriber.is_some() => write_push(
+                output.buffer(),
+                &[text("message"), text("__redis__:invalidate"), keys],
+                self.version,
+            ),
+            Version::Two => {}
         }
+    }
+
+    fn write_letters(&self, letters: Vec<Letter>, output: &mut Output) {
+        for letter in letters {
+            match letter {
+                Letter::Message { pattern, message, .. } => self.write_message(pattern, &message, output),
+                Letter::Command(line) => self.write(&Value::Word(line), output),
+                Letter::Invalid(key) => self.write_invalidation(key, output),
+            }
+        }
+    }
+
+    fn write_message(&self, pattern: Option<Bytes>, message: &Message, output: &mut Output) {
+        let (channel, payload) = (Value::Text(message.channel.clone()), Value::Text(message.payload.clone()));
+        let all: &[Value] = match pattern {
+            Some(pattern) => &[text("pmessage"), Value::Text(pattern), channel, payload],
+            None => &[text(if message.is_sharded { "smessage" } else { "message" }), channel, payload],
+        };
+        write_push(output.buffer(), all, self.version);
     }
 }

@@ -1,6 +1,9 @@
 //! `MULTI`, `EXEC`, `DISCARD` and `WATCH`: commands are queued here and go to their tablet as one log entry. All keys of a
 //! transaction, watched ones too, lie in one slot.
 //!
+//! Commands of the server are carried out before that entry or after it, as they stand. In a namespace with a
+//! tag, those on all keys are a part of it.
+//!
 //! *Invariant:* nothing of a transaction is applied before `EXEC`, and then all of it or nothing.
 
 use std::collections::HashSet;
@@ -9,11 +12,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dkc_core::kv::channels::Message;
 use dkc_core::kv::operation::{Act, OPERATIONS_MAX};
-use dkc_core::kv::{Command, Key, Operation, Operations, Value, Write};
+use dkc_core::kv::{Command, Fault, Key, Operation, Operations, Value, Write};
 use dkc_core::resp;
+use dkc_core::tablet::ANSWER_MAX_BYTES;
 
+use super::answer::{partly_done, words_of};
 use super::{Alone, Resp, as_command, known};
-use crate::clock;
+
 use crate::slave::memory::Share;
 use crate::slave::output::Output;
 use crate::slave::protocol::Parsed;
@@ -25,6 +30,8 @@ const QUEUE_MAX_BYTES: usize = 1024 * 1024;
 pub(super) struct Transaction {
     is_open: bool,
     is_spoiled: bool,
+    /// A command is queued that has to follow the entry: no operation can come behind it.
+    is_sealed: bool,
     queue: Vec<Queued>,
     queued_bytes: usize,
     /// The digests of those whose source is in the queue.
@@ -43,13 +50,21 @@ enum Queued {
     },
     /// Published once the rest is done: without a tag, a namespace's channels have a slot of their own.
     Message(Message),
-    /// Answered by the slave, whatever the data is.
-    Time,
+    Server(resp::Request),
 }
 
 impl Transaction {
     pub fn is_open(&self) -> bool {
         self.is_open
+    }
+
+    /// `None` outside of one.
+    pub fn length(&self) -> Option<usize> {
+        self.is_open.then_some(self.queue.len())
+    }
+
+    pub fn operations(&self) -> impl Iterator<Item = &Operation> {
+        self.queue.iter().filter_map(Queued::operation)
     }
 
     pub fn open(&mut self) {
@@ -66,7 +81,11 @@ impl Transaction {
 }
 
 impl Resp {
-    pub(super) fn within_transaction(&mut self, request: resp::Request) -> Parsed<Resp> {
+    pub(super) fn within_transaction(&mut self, request: resp::Request, bytes: usize) -> Parsed<Resp> {
+        let is_in_one_slot =
+            self.namespace.tag().is_some() && self.service.upstream.is_none() && !self.transaction.is_sealed;
+        let request =
+            request.on_namespace().filter(|_| is_in_one_slot).map_or(request, resp::Request::Operation);
         let queued = match request {
             resp::Request::Multi => return self.refused_but_not_spoiled("ERR MULTI calls can not be nested"),
             resp::Request::Watch { .. } => {
@@ -88,7 +107,7 @@ impl Resp {
             resp::Request::Script { script, is_by_digest } => self
                 .script_operation(script, is_by_digest)
                 .map_or_else(|why| Queued::Known(Value::error(why)), Queued::Operation),
-            resp::Request::Connection(command) if command.name == "time" => Queued::Time,
+
             // At once, for the calls that are queued behind it.
             resp::Request::Connection(command) if command.name == "script|load" => {
                 Queued::Known(self.service.common.scripts.answer(&command).unwrap_or_else(Value::error))
@@ -97,7 +116,20 @@ impl Resp {
             resp::Request::Blocking(blocking) => Queued::Operation(blocking.operation),
             resp::Request::Known(value) => Queued::Known(value),
             resp::Request::Unwatch => Queued::Known(Value::OKAY),
-            _ => return self.refused("ERR this command is not supported inside a transaction"),
+            resp::Request::Subscription(_)
+            | resp::Request::Replies(_)
+            | resp::Request::Connection(resp::ConnectionCommand {
+                name: "monitor" | "hello" | "auth", ..
+            }) => return self.refused("ERR this command is not supported inside a transaction"),
+            other => {
+                let transaction = &mut self.transaction;
+                let is_on_keys =
+                    !matches!(&other, resp::Request::Connection(command) if command.name != "select");
+                transaction.is_sealed |= is_on_keys
+                    && (!transaction.watched.is_empty() || transaction.operations().next().is_some());
+                transaction.queued_bytes += bytes;
+                Queued::Server(other)
+            }
         };
         self.queue(queued)
     }
@@ -120,6 +152,9 @@ impl Resp {
             _ => {}
         }
         if let Some(operation) = queued.operation() {
+            if self.transaction.is_sealed {
+                return self.refused("ERR in a transaction SELECT, and commands on all keys of several slots, stand before or after all commands on keys");
+            }
             let before = self.transaction.queue.iter().find_map(Queued::operation).map(|first| &first.key);
             let watched = self.transaction.watched.first().map(|(key, _)| key);
             if !self.is_in_one_slot(watched.into_iter().chain(before).chain(operation.keys())) {
@@ -133,42 +168,63 @@ impl Resp {
     }
 
     pub(super) async fn exec(&mut self, share: &Arc<Share>, output: &mut Output) {
-        let transaction = std::mem::take(&mut self.transaction);
+        let mut transaction = std::mem::take(&mut self.transaction);
         if transaction.is_spoiled {
             let why = "EXECABORT Transaction discarded because of previous errors.";
             return resp::write_error(output.buffer(), why);
         }
-        let operations: Vec<Operation> =
-            transaction.queue.iter().filter_map(Queued::operation).cloned().collect();
+        let operations: Vec<Operation> = transaction.operations().cloned().collect();
+        let before = transaction
+            .queue
+            .iter()
+            .take_while(|queued| transaction.watched.is_empty() && queued.operation().is_none());
+        let leading = before
+            .zip(1..)
+            .filter(|(queued, _)| matches!(queued, Queued::Server(_)))
+            .last()
+            .map_or(0, |(_, count)| count);
+        let rest = transaction.queue.split_off(leading);
+        let has_flushed =
+            transaction.queue.iter().any(|queued| matches!(queued, Queued::Server(resp::Request::Flush)));
+        let mut answers = self.answers(transaction.queue, Vec::new(), share).await;
         // A transaction without commands still checks the watched keys.
         let key = operations.first().map(|operation| &operation.key);
         let key = key.or_else(|| transaction.watched.first().map(|(key, _)| key)).cloned();
-        let Some(key) = key else {
-            return self.write(&self.answers(transaction.queue, Vec::new(), share).await, output);
-        };
-        let all = Operations {
-            key: Key { namespace: self.namespace.clone(), bytes: key },
-            watched: Some(transaction.watched),
-            all: operations,
-        };
-        let outcome = self.carry_out_bounded(command_of(all), share).await;
-        match super::answer::value_of(outcome) {
-            Ok(Value::Array(values)) => {
-                self.write(&self.answers(transaction.queue, values, share).await, output)
+        let mut values = Vec::new();
+        if let Some(bytes) = key {
+            let all = Operations {
+                key: Key { namespace: self.namespace.clone(), bytes },
+                watched: Some(transaction.watched),
+                all: operations,
+            };
+            match super::answer::value_of(self.carry_out_bounded(command_of(all), share).await) {
+                Ok(Value::Array(all)) => values = all,
+                Ok(other) => return self.write(&other, output),
+                Err(error) if has_flushed => return self.fail(&partly_done(error), output),
+                Err(error) => return self.fail(&error, output),
             }
-            Ok(other) => self.write(&other, output),
-            Err(error) => self.fail(&error, output),
         }
+        answers.extend(self.answers(rest, values, share).await);
+        self.write(&Value::Array(answers), output);
     }
 
     /// Known and received replies, in command order.
-    async fn answers(&self, queue: Vec<Queued>, values: Vec<Value>, share: &Arc<Share>) -> Value {
+    async fn answers(&mut self, queue: Vec<Queued>, values: Vec<Value>, share: &Arc<Share>) -> Vec<Value> {
         let (mut values, mut answers) = (values.into_iter(), Vec::with_capacity(queue.len()));
         let mut received = || values.next().unwrap_or(Value::Nil);
+        let mut answers_bytes = 0;
         for queued in queue {
             answers.push(match queued {
                 Queued::Known(value) => value,
-                Queued::Time => resp::time(clock::now_ms()),
+                Queued::Server(_) if answers_bytes > ANSWER_MAX_BYTES => Value::Fault(Fault::AnswerTooLarge),
+                Queued::Server(request) => {
+                    let answer = self
+                        .serve(request, share)
+                        .await
+                        .unwrap_or_else(|error| Value::error(words_of(&error)));
+                    answers_bytes += answer.size_bytes();
+                    answer
+                }
                 Queued::Message(message) => self.publish_afterwards(message, share).await,
                 Queued::Matching { pattern, in_pairs, .. } => resp::matching(received(), &pattern, in_pairs),
                 Queued::Operation(Operation { act: Act::Script(_), .. }) => {
@@ -177,7 +233,7 @@ impl Resp {
                 Queued::Operation(_) => received(),
             });
         }
-        Value::Array(answers)
+        answers
     }
 }
 

@@ -2,6 +2,7 @@
 //! types travel as `DUMP` makes them.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use dkc_core::ids::{HostAddress, NodeAddress};
 use dkc_core::kv::operation::Content;
 use dkc_core::kv::rdb;
 
@@ -11,6 +12,8 @@ pub(crate) struct RedisDialect;
 
 /// Answers of a question: to SELECT, MULTI, PTTL, GET or DUMP, and EXEC.
 const ASKED_ANSWERS: usize = 5;
+/// Arrays inside of arrays; `CLUSTER SLOTS` has four.
+const DEPTH_MAX: u8 = 8;
 /// To SELECT and one command.
 const TOLD_ANSWERS: usize = 2;
 /// To SELECT, from a Redis with fewer databases, or with one because it is a Redis Cluster.
@@ -39,7 +42,7 @@ fn select(database: u32, out: &mut BytesMut) {
 }
 
 /// One answer from `at` on, and where it ends.
-fn answer(input: &BytesMut, at: usize) -> Result<Option<(Answer, usize)>, String> {
+fn answer(input: &BytesMut, at: usize, depth: u8) -> Result<Option<(Answer, usize)>, String> {
     let Some((head, after)) = line(input, at) else { return Ok(None) };
     let unexpected = || format!("it answered \"{}\"", spoken(head));
     let number = || std::str::from_utf8(&head[1..]).ok().and_then(|number| number.parse::<i64>().ok());
@@ -51,18 +54,23 @@ fn answer(input: &BytesMut, at: usize) -> Result<Option<(Answer, usize)>, String
             Ok(length) => block(input, after, length).map(|(text, end)| (Answer::Text(Some(text)), end)),
             Err(_) => Some((Answer::Text(None), after)),
         },
-        Some(b'*') => {
-            let count = number().ok_or_else(unexpected)?.clamp(0, ASKED_ANSWERS as i64);
-            answers(input, after, count as usize)?.map(|(all, end)| (Answer::All(all), end))
+        Some(b'*') if depth < DEPTH_MAX => {
+            let count = number().ok_or_else(unexpected)?.max(0);
+            answers(input, after, count as usize, depth + 1)?.map(|(all, end)| (Answer::All(all), end))
         }
         _ => return Err(unexpected()),
     })
 }
 
-fn answers(input: &BytesMut, mut at: usize, count: usize) -> Result<Option<(Vec<Answer>, usize)>, String> {
+fn answers(
+    input: &BytesMut,
+    mut at: usize,
+    count: usize,
+    depth: u8,
+) -> Result<Option<(Vec<Answer>, usize)>, String> {
     let mut all = Vec::new();
     while all.len() < count {
-        let Some((one, end)) = answer(input, at)? else { return Ok(None) };
+        let Some((one, end)) = answer(input, at, depth)? else { return Ok(None) };
         all.push(one);
         at = end;
     }
@@ -90,7 +98,53 @@ fn ask(key: &UpstreamKey, how: &[u8], out: &mut BytesMut) {
     put(&[b"EXEC"], out);
 }
 
+/// A node that does not know its own host means the one that was asked.
+fn address(node: &[Answer], asked: &HostAddress) -> Option<NodeAddress> {
+    let host = match node.first()? {
+        Answer::Text(Some(host)) if !host.is_empty() => spoken(host).parse().ok()?,
+        _ => asked.clone(),
+    };
+    let port = match node.get(1)? {
+        Answer::Integer(port) => (*port).try_into().ok()?,
+        Answer::Text(Some(port)) => spoken(port).parse().ok()?,
+        _ => return None,
+    };
+    Some(NodeAddress { host, port })
+}
+
 impl Dialect for RedisDialect {
+    fn locate(&self, master: Option<&str>) -> BytesMut {
+        match master {
+            Some(name) => {
+                dkc_core::resp::command(&[b"SENTINEL", b"get-master-addr-by-name", name.as_bytes()])
+            }
+            None => dkc_core::resp::command(&[b"CLUSTER", b"SLOTS"]),
+        }
+    }
+
+    fn located(
+        &self,
+        input: &mut BytesMut,
+        host: &HostAddress,
+    ) -> Result<Option<Vec<(u16, NodeAddress)>>, String> {
+        let read = answers(input, 0, 1, 0)?;
+        let Some(all) = taken(input, read) else { return Ok(None) };
+        check(&all)?;
+        let range = |range: &Answer| {
+            let Answer::All(range) = range else { return None };
+            let [_, Answer::Integer(last), Answer::All(master), ..] = &range[..] else { return None };
+            Some(((*last).try_into().ok()?, address(master, host)?))
+        };
+        let masters = match &all[0] {
+            Answer::All(ranges) if matches!(ranges.first(), Some(Answer::All(_))) => {
+                ranges.iter().map(range).collect()
+            }
+            Answer::All(master) => address(master, host).map(|master| vec![(u16::MAX, master)]),
+            _ => None,
+        };
+        masters.map(Some).ok_or("it names no master".into())
+    }
+
     fn ask(&self, key: &UpstreamKey, out: &mut BytesMut) {
         ask(key, b"GET", out);
     }
@@ -100,7 +154,7 @@ impl Dialect for RedisDialect {
     }
 
     fn asked(&self, input: &mut BytesMut) -> Result<Option<Asked>, String> {
-        let read = answers(input, 0, ASKED_ANSWERS)?;
+        let read = answers(input, 0, ASKED_ANSWERS, 0)?;
         let Some(mut all) = taken(input, read) else { return Ok(None) };
         // What was asked then is what another database holds.
         if is_no_database(&all[0]) {
@@ -129,7 +183,7 @@ impl Dialect for RedisDialect {
     }
 
     fn chosen(&self, input: &mut BytesMut) -> Result<Option<bool>, String> {
-        let read = answers(input, 0, TOLD_ANSWERS)?;
+        let read = answers(input, 0, TOLD_ANSWERS, 0)?;
         let Some(all) = taken(input, read) else { return Ok(None) };
         if is_no_database(&all[0]) { Ok(Some(false)) } else { check(&all).map(|()| Some(true)) }
     }
@@ -161,7 +215,7 @@ impl Dialect for RedisDialect {
     }
 
     fn told(&self, input: &mut BytesMut) -> Result<Option<Told>, String> {
-        let read = answers(input, 0, TOLD_ANSWERS)?;
+        let read = answers(input, 0, TOLD_ANSWERS, 0)?;
         Ok(taken(input, read).map(|all| check(&all)))
     }
 }

@@ -3,7 +3,6 @@
 
 use std::sync::atomic::Ordering;
 
-use bytes::BytesMut;
 use dkc_core::kv::operation::Content;
 
 use super::{Asked, Held, Upstream, UpstreamKey, Wanted};
@@ -15,9 +14,16 @@ impl Upstream {
     pub(super) async fn ask(&self, wanted: &[Wanted]) -> Vec<Result<Option<Held>, String>> {
         add(&self.counters.upstream_asked, wanted.len() as u64);
         let keys: Vec<UpstreamKey> = wanted.iter().map(|wanted| self.key_of(&wanted.key)).collect();
-        let mut sent = BytesMut::new();
-        keys.iter().for_each(|key| self.dialect.ask(key, &mut sent));
-        let answers = self.link.exchange(&sent, keys.len(), |input| self.dialect.asked(input)).await;
+        let answers = self
+            .nodes
+            .exchange(&keys, |at, sent| self.dialect.ask(&keys[at], sent), |input| self.dialect.asked(input))
+            .await;
+        // With a database that is not there every key would seem to be missing, and be settled so.
+        let first = self.nodes.first_database();
+        let answers = match answers.is_ok() && self.has_database(first).await != Ok(true) {
+            true => Err(format!("it has no database {first}")),
+            false => answers,
+        };
         let answers = match answers {
             Ok(answers) => answers,
             Err(why) => {
@@ -51,9 +57,15 @@ impl Upstream {
         if places.is_empty() {
             return answers;
         }
-        let mut sent = BytesMut::new();
-        places.iter().for_each(|at| self.dialect.ask_collection(&keys[*at], &mut sent));
-        let dumps = self.link.exchange(&sent, places.len(), |input| self.dialect.asked(input)).await;
+        let keys: Vec<UpstreamKey> = places.iter().map(|at| keys[*at].clone()).collect();
+        let dumps = self
+            .nodes
+            .exchange(
+                &keys,
+                |at, sent| self.dialect.ask_collection(&keys[at], sent),
+                |input| self.dialect.asked(input),
+            )
+            .await;
         let dumps = match dumps {
             Ok(dumps) => dumps.into_iter().map(|dump| self.unpacked(dump)).collect(),
             Err(why) => places.iter().map(|_| Err(self.not_asked(&why))).collect::<Vec<_>>(),

@@ -1,6 +1,7 @@
 //! What an upstream is asked and told, in the words of its protocol.
 
 use bytes::{Buf, Bytes, BytesMut};
+use dkc_core::ids::{HostAddress, NodeAddress};
 use dkc_core::kv::operation::Content;
 
 /// The words of one protocol. Questions and what is told are pipelined: each has one answer, in their order.
@@ -25,6 +26,20 @@ pub(crate) trait Dialect: Send + Sync {
     /// Takes the answer to `choose` out of the input; `None`: it is not complete yet.
     fn chosen(&self, _input: &mut BytesMut) -> Result<Option<bool>, String> {
         Ok(Some(false))
+    }
+
+    /// Asks a Sentinel for the master of this name, or a cluster for all of its.
+    fn locate(&self, _master: Option<&str>) -> BytesMut {
+        BytesMut::new()
+    }
+
+    /// Takes the answer of this host out of the input: masters, each with the last slot of a range.
+    fn located(
+        &self,
+        _input: &mut BytesMut,
+        _host: &HostAddress,
+    ) -> Result<Option<Vec<(u16, NodeAddress)>>, String> {
+        Err("it is a single server".into())
     }
 
     /// Makes a key hold this, or nothing.

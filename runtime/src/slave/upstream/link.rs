@@ -4,14 +4,14 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
+use dkc_core::config::UpstreamAccess;
 use dkc_core::ids::NodeAddress;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use crate::names;
+use super::access::{Stream, open};
 
 /// What an application waits for the upstream at most.
 pub(super) const ANSWER_MAX: Duration = Duration::from_millis(250);
@@ -24,9 +24,10 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 const READ_BYTES: usize = 16 * 1024;
 
 pub(super) struct Link {
-    address: NodeAddress,
+    pub address: NodeAddress,
+    pub access: UpstreamAccess,
     turns: Semaphore,
-    idle: Mutex<Vec<TcpStream>>,
+    idle: Mutex<Vec<Box<dyn Stream>>>,
     breaker: Mutex<Breaker>,
 }
 
@@ -63,8 +64,9 @@ impl Breaker {
 }
 
 impl Link {
-    pub fn new(address: NodeAddress) -> Link {
+    pub fn new(address: NodeAddress, access: UpstreamAccess) -> Link {
         Link {
+            access,
             address,
             turns: Semaphore::new(EXCHANGES_MAX),
             idle: Mutex::default(),
@@ -93,7 +95,13 @@ impl Link {
         // That others ask as well says nothing about the upstream.
         let turn = tokio::time::timeout(ANSWER_MAX, self.turns.acquire()).await;
         let _turn = turn.map_err(|_| format!("{EXCHANGES_MAX} other questions are on their way"))?;
-        let done = tokio::time::timeout(ANSWER_MAX, self.try_exchange(sent, count, read)).await;
+        // A handshake and a login are further round trips.
+        let rounds = if self.idle.lock().is_empty() {
+            1 + self.access.ca_file.iter().chain(&self.access.password_file).count() as u32
+        } else {
+            1
+        };
+        let done = tokio::time::timeout(rounds * ANSWER_MAX, self.try_exchange(sent, count, read)).await;
         let done = done.unwrap_or_else(|_| Err(format!("no answer within {} ms", ANSWER_MAX.as_millis())));
         let mut breaker = self.breaker.lock();
         match done {
@@ -125,9 +133,7 @@ impl Link {
             return Ok(answers);
         }
         // An idle connection may have been closed meanwhile. What was sent may be sent again: it says what is, not what changes.
-        let stream = names::connect(self.address.host.as_str(), self.address.port).await;
-        let mut stream = stream.map_err(|error| format!("cannot connect: {error}"))?;
-        stream.set_nodelay(true).map_err(|error| error.to_string())?;
+        let mut stream = open(&self.address, &self.access).await?;
         let answers = exchange_on(&mut stream, sent, count, &read).await?;
         self.idle.lock().push(stream);
         Ok(answers)
@@ -135,13 +141,13 @@ impl Link {
 }
 
 async fn exchange_on<T>(
-    stream: &mut TcpStream,
+    stream: &mut Box<dyn Stream>,
     sent: &[u8],
     count: usize,
     read: &impl Fn(&mut BytesMut) -> Result<Option<T>, String>,
 ) -> Result<Vec<T>, String> {
     let (mut input, mut answers) = (BytesMut::new(), Vec::with_capacity(count));
-    let (mut from, mut to) = stream.split();
+    let (mut from, mut to) = tokio::io::split(stream);
     let reading = async {
         while answers.len() < count {
             if let Some(answer) = read(&mut input)? {
@@ -156,7 +162,7 @@ async fn exchange_on<T>(
         Ok(())
     };
     // Answers are read meanwhile: it may not take a long question before somebody does.
-    let writing = async { to.write_all(sent).await.map_err(|error| error.to_string()) };
+    let writing = async { to.write_all(sent).await.and(to.flush().await).map_err(|error| error.to_string()) };
     tokio::try_join!(writing, reading)?;
     match input.is_empty() {
         true => Ok(answers),

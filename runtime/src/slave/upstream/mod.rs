@@ -15,9 +15,11 @@
 //! Rejected: to delete at the upstream instead of marking, which takes away the way back; and an `add` alone,
 //! which brings back what was deleted meanwhile.
 
+mod access;
 mod asking;
 mod dialect;
 mod link;
+mod nodes;
 mod storing;
 
 use std::collections::{HashMap, HashSet};
@@ -42,7 +44,7 @@ use super::uses::{Use, all_uses_of, may_miss, uses_of};
 use crate::clock;
 use crate::router::{Call, Outcome, RouteError, Router};
 pub(super) use dialect::{Asked, Dialect, Held, Told, UpstreamKey, block, line, spoken, taken};
-use link::Link;
+use nodes::Nodes;
 
 /// The companion that settles a key.
 const MARK: &str = "moved";
@@ -81,7 +83,7 @@ pub(crate) struct Upstream {
     listen: String,
     namespace: Namespace,
     dialect: &'static dyn Dialect,
-    link: Link,
+    nodes: Nodes,
     router: Router,
     settled: Mutex<HashMap<Key, Instant>>,
     /// Databases that it has or lacks, beside the first one.
@@ -118,7 +120,11 @@ impl Upstream {
         router: Router,
     ) -> Upstream {
         Upstream {
-            link: Link::new(configured.address.clone()),
+            nodes: Nodes::new(
+                configured.address.clone(),
+                *pair.upstream_access.clone().unwrap_or_default(),
+                dialect,
+            ),
             configured,
             listen: pair.listen.clone(),
             namespace: pair.namespace.clone(),
@@ -148,7 +154,7 @@ impl Upstream {
             written: count(&counters.upstream_written),
             unwritten: count(&counters.upstream_unwritten),
             nothing_found_s: self.started.elapsed().saturating_sub(last).as_secs(),
-            error: self.link.trouble().or_else(|| self.refusal.lock().clone()),
+            error: self.nodes.trouble().or_else(|| self.refusal.lock().clone()),
         }
     }
 
@@ -246,7 +252,7 @@ impl Upstream {
         }
         let mut sent = BytesMut::new();
         self.dialect.flush(database, &mut sent);
-        let told = self.link.exchange(&sent, 1, |input| self.dialect.told(input)).await?;
+        let told = self.nodes.exchange_with_all(&sent, |input| self.dialect.told(input)).await?;
         told.into_iter().collect()
     }
 
@@ -361,11 +367,12 @@ impl Upstream {
         }
         for _ in 0..TELLS_MAX {
             let Some(held) = self.held(&keys).await else { return false };
-            let (mut sent, now_ms) = (BytesMut::new(), clock::now_ms());
-            for (key, (_, held)) in keys.iter().zip(&held) {
-                self.dialect.tell(&self.key_of(key), held.as_ref(), now_ms, &mut sent);
-            }
-            let told = self.link.exchange(&sent, keys.len(), |input| self.dialect.told(input)).await;
+            let (theirs, now_ms) =
+                (keys.iter().map(|key| self.key_of(key)).collect::<Vec<_>>(), clock::now_ms());
+            let put = |at: usize, sent: &mut BytesMut| {
+                self.dialect.tell(&theirs[at], held[at].1.as_ref(), now_ms, sent)
+            };
+            let told = self.nodes.exchange(&theirs, put, |input| self.dialect.told(input)).await;
             let Ok(told) = told else { return false };
             let refusal = told.into_iter().find_map(Result::err);
             let is_refused = refusal.is_some();
@@ -393,7 +400,8 @@ impl Upstream {
         }
         let mut sent = BytesMut::new();
         self.dialect.choose(database, &mut sent);
-        let has = self.link.exchange(&sent, 1, |input| self.dialect.chosen(input)).await? == [true];
+        let has =
+            self.nodes.exchange_with_all(&sent, |input| self.dialect.chosen(input)).await?.contains(&true);
         self.databases.lock().insert(database, has);
         Ok(has)
     }
@@ -431,7 +439,7 @@ impl Upstream {
                 let expires_at_ms = u64::try_from(*until_ms).ok();
                 Some((*version as u64, Some(Held { content, flags: 0, expires_at_ms })))
             }
-            // A stream has no dump: the upstream does without the key.
+            // A hash whose fields expire has no dump: the upstream does without the key.
             [Value::Integer(version), _, Value::Error(_)] => Some((*version as u64, None)),
             // Deleted meanwhile.
             [_, _, Value::Nil] => Some((0, None)),
@@ -446,7 +454,8 @@ impl Upstream {
     /// Database N of a pair is the namespace `NAMESPACE-N`.
     fn database_of(&self, namespace: &Namespace) -> u32 {
         let behind = namespace.as_str().strip_prefix(self.namespace.as_str());
-        behind.and_then(|behind| behind.strip_prefix('-')?.parse().ok()).unwrap_or(0)
+        self.nodes.first_database()
+            + behind.and_then(|behind| behind.strip_prefix('-')?.parse().ok()).unwrap_or(0)
     }
 }
 

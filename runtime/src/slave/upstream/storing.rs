@@ -73,6 +73,13 @@ impl Upstream {
                         let why = self.not_taken(&fault.to_string());
                         brought.failed.insert(wanted.key, RouteError::Refused(why));
                     }
+                    Some(Value::Error(why)) => {
+                        add(&self.counters.upstream_failed, 1);
+                        brought.failed.insert(
+                            wanted.key,
+                            RouteError::Refused(self.not_taken(&String::from_utf8_lossy(why))),
+                        );
+                    }
                     _ => {
                         add(&self.counters.upstream_stored, 1);
                         brought.has(wanted, to_mark);

@@ -3,6 +3,9 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::key::ExpireCondition;
+use crate::kv::Expiry;
+
 /// On hashes. A hash that becomes empty ceases to exist.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HashAct {
@@ -93,4 +96,20 @@ impl HashAct {
             Set { .. } | SetIfAbsent { .. } | Delete { .. } | Increment { .. } | IncrementFloat { .. }
         )
     }
+}
+
+/// On the times to live of fields; each field gets an answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FieldAct {
+    /// `HEXPIRE` and its like.
+    Expire(Expiry, Option<ExpireCondition>),
+    /// `HPERSIST`
+    Persist,
+    /// `HTTL`, `HEXPIRETIME` and their like.
+    Time {
+        /// Otherwise what is left.
+        is_absolute: bool,
+        /// Otherwise milliseconds.
+        in_seconds: bool,
+    },
 }

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::stream::StreamPart;
 use crate::kv::{Expiry, Score};
 
 /// When `EXPIRE` takes effect.
@@ -19,6 +20,20 @@ pub enum ExpireCondition {
     Sooner,
     /// `XX LT`: sooner than an expiry that exists.
     SoonerIfExpires,
+}
+
+impl ExpireCondition {
+    /// Whether one expiry may follow the other. `None` is later than any time.
+    pub fn allows(self, old_ms: Option<u64>, new_ms: Option<u64>) -> bool {
+        let is_sooner = new_ms.is_some_and(|new| old_ms.is_none_or(|old| new < old));
+        match self {
+            ExpireCondition::Never => old_ms.is_none(),
+            ExpireCondition::Expires => old_ms.is_some(),
+            ExpireCondition::Later => old_ms.is_some_and(|old| new_ms.is_none_or(|new| new > old)),
+            ExpireCondition::Sooner => is_sooner,
+            ExpireCondition::SoonerIfExpires => is_sooner && old_ms.is_some(),
+        }
+    }
 }
 
 /// On a key of any type.
@@ -90,6 +105,17 @@ pub enum KeyAct {
         /// `REPLACE`: overwrites the key.
         replaces: bool,
     },
+    /// `MEMORY USAGE`
+    Size,
+    /// `RESTORE` of what is no payload: `BUSYKEY` if the key exists, else these words.
+    BadRestore(String),
+    /// Removes a key that is still as its leader saw it, for the sake of a quota.
+    Evict {
+        /// Of the record.
+        version: u64,
+        /// A touch changes only this.
+        expires_at_ms: Option<u64>,
+    },
 }
 
 /// All that a key holds.
@@ -105,11 +131,22 @@ pub enum Content {
     Set(Vec<Bytes>),
     /// Members with their scores.
     SortedSet(Vec<(Score, Bytes)>),
+    /// In the order of an export.
+    Stream(Vec<StreamPart<Bytes>>),
 }
 
 impl KeyAct {
     pub(super) fn is_write(&self) -> bool {
         use KeyAct::*;
-        matches!(self, Delete { .. } | Expire { .. } | Persist | Rename { .. } | Copy { .. } | Restore { .. })
+        matches!(
+            self,
+            Delete { .. }
+                | Expire { .. }
+                | Persist
+                | Rename { .. }
+                | Copy { .. }
+                | Restore { .. }
+                | Evict { .. }
+        )
     }
 }

@@ -4,11 +4,14 @@
 //!
 //! Written with postcard: variants and fields are only ever added at the end of their lists.
 
+pub mod geo;
 mod hash;
 mod key;
 mod list;
+mod namespace;
 mod script;
 mod set;
+mod sort;
 mod sorted_set;
 pub mod stream;
 mod string;
@@ -18,16 +21,19 @@ use serde::{Deserialize, Serialize};
 
 use super::channels::Message;
 use super::reader::{BadBytes, Reader, pack};
-use super::{KEY_MAX_BYTES, Key, OverLimit};
+use super::{Feature, KEY_MAX_BYTES, Key, OverLimit};
 
-pub use hash::HashAct;
+pub use geo::GeoAct;
+pub use hash::{FieldAct, HashAct};
 pub use key::{Content, ExpireCondition, KeyAct};
 pub use list::{End, ListAct};
-pub use script::{Effects, Script};
+pub use namespace::NamespaceAct;
+pub use script::{Caller, Effects, Script};
 pub use set::SetAct;
+pub use sort::Sort;
 pub use sorted_set::{AddHow, Aggregate, LexBound, Merge, Part, ScoreBound, SortedSetAct, Which};
 pub use stream::StreamAct;
-pub use string::{BitField, BitFieldAct, BitOperator, Overflow, SetAnswer, StringAct};
+pub use string::{BitField, BitFieldAct, BitOperator, HyperLogLogAct, Overflow, SetAnswer, StringAct};
 
 /// Operations of one command or of one transaction.
 pub const OPERATIONS_MAX: usize = 65_536;
@@ -73,6 +79,16 @@ pub enum Act {
     Publish(Message),
     /// Run by the leader and never in a log, which has its `Effects`.
     Script(Box<Script>),
+    /// Sorted sets whose scores are places.
+    Geo(GeoAct),
+    /// Strings that count distinct elements.
+    HyperLogLog(HyperLogLogAct),
+    /// Lists, sets and sorted sets.
+    Sort(Box<Sort>),
+    /// The times to live of these fields of a hash.
+    Fields(Vec<Bytes>, FieldAct),
+    /// What the tablet has of the namespace; the key only says which tablet.
+    Namespace(NamespaceAct),
 }
 
 /// Where a key must be or must not be for a write to happen.
@@ -116,7 +132,38 @@ impl Act {
             Act::SortedSet(act) => act.is_write(),
             Act::Stream(act) => act.is_write(),
             Act::Publish(_) | Act::Script(_) => true,
+            Act::Geo(act) => matches!(act, GeoAct::Search(search) if search.into.is_some()),
+            Act::HyperLogLog(act) => !matches!(act, HyperLogLogAct::Count(_)),
+            Act::Sort(sort) => sort.into.is_some(),
+            Act::Fields(_, act) => matches!(act, FieldAct::Expire(..) | FieldAct::Persist),
+            Act::Namespace(act) => *act == NamespaceAct::Flush,
         }
+    }
+
+    /// What a program must know to read it.
+    pub fn feature(&self) -> Feature {
+        match self {
+            Act::Geo(_)
+            | Act::HyperLogLog(_)
+            | Act::Sort(_)
+            | Act::Fields(..)
+            | Act::Namespace(_)
+            | Act::Key(
+                KeyAct::Size
+                | KeyAct::BadRestore(_)
+                | KeyAct::Evict { .. }
+                | KeyAct::Restore { content: Content::Stream(_), .. },
+            ) => Feature::Settings,
+            Act::Stream(_) | Act::Script(_) | Act::Publish(_) => Feature::Scripts,
+            Act::String(_) | Act::Key(_) | Act::List(_) | Act::Hash(_) | Act::Set(_) | Act::SortedSet(_) => {
+                Feature::Basic
+            }
+        }
+    }
+
+    /// Whether it reads keys that it does not name.
+    pub fn has_patterns(&self) -> bool {
+        matches!(self, Act::Sort(sort) if sort.by.iter().chain(&sort.gets).any(|pattern| pattern.contains(&b'*')))
     }
 }
 
@@ -153,6 +200,11 @@ impl Operation {
             | Act::List(ListAct::Move { to, .. })
             | Act::Set(SetAct::Move { to, .. }) => (Some(to), &[], &[]),
             Act::SortedSet(SortedSetAct::RangeInto { source, .. }) => (Some(source), &[], &[]),
+            Act::HyperLogLog(HyperLogLogAct::Count(others) | HyperLogLogAct::Merge(others)) => {
+                (None, others, &[])
+            }
+            Act::Sort(sort) => (sort.into.as_ref(), &[], &[]),
+            Act::Geo(GeoAct::Search(search)) => (search.into.as_ref(), &[], &[]),
             Act::Script(script) => (None, script.keys.get(1..).unwrap_or_default(), &[]),
             _ => (None, &[], &[]),
         };
@@ -170,6 +222,11 @@ impl Operations {
     /// One write makes all of it a log entry.
     pub fn is_write(&self) -> bool {
         self.all.iter().any(|operation| operation.act.is_write())
+    }
+
+    /// The newest that one of them needs.
+    pub fn feature(&self) -> Feature {
+        self.all.iter().map(|operation| operation.act.feature()).max().unwrap_or_default()
     }
 
     /// Whether one of them is such an act.

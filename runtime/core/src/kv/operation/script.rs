@@ -20,11 +20,51 @@ pub struct Script {
     pub arguments: Vec<Bytes>,
     /// `EVAL_RO`
     pub is_read_only: bool,
+    /// What it may use.
+    pub caller: Caller,
+    /// Decides what commands draw by chance.
+    pub seed: u64,
+}
+
+/// The circumstances of a call.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "CallerOnWire", into = "CallerOnWire")]
+pub struct Caller {
     /// Only `keys` were fetched from the pair's upstream: any other key would seem to be missing, and is
     /// refused.
     pub has_upstream: bool,
-    /// Decides what commands draw by chance.
-    pub seed: u64,
+    /// The rules of its user (`acl::User`), unless that is `default`.
+    pub rights: Option<String>,
+    /// `FCALL`: the source is a library, and this function of it runs.
+    pub function: Option<String>,
+}
+
+/// Wire 5 has the first two.
+#[derive(Serialize, Deserialize)]
+enum CallerOnWire {
+    Plain,
+    WithUpstream,
+    Whole(bool, Option<String>, Option<String>),
+}
+
+impl From<Caller> for CallerOnWire {
+    fn from(caller: Caller) -> CallerOnWire {
+        match (caller.has_upstream, caller.rights, caller.function) {
+            (false, None, None) => CallerOnWire::Plain,
+            (true, None, None) => CallerOnWire::WithUpstream,
+            (has_upstream, rights, function) => CallerOnWire::Whole(has_upstream, rights, function),
+        }
+    }
+}
+
+impl From<CallerOnWire> for Caller {
+    fn from(caller: CallerOnWire) -> Caller {
+        match caller {
+            CallerOnWire::Plain => Caller::default(),
+            CallerOnWire::WithUpstream => Caller { has_upstream: true, ..Caller::default() },
+            CallerOnWire::Whole(has_upstream, rights, function) => Caller { has_upstream, rights, function },
+        }
+    }
 }
 
 impl Script {

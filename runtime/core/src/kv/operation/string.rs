@@ -218,3 +218,14 @@ impl StringAct {
         )
     }
 }
+
+/// On a string that holds a HyperLogLog.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HyperLogLogAct {
+    /// `PFADD`, with its elements.
+    Add(Vec<Bytes>),
+    /// `PFCOUNT`, with further keys.
+    Count(Vec<Bytes>),
+    /// `PFMERGE`, with its sources.
+    Merge(Vec<Bytes>),
+}

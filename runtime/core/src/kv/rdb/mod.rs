@@ -8,16 +8,19 @@
 //!
 //! *Invariant:* no bytes make reading panic, and what is made of them is at most `EXPANSION_MAX` times as large.
 
+pub mod file;
 mod packed;
 mod read;
+mod source;
+mod stream;
 mod write;
 
-pub use read::{decode, decode_any};
-pub use write::{encode, encode_any};
+pub use read::{decode, decode_any, decode_libraries};
+pub use write::{encode, encode_any, encode_libraries};
 
 /// Of Redis 7.0. Redis refuses a later one, and so do we.
 const VERSION: u16 = 10;
-/// The first one in which everything that we write is known.
+/// The first one in which everything that we write is known, but for streams.
 const VERSION_OLDEST: u16 = 8;
 const FOOTER_BYTES: usize = 2 + 8;
 
@@ -39,6 +42,13 @@ mod kind {
     pub const QUICKLIST_2: u8 = 18;
     /// Since 7.2.
     pub const SET_LISTPACK: u8 = 20;
+    pub const STREAM: u8 = 15;
+    pub const STREAM_2: u8 = 19;
+    pub const STREAM_3: u8 = 21;
+    /// Of Redis 8.6 and 8.8.
+    pub const STREAM_4: u8 = 26;
+    pub const STREAM_5: u8 = 27;
+    pub const LIBRARY: u8 = 245;
 }
 
 /// Why bytes are no payload.
@@ -55,12 +65,15 @@ pub enum BadDump {
 type Read<T> = Result<T, BadDump>;
 
 /// CRC-64 of Jones, as Redis computes it.
-fn crc64(bytes: &[u8]) -> u64 {
+fn crc64(before: u64, bytes: &[u8]) -> u64 {
     const POLYNOMIAL: u64 = 0x95ac_9329_ac4b_c9b5;
-    bytes.iter().fold(0, |crc, byte| {
-        let mixed = crc ^ u64::from(*byte);
-        (0..8).fold(mixed, |crc, _| if crc & 1 == 1 { crc >> 1 ^ POLYNOMIAL } else { crc >> 1 })
-    })
+    static OF_BYTE: std::sync::LazyLock<[u64; 256]> = std::sync::LazyLock::new(|| {
+        std::array::from_fn(|byte| {
+            (0..8).fold(byte as u64, |crc, _| if crc & 1 == 1 { crc >> 1 ^ POLYNOMIAL } else { crc >> 1 })
+        })
+    });
+    let of_byte = &*OF_BYTE;
+    bytes.iter().fold(before, |crc, byte| crc >> 8 ^ of_byte[usize::from(crc as u8 ^ byte)])
 }
 
 #[cfg(test)]
@@ -74,7 +87,7 @@ mod tests {
 
     #[test]
     fn the_checksum_is_that_of_redis() {
-        assert_eq!(crc64(b"123456789"), 0xe9c6_d914_c4b8_d9ca);
+        assert_eq!(crc64(0, b"123456789"), 0xe9c6_d914_c4b8_d9ca);
     }
 
     /// As Redis 7.2, Redis 8.8 and Valkey 9 write them; the last one has a field that expires, which is not known here.
@@ -134,7 +147,7 @@ mod tests {
         #[test]
         fn no_bytes_make_reading_panic(kind in 0..22_u8, body in prop::collection::vec(any::<u8>(), 0..200)) {
             let mut payload = [&[kind], &body[..], &VERSION.to_le_bytes()].concat();
-            payload.extend(crc64(&payload).to_le_bytes());
+            payload.extend(crc64(0, &payload).to_le_bytes());
             let _ = decode(&payload.into());
         }
     }

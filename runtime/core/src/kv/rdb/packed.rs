@@ -65,8 +65,32 @@ pub fn listpack(bytes: &Bytes) -> Read<Vec<Bytes>> {
             _ => return Err(BadDump::Content),
         };
         all.push(entry);
-        at += length + length_of_length(length);
+        at += length;
+        // Redis 7.0 takes a byte too many, a zero, for the greatest length of each width.
+        at += length_of_length(length) + usize::from(bytes.get(at) == Some(&0));
     }
+}
+
+/// The reverse. What is a number is written as one.
+pub fn to_listpack(all: &[Bytes]) -> Vec<u8> {
+    let mut body = Vec::new();
+    for text in all {
+        let before = body.len();
+        match crate::kv::number::parse_exact(text) {
+            Some(small @ 0..=127) => body.push(small as u8),
+            Some(number) => body.extend([0xf4].into_iter().chain(number.to_le_bytes())),
+            None => body.extend([&[0xf0][..], &(text.len() as u32).to_le_bytes(), text].concat()),
+        }
+        let length = body.len() - before;
+        let width = length_of_length(length + usize::from(length > 127));
+        body.extend(
+            (0..width)
+                .rev()
+                .map(|place| (length >> (7 * place)) as u8 & 127 | u8::from(place + 1 < width) << 7),
+        );
+    }
+    let count = u16::try_from(all.len()).unwrap_or(u16::MAX);
+    [&(body.len() as u32 + 7).to_le_bytes()[..], &count.to_le_bytes(), &body, &[0xff]].concat()
 }
 
 /// Seven bits a byte.

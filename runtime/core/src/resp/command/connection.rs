@@ -3,9 +3,9 @@
 use bytes::Bytes;
 
 use super::words::Words;
-use super::{Refused, Request, has_arity, named, subcommands, wrong_number};
+use super::{Refused, Request, has_arity, key_uses, named, on, subcommands, whole_name, wrong_number};
 use crate::kv::Value;
-use crate::kv::operation::{Act, Operation, SortedSetAct};
+use crate::kv::operation::{Act, KeyAct};
 
 /// A command whose answer only the slave knows.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,7 +51,8 @@ pub fn request(words: &mut Words<'_>) -> Result<Request, Refused> {
             let master = Value::Text(Bytes::from_static(b"master"));
             Request::Known(Value::Array(vec![master, Value::Integer(0), Value::Array(Vec::new())]))
         }
-        "client" | "config" | "slowlog" => return with_subcommand(words),
+        "swapdb" => return Err("ERR SWAPDB is not supported: databases lie on different servers".into()),
+        "acl" | "client" | "config" | "latency" | "memory" | "slowlog" => return with_subcommand(words),
         "command" if words.left() > 0 => return with_subcommand(words),
         name => Request::Connection(ConnectionCommand { name, words: words.rest() }),
     })
@@ -66,22 +67,34 @@ fn with_subcommand(words: &mut Words<'_>) -> Result<Request, Refused> {
     let name = subcommands::subcommand(words.name, words.all)?;
     words.next()?;
     Ok(match name {
-        "client|help" | "command|help" | "config|help" | "slowlog|help" => {
-            Request::Known(subcommands::help(words.name))
-        }
+        _ if name.ends_with("|help") => Request::Known(subcommands::help(words.name)),
         // No command is logged for being slow, and `CONFIG GET` says so.
-        "slowlog|get" => Request::Known(Value::Array(Vec::new())),
-        "slowlog|len" => Request::Known(Value::Integer(0)),
-        "slowlog|reset" => Request::Known(Value::OKAY),
+        "slowlog|get" | "latency|latest" | "latency|history" => Request::Known(Value::Array(Vec::new())),
+        "slowlog|len" | "latency|reset" => Request::Known(Value::Integer(0)),
+        "slowlog|reset" | "acl|save" => Request::Known(Value::OKAY),
         "client|reply" => Request::Replies(replies(words)?),
         "client|no-evict" | "client|no-touch" => {
-            // Nothing is evicted, and reads leave no trace.
+            // No client is evicted, and reads do not count for `OBJECT IDLETIME`.
             if !words.takes("on") && !words.takes("off") {
                 return Err(super::SYNTAX);
             }
             Request::Known(Value::OKAY)
         }
-        "command|getkeys" => Request::Known(Value::texts(keys(&words.rest())?)),
+        "latency|histogram" => Request::Known(Value::Map(Vec::new())),
+        "latency|doctor" => {
+            Request::Known(Value::Text("Latencies are told by `dkc top` and `dkc metrics`.\n".into()))
+        }
+        "memory|usage" => {
+            let key = words.next()?;
+            if words.takes("samples") {
+                words.integer()?;
+            }
+            words.end()?;
+            Request::Operation(on(key, Act::Key(KeyAct::Size)))
+        }
+        "command|getkeys" | "command|getkeysandflags" => {
+            Request::Known(keys(&words.rest(), name.ends_with("flags"))?)
+        }
         name => Request::Connection(ConnectionCommand { name, words: words.rest() }),
     })
 }
@@ -93,29 +106,24 @@ fn replies(words: &mut Words<'_>) -> Result<Replies, Refused> {
 }
 
 /// The keys of a whole command. It is understood for that, as if it were to be carried out.
-fn keys(words: &[Bytes]) -> Result<Vec<Bytes>, Refused> {
+fn keys(words: &[Bytes], with_flags: bool) -> Result<Value, Refused> {
     const NONE: Refused = Refused::Borrowed("ERR The command has no key arguments");
     let command = named(&words[0]).ok_or("ERR Invalid command specified")?;
     // Checked first: a `COMMAND GETKEYS` may hold thousands of itself.
-    if matches!(command.group, "connection" | "server" | "pubsub") {
+    if matches!(command.group, "connection" | "server" | "pubsub") && command.name != "memory" {
         return Err(NONE);
     }
     if !has_arity(command.arity, words) {
         return Err("ERR Invalid number of arguments specified for command".into());
     }
     let request = super::request(words, 0).map_err(|_| "ERR Invalid arguments specified for command")?;
-    match request {
-        Request::Operation(operation) | Request::Matching { operation, .. } => Ok(keys_of(&operation)),
-        Request::Blocking(blocking) => Ok(keys_of(&blocking.operation)),
-        Request::Watch { keys } => Ok(keys),
-        Request::Script { script, .. } => Ok(script.keys),
-        _ => Err(NONE),
+    let uses = key_uses(whole_name(words), &request);
+    if uses.is_empty() && !matches!(request, Request::Script { .. }) {
+        return Err(NONE);
     }
-}
-
-/// As often as the command names them.
-fn keys_of(operation: &Operation) -> Vec<Bytes> {
-    // The first source is the operation's key, too.
-    let is_twice = matches!(operation.act, Act::SortedSet(SortedSetAct::Merged { .. }));
-    operation.keys().skip(usize::from(is_twice)).cloned().collect()
+    let told = uses.into_iter().map(|(key, flags)| {
+        let (key, flags) = (Value::Text(key.clone()), flags.split(' ').map(|flag| Value::Word(flag.into())));
+        if with_flags { Value::Array(vec![key, Value::Set(flags.collect())]) } else { key }
+    });
+    Ok(Value::Array(told.collect()))
 }

@@ -4,8 +4,9 @@ use bytes::Bytes;
 
 use super::words::Words;
 use super::{Refused, Request, SYNTAX, keys, on, wrong_number};
+use crate::kv::Expiry;
 use crate::kv::decimal::parse_float;
-use crate::kv::operation::{Act, HashAct};
+use crate::kv::operation::{Act, ExpireCondition, FieldAct, HashAct};
 
 pub fn request(words: &mut Words<'_>) -> Result<Request, Refused> {
     let key = words.next()?;
@@ -15,7 +16,52 @@ pub fn request(words: &mut Words<'_>) -> Result<Request, Refused> {
         let act = Act::Hash(HashAct::Scan { after, count: options.count });
         return Ok(scanned(key, act, options.pattern, true));
     }
-    Ok(Request::Operation(on(key, Act::Hash(act(words)?))))
+    let act = match field_act(words)? {
+        Some(act) => Act::Fields(counted_fields(words)?, act),
+        None => Act::Hash(act(words)?),
+    };
+    Ok(Request::Operation(on(key, act)))
+}
+
+/// Redis keeps the time of a field in 46 bits.
+const FIELD_TIME_MAX_MS: u64 = (1 << 46) - 1;
+
+fn field_act(words: &mut Words<'_>) -> Result<Option<FieldAct>, Refused> {
+    use ExpireCondition::*;
+    let (name, in_seconds) = (words.name, !words.name.starts_with("hp"));
+    Ok(Some(match name {
+        "hpersist" => FieldAct::Persist,
+        "httl" | "hpttl" | "hexpiretime" | "hpexpiretime" => {
+            FieldAct::Time { is_absolute: name.ends_with("time"), in_seconds }
+        }
+        "hexpire" | "hpexpire" | "hexpireat" | "hpexpireat" => {
+            let time =
+                u64::try_from(words.integer()?).map_err(|_| "ERR invalid expire time, must be >= 0")?;
+            let ms = time.saturating_mul(if in_seconds { 1000 } else { 1 });
+            if ms > FIELD_TIME_MAX_MS {
+                return Err(words.bad_expiry());
+            }
+            let condition = [("nx", Never), ("xx", Expires), ("gt", Later), ("lt", Sooner)]
+                .into_iter()
+                .find(|(word, _)| words.takes(word));
+            FieldAct::Expire(
+                if name.ends_with("at") { Expiry::At(ms) } else { Expiry::After(ms) },
+                condition.map(|(_, condition)| condition),
+            )
+        }
+        _ => return Ok(None),
+    }))
+}
+
+fn counted_fields(words: &mut Words<'_>) -> Result<Vec<Bytes>, Refused> {
+    if !words.takes("fields") {
+        return Err("ERR Mandatory argument FIELDS is missing or not at the right position".into());
+    }
+    match words.positive() {
+        Ok(0) | Err(_) => Err("ERR Parameter `numFields` should be greater than 0".into()),
+        Ok(count) if count == words.left() as u64 => Ok(words.rest()),
+        Ok(_) => Err("ERR The `numfields` parameter must match the number of arguments".into()),
+    }
 }
 
 /// A scan of a collection, with or without a pattern.

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::words::Words;
 use super::{NOT_AN_INTEGER, Refused, Request, SCAN_COUNT_DEFAULT, SYNTAX, Scan, on};
 use crate::kv::number::parse_exact;
-use crate::kv::operation::{Act, ExpireCondition, KeyAct};
+use crate::kv::operation::{Act, ExpireCondition, KeyAct, Sort};
 use crate::kv::{Expiry, Value, rdb};
 
 pub fn request(words: &mut Words<'_>) -> Result<Request, Refused> {
@@ -14,6 +14,14 @@ pub fn request(words: &mut Words<'_>) -> Result<Request, Refused> {
         "keys" => return Ok(Request::Keys { pattern: words.next()? }),
         "randomkey" => return Ok(Request::RandomKey),
         "object" => return object(words),
+        "sort" | "sort_ro" => {
+            return Ok(Request::Operation(on(words.next()?, Act::Sort(Box::new(sort(words)?)))));
+        }
+        "move" => {
+            return Err(
+                "ERR MOVE is not supported: databases lie on different servers; use DUMP and RESTORE".into(),
+            );
+        }
         _ => {}
     }
     let key = words.next()?;
@@ -97,8 +105,29 @@ fn restore(words: &mut Words<'_>) -> Result<KeyAct, Refused> {
         (ms, true) => Expiry::At(ms),
         (ms, false) => Expiry::After(ms),
     };
-    let content = rdb::decode(&payload).map_err(|error| error.to_string())?;
-    Ok(KeyAct::Restore { content, expiry, replaces })
+    match rdb::decode(&payload) {
+        Ok(content) => Ok(KeyAct::Restore { content, expiry, replaces }),
+        Err(why) if replaces => Err(why.to_string().into()),
+        Err(why) => Ok(KeyAct::BadRestore(why.to_string())),
+    }
+}
+
+fn sort(words: &mut Words<'_>) -> Result<Sort, Refused> {
+    let mut sort = Sort::default();
+    while let Ok(option) = words.next() {
+        match &option.to_ascii_lowercase()[..] {
+            order @ (b"asc" | b"desc") => sort.is_descending = order == b"desc",
+            b"alpha" => sort.by_bytes = true,
+            b"by" => sort.by = Some(words.next()?),
+            b"get" => sort.gets.push(words.next()?),
+            b"store" if words.name == "sort" => sort.into = Some(words.next()?),
+            b"limit" if words.left() > 1 => {
+                (sort.offset, sort.count) = (words.integer()?.max(0) as u64, words.integer()?.try_into().ok())
+            }
+            _ => return Err(SYNTAX),
+        }
+    }
+    Ok(sort)
 }
 
 fn copy(words: &mut Words<'_>, key: &Bytes) -> Result<KeyAct, Refused> {

@@ -2,7 +2,9 @@
 
 mod channels;
 mod connection;
+mod geo;
 mod hashes;
+mod key_uses;
 mod keys;
 mod lists;
 mod scripts;
@@ -21,12 +23,14 @@ use bytes::Bytes;
 use super::glob::matches;
 use super::table::{self, CommandInfo};
 use crate::kv::channels::Question;
-use crate::kv::operation::{Act, Operation, Script};
+use crate::kv::operation::{Act, HyperLogLogAct, NamespaceAct, Operation, Script};
 use crate::kv::{Score, Value};
 
 pub use channels::Subscription;
 pub use connection::{ConnectionCommand, Replies, time};
+pub use key_uses::key_uses;
 pub use split::{Gather, gathered};
+pub use subcommands::names as subcommand_names;
 use words::Words;
 
 /// `COUNT` of a `SCAN` without one.
@@ -104,6 +108,45 @@ pub enum Request {
     Channels(Question),
 }
 
+impl Request {
+    /// A command on all keys as one operation, which it can be in a namespace with a tag.
+    pub fn on_namespace(&self) -> Option<Operation> {
+        let act = match self {
+            Request::Flush => NamespaceAct::Flush,
+            Request::Count => NamespaceAct::Count,
+            Request::Keys { pattern } => {
+                NamespaceAct::Keys { pattern: pattern.clone(), kind: None, is_scan: false }
+            }
+            Request::Scan(Scan { pattern, kind, .. }) => NamespaceAct::Keys {
+                pattern: pattern.clone().unwrap_or("*".into()),
+                kind: kind.clone(),
+                is_scan: true,
+            },
+            _ => return None,
+        };
+        Some(on(Bytes::new(), Act::Namespace(act)))
+    }
+
+    /// What it does with keys, unless it is a script.
+    pub fn operation(&self) -> Option<&Operation> {
+        match self {
+            Request::Operation(operation)
+            | Request::Matching { operation, .. }
+            | Request::Blocking(Blocking { operation, .. }) => Some(operation),
+            _ => None,
+        }
+    }
+
+    /// Whether it may change data or publish.
+    pub fn is_write(&self) -> bool {
+        match self {
+            Request::Flush => true,
+            Request::Script { script, .. } => !script.is_read_only,
+            other => other.operation().is_some_and(|operation| operation.act.is_write()),
+        }
+    }
+}
+
 /// A pop that waits for an element.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Blocking {
@@ -156,8 +199,25 @@ pub fn request_of_script(words: &[Bytes], seed: u64) -> Result<Request, Refused>
 
 /// The command of that name, in any case.
 pub fn named(name: &Bytes) -> Option<&'static CommandInfo> {
-    let lower = name[..name.len().min(NAME_MAX_BYTES)].to_ascii_lowercase();
-    std::str::from_utf8(&lower).ok().and_then(table::find)
+    let mut lower = [0; NAME_MAX_BYTES];
+    let lower = lower.get_mut(..name.len())?;
+    lower.copy_from_slice(name);
+    lower.make_ascii_lowercase();
+    std::str::from_utf8(lower).ok().and_then(table::find)
+}
+
+/// The name of a command that was understood, with its subcommand: `client|id`.
+pub fn whole_name(words: &[Bytes]) -> &'static str {
+    match words.first().and_then(named) {
+        // One that begins with a key has none.
+        Some(command) if words.len() > 1 && command.keys.0 != 1 => subcommand_names()
+            .find(|whole| {
+                let sub = whole.strip_prefix(command.name).and_then(|rest| rest.strip_prefix('|'));
+                sub.is_some_and(|sub| words[1].eq_ignore_ascii_case(sub.as_bytes()))
+            })
+            .unwrap_or(command.name),
+        command => command.map_or("", |command| command.name),
+    }
 }
 
 /// The answer to `Request::Matching`, from that of its operation.
@@ -186,6 +246,15 @@ fn understand(command: &CommandInfo, words: &[Bytes], seed: u64) -> Result<Reque
         "connection" | "server" | "transactions" => connection::request(&mut words),
         "generic" => keys::request(&mut words),
         "string" | "bitmap" => strings::operation(&mut words).map(Request::Operation),
+        "geo" => geo::request(&mut words),
+        "hyperloglog" => {
+            let act = match command.name {
+                "pfadd" => HyperLogLogAct::Add,
+                "pfcount" => HyperLogLogAct::Count,
+                _ => HyperLogLogAct::Merge,
+            };
+            Ok(Request::Operation(on(words.next()?, Act::HyperLogLog(act(words.rest())))))
+        }
         "list" => lists::request(&mut words),
         "hash" => hashes::request(&mut words),
         "set" => sets::request(&mut words),

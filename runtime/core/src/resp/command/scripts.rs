@@ -1,4 +1,4 @@
-//! `EVAL` and its like, and `SCRIPT`.
+//! `EVAL` and its like, `SCRIPT` and `FUNCTION`.
 
 use super::connection::ConnectionCommand;
 use super::words::Words;
@@ -6,7 +6,7 @@ use super::{Refused, Request, subcommands};
 use crate::kv::operation::Script;
 
 pub fn request(words: &mut Words<'_>) -> Result<Request, Refused> {
-    if words.name == "script" {
+    if matches!(words.name, "script" | "function") {
         return subcommand(words);
     }
     let named = words.next()?;
@@ -24,7 +24,9 @@ pub fn request(words: &mut Words<'_>) -> Result<Request, Refused> {
         ..Script::default()
     };
     let is_by_digest = words.name.starts_with("evalsha");
-    if is_by_digest {
+    if words.name.starts_with("fcall") {
+        script.caller.function = Some(String::from_utf8_lossy(&named).into());
+    } else if is_by_digest {
         script.digest = named.to_ascii_lowercase().into();
     } else {
         script.source = named;
@@ -36,12 +38,17 @@ fn subcommand(words: &mut Words<'_>) -> Result<Request, Refused> {
     let name = subcommands::subcommand(words.name, words.all)?;
     words.next()?;
     match name {
-        "script|help" => Ok(Request::Known(subcommands::help(words.name))),
-        "script|kill" => Err("NOTBUSY No scripts in execution right now.".into()),
-        "script|flush"
+        "script|help" | "function|help" => Ok(Request::Known(subcommands::help(words.name))),
+        "script|kill" | "function|kill" => Err("NOTBUSY No scripts in execution right now.".into()),
+        "script|flush" | "function|flush"
             if words.left() > 1 || words.left() == 1 && !words.takes("async") && !words.takes("sync") =>
         {
-            Err("ERR SCRIPT FLUSH only support SYNC|ASYNC option".into())
+            let what = if words.name == "script" {
+                "SCRIPT FLUSH only support"
+            } else {
+                "FUNCTION FLUSH only supports"
+            };
+            Err(format!("ERR {what} SYNC|ASYNC option").into())
         }
         name => Ok(Request::Connection(ConnectionCommand { name, words: words.rest() })),
     }

@@ -34,6 +34,26 @@ const SUBCOMMANDS: &[Subcommand] = &[
     of("client|no-evict", 3, &["NO-EVICT (ON|OFF)", "    Protect current client connection from eviction."]),
     of("client|no-touch", 3, &[]),
     of("client|setinfo", 4, &[]),
+    of(
+        "client|caching",
+        3,
+        &["CACHING (YES|NO)", "    Enable/disable tracking of the keys for next command"],
+    ),
+    of("client|getredir", 2, &["GETREDIR", "    Return the client ID we are redirecting to"]),
+    of("client|kill", -3, &["KILL <option> <value>", "    Kill connections."]),
+    of("client|pause", -3, &["PAUSE <timeout> [WRITE|ALL]", "    Suspend all, or just write, clients"]),
+    of("client|unpause", 2, &["UNPAUSE", "    Stop the current client pause"]),
+    of(
+        "client|unblock",
+        -3,
+        &["UNBLOCK <clientid> [TIMEOUT|ERROR]", "    Unblock the specified blocked client."],
+    ),
+    of(
+        "client|tracking",
+        -3,
+        &["TRACKING (ON|OFF) [REDIRECT <id>]", "    Control server assisted client side caching."],
+    ),
+    of("client|trackinginfo", 2, &["TRACKINGINFO", "    Report tracking status"]),
     of("client|help", 2, HELP),
     of("command|count", 2, &["COUNT", "    Return the total number of commands in this Redis server."]),
     of("command|list", -2, &["LIST", "    Return a list of all commands in this Redis server."]),
@@ -53,6 +73,11 @@ const SUBCOMMANDS: &[Subcommand] = &[
         ],
     ),
     of("command|getkeys", -4, &["GETKEYS <full-command>", "    Return the keys from a full Redis command."]),
+    of(
+        "command|getkeysandflags",
+        -4,
+        &["GETKEYSANDFLAGS <full-command>", "    Return the keys and the access flags"],
+    ),
     of("command|help", 2, HELP),
     of(
         "config|get",
@@ -111,6 +136,52 @@ const SUBCOMMANDS: &[Subcommand] = &[
     of("xinfo|groups", 3, &["GROUPS <key>", "    List the groups of a stream."]),
     of("xinfo|stream", -3, &["STREAM <key> [FULL [COUNT <count>]]", "    Describe a stream."]),
     of("xinfo|help", 2, HELP),
+    of("acl|cat", -2, &["CAT [<category>]", "    List the categories, or the commands of one."]),
+    of("acl|deluser", -3, &["DELUSER <username> [<username> ...]", "    Remove users."]),
+    of(
+        "acl|dryrun",
+        -4,
+        &["DRYRUN <username> <command> [<arg> ...]", "    Tell whether a user may do this."],
+    ),
+    of("acl|genpass", -2, &["GENPASS [<bits>]", "    Make a password."]),
+    of("acl|getuser", 3, &["GETUSER <username>", "    Describe a user."]),
+    of("acl|list", 2, &["LIST", "    List the users with their rules."]),
+    of("acl|log", -2, &["LOG [<count> | RESET]", "    List what this pair has denied lately."]),
+    of("acl|save", 2, &["SAVE", "    Not needed: users are kept by the cluster."]),
+    of("acl|setuser", -3, &["SETUSER <username> [<rule> ...]", "    Make or change a user."]),
+    of("acl|users", 2, &["USERS", "    List the names of the users."]),
+    of("acl|whoami", 2, &["WHOAMI", "    Tell the user of this connection."]),
+    of("acl|help", 2, HELP),
+    of("function|delete", 3, &["DELETE <library>", "    Remove a library."]),
+    of("function|dump", 2, &["DUMP", "    Pack all libraries for RESTORE."]),
+    of("function|flush", -2, &["FLUSH [ASYNC|SYNC]", "    Remove all libraries."]),
+    of("function|kill", 2, &["KILL", "    Not needed: a function is ended after script_timeout_ms."]),
+    of("function|list", -2, &["LIST [LIBRARYNAME <pattern>] [WITHCODE]", "    Describe the libraries."]),
+    of("function|load", -3, &["LOAD [REPLACE] <code>", "    Keep a library in the cluster."]),
+    of(
+        "function|restore",
+        -3,
+        &["RESTORE <payload> [FLUSH|APPEND|REPLACE]", "    Load what DUMP has packed."],
+    ),
+    of("function|stats", 2, &["STATS", "    Count libraries and functions."]),
+    of("function|help", 2, HELP),
+    of("latency|doctor", 2, &["DOCTOR", "    Tell where latencies are found."]),
+    of("latency|histogram", -2, &["HISTOGRAM [<command> ...]", "    Empty."]),
+    of("latency|history", 3, &["HISTORY <event>", "    Empty."]),
+    of("latency|latest", 2, &["LATEST", "    Empty."]),
+    of("latency|reset", -2, &["RESET [<event> ...]", "    Does nothing."]),
+    of("latency|help", 2, HELP),
+    of(
+        "memory|usage",
+        -3,
+        &["USAGE <key> [SAMPLES <count>]", "    Tell the bytes of a key, as a quota counts them."],
+    ),
+    of("memory|help", 2, HELP),
+    of("object|encoding", 3, &[]),
+    of("object|freq", 3, &[]),
+    of("object|idletime", 3, &[]),
+    of("object|refcount", 3, &[]),
+    of("object|help", 2, HELP),
 ];
 
 const HELP: &[&str] = &["HELP", "    Prints this help."];
@@ -149,4 +220,9 @@ pub fn help(name: &str) -> Value {
     let lines = SUBCOMMANDS.iter().filter(is_of).flat_map(|known| known.help);
     let lines = alone.iter().chain(lines).map(|line| Bytes::from_static(line.as_bytes()));
     Value::Array(std::iter::once(Bytes::from(title)).chain(lines).map(Value::Word).collect())
+}
+
+/// The whole names of all subcommands.
+pub fn names() -> impl Iterator<Item = &'static str> {
+    SUBCOMMANDS.iter().map(|known| known.name)
 }

@@ -49,6 +49,11 @@ impl Words<'_> {
         is_it
     }
 
+    /// The same for any of these.
+    pub fn takes_any(&mut self, words: &[&'static str]) -> Option<&'static str> {
+        words.iter().copied().find(|word| self.takes(word))
+    }
+
     pub fn integer(&mut self) -> Result<i64, Refused> {
         parse_exact(&self.next()?).ok_or(NOT_AN_INTEGER)
     }
@@ -85,7 +90,7 @@ impl Words<'_> {
         Ok(keys)
     }
 
-    fn bad_expiry(&self) -> Refused {
+    pub fn bad_expiry(&self) -> Refused {
         format!("ERR invalid expire time in '{}' command", self.name).into()
     }
 

@@ -97,7 +97,8 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// A part of the elements behind a cursor, and the cursor to go on from, 0 at the end. A cursor is the hash of the element
-    /// returned last, so that it is a number, as clients expect. If that element was deleted the scan starts over.
+    /// returned last, so that it is a number, as clients expect. Where it is not remembered
+    /// (`Cursors`) the element is sought, and if that was deleted the scan starts over.
     pub fn scan_elements(&self, open: &Open, after: u64, count: u32) -> Ran<Page, R> {
         let found = self.elements_behind(open, after, count)?;
         match found {
@@ -109,9 +110,11 @@ impl<R: Rows> View<'_, R> {
     /// None if no element has the cursor.
     fn elements_behind(&self, open: &Open, after: u64, count: u32) -> Ran<Option<Page>, R> {
         let count = (count as usize).clamp(SCAN_MIN, SCAN_MAX);
-        let (mut found, mut is_more, mut is_behind) = (Vec::new(), false, after == 0);
+        let known =
+            self.cursors.and_then(|cursors| cursors.element(after)).map(|name| [&name[..], &[0]].concat());
+        let (mut found, mut is_more, mut is_behind) = (Vec::new(), false, after == 0 || known.is_some());
         let mut bytes = 0;
-        self.each(open, ELEMENT, &[], &mut |name, value| {
+        self.each(open, ELEMENT, &known.unwrap_or_default(), &mut |name, value| {
             if !is_behind {
                 is_behind = cursor(name) == after;
                 return true;
@@ -124,6 +127,9 @@ impl<R: Rows> View<'_, R> {
             !is_more
         })?;
         let next = found.last().filter(|_| is_more).map_or(0, |(name, _)| cursor(name));
+        if let (Some(cursors), Some((last, _)), true) = (self.cursors, found.last(), is_more) {
+            cursors.note(next, last.clone());
+        }
         Ok(is_behind.then(|| (found, next.to_string().into())))
     }
 }
@@ -133,7 +139,7 @@ fn cursor(name: &[u8]) -> u64 {
     (xxhash_rust::xxh3::xxh3_64(name) >> 2) | 1
 }
 
-/// Elements of one step at least: a step begins at the beginning to find its place.
+/// Elements of one step at least: a step may have to seek its place.
 const SCAN_MIN: usize = 1000;
 /// Elements of one step of a scan.
 const SCAN_MAX: usize = 10_000;

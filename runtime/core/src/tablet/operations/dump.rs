@@ -1,7 +1,7 @@
 //! All that a key holds, out of and into rows: `DUMP` and `RESTORE`.
 
 use super::collection::check_count;
-use super::{Ran, fault, refuse};
+use super::{ANSWER_MAX_BYTES, Ran, fault, refuse};
 use crate::kv::operation::{AddHow, Content, End, HashAct, ListAct, SetAct, SortedSetAct};
 use crate::kv::{Expiry, Fault, Key, Score, Value, rdb};
 use crate::tablet::Rows;
@@ -9,7 +9,7 @@ use crate::tablet::apply::ApplyContext;
 use crate::tablet::head::CollectionKind;
 use crate::tablet::view::View;
 
-const NO_DUMP: &str = "ERR DUMP of a stream is not supported; use `dkc data export`";
+const NO_DUMP: &str = "ERR DUMP of a hash whose fields expire is not supported; use `dkc data export`";
 
 impl<R: Rows> View<'_, R> {
     pub(super) fn dump(&self, key: &Key) -> Ran<Value, R> {
@@ -17,14 +17,15 @@ impl<R: Rows> View<'_, R> {
         let content = match (key_row.head(), key_row.live()) {
             (None, None) => return Ok(Value::Nil),
             (None, Some(record)) => Content::String(record.value.clone()),
-            (Some(head), _) if head.kind == CollectionKind::Stream => return refuse(NO_DUMP),
+            (Some(head), _) if head.bytes > ANSWER_MAX_BYTES as u64 => return fault(Fault::AnswerTooLarge),
             (Some(head), _) => {
                 let Some(open) = self.open(key, head.kind)? else { return Ok(Value::Nil) };
                 let elements = self.elements(&open)?.into_iter();
                 match head.kind {
                     CollectionKind::List => Content::List(elements.map(|(_, element)| element).collect()),
-                    CollectionKind::Stream => return refuse(NO_DUMP),
-                    CollectionKind::Hash => Content::Hash(elements.collect()),
+                    CollectionKind::Stream => Content::Stream(self.whole_stream(key)?),
+                    CollectionKind::Hash if self.fields_due(&open, 0)?.1.is_some() => return refuse(NO_DUMP),
+                    CollectionKind::Hash => Content::Hash(self.in_order(&open, elements.collect())?),
                     CollectionKind::Set => Content::Set(elements.map(|(member, _)| member).collect()),
                     CollectionKind::SortedSet => {
                         let bits =
@@ -64,6 +65,9 @@ impl<R: Rows> ApplyContext<'_, R> {
                 let act = ListAct::Push { end: End::Right, elements: all.clone(), only_if_present: false };
                 self.list(key, &act)?;
             }
+            Content::Stream(parts) => {
+                self.import_stream(key, parts)?;
+            }
             Content::Hash(pairs) => {
                 self.hash(key, &HashAct::Set { pairs: pairs.clone(), says_okay: true })?;
             }
@@ -91,6 +95,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     /// Nothing of it is refused once the key was removed.
     fn check_content(&self, content: &Content) -> Ran<(), R> {
         match content {
+            Content::Stream(parts) => self.check_parts(parts),
             Content::String(text) => self.check_element(&[], text),
             Content::List(all) => {
                 check_count(all.len() as u64)?;

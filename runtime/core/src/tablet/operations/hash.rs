@@ -1,4 +1,4 @@
-//! Hashes: each field in a row with its value. In the order of the fields' bytes, where Redis has none.
+//! Hashes: each field in a row with its value. See also `field_order` and `field_expiry`.
 
 use bytes::Bytes;
 
@@ -32,7 +32,10 @@ impl<R: Rows> View<'_, R> {
             }
             HashAct::Scan { after, count } => {
                 let (found, next) = match open {
-                    Some(open) => self.scan_elements(&open, *after, *count)?,
+                    Some(open) => {
+                        let (found, next) = self.scan_elements(&open, *after, *count)?;
+                        (self.in_order(&open, found)?, next)
+                    }
                     None => (Vec::new(), Bytes::from_static(b"0")),
                 };
                 Value::Array(vec![Value::Text(next), Value::Array(pairs(found))])
@@ -58,7 +61,7 @@ impl<R: Rows> View<'_, R> {
     }
 
     fn all_fields(&self, open: Option<Open>) -> Ran<Vec<(Bytes, Bytes)>, R> {
-        open.map_or(Ok(Vec::new()), |open| self.elements(&open))
+        open.map_or(Ok(Vec::new()), |open| self.in_order(&open, self.elements(&open)?))
     }
 }
 
@@ -75,13 +78,16 @@ impl<R: Rows> ApplyContext<'_, R> {
                     self.check_element(field, value)?;
                 }
                 let mut open = self.open_or_new(key, CollectionKind::Hash)?;
-                let mut added = 0;
+                let (before, mut added) = (open.head.elements, Vec::new());
                 for (field, value) in pairs {
-                    let old = self.put_element(&mut open, field, value.clone())?;
-                    added += usize::from(old.is_none());
+                    match self.put_element(&mut open, field, value.clone())? {
+                        Some(_) => self.set_field_expiry(&mut open, field, None)?,
+                        None => added.push(field),
+                    }
                 }
+                self.keep_order(&open, before, &added)?;
                 self.close(open);
-                Ok(if *says_okay { Value::OKAY } else { Value::count(added) })
+                Ok(if *says_okay { Value::OKAY } else { Value::count(added.len()) })
             }
             HashAct::SetIfAbsent { field, value } => {
                 let open = self.view().open(key, CollectionKind::Hash)?;
@@ -95,7 +101,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                 let Some(mut open) = self.view().open(key, CollectionKind::Hash)? else {
                     return Ok(Value::Integer(0));
                 };
-                let removed = self.remove_all(&mut open, fields)?;
+                let removed = self.remove_fields(&mut open, fields)?;
                 if removed > 0 {
                     self.close(open);
                 }
@@ -131,9 +137,23 @@ impl<R: Rows> ApplyContext<'_, R> {
     fn set_field(&mut self, key: &Key, field: &Bytes, value: Bytes) -> Ran<(), R> {
         self.check_element(field, &value)?;
         let mut open = self.open_or_new(key, CollectionKind::Hash)?;
+        let before = open.head.elements;
         self.put_element(&mut open, field, value)?;
+        self.keep_order(&open, before, &[field])?;
         self.close(open);
         Ok(())
+    }
+
+    pub(super) fn remove_fields(&mut self, open: &mut Open, fields: &[Bytes]) -> Ran<usize, R> {
+        let (before, mut removed) = (open.head.elements, Vec::new());
+        for field in fields {
+            if self.remove_element(open, field)?.is_some() {
+                self.set_field_expiry(open, field, None)?;
+                removed.push(field);
+            }
+        }
+        self.keep_order(open, before, &removed)?;
+        Ok(removed.len())
     }
 
     /// Says how many there were.

@@ -7,7 +7,7 @@ use crate::kv::operation::{ExpireCondition, KeyAct};
 use crate::kv::{Expiry, Fault, Key, Value};
 use crate::tablet::Rows;
 use crate::tablet::apply::ApplyContext;
-use crate::tablet::rows::{RecordHeader, encode_record};
+use crate::tablet::rows::{ROW_OVERHEAD_BYTES, RecordHeader, encode_record};
 use crate::tablet::view::View;
 
 impl<R: Rows> View<'_, R> {
@@ -59,6 +59,11 @@ impl<R: Rows> View<'_, R> {
                 None => Value::Nil,
                 Some(_) => return fault(Fault::NoFrequency),
             },
+            KeyAct::Size => self.find_row(key)?.present().map_or(Value::Nil, |present| {
+                Value::Integer((ROW_OVERHEAD_BYTES + key.bytes.len() as u64 + present.value_bytes()) as i64)
+            }),
+            KeyAct::BadRestore(_) if self.version(key)? != 0 => return fault(Fault::BusyKey),
+            KeyAct::BadRestore(why) => Value::error(why),
             KeyAct::Version => Value::Integer(self.version(key)? as i64),
             _ => unreachable!("an act that writes was taken for one that reads"),
         })
@@ -84,6 +89,17 @@ impl<R: Rows> ApplyContext<'_, R> {
                 Ok(Value::count(count))
             }
             KeyAct::Expire { expiry, condition } => self.expire_if(key, *expiry, *condition),
+            KeyAct::Evict { version, expires_at_ms } => {
+                let key_row = self.find_row(key)?;
+                let is_as_seen = key_row.live().is_some_and(|record| {
+                    (record.version, record.expires_at_ms) == (*version, *expires_at_ms)
+                });
+                if is_as_seen {
+                    self.remove(key_row);
+                    self.tablet.namespaces.entry(key.namespace.clone()).or_default().evicted += 1;
+                }
+                Ok(Value::flag(is_as_seen))
+            }
             KeyAct::Persist => {
                 let key_row = self.find_row(key)?;
                 let expires = key_row.live().is_some_and(|record| record.expires_at_ms.is_some());
@@ -105,17 +121,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         let key_row = self.find_row(key)?;
         let Some(record) = key_row.live() else { return Ok(Value::Integer(0)) };
         let (old_ms, new_ms) = (record.expires_at_ms, self.resolve(expiry));
-        // Who never expires expires later than anybody.
-        let is_later = old_ms.is_some_and(|old| new_ms.is_none_or(|new| new > old));
-        let is_sooner = new_ms.is_some_and(|new| old_ms.is_none_or(|old| new < old));
-        let is_met = match condition {
-            None => true,
-            Some(ExpireCondition::Never) => old_ms.is_none(),
-            Some(ExpireCondition::Expires) => old_ms.is_some(),
-            Some(ExpireCondition::Later) => is_later,
-            Some(ExpireCondition::Sooner) => is_sooner,
-            Some(ExpireCondition::SoonerIfExpires) => is_sooner && old_ms.is_some(),
-        };
+        let is_met = condition.is_none_or(|condition| condition.allows(old_ms, new_ms));
         if is_met {
             self.expire(key_row, new_ms);
         }

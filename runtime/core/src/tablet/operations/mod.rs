@@ -8,10 +8,17 @@ mod collection;
 mod common;
 mod dump;
 mod encoding;
+mod events;
+mod field_expiry;
+mod field_order;
+mod geo;
 mod hash;
+mod hyperloglog;
 mod key;
 mod list;
+mod namespace;
 mod set;
+mod sort;
 mod sorted_merge;
 mod sorted_range;
 mod sorted_set;
@@ -27,8 +34,8 @@ use super::view::View;
 use super::{Changes, Rows, Tablet};
 use crate::ids::Namespace;
 use crate::kv::channels::Published;
-use crate::kv::operation::{Act, Operation, Operations};
-use crate::kv::{Fault, Key, Reply, Value};
+use crate::kv::operation::{Act, FieldAct, GeoAct, HyperLogLogAct, Operation, Operations};
+use crate::kv::{Fault, Feature, Key, Reply, Value};
 use crate::ring::slot_of;
 
 /// Elements that one operation reads or changes at most, so that no entry holds up its tablet for long.
@@ -74,7 +81,7 @@ fn answer<E>(ran: Result<Value, Stop<E>>) -> Result<Value, E> {
 /// Answers operations that change nothing.
 pub fn read<R: Rows>(tablet: &Tablet, rows: &R, operations: &Operations) -> Result<Reply, R::Error> {
     let changes = Changes::new();
-    let view = View { tablet, rows, changes: &changes };
+    let view = View { tablet, rows, changes: &changes, cursors: Some(&tablet.cursors) };
     if !is_in_one_slot(operations) {
         return Ok(Reply::Value(Value::Fault(Fault::CrossSlot)));
     }
@@ -117,7 +124,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Why none of them is carried out.
-    pub fn refusal(&self, operations: &Operations) -> Result<Option<Reply>, R::Error> {
+    pub fn refusal(&mut self, operations: &Operations) -> Result<Option<Reply>, R::Error> {
         if !is_in_one_slot(operations) {
             return Ok(Some(Reply::Value(Value::Fault(Fault::CrossSlot))));
         }
@@ -125,6 +132,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             return Ok(Some(Reply::TooLarge));
         }
         for (key, version) in operations.watched.iter().flatten() {
+            self.settle(&operations.key.namespace, key)?;
             if self.view().version(&key_of(&operations.key.namespace, key))? != *version {
                 return Ok(Some(Reply::Value(Value::NilArray)));
             }
@@ -134,11 +142,41 @@ impl<R: Rows> ApplyContext<'_, R> {
 
     /// Carries out one operation.
     pub fn answer(&mut self, namespace: &Namespace, operation: &Operation) -> Result<Value, R::Error> {
-        answer(if operation.act.is_write() {
-            self.operation(namespace, operation)
+        operation.keys().try_for_each(|key| self.settle(namespace, key))?;
+        if !operation.act.is_write() {
+            return answer(self.view().operation(namespace, operation));
+        }
+        let glances = if self.tablet.events(namespace).is_on() {
+            self.glances(namespace, operation)?
         } else {
-            self.view().operation(namespace, operation)
-        })
+            Vec::new()
+        };
+        let value = answer(self.operation(namespace, operation))?;
+        glances.iter().try_for_each(|(key, before)| self.notify_operation(operation, key, *before))?;
+        Ok(value)
+    }
+
+    /// Removes a key that has expired, or the fields of it that have, with their events.
+    pub fn settle(&mut self, namespace: &Namespace, key: &Bytes) -> Result<(), R::Error> {
+        let now_ms = self.tablet.clock_ms();
+        if self.tablet.feature < Feature::Settings
+            || self.tablet.expiry_not_before_ms.is_none_or(|at_ms| at_ms > now_ms)
+        {
+            return Ok(());
+        }
+        let key = key_of(namespace, key);
+        let found = self.find_row(&key)?;
+        match found.present.as_ref().filter(|present| present.due_ms().is_some_and(|at_ms| at_ms <= now_ms)) {
+            Some(present) if present.is_live => drop(answer(self.remove_due_fields(&key))?),
+            Some(present) => {
+                if present.is_counted {
+                    self.notify(&key, 'x', "expired");
+                }
+                self.remove(found);
+            }
+            None => {}
+        }
+        Ok(())
     }
 
     fn operation(&mut self, namespace: &Namespace, operation: &Operation) -> Ran<Value, R> {
@@ -161,6 +199,18 @@ impl<R: Rows> ApplyContext<'_, R> {
                 Ok(Value::Integer(0))
             }
             Act::Script(_) => refuse("ERR scripts run at the leader only"),
+            Act::Geo(GeoAct::Search(search)) => self.search_into(&key, search),
+            Act::HyperLogLog(HyperLogLogAct::Add(elements)) => self.count_in(&key, elements),
+            Act::HyperLogLog(HyperLogLogAct::Merge(sources)) => self.unite(&key, sources),
+            Act::Sort(sort) => self.sort_into(&key, sort),
+            Act::Fields(fields, act) => self.expire_fields(&key, fields, *act),
+            Act::Namespace(_) => {
+                self.flush(namespace, 0);
+                Ok(Value::OKAY)
+            }
+            Act::Geo(_) | Act::HyperLogLog(_) => {
+                unreachable!("an act that reads was taken for one that writes")
+            }
         }
     }
 }
@@ -176,7 +226,18 @@ impl<R: Rows> View<'_, R> {
             Act::Set(act) => self.set(&key, act),
             Act::SortedSet(act) => self.sorted_set(&key, act),
             Act::Stream(act) => self.stream(&key, act),
-            Act::Publish(_) | Act::Script(_) => {
+            Act::Geo(act) => self.geo(&key, act),
+            Act::HyperLogLog(HyperLogLogAct::Count(others)) => {
+                Ok(Value::Integer(self.united(&key, others)?.count()))
+            }
+            Act::Sort(sort) => {
+                Ok(Value::Array(self.sorted(&key, sort)?.into_iter().map(Value::of).collect()))
+            }
+            Act::Fields(fields, FieldAct::Time { is_absolute, in_seconds }) => {
+                self.field_times(&key, fields, *is_absolute, *in_seconds)
+            }
+            Act::Namespace(act) => self.namespace(namespace, act),
+            Act::Publish(_) | Act::Script(_) | Act::HyperLogLog(_) | Act::Fields(..) => {
                 unreachable!("an act that writes was taken for one that reads")
             }
         }

@@ -112,7 +112,7 @@ enum Seen {
     Behind,
 }
 
-fn unordered(bytes: [u8; 8]) -> f64 {
+pub fn unordered(bytes: [u8; 8]) -> f64 {
     let bits = u64::from_be_bytes(bytes);
     f64::from_bits(if bits >> 63 == 1 { bits & !(1 << 63) } else { !bits })
 }

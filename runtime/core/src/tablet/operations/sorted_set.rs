@@ -187,7 +187,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         }
     }
 
-    fn write_anew(&mut self, key: &Key, elements: Vec<(Bytes, f64)>) -> Ran<Value, R> {
+    pub(super) fn write_anew(&mut self, key: &Key, elements: Vec<(Bytes, f64)>) -> Ran<Value, R> {
         let mut open = self.open_anew(key, CollectionKind::SortedSet)?;
         for (member, score) in &elements {
             self.put_member(&mut open, member, *score)?;

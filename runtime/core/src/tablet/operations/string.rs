@@ -260,7 +260,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     /// Another value for a string; flags and expiry stay.
-    fn change_string(&mut self, key: &Key, value: Bytes) -> Ran<(), R> {
+    pub(super) fn change_string(&mut self, key: &Key, value: Bytes) -> Ran<(), R> {
         let key_row = self.find_row(key)?;
         let (flags, expires_at_ms) =
             key_row.live().map_or((0, None), |record| (record.flags, record.expires_at_ms));

@@ -11,6 +11,7 @@ use crate::kv::operation::{
     Act, AddHow, End, HashAct, KeyAct, ListAct, Operation, Operations, SetAct, SortedSetAct, Span,
 };
 use crate::kv::{Expiry, Fault, Key, Read, Reply, Score, StoreMode, Value, Write};
+use crate::resp::{Request, request};
 use crate::ring::ALL_SLOTS;
 use crate::tablet::head::Head;
 use crate::tablet::rows::state_hash;
@@ -375,4 +376,55 @@ proptest! {
         prop_assert_eq!(steady.of_kind(KIND_GARBAGE).count(), 0);
         steady.check_rows();
     }
+}
+
+impl Replica {
+    fn says(&mut self, now_ms: u64, line: &str) -> Value {
+        let words: Vec<Bytes> = line.split(' ').map(|word| word.to_owned().into()).collect();
+        let Ok(Request::Operation(operation)) = request(&words, 0) else { panic!("{line}") };
+        let write = Write::Operations(Box::new(Operations::one(Namespace::default(), operation)));
+        self.reopen();
+        match self.apply(now_ms, &[write]).remove(0) {
+            Outcome::Reply(Reply::Value(value)) => value,
+            other => panic!("{line}: {other:?}"),
+        }
+    }
+}
+
+#[test]
+fn fields_expire_one_by_one_and_the_last_takes_the_key_along() {
+    let mut replica = Replica::new();
+    for (now_ms, line, want) in [
+        (1, "hset h a 1 b 2 c 3 d 4", &[4][..]),
+        (1, "hpexpireat h 100 fields 4 a b c none", &[1, 1, 1, -2]),
+        (1, "hpexpireat h 200 gt fields 2 b d", &[1, 0]),
+        (1, "hincrby h b 1", &[3]),
+        (1, "hset h c 5", &[0]),
+        (1, "hpexpiretime h fields 3 a b c", &[100, 200, -1]),
+        (99, "hlen h", &[4]),
+        (100, "hlen h", &[3]),
+        (100, "hpexpireat h 50 fields 3 a c d", &[-2, 2, 2]),
+        (100, "copy h {h}copy", &[1]),
+        (100, "hpexpiretime {h}copy fields 2 a b", &[-2, 200]),
+    ] {
+        let all = want.iter().copied().map(Value::Integer).collect();
+        assert_eq!(
+            replica.says(now_ms, line),
+            if let [one] = want { Value::Integer(*one) } else { Value::Array(all) },
+            "{line}"
+        );
+    }
+    (200..203).for_each(|now_ms| drop(replica.apply(now_ms, &[])));
+    assert_eq!([KIND_DATA, KIND_ELEMENT].map(|kind| replica.of_kind(kind).count()), [0, 0]);
+}
+
+#[test]
+fn one_batch_removes_the_rows_of_many_small_collections() {
+    let mut replica = Replica::new();
+    for number in 0..100 {
+        replica.says(1, &format!("sadd s{number} a b"));
+        replica.says(1, &format!("pexpireat s{number} 5"));
+    }
+    (5..7).for_each(|now_ms| drop(replica.apply(now_ms, &[])));
+    assert_eq!(replica.of_kind(KIND_ELEMENT).count(), 0);
 }

@@ -6,12 +6,16 @@ use bytes::Bytes;
 use super::{Ended, Host, Leader};
 use crate::kv::channels::Message;
 use crate::kv::operation::{Act, OPERATIONS_MAX, Script};
-use crate::kv::{Fault, KEY_MAX_BYTES, Key, OPERATIONS_ROOM_BYTES, Operation, VALUE_MAX_BYTES_LIMIT, Value};
+use crate::kv::{
+    Feature, KEY_MAX_BYTES, Key, NOT_EVERYWHERE, OPERATIONS_ROOM_BYTES, Operation, VALUE_MAX_BYTES_LIMIT,
+    Value,
+};
+use crate::resp::acl::{Denied, User};
 use crate::resp::{self, Request};
 use crate::ring::slot_of;
 use crate::tablet::apply::ApplyContext;
-use crate::tablet::rows::data_row;
-use crate::tablet::{ELEMENTS_MAX, Rows};
+
+use crate::tablet::Rows;
 
 /// Bytes of the commands with which one script writes, unless one value may be larger.
 const WRITTEN_MAX_BYTES: usize = 4 * 1024 * 1024;
@@ -50,6 +54,7 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
             script,
             may_write: !script.is_read_only,
             seed: script.seed,
+            user: script.caller.rights.as_deref().map(User::of_text),
             unpublished: Vec::new(),
         };
         let returned = leader.run(&key.namespace, script, &mut running)?;
@@ -91,34 +96,6 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
         }
         Ok(())
     }
-
-    /// The keys of a namespace that lies in one slot; `None` if they are too many to look at.
-    fn keys(&self, pattern: &[u8], kind: Option<&[u8]>) -> Result<Option<Vec<Bytes>>, R::Error> {
-        let view = self.context.view();
-        let key_of = |bytes| Key { namespace: self.key.namespace.clone(), bytes };
-        let fixed = pattern.split(|byte| b"*?[\\".contains(byte)).next().unwrap_or_default();
-        let fixed = &fixed[..fixed.len().min(KEY_MAX_BYTES)];
-        let (mut matching, mut seen) = (Vec::new(), 0);
-        view.scan(&data_row(&key_of(Bytes::new())), fixed, &mut |name, _| {
-            if resp::matches(pattern, name) {
-                matching.push(Bytes::copy_from_slice(name));
-            }
-            seen += 1;
-            name.starts_with(fixed) && seen <= ELEMENTS_MAX
-        })?;
-        if seen > ELEMENTS_MAX {
-            return Ok(None);
-        }
-        let mut keys = Vec::new();
-        for name in matching {
-            let found = view.find_row(&key_of(name))?;
-            let word = found.head().map_or("string", |head| head.kind.word());
-            if found.live().is_some() && kind.is_none_or(|kind| kind == word.as_bytes()) {
-                keys.push(found.key.bytes);
-            }
-        }
-        Ok(Some(keys))
-    }
 }
 
 /// One script among the calls.
@@ -126,6 +103,7 @@ struct Running<'r, 'c, 'a, R: Rows> {
     calls: &'r mut Calls<'c, 'a, R>,
     script: &'r Script,
     may_write: bool,
+    user: Option<User>,
     seed: u64,
     unpublished: Vec<Message>,
 }
@@ -137,6 +115,14 @@ impl<R: Rows> Host for Running<'_, '_, '_, R> {
             Ok(request) => request,
             Err(why) => return Ok(Value::error(why)),
         };
+        if let Err(denied) = self.check(words, &request) {
+            let what = match denied {
+                Denied::Command(_) => "run this command or subcommand",
+                Denied::Key(_) => "access at least one of the keys mentioned in the command arguments",
+                Denied::Channel(_) => "publish to the channel mentioned in the command",
+            };
+            return Ok(Value::error(format!("ERR The user executing the script can't {what}")));
+        }
         let now_ms = self.calls.context.tablet.clock_ms();
         let answer = match request {
             Request::Operation(operation) => self.operation(operation)?,
@@ -146,20 +132,30 @@ impl<R: Rows> Host for Running<'_, '_, '_, R> {
             }
             Request::Known(value) => value,
             Request::Connection(command) if command.name == "time" => resp::time(now_ms),
-            Request::Keys { pattern } => self.keys(&pattern, None, Value::texts)?,
-            Request::Count => self.keys(b"*", None, |keys| Value::count(keys.len()))?,
-            Request::Scan(scan) => {
-                let whole = |keys| Value::Array(vec![Value::Text("0".into()), Value::texts(keys)]);
-                self.keys(scan.pattern.as_deref().unwrap_or(b"*"), scan.kind.as_deref(), whole)?
-            }
-            _ => Value::error(NOT_ALLOWED),
+            other => match other.on_namespace() {
+                Some(_) if self.script.caller.has_upstream => Value::error(UNDECLARED),
+                Some(_) if self.calls.key.namespace.tag().is_none() => Value::error(OTHER_SLOT),
+                Some(operation) => self.operation(operation)?,
+                None => Value::error(NOT_ALLOWED),
+            },
         };
-        Ok(match answer {
+        let counted = |answer| match answer {
             Value::Remaining { until_ms, in_seconds } => {
                 Value::Integer(resp::remaining(until_ms, in_seconds, now_ms))
             }
             answer => answer,
+        };
+        Ok(match answer {
+            Value::Array(all) => Value::Array(all.into_iter().map(counted).collect()),
+            answer => counted(answer),
         })
+    }
+
+    fn may_call(&self, words: &[Bytes]) -> Value {
+        match resp::request_of_script(words, 0) {
+            Ok(request) => Value::Boolean(self.check(words, &request).is_ok()),
+            Err(_) => Value::error("ERR Invalid command passed to redis.acl_check_cmd()"),
+        }
     }
 
     fn forbid_writes(&mut self) {
@@ -186,26 +182,19 @@ impl<R: Rows> Running<'_, '_, '_, R> {
             _ if operation.keys().any(|key| key.len() > KEY_MAX_BYTES) => {
                 Ok(Value::error(format!("ERR a key has at most {KEY_MAX_BYTES} bytes")))
             }
-            _ if self.script.has_upstream && operation.keys().any(|key| !self.script.keys.contains(key)) => {
+            act if act.feature() > Feature::Scripts && !self.calls.leader.is_known(act.feature()) => {
+                Ok(Value::error(format!("ERR {NOT_EVERYWHERE}")))
+            }
+            act if self.script.caller.has_upstream
+                && (act.has_patterns() || operation.keys().any(|key| !self.script.keys.contains(key))) =>
+            {
                 Ok(Value::error(UNDECLARED))
             }
             _ => self.calls.operation(operation),
         }
     }
 
-    fn keys(
-        &mut self,
-        pattern: &[u8],
-        kind: Option<&[u8]>,
-        answer: fn(Vec<Bytes>) -> Value,
-    ) -> Result<Value, Ended> {
-        if self.script.has_upstream {
-            return Ok(Value::error(UNDECLARED));
-        }
-        if self.calls.key.namespace.tag().is_none() {
-            return Ok(Value::error(OTHER_SLOT));
-        }
-        let keys = self.calls.keys(pattern, kind);
-        Ok(self.calls.read(keys)?.map_or(Value::Fault(Fault::TooManyElements), answer))
+    fn check(&self, words: &[Bytes], request: &Request) -> Result<(), Denied> {
+        self.user.as_ref().map_or(Ok(()), |user| user.check(words, request))
     }
 }

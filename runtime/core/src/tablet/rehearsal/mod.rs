@@ -23,7 +23,7 @@ use super::{Batch, Changes, Item, Outcome, Rows, Tablet};
 use crate::ids::Namespace;
 use crate::kv::channels::Message;
 use crate::kv::operation::{Act, Script};
-use crate::kv::{Effects, Fault, Key, Operation, Operations, Reply, Value, Write};
+use crate::kv::{Effects, Fault, Feature, Key, Operation, Operations, Reply, Value, Write};
 use crate::mutant::{self, Mutant};
 use calls::Calls;
 
@@ -44,12 +44,16 @@ pub trait Host {
     fn call(&mut self, words: &[Bytes]) -> Result<Value, Ended>;
     /// The script says of itself that it only reads.
     fn forbid_writes(&mut self);
+    /// `redis.acl_check_cmd`: true, false or an error.
+    fn may_call(&self, words: &[Bytes]) -> Value;
 }
 
 /// What the leader brings to a rehearsal.
 pub trait Leader {
     /// Runs a script to its end.
     fn run(&self, namespace: &Namespace, script: &Script, host: &mut dyn Host) -> Result<Value, Ended>;
+    /// Whether every replica can apply such a write.
+    fn is_known(&self, feature: Feature) -> bool;
     /// How many clients get a message.
     fn receivers(&self, namespace: &Namespace, message: &Message) -> u64;
     /// Whether the entry takes one more item, behind these that it has.
@@ -98,8 +102,9 @@ impl Rehearsal {
             namespaces: tablet.namespaces.clone(),
             sessions: tablet.sessions.copy_for(&batch.items),
             sweep_from: None,
-            recount: None,
+            recount: tablet.recount.clone(),
             published: Vec::new(),
+            cursors: Default::default(),
             ..*tablet
         };
         Rehearsal { tablet, index }

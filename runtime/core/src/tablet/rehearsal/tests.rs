@@ -17,6 +17,10 @@ fn words(line: &str) -> Vec<Bytes> {
 }
 
 impl Leader for Lines {
+    fn is_known(&self, _: Feature) -> bool {
+        true
+    }
+
     fn run(&self, _: &Namespace, script: &Script, host: &mut dyn Host) -> Result<Value, Ended> {
         let call = |_, line| {
             if line == "forever" { Err(Ended::because("is endless")) } else { host.call(&words(line)) }
@@ -44,8 +48,12 @@ fn plain(sequence: u64, line: &str) -> Item {
 }
 
 fn script(sequence: u64, lines: &str, has_upstream: bool) -> Item {
-    let script =
-        Script { source: lines.to_owned().into(), keys: vec!["n".into()], has_upstream, ..Script::default() };
+    let script = Script {
+        source: lines.to_owned().into(),
+        keys: vec!["n".into()],
+        caller: crate::kv::operation::Caller { has_upstream, ..Default::default() },
+        ..Script::default()
+    };
     item(sequence, Operation { key: "n".into(), act: Act::Script(Box::new(script)) })
 }
 

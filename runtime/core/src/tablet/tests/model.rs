@@ -206,7 +206,9 @@ impl Model {
             (Write::Touch { expiry, .. } | Write::GetAndTouch { expiry, .. }, Some(old)) => {
                 (Record { expires_at_ms: resolve(*expiry), ..old }, false)
             }
-            (Write::Flush { .. } | Write::Operations(_) | Write::Effects(_), _) => return Reply::Done,
+            (Write::Flush { .. } | Write::Operations(_) | Write::Effects(_) | Write::Notify { .. }, _) => {
+                return Reply::Done;
+            }
         };
         if changed.value.len() > VALUE_MAX_BYTES {
             return Reply::TooLarge;

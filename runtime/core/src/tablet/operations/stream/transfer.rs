@@ -2,14 +2,16 @@
 
 use bytes::Bytes;
 
-use super::rows::{CONSUMER, Consumer, GROUP, Group, Pending, REVERSED, STATE, State, check_name, id_of};
+use super::rows::{
+    CONSUMER, Consumer, GROUP, Group, Pending, REVERSED, STATE, State, Stream, check_name, id_of,
+};
 use crate::kv::codec::pack;
 use crate::kv::operation::stream::{StreamId, StreamPage, StreamPart};
-use crate::kv::{Key, Value};
+use crate::kv::{Fault, Key, Value};
 use crate::tablet::Rows;
 use crate::tablet::apply::ApplyContext;
 use crate::tablet::operations::collection::ELEMENT;
-use crate::tablet::operations::{Ran, refuse};
+use crate::tablet::operations::{ANSWER_MAX_BYTES, Ran, fault, refuse};
 use crate::tablet::view::View;
 
 /// A page ends with the row that reaches this.
@@ -27,6 +29,17 @@ fn split_group(name: &[u8]) -> (Bytes, &[u8]) {
 impl<R: Rows> View<'_, R> {
     pub(super) fn export_stream(&self, key: &Key, from: &[u8]) -> Ran<Value, R> {
         let Some(stream) = self.open_stream(key)? else { return Ok(Value::Nil) };
+        Ok(Value::Text(pack(&self.stream_page(&stream, from, PAGE_BYTES)?)))
+    }
+
+    pub fn whole_stream(&self, key: &Key) -> Ran<Vec<StreamPart<Bytes>>, R> {
+        match self.stream_page(&self.existing_stream(key)?, &[], ANSWER_MAX_BYTES)? {
+            (parts, None) => Ok(parts),
+            _ => fault(Fault::AnswerTooLarge),
+        }
+    }
+
+    fn stream_page(&self, stream: &Stream, from: &[u8], bytes_max: usize) -> Ran<StreamPage, R> {
         let mut prefix = stream.open.row(ELEMENT, &[]);
         prefix.pop();
         let (mut parts, mut next, mut bytes) = (Vec::new(), None, 0);
@@ -34,7 +47,7 @@ impl<R: Rows> View<'_, R> {
             let Some((mark, name)) = row.split_first().filter(|(mark, _)| **mark != REVERSED) else {
                 return false;
             };
-            if bytes >= PAGE_BYTES {
+            if bytes >= bytes_max {
                 next = Some(Bytes::copy_from_slice(row));
                 return false;
             }
@@ -42,8 +55,7 @@ impl<R: Rows> View<'_, R> {
             parts.push(self.stream_part(*mark, name, value));
             true
         })?;
-        let page: StreamPage = (parts.into_iter().collect::<Ran<_, R>>()?, next);
-        Ok(Value::Text(pack(&page)))
+        Ok((parts.into_iter().collect::<Ran<_, R>>()?, next))
     }
 
     fn stream_part(&self, mark: u8, name: &[u8], value: &[u8]) -> Ran<StreamPart<Bytes>, R> {
@@ -72,7 +84,7 @@ impl<R: Rows> View<'_, R> {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    pub(super) fn import_stream(&mut self, key: &Key, parts: &[StreamPart<Bytes>]) -> Ran<Value, R> {
+    pub fn check_parts(&self, parts: &[StreamPart<Bytes>]) -> Ran<(), R> {
         for part in parts {
             match part {
                 StreamPart::Entry { id, fields }
@@ -86,6 +98,11 @@ impl<R: Rows> ApplyContext<'_, R> {
                 other => other.texts().into_iter().try_for_each(|name| check_name(name))?,
             }
         }
+        Ok(())
+    }
+
+    pub fn import_stream(&mut self, key: &Key, parts: &[StreamPart<Bytes>]) -> Ran<Value, R> {
+        self.check_parts(parts)?;
         let mut stream = self.stream_or_new(key)?;
         for part in parts {
             if let StreamPart::Consumer { group, .. } | StreamPart::Pending { group, .. } = part

@@ -1,0 +1,121 @@
+//! Places as scores, as Redis keeps them: 26 bits each of longitude and latitude, in turn. So a cell of any
+//! size is one range of scores.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use libm::{asin, cos, sin};
+
+/// Redis's.
+const EARTH_RADIUS_M: f64 = 6_372_797.560_856;
+/// Where the Mercator projection ends.
+const LATITUDE_MAX: f64 = 85.051_128_78;
+const BITS: u32 = 26;
+const CELLS: f64 = (1 << BITS) as f64;
+
+/// In degrees.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Point {
+    /// East is positive.
+    pub longitude: f64,
+    /// North is positive.
+    pub latitude: f64,
+}
+
+/// The upper end has a number of its own, behind the last cell.
+fn cell(degrees: f64, end: f64) -> u64 {
+    ((degrees + end) / (2.0 * end) * CELLS) as u64
+}
+
+fn interleaved(column: u64, row: u64) -> u64 {
+    (0..=BITS).map(|bit| ((column >> bit & 1) << 1 | row >> bit & 1) << (2 * bit)).sum()
+}
+
+impl Point {
+    /// Whether it has a score.
+    pub fn is_on_map(self) -> bool {
+        self.longitude.abs() <= 180.0 && self.latitude.abs() <= LATITUDE_MAX
+    }
+
+    /// Of its cell, which is 60 cm wide at most.
+    pub fn score(self) -> f64 {
+        interleaved(cell(self.longitude, 180.0), cell(self.latitude, LATITUDE_MAX)) as f64
+    }
+
+    /// The middle of a cell.
+    pub fn of_score(score: f64) -> Point {
+        let middle = |bits: u64, end: f64| {
+            let cell: u64 = (0..32).map(|bit| (bits >> (2 * bit) & 1) << bit).sum();
+            let edge = |cell: u64| -end + cell as f64 / CELLS * (2.0 * end);
+            ((edge(cell) + edge(cell + 1)) / 2.0).clamp(-end, end)
+        };
+        Point { longitude: middle(score as u64 >> 1, 180.0), latitude: middle(score as u64, LATITUDE_MAX) }
+    }
+
+    /// The usual geohash, whose latitudes go to the poles.
+    pub fn hash(self) -> Vec<u8> {
+        let bits = interleaved(cell(self.longitude, 180.0), cell(self.latitude, 90.0));
+        let digits = (1..=10).map(|place| bits >> (2 * BITS - 5 * place) & 31).chain([0]);
+        digits.map(|digit| b"0123456789bcdefghjkmnpqrstuvwxyz"[digit as usize]).collect()
+    }
+
+    /// By the haversine formula.
+    pub fn distance_m(self, other: Point) -> f64 {
+        let (from, to) = (self.latitude.to_radians(), other.latitude.to_radians());
+        let north = sin((to - from) / 2.0);
+        let east = sin((other.longitude.to_radians() - self.longitude.to_radians()) / 2.0);
+        2.0 * EARTH_RADIUS_M
+            * asin((north * north + cos(from) * cos(to) * east * east).sqrt().clamp(0.0, 1.0))
+    }
+
+    /// A few ranges of scores, in their order, that hold all places up to so far east or west, and north or
+    /// south.
+    pub fn surroundings(self, east_m: f64, north_m: f64) -> Vec<Range<u64>> {
+        let north = (north_m / EARTH_RADIUS_M).to_degrees();
+        let (low, high) =
+            ((self.latitude - north).max(-LATITUDE_MAX), (self.latitude + north).min(LATITUDE_MAX));
+        // Degrees of longitude are shortest at the edge that is nearer to a pole.
+        let half_angle = (east_m / EARTH_RADIUS_M / 2.0).min(std::f64::consts::FRAC_PI_2);
+        let east =
+            2.0 * asin((sin(half_angle) / cos(low.abs().max(high.abs()).to_radians())).min(1.0)).to_degrees();
+        let rows = (cell(low, LATITUDE_MAX).saturating_sub(1), cell(high, LATITUDE_MAX) + 1);
+        // A whole turn further, so that none is negative.
+        let columns =
+            (cell(self.longitude - east + 360.0, 180.0) - 1, cell(self.longitude + east + 360.0, 180.0) + 1);
+        let shift = (rows.1 - rows.0).max(columns.1 - columns.0).ilog2().saturating_sub(1);
+        let turn = 1 << (BITS - shift);
+        let mut cells = BTreeSet::new();
+        for column in (columns.0 >> shift..=columns.1 >> shift).map(|column| column % turn) {
+            for row in rows.0 >> shift..=rows.1 >> shift {
+                cells.extend([
+                    interleaved(column, row),
+                    interleaved(if column == 0 { turn } else { column }, row),
+                ]);
+            }
+        }
+        cells.into_iter().map(|cell| cell << (2 * shift)..(cell + 1) << (2 * shift)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn point() -> impl Strategy<Value = Point> {
+        let degrees = |end: f64| prop_oneof![Just(end), Just(-end), -end..end, end - 0.01..end, -0.01..0.01];
+        (degrees(180.0), degrees(LATITUDE_MAX))
+            .prop_map(|(longitude, latitude)| Point { longitude, latitude })
+    }
+
+    proptest! {
+        #[test]
+        fn the_surroundings_hold_what_is_that_near(centre in point(), place in point()) {
+            let far_m = centre.distance_m(Point::of_score(place.score()));
+            let ranges = centre.surroundings(far_m, far_m);
+            prop_assert!(ranges.len() <= 30);
+            prop_assert!(ranges.iter().any(|range| range.contains(&(place.score() as u64))));
+        }
+    }
+}

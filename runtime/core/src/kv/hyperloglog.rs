@@ -1,0 +1,131 @@
+//! HyperLogLogs in Redis's bytes and with its hash, so that they move between the two as strings.
+//!
+//! ```text
+//! "HYLL" | u8 0 dense, 1 sparse | 3 zeros | u64 a count, void if its highest bit is set | registers
+//! dense   6 bits for each register, from the lowest bit on
+//! sparse  runs: 00llllll zeros | 01llllll llllllll zeros | 1vvvvvll a value; lengths and values less 1
+//! ```
+
+const INDEX_BITS: u32 = 14;
+const REGISTERS: usize = 1 << INDEX_BITS;
+const RANK_BITS: usize = 64 - INDEX_BITS as usize;
+const HEADER: [u8; 16] = *b"HYLL\x01\0\0\0\0\0\0\0\0\0\0\x80";
+/// Redis's `hll-sparse-max-bytes`.
+const SPARSE_MAX_BYTES: usize = 3000;
+const NOT_ONE: &str = "WRONGTYPE Key is not a valid HyperLogLog string value.";
+const DAMAGED: &str = "INVALIDOBJ Corrupted HLL object detected";
+
+/// For each register, the longest run of zeros that a hash has shown, and 1.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HyperLogLog(Vec<u8>);
+
+impl Default for HyperLogLog {
+    fn default() -> HyperLogLog {
+        HyperLogLog(vec![0; REGISTERS])
+    }
+}
+
+impl HyperLogLog {
+    /// The error is Redis's.
+    pub fn decode(bytes: &[u8]) -> Result<HyperLogLog, &'static str> {
+        let (header, body) =
+            bytes.split_at_checked(HEADER.len()).filter(|_| bytes.starts_with(b"HYLL")).ok_or(NOT_ONE)?;
+        let mut registers = Vec::with_capacity(REGISTERS);
+        match header[4] {
+            0 if body.len() == REGISTERS / 4 * 3 => {
+                for three in body.chunks(3) {
+                    let bits = u32::from_le_bytes([three[0], three[1], three[2], 0]);
+                    registers.extend([0, 6, 12, 18].map(|shift| (bits >> shift & 63) as u8));
+                }
+            }
+            1 => {
+                let mut body = body.iter().copied();
+                while let Some(first) = body.next().filter(|_| registers.len() <= REGISTERS) {
+                    let (value, length) = match first >> 6 {
+                        0 => (0, [0, first]),
+                        1 => (0, [first & 63, body.next().ok_or(DAMAGED)?]),
+                        _ => ((first >> 2 & 31) + 1, [0, first & 3]),
+                    };
+                    registers.resize(registers.len() + usize::from(u16::from_be_bytes(length)) + 1, value);
+                }
+            }
+            _ => return Err(NOT_ONE),
+        }
+        if registers.len() == REGISTERS { Ok(HyperLogLog(registers)) } else { Err(DAMAGED) }
+    }
+
+    /// Sparse while that is short.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = HEADER.to_vec();
+        for run in self.0.chunk_by(u8::eq) {
+            match (run[0], run.len() - 1) {
+                (0, length @ ..64) => out.push(length as u8),
+                (0, length) => out.extend((0x4000 | length as u16).to_be_bytes()),
+                (value @ ..=32, _) if out.len() < SPARSE_MAX_BYTES => {
+                    out.extend(run.chunks(4).map(|part| 0x80 | (value - 1) << 2 | (part.len() - 1) as u8))
+                }
+                _ => return self.dense(),
+            }
+        }
+        out
+    }
+
+    fn dense(&self) -> Vec<u8> {
+        let mut out = HEADER.to_vec();
+        out[4] = 0;
+        for four in self.0.chunks(4) {
+            let bits = four.iter().rev().fold(0, |bits, value| bits << 6 | u32::from(*value));
+            out.extend(&bits.to_le_bytes()[..3]);
+        }
+        out
+    }
+
+    /// True if a register has changed.
+    pub fn add(&mut self, element: &[u8]) -> bool {
+        let hash = murmur_64a(element);
+        let rank = (hash >> INDEX_BITS | 1 << RANK_BITS).trailing_zeros() as u8 + 1;
+        let register = &mut self.0[hash as usize % REGISTERS];
+        std::mem::replace(register, rank.max(*register)) < rank
+    }
+
+    /// Adds what the other has seen.
+    pub fn merge(&mut self, other: &HyperLogLog) {
+        self.0.iter_mut().zip(&other.0).for_each(|(own, other)| *own = *other.max(own));
+    }
+
+    /// By algorithm 6 of Otmar Ertl, "New cardinality estimation algorithms for HyperLogLog sketches" (2017).
+    pub fn count(&self) -> i64 {
+        let (all, mut of_rank) = (REGISTERS as f64, [0.0; 64]);
+        self.0.iter().for_each(|rank| of_rank[usize::from(*rank)] += 1.0);
+        let highest = all * tau(1.0 - of_rank[RANK_BITS + 1] / all);
+        let sum = of_rank[1..=RANK_BITS].iter().rev().fold(highest, |sum, count| (sum + count) / 2.0);
+        (all * all / (2.0 * std::f64::consts::LN_2) / (sum + all * sigma(of_rank[0] / all))).round() as i64
+    }
+}
+
+/// Both series have converged by then, or are as good as infinite.
+const TERMS: u32 = 64;
+
+fn sigma(x: f64) -> f64 {
+    let squares = std::iter::successors(Some(x * x), |x| Some(x * x));
+    (0..TERMS).zip(squares).fold(x, |sum, (k, square)| sum + square * (1_u64 << k) as f64)
+}
+
+fn tau(x: f64) -> f64 {
+    let roots = std::iter::successors(Some(x.sqrt()), |x| Some(x.sqrt()));
+    (1..TERMS)
+        .zip(roots)
+        .fold(1.0 - x, |sum, (k, root)| sum - (1.0 - root) * (1.0 - root) / (1_u64 << k) as f64)
+        / 3.0
+}
+
+/// Austin Appleby's MurmurHash64A, with Redis's seed.
+fn murmur_64a(bytes: &[u8]) -> u64 {
+    let times = |number: u64| number.wrapping_mul(0xc6a4_a793_5bd1_e995);
+    let folded = |number: u64| number ^ number >> 47;
+    let hash = bytes.chunks(8).fold(0xadc8_3b19 ^ times(bytes.len() as u64), |hash, chunk| {
+        let word = chunk.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte));
+        times(hash ^ if chunk.len() == 8 { times(folded(times(word))) } else { word })
+    });
+    folded(times(folded(hash)))
+}

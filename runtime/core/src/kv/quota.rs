@@ -1,0 +1,143 @@
+//! How much a namespace may hold, and what happens then: the parameter `quotas`.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::operation::stream::GroupAct;
+use super::operation::{Act, HashAct, KeyAct, ListAct, SetAct, SortedSetAct, StreamAct, StringAct};
+use crate::ids::Namespace;
+
+/// What a refusal for want of space begins with; it is Redis's word.
+pub const NO_SPACE: &str = "OOM ";
+/// A smaller quota is a forgotten unit, and would empty the namespace.
+const BYTES_MIN: u64 = 1_000_000;
+
+/// What is done at the bound.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Policy {
+    /// Keys go that were not used for long.
+    Lru,
+    /// Keys go that expire soon; those without a time to live stay.
+    Ttl,
+    /// Writes that add something are refused.
+    Refuse,
+}
+
+/// Of one namespace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Quota {
+    /// Of one replica of everything: keys, values and `ROW_OVERHEAD_BYTES` for each key.
+    pub bytes_max: u64,
+    /// What is done then.
+    pub policy: Policy,
+}
+
+impl Policy {
+    /// Its `maxmemory-policy`.
+    pub fn in_redis(self) -> &'static str {
+        match self {
+            Policy::Lru => "allkeys-lru",
+            Policy::Ttl => "volatile-ttl",
+            Policy::Refuse => "noeviction",
+        }
+    }
+}
+
+impl fmt::Display for Policy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Policy::Lru => "lru",
+            Policy::Ttl => "ttl",
+            Policy::Refuse => "refuse",
+        })
+    }
+}
+
+/// `cache:2GiB:lru,{jobs}:500MB:refuse`. No policy is taken for granted: one of them deletes.
+pub fn parse(text: &str) -> Result<BTreeMap<Namespace, Quota>, String> {
+    let mut all = BTreeMap::new();
+    for one in text.split([',', ';']).map(str::trim).filter(|one| !one.is_empty()) {
+        let [name, size, policy] = one.split([':', '=']).map(str::trim).collect::<Vec<_>>()[..] else {
+            return Err(format!("a quota is NAMESPACE:SIZE:POLICY, as in cache:2GiB:lru, not {one}"));
+        };
+        let namespace = name.parse::<Namespace>().map_err(|error| error.to_string())?;
+        if namespace.is_settings() {
+            return Err(format!("{namespace} holds users and functions, and has no quota"));
+        }
+        let bytes_max = bytes_of(size)
+            .filter(|bytes| *bytes >= BYTES_MIN)
+            .ok_or_else(|| format!("the size of a quota is 1MB or more, as in 500MB or 2GiB, not {size}"))?;
+        let is_meant = |known: &Policy| {
+            [&known.to_string(), known.in_redis()].iter().any(|word| word.eq_ignore_ascii_case(policy))
+        };
+        let policy = [Policy::Lru, Policy::Ttl, Policy::Refuse]
+            .into_iter()
+            .find(is_meant)
+            .ok_or_else(|| format!("the policy of a quota is lru, ttl or refuse, not {policy}"))?;
+        if all.insert(namespace, Quota { bytes_max, policy }).is_some() {
+            return Err(format!("{name} has two quotas"));
+        }
+    }
+    Ok(all)
+}
+
+fn bytes_of(size: &str) -> Option<u64> {
+    let size = size.to_ascii_lowercase();
+    let (number, unit) = size.split_at(size.find(char::is_alphabetic).unwrap_or(size.len()));
+    let unit = unit.strip_suffix('b').unwrap_or(unit);
+    let (base, prefix) = unit.strip_suffix('i').map_or((1000_u64, unit), |prefix| (1024, prefix));
+    let power = ["", "k", "m", "g", "t"].iter().position(|known| *known == prefix)?;
+    let bytes = number.trim().parse::<f64>().ok()? * base.pow(power as u32) as f64;
+    (bytes < (1_u64 << 60) as f64).then_some(bytes as u64)
+}
+
+/// False for reads, and for what empties a cache or works a queue off.
+pub fn may_grow(act: &Act) -> bool {
+    let frees = match act {
+        Act::Key(act) => !matches!(act, KeyAct::Copy { .. } | KeyAct::Restore { .. }),
+        Act::String(act) => matches!(act, StringAct::GetAndDelete | StringAct::GetAndExpire { .. }),
+        Act::List(act) => !matches!(act, ListAct::Push { .. } | ListAct::Set { .. } | ListAct::Insert { .. }),
+        Act::Hash(act) => matches!(act, HashAct::Delete { .. }),
+        Act::Set(act) => !matches!(act, SetAct::Add { .. } | SetAct::CombineInto { .. }),
+        Act::SortedSet(act) => {
+            use SortedSetAct::*;
+            !matches!(act, Add { .. } | IncrementBy { .. } | RangeInto { .. } | MergeInto { .. })
+        }
+        Act::Stream(StreamAct::Group { act, .. }) => !matches!(act, GroupAct::Create { .. }),
+        Act::Stream(act) => !matches!(act, StreamAct::Add { .. } | StreamAct::Import(_)),
+        Act::Script(script) => script.is_read_only,
+        Act::Fields(..) | Act::Namespace(_) | Act::Publish(_) => true,
+        Act::Geo(_) | Act::HyperLogLog(_) | Act::Sort(_) => false,
+    };
+    act.is_write() && !frees
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quotas_are_read_as_they_are_typed_or_refused_with_the_cause() {
+        let read = |text| {
+            parse(text).map(|all| all.values().map(|it| (it.bytes_max, it.policy)).collect::<Vec<_>>())
+        };
+        for text in ["a:1.5GiB:lru,{b}:2MB:refuse", " {b} = 2000000 : NoEviction; a:1536 mib:LRU, "] {
+            assert_eq!(read(text), Ok(vec![(3 << 29, Policy::Lru), (2_000_000, Policy::Refuse)]), "{text}");
+        }
+        for (text, cause) in [
+            ("a:2GB", "NAMESPACE:SIZE:POLICY"),
+            ("a:64:lru", "1MB or more"),
+            ("a:-2GB:lru", "1MB or more"),
+            ("a:1,5GB:lru", "not a:1"),
+            ("a:2GB:lfu", "not lfu"),
+            ("a:2GB:lru,a:3GB:ttl", "two quotas"),
+            ("a b:2GB:lru", "not a namespace"),
+            ("a.settings:2GB:lru", "has no quota"),
+        ] {
+            assert!(read(text).unwrap_err().contains(cause), "{text}");
+        }
+    }
+}

@@ -1,0 +1,237 @@
+//! Key events: what an operation has done to its keys, in Redis's names. They are found by comparing the keys
+//! before and after it, which only a namespace pays for that asks for events.
+
+use bytes::Bytes;
+
+use super::key_of;
+use crate::ids::Namespace;
+use crate::kv::channels::Published;
+use crate::kv::operation::stream::GroupAct;
+use crate::kv::operation::{
+    Act, Combination, End, FieldAct, HashAct, KeyAct, ListAct, SetAct, SortedSetAct, StreamAct, StringAct,
+    Which,
+};
+use crate::kv::{Expiry, Key, Operation, StoreMode, Write};
+use crate::tablet::Rows;
+use crate::tablet::apply::ApplyContext;
+
+/// Its class and its name.
+type Event = (char, &'static str);
+
+const DELETE: Event = ('g', "del");
+const EXPIRE: Event = ('g', "expire");
+const PERSIST: Event = ('g', "persist");
+const SET: Event = ('$', "set");
+
+/// What tells whether a key has changed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Glance {
+    version: u64,
+    expires_at_ms: Option<u64>,
+    elements: u64,
+}
+
+impl<R: Rows> ApplyContext<'_, R> {
+    pub fn notify(&mut self, key: &Key, class: char, event: &'static str) {
+        for message in self.tablet.events(&key.namespace).messages(class, event, &key.bytes) {
+            let position = self.tablet.next_version();
+            self.tablet.published.push(Published { position, namespace: key.namespace.clone(), message });
+        }
+    }
+
+    pub fn glance(&self, key: &Key) -> Result<Option<Glance>, R::Error> {
+        let found = self.find_row(key)?;
+        let elements = found.head().map_or(0, |head| head.elements);
+        Ok(found.live().map(|record| Glance {
+            version: record.version,
+            expires_at_ms: record.expires_at_ms,
+            elements,
+        }))
+    }
+
+    /// At the keys of an operation, in the order of their events.
+    pub(super) fn glances(
+        &self,
+        namespace: &Namespace,
+        operation: &Operation,
+    ) -> Result<Vec<(Key, Option<Glance>)>, R::Error> {
+        let mut seen = std::collections::BTreeSet::new();
+        let mut keys: Vec<&Bytes> = operation.keys().filter(|key| seen.insert(*key)).collect();
+        if matches!(operation.act, Act::List(ListAct::Move { .. })) {
+            keys.reverse();
+        }
+        keys.into_iter()
+            .map(|key| key_of(namespace, key))
+            .map(|key| self.glance(&key).map(|glance| (key, glance)))
+            .collect()
+    }
+
+    /// `events` is told what the key is now, if it has changed.
+    fn notify_change(
+        &mut self,
+        key: &Key,
+        before: Option<Glance>,
+        events: &dyn Fn(Option<Glance>) -> Vec<Event>,
+    ) -> Result<(), R::Error> {
+        let after = self.glance(key)?;
+        if after != before {
+            for (class, event) in before.is_none().then_some(('n', "new")).into_iter().chain(events(after)) {
+                self.notify(key, class, event);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn notify_operation(
+        &mut self,
+        operation: &Operation,
+        key: &Key,
+        before: Option<Glance>,
+    ) -> Result<(), R::Error> {
+        self.notify_change(key, before, &|after| {
+            let is_first = key.bytes == operation.key;
+            let count = |glance: Option<Glance>| glance.map_or(0, |glance| glance.elements);
+            let event = match &operation.act {
+                Act::Fields(..) if count(after) < count(before) => Some(('h', "hdel")),
+                act => event_of(act, is_first, after.is_some()),
+            };
+            match (&operation.act, event) {
+                (Act::Key(KeyAct::Rename { .. } | KeyAct::Evict { .. }) | Act::Namespace(_), _) => {
+                    event.into_iter().collect()
+                }
+                _ if after.is_none() => event.into_iter().chain([DELETE]).collect(),
+                (Act::String(StringAct::Set { expiry: Some(Expiry::At(_) | Expiry::After(_)), .. }), _) => {
+                    vec![SET, EXPIRE]
+                }
+                (Act::List(ListAct::Move { to, to_end, .. }), Some(pop)) if *to == operation.key => {
+                    vec![push(*to_end), pop]
+                }
+                (Act::Stream(StreamAct::Add { .. }), Some(add)) if count(after) <= count(before) => {
+                    vec![add, ('t', "xtrim")]
+                }
+                _ => event.into_iter().collect(),
+            }
+        })
+    }
+
+    /// The same for the writes that both protocols have.
+    pub fn notify_write(&mut self, write: &Write, key: &Key, before: Option<Glance>) -> Result<(), R::Error> {
+        use StoreMode::*;
+        self.notify_change(key, before, &|after| match (write, after.map(|after| after.expires_at_ms)) {
+            (_, None) => vec![DELETE],
+            (Write::Store { mode: Append | AppendIf(_) | Prepend | PrependIf(_), .. }, _) => {
+                vec![('$', "append")]
+            }
+            (Write::Store { .. }, Some(expiry)) => [SET].into_iter().chain(expiry.map(|_| EXPIRE)).collect(),
+            (Write::Increment { .. } | Write::Adjust { .. }, _) => vec![('$', "incrby")],
+            (Write::Touch { .. } | Write::GetAndTouch { .. }, Some(expiry)) => {
+                vec![expiry.map_or(PERSIST, |_| EXPIRE)]
+            }
+            _ => Vec::new(),
+        })
+    }
+}
+
+/// What replaces a key has no event of its own when it leaves none.
+fn event_of(act: &Act, is_first: bool, exists: bool) -> Option<Event> {
+    Some(match act {
+        Act::Key(KeyAct::Rename { .. }) => ('g', if is_first { "rename_from" } else { "rename_to" }),
+        Act::Key(KeyAct::Evict { .. }) => ('e', "evicted"),
+        Act::List(act) => of_list(act, is_first),
+        Act::Hash(HashAct::Delete { .. }) => ('h', "hdel"),
+        Act::Hash(HashAct::Increment { .. }) => ('h', "hincrby"),
+        Act::Hash(HashAct::IncrementFloat { .. }) => ('h', "hincrbyfloat"),
+        Act::Hash(_) => ('h', "hset"),
+        Act::Fields(_, FieldAct::Persist) => ('h', "hpersist"),
+        Act::Fields(..) => ('h', "hexpire"),
+        Act::Set(SetAct::Pop { .. }) => ('s', "spop"),
+        Act::Set(SetAct::Remove { .. } | SetAct::Move { .. }) if is_first => ('s', "srem"),
+        Act::SortedSet(act) => ('z', of_sorted_set(act, exists)?),
+        Act::Stream(act) => ('t', of_stream(act)?),
+        _ if !exists => return None,
+        Act::Set(SetAct::CombineInto { combination, .. }) => {
+            ('s', of(*combination, ["sunionstore", "sinterstore", "sdiffstore"]))
+        }
+        Act::Set(_) => ('s', "sadd"),
+        Act::Key(KeyAct::Persist) | Act::String(StringAct::GetAndExpire { expiry: Some(Expiry::Never) }) => {
+            PERSIST
+        }
+        Act::Key(KeyAct::Expire { .. }) | Act::String(StringAct::GetAndExpire { .. }) => EXPIRE,
+        Act::Key(KeyAct::Copy { .. }) => ('g', "copy_to"),
+        Act::Key(_) => ('g', "restore"),
+        Act::String(StringAct::Append { .. }) => ('$', "append"),
+        Act::String(StringAct::SetRange { .. }) => ('$', "setrange"),
+        Act::String(StringAct::Increment { .. }) => ('$', "incrby"),
+        Act::String(StringAct::IncrementFloat { .. }) => ('$', "incrbyfloat"),
+        Act::String(StringAct::SetBit { .. } | StringAct::BitFields { .. }) => ('$', "setbit"),
+        Act::String(_) => SET,
+        Act::HyperLogLog(_) => ('$', "pfadd"),
+        Act::Sort(_) => ('l', "sortstore"),
+        Act::Geo(_) => ('z', "geosearchstore"),
+        Act::Publish(_) | Act::Script(_) | Act::Namespace(_) => return None,
+    })
+}
+
+fn of(combination: Combination, [union, intersection, difference]: [&'static str; 3]) -> &'static str {
+    match combination {
+        Combination::Union => union,
+        Combination::Intersection => intersection,
+        Combination::Difference => difference,
+    }
+}
+
+fn push(end: End) -> Event {
+    ('l', if end == End::Left { "lpush" } else { "rpush" })
+}
+
+fn of_list(act: &ListAct, is_first: bool) -> Event {
+    use ListAct::*;
+    match act {
+        Push { end, .. } => push(*end),
+        Move { to_end, .. } if !is_first => push(*to_end),
+        Pop { end, .. } | PopOne { end, .. } | PopFirst { end, .. } | Move { from_end: end, .. } => {
+            ('l', if *end == End::Left { "lpop" } else { "rpop" })
+        }
+        Set { .. } => ('l', "lset"),
+        Trim { .. } => ('l', "ltrim"),
+        Remove { .. } => ('l', "lrem"),
+        _ => ('l', "linsert"),
+    }
+}
+
+fn of_sorted_set(act: &SortedSetAct, exists: bool) -> Option<&'static str> {
+    use SortedSetAct::*;
+    Some(match act {
+        Add { how, .. } if !how.increments => "zadd",
+        Add { .. } | IncrementBy { .. } => "zincr",
+        Remove { .. } => "zrem",
+        RemoveRange { which: Which::Ranks(_) } => "zremrangebyrank",
+        RemoveRange { which: Which::Scores { .. } } => "zremrangebyscore",
+        RemoveRange { which: Which::Lex { .. } } => "zremrangebylex",
+        Pop { is_highest, .. } | PopOne { is_highest, .. } | PopFirst { is_highest, .. } => {
+            if *is_highest {
+                "zpopmax"
+            } else {
+                "zpopmin"
+            }
+        }
+        RangeInto { .. } if exists => "zrangestore",
+        MergeInto { merge } if exists => of(merge.combination, ["zunionstore", "zinterstore", "zdiffstore"]),
+        _ => return None,
+    })
+}
+
+fn of_stream(act: &StreamAct) -> Option<&'static str> {
+    Some(match act {
+        StreamAct::Add { .. } => "xadd",
+        StreamAct::Trim(_) => "xtrim",
+        StreamAct::Delete(_) => "xdel",
+        StreamAct::SetId { .. } => "xsetid",
+        StreamAct::Group { act: GroupAct::Create { .. }, .. } => "xgroup-create",
+        StreamAct::Group { act: GroupAct::SetId(_), .. } => "xgroup-setid",
+        StreamAct::Group { act: GroupAct::Destroy, .. } => "xgroup-destroy",
+        StreamAct::Group { act: GroupAct::CreateConsumer(_), .. } => "xgroup-createconsumer",
+        StreamAct::Group { act: GroupAct::DeleteConsumer(_), .. } => "xgroup-delconsumer",
+        _ => return None,
+    })
+}

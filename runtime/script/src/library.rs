@@ -1,0 +1,104 @@
+//! Libraries of functions. Their code runs once in each interpreter, without commands, and registers them.
+
+use std::time::Duration;
+
+use dkc_core::kv::operation::Script;
+use dkc_core::resp::settings::{self, Library};
+use mlua::{Function, Table};
+
+use super::{FLAGS, Interpreter, compile, digest};
+
+/// As in Redis.
+const LOAD_TIMEOUT: Duration = Duration::from_millis(500);
+const BAD_NAME: &str = "Library names can only contain letters, numbers, or underscores(_) and must be at least one character long";
+
+fn is_name(name: &str) -> bool {
+    !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+}
+
+/// The name in the first line, and the code behind that.
+fn split_header(source: &[u8]) -> Result<(&str, &str), String> {
+    let source = std::str::from_utf8(source).map_err(|_| "ERR the code of a library is UTF-8")?;
+    let source = source.strip_prefix("#!").ok_or("ERR Missing library metadata")?;
+    let (header, code) = source.split_at(source.find('\n').ok_or("ERR Invalid library metadata")?);
+    let (mut words, mut name) = (header.split_whitespace(), None);
+    let engine = words.next().unwrap_or_default();
+    for word in words {
+        let (_, given) = word
+            .split_once('=')
+            .filter(|(key, _)| key.eq_ignore_ascii_case("name"))
+            .ok_or_else(|| format!("ERR Invalid metadata value given: {word}"))?;
+        if name.replace(given.trim_matches('"')).is_some() {
+            return Err("ERR Invalid metadata value, name argument was given multiple times".into());
+        }
+    }
+    match name.ok_or("ERR Library name was not given")? {
+        name if !is_name(name) => Err(format!("ERR {BAD_NAME}")),
+        _ if !engine.eq_ignore_ascii_case("lua") => Err(format!("ERR Engine '{engine}' not found")),
+        name => Ok((name, code)),
+    }
+}
+
+/// The name of a library and what it registers, or what its client is told. Runs its code.
+pub fn library(source: &[u8]) -> Result<(String, Library), String> {
+    let name = split_header(source)?.0.to_owned();
+    let interpreter = Interpreter::new().map_err(|ended| ended.0)?;
+    let registered = interpreter
+        .watched(LOAD_TIMEOUT, || interpreter.registered(source))
+        .map_err(|_| "ERR FUNCTION LOAD timeout")??;
+    let described = |function: Table| {
+        Ok(settings::Function {
+            name: function.raw_get(1)?,
+            description: function.raw_get(3)?,
+            flags: function.raw_get(4)?,
+        })
+    };
+    let functions: mlua::Result<Vec<_>> =
+        registered.sequence_values().map(|function| described(function?)).collect();
+    let refused = |why| Err(format!("ERR Error registering functions: ERR {why}"));
+    match functions {
+        Err(_) => refused("description and flags must be strings"),
+        Ok(all) if all.is_empty() => Err("ERR No functions registered".into()),
+        Ok(all) if !all.iter().all(|function| is_name(&function.name)) => refused(BAD_NAME),
+        Ok(all)
+            if !all
+                .iter()
+                .flat_map(|function| &function.flags)
+                .all(|flag| FLAGS.contains(&flag.as_str())) =>
+        {
+            refused("unknown flag given")
+        }
+        Ok(functions) => {
+            let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+            Ok((name, Library { source: text(source), digest: text(&digest(source)), functions }))
+        }
+    }
+}
+
+impl Interpreter {
+    /// Name, callback, description and flags of each function: in their order, and by their names.
+    fn registered(&self, source: &[u8]) -> mlua::Result<Result<Table, String>> {
+        let code = match split_header(source)
+            .and_then(|(_, code)| compile(&self.lua, code.as_bytes(), self.environment.clone()))
+        {
+            Ok(code) => code,
+            Err(why) => return Ok(Err(why.replacen("script (new function)", "function", 1))),
+        };
+        let (registered, why): (Option<Table>, mlua::LuaString) = self.register.call(code)?;
+        Ok(registered
+            .ok_or_else(|| format!("ERR Error registering functions: ERR {}", why.to_string_lossy())))
+    }
+
+    pub(super) fn function(&self, script: &Script, name: &str) -> mlua::Result<Result<Function, String>> {
+        let digest = self.lua.create_string(&script.digest)?;
+        let registered =
+            match self.compiled.raw_get(&digest).map(Ok).or_else(|_| self.registered(&script.source))? {
+                Ok(registered) => registered,
+                Err(why) => return Ok(Err(why)),
+            };
+        self.compiled.raw_set(digest, &registered)?;
+        let function =
+            registered.raw_get::<Table>(name.to_ascii_lowercase()).and_then(|function| function.raw_get(2));
+        Ok(function.map_err(|_| "ERR Function not found".into()))
+    }
+}

@@ -1,0 +1,81 @@
+//! The quotas that a server goes by, and when it has last answered a read of their keys.
+
+use std::collections::BTreeMap;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use dkc_core::ids::Namespace;
+use dkc_core::kv::quota::{Policy, Quota};
+use dkc_core::kv::{Key, Read, fingerprint};
+use parking_lot::RwLock;
+use tokio::sync::Notify;
+
+/// Keys whose last read is remembered, in 8 MiB. One that is forgotten counts as used when it was written.
+const READ_PLACES: usize = 1 << 20;
+/// Of a place; the bits above are those of the fingerprint.
+const TIME_MASK: u64 = (1 << 42) - 1;
+
+#[derive(Default)]
+pub struct Quotas {
+    /// All that a cluster without any pays for them.
+    has_any: AtomicBool,
+    all: RwLock<BTreeMap<Namespace, Quota>>,
+    reads: OnceLock<Box<[AtomicU64]>>,
+    /// There may be something to evict.
+    pub passed: Notify,
+}
+
+/// How far eviction lets a namespace of a tablet pass its share.
+#[derive(Debug, Clone, Copy)]
+pub enum Excess {
+    /// Beyond so many bytes in all, writers wait for it.
+    UpTo(u64),
+    /// No key may go.
+    Stuck,
+}
+
+impl Quotas {
+    pub fn set(&self, all: BTreeMap<Namespace, Quota>) {
+        self.has_any.store(!all.is_empty(), Ordering::Relaxed);
+        *self.all.write() = all;
+        self.passed.notify_one();
+    }
+
+    pub fn all(&self) -> BTreeMap<Namespace, Quota> {
+        self.all.read().clone()
+    }
+
+    pub fn of(&self, namespace: &Namespace) -> Option<Quota> {
+        self.has_any.load(Ordering::Relaxed).then(|| self.all.read().get(namespace).copied())?
+    }
+
+    fn place(&self, fingerprint: u64) -> &AtomicU64 {
+        &self.reads.get_or_init(|| (0..READ_PLACES).map(|_| AtomicU64::new(0)).collect())
+            [fingerprint as usize % READ_PLACES]
+    }
+
+    pub fn note_use(&self, namespace: &Namespace, key: &[u8], now_ms: u64) {
+        if self.of(namespace).is_some_and(|quota| quota.policy == Policy::Lru) {
+            let fingerprint = fingerprint(namespace.as_str(), key);
+            self.place(fingerprint).store(fingerprint & !TIME_MASK | now_ms & TIME_MASK, Ordering::Relaxed);
+        }
+    }
+
+    pub fn note_read(&self, read: &Read, now_ms: u64) {
+        match read {
+            Read::Get { key: Key { namespace, bytes } } => self.note_use(namespace, bytes, now_ms),
+            Read::Operations(read) => read
+                .all
+                .iter()
+                .flat_map(|operation| operation.keys())
+                .for_each(|key| self.note_use(&read.key.namespace, key, now_ms)),
+            _ => {}
+        }
+    }
+
+    /// 0 if it is not known.
+    pub fn read_ms(&self, fingerprint: u64) -> u64 {
+        let noted = self.place(fingerprint).load(Ordering::Relaxed);
+        if (noted ^ fingerprint) & !TIME_MASK == 0 { noted & TIME_MASK } else { 0 }
+    }
+}

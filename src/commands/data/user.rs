@@ -1,0 +1,108 @@
+//! `data user`: the users of a namespace's Redis pairs, as `ACL` has them.
+
+use bytes::Bytes;
+use dkc_core::kv::Value;
+use dkc_core::resp::acl::{User, user_name};
+use dkc_core::resp::settings::USERS;
+use serde::Serialize;
+
+use super::server::Server;
+use super::{answer, texts, words};
+use crate::commands::register::{NewPassword, print_password};
+use crate::error::{CommandError, codes};
+use crate::session::Session;
+use crate::ui::{Format, Listing};
+
+/// Users of Redis pairs, and their rights
+#[derive(Debug, clap::Subcommand)]
+#[command(
+    after_help = "Rules are those of Redis's ACL SETUSER. Every slave goes by a change within a second.\n\n\
+    EXAMPLES\n  data user set -n c0 --password shop 'on ~shop:* +@all -@dangerous'\n  data user list -n c0\n  \
+    data user rm -n c0 shop"
+)]
+pub enum UserCommand {
+    /// Make a user, or apply rules to one
+    Set {
+        user: String,
+        /// -- precedes rules that begin with a dash
+        #[arg(value_name = "RULES")]
+        rules: Vec<String>,
+        /// Add a new password, and print it once
+        #[arg(long)]
+        password: bool,
+    },
+    /// List users with their rights
+    List,
+    /// Remove a user; its connections end
+    Rm { user: String },
+}
+
+#[derive(Serialize)]
+struct Listed {
+    user: String,
+    flags: Vec<&'static str>,
+    rights: String,
+}
+
+fn refused(why: String) -> CommandError {
+    CommandError::new(&codes::DATA_REFUSED, why).now("nothing changed")
+}
+
+pub async fn run(session: &Session, server: &mut Server, command: UserCommand) -> Result<(), CommandError> {
+    server.namespace = server.namespace.settings();
+    match command {
+        UserCommand::Set { user, rules, password } => set(session, server, &user, &rules, password).await,
+        UserCommand::List => list(session, server).await,
+        UserCommand::Rm { user } => {
+            user_name(user.as_bytes()).map_err(refused)?;
+            if answer(&user, server.run(words(&["HDEL", USERS, &user])).await?)? == 0 {
+                return Err(refused(format!("there is no user {user}")).next("data user list"));
+            }
+            session.ui.say(&format!("user {user} removed"));
+            Ok(())
+        }
+    }
+}
+
+async fn set(
+    session: &Session,
+    server: &mut Server,
+    name: &str,
+    rules: &[String],
+    wants_password: bool,
+) -> Result<(), CommandError> {
+    user_name(name.as_bytes()).map_err(refused)?;
+    let version = server.version(USERS).await?;
+    let before = texts(server.run(words(&["HGET", USERS, name])).await?).concat();
+    let password = NewPassword::wanted(wants_password)?;
+    let added = password.as_ref().map(|password| format!(">{}", password.0));
+    let rules = rules.iter().chain(&added).flat_map(|rules| rules.split_whitespace());
+    let user = User::of_text(&String::from_utf8_lossy(&before)).with(rules).map_err(refused)?;
+    let write = words(&["HSET", USERS, name, &user.to_string()]);
+    match server.run_together(vec![write], vec![(Bytes::from(USERS), version)]).await?.as_deref() {
+        Some([Value::Integer(_)]) => {
+            session.ui.say(&format!("user {name}: {} {}", user.flags().join(" "), user.rights()))
+        }
+        Some(_) => return Err(refused("the rules are longer than value_max_bytes".into())),
+        None => {
+            return Err(refused("the users were changed at the same time".into()).next("repeat the command"));
+        }
+    }
+    password.into_iter().for_each(|password| print_password(session, &password.0));
+    Ok(())
+}
+
+async fn list(session: &Session, server: &mut Server) -> Result<(), CommandError> {
+    let mut listing = Listing::new(&["user", "flags", "rights"]);
+    for [name, rules] in texts(server.run(words(&["HGETALL", USERS])).await?).as_chunks().0 {
+        let (name, user) =
+            (String::from_utf8_lossy(name).into_owned(), User::of_text(&String::from_utf8_lossy(rules)));
+        listing.push(
+            vec![name.clone(), user.flags().join(" "), user.rights()],
+            Listed { user: name, flags: user.flags(), rights: user.rights() },
+        );
+    }
+    session.say_nothing_found(listing.rows.is_empty());
+    session.show(Format::Table, &listing);
+    Ok(())
+}

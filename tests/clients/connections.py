@@ -1,0 +1,137 @@
+"""What connections see of each other, also over two slaves: exits with 0 if all is as the manual says.
+
+    connections.py PORT OTHER PLAIN     two slaves' pairs of one namespace with a {tag}, and a pair without one
+"""
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import redis
+
+from waiting import TIMEOUT_S, wait_for
+
+ports = list(map(int, sys.argv[1:]))
+client, other, plain = (redis.Redis(port=port, socket_timeout=TIMEOUT_S) for port in ports)
+
+
+def sent(port: int, *words: object) -> tuple[redis.Connection, int]:
+    connection = redis.Connection(port=port, socket_timeout=TIMEOUT_S)
+    connection.send_command("client", "id")
+    number = connection.read_response()
+    connection.send_command(*words)
+    return connection, number
+
+
+def blocked() -> int:
+    return sum(slave.info("clients")["blocked_clients"] for slave in (client, other))
+
+
+def first_come_first_served() -> None:
+    waiting = []
+    for number in range(8):
+        waiting.append(sent(ports[number % 2], "blpop", "line", 0))
+        wait_for(lambda: blocked() == len(waiting))
+    assert client.client_unblock(waiting[0][1]) and other.client_kill_filter(_id=waiting[1][1]) == 1
+    wait_for(lambda: blocked() == 6)
+    client.rpush("line", *range(6))
+    assert waiting[0][0].read_response() is None
+    assert [int(connection.read_response()[1]) for connection, _ in waiting[2:]] == list(range(6))
+
+
+def no_job_before_its_data() -> None:
+    with ThreadPoolExecutor(1) as pool:
+        for number in range(100):
+            data = pool.submit(lambda: plain.strlen(plain.blpop("jobs")[1]))
+            plain.pipeline(transaction=False).set(number, "x" * 50_000).rpush("jobs", number).execute()
+            assert data.result() == 50_000
+
+
+def copies_are_invalidated() -> None:
+    listener, number = sent(ports[0], "subscribe", "__redis__:invalidate")
+    listener.read_response()
+    reader, _ = sent(ports[0], "client", "tracking", "on", "redirect", number)
+    reader.send_command("get", "copied")
+    assert [reader.read_response(), reader.read_response()] == [b"OK", None]
+    other.set("copied", 1)
+    assert listener.read_response()[2] == [b"copied"]
+
+
+def monitor_and_pause() -> None:
+    with client.monitor() as monitor:
+        client.get("seen")
+        assert monitor.next_command()["command"] == "GET seen"
+    client.client_pause(TIMEOUT_S * 1000, all=False)
+    writer, _ = sent(ports[0], "incr", "paused")
+    assert not writer.can_read(0.3) and client.get("paused") is None
+    client.client_unpause()
+    assert writer.read_response() == 1
+
+
+def without_a_tag() -> None:
+    plain.config_set("notify-keyspace-events", "Ex")
+    listener, _ = sent(ports[2], "subscribe", "__keyevent@0__:expired")
+    listener.read_response()
+    for number in range(20):
+        plain.set(number, "of any tablet", px=1)
+    assert sorted(int(listener.read_response()[2]) for _ in range(20)) == list(range(20))
+    assert plain.pipeline().flushdb().set("k", 1).keys().execute() == [True, True, [b"k"]]
+
+
+def messages_without_a_tag() -> None:
+    """Channels have a slot of their own, and a script has that of its first key."""
+    listener = plain.pubsub()
+    listener.subscribe("news")
+    assert listener.get_message(timeout=TIMEOUT_S)["type"] == "subscribe"
+    assert client.publish("news", "of another namespace") == 0
+    assert plain.pipeline().set("k", 1).publish("news", "one").execute() == [True, 1]
+    assert plain.eval("redis.call('publish', 'news', 'two') return redis.call('incr', '{k}n')", 1, "k") == 1
+    assert [listener.get_message(timeout=TIMEOUT_S)["data"] for _ in range(2)] == [b"one", b"two"]
+    assert plain.eval("return redis.pcall('incr', 'elsewhere').err", 1, "k").startswith(b"CROSSSLOT")
+
+
+def a_read_from_the_end() -> None:
+    plain.xadd("log", {"is": "old"})
+    with ThreadPoolExecutor(1) as pool:
+        read = pool.submit(plain.xread, {"log": "$"}, count=1, block=TIMEOUT_S * 1000)
+        while not read.done():
+            time.sleep(0.05)
+            plain.xadd("log", {"is": "new"})
+    assert read.result()[0][1][0][1] == {b"is": b"new"}
+
+
+def a_subscriber_that_does_not_read() -> None:
+    """It is closed; what it got until then has no hole."""
+    connection = redis.Connection(port=ports[2], socket_timeout=TIMEOUT_S)
+    connection.send_command("subscribe", "flood")
+    connection.read_response()
+    for number in range(60):
+        plain.publish("flood", bytes([number]) * 1_000_000)
+    try:
+        for number in range(60):
+            assert connection.read_response()[2][0] == number
+    except redis.ConnectionError:
+        return
+    raise AssertionError("the slave has kept 60 MB for one subscriber")
+
+
+def too_many_subscriptions() -> None:
+    listeners = [plain.pubsub() for _ in range(40)]
+    try:
+        for listener in listeners:
+            listener.subscribe("c" * 1_000_000)
+            listener.get_message(timeout=TIMEOUT_S)
+    except redis.ResponseError as error:
+        assert "the subscriptions of a pair have at most" in str(error)
+        return
+    raise AssertionError("the slave keeps 40 MB of channels' names")
+
+
+first_come_first_served()
+no_job_before_its_data()
+copies_are_invalidated()
+monitor_and_pause()
+without_a_tag()
+messages_without_a_tag()
+a_read_from_the_end()
+a_subscriber_that_does_not_read()
+too_many_subscriptions()
