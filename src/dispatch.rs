@@ -168,7 +168,7 @@ mod tests {
         data sub set k l v; data sub add k l; data sub rm k l; data queue push q v; data queue pop q; data queue remove q 1
         data keyqueue push q k v; data keyqueue pop q; data keyqueue remove q 1; data cas init k; data cas set k 1 2
         data cas incr k; data cas decr k; exec h -- true; trust update h; lock break; report; bench; playground; playground up
-        generate d";
+        generate d; data user set u; data user rm u";
     /// Write nothing, or only what `dry_run` keeps them from.
     const READ: &str = "
         show host; show cluster; show slave; show pair; show instance; show config; list host; list cluster; list slave; list pair
@@ -176,7 +176,8 @@ mod tests {
         plan list; tls show; token list; userdata --token f; logs; symbolize; data print k; data attr k; data history k
         data sub list k; data queue length q; data queue dump q; data keyqueue length q; data keyqueue dump q; data cas get k
         data keys; data count; data export; backup list; backup show b; backup verify b; backup schedule list; backup key f
-        pull h f d; use cluster c0; use none; set; audit list; audit verify; lock show; explain; completion bash; help; quit";
+        pull h f d; use cluster c0; use none; set; audit list; audit verify; lock show; explain; completion bash; help; quit
+        data user list";
 
     fn lines(text: &str) -> impl Iterator<Item = Vec<String>> {
         text.split([';', '\n']).filter_map(shlex::split).filter(|words| !words.is_empty())

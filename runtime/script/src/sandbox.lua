@@ -92,6 +92,11 @@ function redis.register_function(name, callback, more)
   if type(given.function_name) ~= "string" or type(given.callback) ~= "function" or more ~= nil then
     error("redis.register_function takes a name and a callback, or a table with function_name and callback")
   end
+  for word in pairs(given) do
+    if word ~= "function_name" and word ~= "callback" and word ~= "description" and word ~= "flags" then
+      error("unknown argument given to redis.register_function")
+    end
+  end
   name = given.function_name:lower()
   if registered[name] then error("Function already exists in the library") end
   registered[name] = { given.function_name, given.callback, given.description, given.flags or {} }

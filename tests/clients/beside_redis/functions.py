@@ -8,7 +8,6 @@ BODIES = [
     "redis.register_function('f', function(keys, args) return redis.call('incrby', keys[1], args[1]) end)",
     "local n = 7 redis.register_function{function_name='g', flags={'no-writes'}, callback=function(keys) return {n, keys} end}",
     "redis.register_function{function_name='g', flags={'no-writes'}, callback=function() return redis.pcall('del', 'n') end}",
-    "return 1",
 ]
 COMMANDS = "fcall f 1 n 2|fcall_ro f 1 n 2|fcall g 1 n|fcall_ro G 0|function delete a|function list libraryname a withcode"
 
@@ -16,6 +15,7 @@ COMMANDS = "fcall f 1 n 2|fcall_ro f 1 n 2|fcall g 1 n|fcall_ro G 0|function del
 def compare(connect: Callable[[], Both], random: Random, rounds: int) -> None:
     both = connect()
     both.ask("del", "n")
+    both.ask("function", "load", "#!lua name=empty\nreturn 1")
     for _ in range(rounds // 20):
         source = f"#!lua name={choose(random, 'a|b')}\n{random.choice(BODIES)}"
         both.ask("function", "load", *choose(random, "|replace").split(), source)

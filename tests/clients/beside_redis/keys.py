@@ -8,6 +8,9 @@ from both import Both, choose
 from channels import until_end
 
 ROUNDS_PER_DATABASE = 250
+# Each has one mistake: which of two is named may differ.
+REFUSED = """geoadd geo nx xx 1 1 a|geoadd geo 0 86 a|geodist geo a a yd|georadius geo 1 1 1 m count 0|georadius geo 1 1 1 m any
+    |georadius geo 1 1 1 m withdist store near|sort_ro l store sorted|sort l limit 1""".split("|")
 
 
 def rounded(answer: Any) -> Any:
@@ -21,11 +24,11 @@ def rounded(answer: Any) -> Any:
 def geography(random: Random) -> str:
     one = partial(choose, random)
     member, place = one("a|b|c|d|e|f"), f"{random.uniform(-180, 180):.4f} {random.uniform(-60, 60):.4f}"
-    radius = f"{random.randint(0, 9000)} {one('km|KM|mi|m|yd')}"
+    radius = f"{random.randint(0, 9000)} {one('km|KM|mi|m')}"
     area = f"{one(f'frommember {member}|fromlonlat {place}')} {one(f'byradius {radius}|bybox 4000 {radius}')}"
-    order, more = one("asc|desc|count 2|desc count 1|count 0|asc any"), one("|withdist|withhash withcoord")
+    order, more = one("asc|desc|count 2|desc count 1"), one("|withdist|withhash withcoord")
     return random.choice(
-        [f"geoadd geo {one('||nx|xx ch|nx xx')} {one(f'{place}|{place}|0 86')} {member}"] * 3
+        [f"geoadd geo {one('||nx|xx ch')} {place} {member}"] * 3
         + [
             one(f"geopos geo {member} a|geohash geo {member} a|geodist geo a {member} {one('|ft')}"),
             f"geosearch {one('geo|geo|l|none')} {area} {order} {more}",
@@ -49,7 +52,7 @@ def command(random: Random) -> str:
             one(f"lpop l|ltrim l 1 -1|lmove l sorted left right|srem s {number}|zpopmin z|hdel h f{number}|getdel t"),
             one(f"del {key} t|expire {key} {one('999|-1')}|persist {key}|rename t u|copy {key} u replace"),
             one("hgetall h|hkeys h|hscan h 0|sunionstore u s|zunionstore u 1 z|zincrby z 1 1|hincrby h f1 1|lset l 0 4"),
-            f"{one('sort|sort|sort_ro')} {one('l|s|z|h|l alpha|l by w*|z by w*|l by none|z by none')} {sorting}",
+            f"sort {one('l|s|z|h|l alpha|l by w*|z by w*|l by none|z by none')} {sorting}",
             f"pfadd {sketch} {' '.join(map(str, random.sample(range(9999), random.choice([0, 1, 9, 900]))))}",
             one(f"pfcount {sketch}|pfcount p q|pfmerge q {sketch}"),
             one("dbsize|keys w1*|echo x|client getname|config get maxmemory|select 0"),
@@ -59,8 +62,10 @@ def command(random: Random) -> str:
 
 def compare(connect: Callable[[], Both], random: Random, rounds: int) -> None:
     both, listener = connect(), connect()
+    for line in REFUSED:
+        both.ask(*line.split())
     listener.ask("psubscribe", "__key*")
-    for flags in (["KEAn", "Eg$", "Klshz"] * rounds)[: rounds // ROUNDS_PER_DATABASE]:
+    for flags in (["KEg$lshzn", "KA", "Eg$", "Klshz"] * rounds)[: rounds // ROUNDS_PER_DATABASE]:
         both.ask("config", "set", "notify-keyspace-events", flags)
         both.ask("flushdb")
         both.ask("config", "get", "notify-keyspace-events")

@@ -88,7 +88,7 @@ fn refusal(line: &str) -> String {
 
 #[test]
 fn what_cannot_be_understood_is_refused_before_it_goes_anywhere() {
-    assert_eq!(refusal("FCALL x 0"), "ERR unknown command 'FCALL', with args beginning with: 'x' '0' ");
+    assert_eq!(refusal("PSYNC x 0"), "ERR unknown command 'PSYNC', with args beginning with: 'x' '0' ");
     assert_eq!(refusal("get"), "ERR wrong number of arguments for 'get' command");
     assert_eq!(refusal("set k v nx xx"), "ERR syntax error");
     assert_eq!(refusal("set k v ex 0"), "ERR invalid expire time in 'set' command");

@@ -84,6 +84,16 @@ impl Clients {
         self.end_monitor(id);
     }
 
+    /// At other pairs they end with their next command.
+    pub fn end_those_of(&self, users: &[&str], except: u64) {
+        let all: Vec<_> = self.all.lock().values().filter(|client| client.id != except).cloned().collect();
+        for client in all {
+            if client.shown.lock().user.as_deref().is_some_and(|user| users.contains(&user)) {
+                client.killed.notify_one();
+            }
+        }
+    }
+
     pub fn end_monitor(&self, id: u64) {
         self.monitors.lock().remove(&id);
     }

@@ -194,7 +194,8 @@ impl Resp {
                     .change(&self.service, |all| {
                         Ok(Value::count(names.iter().filter_map(|name| all.remove(*name)).count()))
                     })
-                    .await?
+                    .await
+                    .inspect(|_| self.service.common.clients.end_those_of(&names, self.client.id))?
             }
             _ => {
                 let name = user_name(&words[0]).map_err(refused)?;

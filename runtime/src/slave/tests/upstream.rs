@@ -259,13 +259,13 @@ async fn a_slow_memcached_loses_nothing() {
     }
 }
 
-/// A stream, which the cluster does not know, and a text that is larger than it allows.
+/// A stream and a text that are larger than the cluster allows.
 #[tokio::test]
 async fn what_cannot_be_taken_over_stays_where_it_is() {
     let server = Redis::start();
     let mut there = Answers::new(server.connect().await);
     let large = "x".repeat(VALUE_MAX_BYTES_DEFAULT + 1);
-    redis(&mut there, "XADD stream * f v").await;
+    redis(&mut there, &format!("XADD stream * f {large}")).await;
     redis(&mut there, &format!("SET large {large}")).await;
     let slave = start(Protocol::Redis, &server.listen, UpstreamWrites::Both).await;
     let mut here = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());

@@ -49,6 +49,8 @@ pub struct Search {
     pub options: SearchOptions,
     /// `STORE`
     pub into: Option<Bytes>,
+    /// Asked for by `GEORADIUS`, whose key event has another name.
+    pub is_old_form: bool,
 }
 
 /// The optional words of a search.

@@ -126,5 +126,12 @@ fn search(words: &mut Words<'_>, mut into: Option<Bytes>) -> Result<Search, Refu
     if options.takes_any && options.count.is_none() {
         return Err("ERR the ANY argument requires COUNT argument".into());
     }
-    Ok(Search { centre, shape, unit_m: Score(unit_m), options, into })
+    Ok(Search {
+        centre,
+        shape,
+        unit_m: Score(unit_m),
+        options,
+        into,
+        is_old_form: name.starts_with("georadius"),
+    })
 }

@@ -8,8 +8,8 @@ use crate::ids::Namespace;
 use crate::kv::channels::Published;
 use crate::kv::operation::stream::GroupAct;
 use crate::kv::operation::{
-    Act, Combination, End, FieldAct, HashAct, KeyAct, ListAct, SetAct, SortedSetAct, StreamAct, StringAct,
-    Which,
+    Act, Combination, End, FieldAct, GeoAct, HashAct, KeyAct, ListAct, SetAct, SortedSetAct, StreamAct,
+    StringAct, Which,
 };
 use crate::kv::{Expiry, Key, Operation, StoreMode, Write};
 use crate::tablet::Rows;
@@ -66,6 +66,24 @@ impl<R: Rows> ApplyContext<'_, R> {
             .collect()
     }
 
+    /// Comes before the other events of a command. What `RENAME` and `COPY` replace is new, too.
+    pub(super) fn notify_new(
+        &mut self,
+        key: &Key,
+        before: Option<Glance>,
+        act: Option<&Act>,
+    ) -> Result<(), R::Error> {
+        let is_anew = before.is_none()
+            || matches!(
+                act,
+                Some(Act::Key(KeyAct::Rename { .. } | KeyAct::Copy { .. } | KeyAct::Restore { .. }))
+            );
+        if is_anew && self.glance(key)?.is_some_and(|after| Some(after) != before) {
+            self.notify(key, 'n', "new");
+        }
+        Ok(())
+    }
+
     /// `events` is told what the key is now, if it has changed.
     fn notify_change(
         &mut self,
@@ -75,7 +93,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     ) -> Result<(), R::Error> {
         let after = self.glance(key)?;
         if after != before {
-            for (class, event) in before.is_none().then_some(('n', "new")).into_iter().chain(events(after)) {
+            for (class, event) in events(after) {
                 self.notify(key, class, event);
             }
         }
@@ -117,6 +135,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     /// The same for the writes that both protocols have.
     pub fn notify_write(&mut self, write: &Write, key: &Key, before: Option<Glance>) -> Result<(), R::Error> {
         use StoreMode::*;
+        self.notify_new(key, before, None)?;
         self.notify_change(key, before, &|after| match (write, after.map(|after| after.expires_at_ms)) {
             (_, None) => vec![DELETE],
             (Write::Store { mode: Append | AppendIf(_) | Prepend | PrependIf(_), .. }, _) => {
@@ -167,6 +186,7 @@ fn event_of(act: &Act, is_first: bool, exists: bool) -> Option<Event> {
         Act::String(_) => SET,
         Act::HyperLogLog(_) => ('$', "pfadd"),
         Act::Sort(_) => ('l', "sortstore"),
+        Act::Geo(GeoAct::Search(search)) if search.is_old_form => ('z', "georadiusstore"),
         Act::Geo(_) => ('z', "geosearchstore"),
         Act::Publish(_) | Act::Script(_) | Act::Namespace(_) => return None,
     })
@@ -230,7 +250,7 @@ fn of_stream(act: &StreamAct) -> Option<&'static str> {
         StreamAct::Group { act: GroupAct::Create { .. }, .. } => "xgroup-create",
         StreamAct::Group { act: GroupAct::SetId(_), .. } => "xgroup-setid",
         StreamAct::Group { act: GroupAct::Destroy, .. } => "xgroup-destroy",
-        StreamAct::Group { act: GroupAct::CreateConsumer(_), .. } => "xgroup-createconsumer",
+
         StreamAct::Group { act: GroupAct::DeleteConsumer(_), .. } => "xgroup-delconsumer",
         _ => return None,
     })

@@ -152,6 +152,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             Vec::new()
         };
         let value = answer(self.operation(namespace, operation))?;
+        glances.iter().try_for_each(|(key, before)| self.notify_new(key, *before, Some(&operation.act)))?;
         glances.iter().try_for_each(|(key, before)| self.notify_operation(operation, key, *before))?;
         Ok(value)
     }

@@ -28,7 +28,7 @@ const VALUE_MAX_BYTES: usize = 1000;
 enum Holds {
     Text(Bytes),
     List(VecDeque<Bytes>),
-    Hash(BTreeMap<Bytes, Bytes>),
+    Hash(Vec<(Bytes, Bytes)>),
     Set(BTreeSet<Bytes>),
     Sorted(BTreeMap<Bytes, i64>),
 }
@@ -233,9 +233,17 @@ impl Model {
                 Value::OKAY
             }
             Do::SetField(n, field, value) => {
-                Value::flag(holds!(self, n, Hash).insert(field, value).is_none())
+                let hash = holds!(self, n, Hash);
+                let place = hash.iter().position(|(known, _)| *known == field);
+                match place {
+                    Some(place) => hash[place].1 = value,
+                    None => hash.push((field, value)),
+                }
+                Value::flag(place.is_none())
             }
-            Do::DeleteField(n, field) => Value::flag(holds!(self, n, Hash).remove(&field).is_some()),
+            Do::DeleteField(n, field) => {
+                Value::count(holds!(self, n, Hash).extract_if(.., |(known, _)| *known == field).count())
+            }
             Do::AddMember(n, member) => Value::flag(holds!(self, n, Set).insert(member)),
             Do::RemoveMember(n, member) => Value::flag(holds!(self, n, Set).remove(&member)),
             Do::Score(n, score, member) => {
