@@ -164,7 +164,7 @@ fn what_is_the_same_on_many_hosts_is_said_once() {
           on 50 hosts: create /var/lib/dkc/<node>
           on 50 hosts: issue a server certificate into /var/lib/dkc/<node>/tls
           on 50 hosts: write /var/lib/dkc/<node>/node.yaml
-            (new, 252 lines)
+            (new, 249 lines)
 ";
     assert!(text.contains(want), "{text}");
     assert!(text.lines().count() < 30 && plan.text().lines().count() > 400, "{text}");

@@ -45,6 +45,8 @@ function globals.unpack(list, first, last)
   if not (math.abs(first or 1) < INDEX_MAX and math.abs(last or #list) < INDEX_MAX) then
     error("too many results to unpack")
   end
+  -- Each argument takes the place of a result.
+  if first == nil and last == nil then return unpack(list) end
   return unpack(list, first, last)
 end
 

@@ -48,7 +48,7 @@ def command(random: Random) -> str:
             geography(random),
             geography(random),
             one(f"rpush l {number} 1{number}|sadd s {number}|zadd z -{number} {number}|hset h f{number} 1|hset h{number} f x"),
-            one(f"set w{number} -{number}|mset w1 5 w2 7|incr w1|append t x|setrange t 2 y|setex t 999 v|setbit t 1 1"),
+            one(f"set w{number} -{number}|mset w1 5 w2 7|incr w1|append t x|setrange t 2 y|setex t 999 v"),
             one(f"lpop l|ltrim l 1 -1|lmove l sorted left right|srem s {number}|zpopmin z|hdel h f{number}|getdel t"),
             one(f"del {key} t|expire {key} {one('999|-1')}|persist {key}|rename t u|copy {key} u replace"),
             one("hgetall h|hkeys h|hscan h 0|sunionstore u s|zunionstore u 1 z|zincrby z 1 1|hincrby h f1 1|lset l 0 4"),

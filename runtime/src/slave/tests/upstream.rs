@@ -265,7 +265,7 @@ async fn what_cannot_be_taken_over_stays_where_it_is() {
     let server = Redis::start();
     let mut there = Answers::new(server.connect().await);
     let large = "x".repeat(VALUE_MAX_BYTES_DEFAULT + 1);
-    redis(&mut there, &format!("XADD stream * f {large}")).await;
+    redis(&mut there, &format!("XADD stream * f {large} g {large}")).await;
     redis(&mut there, &format!("SET large {large}")).await;
     let slave = start(Protocol::Redis, &server.listen, UpstreamWrites::Both).await;
     let mut here = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());

@@ -96,15 +96,16 @@ impl Selector {
 
     fn add_keys(&mut self, rule: &str) -> Result<(), String> {
         let (access, glob) = rule.split_once('~').ok_or(SYNTAX)?;
+        if self.keys_text() == "~*" {
+            return Err(after_all("keys", "patterns"));
+        }
         let (reads, writes) = match access.to_ascii_lowercase().as_str() {
             "" | "%rw" | "%wr" => (true, true),
             "%r" => (true, false),
             "%w" => (false, true),
             _ => return Err(SYNTAX.into()),
         };
-        if self.keys_text() == "~*" {
-            return Err(after_all("keys", "patterns"));
-        }
+
         match self.keys.iter_mut().find(|known| known.glob == glob) {
             Some(known) => (known.reads, known.writes) = (known.reads || reads, known.writes || writes),
             None => self.keys.push(KeyPattern { glob: glob.into(), reads, writes }),
@@ -128,7 +129,12 @@ impl Selector {
         match name.split_once('|') {
             _ if !names.is_empty() && is_allowed => self.commands.extend(names),
             _ if !names.is_empty() => self.commands.retain(|known| !names.contains(known)),
-            Some((command, argument)) if is_allowed && named(command).len() == 1 && !argument.is_empty() => {
+            Some((command, argument))
+                if is_allowed
+                    && named(command).len() == 1
+                    && !argument.is_empty()
+                    && !argument.contains('|') =>
+            {
                 self.first_arguments
                     .extend(named(command).first().map(|command| (*command, argument.to_owned())))
             }

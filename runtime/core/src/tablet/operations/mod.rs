@@ -152,8 +152,13 @@ impl<R: Rows> ApplyContext<'_, R> {
             Vec::new()
         };
         let value = answer(self.operation(namespace, operation))?;
-        glances.iter().try_for_each(|(key, before)| self.notify_new(key, *before, Some(&operation.act)))?;
-        glances.iter().try_for_each(|(key, before)| self.notify_operation(operation, key, *before))?;
+        // Each key of an `MSET` is a command of its own.
+        for glances in glances.chunks(if matches!(operation.act, Act::String(_)) { 1 } else { usize::MAX }) {
+            glances
+                .iter()
+                .try_for_each(|(key, before)| self.notify_new(key, *before, Some(&operation.act)))?;
+            glances.iter().try_for_each(|(key, before)| self.notify_operation(operation, key, *before))?;
+        }
         Ok(value)
     }
 

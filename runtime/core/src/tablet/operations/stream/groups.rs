@@ -121,12 +121,6 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     fn see(&mut self, stream: &Stream, group: &[u8], consumer: &[u8]) -> Ran<(), R> {
-        let key = &stream.open.key_row.key;
-        if self.tablet.events(&key.namespace).is_on()
-            && self.view().row(&stream.row_in(CONSUMER, group, consumer))?.is_none()
-        {
-            self.notify(key, 't', "xgroup-createconsumer");
-        }
         let now_ms = self.tablet.clock_ms();
         self.change_consumer(stream, group, consumer, &|consumer| consumer.seen_ms = now_ms)
     }

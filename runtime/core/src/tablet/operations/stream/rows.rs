@@ -326,7 +326,10 @@ impl<R: Rows> ApplyContext<'_, R> {
         change: &dyn Fn(&mut Consumer),
     ) -> Ran<(), R> {
         let row = stream.row_in(CONSUMER, group, name);
-        let mut consumer = self.view().typed(&row)?.unwrap_or_default();
+        let mut consumer = self.view().typed(&row)?.unwrap_or_else(|| {
+            self.notify(&stream.open.key_row.key, 't', "xgroup-createconsumer");
+            Consumer::default()
+        });
         change(&mut consumer);
         self.changes.insert(row, Some(pack(&consumer)));
         Ok(())
