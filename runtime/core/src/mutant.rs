@@ -80,6 +80,8 @@ pub enum Mutant {
     LeaseThroughStandstill,
     /// A restarted follower forgets what it promised to its leader's lease.
     PromiseForgotten,
+    /// A leader that is losing its vote reads by lease.
+    LeaseWithoutVote,
     /// The log is purged behind a snapshot that is on its way.
     PurgeBehindSnapshot,
     /// Values move into new files while new rows are ingested.
@@ -92,7 +94,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// For simulations that put back each of them.
-    pub const ALL: [Mutant; 42] = [
+    pub const ALL: [Mutant; 43] = [
         Mutant::AckBeforeFsync,
         Mutant::VoteNotPersisted,
         Mutant::AppliedOutsideBatch,
@@ -131,6 +133,7 @@ impl Mutant {
         Mutant::OneClockDecides,
         Mutant::LeaseThroughStandstill,
         Mutant::PromiseForgotten,
+        Mutant::LeaseWithoutVote,
         Mutant::PurgeBehindSnapshot,
         Mutant::ValuesMovedOutOfTurn,
         Mutant::EffectsAtAnyIndex,

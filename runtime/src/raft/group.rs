@@ -38,6 +38,7 @@ use super::propose::{NotProposed, Proposer, Queued, QueuedWrite, propose, size_b
 use super::quotas::Excess;
 use super::rehearser::Rehearser;
 use super::ring_version::RingVersionSource;
+use super::rivals::Rivals;
 use super::transport::{NetworkOfGroup, Transport};
 use super::tuning::{QUEUE_ROOM_MAX, Tuning};
 use super::types::{Applied, LogId, Proposal, Types, Vote};
@@ -104,6 +105,7 @@ pub struct Group {
     pub clock: Arc<AgreedClock>,
     pub(super) standstill: Arc<Standstill>,
     pub(super) transport: Arc<Transport>,
+    pub(super) rivals: Arc<Rivals>,
     pub(super) freshness: Freshness,
     /// To the leader that an earlier process of this node has followed.
     promise: Option<Promise>,
@@ -114,7 +116,7 @@ pub struct Group {
     pub(super) transferred_in: AtomicU64,
     /// The first slot of a split that this node has proposed.
     pub(super) splitting: Mutex<Option<SlotId>>,
-    metrics: MetricsReceiver,
+    pub(super) metrics: MetricsReceiver,
     writes: mpsc::Sender<Queued>,
     tasks: Vec<JoinHandle<()>>,
 }
@@ -197,7 +199,9 @@ impl Group {
             .filter(|promise| promise.until > Instant::now());
         let may_elect = floor.is_none() && promise.is_none() && *context.takes_part.borrow();
         let settings = Arc::new(settings(id, &context.parameters, may_elect)?);
-        let network = NetworkOfGroup { transport: context.transport.clone(), group: id };
+        let rivals = Arc::<Rivals>::default();
+        let network =
+            NetworkOfGroup { rivals: rivals.clone(), transport: context.transport.clone(), group: id };
         let raft = Raft::new(
             context.node.0,
             settings,
@@ -257,6 +261,7 @@ impl Group {
             hold,
             overdue,
             operations: Operations::default(),
+            rivals,
             is_full: AtomicBool::new(false),
             excess: Mutex::default(),
             clock: context.clock.clone(),

@@ -28,6 +28,7 @@ pub mod receive;
 mod rehearser;
 pub mod respond;
 mod ring_version;
+mod rivals;
 pub mod salvage;
 mod settled;
 pub mod snapshot;

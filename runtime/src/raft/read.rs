@@ -22,6 +22,7 @@ use dkc_core::kv::{Read, Reply};
 use dkc_core::mutant::{self, Mutant};
 use dkc_core::ring::{SlotId, slot_of};
 use dkc_core::wire::Answer;
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ForwardReason, LinearizableReadError, RaftError};
 use openraft::raft::ReadPolicy as Policy;
 use openraft::raft::linearizable_read::LinearizerOption;
@@ -161,10 +162,19 @@ impl Group {
         let term = self.confirm(lease).await?;
         // After the lease was looked at: a standstill before that shows by now. A majority knows.
         let is_doubtful = self.standstill.is_possible_within(self.read_lease);
-        if is_doubtful && !mutant::is_active(Mutant::LeaseThroughStandstill) {
+        if (is_doubtful && !mutant::is_active(Mutant::LeaseThroughStandstill)) || self.is_leaving() {
             return self.confirm(Policy::ReadIndex.into()).await;
         }
         Ok(term)
+    }
+
+    /// Then a lease is worth nothing: a voter that is left alone elects itself at once, whatever it has promised.
+    /// True from the joint configuration on, which is a round before that.
+    fn is_leaving(&self) -> bool {
+        let metrics = self.metrics.borrow_watched();
+        let next = metrics.membership_config.membership().get_joint_config().last();
+        next.is_some_and(|voters| !voters.contains(&self.node.0))
+            && !mutant::is_active(Mutant::LeaseWithoutVote)
     }
 
     async fn confirm(&self, option: LinearizerOption) -> Result<u64, NotReadable> {

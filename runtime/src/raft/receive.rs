@@ -5,7 +5,7 @@ use bytes::Bytes;
 use dkc_core::ids::NodeId;
 use dkc_core::wire::Kind;
 use openraft::EntryPayload;
-use openraft::raft::TransferLeaderError;
+use openraft::raft::{TransferLeaderError, VoteResponse};
 
 use super::codec;
 use super::group::Group;
@@ -89,7 +89,14 @@ async fn vote(group: &Group, body: Bytes, has_rested: bool) -> Result<Bytes, Rec
         group.is_free_to_vote_for(NodeId(request.vote.leader_id.voted_for)).await;
     }
     let answer = match is_pre_vote {
-        true => group.raft.pre_vote(request).await,
+        true => {
+            let is_withheld = group.rivals.withhold(&request);
+            group
+                .raft
+                .pre_vote(request)
+                .await
+                .map(|answer| VoteResponse { vote_granted: answer.vote_granted && !is_withheld, ..answer })
+        }
         false => group.raft.vote(request).await,
     };
     Ok(codec::encode_vote_answer(&answer.map_err(stopped)?))

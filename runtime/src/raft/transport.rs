@@ -27,6 +27,7 @@ use tokio::time::Instant;
 
 use super::codec;
 use super::patient::APPEND_MAX;
+use super::rivals::Rivals;
 use super::snapshot::{self, SnapshotData};
 use super::snapshot_sends::SnapshotSends;
 use super::types::{LogId, Types, Vote};
@@ -140,6 +141,7 @@ impl Transport {
 
 /// Makes the connections of one group.
 pub struct NetworkOfGroup {
+    pub rivals: Arc<Rivals>,
     pub transport: Arc<Transport>,
     pub group: GroupId,
 }
@@ -147,12 +149,18 @@ pub struct NetworkOfGroup {
 impl RaftNetworkFactory<Types> for NetworkOfGroup {
     type Network = Network;
     async fn new_client(&mut self, target: u64, _: &openraft::impls::EmptyNode) -> Network {
-        Network { transport: self.transport.clone(), group: self.group, target: NodeId(target) }
+        Network {
+            rivals: self.rivals.clone(),
+            transport: self.transport.clone(),
+            group: self.group,
+            target: NodeId(target),
+        }
     }
 }
 
 /// One group's connection to one node.
 pub struct Network {
+    rivals: Arc<Rivals>,
     transport: Arc<Transport>,
     group: GroupId,
     target: NodeId,
@@ -264,7 +272,10 @@ impl RaftNetworkV2<Types> for Network {
     }
 
     async fn pre_vote(&mut self, request: VoteRequest<Types>, _: RPCOption) -> Rpc<VoteResponse<Types>> {
-        self.ask_vote(request, true).await
+        self.rivals.ask(self.target, &request);
+        let answer = self.ask_vote(request, true).await;
+        self.rivals.answered(self.target);
+        answer
     }
 
     async fn full_snapshot(

@@ -15,7 +15,7 @@ use super::world;
 
 /// Longest sync, in milliseconds: usually, and of a slow one.
 const SYNC_MAX_MS: u64 = 2;
-const SYNC_SLOW_MAX_MS: u64 = 40;
+pub const SYNC_SLOW_MAX_MS: u64 = 40;
 /// Percentage of syncs that are slow.
 const SYNC_SLOW_PERCENT: u64 = 3;
 /// How often and how long a store is full.
@@ -35,6 +35,8 @@ pub struct DiskState {
     pub lineage: Option<String>,
     /// Added to every sync.
     pub slowness_ms: u64,
+    /// No sync is slow by chance.
+    pub is_steady: bool,
     /// Until then applying waits, as it does while an ingestion makes room.
     pub full_until: Option<Instant>,
 }
@@ -55,7 +57,7 @@ impl Disk {
     /// Duration of the next sync.
     pub fn sync_time(&self) -> Duration {
         let world = world();
-        let is_slow = world.chance(SYNC_SLOW_PERCENT);
+        let is_slow = world.chance(SYNC_SLOW_PERCENT) && !self.lock().is_steady;
         let max_ms = if is_slow { SYNC_SLOW_MAX_MS } else { SYNC_MAX_MS };
         Duration::from_millis(world.draw(max_ms + 1) + world.draw(self.lock().slowness_ms + 1))
     }
@@ -74,6 +76,7 @@ impl Disk {
         let disk = self.lock();
         let log = LogDisk { written: Vec::new(), ..disk.log.clone() };
         DiskState {
+            is_steady: disk.is_steady,
             log,
             state: disk.state.clone(),
             lineage: disk.lineage.clone(),

@@ -201,6 +201,7 @@ impl Clients {
         let begin = self.record.now();
         let result = client.execute(command).await;
         let end = self.record.now();
+        tracing::debug!(key = number, begin, end, value, ?result, "call on a key that expires");
         let what = match result {
             Ok(Reply::Stored { .. }) => ExpiringCall::Stored(value),
             Ok(Reply::Record(record)) => ExpiringCall::Found(number_of(&record.value)),

@@ -13,8 +13,10 @@ use crate::cluster::Cluster;
 
 const KEYS: u32 = 10;
 const STEADY: Duration = Duration::from_secs(20);
-/// What the disks and the other links take.
-const SLACK: Duration = Duration::from_millis(50);
+/// What steady disks and the other links take.
+const SLACK: Duration = Duration::from_millis(25);
+/// What other disks may add: the sync that is under way, and the write's own.
+const SLOW_SYNCS: Duration = Duration::from_millis(2 * simulation::disk::SYNC_SLOW_MAX_MS);
 /// From a power cut to the next leader, without a distance.
 const ELECTION: Duration = Duration::from_millis(1_500);
 
@@ -47,9 +49,13 @@ async fn longest(client: &Client, during: Duration) -> [Duration; 2] {
 }
 
 /// Steady, and with a server that ends.
-async fn play(round_trip: Duration, allowed_ms: u64) -> [[Duration; 2]; 2] {
+async fn play(round_trip: Duration, allowed_ms: u64, is_steady: bool) -> [[Duration; 2]; 2] {
     let cluster = Cluster::apart(round_trip, allowed_ms);
     cluster.found().await.expect("it is founded");
+    cluster
+        .all()
+        .iter()
+        .for_each(|member| simulation::world().disk(member.host()).lock().is_steady = is_steady);
     let client = Client::new(1, &cluster, cluster.founders.clone());
     longest(&client, Duration::from_secs(3)).await;
     let steady = longest(&client, STEADY).await;
@@ -61,16 +67,16 @@ async fn play(round_trip: Duration, allowed_ms: u64) -> [[Duration; 2]; 2] {
 fn reads_and_writes_are_answered_at_any_distance() {
     for (round_trip_ms, allowed_ms) in [(0, 0), (20, 0), (80, 0), (120, 120), (200, 200), (200, 0)] {
         let round_trip = Duration::from_millis(round_trip_ms);
-        for seed in 1..=3 {
+        for (seed, slack) in [(1, SLACK), (2, SLACK + SLOW_SYNCS), (3, SLACK)] {
             let found = Cell::default();
-            simulation::run(seed, || async { found.set(play(round_trip, allowed_ms).await) });
+            simulation::run(seed, || async { found.set(play(round_trip, allowed_ms, slack == SLACK).await) });
             let [[read, write], [read_after_cut, _]] = found.get();
             println!(
                 "{round_trip_ms} ms, {allowed_ms} allowed, seed {seed}: {read:?} {write:?} {read_after_cut:?}"
             );
             // With too little allowed reads wait; they are answered all the same.
             if allowed_ms > 0 || round_trip_ms <= 100 {
-                assert!(read <= SLACK + round_trip / 2 && write <= SLACK + round_trip);
+                assert!(read <= slack + round_trip / 2 && write <= slack + round_trip);
                 assert!(read_after_cut <= ELECTION + round_trip * 10);
             }
         }

@@ -153,6 +153,27 @@ async fn forgetful_follower() -> bool {
     false
 }
 
+/// The same, where the leader leaves its tablet to one other server, and hears no more of it.
+async fn last_voter() -> bool {
+    let cluster = Cluster::new(2, 1, 0);
+    cluster.found().await.expect("it is founded");
+    write_surely(&cluster.all(), "old").await;
+    let old = leader(&cluster.all()).await;
+    let rest = others(&cluster, &old);
+    let (group, voters) = (tablet_of(&old).expect("it leads"), [rest[0].id()]);
+    drop(spawn_in(&old.process().expect("it runs"), async move {
+        group.change_voters(&voters, &group.membership()).await
+    }));
+    let until = Instant::now() + LEADER_MAX;
+    while tablet_of(&rest[0]).is_none_or(|group| group.voters().len() != 1) {
+        assert!(Instant::now() < until, "the voters do not change");
+        tokio::time::sleep(LOOK).await;
+    }
+    cut(&old, &rest[0]);
+    write_surely(&rest, "new").await;
+    read(&old).await.is_some_and(|value| value == "old")
+}
+
 /// The seeds with a stale answer.
 fn stale<F: Future<Output = bool>>(mutant: Option<Mutant>, play: impl Fn() -> F) -> Vec<u64> {
     set_active(mutant);
@@ -176,4 +197,10 @@ fn a_leader_whose_host_stood_still_answers_nothing_stale() {
 fn a_follower_that_restarts_keeps_its_promise_to_the_leader() {
     let [with, without] = [None, Some(Mutant::PromiseForgotten)].map(|m| stale(m, forgetful_follower));
     assert!(with.is_empty() && !without.is_empty(), "seeds {with:?}; without the promise {without:?}");
+}
+
+#[test]
+fn a_leader_that_leaves_one_voter_behind_answers_nothing_stale() {
+    let [with, without] = [None, Some(Mutant::LeaseWithoutVote)].map(|m| stale(m, last_voter));
+    assert!(with.is_empty() && !without.is_empty(), "seeds {with:?}; by lease {without:?}");
 }

@@ -20,10 +20,11 @@ const NOT_NOTICED_YET: [Mutant; 3] =
     [Mutant::DropWithoutVoteFloor, Mutant::ReadWhileSplitting, Mutant::ValuesMovedOutOfTurn];
 
 /// Each has a test of its own, which plays the one case that it takes: `leases`, `clocks`, `catching_up`.
-const PLAYED: [Mutant; 4] = [
+const PLAYED: [Mutant; 5] = [
     Mutant::OneClockDecides,
     Mutant::LeaseThroughStandstill,
     Mutant::PromiseForgotten,
+    Mutant::LeaseWithoutVote,
     Mutant::PurgeBehindSnapshot,
 ];
 
