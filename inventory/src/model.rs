@@ -73,6 +73,9 @@ pub struct Host {
     /// Pin the key that the host presents at first contact without asking.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub accept_new: bool,
+    /// Its sudo wants a password, which is asked for.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub sudo_password: bool,
     /// The nodes' root, an absolute path; `None`: chosen on the host (`HostFacts::root`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data_dir: Option<String>,
@@ -221,6 +224,7 @@ impl Host {
             group: Vec::new(),
             host_key: Vec::new(),
             accept_new: false,
+            sudo_password: false,
             data_dir: None,
             zone: None,
             local: false,

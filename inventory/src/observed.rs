@@ -80,6 +80,12 @@ pub struct HostFacts {
     pub runtime_exposure: Option<Exposure>,
     /// On the root's file system, for the login user.
     pub disk_free_bytes: u64,
+    /// The same of files; `None` where they are not counted, or nobody asked.
+    #[serde(default)]
+    pub inodes_free: Option<u64>,
+    /// The user's systemd runs, but may not outlive the login.
+    #[serde(default)]
+    pub lacks_linger: bool,
     /// The host's clock minus ours, half the round trip subtracted.
     pub clock_offset_ms: i64,
     /// What starts and restarts nodes there.

@@ -159,7 +159,9 @@ pub fn unit_text(
     };
     let own = if manager == ServiceManager::SystemdSystem { SYSTEM_ONLY } else { USER_ONLY };
     let hardening = match is_in_sandbox {
-        true => format!("{SANDBOX}{own}{}{PROCESS}", writable_paths(dir, pairs)),
+        true => {
+            format!("{SANDBOX}{own}{}{PROCESS}", writable_paths(dir, pairs, parameters.awaited_pid_file()))
+        }
         false => PROCESS.to_owned(),
     };
     let body = format!(
@@ -213,11 +215,14 @@ pub fn is_unit_as_written(text: &str) -> Option<bool> {
 }
 
 /// The directories that the process writes to.
-fn writable_paths(dir: &str, pairs: &[Pair]) -> String {
+fn writable_paths(dir: &str, pairs: &[Pair], awaited: Option<&str>) -> String {
     let sockets = pairs.iter().filter(|pair| pair.listen.starts_with('/'));
     let parents: BTreeSet<&str> = sockets.filter_map(|pair| Some(pair.listen.rsplit_once('/')?.0)).collect();
-    // A /tmp of its own would hide a socket there from the applications.
-    let needs_tmp = parents.iter().any(|parent| parent.starts_with("/tmp") || parent.starts_with("/var/tmp"));
+    // A /tmp of its own would hide a socket there from the applications, and their file from the node.
+    let needs_tmp = parents
+        .iter()
+        .chain(&awaited)
+        .any(|parent| parent.starts_with("/tmp") || parent.starts_with("/var/tmp"));
     let private_tmp = if needs_tmp { "no" } else { "yes" };
     let paths: Vec<&str> = [dir].into_iter().chain(parents).collect();
     format!("PrivateTmp={private_tmp}\nReadWritePaths={}\n", paths.join(" "))
@@ -235,7 +240,7 @@ const SYSTEM_ONLY: &str = "OOMScoreAdjust=-100\n";
 /// system keeps these from users, systemd refuses to start a unit that asks for one.
 const USER_ONLY: &str = "PrivateUsers=yes\n";
 
-/// Sandbox options.
+/// Not `RemoveIPC`, which removes the semaphores of the user's other programs, too.
 const SANDBOX: &str = "\
 ProtectSystem=strict
 ProtectHome=read-only
@@ -248,12 +253,12 @@ ProtectClock=yes
 ProtectHostname=yes
 ProtectProc=invisible
 ProcSubset=pid
-RemoveIPC=yes
 CapabilityBoundingSet=
 AmbientCapabilities=
 ";
 
 /// Options that need no privileges, so every manager can apply them: seccomp filters need `NoNewPrivileges` only.
+/// The filter of an old systemd lacks `clone3`, and glibc falls back to `clone` only after `ENOSYS`.
 const PROCESS: &str = "\
 NoNewPrivileges=yes
 RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6
@@ -264,7 +269,7 @@ LockPersonality=yes
 MemoryDenyWriteExecute=yes
 SystemCallArchitectures=native
 SystemCallFilter=@system-service
-SystemCallErrorNumber=EPERM
+SystemCallErrorNumber=ENOSYS
 UMask=0077
 LimitCORE=0
 LimitNOFILE=65536

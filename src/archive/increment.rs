@@ -73,7 +73,7 @@ impl Reuse {
     pub fn finish(self, store: &dyn Store, number: usize) -> Result<Vec<Chunk>, ArchiveError> {
         let kept = self.chunks.into_iter().filter(|reused| !reused.ranges.is_empty());
         let chunk = |(reused, number): (Reused, usize)| {
-            let Counted { records, keys, expiring } = reused.counted;
+            let Counted { records, keys, expiring, .. } = reused.counted;
             let runs = match records == reused.records {
                 true => None,
                 false => Some(Runs::of(reused.ranges).write(store, kept_file(reused.chunk.tablet, number))?),

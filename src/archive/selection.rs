@@ -34,11 +34,13 @@ pub struct Counted {
     pub keys: u64,
     /// Keys that expire at some time.
     pub expiring: u64,
+    pub largest_value_bytes: usize,
 }
 
 impl Counted {
     pub fn take(&mut self, record: &ExportedRecord) {
         self.records += 1;
+        self.largest_value_bytes = self.largest_value_bytes.max(record.content.largest_value_bytes());
         if !record.continues {
             self.keys += 1;
             self.expiring += u64::from(record.expires_at_ms.is_some());
@@ -50,6 +52,7 @@ impl AddAssign for Counted {
     fn add_assign(&mut self, more: Counted) {
         self.records += more.records;
         self.keys += more.keys;
+        self.largest_value_bytes = self.largest_value_bytes.max(more.largest_value_bytes);
         self.expiring += more.expiring;
     }
 }

@@ -163,6 +163,14 @@ impl Authority {
     }
 }
 
+/// The id of another cluster of this name, whose authority is still there.
+pub fn predecessor(root: &Path, cluster: &ClusterName, id: ClusterId) -> Option<ClusterId> {
+    match Authority::open(root, cluster, id) {
+        Err(AuthorityError::Foreign { found, .. }) => found.strip_prefix(NAME)?.parse().ok(),
+        _ => None,
+    }
+}
+
 /// Renames the authority of the cluster that had this name before: it signs nothing any more, and its files stay. Idempotent.
 pub fn set_aside(root: &Path, cluster: &ClusterName, old: ClusterId) -> Result<(), AuthorityError> {
     let dir = root.join(cluster.as_str());

@@ -131,6 +131,9 @@ pub fn authorities_of<'a>(
     let mut views = BTreeMap::new();
     for name in clusters {
         let Some(cluster) = inventory.clusters.get(name) else { continue };
+        if !cluster.founded && authority::predecessor(&root, name, cluster.id).is_some() {
+            continue;
+        }
         let view = authority::present(&root, name, cluster.id)?;
         views.extend(view.map(|view| (name.clone(), view)));
     }

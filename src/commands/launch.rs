@@ -71,7 +71,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     });
     let source = source.transpose()?;
     let mut edited = edited(session, &args)?;
-    let records = source.map(|source| source.check(session)).transpose()?;
+    let records = source.map(|source| source.check(session, &edited.inventory, &args.of.name)).transpose()?;
     if records.is_some() {
         // It takes time to read a whole backup: what others saved meanwhile is no reason to refuse.
         edited = self::edited(session, &args)?;

@@ -65,15 +65,15 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         let NewShape { replicas, tablets, .. } = shape;
         let request =
             RegisterCluster { name: cluster.clone(), servers, replicas, tablets, config, parameters };
-        edit::register_cluster(&session.inventory()?, &request, &mut Uuid::new_v4)?;
-        let records = source.check(session)?;
+        let planned = edit::register_cluster(&session.inventory()?, &request, &mut Uuid::new_v4)?;
+        let records = source.check(session, &planned.inventory, &cluster)?;
         // Again, because it takes time to read a whole backup: what others saved meanwhile is no reason to refuse.
         let edited = edit::register_cluster(&session.inventory()?, &request, &mut Uuid::new_v4)?;
         return launch::carry_out(session, "restore", &cluster, edited, Some(records)).await;
     }
     let everyone = Target::Servers { cluster: cluster.clone(), numbers: Vec::new() };
     let hosts = everyone.hosts(&session.inventory()?).map_err(operation::refused("restore"))?;
-    let records = source.check(session)?;
+    let records = source.check(session, &session.inventory()?, &cluster)?;
     let (inventory, observed) = operation::observe(session, hosts).await?;
     let past = operation::past(&session.store.journal_dir());
     let request = RestoreRequest { operation: operation::begin(session), cluster, records, past };

@@ -53,6 +53,8 @@ impl Reader {
             "runtime_exposed" => facts.runtime_exposure = exposure(value),
             "writable" => facts.root_is_writable = true,
             "free_kb" => facts.disk_free_bytes = value.parse::<u64>().unwrap_or(0).saturating_mul(1024),
+            "inodes" => facts.inodes_free = value.parse().ok(),
+            "no_linger" => facts.lacks_linger = true,
             "service" => facts.service = service(value),
             "user_sandbox" => facts.user_sandbox = Some(value == "yes"),
             "login_user_only" => facts.login_user_only = Some(value.into()),
@@ -85,7 +87,7 @@ impl Reader {
             return Err("truncated reply".into());
         }
         if self.facts.architecture.is_empty() || !self.facts.root.starts_with('/') {
-            return Err("invalid reply (is the login shell a POSIX shell?)".into());
+            return Err("invalid reply of the probe".into());
         }
         Ok(self.facts)
     }
@@ -249,6 +251,8 @@ fn nothing_known() -> HostFacts {
         service: ServiceManager::Supervise,
         user_sandbox: None,
         login_user_only: None,
+        inodes_free: None,
+        lacks_linger: false,
         programs: Default::default(),
         program_versions: Default::default(),
         listening: Default::default(),

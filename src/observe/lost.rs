@@ -12,7 +12,7 @@ use dkc_inventory::observed::{HostFacts, HostView, Silence};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::world::{Door, World, knock, ssh};
+use crate::world::{Door, World, knock, master};
 
 /// The number of servers that report a host's servers UP, and DOWN.
 #[derive(Debug, Clone, Copy, Default)]
@@ -68,7 +68,7 @@ impl Lost {
             until = Instant::now() + self.limit;
         }
         if door == Door::Silent {
-            return HostView::Silent { kind: Silence::Hangs, message: ssh::HANGS.into() };
+            return HostView::Silent { kind: Silence::Hangs, message: master::HANGS.into() };
         }
         let message = format!("the ring has it DOWN, no reply in {} ms", self.limit.as_millis());
         HostView::Silent { kind: Silence::Timeout, message }

@@ -39,7 +39,7 @@ const PROGRAMS: &str = r#"for program in "$1"/bin/*/dkc; do
 done
 true"#;
 /// Nanoseconds since 1970; where `date` has no %N, seconds and a warning's worth of precision.
-const CLOCK: &str = r#"n=$(date +%s%N); case $n in *N) echo "$(date +%s)500000000";; *) echo "$n";; esac"#;
+const CLOCK: &str = r#"n=$(date +%s%N); [ ${#n} -ge 16 ] || n=$(date +%s)500000000; echo "$n""#;
 
 /// What to observe.
 pub struct Scope {
@@ -178,6 +178,11 @@ async fn facts_of(
     let nothing = BTreeSet::new();
     let reaches = reaches.get(address).unwrap_or(&nothing);
     let question = Question { data_dir: entry.data_dir.as_deref().unwrap_or("-"), service, reaches };
+    if let Host::Ssh(host) = &host
+        && service == "any"
+    {
+        host.sudo_password().await?;
+    }
     let sudo = match (host.root_access().verdict(), scope.wants_manager && !scope.is_supervised) {
         (_, false) | (Some(false), _) => "no",
         (Some(true), _) => "yes",
@@ -309,7 +314,8 @@ async fn clock_offset(host: &Host) -> Result<i64, WorldError> {
     let before = now_ns();
     let script =
         Script { what: "the clock", text: CLOCK, arguments: &[], input: Input::Nothing, limit: CLOCK_LIMIT };
-    let theirs: i128 = host.must(script).await?.text().trim().parse().unwrap_or(before);
+    let said = host.must(script).await?;
+    let theirs: i128 = said.text().trim().parse().map_err(|_| host.failed("the clock", 0, &said.stdout))?;
     let middle = before + (now_ns() - before) / 2;
     Ok(i64::try_from((theirs - middle) / 1_000_000).unwrap_or(i64::MAX))
 }

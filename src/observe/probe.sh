@@ -51,7 +51,8 @@ done
 if [ "$service" != supervise ] && [ -d /run/systemd/system ]; then
   if [ -n "$kept" ]; then service=$kept
   elif may_be_root; then service=system
-  elif XDG_RUNTIME_DIR=$user_dir systemctl --user show-environment >/dev/null 2>&1 && may_linger; then service=user
+  elif XDG_RUNTIME_DIR=$user_dir systemctl --user show-environment >/dev/null 2>&1; then
+    if may_linger; then service=user; else service=own; say no_linger yes; fi
   else service=own; fi
 elif [ "$service" != supervise ]; then service=own; fi
 # Who keeps nodes as root can make a place for them that is open to the system users they run as; a home directory is not.
@@ -76,6 +77,8 @@ exposed() { # exposed DIR: why it is; nothing where it is not
 why=$(exposed "$root")
 [ -n "$why" ] && say exposed "$why"
 say free_kb "$(df -Pk "$at" 2>/dev/null | awk 'NR==2 {print $4}')"
+
+[ "$wanted" = kept ] || say inodes "$(df -Pi "$at" 2>/dev/null | awk 'NR==2 && $2 > 0 {print $4}')"
 
 # Somebody must carry out the crontab, and the user must be allowed to have one.
 cron_runs() {

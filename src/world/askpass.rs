@@ -148,10 +148,14 @@ async fn serve_one(stream: tokio::net::UnixStream, login: Arc<Login>) -> Option<
         }
         Question::Way { jump, host, port } => {
             let program = own_program().ok()?;
-            let arguments = login
-                .way()
-                .get(jump)
-                .map(|hop| hop.arguments(&program, jump, (&host, &port), login.is_interactive()));
+            let arguments = login.way().get(jump).map(|hop| {
+                let types = hop
+                    .own
+                    .key_types_option(&login.other_keys(Some(jump)))
+                    .map(|option| format!("-o{option}"));
+                [Vec::from_iter(types), hop.arguments(&program, jump, (&host, &port), login.is_interactive())]
+                    .concat()
+            });
             arguments.and_then(|arguments| serde_json::to_string(&arguments).ok())
         }
     };

@@ -3,6 +3,7 @@
 //! *Invariant:* no traffic passes a jump host whose key is not the pinned one. A `ProxyCommand` of the operator is used
 //! unchanged.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use dkc_inventory::model::{DEFAULT_SSH_PORT, ssh_name};
@@ -28,6 +29,9 @@ pub struct OwnConfiguration {
     /// reject the option that disables it.
     pub knows_gssapi_key_exchange: bool,
     known_hosts_files: Vec<String>,
+    /// Fingerprints that these mark as `@revoked`.
+    pub revoked: Vec<String>,
+    key_algorithms: Vec<String>,
 }
 
 /// One jump host of a chain.
@@ -36,7 +40,7 @@ pub struct Hop {
     user: Option<String>,
     host: String,
     port: Option<u16>,
-    own: OwnConfiguration,
+    pub own: OwnConfiguration,
 }
 
 impl OwnConfiguration {
@@ -45,10 +49,46 @@ impl OwnConfiguration {
         let mut command = tokio::process::Command::new("ssh");
         command.arg("-G").args(destination(user, port)).arg("--").arg(host);
         command.stdin(std::process::Stdio::null()).kill_on_drop(true);
-        match tokio::time::timeout(MASTER_LIMIT, command.output()).await {
-            Ok(Ok(output)) => OwnConfiguration::parse(&String::from_utf8_lossy(&output.stdout)),
-            _ => OwnConfiguration::default(),
+        let Ok(Ok(output)) = tokio::time::timeout(MASTER_LIMIT, command.output()).await else {
+            return OwnConfiguration::default();
+        };
+        let own = OwnConfiguration::parse(&String::from_utf8_lossy(&output.stdout));
+        OwnConfiguration { revoked: own.known_keys(true).await, ..own }
+    }
+
+    /// The fingerprints that the operator's known_hosts files have for this host: the revoked ones, or the others.
+    async fn known_keys(&self, are_revoked: bool) -> Vec<String> {
+        let may_have = |file: &&String| {
+            std::fs::read(file)
+                .is_ok_and(|text| !are_revoked || String::from_utf8_lossy(&text).contains("@revoked"))
+        };
+        let (files, mut keys): (Vec<_>, _) =
+            (self.known_hosts_files.iter().filter(may_have).collect(), Vec::new());
+        for file in files {
+            let mut command = tokio::process::Command::new("ssh-keygen");
+            command.args(["-l", "-F", &ssh_name(&self.hostname, self.port), "-f", file]);
+            command.stdin(std::process::Stdio::null()).kill_on_drop(true);
+            if let Ok(Ok(output)) = tokio::time::timeout(MASTER_LIMIT, command.output()).await {
+                let said = String::from_utf8_lossy(&output.stdout);
+                let found = said.split("# Host ").filter(|found| found.contains(" REVOKED\n") == are_revoked);
+                keys.extend(
+                    found
+                        .filter_map(|found| found.split_whitespace().find(|word| word.starts_with("SHA256:")))
+                        .map(str::to_owned),
+                );
+            }
         }
+        keys
+    }
+
+    /// The operator's algorithms without these types of keys, and without certificates: a pin is of a key.
+    pub fn key_types_option(&self, without: &BTreeSet<String>) -> Option<String> {
+        let is_wanted = |name: &&str| {
+            !name.contains("-cert-")
+                && !without.contains(if name.starts_with("rsa-") { "ssh-rsa" } else { name })
+        };
+        let wanted: Vec<&str> = self.key_algorithms.iter().map(String::as_str).filter(is_wanted).collect();
+        (!wanted.is_empty()).then(|| format!("HostKeyAlgorithms={}", wanted.join(",")))
     }
 
     pub(super) fn parse(configuration: &str) -> OwnConfiguration {
@@ -59,6 +99,7 @@ impl OwnConfiguration {
                 "port" => own.port = value.parse().unwrap_or(DEFAULT_SSH_PORT),
                 "proxyjump" if value != "none" => own.proxy_jump = Some(value.to_owned()),
                 "proxycommand" => own.has_proxy_command |= value != "none",
+                "hostkeyalgorithms" => own.key_algorithms = value.split(',').map(str::to_owned).collect(),
                 "gssapikeyexchange" => own.knows_gssapi_key_exchange = true,
                 "userknownhostsfile" | "globalknownhostsfile" => {
                     own.known_hosts_files.extend(value.split(' ').map(str::to_owned));
@@ -118,17 +159,7 @@ impl Hop {
 
     /// Whether the operator's own known_hosts files contain this key: then they have accepted it before.
     pub async fn is_known_to_ssh(&self, fingerprint: &str) -> bool {
-        for file in self.own.known_hosts_files.iter().filter(|file| Path::new(file).exists()) {
-            let mut command = tokio::process::Command::new("ssh-keygen");
-            command.args(["-l", "-F", &self.name(), "-f", file]);
-            command.stdin(std::process::Stdio::null()).kill_on_drop(true);
-            if let Ok(Ok(output)) = tokio::time::timeout(MASTER_LIMIT, command.output()).await
-                && String::from_utf8_lossy(&output.stdout).split_whitespace().any(|word| word == fingerprint)
-            {
-                return true;
-            }
-        }
-        false
+        self.own.known_keys(false).await.iter().any(|key| key == fingerprint)
     }
 
     /// The arguments of the ssh that opens this jump host, by its number, and forwards to `HOST:PORT`.

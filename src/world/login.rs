@@ -22,6 +22,10 @@ impl Secret {
     pub fn new(text: String) -> Self {
         Secret(Zeroizing::new(text))
     }
+    pub fn line(&self) -> Zeroizing<String> {
+        Zeroizing::new([self.reveal(), "\n"].concat())
+    }
+
     pub fn reveal(&self) -> &str {
         &self.0
     }
@@ -69,6 +73,8 @@ struct Known {
     by_host: BTreeMap<HostAddress, Secret>,
     /// Passwords the operator offered for every host with that user.
     by_user: BTreeMap<String, Secret>,
+    /// The first that sudo accepted of each user.
+    of_sudo: BTreeMap<String, Secret>,
     /// The last answer for a jump host, by ssh's prompt: many hosts may share one.
     by_jump_prompt: BTreeMap<String, Secret>,
     /// Hosts that refused an offered password: ask the operator there.
@@ -222,8 +228,24 @@ pub struct Login {
     state: Mutex<State>,
 }
 
+/// How far an attempt came.
+#[derive(Default)]
+pub enum Met {
+    #[default]
+    Nobody,
+    Host,
+    /// It presented a key that is not pinned, of a type that it had not presented before.
+    OtherKey,
+}
+
 #[derive(Default)]
 struct State {
+    met: Met,
+    /// The types of such keys, by the number of the jump host.
+    other_keys: BTreeMap<Option<usize>, BTreeSet<String>>,
+    /// Fingerprints that the operator's known_hosts revokes for the host.
+    revoked: Vec<String>,
+    revocation: Option<String>,
     verdict: Option<KeyVerdict>,
     /// The jump host whose key was refused, and why.
     jump_verdict: Option<(String, KeyVerdict)>,
@@ -278,7 +300,9 @@ impl Login {
     }
 
     /// Known before ssh starts.
-    pub fn set_way(&self, way: Vec<Hop>) {
+    pub fn set_way(&self, way: Vec<Hop>, revoked: Vec<String>) {
+        self.state().revoked = revoked;
+
         // Concurrent logins to the same host become one.
         let _ = self.way.set(way);
     }
@@ -324,13 +348,80 @@ impl Login {
         self.state.lock()
     }
 
+    pub fn end_attempt(&self) -> Met {
+        let mut state = self.state();
+        state.given_to_jump_hosts.clear();
+        std::mem::take(&mut state.met)
+    }
+
+    pub fn other_keys(&self, jump: Option<usize>) -> BTreeSet<String> {
+        self.state().other_keys.get(&jump).cloned().unwrap_or_default()
+    }
+
+    pub fn revocation(&self) -> Option<String> {
+        self.state().revocation.clone()
+    }
+
+    /// True for the first one, which is named if none is pinned.
+    fn note_other_key(&self, jump: Option<usize>, kind: &str) -> bool {
+        let state = &mut *self.state();
+        let kinds = state.other_keys.entry(jump).or_default();
+        if kinds.insert(kind.into()) {
+            state.met = Met::OtherKey;
+        }
+        kinds.len() == 1
+    }
+
+    /// Comes before any pin.
+    fn meets_revoked(&self, hop: Option<&Hop>, fingerprint: &str) -> bool {
+        let mut state = self.state();
+        if matches!(state.met, Met::Nobody) {
+            state.met = Met::Host;
+        }
+        if hop.map_or(&state.revoked, |hop| &hop.own.revoked).iter().any(|key| key == fingerprint) {
+            let name = hop.map_or(self.address.to_string(), Hop::name);
+            state.revocation = Some(format!("host key {fingerprint} of {name} is revoked in known_hosts"));
+        }
+        state.revocation.is_some()
+    }
+
+    /// That of this user's other hosts, or else one that is typed. `refusal` tries one.
+    pub async fn sudo_password<F: Future<Output = Option<String>>>(
+        &self,
+        refusal: impl Fn(Secret) -> F,
+    ) -> Result<Secret, String> {
+        if !self.is_interactive() {
+            return Err("sudo needs its password, and there is no terminal to ask at".into());
+        }
+        let mut turn = self.prompts.asking.lock().await;
+        let known = self.prompts.known().of_sudo.get(&self.user).cloned();
+        if let Some(known) = known {
+            drop(turn);
+            if refusal(known.clone()).await.is_none() {
+                return Ok(known);
+            }
+            turn = self.prompts.asking.lock().await;
+        }
+        let prompt = format!("[{0}@{1}] sudo password for '{0}':", self.user, self.address);
+        let typed = self.prompts.ask_secret(prompt).await.ok_or("no password for sudo was given")?;
+        refusal(typed.clone()).await.map_or(Ok(()), Err)?;
+        self.prompts.known().of_sudo.entry(self.user.clone()).or_insert(typed.clone());
+        drop(turn);
+        Ok(typed)
+    }
+
     /// Verifies the host's key; decided once per login, however often ssh asks.
     pub async fn judge_key(&self, kind: &str, fingerprint: &str) -> bool {
+        if self.meets_revoked(None, fingerprint) {
+            return false;
+        }
         if !self.pins.is_empty() {
             let is_pinned = self.pins.iter().any(|pin| pin == fingerprint);
             let verdict =
                 if is_pinned { KeyVerdict::Trusted } else { KeyVerdict::Changed(fingerprint.into()) };
-            self.state().verdict = Some(verdict);
+            if is_pinned || self.note_other_key(None, kind) {
+                self.state().verdict = Some(verdict);
+            }
             return is_pinned && !self.is_look;
         }
         if self.is_look {
@@ -352,6 +443,9 @@ impl Login {
     /// Verifies the key of a jump host.
     pub async fn judge_jump_key(&self, number: usize, kind: &str, fingerprint: &str) -> bool {
         let Some(hop) = self.way().get(number) else { return false };
+        if self.meets_revoked(Some(hop), fingerprint) {
+            return false;
+        }
         let name = hop.name();
         let by_pin = self.prompts.jump_verdict_by_pin(&name, fingerprint);
         let verdict = match by_pin {
@@ -363,8 +457,10 @@ impl Login {
             None => self.ask_about_jump_key(&name, kind, fingerprint).await,
         };
         let is_trusted = verdict == KeyVerdict::Trusted;
-        if !is_trusted {
-            self.state().jump_verdict = Some((name, verdict));
+        match verdict {
+            KeyVerdict::Trusted => drop(self.state().jump_verdict.take_if(|(refused, _)| *refused == name)),
+            KeyVerdict::Changed(_) if !self.note_other_key(Some(number), kind) => {}
+            _ => self.state().jump_verdict = Some((name, verdict)),
         }
         is_trusted
     }
@@ -558,6 +654,7 @@ mod tests {
             group: Vec::new(),
             host_key: pins.iter().map(|pin| pin.to_string()).collect(),
             accept_new: false,
+            sudo_password: false,
             data_dir: None,
             zone: None,
             local: false,

@@ -4,6 +4,7 @@
 //! together. It never decides what should be done.
 
 pub mod askpass;
+mod command_line;
 pub mod control;
 mod control_line;
 pub mod copy;
@@ -13,6 +14,7 @@ pub mod follow;
 mod jump;
 pub mod local;
 pub mod login;
+pub mod master;
 mod meet;
 mod owner;
 pub mod program;
@@ -249,12 +251,11 @@ impl World {
     pub async fn host(&self, address: &HostAddress, host: &model::Host) -> Result<Host, WorldError> {
         let slot = self.hosts.lock().entry(address.clone()).or_default().clone();
         let mut slot = slot.lock().await;
-        if let Some(open) = slot.as_ref()
-            && open.is_alive().await
-        {
-            return Ok(open.clone());
-        }
-        let open = self.open(address, host).await?;
+        let open = match slot.as_ref() {
+            Some(open) if open.is_alive().await => open.clone(),
+            _ => Box::pin(self.open(address, host)).await?,
+        };
+        open.root_access().takes_password.store(host.sudo_password, Ordering::Relaxed);
         *slot = Some(open.clone());
         Ok(open)
     }
@@ -263,7 +264,7 @@ impl World {
         if host.local {
             return Ok(Host::Local(Arc::new(local::LocalHost::new(address.clone()))));
         }
-        let place = ssh::ConnectionFiles {
+        let place = master::ConnectionFiles {
             dir: self.private_dir()?,
             serial: self.next_serial.fetch_add(1, Ordering::Relaxed),
         };
@@ -277,11 +278,11 @@ impl World {
         address: &HostAddress,
         host: &model::Host,
     ) -> Result<login::KeyVerdict, WorldError> {
-        let place = ssh::ConnectionFiles {
+        let place = master::ConnectionFiles {
             dir: self.private_dir()?,
             serial: self.next_serial.fetch_add(1, Ordering::Relaxed),
         };
-        ssh::look_at_key(place, login::Login::look(address.clone(), host, self.prompts.clone()), host.port)
+        master::look_at_key(place, login::Login::look(address.clone(), host, self.prompts.clone()), host.port)
             .await
     }
 
@@ -357,7 +358,7 @@ impl Drop for World {
     /// Fallback if `close` was not called; masters also end after their idle time.
     fn drop(&mut self) {
         if let Some(dir) = self.private_dir.get_mut().take() {
-            ssh::end_masters_in(&dir);
+            master::end_masters_in(&dir);
             let _ = std::fs::remove_dir_all(dir);
         }
     }

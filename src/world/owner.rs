@@ -9,7 +9,7 @@ const AS_OWNER: &str = with_root!(
     r#"dir=$1 limit=$2 script=$3; shift 3
 owner=$(ls -ld "$dir" 2>/dev/null | awk '{print $3}')
 case $owner in dkc-*) [ "$owner" = "$(id -un)" ] && owner=;; *) owner=;; esac
-[ -n "$owner" ] || exec sh -c "$script" dkc "$@"
+[ -n "$owner" ] || { eval "$script"; exit; }
 # The limit is root's to keep: the login user could not end what runs as somebody else.
 as_root timeout -k 5 "$limit" setpriv --reuid "$owner" --regid "$(id -g "$owner")" --clear-groups \
   env -i PATH="$PATH" sh -c "umask 022

@@ -1,15 +1,34 @@
 //! Whether a login may become root through `sudo`. Trying leaves a line in the host's log when it is refused, so the verdict is kept
 //! with the connection. *Invariant:* it is forgotten with the connection, and after a while: sudo may have come meanwhile.
 
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+
+use super::login::Secret;
+
+/// Stands before a script whose input begins with the password, and takes the place of `sudo -n`. sudo gives its
+/// prompt to `cat`, which so reads a pipe: the password is in no argument, environment or file, is tried once,
+/// and the command keeps its own input.
+pub const WITH_PASSWORD: &str = r#"IFS= read -r sudo_password
+sudo() {
+  shift
+  { printf '%s\n' "$sudo_password" |
+    sh -c 'SUDO_ASKPASS=$(command -v cat) sudo -A -p "/proc/$$/fd/7" "$@"; exit' dkc "$@" 7<&0 <&8; } 8<&0
+}
+"#;
 
 /// As long as an idle connection is kept.
 const VERDICT_MAX: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
-pub struct RootAccess(Mutex<Option<(bool, Instant)>>);
+pub struct RootAccess {
+    verdict: Mutex<Option<(bool, Instant)>>,
+    pub(super) takes_password: AtomicBool,
+    /// One that this host has accepted.
+    pub(super) password: tokio::sync::OnceCell<Secret>,
+}
 
 impl RootAccess {
     /// `None` when it has to be tried.
@@ -18,11 +37,11 @@ impl RootAccess {
     }
 
     pub fn learn(&self, may_sudo: bool) {
-        *self.0.lock() = Some((may_sudo, Instant::now()));
+        *self.verdict.lock() = Some((may_sudo, Instant::now()));
     }
 
     fn verdict_at(&self, now: Instant) -> Option<bool> {
-        let known = *self.0.lock();
+        let known = *self.verdict.lock();
         known.filter(|(_, since)| now.saturating_duration_since(*since) < VERDICT_MAX).map(|(may, _)| may)
     }
 }

@@ -50,4 +50,5 @@ region.delete_multi(["one", "two"])
 assert region.get("one") is NO_VALUE
 
 # The connection is in the list, as monitoring reads it.
-assert [line["db"] for line in client.client_list() if line["addr"].startswith("127.0.0.1:")] == ["0"]
+own = [line for line in client.client_list() if int(line["id"]) == client.client_id()]
+assert [line["db"] for line in own if line["addr"].startswith("127.0.0.1:")] == ["0"]

@@ -290,3 +290,17 @@ fn a_backup_under_writes_is_one_moment_of_three_servers_and_comes_back_on_two() 
     );
     assert!(numbers(&lab, "c0").len() > restored.len(), "the writer went on");
 }
+
+#[test]
+fn a_backup_with_a_value_that_is_too_large_is_refused_before_a_cluster_is_made() {
+    let here = Here::registered(1);
+    here.ok("deploy --yes");
+    here.ok("start cluster -n c0 --yes");
+    here.ok(&format!("data set -n c0 k {}", "x".repeat(100_001)));
+    here.ok("backup create -n c0 --backup one --yes");
+    let port = here.free_port();
+    let restore = format!("restore -n c1 --backup one 127.0.0.1:{port} --tablets 1 --yes --config");
+    assert!(here.exits(&format!("{restore} value_max_bytes=100000"), 4).contains("value_max_bytes=100001"));
+    assert!(!here.ok("list cluster").contains("c1"));
+    here.ok(&format!("{restore} value_max_bytes=100001"));
+}

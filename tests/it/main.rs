@@ -36,6 +36,7 @@ mod moving_in;
 mod names;
 mod night;
 mod operation;
+mod other_hosts;
 mod package;
 mod power;
 mod procedures;

@@ -18,6 +18,9 @@ const DISK_FREE_WARN_BYTES: u64 = 2 * 1024 * 1024 * 1024;
 /// Below this a server cannot create its log.
 const DISK_FREE_FAIL_BYTES: u64 = 300 * 1024 * 1024;
 
+/// The state of a server is hundreds of files.
+const INODES_FREE_FAIL: u64 = 1000;
+
 pub(super) fn login(address: &HostAddress, facts: &HostFacts, host: Option<&Host>) -> Vec<Finding> {
     let is_local = host.is_some_and(|host| host.local);
     let way = if is_local { "this machine" } else { "over SSH" };
@@ -145,6 +148,10 @@ pub(super) fn isolation(inventory: &Inventory, address: &HostAddress, facts: &Ho
 }
 
 pub(super) fn disk(address: &HostAddress, facts: &HostFacts) -> Finding {
+    if let Some(inodes) = facts.inodes_free.filter(|inodes| *inodes < INODES_FREE_FAIL) {
+        return finding(address, Grade::Fail, "disk", format!("{inodes} inodes free below {}", facts.root))
+            .advise("delete small files on that file system");
+    }
     let free = facts.disk_free_bytes;
     let what = format!("{:.1} GB free below {}", free as f64 / 1e9, facts.root);
     let grade = match free {
@@ -167,6 +174,13 @@ pub(super) fn service(address: &HostAddress, facts: &HostFacts) -> Finding {
         ServiceManager::Cron => {
             ok("no usable systemd: dkcd runs its own supervisor, which cron starts after a reboot")
         }
+        ServiceManager::Supervise if facts.lacks_linger => finding(
+            address,
+            Grade::Warn,
+            "service",
+            "no usable systemd: the user's may not linger, so nodes stay down after a reboot",
+        )
+        .advise(format!("once, before the deploy: sudo loginctl enable-linger {}", facts.user)),
         ServiceManager::Supervise => {
             finding(address, Grade::Warn, "service", "no usable systemd: dkcd runs its own supervisor")
                 .advise("nodes do not restart after a reboot; run start cluster")

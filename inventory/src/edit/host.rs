@@ -23,6 +23,8 @@ pub struct RegisterHosts {
     pub host_key: Vec<String>,
     /// Pin whatever key the host presents at first contact, without asking.
     pub accept_new: bool,
+    /// Its sudo wants a password.
+    pub sudo_password: bool,
     /// The nodes' root; an absolute path.
     pub data_dir: Option<String>,
     /// Failure domain for placement.
@@ -46,6 +48,8 @@ pub struct ModifyHost {
     pub host_key: Change<Vec<String>>,
     /// Trust at first contact.
     pub accept_new: Change<bool>,
+    /// Whether its sudo wants a password.
+    pub sudo_password: Change<bool>,
     /// Installed nodes keep their directory until they are replaced.
     pub data_dir: Change<String>,
     /// Failure domain for placement.
@@ -86,6 +90,7 @@ fn wanted_host(request: &RegisterHosts) -> Result<Host, EditError> {
         group: ordered(&request.group),
         host_key: ordered(&request.host_key),
         accept_new: request.accept_new,
+        sudo_password: request.sudo_password,
         data_dir: request.data_dir.clone(),
         zone: request.zone.clone(),
         local: request.local,
@@ -102,6 +107,9 @@ fn ordered(words: &[String]) -> Vec<String> {
 /// The rules of a host's fields, for the command line and the file.
 pub(crate) fn check_host(host: &Host) -> Result<(), EditError> {
     check_user(&host.user)?;
+    if host.local && host.sudo_password {
+        return Err(EditError::LocalWithLogin);
+    }
     if host.port == 0 {
         return Err(EditError::BadValue { what: "port '0'".into(), rule: "a number from 1 to 65535".into() });
     }
@@ -126,6 +134,7 @@ fn check_same(address: &HostAddress, present: &Host, request: &RegisterHosts) ->
         request.data_dir.clone(),
     );
     compare("zone", present.zone.clone().unwrap_or("none".into()), request.zone.clone());
+    compare("sudo password", present.sudo_password.to_string(), request.sudo_password.then(|| "true".into()));
     let list = |words: &[String]| (!words.is_empty()).then(|| ordered(words).join(","));
     compare("group", present.group.join(","), list(&request.group));
     compare("host key", present.host_key.join(","), list(&request.host_key));
@@ -177,6 +186,7 @@ fn apply(host: &mut Host, request: &ModifyHost) {
     host.group = ordered(&host.group);
     host.host_key = ordered(&host.host_key);
     request.accept_new.apply(&mut host.accept_new, false);
+    request.sudo_password.apply(&mut host.sudo_password, false);
     request.data_dir.apply_optional(&mut host.data_dir);
     request.zone.apply_optional(&mut host.zone);
     request.local.apply(&mut host.local, false);

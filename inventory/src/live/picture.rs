@@ -180,7 +180,7 @@ impl ServerLine {
         };
         ServerLine {
             number: now.number,
-            address: format!("{}:{}", now.address, now.port),
+            address: now.address_and_port(),
             state: now.status,
             ring: now.state.clone().unwrap_or_default(),
             rates: rates(),

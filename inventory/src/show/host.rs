@@ -74,6 +74,9 @@ fn fields(address: &HostAddress, host: &Host) -> Vec<(String, Document)> {
     if !host.host_key.is_empty() {
         fields.push(field("host_key", flow(&host.host_key)));
     }
+    if host.sudo_password {
+        fields.push(field("sudo_password", true));
+    }
     if host.accept_new {
         fields.push(field("accept_new", true));
     }

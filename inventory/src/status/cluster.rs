@@ -183,6 +183,12 @@ fn what(ring: Option<&RingReport>, tolerates: Option<u32>) -> String {
 }
 
 impl ServerReport {
+    /// As it can be typed back: an IPv6 address in brackets.
+    pub fn address_and_port(&self) -> String {
+        let ServerReport { address, port, .. } = self;
+        if address.contains(':') { format!("[{address}]:{port}") } else { format!("{address}:{port}") }
+    }
+
     fn of(
         inventory: &Inventory,
         observed: &Observed,

@@ -99,6 +99,8 @@ pub fn bare_host() -> HostFacts {
         clock_offset_ms: 3,
         service: ServiceManager::Supervise,
         login_user_only: None,
+        inodes_free: None,
+        lacks_linger: false,
         user_sandbox: None,
         programs: Default::default(),
         program_versions: Default::default(),

@@ -182,3 +182,10 @@ fn a_socket_outside_of_the_directory_gets_a_door() {
     assert_eq!(doors("/run/app/m.sock"), "PrivateTmp=yes ReadWritePaths=/var/lib/dkc/c0-slave1 /run/app");
     assert_eq!(doors("/tmp/m.sock"), "PrivateTmp=no ReadWritePaths=/var/lib/dkc/c0-slave1 /tmp");
 }
+
+#[test]
+fn a_unit_takes_nothing_from_others_and_sees_the_file_that_it_waits_for() {
+    let awaited = [("before_start_pid_file", Setting::Text("/tmp/app.pid".into()))];
+    let text = unit_in((ServiceManager::SystemdSystem, true), &[], &awaited).unwrap();
+    assert!(text.contains("PrivateTmp=no") && text.contains("Number=ENOSYS") && !text.contains("RemoveIPC"));
+}

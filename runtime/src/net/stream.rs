@@ -47,7 +47,11 @@ pub(super) struct Socket(TcpListener);
 
 impl Socket {
     pub async fn bind(address: &NodeAddress) -> std::io::Result<Socket> {
-        let addresses = names::addresses(address.host.as_str(), address.port).await?;
+        let mut addresses = names::addresses(address.host.as_str(), address.port).await?;
+        // What Debian's installer gives a host's own name: others know the host by another address.
+        if address.host.ip().is_none() && addresses == [([127, 0, 1, 1], address.port).into()] {
+            addresses[0].set_ip(std::net::Ipv4Addr::UNSPECIFIED.into());
+        }
         Ok(Socket(TcpListener::bind(addresses.as_slice()).await?))
     }
 

@@ -44,7 +44,7 @@ impl ObjectWriter {
         };
         let number = self.etags.len() as u16 + 1;
         let part = bucket.upload_part(Some(credentials), &self.key, number, &upload);
-        let answer = good(self.remote.put(&part, &self.buffer)?)?;
+        let answer = good(self.remote.put(part, &self.buffer)?)?;
         let etag = answer.headers().get("etag").and_then(|etag| etag.to_str().ok());
         self.etags.push(etag.ok_or_else(|| unexpected("a part without an etag"))?.to_owned());
         self.buffer.clear();
@@ -54,7 +54,7 @@ impl ObjectWriter {
     fn send_whole(&mut self) -> io::Result<()> {
         let Remote { bucket, credentials, .. } = &*self.remote;
         let put = bucket.put_object(Some(credentials), &self.key);
-        good(self.remote.put(&put, &self.buffer)?).map(drop)
+        good(self.remote.put(put, &self.buffer)?).map(drop)
     }
 
     fn complete(&mut self, upload: &str) -> io::Result<()> {

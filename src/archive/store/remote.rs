@@ -5,6 +5,8 @@ use std::io::{self, Read as _};
 use std::sync::Arc;
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use md5::{Digest as _, Md5};
 use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle};
 use ureq::http::Response;
 use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, parse_pem};
@@ -58,8 +60,13 @@ impl Remote {
         })
     }
 
-    pub fn put<'a>(&self, action: &impl S3Action<'a>, bytes: &[u8]) -> io::Result<Response<Body>> {
-        self.repeat(|| self.agent.put(action.sign(SIGNATURE_LIMIT).as_str()).send(bytes))
+    /// A bucket with object lock takes nothing without its MD5.
+    pub fn put<'a>(&self, mut action: impl S3Action<'a>, bytes: &[u8]) -> io::Result<Response<Body>> {
+        let digest = BASE64_STANDARD.encode(Md5::digest(bytes));
+        action.headers_mut().insert("content-md5", digest.clone());
+        self.repeat(|| {
+            self.agent.put(action.sign(SIGNATURE_LIMIT).as_str()).header("content-md5", &digest).send(bytes)
+        })
     }
 
     pub fn post<'a>(&self, action: &impl S3Action<'a>, bytes: &[u8]) -> io::Result<Response<Body>> {

@@ -1,6 +1,6 @@
 //! Objects of several parts, and what a server refuses, beside an S3 server of another project.
 
-use std::io::Read as _;
+use std::io::{Read as _, Write as _};
 use std::path::Path;
 
 use rusty_s3::Credentials;
@@ -16,9 +16,13 @@ mod s3;
 use s3::{ACCOUNT, S3Server};
 
 fn store(server: &S3Server, bucket: &str, key: &str) -> BucketStore {
+    store_at(server.port, bucket, key)
+}
+
+fn store_at(port: u16, bucket: &str, key: &str) -> BucketStore {
     let access = Access {
         credentials: Credentials::new(key, ACCOUNT),
-        endpoint: Some(format!("http://127.0.0.1:{}", server.port)),
+        endpoint: Some(format!("http://127.0.0.1:{port}")),
         region: "us-east-1".into(),
         ca_bundle: None,
     };
@@ -94,5 +98,22 @@ fn what_the_server_says_is_wrong_is_said() {
     drop(server);
     for error in said(store) {
         assert!(error.contains("s3://backups/a/b") && !error.contains("X-Amz"), "{error}");
+    }
+}
+
+/// That server knows no object lock. The digest is the example of RFC 1321.
+#[test]
+fn an_upload_has_its_signed_md5() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let store = store_at(listener.local_addr().unwrap().port(), "locked", ACCOUNT);
+    let upload = std::thread::spawn(move || store.replace("file", b"abc").unwrap());
+    let (mut stream, mut request) = (listener.accept().unwrap().0, String::new());
+    while !request.ends_with("\r\nabc") {
+        assert_eq!((&stream).take(1).read_to_string(&mut request).unwrap(), 1);
+    }
+    stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").unwrap();
+    upload.join().unwrap();
+    for part in ["SignedHeaders=content-md5", "content-md5: kAFQmDzST7DWlj99KOF/cg=="] {
+        assert!(request.contains(part), "{request}");
     }
 }

@@ -1,6 +1,7 @@
 //! The backup that `restore` and `launch` take records from, and which of them. It is read as a whole before anything changes.
 
-use dkc_core::ids::Namespace;
+use dkc_core::ids::{ClusterName, Namespace};
+use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::Restoration;
 
 use super::{Unlock, absolute_text, archive_error, check_whole, open, place_text, unlock};
@@ -42,12 +43,26 @@ impl<'a> Source<'a> {
 
 impl Opened<'_> {
     /// Reads everything; the records as a plan has them.
-    pub fn check(&self, session: &Session) -> Result<Restoration, CommandError> {
+    pub fn check(
+        &self,
+        session: &Session,
+        inventory: &Inventory,
+        into: &ClusterName,
+    ) -> Result<Restoration, CommandError> {
         let Source { backup: name, key, selection, .. } = &self.source;
         let counted = check_whole(session, &self.backup, *selection)?;
         if counted.records == 0 && !selection.prefixes.is_empty() {
             let what = format!("{name} has no key that begins with {}", selection.prefixes.join(" or "));
             return Err(CommandError::new(&codes::NO_BACKUP, what).now("nothing changed"));
+        }
+        let largest = counted.largest_value_bytes;
+        let parameters =
+            inventory.clusters.get(into).and_then(|cluster| inventory.parameters_of(cluster).ok());
+        if let Some(most) = parameters.map(|all| all.value_max_bytes as usize).filter(|most| *most < largest)
+        {
+            let what = format!("{name} has a value of {largest} bytes, and {into} takes {most}");
+            let next = format!("restore into a new cluster with --config value_max_bytes={largest}");
+            return Err(CommandError::new(&codes::REFUSED, what).now("nothing changed").next(next));
         }
         Ok(Restoration {
             directory: place_text(self.backup.place())?,

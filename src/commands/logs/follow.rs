@@ -20,14 +20,15 @@ use crate::world::{Input, Script, WorldError};
 pub const FOLLOWED_MAX: usize = 64;
 
 /// $1 lines to begin with, then for each node its name and its directory. It ends with its input.
-const FOLLOW: &str = r#"XDG_RUNTIME_DIR=${XDG_RUNTIME_DIR:-/run/user/$(id -u)}; export XDG_RUNTIME_DIR
+const FOLLOW: &str = crate::with_root!(
+    r#"XDG_RUNTIME_DIR=${XDG_RUNTIME_DIR:-/run/user/$(id -u)}; export XDG_RUNTIME_DIR
 lines=$1; shift
 follow() {
   unit=dkcd@$1.service
   {
     if [ -e "/etc/systemd/system/$unit" ]; then
       # Of a service of another user, a login may see nothing.
-      if [ -n "$(journalctl -q -n 1 -o cat -u "$unit" 2>/dev/null)" ]; then as=; else as='sudo -n'; fi
+      if [ -n "$(journalctl -q -n 1 -o cat -u "$unit" 2>/dev/null)" ]; then as=; else as=as_root; fi
       $as journalctl -q -f -n "$lines" -o cat -u "$unit"
     elif [ -e "${XDG_CONFIG_HOME:-$HOME/.config}/systemd/user/$unit" ]; then
       journalctl -q --user -f -n "$lines" -o cat -u "$unit"
@@ -39,7 +40,8 @@ follow() {
 while [ $# -gt 1 ]; do follow "$1" "$2" & shift 2; done
 cat >/dev/null
 trap '' TERM
-kill 0"#;
+kill 0"#
+);
 
 #[derive(Serialize)]
 struct Line<'a> {

@@ -27,6 +27,9 @@ pub struct Args {
     /// Pin the key it presents at first contact without asking
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub accept_new: Option<bool>,
+    /// Ask for the password of its sudo when root is needed
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    pub sudo_password: Option<bool>,
     /// Data directory on the host
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<String>,
@@ -60,6 +63,7 @@ pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
         group: change(list(args.group), is_reset(Field::Group)),
         host_key: change(list(args.host_key), is_reset(Field::HostKey)),
         accept_new: change(args.accept_new, false),
+        sudo_password: change(args.sudo_password, false),
         data_dir: change(args.data_dir, is_reset(Field::DataDir)),
         zone: change(args.zone, is_reset(Field::Zone)),
         local: change(args.local, false),

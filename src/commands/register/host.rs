@@ -26,6 +26,9 @@ pub struct Args {
     /// Pin the key the host presents at first contact without asking
     #[arg(long)]
     pub accept_new: bool,
+    /// Ask for the password of its sudo when root is needed
+    #[arg(long)]
+    pub sudo_password: bool,
     /// Data directory on the host (default: /var/lib/dkc, or ~/.local/share/dkc)
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<String>,
@@ -45,6 +48,7 @@ pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
         group: args.group,
         host_key: args.host_key,
         accept_new: args.accept_new,
+        sudo_password: args.sudo_password,
         data_dir: args.data_dir,
         zone: args.zone,
         local: args.local,

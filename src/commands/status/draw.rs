@@ -81,7 +81,7 @@ pub fn server_row(server: &ServerReport) -> Vec<String> {
     vec![
         format!("  {}", server.number),
         server.status.to_string(),
-        format!("{}:{}", server.address, server.port),
+        server.address_and_port(),
         server.state.clone().unwrap_or_default(),
         load.unwrap_or_default(),
         records.map(|count| count.to_string()).unwrap_or_default(),

@@ -28,7 +28,9 @@ impl HostStep<'_> {
         instead_of: Option<ClusterId>,
     ) -> Result<(), StepError> {
         let cluster = self.inventory.clusters.get(name).ok_or(StepError::UnknownNode)?;
-        if let Some(old) = instead_of {
+        let predecessor =
+            authority::predecessor(self.authority_dir, name, cluster.id).filter(|_| !cluster.founded);
+        if let Some(old) = instead_of.or(predecessor) {
             authority::set_aside(self.authority_dir, name, old)?;
         }
         Authority::make(self.authority_dir, name, cluster.id, cluster.founded)?;

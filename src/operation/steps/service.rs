@@ -181,12 +181,13 @@ esac"#
 );
 
 /// $1 directory, $2 unit, $3 lines: first where the log is, then its end.
-const LOG: &str = r#"XDG_RUNTIME_DIR=${XDG_RUNTIME_DIR:-/run/user/$(id -u)}; export XDG_RUNTIME_DIR
+const LOG: &str = crate::with_root!(
+    r#"XDG_RUNTIME_DIR=${XDG_RUNTIME_DIR:-/run/user/$(id -u)}; export XDG_RUNTIME_DIR
 if [ -e "/etc/systemd/system/$2" ]; then
   echo "journalctl -u $2"
   # Of a service of another user, a login may see nothing, which is no error.
   said=$(journalctl -q -n "$3" -o cat -u "$2" 2>/dev/null)
-  if [ -n "$said" ]; then printf '%s\n' "$said"; else sudo -n journalctl -q -n "$3" -o cat -u "$2"; fi
+  if [ -n "$said" ]; then printf '%s\n' "$said"; else as_root journalctl -q -n "$3" -o cat -u "$2"; fi
 elif [ -e "${XDG_CONFIG_HOME:-$HOME/.config}/systemd/user/$2" ]; then
   echo "journalctl --user -u $2"
   journalctl -q --user -n "$3" -o cat -u "$2"
@@ -197,7 +198,8 @@ else
   echo "$1/log/start.log"
   tail -n "$3" "$1/log/start.log"
 fi 2>/dev/null
-exit 0"#;
+exit 0"#
+);
 
 fn word(manager: ServiceManager) -> &'static str {
     match manager {

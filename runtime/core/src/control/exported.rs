@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Blob;
 use crate::kv::Recache;
-use crate::kv::operation::stream::StreamPart;
+use crate::kv::operation::stream::{StreamPart, entry_value_bytes};
 
 /// One key, or a part of a large collection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,6 +61,25 @@ impl ExportedContent {
         ExportedContent::ExpiringHash(
             pairs.into_iter().zip(times).map(|((field, value), at_ms)| (field, value, at_ms)).collect(),
         )
+    }
+
+    /// What `value_max_bytes` has to be at least for it.
+    pub fn largest_value_bytes(&self) -> usize {
+        let bytes = |blob: &Blob| match blob {
+            Blob::Text(text) => text.len(),
+            Blob::Base64(text) => text.trim_end_matches('=').len() * 3 / 4,
+        };
+        let largest = match self {
+            ExportedContent::String(value) => Some(bytes(value)),
+            ExportedContent::List(all) => all.iter().map(bytes).max(),
+            ExportedContent::Hash(all) => all.iter().map(|(_, value)| bytes(value)).max(),
+            ExportedContent::ExpiringHash(all) => all.iter().map(|(_, value, _)| bytes(value)).max(),
+            ExportedContent::Stream(all) => {
+                all.iter().map(|part| entry_value_bytes(part.texts().into_iter().map(bytes))).max()
+            }
+            ExportedContent::Set(_) | ExportedContent::SortedSet(_) => None,
+        };
+        largest.unwrap_or(0)
     }
 
     /// Of a stream's parts.

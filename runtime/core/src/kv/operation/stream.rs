@@ -9,6 +9,8 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::kv::OPERATIONS_ROOM_BYTES;
+
 /// Longest name of a group or a consumer: both stand in the key of one row.
 pub const NAME_MAX_BYTES: usize = 16 * 1024;
 
@@ -264,4 +266,9 @@ impl<B> StreamPart<B> {
             }
         }
     }
+}
+
+/// What counts of an entry whose fields and values are so long: it is one value, with some room for names.
+pub fn entry_value_bytes(lengths: impl Iterator<Item = usize>) -> usize {
+    lengths.map(|length| length + 1).sum::<usize>().saturating_sub(OPERATIONS_ROOM_BYTES / 4)
 }

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use super::rows::{Stream, id_value};
-use crate::kv::operation::stream::{IdRange, Keep, NewId, StreamId, Trim};
-use crate::kv::{Fault, Key, OPERATIONS_ROOM_BYTES, Value};
+use crate::kv::operation::stream::{IdRange, Keep, NewId, StreamId, Trim, entry_value_bytes};
+use crate::kv::{Fault, Key, Value};
 use crate::tablet::Rows;
 use crate::tablet::apply::ApplyContext;
 use crate::tablet::operations::{ELEMENTS_MAX, Ran, fault, refuse};
@@ -13,10 +13,8 @@ use crate::tablet::operations::{ELEMENTS_MAX, Ran, fault, refuse};
 const TRIM_STEP: u64 = 100;
 
 impl<R: Rows> ApplyContext<'_, R> {
-    /// An entry is one value, and its names have some room beside it.
     pub(super) fn check_entry(&self, fields: &[Bytes]) -> Ran<(), R> {
-        let bytes: usize = fields.iter().map(|field| field.len() + 1).sum();
-        if bytes > self.tablet.value_max_bytes + OPERATIONS_ROOM_BYTES / 4 {
+        if entry_value_bytes(fields.iter().map(Bytes::len)) > self.tablet.value_max_bytes {
             fault(Fault::TooLarge)
         } else {
             Ok(())

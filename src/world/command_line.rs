@@ -1,0 +1,66 @@
+//! The line that sshd gives to a login shell, which may be any shell and may print what it likes first.
+//!
+//! *Invariant:* it has only what sh, csh and fish read alike: short words in single quotes, without a quote,
+//! an exclamation mark, a line end or two backslashes in them. `sh` makes the script of them.
+
+use std::time::Duration;
+
+/// A line of both outputs; what comes before it is not ours.
+pub const MARK: &str = "dkc-output-begins";
+/// The first csh takes 1,024.
+const WORD_BYTES: usize = 900;
+
+/// Runs a script under a limit on the host, so a lost connection leaves nothing running.
+const UNDER_LIMIT: &str = r#"limit=$1 script=$2; shift 2
+if command -v timeout >/dev/null 2>&1; then exec timeout -k 5 "$limit" sh -c "$script" dkc "$@"; fi
+exec sh -c "$script" dkc "$@""#;
+
+pub fn command_line(text: &str, arguments: &[&str], limit: Duration) -> String {
+    let words: Vec<String> = [text].iter().chain(arguments).map(|word| quote(word)).collect();
+    let (limit_s, words) = (limit.as_secs().max(1), words.join(" "));
+    let program = format!("echo {MARK}; echo {MARK} >&2; set -- {limit_s} {words}\n{UNDER_LIMIT}");
+    let mut line = r#"exec sh -c 'eval "$(printf %b "$@")"' dkc '"#.to_owned();
+    let mut word_begins = line.len();
+    for byte in program.bytes() {
+        if line.len() - word_begins > WORD_BYTES {
+            line += "' '";
+            word_begins = line.len();
+        }
+        match byte {
+            b' '..=b'~' if !br"'!\".contains(&byte) => line.push(byte.into()),
+            _ => line += &format!(r"\0{byte:03o}"),
+        }
+    }
+    line + "'"
+}
+
+/// Quotes for a POSIX shell: inside single quotes only the quote itself has a meaning.
+fn quote(word: &str) -> String {
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
+/// Removes what is not the script's. False if that has not begun.
+pub fn drop_greeting(output: &mut Vec<u8>) -> bool {
+    let mark = format!("{MARK}\n");
+    let at = output.windows(mark.len()).position(|part| part == mark.as_bytes());
+    at.map(|at| output.drain(..at + mark.len())).is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_reach_the_script_as_single_words_through_every_login_shell() {
+        let (every, long): (String, _) = (('\u{1}'..='\u{17f}').collect(), "it's\\\n1".repeat(900));
+        let values = ["", "two words", "$(echo no)", "!!", r"\c\\", "end\n", MARK, &every, &long];
+        let line = command_line("printf '%s\\0' \"$@\"\nexit 3", &values, Duration::from_secs(60));
+        for shell in ["dash", "bash", "zsh", "tcsh", "bsd-csh", "fish"] {
+            let greeted = format!("printf Welcome; {line}");
+            let mut ran = std::process::Command::new(shell).args(["-c", &greeted]).output().expect(shell);
+            assert!(drop_greeting(&mut ran.stdout), "{shell}: {ran:?}");
+            assert!(ran.stdout == (values.join("\0") + "\0").as_bytes(), "{shell}");
+            assert_eq!(ran.status.code(), Some(3), "{shell}");
+        }
+    }
+}

@@ -1,0 +1,434 @@
+//! Logs in: dkc starts the control master itself, so that it can ask for passwords.
+//!
+//! *Invariant:* an unpinned key is never accepted silently, and secrets never appear in arguments, the
+//! environment or files.
+
+use std::path::{Path, PathBuf};
+use std::process::Stdio as ProcessStdio;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dkc_core::ids::HostAddress;
+use dkc_inventory::model::DEFAULT_SSH_PORT;
+use dkc_inventory::observed::Silence;
+use tokio::net::UnixListener;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use super::jump::{self, OwnConfiguration};
+use super::login::{KeyVerdict, Login, Met};
+use super::ssh_options::{MASTER_LIMIT, options_of_every_connection};
+use super::{WorldError, askpass};
+
+/// Connect timeout.
+pub const CONNECT_LIMIT: Duration = Duration::from_secs(5);
+/// Login timeout: key exchange, slow name lookups and PAM on the host. Time for typing is not counted.
+const LOGIN_LIMIT: Duration = Duration::from_secs(20);
+/// An idle master exits by itself, even if dkc was killed.
+const MASTER_IDLE_S: u32 = 600;
+/// By default an sshd drops connections at random once ten have not logged in yet.
+static JUMPING: Semaphore = Semaphore::const_new(8);
+const DROPPED_PAUSES_MS: [u64; 4] = [100, 200, 400, 800];
+/// What takes longer to fail is not there.
+const DROPPED_WITHIN: Duration = Duration::from_secs(2);
+
+/// The files of one connection.
+pub struct ConnectionFiles {
+    pub dir: PathBuf,
+    pub serial: u64,
+}
+impl ConnectionFiles {
+    pub(super) fn path(&self, ending: &str) -> PathBuf {
+        self.dir.join(format!("{}{ending}", self.serial))
+    }
+}
+
+/// Fetches the host's key without logging in.
+pub async fn look_at_key(
+    place: ConnectionFiles,
+    login: Arc<Login>,
+    port: u16,
+) -> Result<KeyVerdict, WorldError> {
+    let result = log_in(&place, &login, port).await;
+    login.gave_up();
+    let _ = std::fs::remove_file(place.path(".ask"));
+    match (login.verdict(), result) {
+        (Some(verdict), _) => Ok(verdict),
+        (None, Err(error)) => Err(error),
+        (None, Ok(())) => Err(silent(&login, Silence::Other, "ssh did not report its key".into())),
+    }
+}
+
+/// Tries again for the host's other types of keys, one of which may be the pinned one, and when a busy sshd has
+/// dropped the connection (`MaxStartups`).
+pub(super) async fn log_in(place: &ConnectionFiles, login: &Arc<Login>, port: u16) -> Result<(), WorldError> {
+    let own = OwnConfiguration::of(login.address.as_str(), Some(&login.user), other_port(port)).await;
+    login.set_way(jump::way_to(&own).await, own.revoked.clone());
+    let _turn = if own.has_jump_host() { JUMPING.acquire().await.ok() } else { None };
+    let mut pauses_ms = DROPPED_PAUSES_MS.into_iter();
+    loop {
+        let began = Instant::now();
+        let Err(error) = attempt(place, login, port, &own).await else { return Ok(()) };
+        let _ = std::fs::remove_file(place.path(".ask"));
+        let is_dropped = began.elapsed() < DROPPED_WITHIN
+            && ["closed", "reset"].iter().any(|word| error.to_string().contains(word));
+        match login.end_attempt() {
+            Met::OtherKey => {}
+            Met::Nobody if is_dropped => {
+                tokio::time::sleep(Duration::from_millis(pauses_ms.next().ok_or(error)?)).await
+            }
+            _ => return Err(error),
+        }
+    }
+}
+
+async fn attempt(
+    place: &ConnectionFiles,
+    login: &Arc<Login>,
+    port: u16,
+    own: &OwnConfiguration,
+) -> Result<(), WorldError> {
+    let here = |source| WorldError::Here { what: "start ssh".into(), source };
+    let ask = place.path(".ask");
+    let listener = UnixListener::bind(&ask).map_err(here)?;
+    let helper = tokio::spawn(askpass::serve(listener, login.clone()));
+    let log_path = place.path(".log");
+    let log = std::fs::File::create(&log_path).map_err(here)?;
+    let has_jump_host = own.has_jump_host();
+    let mut command = master_command(&place.path(""), &ask, login, port, own).map_err(here)?;
+    command
+        .stdin(ProcessStdio::null())
+        .stdout(ProcessStdio::null())
+        .stderr(log)
+        .kill_on_drop(true)
+        .process_group(0);
+    let mut child = command.spawn().map_err(here)?;
+    login.started(child.id().unwrap_or_default());
+    let status = wait_for_login(&mut child, login).await;
+    helper.abort();
+    let said = std::fs::read_to_string(&log_path).unwrap_or_default();
+    let _ = std::fs::remove_file(&log_path);
+    match status {
+        Some(true) => verify(&place.path(""), login, key_was_checked(login.verdict())).await,
+        Some(false) => Err(why_refused(login, &said, has_jump_host)),
+        None => Err(silent(login, Silence::Timeout, no_answer(LOGIN_LIMIT))),
+    }
+}
+
+/// `Some(true)` if the master is up, `Some(false)` if ssh gave up, `None` on timeout.
+async fn wait_for_login(child: &mut tokio::process::Child, login: &Login) -> Option<bool> {
+    let mut deadline = Instant::now() + LOGIN_LIMIT;
+    loop {
+        tokio::select! {
+            status = child.wait() => return Some(status.is_ok_and(|status| status.success())),
+            () = login.failed.notified() => {
+                end_group(child).await;
+                return Some(false);
+            }
+            () = tokio::time::sleep_until(deadline) => {
+                if !login.is_waiting() {
+                    end_group(child).await;
+                    return None;
+                }
+                deadline = Instant::now() + LOGIN_LIMIT;
+            }
+        }
+    }
+}
+
+/// Also ends the ssh that it started for a jump host.
+async fn end_group(child: &mut tokio::process::Child) {
+    if let Some(group) = child.id().and_then(|id| i32::try_from(id).ok()) {
+        let _ =
+            nix::sys::signal::killpg(nix::unistd::Pid::from_raw(group), nix::sys::signal::Signal::SIGKILL);
+    }
+    let _ = child.kill().await;
+}
+
+/// A connection is used only if its host key was presented to us and is the pinned one. Our options disable every known way
+/// around that; this check also covers unknown ones.
+fn key_was_checked(verdict: Option<KeyVerdict>) -> bool {
+    verdict == Some(KeyVerdict::Trusted)
+}
+
+/// Mandatory options come first: ssh uses the first value it sees.
+fn master_command(
+    master: &Path,
+    ask: &Path,
+    login: &Login,
+    port: u16,
+    own: &OwnConfiguration,
+) -> std::io::Result<tokio::process::Command> {
+    let program = askpass::own_program()?;
+    let mut command = tokio::process::Command::new("ssh");
+    command.args(["-M", "-N", "-f", "-T", "-S"]).arg(master).args(["-l", &login.user]);
+    if let Some(port) = other_port(port) {
+        command.args(["-p", &port.to_string()]);
+    }
+    if let Some(last) = login.way().len().checked_sub(1) {
+        command.args(["-o", &jump::proxy_command(&program, last)]);
+    }
+    for option in
+        fixed_options(login.is_interactive()).into_iter().chain(own.key_types_option(&login.other_keys(None)))
+    {
+        command.args(["-o", &option]);
+    }
+    if own.knows_gssapi_key_exchange {
+        command.args(["-o", "GSSAPIKeyExchange=no"]);
+    }
+    command.args(["-o", &connect_timeout(own.has_jump_host())]);
+    command.args(["-o", &format!("KnownHostsCommand={}", askpass::known_hosts_command(&program))]);
+    command.env(askpass::SOCKET_VARIABLE, ask).env_remove("DISPLAY");
+    // Even without a terminal: the ssh of a jump host ignores BatchMode and would prompt on the terminal.
+    command.env("SSH_ASKPASS", &program).env("SSH_ASKPASS_REQUIRE", "force");
+    command.arg("--").arg(login.address.as_str());
+    Ok(command)
+}
+
+/// The operator may be asked about a jump host first, while the host behind it seems silent. Then only the login timeout
+/// applies, which excludes time for typing.
+fn connect_timeout(has_jump_host: bool) -> String {
+    match has_jump_host {
+        true => "ConnectTimeout=none".into(),
+        false => format!("ConnectTimeout={}", CONNECT_LIMIT.as_secs()),
+    }
+}
+
+/// Only where it differs from the default: the operator's configuration may set another one.
+fn other_port(port: u16) -> Option<u16> {
+    Some(port).filter(|port| *port != DEFAULT_SSH_PORT)
+}
+
+fn fixed_options(is_interactive: bool) -> Vec<String> {
+    let mut options = vec![format!("ControlPersist={MASTER_IDLE_S}"), "ControlMaster=yes".into()];
+    options.extend(options_of_every_connection(is_interactive));
+    options.extend(["ClearAllForwardings=yes".into(), "StreamLocalBindUnlink=yes".into()]);
+    options
+}
+
+/// ssh may exit with 0 without a working socket; only `-O check` proves that the master works.
+async fn verify(master: &Path, login: &Login, key_was_checked: bool) -> Result<(), WorldError> {
+    if key_was_checked && control_master(master, "check", &login.address).await {
+        return Ok(());
+    }
+    control_master(master, "exit", &login.address).await;
+    if !key_was_checked {
+        let message = "ssh logged in without showing the host key, because of a setting in its configuration; \
+                       the connection was closed unused";
+        return Err(silent(login, Silence::Other, message.into()));
+    }
+    Err(silent(login, Silence::Other, "ssh logged in but left no control master".into()))
+}
+
+/// ssh requires an address but with `-O` it only uses the socket.
+pub(super) async fn control_master(master: &Path, word: &str, address: &HostAddress) -> bool {
+    let mut command = tokio::process::Command::new("ssh");
+    command.arg("-S").arg(master).args(["-O", word, "--", address.as_str()]).kill_on_drop(true);
+    command.stdin(ProcessStdio::null()).stdout(ProcessStdio::null()).stderr(ProcessStdio::null());
+    let status = tokio::time::timeout(MASTER_LIMIT, command.status()).await;
+    status.is_ok_and(|status| status.is_ok_and(|status| status.success()))
+}
+
+/// Ends masters without waiting, for the drop of a [`super::World`] that was not closed.
+pub fn end_masters_in(dir: &Path) {
+    let Ok(entries) = std::fs::read_dir(dir) else { return };
+    let is_master = |path: &PathBuf| path.extension().is_none();
+    for path in entries.flatten().map(|entry| entry.path()).filter(is_master) {
+        let mut command = std::process::Command::new("ssh");
+        command.arg("-S").arg(path).args(["-O", "exit", "--", "any"]);
+        command.stdin(ProcessStdio::null()).stdout(ProcessStdio::null()).stderr(ProcessStdio::null());
+        let _ = command.status();
+    }
+}
+
+pub(super) fn silent(login: &Login, kind: Silence, message: String) -> WorldError {
+    WorldError::Silent { host: login.address.clone(), kind, message }
+}
+
+/// What a host does whose processes are frozen or starved, or whose disk does not answer: its kernel still takes connections.
+pub const HANGS: &str = "its ssh port opens, but sshd is silent: the host hangs";
+
+fn no_answer(limit: Duration) -> String {
+    format!("no reply within {} s", limit.as_secs())
+}
+
+/// Classifies ssh's message.
+fn why_refused(login: &Login, said: &str, has_jump_host: bool) -> WorldError {
+    if let Some(message) = login.revocation() {
+        return silent(login, Silence::Login, message);
+    }
+    match login.jump_verdict() {
+        Some((name, KeyVerdict::Changed(shown))) => {
+            let pinned = login.jump_pins(&name).join(" or ");
+            let message = format!(
+                "the host key of jump host {name} has changed: pinned {pinned}, presented {shown}; \
+                 if that is right: trust update {name}"
+            );
+            return silent(login, Silence::HostKeyChanged, message);
+        }
+        Some((name, KeyVerdict::Unknown(shown))) => {
+            let message = format!("host key {shown} of jump host {name} is not trusted yet");
+            return silent(login, Silence::HostKeyUnknown, message);
+        }
+        _ => {}
+    }
+    match login.verdict() {
+        Some(KeyVerdict::Changed(shown)) => {
+            let message =
+                format!("the host key has changed: pinned {}, presented {shown}", login.pins().join(" or "));
+            return silent(login, Silence::HostKeyChanged, message);
+        }
+        Some(KeyVerdict::Unknown(shown)) => {
+            return silent(login, Silence::HostKeyUnknown, format!("host key {shown} is not trusted yet"));
+        }
+        _ => {}
+    }
+    let (kind, message) = classify(said, login.gave_password() || login.password_was_refused());
+    // ssh does not pass on messages of a jump host's ssh once it has started a master.
+    let message = match has_jump_host && kind == Silence::Unreachable {
+        true => format!("{message}; connected via jump host, try: ssh {}@{}", login.user, login.address),
+        false => message,
+    };
+    silent(login, kind, message)
+}
+
+fn classify(said: &str, gave_password: bool) -> (Silence, String) {
+    let mut lines = said.lines().map(str::trim).filter(|line| !line.is_empty());
+    // A mere consequence of the closed connection; the line before says more.
+    let is_consequence = |line: &&str| line.contains("closed by UNKNOWN port");
+    let last =
+        lines.rfind(|line| !is_consequence(line)).or(said.lines().next()).unwrap_or("ssh gave no reason");
+    let has = |words: &[&str]| words.iter().any(|word| said.contains(word));
+    if has(&["during banner exchange"]) && !has(&["closed", "reset"]) {
+        return (Silence::Hangs, HANGS.into());
+    }
+    if has(&["timed out"]) {
+        return (Silence::Timeout, no_answer(CONNECT_LIMIT));
+    }
+    if has(&["Bad configuration option"]) {
+        return (Silence::Other, format!("ssh on this machine is older than OpenSSH 8.5 ({last})"));
+    }
+    if has(&["Too many authentication failures"]) && !gave_password {
+        return (
+            Silence::Login,
+            "ssh offered too many keys: set IdentitiesOnly yes and IdentityFile for it".into(),
+        );
+    }
+    if has(&["Permission denied"]) || gave_password {
+        let what = if gave_password { "the password was refused" } else { "login refused" };
+        return (Silence::Login, format!("{what} ({last})"));
+    }
+    if has(&["refused", "No route", "unreachable", "resolve", "closed", "reset", "not known"]) {
+        return (Silence::Unreachable, last.to_owned());
+    }
+    (Silence::Other, last.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cause_of_a_refusal_is_told_apart() {
+        let check = |said: &str, gave_password: bool, want: Silence| {
+            assert_eq!(classify(said, gave_password).0, want)
+        };
+        check("ssh: connect to host 10.0.0.1 port 22: Connection timed out", false, Silence::Timeout);
+        check("ssh: connect to host 10.0.0.1 port 22: Connection refused", false, Silence::Unreachable);
+        let silent = "Connection timed out during banner exchange\nConnection to 10.0.0.1 port 22 timed out";
+        check(silent, false, Silence::Hangs);
+        check("ssh: connect to host 10.0.0.1 port 22: No route to host", false, Silence::Unreachable);
+        check("ssh: Could not resolve hostname nix: Name or service not known", false, Silence::Unreachable);
+        check("dkc@10.0.0.1: Permission denied (publickey,password).", false, Silence::Login);
+        check("", true, Silence::Login);
+        check("Bad configuration option: knownhostscommand", false, Silence::Other);
+        check("", false, Silence::Other);
+    }
+
+    #[test]
+    fn a_jump_host_is_seen_in_the_operators_configuration() {
+        let check = |configuration: &str, want: bool| {
+            assert_eq!(OwnConfiguration::parse(configuration).has_jump_host(), want)
+        };
+        check("user dkc\nproxyjump dkc@10.0.0.1\nport 22\n", true);
+        check("proxycommand nc -X connect %h %p\n", true);
+        check("proxycommand none\n", false);
+        check("user dkc\nproxyusefdpass no\n", false);
+    }
+
+    #[test]
+    fn an_option_that_this_ssh_does_not_know_is_left_out() {
+        let check = |configuration: &str, want: bool| {
+            assert_eq!(OwnConfiguration::parse(configuration).knows_gssapi_key_exchange, want)
+        };
+        check("user dkc\ngssapikeyexchange yes\n", true);
+        check("user dkc\ngssapiauthentication yes\n", false);
+    }
+
+    #[test]
+    fn only_a_key_that_was_shown_and_is_the_pinned_one_opens_a_connection() {
+        let check = |verdict: Option<KeyVerdict>, want: bool| assert_eq!(key_was_checked(verdict), want);
+        check(Some(KeyVerdict::Trusted), true);
+        check(Some(KeyVerdict::Changed("SHA256:b".into())), false);
+        check(Some(KeyVerdict::Unknown("SHA256:b".into())), false);
+        check(None, false);
+    }
+
+    #[test]
+    fn host_keys_are_always_checked_and_passwords_need_a_terminal() {
+        for is_interactive in [true, false] {
+            let options = fixed_options(is_interactive);
+            assert!(options.contains(&"StrictHostKeyChecking=yes".to_owned()));
+            assert!(options.contains(&"ForwardAgent=no".to_owned()));
+            assert_eq!(options.contains(&"BatchMode=yes".to_owned()), !is_interactive);
+        }
+    }
+
+    #[test]
+    fn no_secret_is_in_the_arguments_or_the_environment_of_ssh() {
+        // The command is built before any password is known, and nothing is added to it afterwards: what can be
+        // checked is that it only holds paths, options and names.
+        let host = dkc_inventory::model::Host {
+            user: "dkc".into(),
+            port: 2222,
+            group: Vec::new(),
+            host_key: Vec::new(),
+            accept_new: false,
+            sudo_password: false,
+            data_dir: None,
+            zone: None,
+            local: false,
+        };
+        struct Ready;
+        impl super::super::Asker for Ready {
+            fn is_terminal(&self) -> bool {
+                true
+            }
+            fn secret(&self, _: &str) -> Option<super::super::Secret> {
+                Some(super::super::Secret::new("correct-horse".into()))
+            }
+            fn confirm(&self, _: &str, _: bool) -> bool {
+                true
+            }
+        }
+        let prompts = Arc::new(super::super::login::LoginPrompts::new(Arc::new(Ready)));
+        let login = Login::new("10.0.0.1".parse().unwrap(), &host, prompts);
+        let command = master_command(
+            Path::new("/run/d/0"),
+            Path::new("/run/d/0.ask"),
+            &login,
+            2222,
+            &OwnConfiguration::default(),
+        )
+        .unwrap();
+        let command = command.as_std();
+        let arguments: Vec<String> =
+            command.get_args().map(|word| word.to_string_lossy().into_owned()).collect();
+        assert!(arguments.windows(2).any(|pair| pair == ["-p", "2222"]));
+        assert_eq!(arguments.last().map(String::as_str), Some("10.0.0.1"));
+        let environment: Vec<_> =
+            command.get_envs().filter_map(|(name, value)| Some((name, value?))).collect();
+        let names: Vec<_> = environment.iter().map(|(name, _)| name.to_string_lossy().into_owned()).collect();
+        assert_eq!(names, ["DKC_ASKPASS_SOCKET", "SSH_ASKPASS", "SSH_ASKPASS_REQUIRE"]);
+    }
+}
