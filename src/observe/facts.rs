@@ -438,7 +438,7 @@ mod tests {
     fn an_answer_that_breaks_off_is_not_believed() {
         let check = |text: &str, want: &str| assert_eq!(parse(text, &[]).unwrap_err(), want);
         check(HOST, "truncated reply");
-        check("end\tyes\n", "invalid reply (is the login shell a POSIX shell?)");
+        check("end\tyes\n", "invalid reply of the probe");
         check("", "truncated reply");
     }
 }

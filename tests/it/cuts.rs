@@ -4,13 +4,15 @@
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Stdio;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 
 use crate::here::Here;
-use crate::support::wait_for;
+
+/// Short, because several steps may follow each other at once.
+const LOOK: Duration = Duration::from_millis(5);
 
 /// An operation that is resumed so often in a row without one more step does not go on.
 const IN_VAIN_MAX: usize = 2;
@@ -62,15 +64,20 @@ pub fn cut_after_one_more_step(here: &Here, line: &str) -> Result<(), String> {
     let both = || Stdio::from(file.try_clone().expect("a handle"));
     let shell = here.stage.program().args(words).stdout(both()).stderr(both()).process_group(0).spawn();
     let mut shell = shell.expect("the program runs");
-    let has_gone_on = wait_for("one more step, or the end", Duration::from_secs(60), || {
+    let until = Instant::now() + Duration::from_secs(60);
+    let has_gone_on = loop {
         let has_ended = shell.try_wait().expect("a child").is_some();
         let is_more = match (&before, steps(here)) {
             (Some((file, done, _)), Some((now_file, now, _))) if *file == now_file => now > *done,
             (_, Some((_, now, _))) => now > 0,
             _ => false,
         };
-        (is_more || has_ended).then_some(is_more)
-    });
+        if is_more || has_ended {
+            break is_more;
+        }
+        assert!(Instant::now() < until, "{line} makes no step");
+        std::thread::sleep(LOOK);
+    };
     let group = Pid::from_raw(shell.id().cast_signed());
     // One that has ended is not there any more, and what it ran has ended, too.
     let _ = nix::sys::signal::killpg(group, Signal::SIGKILL);

@@ -84,7 +84,9 @@ impl Desk {
         let (from, to) = (TOLD_RELEASE, TOLD_RELEASE.replace(env!("CARGO_PKG_VERSION"), NEXT));
         let get =
             "ssh -o BatchMode=yes -o StrictHostKeyChecking=accept-new dkc@h1 cat /var/lib/dkc/c0-0/dkcd";
-        let line = format!("{get} | LC_ALL=C sed 's/{from}/{to}/g' > {file} && chmod 755 {file}");
+        // The host greets first.
+        let line =
+            format!("{get} | LC_ALL=C sed '1s/^[ -~]*//; s/{from}/{to}/g' > {file} && chmod 755 {file}");
         self.lab.sh("admin", &line).ok();
     }
 

@@ -1,4 +1,5 @@
-//! Answers what slaves ask about channels, blocked clients and quotas. It begins as a linearizable read of the tablet's position, so only
+//! Answers what slaves ask about channels, blocked clients and quotas.
+//! It begins as a linearizable read of the tablet's position, so only
 //! the leader answers.
 
 use std::time::Duration;

@@ -153,7 +153,10 @@ impl Resp {
         }
         if let Some(operation) = queued.operation() {
             if self.transaction.is_sealed {
-                return self.refused("ERR in a transaction SELECT, and commands on all keys of several slots, stand before or after all commands on keys");
+                return self.refused(
+                    "ERR in a transaction SELECT, and commands on all keys of several slots, \
+                     stand before or after all commands on keys",
+                );
             }
             let before = self.transaction.queue.iter().find_map(Queued::operation).map(|first| &first.key);
             let watched = self.transaction.watched.first().map(|(key, _)| key);

@@ -218,7 +218,10 @@ impl Resp {
 
 fn new_password(bits: Option<&Bytes>) -> Told {
     let bits = bits.map_or(Some(256), |bits| parse_exact(bits)).filter(|bits| (1..=4096).contains(bits));
-    let bits = bits.ok_or("ERR ACL GENPASS argument must be the number of bits for the output password, a positive number up to 4096")? as usize;
+    let bits = bits.ok_or(
+        "ERR ACL GENPASS argument must be the number of bits for the output password, \
+         a positive number up to 4096",
+    )? as usize;
     let secrets: Result<String, _> =
         (0..bits.div_ceil(256)).map(|_| new_secret().map(|secret| hex::encode(secret.0))).collect();
     Ok(text(&secrets.map_err(|why| format!("ERR {why}"))?[..bits.div_ceil(4)]))

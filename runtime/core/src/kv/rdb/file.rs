@@ -120,8 +120,13 @@ impl<'r> SaveFile<'r> {
     }
 
     fn read_value(&mut self, kind: u8, expires_at_ms: Option<u64>) -> Read<Saved> {
-        if !matches!((kind, self.is_of_valkey), (0..=5 | MODULE | 10..=21, _) | (VALKEY_EXPIRING_HASH, true) | (REDIS_EXPIRING_HASH..=kind::STREAM_5, false))
-        {
+        let is_known = match kind {
+            0..=5 | MODULE | 10..=21 => true,
+            VALKEY_EXPIRING_HASH => self.is_of_valkey,
+            REDIS_EXPIRING_HASH..=kind::STREAM_5 => !self.is_of_valkey,
+            _ => false,
+        };
+        if !is_known {
             self.unknown = Some(kind);
             return Err(BadDump::Content);
         }
