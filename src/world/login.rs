@@ -649,15 +649,8 @@ mod tests {
 
     fn host(pins: &[&str]) -> model::Host {
         model::Host {
-            user: "dkc".into(),
-            port: 22,
-            group: Vec::new(),
             host_key: pins.iter().map(|pin| pin.to_string()).collect(),
-            accept_new: false,
-            sudo_password: false,
-            data_dir: None,
-            zone: None,
-            local: false,
+            ..model::Host::with_defaults()
         }
     }
 

@@ -51,7 +51,6 @@ pub async fn look_at_key(
 ) -> Result<KeyVerdict, WorldError> {
     let result = log_in(&place, &login, port).await;
     login.gave_up();
-    let _ = std::fs::remove_file(place.path(".ask"));
     match (login.verdict(), result) {
         (Some(verdict), _) => Ok(verdict),
         (None, Err(error)) => Err(error),
@@ -69,7 +68,6 @@ pub(super) async fn log_in(place: &ConnectionFiles, login: &Arc<Login>, port: u1
     loop {
         let began = Instant::now();
         let Err(error) = attempt(place, login, port, &own).await else { return Ok(()) };
-        let _ = std::fs::remove_file(place.path(".ask"));
         let is_dropped = began.elapsed() < DROPPED_WITHIN
             && ["closed", "reset"].iter().any(|word| error.to_string().contains(word));
         match login.end_attempt() {
@@ -106,6 +104,7 @@ async fn attempt(
     login.started(child.id().unwrap_or_default());
     let status = wait_for_login(&mut child, login).await;
     helper.abort();
+    let _ = std::fs::remove_file(&ask);
     let said = std::fs::read_to_string(&log_path).unwrap_or_default();
     let _ = std::fs::remove_file(&log_path);
     match status {
@@ -388,17 +387,7 @@ mod tests {
     fn no_secret_is_in_the_arguments_or_the_environment_of_ssh() {
         // The command is built before any password is known, and nothing is added to it afterwards: what can be
         // checked is that it only holds paths, options and names.
-        let host = dkc_inventory::model::Host {
-            user: "dkc".into(),
-            port: 2222,
-            group: Vec::new(),
-            host_key: Vec::new(),
-            accept_new: false,
-            sudo_password: false,
-            data_dir: None,
-            zone: None,
-            local: false,
-        };
+        let host = dkc_inventory::model::Host { port: 2222, ..dkc_inventory::model::Host::with_defaults() };
         struct Ready;
         impl super::super::Asker for Ready {
             fn is_terminal(&self) -> bool {

@@ -51,7 +51,6 @@ pub async fn connect(place: ConnectionFiles, login: Arc<Login>, port: u16) -> Re
         Ok(()) => login.succeeded().await,
         Err(_) => login.gave_up(),
     }
-    let _ = std::fs::remove_file(place.path(".ask"));
     result?;
     let master = place.path("");
     let session = Session::resume_mux(master.clone().into_boxed_path(), None);
