@@ -40,6 +40,10 @@ fn remedies(screen: &str) -> Vec<String> {
     found
 }
 
+fn first_remedy(screen: &str) -> Option<String> {
+    remedies(screen).into_iter().find(|remedy| !remedy.starts_with("logs"))
+}
+
 /// Types what the screen says, the first thing first, until nothing is left to do. What no command can do is done by hand. That the test itself
 /// has killed something needs no look at a log.
 #[track_caller]
@@ -52,7 +56,7 @@ fn is_mended_as_told(lab: &Lab, causes: &[&str], by_hand: &[(&str, &dyn Fn())]) 
     println!("{shown}");
     causes.iter().for_each(|cause| is_in_the_manual(cause));
     let mut typed = 0;
-    while let Some(remedy) = remedies(&shown).into_iter().find(|remedy| !remedy.starts_with("logs")) {
+    while let Some(remedy) = first_remedy(&shown) {
         match by_hand.iter().find(|(task, _)| remedy.starts_with(task)) {
             Some((_, task)) => task(),
             None => {
@@ -65,7 +69,7 @@ fn is_mended_as_told(lab: &Lab, causes: &[&str], by_hand: &[(&str, &dyn Fn())]) 
         // Servers need a moment to hear each other; what is still to be done then stays.
         wait_for("another screen", LIMIT, || {
             let now = screen(lab);
-            (remedies(&now).first() != Some(&remedy)).then(|| shown = now)
+            (first_remedy(&now).as_ref() != Some(&remedy)).then(|| shown = now)
         });
     }
     wait_for("c0 to be whole", LIMIT, || (lab.dkc("status --quiet").status == 0).then_some(()));

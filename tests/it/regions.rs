@@ -46,13 +46,18 @@ fn regions_are_served_at_80_ms_and_at_200_with_the_parameter_that_status_names()
     println!("200 ms: {:?}", is_served(&lab, "far"));
     let said = wait_for("the parameter to be named", LIMIT, || {
         let said = lab.dkc("status cluster -n c0").stdout;
-        said.contains("reads wait for their leader's lease").then_some(said)
+        // The median of half a minute passes through what was measured while the lab changed one host after the other.
+        let (before, _) = said.split_once(" ms apart: reads wait for their leader's lease")?;
+        (before.rsplit(' ').next()?.parse::<u32>().ok()? >= 200).then_some(said)
     });
     let remedy = said.split('"').find(|words| words.starts_with("modify config")).expect(&said);
+    println!("{remedy}");
     lab.dkc(remedy).ok().says("apply config -c c0");
     lab.dkc("apply config -c c0 --yes").ok();
     println!("200 ms, allowed for: {:?}", is_served(&lab, "allowed"));
     wait_for("nothing to be named any more", LIMIT, || {
-        (!lab.dkc("status cluster -n c0").stdout.contains("ms apart")).then_some(())
+        let said = lab.dkc("status cluster -n c0").stdout;
+        let named = said.lines().find(|line| line.contains("ms apart"));
+        named.inspect(|line| println!("{line}")).is_none().then_some(())
     });
 }

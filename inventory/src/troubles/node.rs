@@ -7,13 +7,15 @@ use crate::certificate_end::certificate_words;
 use crate::duration::duration;
 use crate::edit::DEPLOYED_UNSEEN;
 use crate::model::NodeName;
-use crate::observed::{HostFacts, KEEPS_CRASHING, NodeView, RunState};
+use crate::observed::{HostFacts, KEEPS_CRASHING, NodeView, Observed, RunState};
 use crate::plan::CERTIFICATE_RENEW_DAYS;
 use crate::render;
 
 /// For so long a node that ended without being asked to counts as one that may do it once more.
 pub const RESTARTED_LATELY_S: u64 = 120;
 
+/// So long after its start a node is connected to the others, however busy the hosts are.
+const HEARD_WITHIN_S: u64 = 15;
 /// How a daemon begins to say why it ends.
 const DAEMON_SAYS: &str = "dkcd: ";
 
@@ -32,6 +34,14 @@ impl Ill {
     pub fn of(self, subject: impl Into<String>, severity: Severity) -> Trouble {
         Trouble { since_s: self.since_s, advice: self.advice, ..Trouble::new(severity, subject, self.what) }
     }
+}
+
+/// A connection that it lacks is no longer explained by its start.
+pub(super) fn has_settled(observed: &Observed, node: &NodeName) -> bool {
+    observed
+        .node(node)
+        .and_then(|view| view.status.as_ref())
+        .is_some_and(|status| status.uptime_s >= HEARD_WITHIN_S)
 }
 
 pub(super) fn start(node: &NodeName) -> String {

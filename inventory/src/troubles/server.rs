@@ -7,9 +7,6 @@ use super::{Look, Severity, Trouble, silence};
 use crate::model::NodeName;
 use crate::observed::{HostFacts, HostView};
 
-/// So long after its start the others have connected to a server, however busy the hosts are.
-const HEARD_WITHIN_S: u64 = 15;
-
 /// What is wrong with one server.
 pub(super) fn server(look: &Look<'_>, node: &NodeName) -> Vec<Trouble> {
     let NodeName::Server(cluster, number) = node else { return Vec::new() };
@@ -77,7 +74,7 @@ fn hindered(look: &Look<'_>, node: &NodeName, facts: &HostFacts, said: &ServerSt
     if ring.holds_nothing(said.number) {
         return None;
     }
-    let has_begun = facts.node(node).status.is_some_and(|status| status.uptime_s >= HEARD_WITHIN_S);
+    let has_begun = node::has_settled(look.observed, node);
     (has_begun && said.is_founded && !ring.takes_writes(said.node_id)).then(|| {
         let advice = format!("allow connections between {host} and the other servers, port {}", wanted.port);
         let ill = Ill::new("runs, but no other server hears it", advice);

@@ -59,7 +59,11 @@ fn links(look: &Look<'_>, node: &NodeName, said: &SlaveStatus) -> Option<Trouble
     if lost.is_empty() {
         return None;
     }
-    let cut: Vec<&ServerLink> = lost.iter().copied().filter(|link| runs(look, link)).collect();
+    let cut: Vec<&ServerLink> = lost
+        .iter()
+        .copied()
+        .filter(|link| node::has_settled(look.observed, node) && runs(look, link))
+        .collect();
     let host = look.host_of(node);
     let way = |links: &[&ServerLink]| {
         let to: Vec<String> = links.iter().map(|link| link.address.to_string()).collect();
@@ -84,7 +88,7 @@ fn runs(look: &Look<'_>, link: &ServerLink) -> bool {
     let ring = look.ring.as_ref();
     let node_id = look.inventory.server(look.cluster, link.number).map(|server| server.node_id);
     let is_heard = ring.zip(node_id).is_none_or(|(ring, node_id)| ring.unheard_ms(node_id).is_none());
-    state == State::Running && is_heard
+    state == State::Running && is_heard && node::has_settled(look.observed, &server)
 }
 
 /// By what the servers say.
@@ -126,6 +130,7 @@ pub(crate) fn link_trouble(
     let runs = |link: &&ServerLink| {
         let server = NodeName::Server(cluster.clone(), link.number);
         NodeCondition::of(inventory, observed, &server).state == State::Running
+            && node::has_settled(observed, &server)
     };
     let (cut, down): (Vec<&ServerLink>, Vec<&ServerLink>) = lost.into_iter().partition(runs);
     let words = [

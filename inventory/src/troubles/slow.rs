@@ -7,8 +7,10 @@ use dkc_core::control::{Health, PeerHealth};
 use dkc_core::ids::{ClusterName, MemberNo, NodeAddress, NodeId};
 
 use super::{Look, Severity, Trouble};
-use crate::model::Server;
+use crate::model::{NodeName, Server};
 
+/// Servers count packets over this time.
+const MEASURED_S: u64 = 30;
 /// A disk that syncs faster than this is fast enough, whatever the others' do.
 const SYNC_SLOW_US: u64 = 100_000;
 /// And a slow one takes so many times as long as the others' usually do.
@@ -31,6 +33,8 @@ struct Seen {
     address: NodeAddress,
     /// Its host answers.
     is_host_there: bool,
+    /// Of its process, if that answers.
+    uptime_s: Option<u64>,
     health: Option<Health>,
 }
 
@@ -44,14 +48,17 @@ impl Seen {
     }
 
     fn loss_permille(&self, other: &Seen) -> u32 {
-        self.peer(other).map_or(0, |peer| peer.sent_again_permille)
+        // What was sent to it before its start was not lost by the network.
+        let counts = other.uptime_s.is_none_or(|uptime_s| uptime_s > MEASURED_S);
+        self.peer(other).filter(|_| counts).map_or(0, |peer| peer.sent_again_permille)
     }
 
     /// For how long the other one has said nothing to this one, where that is more than a pause.
     fn silence_ms(&self, other: &Seen) -> Option<u64> {
         let is_lossy = self.loss_permille(other).max(other.loss_permille(self)) >= LOSS_PERMILLE;
         let least_ms = if is_lossy { SILENT_AND_LOSSY_MS } else { SILENT_MS };
-        self.peer(other)?.unanswered_ms.filter(|silent_ms| *silent_ms >= least_ms)
+        let runs_ms = other.uptime_s.map_or(u64::MAX, |uptime_s| uptime_s * 1000);
+        Some(self.peer(other)?.unanswered_ms?.min(runs_ms)).filter(|silent_ms| *silent_ms >= least_ms)
     }
 }
 
@@ -67,6 +74,10 @@ pub(super) fn slow(look: &Look<'_>) -> Vec<Trouble> {
         address: server.address.clone(),
         is_host_there: look.observed.facts(&server.address.host).is_some(),
         health: look.health(server.number).cloned(),
+        uptime_s: look
+            .observed
+            .node(&NodeName::Server(cluster.clone(), server.number))
+            .and_then(|view| Some(view.status.as_ref()?.uptime_s)),
     });
     let mut seen: Vec<Seen> = seen.collect();
     seen.sort_by_key(|server| server.number);
@@ -253,6 +264,7 @@ mod tests {
             node: NodeId(node),
             address: format!("10.77.0.1{node}:8020").parse().unwrap(),
             is_host_there: true,
+            uptime_s: Some(600),
             health: Some(Health {
                 disk_sync_us: Some(900),
                 disk_sync_max_us: Some(4_000),
@@ -281,6 +293,18 @@ mod tests {
             .map(|trouble| format!("{}: {}", trouble.subject, trouble.what))
             .collect();
         assert_eq!(said, want);
+    }
+
+    #[test]
+    fn the_time_before_a_servers_start_says_nothing_of_the_network() {
+        check(
+            |servers| {
+                servers[2].uptime_s = Some(1);
+                way(servers, 1, 3).unanswered_ms = Some(40_000);
+                way(servers, 2, 3).sent_again_permille = 300;
+            },
+            &[],
+        );
     }
 
     #[test]

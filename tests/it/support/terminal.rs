@@ -193,6 +193,11 @@ impl Terminal {
         let child = &mut self.child;
         let status =
             wait_for("the program at the terminal to end", TIMEOUT, || child.try_wait().expect("waiting"));
+        // What it wrote last may not be on the screen yet. A process that it left behind may keep the terminal open.
+        let ended = std::time::Instant::now();
+        while !self.reader.is_finished() && ended.elapsed() < Duration::from_secs(3) {
+            std::thread::sleep(Duration::from_millis(5));
+        }
         status.code().unwrap_or(-1)
     }
 }
