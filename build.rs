@@ -1,4 +1,5 @@
 //! The commit that this build is of, for `--version`: `DKC_COMMIT` if it is set, otherwise what git says, otherwise none.
+//! And static linking where cargo does not read `.cargo/config.toml`, as in `cargo install --git`.
 
 use std::path::Path;
 use std::process::Command;
@@ -13,6 +14,35 @@ fn main() {
     let version = env!("CARGO_PKG_VERSION");
     let version = if shown.is_empty() { version.to_owned() } else { format!("{version} ({shown})") };
     println!("cargo:rustc-env=DKC_VERSION={version}");
+    link_statically();
+}
+
+/// The libraries that Rust's standard library asks for become scripts of the linker that name their archives.
+fn link_statically() {
+    let variable = |name| std::env::var(name).unwrap_or_default();
+    if !variable("TARGET").ends_with("-linux-gnu")
+        || variable("CARGO_CFG_TARGET_FEATURE").contains("crt-static")
+    {
+        return;
+    }
+    let linker = std::env::var("RUSTC_LINKER").unwrap_or_else(|_| "cc".into());
+    let found = Command::new(linker).arg("-print-file-name=libc.a").output();
+    if !found.is_ok_and(|found| found.stdout.starts_with(b"/")) {
+        println!("cargo:warning=libc.a (glibc-static) is missing: hosts will need this machine's C library");
+        return;
+    }
+    let (out, names) = (variable("OUT_DIR"), ["c", "m", "dl", "pthread", "rt", "util"]);
+    let script = format!(
+        "GROUP({} -l:libgcc_eh.a -l:libgcc.a)",
+        names.map(|name| format!("-l:lib{name}.a")).join(" ")
+    );
+    for name in names.into_iter().chain(["gcc_s"]) {
+        std::fs::write(format!("{out}/lib{name}.so"), &script).expect("cargo's directory takes files");
+    }
+    println!("cargo:rustc-link-arg-bins=-L{out}");
+    println!("cargo:rustc-link-arg-bins=-static-pie");
+    // Line tables, which `dkc symbolize` reads, are most of the file.
+    println!("cargo:rustc-link-arg-bins=-Wl,--compress-debug-sections=zlib");
 }
 
 fn from_git() -> Option<String> {

@@ -131,6 +131,9 @@ pub struct Server {
     pub node_uuid: NodeUuid,
     /// Host and node port; unique in the inventory.
     pub address: NodeAddress,
+    /// Its address was changed after the founding, so that ring maps may have another one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_moved: bool,
     /// Registered before the cluster was founded.
     pub is_founder: bool,
     /// The members that this one joined: it accepts only them until it has the ring map.

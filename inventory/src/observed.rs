@@ -86,6 +86,15 @@ pub struct HostFacts {
     /// The user's systemd runs, but may not outlive the login.
     #[serde(default)]
     pub lacks_linger: bool,
+    /// SELinux is on, enforcing or not.
+    #[serde(default)]
+    pub has_selinux: bool,
+    /// No program can be started from the root's file system.
+    #[serde(default)]
+    pub root_is_noexec: bool,
+    /// Paths of what interrupted steps have left, too old for a step that still runs.
+    #[serde(default)]
+    pub leftovers: Vec<String>,
     /// The host's clock minus ours, half the round trip subtracted.
     pub clock_offset_ms: i64,
     /// What starts and restarts nodes there.

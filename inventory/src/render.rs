@@ -54,6 +54,13 @@ pub fn node_config(inventory: &Inventory, node: &NodeName) -> Option<NodeConfig>
         node_uuid: inventory.uuid_of(node)?,
         role,
         servers: listed.into_iter().map(|s| inventory.server_entry(s)).collect(),
+        moved: cluster
+            .servers
+            .iter()
+            .chain(&cluster.removed)
+            .filter(|s| s.has_moved)
+            .map(|s| (s.node_uuid, s.address.clone()))
+            .collect(),
         parameters: inventory.parameters_of(cluster).ok()?,
     })
 }
@@ -132,14 +139,29 @@ pub fn unit_name(node: &NodeName) -> String {
     format!("dkcd@{node}.service")
 }
 
+/// What a unit depends on of its host.
+#[derive(Debug, Clone, Copy)]
+pub struct UnitHost {
+    /// Who reads it.
+    pub manager: ServiceManager,
+    /// The manager can put the node into one.
+    pub is_in_sandbox: bool,
+    /// As `HostFacts::has_selinux`.
+    pub has_selinux: bool,
+}
+
+/// The targeted policy of Fedora and RHEL lets systemd start programs of type `bin_t`, which those below `/var/lib`
+/// are not, as `unconfined_service_t` (selinux-policy, `system/unconfined.te`). `env` is one. Labels of our own would
+/// lead to the same domain, and be lost when the file system is relabelled.
+const START_WITH_SELINUX: &str = "SyslogIdentifier=dkcd\nExecStart=/usr/bin/env ";
+
 /// The unit of one node. `dir` is the node's directory, `user` who runs it (the system's manager only). Unix
-/// sockets of a slave lie outside of its directory, so the sandbox grants write access to each. The manager comes with whether it can
-/// put the node into one.
+/// sockets of a slave lie outside of its directory, so the sandbox grants write access to each.
 pub fn unit_text(
     node: &NodeName,
     dir: &str,
     user: &str,
-    (manager, is_in_sandbox): (ServiceManager, bool),
+    UnitHost { manager, is_in_sandbox, has_selinux }: UnitHost,
     config: &NodeConfig,
 ) -> Option<String> {
     let pairs = match &config.role {
@@ -164,6 +186,11 @@ pub fn unit_text(
         }
         false => PROCESS.to_owned(),
     };
+    let start = if has_selinux && manager == ServiceManager::SystemdSystem {
+        START_WITH_SELINUX
+    } else {
+        "ExecStart="
+    };
     let body = format!(
         "[Unit]\n\
          Description=dkc {}\n\
@@ -176,7 +203,7 @@ pub fn unit_text(
          Type=notify\n\
          NotifyAccess=main\n\
          {run_as}\
-         ExecStart={dir}/{link} run --dir {dir}\n\
+         {start}{dir}/{link} run --dir {dir}\n\
          Restart=on-failure\n\
          RestartSec={restart_pause_s}\n\
          # A refused configuration does not get better by trying again, nor does a node that was removed.\n\
@@ -224,8 +251,9 @@ fn writable_paths(dir: &str, pairs: &[Pair], awaited: Option<&str>) -> String {
         .chain(&awaited)
         .any(|parent| parent.starts_with("/tmp") || parent.starts_with("/var/tmp"));
     let private_tmp = if needs_tmp { "no" } else { "yes" };
+    // With `-` a directory may be missing.
     let paths: Vec<&str> = [dir].into_iter().chain(parents).collect();
-    format!("PrivateTmp={private_tmp}\nReadWritePaths={}\n", paths.join(" "))
+    format!("PrivateTmp={private_tmp}\nReadWritePaths={}\n", paths.join(" -"))
 }
 
 /// Whether a unit asks the manager of a user for a sandbox.

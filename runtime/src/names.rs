@@ -23,10 +23,10 @@ pub fn keep_to_files() {
     ONCE.call_once(configure);
 }
 
-#[cfg(not(all(target_env = "gnu", target_feature = "crt-static")))]
+#[cfg(not(target_env = "gnu"))]
 fn configure() {}
 
-#[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
+#[cfg(target_env = "gnu")]
 #[expect(unsafe_code, reason = "glibc has no other way to keep a static program from loading modules")]
 fn configure() {
     use std::ffi::{c_char, c_int};

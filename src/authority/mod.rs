@@ -9,7 +9,7 @@ mod rotation;
 mod sign;
 
 use std::fs::DirBuilder;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use dkc_core::ids::{ClusterId, ClusterName};
@@ -56,6 +56,8 @@ pub enum AuthorityError {
     Present { cluster: ClusterName, dir: PathBuf },
     #[error("the authority of cluster {cluster} is being replaced")]
     Rotating { cluster: ClusterName },
+    #[error("other users can read the key {path}")]
+    Exposed { path: PathBuf },
     #[error("certificate of {what}: {source}")]
     Certificate { what: String, source: rcgen::Error },
     #[error("invalid certificate {path}: {reason}")]
@@ -72,6 +74,10 @@ impl From<AuthorityError> for CommandError {
             AuthorityError::Present { dir, .. } => {
                 (&codes::AUTHORITY_FOREIGN, format!("move {} away if its key is useless", dir.display()))
             }
+            AuthorityError::Exposed { path } => (
+                &codes::AUTHORITY,
+                format!("chmod 600 {}; if it may have been copied: tls rotate --ca", path.display()),
+            ),
             AuthorityError::Rotating { cluster } => (
                 &codes::REFUSED,
                 format!("tls rotate -n {cluster} --ca ends that; then run the command again"),
@@ -113,6 +119,9 @@ impl Authority {
             // The key is written last, so a certificate alone is the remainder of an interrupted creation or of a lost authority.
             (_, false) => return Err(AuthorityError::Missing { cluster: cluster.clone(), dir }),
             (false, true) => return Err(AuthorityError::Incomplete { cluster: cluster.clone(), dir }),
+        }
+        if is_exposed(&key) {
+            return Err(AuthorityError::Exposed { path: key });
         }
         let own_pem = read(&certificate)?;
         let found = read::authority(&certificate, &own_pem)?;
@@ -161,6 +170,12 @@ impl Authority {
             there => there,
         }
     }
+}
+
+/// As a clone of a repository leaves it. A group may read it: operators who share an inventory are one.
+fn is_exposed(key: &Path) -> bool {
+    let allows = |path: &Path, bit| path.metadata().is_ok_and(|file| file.permissions().mode() & bit != 0);
+    allows(key, 0o004) && key.parent().is_some_and(|dir| allows(dir, 0o001))
 }
 
 /// The id of another cluster of this name, whose authority is still there.

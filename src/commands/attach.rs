@@ -1,8 +1,10 @@
 //! `attach`: brings a detached server back into the ring, or a new one in.
 
-use dkc_core::ids::{MemberNo, NodeAddress};
+use dkc_core::ids::{ClusterName, MemberNo, NodeAddress};
 use dkc_inventory::plan::Target;
+use dkc_inventory::ring_facts::RingFacts;
 
+use super::apply;
 use super::change_members::{self, HowArgs, Wanted};
 use crate::arguments::OfCluster;
 use crate::error::CommandError;
@@ -12,7 +14,7 @@ use crate::session::Session;
 /// Bring detached or new servers into the ring
 ///
 /// A detached member is named by its number, a new server by its address, as for grow. Starts what does not run, and moves their share
-/// of the data while the cluster keeps serving.
+/// of the data while the cluster keeps serving. A server that is detached from another cluster is removed from that one first.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "EXAMPLES\n  attach -n c0 --no 3\n  attach -n c0 10.77.0.14:8020 --dry-run")]
 pub struct Args {
@@ -34,9 +36,44 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let inventory = session.inventory()?;
     let named = Target::Servers { cluster: cluster.clone(), numbers: args.no.clone() };
     named.nodes(&inventory).map_err(operation::refused("attach"))?;
+    for address in &args.servers {
+        if leave_other_cluster(session, &cluster, address).await? && session.settings.dry_run {
+            session.ui.say(&format!("then {address} joins {cluster} as a new server"));
+            return Ok(());
+        }
+    }
     let known = args.no.iter().filter_map(|number| inventory.server(&cluster, *number));
     let come = known.map(|server| server.address.clone()).chain(args.servers).collect();
     let (leave, allow_no_tolerance) = (Vec::new(), args.allow_no_tolerance);
     let wanted = Wanted { cluster, come, leave, is_detached: false, allow_no_tolerance };
     change_members::run(session, "attach", wanted, &HowArgs { stage: false, allow_no_tolerance }).await
+}
+
+/// Removes the server at this address from another cluster, if it is detached there. False: it is not.
+async fn leave_other_cluster(
+    session: &mut Session,
+    own: &ClusterName,
+    address: &NodeAddress,
+) -> Result<bool, CommandError> {
+    let inventory = session.inventory()?;
+    let mut others = inventory.clusters.iter().filter(|(name, _)| *name != own);
+    let member = others.find_map(|(name, cluster)| {
+        Some((name, cluster.servers.iter().find(|server| server.address == *address)?.number))
+    });
+    let Some((name, number)) = member else { return Ok(false) };
+    let (_, observed) =
+        operation::observe(session, apply::hosts(&inventory, std::slice::from_ref(name))).await?;
+    if !RingFacts::of(&inventory, &observed, name).is_some_and(|ring| ring.holds_nothing(number)) {
+        return Ok(false);
+    }
+    let wanted = Wanted {
+        cluster: name.clone(),
+        come: Vec::new(),
+        leave: vec![number],
+        is_detached: false,
+        allow_no_tolerance: false,
+    };
+    change_members::run(session, "attach", wanted, &HowArgs { stage: false, allow_no_tolerance: false })
+        .await?;
+    Ok(true)
 }

@@ -12,7 +12,7 @@ use dkc_inventory::sides::{self, Side};
 use super::deploy;
 use crate::arguments::{Noun, OnlyCluster};
 use crate::authority;
-use crate::error::{CommandError, Exit};
+use crate::error::{CommandError, Exit, codes};
 use crate::observe::Scope;
 use crate::operation::{self, InventoryChanges};
 use crate::selector::Selected;
@@ -26,8 +26,8 @@ use crate::ui::{Format, Listing};
 /// Warns of certificates that expire within 30 days, also of connected slaves that joined with a token; they should have been renewed by then.
 ///
 /// With --fix, shows a plan of what can be mended safely and asks: torn, missing or changed files of installed nodes,
-/// certificates, a missing program, a root directory that others may write to. It starts, stops, installs and removes nothing.
-/// Then it checks.
+/// certificates, a missing program, a root directory that others may write to, parts of uploads. It starts, stops and installs nothing.
+/// Directories of removed servers are deleted after a question of their own, which --yes does not answer. Then it checks.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "EXAMPLES\n  check\n  check host 10.0.0.10 @rack1\n  check cluster -n c0\n  check --fix --dry-run\n  check host 10.0.0.10 --fix"
@@ -64,7 +64,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let scope =
         Scope { wants_reaches: true, wants_manager: true, ..Scope::of(hosts.clone(), session.timeout()) };
     let (inventory, observed) = operation::observe_scope(session, scope).await?;
-    let mut findings = check::check(&inventory, &observed, &hosts, std::env::consts::ARCH);
+    let mut findings = check::check(&inventory, &observed, &hosts, &deploy::own_program()?);
     let clusters = clusters(&inventory, &hosts, &args);
     let now_s = time::OffsetDateTime::now_utc().unix_timestamp();
     findings.extend(clusters.iter().flat_map(|name| check::joined(&inventory, &observed, name, now_s)));
@@ -97,7 +97,18 @@ async fn fix(session: &mut Session, hosts: &BTreeSet<HostAddress>) -> Result<(),
     };
     let plan = plan::mend(&inventory, &observed, &request).map_err(operation::refused("check"))?;
     let changes = InventoryChanges::of_plan(&plan);
-    operation::carry_out(session, plan, changes).await
+    operation::carry_out(session, plan, changes).await?;
+    let plan = plan::remove_leftovers(&session.inventory()?, &observed, &operation::begin(session), hosts);
+    let Some(word) = plan.confirm.as_ref().filter(|_| !plan.is_empty()) else { return Ok(()) };
+    // A script that mends with --yes goes on, and deletes no data.
+    if session.settings.confirm.is_none() && (session.settings.yes || !session.is_interactive) {
+        session.ui.say(&format!("directories of removed servers stay; to delete them, add --confirm {word}"));
+        return Ok(());
+    }
+    match operation::carry_out(session, plan, InventoryChanges::default()).await {
+        Err(error) if error.code == &codes::DECLINED => Ok(()),
+        result => result,
+    }
 }
 
 /// The named hosts; without a name every registered host, and the hosts of the noun's nodes.

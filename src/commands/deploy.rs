@@ -13,11 +13,11 @@ use crate::observe::{DOWN_TIMEOUT, Scope};
 use crate::operation::{self, InventoryChanges};
 use crate::selector::Selected;
 use crate::session::Session;
-use crate::world::program;
+use crate::world::{builds, program};
 
 /// Install the program and configuration on the hosts
 ///
-/// Shows a plan and asks for confirmation. Running nodes are not restarted, but what a broken file or an expired certificate kept from
+/// Shows a plan and asks for confirmation. Running nodes are not restarted unless their address has changed; what a broken file or an expired certificate kept from
 /// serving is started. If interrupted, run it again to continue.
 #[derive(Debug, clap::Args)]
 #[command(
@@ -98,16 +98,8 @@ fn selection(inventory: &Inventory, args: &Args) -> Result<Selection, CommandErr
 /// This program: the shell deploys its own executable.
 pub fn own_program() -> Result<Program, CommandError> {
     let own = program::Program::own().map_err(operation::world_error)?;
-    Ok(planned(own, std::env::consts::ARCH))
-}
-
-/// A program as plans name it.
-pub fn planned(program: &program::Program, architecture: &str) -> Program {
-    Program {
-        digest: program.short_digest().to_owned(),
-        bytes: program.bytes.len() as u64,
-        architecture: architecture.to_owned(),
-    }
+    let others = std::env::current_exe().map(|path| builds::beside(&path, own)).unwrap_or_default();
+    Ok(Program { others, ..builds::planned(own, None) })
 }
 
 /// The existing authorities. Missing ones are created by a step of the plan.

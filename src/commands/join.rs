@@ -142,6 +142,7 @@ fn provisional(token: &JoinToken, wanted: &WantedPair) -> NodeConfig {
     let namespace = wanted.namespace.clone().unwrap_or_default();
     NodeConfig {
         version: NODE_CONFIG_VERSION,
+        moved: Default::default(),
         cluster: "joining".parse().expect("a name"),
         cluster_id: token.cluster,
         node_uuid: NodeUuid(Uuid::new_v4()),

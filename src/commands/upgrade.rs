@@ -6,12 +6,13 @@ use dkc_core::versions::ProgramVersions;
 use dkc_inventory::plan::{self, Target, UpgradeRequest, UpgradeTo};
 
 use super::apply;
-use super::deploy::{own_program, planned};
+use super::deploy::own_program;
 use crate::arguments::NamedCluster;
 use crate::error::{CommandError, codes};
 use crate::observe::Scope;
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
+use crate::world::builds;
 use crate::world::program::{Program, SHORT_DIGEST};
 
 /// Upgrade the program of a cluster, node by node
@@ -68,7 +69,7 @@ fn program(to: Option<&str>) -> Result<UpgradeTo, CommandError> {
     let Some(word) = to else {
         let own = Program::own().map_err(operation::world_error)?;
         let versions = told(&own.bytes, "this program")?;
-        return Ok(UpgradeTo::Program { program: own_program()?, versions, file: None });
+        return Ok(UpgradeTo::Program { program: own_program()?, versions });
     };
     let is_digest = word.len() == SHORT_DIGEST && word.bytes().all(|byte| byte.is_ascii_hexdigit());
     if is_digest && !Path::new(word).exists() {
@@ -83,11 +84,11 @@ fn of_file(path: &Path) -> Result<UpgradeTo, CommandError> {
     // A resumed operation may run in another directory.
     let whole: PathBuf = path.canonicalize().map_err(unreadable)?;
     let read = Program::read(&whole).map_err(|error| no_program(error.to_string()))?;
-    let architecture =
-        read.architecture().ok_or_else(|| no_program(format!("{shown} is not a program for Linux hosts")))?;
+    read.architecture().ok_or_else(|| no_program(format!("{shown} is not a program for Linux hosts")))?;
     let versions = told(&read.bytes, &shown.to_string())?;
-    let (program, file) = (planned(&read, architecture), Some(whole.display().to_string()));
-    Ok(UpgradeTo::Program { program, versions, file })
+    let program =
+        plan::Program { others: builds::beside(&whole, &read), ..builds::planned(&read, Some(&whole)) };
+    Ok(UpgradeTo::Program { program, versions })
 }
 
 fn told(bytes: &[u8], what: &str) -> Result<ProgramVersions, CommandError> {

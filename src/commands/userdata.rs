@@ -51,6 +51,9 @@ pub struct Args {
     /// Print a cloud-init document (the default)
     #[arg(long)]
     pub cloud_init: bool,
+    /// The machine's architecture, where servers have several (default: that of most)
+    #[arg(long, value_name = "x86_64|aarch64")]
+    pub architecture: Option<String>,
     #[command(flatten)]
     pub pair: PairArguments,
 }
@@ -70,7 +73,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let (cluster, inventory, observed) = observed(session, &args.of, "userdata").await?;
     check_token(&inventory, &observed, &cluster, &token, &args.pair)?;
     let authority = authority_of(session, &inventory, &cluster, &token)?;
-    let (program, servers) = program_of(session, &inventory, &observed, &cluster).await?;
+    let (program, servers) =
+        program_of(session, &inventory, &observed, &cluster, args.architecture.as_deref()).await?;
     let script = Script { cluster: &cluster, token, authority, program, servers, pair: args.pair };
     let text = script.text();
     session.ui.data(&if args.shell { text } else { cloud_init(&text) });
@@ -134,6 +138,7 @@ async fn program_of(
     inventory: &Inventory,
     observed: &Observed,
     cluster: &ClusterName,
+    architecture: Option<&str>,
 ) -> Result<(ProgramView, Vec<NodeAddress>), CommandError> {
     let asked = inventory.servers_of(cluster).into_iter().map(|node| async move {
         Some((ask_program(session, inventory, observed, &node).await?, address_of(inventory, &node)?))
@@ -142,8 +147,10 @@ async fn program_of(
     for (program, address) in futures::future::join_all(asked).await.into_iter().flatten() {
         by_digest.entry(program.digest.clone()).or_insert_with(|| (program, Vec::new())).1.push(address);
     }
+    by_digest.retain(|_, (program, _)| architecture.is_none_or(|wanted| wanted == program.architecture));
     by_digest.into_values().max_by_key(|(_, servers)| servers.len()).ok_or_else(|| {
-        let what = format!("no server of {cluster} says which program it runs");
+        let on = architecture.map(|wanted| format!(" on {wanted}")).unwrap_or_default();
+        let what = format!("no server of {cluster}{on} says which program it runs");
         CommandError::new(&codes::NO_SERVER, what).next(format!("status cluster -n {cluster}"))
     })
 }

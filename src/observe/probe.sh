@@ -80,6 +80,17 @@ say free_kb "$(df -Pk "$at" 2>/dev/null | awk 'NR==2 {print $4}')"
 
 [ "$wanted" = kept ] || say inodes "$(df -Pi "$at" 2>/dev/null | awk 'NR==2 && $2 > 0 {print $4}')"
 
+[ -e /sys/fs/selinux/enforce ] && say selinux yes
+# The last mount that the root lies below is the one that counts.
+if [ "$wanted" != kept ]; then
+  awk -v at="$(cd "$at" 2>/dev/null && pwd -P)/" '$2 == "/" || index(at, $2 "/") == 1 { if (length($2) >= most) { most = length($2); options = $4 } }
+    END { if (options ~ /noexec/) print "noexec\tyes" }' /proc/self/mounts 2>/dev/null
+fi
+# An upload is given up after ten minutes.
+for part in "$root"/bin/*/dkc.part-op-* "$root"/*.part-op-* "$root"/*.gone-op-*; do
+  [ -e "$part" ] && [ -e "$root/.dkc-root" ] && [ -n "$(find "$part" -prune -mmin +15 2>/dev/null)" ] && say leftover "$part"
+done
+
 # Somebody must carry out the crontab, and the user must be allowed to have one.
 cron_runs() {
   for file in /proc/[0-9]*/comm; do

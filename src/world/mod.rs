@@ -4,6 +4,7 @@
 //! together. It never decides what should be done.
 
 pub mod askpass;
+pub mod builds;
 mod command_line;
 pub mod control;
 mod control_line;

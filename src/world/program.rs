@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use object::elf::{EM_AARCH64, EM_RISCV, EM_X86_64, FileHeader64, PT_LOAD};
+use object::elf::{EM_AARCH64, EM_RISCV, EM_X86_64, FileHeader64, Machine, PT_INTERP, PT_LOAD};
 use object::read::elf::{FileHeader, ProgramHeader};
 use object::{LittleEndian, pod};
 use parking_lot::Mutex;
@@ -24,6 +24,9 @@ const COMPRESSED: Compression = Compression::new(6);
 const LEVEL: Compression = if cfg!(debug_assertions) { Compression::none() } else { COMPRESSED };
 /// Hex digits of the digest in the name of a program's directory.
 pub const SHORT_DIGEST: usize = 16;
+/// With the names that `uname -m` prints.
+pub const ARCHITECTURES: [(Machine, &str); 3] =
+    [(EM_X86_64, "x86_64"), (EM_AARCH64, "aarch64"), (EM_RISCV, "riscv64")];
 
 /// A program as deployed, with its digest.
 #[derive(Debug)]
@@ -51,27 +54,45 @@ impl Program {
         Ok(OWN.get_or_init(|| program))
     }
 
-    /// The program in a file, if it is the one that a plan means. The last one is kept, since every host gets the same.
+    /// The program in a file, if it is the one that a plan means. The last one of each architecture is kept, since many hosts get the same.
     pub fn in_file(path: &Path, short_digest: &str) -> Result<Arc<Self>, WorldError> {
-        static LAST: Mutex<Option<Arc<Program>>> = Mutex::new(None);
+        static LAST: Mutex<Vec<Arc<Program>>> = Mutex::new(Vec::new());
         let mut last = LAST.lock();
-        if let Some(program) = last.as_ref().filter(|program| program.short_digest() == short_digest) {
+        if let Some(program) = last.iter().find(|program| program.short_digest() == short_digest) {
             return Ok(program.clone());
         }
         let program = Arc::new(Program::read(path)?);
-        *last = Some(program.clone());
+        last.retain(|other| other.architecture() != program.architecture());
+        last.push(program.clone());
         Ok(program)
     }
 
     /// As `uname -m` prints it; `None` for a file that is no program for Linux, or for a machine that dkc is not built for.
     pub fn architecture(&self) -> Option<&'static str> {
         let header = FileHeader64::<LittleEndian>::parse(self.bytes.as_slice()).ok()?;
-        match header.e_machine.get(LittleEndian) {
-            EM_X86_64 => Some("x86_64"),
-            EM_AARCH64 => Some("aarch64"),
-            EM_RISCV => Some("riscv64"),
-            _ => None,
-        }
+        ARCHITECTURES
+            .iter()
+            .find(|(machine, _)| *machine == header.e_machine.get(LittleEndian))
+            .map(|(_, name)| *name)
+    }
+
+    /// The newest version of glibc that its symbols name; `None` if it is linked statically.
+    pub fn glibc(&self) -> Option<(u32, u32)> {
+        let bytes = self.bytes.as_slice();
+        let segments =
+            FileHeader64::<LittleEndian>::parse(bytes).ok()?.program_headers(LittleEndian, bytes).ok()?;
+        segments.iter().find(|segment| segment.p_type(LittleEndian) == PT_INTERP)?;
+        // Linkers put the names into the first segment.
+        let first = segments
+            .iter()
+            .find(|segment| segment.p_type(LittleEndian) == PT_LOAD)?
+            .data(LittleEndian, bytes)
+            .ok()?;
+        let version = |name: &[u8]| {
+            let mut numbers = str::from_utf8(name.strip_prefix(b"GLIBC_")?).ok()?.split('.');
+            Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
+        };
+        first.split(|byte| *byte == 0).filter_map(version).max()
     }
 
     /// Its directory name below `bin/`.
@@ -127,6 +148,13 @@ fn loaded_bytes(file: &[u8]) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_dynamic_program_needs_a_c_library() {
+        assert_eq!(Program::own().unwrap().glibc(), None);
+        let needed = Program::read(Path::new("/bin/ls")).unwrap().glibc().unwrap();
+        assert!(((2, 17)..(3, 0)).contains(&needed), "{needed:?}");
+    }
 
     #[test]
     fn a_program_without_its_debug_information_is_small_runs_and_is_stripped_no_further() {

@@ -2,6 +2,7 @@
 //! `prompt`, `shell`, `transcripts`, `tutorial` and `book` need this machine only; the others have the lab (`tests/lab/lab`) make hosts
 //! with sshd in namespaces and type at them what an operator types.
 
+mod addresses;
 mod applications;
 mod apply;
 mod authority;

@@ -1,7 +1,13 @@
-//! Hosts as other people have them. Other shells, greetings and `MaxSessions 1` are in every lab.
+//! Hosts as other people have them. Other shells, BusyBox, greetings and `MaxSessions 1` are in every lab.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+use std::time::SystemTime;
 
 use crate::applications::LIMIT;
 use crate::here::Here;
+use crate::support::cluster::talk;
 use crate::support::lab::{Lab, PASSWORD};
 use crate::support::wait_for;
 
@@ -56,6 +62,7 @@ fn what_is_in_the_way_on_a_host_is_named() {
     for (host, line, words) in [
         ("h1", "rm /usr/bin/pkcheck", "sudo loginctl enable-linger dkc"),
         ("h1", "mount -t tmpfs -o nr_inodes=9,uid=2000,mode=755 few /var/lib/dkc", "8 inodes free"),
+        ("h1", "mount -o remount,noexec /var/lib/dkc", "/var/lib/dkc is mounted with noexec"),
         ("h1", "chsh -s /usr/sbin/nologin dkc", "the login runs no commands"),
         ("h1", "chage -d 0 dkc", "the password has expired"),
         ("admin", many_keys, "IdentitiesOnly yes"),
@@ -91,7 +98,7 @@ fn the_password_of_sudo_is_asked_for_once_and_kept_nowhere() {
 fn servers_find_each_other_where_a_hosts_own_name_means_loopback() {
     let lab = Lab::up(2, &[]);
     for host in ["h1", "h2"] {
-        lab.sh(host, &format!("sed -i 's/.* {host}$/127.0.1.1 {host}/' /etc/hosts")).ok();
+        lab.run(&["like", host, "own-name"]).ok();
     }
     lab.dkc("register host --accept-new h1 h2").ok();
     lab.dkc("register cluster -n c0 --replicas 1 --tablets 2 h1 h2").ok();
@@ -129,4 +136,120 @@ fn a_server_with_an_ipv6_address_is_shown_as_it_is_typed() {
     lab.dkc("deploy --yes").ok();
     lab.dkc("start cluster -n c0 --yes").ok();
     lab.dkc("status cluster -n c0 -o table").ok().says("[fd77::11]:8060");
+}
+
+#[test]
+fn a_cluster_lives_its_life_on_busybox_under_a_name_as_zone_files_have_it() {
+    let lab = Lab::up(1, &[]);
+    lab.run(&["like", "h1", "busybox"]).ok();
+    for host in ["admin", "h1"] {
+        lab.sh(host, "echo 10.77.0.11 db_1.example >> /etc/hosts").ok();
+    }
+    lab.dkc("register host --accept-new DB_1.example.").ok();
+    lab.dkc("exec db_1.example -- stat --help").says("BusyBox");
+    lab.dkc("register cluster -n c0 --tablets 1 db_1.example.:8020").ok();
+    lab.dkc("check").ok().says("0 fail").never_says("warn clock");
+    for line in [
+        "deploy --yes",
+        "start cluster -n c0 --yes",
+        "data set -n c0 k v",
+        "restart cluster -n c0 --yes",
+        "metrics -n c0",
+        "push db_1.example /etc/hosts /tmp/copy --yes",
+        "pull db_1.example /tmp/copy /root/pulled",
+    ] {
+        lab.dkc(line).ok();
+    }
+    lab.dkc("deploy --dry-run --exit-code").ok();
+    lab.dkc("logs -n c0").ok().says("serving");
+    lab.dkc("data print -n c0 k").ok().says("\"v\"");
+    let plan = lab.dkc("destroy cluster -n c0 --dry-run").ok().stdout;
+    lab.dkc(&format!("destroy cluster -n c0 --confirm {}", word_after(&plan, "to confirm: "))).ok();
+    lab.sh("h1", "ls -A /var/lib/dkc").prints("lost+found");
+}
+
+fn word_after<'a>(text: &'a str, mark: &str) -> &'a str {
+    text.split_once(mark).and_then(|(_, rest)| rest.split_whitespace().next()).expect(text)
+}
+
+/// No SELinux can be had here: the host only says that it has one. The rule is at `START_WITH_SELINUX`.
+#[test]
+fn a_unit_for_selinux_starts_and_a_missing_directory_keeps_only_its_own_pair_down() {
+    let lab = Lab::up(1, &[1]);
+    let pretend = "set -e; echo 'dkc ALL=(root) NOPASSWD: ALL' > /etc/sudoers.d/dkc
+        mkdir -p /run/fs/cgroup /run/fs/selinux; echo 1 > /run/fs/selinux/enforce
+        mount --bind /sys/fs/cgroup /run/fs/cgroup; mount --rbind /run/fs /sys/fs";
+    lab.sh("h1", pretend).ok();
+    for line in [
+        "register host --accept-new h1",
+        "register cluster -n c0 --tablets 1 h1",
+        "register slave --cluster c0 --host h1",
+        "register pair --id 0 --listen 127.0.0.1:11211",
+        "register pair --id 0 --listen /run/shop/cache.sock",
+        "deploy --yes",
+        "start cluster -n c0 --yes",
+        "start slave --id 0 --yes",
+        "modify config -c c0 log_level=warn",
+        "apply config -c c0 --yes",
+    ] {
+        lab.dkc(line).ok();
+    }
+    lab.dkc("check host").says("with SELinux");
+    lab.sh("h1", "systemctl cat dkcd@c0-0").says("ExecStart=/usr/bin/env /var/lib/dkc/c0-0/dkcd run");
+    assert_eq!(talk(&lab, "h1", 11211, "set k 0 0 1\r\nv\r\nquit\r\n"), "STORED\r\n");
+    lab.dkc("check").says("create /run/shop on h1, then: restart slave --id 0");
+    lab.sh("h1", "install -d -o dkc /run/shop").ok();
+    lab.dkc("restart slave --id 0 --yes").ok();
+    lab.sh("h1", "test -S /run/shop/cache.sock").ok();
+}
+
+#[test]
+#[cfg(target_arch = "x86_64")]
+fn a_host_gets_the_build_of_its_architecture_which_is_tried_before_a_node_is_made() {
+    let lab = Lab::up(1, &[]);
+    lab.run(&["like", "h1", "arm"]).ok();
+    lab.dkc("register host --accept-new h1").ok();
+    lab.dkc("register cluster -n c0 h1").ok();
+    lab.dkc("deploy --yes").exits(4).says("beside the program, as dkc-aarch64");
+    // For ARM by its header alone.
+    let own = env!("CARGO_BIN_EXE_dkc");
+    lab.sh("admin", &format!("cd /opt && cp {own} dkc && cp dkc dkc-aarch64 && printf '\\267' | dd of=dkc-aarch64 bs=1 seek=18 conv=notrunc")).ok();
+    let line = lab.dkc_line().replace(own, "/opt/dkc");
+    lab.sh("admin", &format!("{line} deploy --yes")).exits(8).says("the program does not run on this host");
+    lab.sh("h1", "cd /var/lib/dkc; echo bin/* c0*").prints("bin/* c0*");
+}
+
+#[test]
+fn a_detached_server_joins_another_cluster_and_what_it_leaves_is_deleted_after_a_question() {
+    let here = Here::registered(2);
+    here.ok(&format!("register cluster -n c1 --replicas 1 --tablets 2 127.0.0.1:{}", here.free_port()));
+    for line in
+        ["deploy --yes", "start cluster -n c0 --yes", "start cluster -n c1 --yes", "data set -n c0 k v"]
+    {
+        here.ok(line);
+    }
+    let attach = format!("attach -n c1 127.0.0.1:{} --yes", here.port(1));
+    assert!(!here.run(&attach).status.success(), "it has data of c0");
+    here.ok("detach -n c0 --no 1 --yes");
+    assert!(here.ok(&format!("{attach} --dry-run")).contains("joins c1 as a new server"));
+    assert!(here.ok(&attach).contains("c1: running, 2 servers"));
+
+    let root = PathBuf::from(here.data());
+    let [old, young] = ["a", "b"].map(|name| root.join(format!("bin/{name}/dkc.part-op-0000002a")));
+    for (part, written) in [(&old, SystemTime::UNIX_EPOCH), (&young, SystemTime::now())] {
+        fs::create_dir(part.parent().unwrap()).unwrap();
+        fs::File::create(part).unwrap().set_modified(written).unwrap();
+    }
+    assert!(here.ok("check host").contains("bin/a/dkc.part-op-0000002a is left of an interrupted step"));
+    let said = here.ok("check host --fix --yes");
+    assert!(!old.exists() && young.exists() && root.join("c0-1/data").exists());
+    here.ok(&format!("check host --fix --confirm {}", word_after(&said, "add --confirm ")));
+    assert!(!root.join("c0-1").exists());
+    assert!(here.ok("data print -n c0 k").contains("\"v\""));
+
+    let authority = here.stage.inventory().join("authority/c0");
+    for (path, mode) in [(authority.join("ca.key"), 0o644), (authority, 0o755)] {
+        fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
+    }
+    assert!(here.exits("deploy --yes", 1).contains("chmod 600"));
 }

@@ -1,7 +1,9 @@
-//! The Debian package: what it holds, and that its program runs.
+//! Packages: what they hold, and that their program does its job.
 
 use std::path::Path;
 use std::process::Command;
+
+use crate::support::lab::Lab;
 
 fn run(program: &str, words: &[&str]) -> String {
     // Compressing a debug build well would take longer than the rest.
@@ -55,4 +57,22 @@ fn a_package_of_no_program_is_refused() {
     let ran = Command::new(script).args(words).output().unwrap();
     assert!(!ran.status.success() && String::from_utf8_lossy(&ran.stderr).contains("no program"));
     assert_eq!(folder.path().read_dir().unwrap().count(), 0);
+}
+
+#[test]
+fn installed_from_the_rpm_or_the_archive_it_deploys_and_is_removed_whole() {
+    let lab = Lab::up(1, &[]);
+    let (home, own) = (env!("CARGO_MANIFEST_DIR"), env!("CARGO_BIN_EXE_dkc"));
+    let install = format!(
+        "set -e; cd /root
+        DKC_GZIP_LEVEL=1 {home}/packaging/build --program {own} --formats 'rpm tar' --to .
+        rpm --install --nodeps dkc-*.rpm; tar xf dkc-*.tar.gz; dkc-*/install '/opt/my tools'"
+    );
+    lab.sh("admin", &install).ok().says("add /opt/my tools/bin to your PATH");
+    let used = "set -e; export HOME=/root; /usr/bin/dkc register host --accept-new h1
+        /usr/bin/dkc register cluster -n c0 --tablets 1 h1; /usr/bin/dkc deploy --yes
+        cd '/opt/my tools/bin'; ./dkc deploy --dry-run --exit-code; ./dkc start cluster -n c0 --yes";
+    lab.sh("admin", used).ok();
+    lab.sh("admin", "rpm --erase dkc && /root/dkc-*/install --remove '/opt/my tools'").ok();
+    lab.sh("admin", "find '/opt/my tools' -type f; ls -d /usr/bin/dkc /usr/share/doc/dkc").prints("");
 }

@@ -12,15 +12,11 @@ use crate::support::wait_for;
 
 /// Measurements count for half a minute; a busy machine takes its time.
 const LIMIT: Duration = Duration::from_secs(120);
-/// The file on each host by whose seconds the clock of its nodes is off.
-const CLOCK: &str = "/etc/dkc-clock";
-
 /// A cluster of three servers and a slave for Redis' protocol, each with a clock of its own.
 fn founded_with_clocks() -> Lab {
     let lab = Lab::up(4, &[]);
     for host in ["h1", "h2", "h3", "h4"] {
         set_clock(&lab, host, 0);
-        lab.sh(host, &format!("echo DKCD_TEST_CLOCK_OFF={CLOCK} >> /etc/environment")).ok();
     }
     registered(&lab);
     lab.dkc("register pair --id 0 --protocol redis --listen 127.0.0.1:6379").ok();
@@ -31,8 +27,7 @@ fn founded_with_clocks() -> Lab {
 }
 
 fn set_clock(lab: &Lab, host: &str, ahead_s: i64) {
-    lab.sh(host, &format!("echo {ahead_s} > {CLOCK}.new && chmod 644 {CLOCK}.new && mv {CLOCK}.new {CLOCK}"))
-        .ok();
+    lab.run(&["like", host, &format!("clock={ahead_s}")]).ok();
 }
 
 /// What is wrong, as in `No.2: clock 300 s behind`.

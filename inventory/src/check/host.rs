@@ -7,7 +7,7 @@ use dkc_core::ids::HostAddress;
 use super::{Finding, Grade, finding};
 use crate::model::{Host, Inventory, NodeName, node_dir};
 use crate::observed::{HostFacts, Observed, ServiceManager};
-use crate::plan::{CLOCK_OFFSET_MAX_MS, Refusal, exposures};
+use crate::plan::{CLOCK_OFFSET_MAX_MS, Program, Refusal, exposures};
 use crate::render;
 use crate::system_user::runs_as;
 
@@ -35,18 +35,13 @@ pub(super) fn login(address: &HostAddress, facts: &HostFacts, host: Option<&Host
     findings
 }
 
-pub(super) fn architecture_of(address: &HostAddress, facts: &HostFacts, wanted: &str) -> Finding {
-    if facts.architecture == wanted {
-        // The program is statically linked, so the host's C library does not matter.
-        return finding(
-            address,
-            Grade::Ok,
-            "architecture",
-            format!("{}, {}", facts.architecture, facts.kernel),
-        );
+pub(super) fn architecture_of(address: &HostAddress, facts: &HostFacts, program: &Program) -> Finding {
+    match program.refusal(address, facts) {
+        Some(refusal) => Finding::of(address, "architecture", &refusal),
+        None => {
+            finding(address, Grade::Ok, "architecture", format!("{}, {}", facts.architecture, facts.kernel))
+        }
     }
-    let (host, is) = (address.clone(), facts.architecture.clone());
-    Finding::of(address, "architecture", &Refusal::Architecture { host, is, wanted: wanted.into() })
 }
 
 pub(super) fn clock(address: &HostAddress, facts: &HostFacts) -> Finding {
@@ -100,6 +95,7 @@ pub(super) fn directory(inventory: &Inventory, address: &HostAddress, facts: &Ho
 pub(super) fn left_behind(inventory: &Inventory, address: &HostAddress, facts: &HostFacts) -> Vec<Finding> {
     let removed = inventory.clusters.keys().flat_map(|name| inventory.removed_of(name));
     let here = removed.filter(|node| inventory.host_of(node).as_ref() == Some(address));
+    let fix = format!("check host {address} --fix");
     let told = here.filter(|node| facts.node(node).exists).map(|node| {
         let (name, dir) = (node.cluster(), node_dir(&facts.root, &node));
         if facts.node(&node).is_running() {
@@ -108,9 +104,13 @@ pub(super) fn left_behind(inventory: &Inventory, address: &HostAddress, facts: &
                 .advise(format!("on {address}: {dir}/dkcd stop --dir {dir}, then delete {dir}"));
         }
         let what = format!("{node} was removed from {name}: delete {dir} when its data is not needed");
-        finding(address, Grade::Ok, "directory", what)
+        finding(address, Grade::Ok, "directory", what).advise(&fix)
     });
-    told.collect()
+    let parts = facts.leftovers.iter().map(|path| {
+        finding(address, Grade::Ok, "directory", format!("{path} is left of an interrupted step"))
+            .advise(&fix)
+    });
+    told.chain(parts).collect()
 }
 
 /// Nodes that run as the login user can read each other's keys, and may ask those with a user of their own anything: that user's
@@ -169,6 +169,9 @@ pub(super) fn disk(address: &HostAddress, facts: &HostFacts) -> Finding {
 pub(super) fn service(address: &HostAddress, facts: &HostFacts) -> Finding {
     let ok = |what: &str| finding(address, Grade::Ok, "service", what);
     match facts.service {
+        ServiceManager::SystemdSystem if facts.has_selinux => {
+            ok("systemd, with SELinux: nodes run as unconfined services")
+        }
         ServiceManager::SystemdSystem => ok("systemd"),
         ServiceManager::SystemdUser => ok("user systemd, with linger"),
         ServiceManager::Cron => {

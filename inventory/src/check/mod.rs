@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use crate::model::Inventory;
 use crate::observed::{HostView, Observed, Silence};
-use crate::plan::Refusal;
+use crate::plan::{Program, Refusal};
 use crate::troubles::silent_advice;
 
 pub use certificates::joined;
@@ -68,12 +68,12 @@ impl Finding {
     }
 }
 
-/// All findings about these hosts, host by host. `architecture` is that of the program to deploy.
+/// All findings about these hosts, host by host. `program` is the one to deploy.
 pub fn check(
     inventory: &Inventory,
     observed: &Observed,
     hosts: &BTreeSet<HostAddress>,
-    architecture: &str,
+    program: &Program,
 ) -> Vec<Finding> {
     let of_nodes = nodes::nodes(inventory, observed, hosts);
     let mut findings = Vec::new();
@@ -85,7 +85,7 @@ pub fn check(
                 let entry = inventory.host(address);
                 let begun = findings.len();
                 findings.extend(host::login(address, facts, entry.as_deref()));
-                findings.push(host::architecture_of(address, facts, architecture));
+                findings.push(host::architecture_of(address, facts, program));
                 findings.push(host::clock(address, facts));
                 findings.extend(host::directory(inventory, address, facts));
                 findings.extend(host::left_behind(inventory, address, facts));

@@ -119,6 +119,7 @@ fn founders(addresses: &[NodeAddress], fresh: Fresh<'_>) -> Vec<Server> {
         node_id: NodeId(index as u64 + 1),
         node_uuid: NodeUuid(fresh()),
         address: address.clone(),
+        has_moved: false,
         is_founder: true,
         joins: Vec::new(),
         deployed: None,

@@ -1,6 +1,7 @@
 //! Edits of the inventory, one file per noun. Each takes an inventory and a request and returns the next inventory with
 //! messages for the operator, or an error; its input is not modified.
 
+mod address;
 mod adopt;
 mod cluster;
 mod config;
@@ -19,6 +20,7 @@ mod words;
 
 use uuid::Uuid;
 
+pub use address::change_addresses;
 pub use adopt::{AdoptSlave, adopt_slave};
 pub(crate) use cluster::check_shape;
 pub use cluster::{
@@ -72,6 +74,11 @@ impl Edited {
             after.generation = before.generation.next();
         }
         Edited { before: before.clone(), inventory: after, is_changed, lines }
+    }
+
+    /// This edit and one of its result, as one generation.
+    pub fn and(self, next: Edited) -> Edited {
+        Edited::from(&self.before, next.inventory, [self.lines, next.lines].concat())
     }
 
     /// For a command that may have nothing to edit.

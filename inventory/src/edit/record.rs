@@ -47,8 +47,16 @@ pub fn keep_recorded(mut earlier: Inventory, now: &Inventory) -> Inventory {
         cluster.founded = present.founded;
         if present.founded {
             // Membership is decided by the ring; an undo cannot revert it.
-            cluster.servers.clone_from(&present.servers);
-            cluster.removed.clone_from(&present.removed);
+            let mut before = std::mem::replace(&mut cluster.servers, present.servers.clone());
+            before.extend(std::mem::replace(&mut cluster.removed, present.removed.clone()));
+            // Addresses are the operator's.
+            for server in
+                cluster.servers.iter_mut().chain(&mut cluster.removed).filter(|server| server.has_moved)
+            {
+                if let Some(same) = before.iter().find(|same| same.node_uuid == server.node_uuid) {
+                    server.address = same.address.clone();
+                }
+            }
             cluster.next_node_id = present.next_node_id;
             for server in &cluster.servers {
                 let host = &server.address.host;

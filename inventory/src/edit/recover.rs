@@ -46,6 +46,7 @@ pub fn recover_cluster(
             node_id: NodeId(cluster.next_node_id.0 + u64::from(index)),
             node_uuid: NodeUuid(fresh()),
             address,
+            has_moved: false,
             is_founder: true,
             joins: Vec::new(),
             deployed: None,

@@ -42,6 +42,7 @@ fn newcomer(cluster: &Cluster, address: &NodeAddress, joins: Vec<NodeId>, fresh:
         node_id: cluster.next_node_id,
         node_uuid: NodeUuid(fresh()),
         address: address.clone(),
+        has_moved: false,
         is_founder: false,
         joins,
         deployed: None,

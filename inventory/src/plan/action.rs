@@ -86,6 +86,13 @@ pub enum HostAction {
         /// How many of these stay.
         keep: u32,
     },
+    /// Removes what an interrupted step has left below the root.
+    RemoveLeftover {
+        /// The host's root directory.
+        root: String,
+        /// One of `HostFacts::leftovers`.
+        path: String,
+    },
     /// The node's directory with marker and subdirectories. An existing directory without the marker must be empty.
     MakeNode {
         /// The node's directory.
@@ -472,6 +479,7 @@ impl HostAction {
             | UploadProgram { root, .. }
             | PrunePrograms { root, .. }
             | RemoveRoot { root }
+            | RemoveLeftover { root, .. }
             | RotateAuthority { root, .. }
             | MakeAuthority { root, .. } => Directory::Root(root),
             WriteFile { path, .. } => Directory::Node(parent(path)),
@@ -574,6 +582,7 @@ impl HostAction {
             PrepareStop { dir } => format!("transfer leaderships away from {}", last(dir)),
             StopNode { dir, manager } => format!("stop {} ({})", last(dir), manager.words()),
             RemoveNode { dir, .. } => format!("remove the service and {dir} with all its data"),
+            RemoveLeftover { path, .. } => format!("remove {path}"),
             RemoveRoot { root } => format!("remove {root} with its programs"),
             WaitJoined { dir, .. } => format!("wait until {} has joined the ring", last(dir)),
             MarkRemoved { dir, .. } => format!("mark {dir} as removed; its data stays"),

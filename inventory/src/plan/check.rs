@@ -1,6 +1,6 @@
 //! `check --fix`: puts right what can be put right without a risk: files of installed nodes that are torn, missing or not what the
-//! inventory says, certificates that expire soon, a program that is gone, a root directory that others may write to. It starts,
-//! stops, installs and removes nothing. *Invariant:* a directory that is not this node's, or lost its data, is left alone.
+//! inventory says, certificates that expire soon, a program that is gone, a root directory that others may write to, parts of uploads. It starts,
+//! stops, installs and removes no node. *Invariant:* a directory that is not this node's, or lost its data, is left alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,8 +9,8 @@ use dkc_core::ids::{ClusterName, HostAddress};
 
 use super::authority::{Authorities, AuthorityView, issue_certificate};
 use super::deploy::{
-    config_step, has_program, impact, ownership_refusal, parameter_refusals, reload_step, runs_as,
-    service_step, timeouts_refusals,
+    config_step, impact, ownership_refusal, parameter_refusals, reload_step, runs_as, service_step,
+    timeouts_refusals,
 };
 use super::header::ring_version;
 use super::steps::{ObservedNode, Phase, Steps, places};
@@ -48,7 +48,7 @@ pub fn mend(inventory: &Inventory, observed: &Observed, request: &MendRequest) -
 
     let authorities = Authorities::of(inventory, &request.authorities, &places);
     let mut steps = Steps::default();
-    close_roots(&mut steps, observed, request);
+    mend_roots(&mut steps, observed, request);
     bring_programs(&mut steps, request, &places);
     for place in &places {
         node_steps(&mut steps, inventory, request, &authorities, place);
@@ -78,10 +78,17 @@ fn is_mendable(inventory: &Inventory, place: &ObservedNode<'_>) -> bool {
     is_ours && view.exists && view.identity.is_some() && view.put_back.is_none()
 }
 
-/// Only where the mode is the reason: a directory of another user is not ours to change.
-fn close_roots(steps: &mut Steps, observed: &Observed, request: &MendRequest) {
+/// Closes one only where the mode is the reason: a directory of another user is not ours to change.
+fn mend_roots(steps: &mut Steps, observed: &Observed, request: &MendRequest) {
     for host in &request.hosts {
         let Some(facts) = observed.facts(host).filter(|facts| facts.root_has_marker) else { continue };
+        for path in &facts.leftovers {
+            steps.host(
+                Phase::PrepareHosts,
+                host,
+                HostAction::RemoveLeftover { root: facts.root.clone(), path: path.clone() },
+            );
+        }
         if facts.root_exposure.as_ref().is_some_and(|why| why.starts_with(EXPOSED_BY_MODE)) {
             steps.host(Phase::PrepareHosts, host, HostAction::CloseRoot { root: facts.root.clone() });
         }
@@ -95,11 +102,10 @@ fn lacks_program(place: &ObservedNode<'_>, view: &NodeView) -> bool {
 
 fn bring_programs(steps: &mut Steps, request: &MendRequest, places: &[ObservedNode<'_>]) {
     let lacking = places.iter().filter(|place| lacks_program(place, &place.facts.node(&place.node)));
-    let wanted = lacking.filter(|place| !has_program(place.facts, &request.program));
-    let hosts: BTreeMap<&HostAddress, &str> =
-        wanted.map(|place| (&place.host, place.facts.root.as_str())).collect();
-    for (host, root) in hosts {
-        steps.host(Phase::PrepareHosts, host, request.program.upload(root.into(), None));
+    let wanted = lacking.filter(|place| !request.program.is_on(place.facts));
+    let hosts: BTreeMap<_, _> = wanted.map(|place| (&place.host, place.facts)).collect();
+    for (host, facts) in hosts {
+        steps.host(Phase::PrepareHosts, host, request.program.upload(facts));
     }
 }
 
@@ -129,7 +135,10 @@ fn node_steps(
     let vocabulary = if lacks_program(place, &view) { Vocabulary::NEWEST } else { view.vocabulary() };
     actions.extend(config_step(&dir, &config, &view, vocabulary));
     if lacks_program(place, &view) {
-        actions.push(HostAction::LinkProgram { dir: dir.clone(), digest: request.program.digest.clone() });
+        actions.push(HostAction::LinkProgram {
+            dir: dir.clone(),
+            digest: request.program.for_host(place.facts).digest.clone(),
+        });
     }
     if !actions.is_empty() {
         actions.push(HostAction::CheckConfiguration { dir: dir.clone() });

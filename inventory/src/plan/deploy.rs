@@ -11,11 +11,11 @@ use super::authority::{Authorities, AuthorityView, issue_certificate};
 use super::header::ring_version;
 use super::ownership::has_held_data;
 pub(super) use super::ownership::ownership_refusal;
-use super::revive::revive_steps;
+use super::revive::{listens_elsewhere, move_steps, revive_steps};
 use super::steps::{ObservedNode, Phase, Steps, places};
 use super::take_back::{owed_steps, take_back_steps};
 use super::timeouts::timeouts_refusal;
-use super::{Danger, HostAction, Operation, PastPlan, Plan, Refusal, Refused, Selection, unified};
+use super::{Danger, HostAction, Operation, PastPlan, Plan, Program, Refusal, Refused, Selection, unified};
 use crate::config_drift::{change_in_use, closed_by_reload, in_use};
 use crate::edit::record_deployed;
 use crate::model::{Inventory, NodeName};
@@ -32,24 +32,6 @@ const STATE_BYTES_MIN: u64 = 64 * 1024 * 1024;
 const SLAVE_BYTES_MIN: u64 = 16 * 1024 * 1024;
 /// `node.yaml` holds no secrets, but other users need not read it. Its group is the login user's.
 const CONFIG_MODE: u32 = 0o640;
-
-/// The program to deploy: this one.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Program {
-    /// The first 16 hex digits of its SHA-256.
-    pub digest: String,
-    /// Of the executable.
-    pub bytes: u64,
-    /// As printed by `uname -m`.
-    pub architecture: String,
-}
-
-impl Program {
-    /// Into the root of a host; `from` where it is not the program that carries the plan out.
-    pub(super) fn upload(&self, root: String, from: Option<String>) -> HostAction {
-        HostAction::UploadProgram { root, digest: self.digest.clone(), bytes: self.bytes, from }
-    }
-}
 
 /// `deploy`
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -91,16 +73,17 @@ pub fn deploy(inventory: &Inventory, observed: &Observed, request: &DeployReques
         node_steps(&mut steps, inventory, request, &authorities, place);
         reload_step(&mut steps, inventory, place);
     }
-    revive_steps(&mut steps, inventory, &places);
+    revive_steps(&mut steps, inventory, observed, &places);
     for place in places.iter().filter(|place| authorities.needs_certificate(place)) {
         take_back_steps(&mut steps, Phase::Finish, (inventory, observed), &request.operation, place);
     }
     owed_steps(&mut steps, (inventory, observed), &request.operation, &request.past, &places);
     let mut plan = Plan::new(inventory, &request.operation, Danger::Reversible);
+    move_steps(&mut steps, (inventory, observed), &places, &mut plan)?;
     plan.ring_version = ring_version(observed, &nodes);
     plan.target = record_deployed(inventory, &nodes).inventory.generation;
     plan.steps = steps.numbered();
-    plan.impact = impact(inventory, &plan, &places);
+    plan.impact.extend(impact(inventory, &plan, &places));
     plan.undo = undo(inventory, &places);
     Ok(plan)
 }
@@ -143,13 +126,7 @@ pub(super) fn host_refusals(
         let on_host = places.iter().filter(|place| place.host == *host);
         let needed_bytes = needed_bytes(inventory, program, facts, on_host);
         refusals.extend(root_refusal(host, facts));
-        if facts.architecture != program.architecture {
-            refusals.push(Refusal::Architecture {
-                host: host.clone(),
-                is: facts.architecture.clone(),
-                wanted: program.architecture.clone(),
-            });
-        }
+        refusals.extend(program.refusal(host, facts));
         if facts.disk_free_bytes < needed_bytes {
             refusals.push(Refusal::DiskSpace {
                 host: host.clone(),
@@ -193,7 +170,7 @@ fn needed_bytes<'a>(
     facts: &HostFacts,
     places: impl Iterator<Item = &'a ObservedNode<'a>>,
 ) -> u64 {
-    let of_program = if has_program(facts, program) { 0 } else { program.bytes };
+    let of_program = if program.is_on(facts) { 0 } else { program.for_host(facts).bytes };
     let nodes = places.filter(|place| facts.node(&place.node).identity.is_none()).map(|place| {
         let parameters = render::node_config(inventory, &place.node).map(|config| config.parameters);
         match place.node.is_server() {
@@ -223,7 +200,11 @@ pub(super) fn node_refusal(
         if request.config_only && !view.exists {
             return Some(Refusal::NotInstalled { host, node });
         }
-        if let Some(refusal) = unreadable(inventory, place).filter(|_| request.config_only) {
+        // A program that goes on running has to follow the servers that move.
+        let has_moved = inventory.clusters[node.cluster()].servers.iter().any(|server| server.has_moved);
+        if let Some(refusal) =
+            unreadable(inventory, place).filter(|_| request.config_only || (has_moved && view.is_running()))
+        {
             return Some(refusal);
         }
         (view.identity.is_none() && has_held_data(inventory, &node))
@@ -231,20 +212,14 @@ pub(super) fn node_refusal(
     })
 }
 
-/// There, and whole: a power cut may have left less of it.
-pub(super) fn has_program(facts: &HostFacts, program: &Program) -> bool {
-    facts.programs.get(&program.digest) == Some(&program.bytes)
-}
-
 pub(super) fn program_steps(steps: &mut Steps, request: &DeployRequest, places: &[ObservedNode<'_>]) {
     let hosts: BTreeMap<&HostAddress, &HostFacts> = places.iter().map(|p| (&p.host, p.facts)).collect();
     for (host, facts) in hosts {
-        let root = facts.root.clone();
         if !facts.root_has_marker {
-            steps.host(Phase::PrepareHosts, host, HostAction::MakeRoot { root: root.clone() });
+            steps.host(Phase::PrepareHosts, host, HostAction::MakeRoot { root: facts.root.clone() });
         }
-        if !has_program(facts, &request.program) {
-            steps.host(Phase::PrepareHosts, host, request.program.upload(root, None));
+        if !request.program.is_on(facts) {
+            steps.host(Phase::PrepareHosts, host, request.program.upload(facts));
         }
     }
 }
@@ -285,10 +260,11 @@ pub(super) fn node_steps(
         let owner = runs_as(inventory, place);
         actions.push(HostAction::MakeNode { dir: dir.clone(), uuid, owner });
     }
-    let is_linked = !request.config_only && view.program.as_ref() != Some(&request.program.digest);
+    let program = request.program.for_host(place.facts);
+    let is_linked = !request.config_only && view.program.as_ref() != Some(&program.digest);
     if is_linked && view.program.is_some() {
         // First: a node that restarts in between must find a program that reads its files, and a later one reads earlier files.
-        actions.push(link_program(&dir, &request.program));
+        actions.push(link_program(&dir, program));
     }
     if authorities.needs_certificate(place) && (!request.config_only || view.takes_certificates()) {
         actions.push(issue_certificate(inventory, place, uuid));
@@ -296,7 +272,7 @@ pub(super) fn node_steps(
     let vocabulary = if request.config_only { view.vocabulary() } else { Vocabulary::NEWEST };
     actions.extend(config_step(&dir, &config, &view, vocabulary));
     if is_linked && view.program.is_none() {
-        actions.push(link_program(&dir, &request.program));
+        actions.push(link_program(&dir, program));
     }
     if !request.config_only && view.identity.is_none() {
         actions.push(HostAction::InitialiseData { dir: dir.clone(), uuid });
@@ -364,7 +340,13 @@ pub(super) fn service_step(
         ServiceManager::SystemdUser => place.facts.user_sandbox.unwrap_or_else(has_sandbox),
         _ => manager == ServiceManager::SystemdSystem,
     };
-    let text = render::unit_text(&place.node, &dir, &user, (manager, is_in_sandbox), config)?;
+    let text = render::unit_text(
+        &place.node,
+        &dir,
+        &user,
+        render::UnitHost { manager, is_in_sandbox, has_selinux: place.facts.has_selinux },
+        config,
+    )?;
     (view.files.get(UNIT_FILE) != Some(&render::digest(&text))).then(|| HostAction::InstallService {
         dir,
         manager,
@@ -385,9 +367,16 @@ pub(super) fn restart_command(node: &NodeName) -> String {
 pub(super) fn impact(inventory: &Inventory, plan: &Plan, places: &[ObservedNode<'_>]) -> Vec<String> {
     let mut lines = reloads(inventory, plan, places);
     let started = places.iter().filter(|place| is_started(plan, &place.node));
-    let started: Vec<String> = started.map(|place| place.node.to_string()).collect();
-    if !started.is_empty() {
-        lines.push(format!("started, because this mends what kept it from serving: {}", started.join(", ")));
+    let (moved, mended): (Vec<_>, Vec<_>) =
+        started.partition(|place| listens_elsewhere(inventory, place, &place.facts.node(&place.node)));
+    for (places, why) in [
+        (mended, "started, because this mends what kept it from serving"),
+        (moved, "restarted at the inventory's address"),
+    ] {
+        let names: Vec<String> = places.iter().map(|place| place.node.to_string()).collect();
+        if !names.is_empty() {
+            lines.push(format!("{why}: {}", names.join(", ")));
+        }
     }
     let running = places.iter().filter(|place| place.facts.node(&place.node).is_running());
     let mut by_command: BTreeMap<String, Vec<String>> = BTreeMap::new();

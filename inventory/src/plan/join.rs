@@ -36,6 +36,7 @@ pub fn inventory_of(config: &NodeConfig) -> Option<(Inventory, NodeName)> {
         node_id: entry.node_id,
         node_uuid: entry.node_uuid,
         address: entry.address.clone(),
+        has_moved: false,
         is_founder: true,
         joins: Vec::new(),
         deployed: None,

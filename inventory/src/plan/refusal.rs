@@ -84,6 +84,16 @@ pub enum Refusal {
         /// `uname -m` of the program.
         wanted: String,
     },
+    /// DKC-E0422
+    #[error("{host} cannot run the program: {why}")]
+    CannotRun {
+        /// The host concerned.
+        host: HostAddress,
+        /// What it lacks.
+        why: String,
+        /// What helps.
+        next: String,
+    },
     /// DKC-E0423
     #[error("{host}: {root} has {} free, but needs {}", mebibytes(*free_bytes), mebibytes(*needed_bytes))]
     DiskSpace {
@@ -539,7 +549,7 @@ impl Refusal {
             ForeignRoot { .. } => "DKC-E0420",
             RootNotWritable { .. } => "DKC-E0421",
             Exposed { .. } => "DKC-E0448",
-            Architecture { .. } => "DKC-E0422",
+            Architecture { .. } | CannotRun { .. } => "DKC-E0422",
             DiskSpace { .. } => "DKC-E0423",
             Clock { .. } => "DKC-E0424",
             ClosedNode { .. } => "DKC-E0449",
@@ -606,7 +616,7 @@ impl Refusal {
             Exposed { host, dir, user, .. } => {
                 one(format!("on {host}: chown {user} {dir} && chmod go-w {dir}"))
             }
-            Architecture { is, .. } => one(format!("deploy with a dkc built for {is}")),
+            Architecture { is, .. } => one(format!("put the same release for {is} beside the program, as dkc-{is}")),
             DiskSpace { host, root, .. } => {
                 one(format!("free space below {root} on {host}, then run the command again"))
             }
@@ -630,7 +640,7 @@ impl Refusal {
                 ],
                 NodeName::Slave(..) => one("deploy".into()),
             },
-            NotRecoverable { next, .. } => one(next.clone()),
+            NotRecoverable { next, .. } | CannotRun { next, .. } => one(next.clone()),
             NotRescuable { cluster, .. } => vec![
                 format!("start cluster -n {cluster}   (if other servers are down)"),
                 format!("recover -n {cluster} --dry-run   (if they are lost: what can still be read)"),

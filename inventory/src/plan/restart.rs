@@ -137,7 +137,7 @@ fn steps_at_once(places: &[ObservedNode<'_>]) -> Vec<super::Step> {
     steps.numbered()
 }
 
-fn stop_action(place: &ObservedNode<'_>) -> HostAction {
+pub(super) fn stop_action(place: &ObservedNode<'_>) -> HostAction {
     HostAction::StopNode { dir: place.dir(), manager: place.facts.service }
 }
 

@@ -5,18 +5,25 @@ use std::collections::BTreeSet;
 
 use dkc_core::config::{Role, layout};
 
-use super::restart::restart_steps;
+use super::gate::Gate;
+use super::restart::{restart_steps, rolling_refusal, stop_action};
+use super::standing::{members_up, tolerated};
 use super::start::{start_action, words_about};
 use super::steps::{ObservedNode, Phase, Steps, places};
-use super::{DeployRequest, HostAction, Plan};
+use super::{Danger, DeployRequest, HostAction, Plan, Refusal};
 use crate::config_drift::in_use;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{NodeView, Observed, RunState};
 use crate::render;
+use crate::ring_facts::RingFacts;
 
-/// Servers are there before slaves, and those that have to restart do so one by one.
-pub(super) fn revive_steps(steps: &mut Steps, inventory: &Inventory, places: &[ObservedNode<'_>]) {
-    let mut turn = 2;
+/// Servers are there before slaves. Those that listen elsewhere and that the others miss restart at once.
+pub(super) fn revive_steps(
+    steps: &mut Steps,
+    inventory: &Inventory,
+    observed: &Observed,
+    places: &[ObservedNode<'_>],
+) {
     for place in places {
         let view = place.facts.node(&place.node);
         if is_to_start(steps, place, &view) {
@@ -26,13 +33,50 @@ pub(super) fn revive_steps(steps: &mut Steps, inventory: &Inventory, places: &[O
             if !place.node.is_server() {
                 steps.node(phase, place, HostAction::WaitReady { dir: place.dir() });
             }
-        } else if listens_elsewhere(inventory, place, &view) {
-            restart_steps(steps, Phase::Turn(turn), place);
-            turn += 1;
+        } else if listens_elsewhere(inventory, place, &view) && !serves(inventory, observed, place) {
+            steps.node(Phase::Stop, place, stop_action(place));
+            steps.node(Phase::Turn(0), place, start_action(place));
         } else if has_no_use_for_its_certificate(&view) && steps.issues_certificate(&place.node) {
             steps.node(Phase::Reload, place, HostAction::ReloadCertificates { dir: place.dir() });
         }
     }
+}
+
+/// Servers that still serve at their old address restart one by one, each when the cluster is as healthy as it can be.
+pub(super) fn move_steps(
+    steps: &mut Steps,
+    (inventory, observed): (&Inventory, &Observed),
+    places: &[ObservedNode<'_>],
+    plan: &mut Plan,
+) -> Result<(), Refusal> {
+    let moves = |place: &&ObservedNode<'_>| {
+        listens_elsewhere(inventory, place, &place.facts.node(&place.node))
+            && serves(inventory, observed, place)
+    };
+    for (turn, place) in places.iter().filter(moves).enumerate() {
+        let (name, phase) = (place.node.cluster(), Phase::Turn(turn + 2));
+        rolling_refusal(inventory, observed, name, false, plan).map_or(Ok(()), Err)?;
+        plan.impact.dedup();
+        plan.danger = Danger::Disruptive;
+        let cluster = &inventory.clusters[name];
+        let down = cluster.servers.len() - members_up(inventory, observed, name).len();
+        if let Some(gate) = Gate::of(inventory, observed, name) {
+            gate.at_least(tolerated(cluster.copies()).saturating_sub(down) as u32).steps(steps, phase, place);
+        }
+        restart_steps(steps, phase, place);
+    }
+    Ok(())
+}
+
+/// At the address that the ring has of it.
+fn serves(inventory: &Inventory, observed: &Observed, place: &ObservedNode<'_>) -> bool {
+    let NodeName::Server(name, number) = &place.node else { return false };
+    let known = inventory.server(name, *number).zip(RingFacts::of(inventory, observed, name));
+    known.is_some_and(|(server, ring)| {
+        ring.node(*number).is_some_and(|node| node.address != server.address)
+            && ring.takes_writes(server.node_id)
+            && ring.tolerates().is_some()
+    })
 }
 
 /// A manager that keeps restarting it may have another reason than what is written here.
@@ -42,7 +86,7 @@ fn is_to_start(steps: &Steps, place: &ObservedNode<'_>, view: &NodeView) -> bool
     is_failing && !cannot && (view.has_given_up || steps.is_written(&place.node))
 }
 
-/// The others look for it where the inventory says, so that a restart takes nothing away.
+/// Than the inventory says: its address was changed there, or its file by hand.
 pub(super) fn listens_elsewhere(inventory: &Inventory, place: &ObservedNode<'_>, view: &NodeView) -> bool {
     let role = |config: dkc_core::config::NodeConfig| match config.role {
         Role::Server(server) => Some(server.listen),

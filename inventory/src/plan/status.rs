@@ -198,7 +198,7 @@ impl Judge<'_> {
     }
 
     fn program(&self, place: &ObservedNode<'_>, view: &NodeView, advice: &str) -> Option<FileDrift> {
-        let wanted = &self.request.program.digest;
+        let wanted = &self.request.program.for_host(place.facts).digest;
         let (cause, diff, advice) = match &view.program {
             Some(present) if present == wanted => return None,
             Some(present) => {

@@ -50,8 +50,6 @@ pub enum UpgradeTo {
         program: Program,
         /// What it says of itself.
         versions: ProgramVersions,
-        /// Its file; `None` for the shell's own.
-        file: Option<String>,
     },
     /// One that the hosts keep.
     Kept {
@@ -199,12 +197,11 @@ fn readable_config(inventory: &Inventory, place: &ObservedNode<'_>, goal: &Goal)
 }
 
 fn upload_steps(steps: &mut Steps, request: &UpgradeRequest, turns: &[Turn<'_>]) {
-    let UpgradeTo::Program { program, file, .. } = &request.to else { return };
-    for (host, root) in roots(turns) {
-        let of_host = turns.iter().find(|turn| turn.place.host == *host);
-        if of_host.is_some_and(|turn| !super::deploy::has_program(turn.place.facts, program)) {
-            steps.host(Phase::PrepareHosts, host, program.upload(root, file.clone()));
-        }
+    let UpgradeTo::Program { program, .. } = &request.to else { return };
+    let hosts: std::collections::BTreeMap<_, _> =
+        turns.iter().map(|turn| (&turn.place.host, turn.place.facts)).collect();
+    for (host, facts) in hosts.into_iter().filter(|(_, facts)| !program.is_on(facts)) {
+        steps.host(Phase::PrepareHosts, host, program.upload(facts));
     }
 }
 

@@ -6,6 +6,7 @@ use dkc_core::ids::{ClusterName, SlaveId};
 use super::node;
 use super::{Look, Severity, Trouble, silence};
 use crate::condition::{NodeCondition, State};
+use crate::config_drift::in_use;
 use crate::enrolled::{tokens, unknown_slaves};
 use crate::model::{Inventory, NodeName};
 use crate::observed::{HostView, Observed, RunState};
@@ -36,6 +37,7 @@ pub(super) fn slave(look: &Look<'_>, id: SlaveId) -> Vec<Trouble> {
         .map(|(severity, ill)| ill.of(subject(), severity))
         .collect();
     found.extend(links(look, &node, said));
+    found.extend(closed_pair(look, &node, said));
     // Without a good certificate it gets no connection, and one trouble is enough to say so.
     let has_none = !said.servers.is_empty() && said.servers.iter().all(|link| !link.is_connected);
     if has_none && let Some(first) = found.first_mut().filter(|first| first.severity == Severity::Weak) {
@@ -47,6 +49,22 @@ pub(super) fn slave(look: &Look<'_>, id: SlaveId) -> Vec<Trouble> {
 }
 
 const NO_SERVER: &str = "not connected to any server";
+
+/// A pair that the slave has started without.
+fn closed_pair(look: &Look<'_>, node: &NodeName, said: &SlaveStatus) -> Option<Trouble> {
+    let config = in_use(look.observed.node(node)?)?;
+    let is_open = |listen: &str| said.listeners.iter().any(|open| open.starts_with(&format!("{listen} (")));
+    let listen =
+        &config.pairs().iter().find(|pair| pair.listen.starts_with('/') && !is_open(&pair.listen))?.listen;
+    let advice = format!(
+        "create {} on {}, then: {}",
+        listen.rsplit_once('/')?.0,
+        look.host_of(node),
+        node::restart(node)
+    );
+    let what = format!("does not listen on {listen}: its directory was missing");
+    Some(Trouble::new(Severity::Outage, format!("slave {}", said.id), what).advise(advice))
+}
 
 /// What a running slave misses.
 fn links(look: &Look<'_>, node: &NodeName, said: &SlaveStatus) -> Option<Trouble> {

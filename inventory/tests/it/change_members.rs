@@ -147,6 +147,7 @@ impl Stage {
                 digest: lab::PROGRAM.into(),
                 bytes: 30_000_000,
                 architecture: "x86_64".into(),
+                ..Default::default()
             },
             authorities: lab::authorities(),
             allow_no_tolerance: allow,

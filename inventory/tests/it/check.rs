@@ -12,7 +12,7 @@ use crate::lab::{self, three_servers};
 
 fn text_of(observed: &Observed, words: &str) -> String {
     let hosts = lab::hosts(words).into_iter().collect();
-    check::text(&check::check(&three_servers(), observed, &hosts, "x86_64"))
+    check::text(&check::check(&three_servers(), observed, &hosts, &lab::deploy_request().program))
 }
 
 fn check(observed: &Observed, words: &str, want: &str) {
@@ -98,7 +98,7 @@ fn a_node_that_runs_may_listen_on_its_own_port() {
     let (inventory, mut observed) = crate::plans::running();
     lab::facts_mut(&mut observed, "10.77.0.11").listening = ["10.77.0.11:8020".into()].into();
     let hosts = lab::hosts("10.77.0.11").into_iter().collect();
-    let findings = check::check(&inventory, &observed, &hosts, "x86_64");
+    let findings = check::check(&inventory, &observed, &hosts, &lab::deploy_request().program);
     let port = findings.iter().find(|finding| finding.topic == "port").unwrap();
     assert_eq!((port.grade, port.what.as_str()), (Grade::Ok, "8020: c0-0 is listening"));
     assert_eq!(check::worst(&findings), Grade::Warn);
@@ -113,7 +113,7 @@ fn a_certificate_is_told_from_thirty_days_before_its_end_on() {
         let view = facts.nodes.iter_mut().find(|(name, _)| name.to_string() == node).unwrap().1;
         view.certificate_days = days;
         let hosts = lab::hosts("10.77.0.11").into_iter().collect();
-        let findings = check::check(&inventory, &observed, &hosts, "x86_64");
+        let findings = check::check(&inventory, &observed, &hosts, &lab::deploy_request().program);
         let found = findings.iter().find(|finding| finding.topic == "certificate").unwrap();
         assert_eq!((found.grade, found.what.as_str()), (grade, format!("c0-0: {what}").as_str()));
         let report = ClusterReport::of(&inventory, &observed, &cluster).unwrap();
@@ -137,7 +137,7 @@ fn an_older_copy_of_a_servers_data_is_told_with_the_way_out() {
     view.put_back = Some("an older copy".into());
     (view.run, view.status) = (RunState::Failing { message: "systemd gave up (exit-code)".into() }, None);
     let hosts = lab::hosts("10.77.0.11").into_iter().collect();
-    let findings = check::check(&inventory, &observed, &hosts, "x86_64");
+    let findings = check::check(&inventory, &observed, &hosts, &lab::deploy_request().program);
     let found = findings.iter().find(|finding| finding.grade == Grade::Fail).unwrap();
     assert_eq!((found.topic, found.what.as_str()), ("directory", "an older copy"));
     assert_eq!(found.advice.as_deref(), Some("rescue -n c0 --no 0"));
@@ -156,7 +156,7 @@ fn a_server_that_could_not_renew_its_certificate_is_told() {
         let facts = lab::facts_mut(&mut observed, "10.77.0.11");
         facts.nodes.values_mut().for_each(|view| view.issuer_days = issuer_days);
         let hosts = lab::hosts("10.77.0.11").into_iter().collect();
-        let findings = check::check(&inventory, &observed, &hosts, "x86_64");
+        let findings = check::check(&inventory, &observed, &hosts, &lab::deploy_request().program);
         let found =
             findings.iter().find(|finding| finding.advice.is_some() && finding.topic == "certificate");
         assert_eq!(
@@ -185,7 +185,7 @@ fn clusters_that_share_a_host_share_its_login_user() {
     let observed = lab::bare_hosts(&inventory);
     let isolation = |inventory: &Inventory| {
         let hosts = lab::hosts("10.77.0.11").into_iter().collect();
-        let findings = check::check(inventory, &observed, &hosts, "x86_64");
+        let findings = check::check(inventory, &observed, &hosts, &lab::deploy_request().program);
         findings.into_iter().find(|finding| finding.topic == "isolation")
     };
     assert_eq!(isolation(&inventory), None);
@@ -205,7 +205,7 @@ fn only_nodes_of_the_login_user_are_told_apart_from_others() {
     let mut observed = lab::bare_hosts(&inventory);
     let check = |observed: &Observed, want: Option<(&str, &str)>| {
         let hosts = lab::hosts("10.77.0.11").into_iter().collect();
-        let findings = check::check(&inventory, observed, &hosts, "x86_64");
+        let findings = check::check(&inventory, observed, &hosts, &lab::deploy_request().program);
         let found = findings.into_iter().find(|finding| finding.topic == "isolation");
         let found = found.map(|found| (found.what, found.advice.unwrap_or_default()));
         match (&found, want) {
@@ -260,7 +260,7 @@ fn a_slave_that_is_cut_off_from_a_server_is_told() {
         let server = facts.nodes.values_mut().next().unwrap();
         server.run = if is_stopped { RunState::Stopped } else { RunState::Running { pid: 100 } };
         let hosts = lab::hosts("10.77.0.21").into_iter().collect();
-        let findings = check::check(&inventory, &observed, &hosts, "x86_64");
+        let findings = check::check(&inventory, &observed, &hosts, &lab::deploy_request().program);
         let found = findings.into_iter().find(|finding| finding.topic == "slave");
         assert_eq!(found.map(|found| found.what), want.map(|want| format!("c0-slave0: {want}")));
         let report = SlaveReport::of(&inventory, &observed, id).unwrap();
@@ -283,7 +283,7 @@ fn what_a_removed_server_has_left_on_its_host_is_told() {
     let inventory = edit::remove_members(&inventory, &"c0".parse().unwrap(), &[MemberNo(1)]).inventory;
     let told = |observed: &Observed, host: &str| {
         let hosts = lab::hosts(host).into_iter().collect();
-        let findings = check::check(&inventory, observed, &hosts, "x86_64");
+        let findings = check::check(&inventory, observed, &hosts, &lab::deploy_request().program);
         findings.into_iter().map(|found| found.what).find(|what| what.contains("removed"))
     };
     assert_eq!(told(&observed, "10.77.0.12").as_deref(), Some("c0-1 runs, but was removed from c0"));

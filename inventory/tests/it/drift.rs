@@ -97,7 +97,13 @@ fn a_unit_says_itself_whether_it_was_changed() {
     check(&|text| text.split_once('\n').unwrap().1.to_owned(), "differs");
     let node = &inventory.node_names()[1];
     let config = render::node_config(&inventory, node).unwrap();
-    let other = render::unit_text(node, "/d", "u", (ServiceManager::SystemdUser, false), &config);
+    let other = render::unit_text(
+        node,
+        "/d",
+        "u",
+        crate::lab::unit_host((ServiceManager::SystemdUser, false)),
+        &config,
+    );
     check(&|_| other.clone().unwrap(), "inventory is newer");
 }
 

@@ -146,7 +146,7 @@ fn request(to: UpgradeTo) -> UpgradeRequest {
 
 fn to_this_release() -> UpgradeTo {
     let versions = dkc_core::versions::ProgramVersions::own("0.2.0");
-    UpgradeTo::Program { program: deploy_request().program, versions, file: None }
+    UpgradeTo::Program { program: deploy_request().program, versions }
 }
 
 #[test]

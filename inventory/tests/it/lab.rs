@@ -12,6 +12,7 @@ use dkc_inventory::edit::{
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{HostFacts, HostView, Observed, RunState, ServiceManager, Silence};
 use dkc_inventory::plan::{AuthorityView, DeployRequest, Operation, Program, Refused, Selection, Target};
+use dkc_inventory::render::UnitHost;
 use uuid::Uuid;
 
 pub const PROGRAM: &str = "0123456789abcdef";
@@ -101,6 +102,9 @@ pub fn bare_host() -> HostFacts {
         login_user_only: None,
         inodes_free: None,
         lacks_linger: false,
+        has_selinux: false,
+        root_is_noexec: false,
+        leftovers: Vec::new(),
         user_sandbox: None,
         programs: Default::default(),
         program_versions: Default::default(),
@@ -146,7 +150,12 @@ pub fn deploy_request() -> DeployRequest {
     DeployRequest {
         operation: operation("deploy"),
         selection: Selection::default(),
-        program: Program { digest: PROGRAM.into(), bytes: 30_000_000, architecture: "x86_64".into() },
+        program: Program {
+            digest: PROGRAM.into(),
+            bytes: 30_000_000,
+            architecture: "x86_64".into(),
+            ..Program::default()
+        },
         authorities: authorities(),
         config_only: false,
         past: Vec::new(),
@@ -261,4 +270,8 @@ pub fn refused<T: std::fmt::Debug>(result: Result<T, Refused>) -> String {
             format!("{:?}: {}", refused.kind(), reasons.join("\n"))
         }
     }
+}
+
+pub fn unit_host((manager, is_in_sandbox): (ServiceManager, bool)) -> UnitHost {
+    UnitHost { manager, is_in_sandbox, has_selinux: false }
 }

@@ -16,6 +16,7 @@ mod left;
 mod live;
 mod mend;
 mod plans;
+mod programs;
 mod properties;
 mod recover;
 mod refusals;

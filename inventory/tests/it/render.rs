@@ -109,7 +109,7 @@ fn unit_in(
     let set = parameters.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect();
     config.parameters = Parameters::with_overrides(&set).unwrap();
     let node = NodeName::Slave("c0".parse().unwrap(), SlaveId(1));
-    render::unit_text(&node, "/var/lib/dkc/c0-slave1", "dkc", manager, &config)
+    render::unit_text(&node, "/var/lib/dkc/c0-slave1", "dkc", crate::lab::unit_host(manager), &config)
 }
 
 #[test]

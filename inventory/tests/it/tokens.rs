@@ -267,7 +267,7 @@ fn a_machine_that_has_joined_has_nothing_left_to_do() {
         &node,
         &format!("/var/lib/dkc/{node}"),
         &facts.user,
-        (facts.service, true),
+        lab::unit_host((facts.service, true)),
         &config(),
     );
     if let Some(unit) = unit {

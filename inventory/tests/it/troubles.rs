@@ -284,7 +284,7 @@ fn check_calls_no_node_well_that_status_calls_broken() {
     (facts.listening, facts.reaches) =
         (["0.0.0.0:22".into()].into(), [("10.77.0.13:8020".into(), false)].into());
     let hosts = lab::hosts("10.77.0.11 10.77.0.12 10.77.0.13 10.77.0.21").into_iter().collect();
-    let findings = check::check(&inventory, &observed, &hosts, "x86_64");
+    let findings = check::check(&inventory, &observed, &hosts, &lab::deploy_request().program);
     let failed = findings.iter().filter(|found| found.grade == Grade::Fail);
     let failed: Vec<String> = failed
         .map(|found| {

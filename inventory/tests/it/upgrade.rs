@@ -50,9 +50,14 @@ fn view_mut<'a>(inventory: &Inventory, observed: &'a mut Observed, number: usize
 
 fn new_program() -> UpgradeTo {
     UpgradeTo::Program {
-        program: Program { digest: NEW.into(), bytes: 30_000_000, architecture: "x86_64".into() },
+        program: Program {
+            digest: NEW.into(),
+            bytes: 30_000_000,
+            architecture: "x86_64".into(),
+            file: Some("/tmp/dkc".into()),
+            ..Program::default()
+        },
         versions: versions("0.2.0"),
-        file: Some("/tmp/dkc".into()),
     }
 }
 
@@ -265,9 +270,9 @@ fn what_cannot_speak_or_read_is_refused_before_anything_changes() {
         assert!(text.contains(want), "{text}");
     };
     let says = |change: fn(&mut ProgramVersions)| {
-        let UpgradeTo::Program { program, mut versions, file } = new_program() else { unreachable!() };
+        let UpgradeTo::Program { program, mut versions } = new_program() else { unreachable!() };
         change(&mut versions);
-        UpgradeTo::Program { program, versions, file }
+        UpgradeTo::Program { program, versions }
     };
     check(
         says(|versions| versions.state = VersionRange::new(3, 4)),
@@ -282,7 +287,7 @@ fn what_cannot_speak_or_read_is_refused_before_anything_changes() {
     let UpgradeTo::Program { program, versions, .. } = new_program() else { unreachable!() };
     let foreign = Program { architecture: "aarch64".into(), ..program };
     check(
-        UpgradeTo::Program { program: foreign, versions, file: None },
+        UpgradeTo::Program { program: foreign, versions },
         &observed,
         "10.77.0.11 is x86_64, but this program was built for aarch64",
     );

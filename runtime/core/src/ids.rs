@@ -174,13 +174,15 @@ impl FromStr for HostAddress {
         if let Ok(ip) = bare.parse::<IpAddr>() {
             return Ok(HostAddress(ip.to_string().into()));
         }
-        let rule = "an IP address or a host name (letters, digits, '-', '.')";
+        let rule = "an IP address or a host name (letters, digits, '-', '_', '.')";
+        // As zone files and `dig` write names.
+        let bare = bare.strip_suffix('.').unwrap_or(bare);
         let is_label = |l: &str| {
             !l.is_empty()
                 && l.len() <= 63
                 && !l.starts_with('-')
                 && !l.ends_with('-')
-                && l.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
+                && l.chars().all(is_of_a_name)
         };
         let looks_numeric = bare.chars().all(|c| c.is_ascii_digit() || c == '.');
         if bare.len() > HOST_MAX_BYTES || looks_numeric || !bare.split('.').all(is_label) {

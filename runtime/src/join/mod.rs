@@ -134,6 +134,7 @@ fn config_of(token: &JoinToken, enrolment: Enrolment, wanted: &WantedPair) -> Re
     let pair = Pair::new(wanted.listen(), wanted.protocol, namespace);
     let config = NodeConfig {
         version: NODE_CONFIG_VERSION,
+        moved: Default::default(),
         cluster: enrolment.cluster,
         cluster_id: token.cluster,
         node_uuid: enrolment.node,

@@ -6,8 +6,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dkc_core::config::Moved;
 use dkc_core::wire::{Hello, Refusal};
-use futures::future::join_all;
+use futures::future::{join_all, select_ok};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -31,6 +32,7 @@ struct Shared {
     alpn: Alpn,
     hello: MakeHello,
     unrequested: Option<Arc<dyn Unrequested>>,
+    moved: Mutex<Moved>,
 }
 
 /// The links of one kind from this node, by target.
@@ -51,7 +53,15 @@ impl Peers {
         hello: MakeHello,
         unrequested: Option<Arc<dyn Unrequested>>,
     ) -> Peers {
-        Peers { shared: Arc::new(Shared { tls, alpn, hello, unrequested }), links: Mutex::default() }
+        Peers {
+            shared: Arc::new(Shared { tls, alpn, hello, unrequested, moved: Mutex::default() }),
+            links: Mutex::default(),
+        }
+    }
+
+    /// These servers are tried at both addresses from now on; their certificates tell which one is right.
+    pub fn set_moved(&self, moved: &Moved) {
+        self.shared.moved.lock().clone_from(moved);
     }
 
     /// The link to a server. It connects on first use.
@@ -301,7 +311,13 @@ impl Link {
     async fn attempt(&self) -> Result<Client, NetError> {
         let hello = (self.shared.hello)();
         let (tls, alpn) = (&self.shared.tls, self.shared.alpn);
-        let client = Client::connect_measured(tls, alpn, &self.target, &hello, self.quality.clone()).await?;
+        let moved = self.target.node.and_then(|node| self.shared.moved.lock().get(&node).cloned());
+        let moved = moved
+            .map(|address| Target { address, node: self.target.node })
+            .filter(|moved| *moved != self.target);
+        let connect =
+            |target| Box::pin(Client::connect_measured(tls, alpn, target, &hello, self.quality.clone()));
+        let (client, _) = select_ok([&self.target].into_iter().chain(&moved).map(connect)).await?;
         self.shared.unrequested.iter().for_each(|unrequested| client.listen(unrequested.clone()));
         Ok(client)
     }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dkc_core::config::Moved;
 use dkc_core::ids::{GroupId, NodeId};
 use dkc_core::wire::{Kind, WIRE_VERSION_READ_ANY, decode_read_index};
 use futures::future::BoxFuture;
@@ -66,6 +67,12 @@ impl Transport {
         self.snapshots.retain(is_wanted);
         self.relays.retain(is_wanted);
         *self.targets.write() = targets;
+    }
+
+    pub fn set_moved(&self, moved: &Moved) {
+        for peers in [&self.messages, &self.snapshots, &self.relays] {
+            peers.set_moved(moved);
+        }
     }
 
     fn target(&self, node: NodeId) -> Option<Target> {

@@ -163,6 +163,11 @@ impl Drop for Tasks {
 }
 
 impl Router {
+    /// As `Peers::set_moved`.
+    pub fn set_moved(&self, moved: &dkc_core::config::Moved) {
+        self.shared.peers.set_moved(moved);
+    }
+
     /// Must be called inside a runtime.
     pub fn new(options: RouterOptions) -> Router {
         let ring_version = Arc::new(AtomicU64::new(0));

@@ -76,7 +76,10 @@ impl Slave {
     async fn reload(&self) -> Result<ConfigChange, ReloadError> {
         let reload = self.in_use.read_again().await?;
         let (now, wanted) = (self.in_use.config(), reload.wanted.clone());
-        let sockets = self.pairs.bind(wanted.pairs()).await;
+        // One that was left out at the start needs another start, at which systemd opens its directory.
+        let mut pairs = wanted.pairs().to_vec();
+        pairs.retain(|pair| self.pairs.is_open(pair) || !now.pairs().contains(pair));
+        let sockets = self.pairs.bind(&pairs).await;
         let sockets = sockets.map_err(|error| ReloadError::Refused(error.to_string()))?;
         if reload.change.reloads_pairs() {
             // A deploy has brought the one that the new pairs need.
@@ -97,7 +100,8 @@ impl Slave {
         let in_flight_max = Duration::from_millis(now.parameters.request_deadline_ms) + IN_FLIGHT_MARGIN;
         let closing = reload.take_over(|config| {
             self.apply(&config.parameters);
-            self.pairs.replace(config.pairs(), sockets, in_flight_max, &ready)
+            self.router.set_moved(&config.moved);
+            self.pairs.replace(&pairs, sockets, in_flight_max, &ready)
         })?;
         ready.await;
         closing.addresses_are_free().await;

@@ -159,6 +159,7 @@ pub async fn run(
         is_following: true,
         cache: Some(own.clone()),
     });
+    router.set_moved(&config.moved);
     let traffic = Arc::new(Traffic::default());
     let memory = Memory::new(config.parameters.slave_memory_bytes as usize);
     let limits = Limits::of(&config.parameters);
@@ -177,7 +178,8 @@ pub async fn run(
         own: own.clone(),
         started: started_at,
     });
-    let sockets = pairs.bind(&role.pairs).await?;
+    let possible = pairs::possible(&role.pairs);
+    let sockets = pairs.bind(&possible).await?;
     let socket = directory.join(layout::CONTROL_SOCKET);
     let control = control::open(&socket)?;
     let directory = directory.to_owned();
@@ -197,7 +199,7 @@ pub async fn run(
         started: started_at,
     });
     // Nothing is in flight yet, and nothing has to be ready first.
-    slave.pairs.replace(&role.pairs, sockets, Duration::ZERO, &async {}.boxed().shared());
+    slave.pairs.replace(&possible, sockets, Duration::ZERO, &async {}.boxed().shared());
     let mut tasks = serve(&slave, control);
     tasks.spawn(async move { own.tracked.keep_young().await });
     tracing::info!(id = %slave.id, pairs = role.pairs.len(), "serving");

@@ -5,6 +5,7 @@
 //! nobody finds the address closed, but none of its connections: they may have shown a password that is no longer right. The same
 //! holds for a pair that stays, when one of its databases is taken away or gets a password.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -70,6 +71,10 @@ impl Pairs {
             });
         }
         Ok(sockets)
+    }
+
+    pub fn is_open(&self, pair: &Pair) -> bool {
+        self.socket(&pair.listen).is_some()
     }
 
     fn socket(&self, listen: &str) -> Option<Arc<Socket>> {
@@ -165,6 +170,24 @@ impl Pairs {
         let of_open = state.open.iter().flat_map(counts_of);
         state.closed.iter().copied().chain(of_open).chain(of_cache).collect()
     }
+}
+
+/// Without Unix sockets whose directory is missing, as those below `/run` are after a reboot. If that leaves none, all:
+/// the start fails then, and is tried again.
+pub(super) fn possible(wanted: &[Pair]) -> Vec<Pair> {
+    let (missing, possible): (Vec<Pair>, Vec<Pair>) = wanted.iter().cloned().partition(lacks_directory);
+    if possible.is_empty() {
+        return missing;
+    }
+    for pair in missing {
+        tracing::error!(listen = pair.listen, "pair not opened: its directory is missing");
+    }
+    possible
+}
+
+fn lacks_directory(pair: &Pair) -> bool {
+    pair.listen.starts_with('/')
+        && Path::new(&pair.listen).parent().is_some_and(|directory| !directory.exists())
 }
 
 fn counts_of(endpoint: &Endpoint) -> Vec<(&'static str, u64)> {

@@ -260,6 +260,7 @@ fn config(
     };
     NodeConfig {
         version: NODE_CONFIG_VERSION,
+        moved: Default::default(),
         cluster: "c0".parse().expect("a name"),
         cluster_id,
         node_uuid: entry.node_uuid,

@@ -135,6 +135,7 @@ impl Cluster {
         }
         let config = NodeConfig {
             version: NODE_CONFIG_VERSION,
+            moved: Default::default(),
             cluster: "c0".parse().expect("a name"),
             cluster_id: self.id,
             node_uuid: entry.node_uuid,

@@ -12,6 +12,9 @@ pub struct Args {
     /// Hosts to change
     #[arg(required = true, value_name = "HOST", add = crate::complete::hosts())]
     pub hosts: Vec<HostAddress>,
+    /// The new address, one for each HOST in their order; nodes keep their data
+    #[arg(long, value_name = "NEW", value_delimiter = ',')]
+    pub address: Vec<HostAddress>,
     /// Login user
     #[arg(short = 'u', long, value_name = "USER")]
     pub user: Option<String>,
@@ -69,5 +72,12 @@ pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
         local: change(args.local, false),
         hosts: args.hosts,
     };
-    session.edit(|inventory| edit::modify_host(inventory, &request))
+    session.edit(|inventory| {
+        let modified = edit::modify_host(inventory, &request)?;
+        if args.address.is_empty() {
+            return Ok(modified);
+        }
+        let moved = edit::change_addresses(&modified.inventory, &request.hosts, &args.address)?;
+        Ok(modified.and(moved))
+    })
 }

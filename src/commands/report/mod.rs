@@ -138,7 +138,8 @@ fn add_hosts(
             HostView::Facts(facts) => archive.add(&format!("hosts/{host}.txt"), &format!("{facts:#?}\n")),
         }
     }
-    let findings = check::check(inventory, observed, hosts, std::env::consts::ARCH);
+    let findings =
+        check::check(inventory, observed, hosts, &super::deploy::own_program().unwrap_or_default());
     archive.add("check.txt", &check::text(&findings));
 }
 

@@ -89,6 +89,15 @@ const CLOSE_ROOT: &str = r#"set -eu
 chmod go-w "$1"
 sync"#;
 
+/// $1 root, $2 path.
+const REMOVE_LEFTOVER: &str = with_root!(
+    r#"set -eu
+[ -e "$1/.dkc-root" ] || { echo "it has no dkc marker" >&2; exit 69; }
+case $2 in "$1"/*.part-op-*|"$1"/*.gone-op-*) ;; *) echo "$2 is not left of a step" >&2; exit 69;; esac
+rm -rf "$2" 2>/dev/null || as_root rm -rf "$2"
+rmdir "${2%/*}" 2>/dev/null || :"#
+);
+
 /// $1 user. Without a home and a shell; nobody can log in as this user.
 const MAKE_USER: &str = with_root!(
     r#"set -eu
@@ -268,6 +277,9 @@ impl HostStep<'_> {
             HostAction::PrunePrograms { root, keep } => {
                 self.in_root("remove programs", PRUNE, &[root, &keep.to_string()]).await
             }
+            HostAction::RemoveLeftover { root, path } => {
+                self.in_root("remove leftover", REMOVE_LEFTOVER, &[root, path]).await
+            }
             HostAction::MakeUser { user, .. } => self.must("create user", MAKE_USER, &[user]).await,
             HostAction::MakeNode { dir, uuid, owner } => {
                 let owner = owner.as_deref().unwrap_or("-");
@@ -330,12 +342,12 @@ impl HostStep<'_> {
     }
 
     /// Leaves a receipt for this step on the host.
-    pub async fn leave_receipt(&self) -> Result<(), StepError> {
+    pub async fn leave_receipt(&self, plan_digest: &str) -> Result<(), StepError> {
         if matches!(self.action, HostAction::RemoveRoot { .. }) {
             return Ok(());
         }
         let name = format!("{}-{}", self.plan.operation, self.step.number);
-        let text = format!("{} {}", self.plan.digest(), self.step.action.words());
+        let text = format!("{plan_digest} {}", self.step.action.words());
         self.must("leave receipt", RECEIPT, &[self.action.root(), &name, &text]).await
     }
 

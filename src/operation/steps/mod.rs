@@ -70,6 +70,7 @@ impl Execution<'_> {
     /// Runs the steps that the journal does not record as done, and records each.
     pub async fn run(&self, journal: Journal, done: BTreeSet<u32>) -> Report {
         let state = State {
+            plan_digest: self.plan.digest(),
             journal,
             report: Mutex::new(Report { done, ..Report::default() }),
             stop: AtomicBool::new(false),
@@ -117,12 +118,12 @@ impl Execution<'_> {
             }
             let before = self.done_on(&step.host, state);
             self.progress.advance(step.host.as_str(), before, &step.action.words());
-            let result = self.step(step, before).await;
+            let result = self.step(step, before, &state.plan_digest).await;
             state.record(step, result);
         }
     }
 
-    async fn step(&self, step: &Step, before: u64) -> Result<(), StepError> {
+    async fn step(&self, step: &Step, before: u64, plan_digest: &str) -> Result<(), StepError> {
         let on_words = |words: &str| self.progress.advance(step.host.as_str(), before, words);
         let action = match &step.action {
             Action::Host(action) => action,
@@ -153,7 +154,7 @@ impl Execution<'_> {
             on_words: &on_words,
         };
         doing.run().await?;
-        doing.leave_receipt().await
+        doing.leave_receipt(plan_digest).await
     }
 
     fn steps_on<'a>(&'a self, host: &'a HostAddress) -> impl Iterator<Item = &'a Step> {
@@ -192,6 +193,8 @@ impl Execution<'_> {
 }
 
 struct State {
+    /// For receipts; it takes as long as the plan is.
+    plan_digest: String,
     journal: Journal,
     report: Mutex<Report>,
     /// A step failed: no host starts another one.

@@ -36,8 +36,11 @@ pub(super) fn of(
 ) -> Result<Vec<Goal>, Refused> {
     match to {
         UpgradeTo::Program { program, versions, .. } => {
-            let goal = Goal { digest: program.digest.clone(), versions: Some(versions.clone()) };
-            Ok(vec![goal; places.len()])
+            let goal = |place: &ObservedNode<'_>| Goal {
+                digest: program.for_host(place.facts).digest.clone(),
+                versions: Some(versions.clone()),
+            };
+            Ok(places.iter().map(goal).collect())
         }
         UpgradeTo::Kept { digest } => {
             let goals = places.iter().map(|place| kept(place, digest));

@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 
-use super::{Change, NodeConfig, PARAMETERS, Pair, Role, SlaveRole};
+use super::{Change, Moved, NodeConfig, PARAMETERS, Pair, Role, ServerEntry, SlaveRole};
 
 /// The pairs of a slave among the parts of a configuration that differ.
 const PAIRS: &str = "pairs";
@@ -39,6 +39,14 @@ impl ConfigChange {
 }
 
 impl NodeConfig {
+    fn servers_after(&self, moved: &Moved) -> Vec<ServerEntry> {
+        let after = |server: &ServerEntry| ServerEntry {
+            address: moved.get(&server.node_uuid).unwrap_or(&server.address).clone(),
+            ..server.clone()
+        };
+        self.servers.iter().map(after).collect()
+    }
+
     /// What differs when a node that runs with `self` is given `wanted`.
     pub fn change_to(&self, wanted: &NodeConfig) -> ConfigChange {
         let fixed = [
@@ -48,12 +56,19 @@ impl NodeConfig {
             ("node_uuid", self.node_uuid == wanted.node_uuid),
             ("role", is_same_but_for_pairs(&self.role, &wanted.role)),
             // A slave needs them to begin with only: while it runs it follows the ring.
-            ("servers", matches!(wanted.role, Role::Slave(_)) || self.servers == wanted.servers),
+            (
+                "servers",
+                matches!(wanted.role, Role::Slave(_))
+                    || self.servers_after(&wanted.moved) == wanted.servers_after(&wanted.moved),
+            ),
             // Who goes by it is of the release before and cannot read what has its place.
             ("cache_bytes", self.parameters.retired_cache_bytes == wanted.parameters.retired_cache_bytes),
         ];
         let mut change = ConfigChange::default();
         change.restart_needed.extend(fixed.iter().filter(|(_, is_same)| !is_same).map(|(name, _)| *name));
+        if self.moved != wanted.moved {
+            change.dynamic.push("moved");
+        }
         if self.pairs() != wanted.pairs() {
             match can_open(wanted.pairs(), self.pairs()) {
                 true => change.dynamic.push(PAIRS),

@@ -1,6 +1,8 @@
 //! The configuration file of one node, `node.yaml`: rendered by the shell from the inventory, read by the daemon.
 //! It is complete (every parameter with its value) and holds no secret.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{ClusterId, ClusterName, MemberNo, NodeAddress, NodeId, NodeUuid, SlaveId};
@@ -49,9 +51,15 @@ pub struct NodeConfig {
     pub role: Role,
     /// The servers of the cluster: for a server the founding members, for a slave where to begin.
     pub servers: Vec<ServerEntry>,
+    /// Where servers are whose address was changed. They are looked for there as well as where the ring map says.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub moved: Moved,
     /// Every parameter; those that the file leaves out have their defaults.
     pub parameters: Parameters,
 }
+
+/// The new addresses of servers.
+pub type Moved = BTreeMap<NodeUuid, NodeAddress>;
 
 /// The two kinds of node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

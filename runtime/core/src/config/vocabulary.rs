@@ -92,6 +92,7 @@ impl Vocabulary {
         let is_resp =
             |pair: &Value| pair.get("protocol").and_then(Value::as_str) != Some(Protocol::Redis.name());
         has_only(file.get("parameters"), &|name| self.has_parameter(name))
+            && (self >= Vocabulary::NEWEST || file.get("moved").is_none())
             && pairs
                 .into_iter()
                 .flatten()
@@ -103,6 +104,9 @@ impl NodeConfig {
     /// The content of a file for a program that knows these words only. Parameters that it does not know are left out: it could not go by
     /// them. What a pair has beyond its words cannot be left out, and is named: without its password a pair would be open to everybody.
     pub fn in_words_of(&self, vocabulary: Vocabulary) -> Result<Value, String> {
+        if vocabulary < Vocabulary::NEWEST && !self.moved.is_empty() {
+            return Err("changed addresses of servers".into());
+        }
         let mut said = self.clone();
         if vocabulary == Vocabulary::FIRST
             && said.parameters.persist_interval_ms == Parameters::default().persist_interval_ms
@@ -152,6 +156,7 @@ mod tests {
     fn slave(pair: Pair) -> NodeConfig {
         NodeConfig {
             version: 1,
+            moved: Default::default(),
             cluster: "c0".parse().unwrap(),
             cluster_id: ClusterId(uuid::Uuid::from_u128(1)),
             node_uuid: NodeUuid(uuid::Uuid::from_u128(2)),

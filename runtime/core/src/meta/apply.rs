@@ -49,6 +49,7 @@ impl MetaState {
                 self.leaving.retain(|one| *one != leaving);
                 Ok(MetaReply::Done)
             }
+            MetaCommand::Moved { node, address } => self.moved(*node, address),
             MetaCommand::TabletSplit { child } => self.tablet_split(*child),
             MetaCommand::RevokeSlave { uuid, id, by } => self.revoke_slave(*uuid, *id, by),
             MetaCommand::IssueToken { token, now_ms } => self.issue_token(token, *now_ms),

@@ -199,6 +199,13 @@ pub enum MetaCommand {
         /// The clock of the server that was asked.
         now_ms: u64,
     },
+    /// A server listens at another address. Two may have the same one while they swap theirs. Idempotent; from `WIRE_VERSION_MOVED` on.
+    Moved {
+        /// The server that says so.
+        node: NodeId,
+        /// Its node port.
+        address: NodeAddress,
+    },
 }
 
 /// What changes members: CHMPX's control words, registration and removal.

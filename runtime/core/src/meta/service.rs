@@ -51,6 +51,17 @@ impl MetaState {
         Ok(MetaReply::Registered { node_id })
     }
 
+    pub(super) fn moved(&mut self, node_id: NodeId, address: &NodeAddress) -> Outcome {
+        let ring = self.founded_ring_mut()?;
+        let node =
+            ring.nodes.iter_mut().find(|node| node.node_id == node_id).ok_or(Refused::NoSuchNode(node_id))?;
+        if node.address != *address {
+            node.address = address.clone();
+            ring.version.0 += 1;
+        }
+        Ok(MetaReply::Done)
+    }
+
     pub(super) fn service_in(&mut self, node_id: NodeId) -> Outcome {
         let node = self.known_node(node_id)?;
         match (node.in_ring, node.action) {

@@ -45,6 +45,8 @@ pub const WIRE_VERSION_TRACKING: u8 = 4;
 pub const WIRE_VERSION_SCRIPTS: u8 = 5;
 /// The first version whose programs know `Feature::Settings`.
 pub const WIRE_VERSION_SETTINGS: u8 = 6;
+/// From this version on servers know `MetaCommand::Moved`.
+pub const WIRE_VERSION_MOVED: u8 = 6;
 /// Most reads in one `Reads`: with bounded replies its answer has 2 MiB of values at most.
 pub const READS_MAX: usize = 32;
 /// Bytes before the body: length, version, kind, id, group.

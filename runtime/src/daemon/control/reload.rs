@@ -12,6 +12,7 @@ impl ServerControl {
     pub(super) async fn reload(&self) -> Result<ConfigChange, ReloadError> {
         let reload = self.server.local().in_use().read_again().await?;
         reload.take_over(|config| self.apply(&config.parameters))?;
+        self.server.transport().set_moved(&reload.wanted.moved);
         Ok(reload.change)
     }
 

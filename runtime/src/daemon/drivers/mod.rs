@@ -1,5 +1,6 @@
 //! The loops of a server. Each looks at its `state`, and takes the next step towards what should be.
 
+pub mod address;
 pub mod beats;
 pub mod disk_space;
 pub mod drop_replicas;

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use super::clocks::Clocks;
 use super::cuts::Cuts;
 use super::disk::Disk;
+use super::drivers::address::announce_address;
 use super::drivers::disk_space::watch_disk;
 use super::drivers::follow_meta::{MetaFollower, targets};
 use super::drivers::founding::Founding;
@@ -248,6 +249,13 @@ impl Server {
         tasks.spawn(of_this_node(self.clocks.clone().run(self.replicas.clone())));
         tasks.spawn(of_this_node(self.measuring.clone().run()));
         tasks.spawn(of_this_node(splits.run()));
+        if self.local.config().moved.contains_key(&self.local.config().node_uuid) {
+            tasks.spawn(of_this_node(announce_address(
+                self.local.role().listen.clone(),
+                self.meta.clone(),
+                self.transport.clone(),
+            )));
+        }
         let persister = Persister::new(self.local.clone(), self.disk.clone(), self.replicas.clone());
         tasks.spawn(of_this_node(Cuts::keep_tidy(Arc::downgrade(&self.cuts))));
         tasks.spawn(of_this_node(driver.run()));
@@ -346,6 +354,7 @@ fn open_transport(local: &Arc<LocalNode>, ring: &Arc<KnownRing>, tls: Arc<Tls>) 
     let sending = SnapshotSends::new(local.parameters().merge_bytes_per_s);
     let relays = Peers::new(tls.clone(), Alpn::Peer, hello.clone());
     let transport = Transport::new(messages, Peers::new(tls, Alpn::Snapshot, hello), relays, sending);
+    transport.set_moved(&local.config().moved);
     transport.set_targets(targets(local.config(), None, local.id()));
     Arc::new(transport)
 }

@@ -114,7 +114,8 @@ impl MetaGroup {
         self.group.propose_meta(command, timeout).await
     }
 
-    async fn propose_at(
+    /// The same if that node leads it.
+    pub async fn propose_at(
         &self,
         node: NodeId,
         command: &MetaCommand,

@@ -157,6 +157,7 @@ impl Running {
         change(&mut pairs);
         let config = NodeConfig {
             version: 1,
+            moved: Default::default(),
             cluster: "c0".parse().unwrap(),
             cluster_id: identity.cluster,
             node_uuid: identity.node,

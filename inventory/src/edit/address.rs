@@ -1,0 +1,83 @@
+//! Hosts that have got other addresses. They keep their pinned keys, so that a mistyped address is noticed at the first login.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+use dkc_core::ids::HostAddress;
+
+use super::unknown::unknown_host;
+use super::{EditError, Edited};
+use crate::model::{Inventory, Slave};
+
+/// Each of `hosts` gets the address at its place in `addresses`, all at once, so that two may swap theirs.
+pub fn change_addresses(
+    inventory: &Inventory,
+    hosts: &[HostAddress],
+    addresses: &[HostAddress],
+) -> Result<Edited, EditError> {
+    let mut changes: BTreeMap<_, _> = hosts.iter().zip(addresses).collect();
+    if hosts.len() != addresses.len() || changes.len() != hosts.len() {
+        return Err(EditError::BadValue {
+            what: "--address".into(),
+            rule: "one for each host, in their order".into(),
+        });
+    }
+    if let Some(unknown) = hosts.iter().find(|host| !inventory.hosts.contains_key(host)) {
+        return Err(unknown_host(inventory, unknown));
+    }
+    changes.retain(|old, new| old != new);
+    let mut after = inventory.clone();
+    after.hosts.retain(|host, _| !changes.contains_key(host));
+    for (old, new) in &changes {
+        if after.hosts.insert((*new).clone(), inventory.hosts[*old].clone()).is_some() {
+            return Err(taken(new, "another host"));
+        }
+    }
+    for (name, cluster) in &mut after.clusters {
+        let mut moved = Vec::new();
+        for server in cluster.servers.iter_mut().chain(&mut cluster.removed) {
+            if let Some(new) = changes.get(&server.address.host) {
+                server.address.host = (*new).clone();
+                server.has_moved |= cluster.founded;
+                moved.push(server.address.clone());
+            }
+        }
+        // The first contacts of servers, among which no address may stand twice, include removed ones.
+        let mut stayed =
+            inventory.clusters[name].removed.iter().filter(|gone| !changes.contains_key(&gone.address.host));
+        if let Some(gone) = stayed.find(|gone| moved.contains(&gone.address)) {
+            return Err(taken(&gone.address.host, &format!("the removed No.{} of {name}", gone.number)));
+        }
+    }
+    for slave in after.slaves.values_mut() {
+        if let Some(new) = slave.host.as_ref().and_then(|host| changes.get(host)) {
+            move_slave(slave, new);
+        }
+    }
+    let nodes = changes
+        .keys()
+        .flat_map(|host| inventory.nodes_on(host))
+        .filter(|node| inventory.deployed_of(node).is_some());
+    let lines: BTreeSet<String> = nodes
+        .map(|node| {
+            format!("to bring the addresses to the nodes: deploy -n {} --config-only", node.cluster())
+        })
+        .collect();
+    Ok(Edited::from(inventory, after, lines.into_iter().collect()))
+}
+
+fn taken(address: &HostAddress, by: &str) -> EditError {
+    EditError::BadValue { what: format!("address {address}"), rule: format!("it is that of {by}") }
+}
+
+/// With the pairs that other hosts reach at the old address.
+fn move_slave(slave: &mut Slave, new: &HostAddress) {
+    let old = slave.host.replace(new.clone()).and_then(|old| old.ip()).filter(|old| !old.is_loopback());
+    for pair in &mut slave.pairs {
+        if let (Ok(listen), Some(ip)) = (pair.listen.parse::<SocketAddr>(), new.ip())
+            && Some(listen.ip()) == old
+        {
+            pair.listen = SocketAddr::new(ip, listen.port()).to_string();
+        }
+    }
+}

@@ -1,0 +1,39 @@
+//! The second half of `check --fix`: deletes the directories of removed servers. After a `recover` they may be the last
+//! copy of some data, so that the plan wants its word.
+
+use std::collections::BTreeSet;
+
+use dkc_core::ids::HostAddress;
+
+use super::steps::{Phase, Steps, places};
+use super::{Danger, HostAction, Operation, Plan};
+use crate::model::Inventory;
+use crate::observed::Observed;
+
+/// Of those on these hosts that do not run and have their own marker.
+pub fn remove_leftovers(
+    inventory: &Inventory,
+    observed: &Observed,
+    operation: &Operation,
+    hosts: &BTreeSet<HostAddress>,
+) -> Plan {
+    let removed: Vec<_> = inventory.clusters.keys().flat_map(|name| inventory.removed_of(name)).collect();
+    let mut plan = Plan::new(inventory, operation, Danger::LosesData);
+    let mut steps = Steps::default();
+    for place in places(inventory, observed, &removed, &mut Vec::new()) {
+        let view = place.facts.node(&place.node);
+        let Some(uuid) = inventory.uuid_of(&place.node) else { continue };
+        if hosts.contains(&place.host) && view.marker == Some(uuid) && !view.is_running() {
+            steps.host(
+                Phase::Remove,
+                &place.host,
+                HostAction::RemoveNode { dir: place.dir(), uuid, manager: place.facts.service },
+            );
+            plan.impact.push(format!("what {} held when it was removed is deleted", place.node));
+        }
+    }
+    plan.steps = steps.numbered();
+    plan.confirm = Some(format!("removed@g{}", inventory.generation));
+    plan.undo = "none".into();
+    plan
+}
