@@ -9,6 +9,7 @@ compile_error!("the feature `simulation` is for tests only and not allowed in a 
 
 pub mod background;
 pub mod before_start;
+mod blocking;
 pub mod certificates;
 pub mod chance;
 pub mod cli;

@@ -15,6 +15,9 @@ use crate::selector::Selected;
 use crate::session::Session;
 use crate::world::{builds, program};
 
+/// By then servers have missed one whose address is gone.
+const SILENCE_NOTICED: std::time::Duration = std::time::Duration::from_secs(4);
+
 /// Install the program and configuration on the hosts
 ///
 /// Shows a plan and asks for confirmation. Running nodes are not restarted unless their address has changed; what a broken file or an expired certificate kept from
@@ -56,10 +59,15 @@ pub async fn run_selection(
         session.ui.say("deploy: no clusters or slaves are registered; see: help register");
         return Ok(());
     }
-    let scope = Scope { wants_manager: true, ..Scope::of(hosts.clone(), session.timeout()) };
-    let (inventory, mut observed) = operation::observe_scope(session, scope).await?;
-    // Servers are told what a slave may no longer use, also where only the slave is deployed to.
+    let timeout = session.timeout();
+    let scope = || Scope { wants_manager: true, ..Scope::of(hosts.clone(), timeout) };
+    let (inventory, mut observed) = operation::observe_scope(session, scope()).await?;
     let nodes = selection.nodes(&inventory).map_err(operation::refused("deploy"))?;
+    if plan::has_moving_servers(&inventory, &observed, &nodes) {
+        tokio::time::sleep(SILENCE_NOTICED).await;
+        observed = operation::observe_scope(session, scope()).await?.1;
+    }
+    // Servers are told what a slave may no longer use, also where only the slave is deployed to.
     let of_slaves = nodes.iter().filter(|node| !node.is_server()).map(|node| node.cluster());
     let servers = of_slaves.flat_map(|cluster| inventory.servers_of(cluster));
     let servers: BTreeSet<_> = servers.filter_map(|server| inventory.host_of(&server)).collect();

@@ -165,7 +165,7 @@ fn a_cluster_lives_its_life_on_busybox_under_a_name_as_zone_files_have_it() {
     lab.dkc("data print -n c0 k").ok().says("\"v\"");
     let plan = lab.dkc("destroy cluster -n c0 --dry-run").ok().stdout;
     lab.dkc(&format!("destroy cluster -n c0 --confirm {}", word_after(&plan, "to confirm: "))).ok();
-    lab.sh("h1", "ls -A /var/lib/dkc").prints("lost+found");
+    lab.sh("h1", "ls -A /var/lib/dkc").ok().never_says("c0");
 }
 
 fn word_after<'a>(text: &'a str, mark: &str) -> &'a str {

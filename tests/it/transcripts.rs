@@ -158,6 +158,8 @@ fn a_verb_with_a_plan_has_its_command_its_transcript_and_its_manual_page() {
         "action",
         "authority",
         "begun",
+        "program",
+        "tidy",
         "change_members",
         "diff",
         "doing",

@@ -78,7 +78,7 @@ pub use rescue::{Rescue, RescueRequest, rescue};
 pub use restart::{RestartRequest, restart};
 pub use restoration::Restoration;
 pub use restore::{PastPlan, RestoreRequest, restore};
-pub use revive::still_stopped;
+pub use revive::{has_moving_servers, still_stopped};
 pub use ring::{RingRequest, RingWord, ring};
 pub use scope::{Selection, Target};
 pub use splitting::Splitting;

@@ -68,6 +68,11 @@ pub(super) fn move_steps(
     Ok(())
 }
 
+/// Whether the plan depends on servers being heard at addresses that their hosts may just have lost.
+pub fn has_moving_servers(inventory: &Inventory, observed: &Observed, nodes: &[NodeName]) -> bool {
+    places(inventory, observed, nodes, &mut Vec::new()).iter().any(|place| serves(inventory, observed, place))
+}
+
 /// At the address that the ring has of it.
 fn serves(inventory: &Inventory, observed: &Observed, place: &ObservedNode<'_>) -> bool {
     let NodeName::Server(name, number) = &place.node else { return false };

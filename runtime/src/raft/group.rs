@@ -107,6 +107,8 @@ pub struct Group {
     pub(super) transport: Arc<Transport>,
     pub(super) rivals: Arc<Rivals>,
     pub(super) freshness: Freshness,
+    /// See `elect_later`.
+    pub(super) may_elect: Arc<AtomicBool>,
     /// To the leader that an earlier process of this node has followed.
     promise: Option<Promise>,
     /// The log end that this node had in an earlier replica, if it was longer.
@@ -214,12 +216,18 @@ impl Group {
         let metrics = raft.metrics();
         let (writes, queue) = mpsc::channel(QUEUE_ROOM_MAX);
         let mut tasks = vec![crate::task::spawn(follow_role(id, raft.clone(), machine.clone()))];
-        if !may_elect {
+        let may_elect = Arc::new(AtomicBool::new(may_elect));
+        if !may_elect.load(Ordering::Relaxed) {
             let takes_part = context.takes_part.clone();
             let spread = promise_max - Duration::from_millis(election_ms.start);
             let at = promise.map(|promise| promise.campaign_at(spread));
             let waits_for = (takes_part, at, floor);
-            tasks.push(crate::task::spawn(elect_later(waits_for, raft.clone(), metrics.clone())));
+            tasks.push(crate::task::spawn(elect_later(
+                waits_for,
+                raft.clone(),
+                metrics.clone(),
+                may_elect.clone(),
+            )));
         }
         let hibernation = Arc::new(Hibernation::new(raft.clone(), context.node));
         let hold = Arc::new(Hold::default());
@@ -268,6 +276,7 @@ impl Group {
             standstill: context.standstill.clone(),
             transport: context.transport.clone(),
             freshness: Freshness::default(),
+            may_elect,
             promise,
             floor,
             takes_part: context.takes_part.clone(),
@@ -528,6 +537,7 @@ async fn elect_later(
     (mut takes_part, at, floor): (watch::Receiver<bool>, Option<Instant>, Option<LogId>),
     raft: Raft,
     mut metrics: MetricsReceiver,
+    may_elect: Arc<AtomicBool>,
 ) {
     if takes_part.wait_for(|takes_part| *takes_part).await.is_err() {
         return;
@@ -541,6 +551,7 @@ async fn elect_later(
         }
     }
     raft.runtime_config().elect(true);
+    may_elect.store(true, Ordering::Relaxed);
 }
 
 /// A group whose Raft task has ended by itself can neither be trusted nor repaired in place: the process exits, and

@@ -25,7 +25,7 @@ use futures::{Stream, TryStreamExt};
 use openraft::impls::EmptyNode;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::type_config::alias::SnapshotOf;
-use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::{Mutex, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::watch;
 
 use super::channels::Channels;
@@ -37,7 +37,8 @@ use super::tracking::Tracking;
 use super::types::{
     Applied, Entry, LogId, Membership, Payload, SnapshotMeta, StoredMembership, Types, first_log_id,
 };
-use crate::storage::{Install, NewTablet, StorageError, TabletSnapshot, TabletStore};
+use crate::blocking::LongRwLock;
+use crate::storage::{Install, NewTablet, StorageError, TabletSnapshot, TabletStore, TimedRows, WhenLong};
 
 /// The row of group 0's keyspace that holds the whole meta state: a few kilobytes, written with each meta command.
 const META_ROW: &[u8] = b"meta";
@@ -70,16 +71,20 @@ impl State {
 /// that a slow script holds up no applying.
 struct RowsBefore<'m> {
     machine: &'m Machine,
+    rows: TimedRows<'m>,
     index: u64,
 }
 
 impl RowsBefore<'_> {
-    fn look<T>(&self, look: impl FnOnce(&TabletStore) -> Result<T, StorageError>) -> Result<T, StorageError> {
+    fn look<T>(
+        &self,
+        look: impl FnOnce(&TimedRows<'_>) -> Result<T, StorageError>,
+    ) -> Result<T, StorageError> {
         let state = self.machine.state.read_recursive();
         if state.next_index() != self.index {
             return Err(StorageError::Dropped("the state of a rehearsal".into()));
         }
-        look(&self.machine.store)
+        look(&self.rows)
     }
 }
 
@@ -101,7 +106,7 @@ pub type Raft = openraft::Raft<Types, StateMachine>;
 /// What a tablet is opened with. Unused by the meta group.
 #[derive(Debug, Clone)]
 pub struct TabletBounds {
-    /// The same on every replica.
+    /// For the entries that this node proposes, and those of releases that name none.
     pub value_max_bytes: usize,
     /// Those that it was founded with, the same on every replica.
     pub slots: RangeInclusive<SlotId>,
@@ -125,7 +130,7 @@ pub struct Machine {
     group: GroupId,
     store: TabletStore,
     bounds: TabletBounds,
-    state: RwLock<State>,
+    state: LongRwLock<State>,
     /// Of what slaves keep.
     pub tracking: Tracking,
     /// For the meta group: notified after every change.
@@ -159,7 +164,7 @@ impl Machine {
             Kind::Tablet(_) => Arc::default(),
         };
         let channels = Channels::behind(state.tablet().map_or(0, Tablet::position));
-        let (state, meta) = (RwLock::new(state), watch::channel(meta).0);
+        let (state, meta) = (LongRwLock::new(state), watch::channel(meta).0);
         let (tracking, feature) = (Tracking::new(group), Mutex::default());
         Ok(Machine {
             group,
@@ -180,6 +185,10 @@ impl Machine {
     }
     fn write_state(&self) -> RwLockWriteGuard<'_, State> {
         self.state.write()
+    }
+
+    pub(super) fn value_max_bytes(&self) -> usize {
+        self.bounds.value_max_bytes
     }
 
     pub fn applied(&self) -> Option<LogId> {
@@ -213,15 +222,60 @@ impl Machine {
         bytes_max: usize,
         now_ms: u64,
     ) -> ReadState {
-        let state = self.read_state();
+        self.read_rows(&self.read_state(), WhenLong::LeaveRuntime, reads, bytes_max, now_ms)
+            .unwrap_or_else(|error| crate::fatal::disk(&error))
+    }
+
+    /// The same for a task that serves other tablets, too: what takes long is done again on another thread.
+    pub async fn read_aside<'a>(
+        self: &Arc<Self>,
+        reads: impl Iterator<Item = (&'a Read, u32)> + Clone,
+        bytes_max: usize,
+        now_ms: u64,
+    ) -> ReadState {
+        let at_once = self
+            .state
+            .try_read()
+            .map(|state| self.read_rows(&state, WhenLong::GiveUp, reads.clone(), bytes_max, now_ms));
+        let found = match at_once {
+            None | Some(Err(StorageError::TooLong)) => {
+                let (machine, reads): (_, Vec<_>) =
+                    (self.clone(), reads.map(|(read, epoch)| (read.clone(), epoch)).collect());
+                let reading = crate::task::spawn_blocking(move || {
+                    let reads = reads.iter().map(|(read, epoch)| (read, *epoch));
+                    machine.read_rows(&machine.read_state(), WhenLong::GoOn, reads, bytes_max, now_ms)
+                });
+                // It fails only when the process ends.
+                let Ok(found) = reading.await else { return std::future::pending().await };
+                found
+            }
+            Some(found) => found,
+        };
+        match found {
+            Ok(found) => found,
+            // The replica was given up meanwhile.
+            Err(StorageError::Dropped(_)) => {
+                ReadState { replies: vec![None], applied: None, last_slot: SlotId(0), is_overdue: false }
+            }
+            Err(error) => crate::fatal::disk(&error),
+        }
+    }
+
+    fn read_rows<'a>(
+        &self,
+        state: &State,
+        when_long: WhenLong,
+        reads: impl Iterator<Item = (&'a Read, u32)>,
+        bytes_max: usize,
+        now_ms: u64,
+    ) -> Result<ReadState, StorageError> {
         let Kind::Tablet(tablet) = &state.kind else { panic!("group {} is not a tablet", self.group) };
+        let rows = TimedRows::new(&self.store, when_long);
         let (mut replies, mut bytes, mut is_overdue) = (Vec::new(), 0, false);
         for (read, epoch) in reads {
-            let reply = tablet.read(&self.store, read, epoch);
-            let reply = reply.unwrap_or_else(|error| crate::fatal::disk(&error));
+            let reply = tablet.read(&rows, read, epoch)?;
             if let Some(reply) = &reply {
-                let found = tablet.is_overdue(&self.store, read, reply, now_ms);
-                is_overdue |= found.unwrap_or_else(|error| crate::fatal::disk(&error));
+                is_overdue |= tablet.is_overdue(&rows, read, reply, now_ms)?;
             }
             bytes += reply.as_ref().map_or(0, Reply::value_bytes);
             replies.push(reply);
@@ -229,7 +283,7 @@ impl Machine {
                 break;
             }
         }
-        ReadState { replies, applied: state.applied, last_slot: *tablet.slots().end(), is_overdue }
+        Ok(ReadState { replies, applied: state.applied, last_slot: *tablet.slots().end(), is_overdue })
     }
 
     /// The index of the entry that is applied next.
@@ -243,7 +297,11 @@ impl Machine {
         let index = state.next_index();
         let rehearsal = Rehearsal::new(state.tablet()?, batch, index);
         drop(state);
-        match rehearsal.run(&RowsBefore { machine: self, index }, batch, leader) {
+        match rehearsal.run(
+            &RowsBefore { machine: self, rows: TimedRows::new(&self.store, WhenLong::LeaveRuntime), index },
+            batch,
+            leader,
+        ) {
             Ok(rehearsed) => Some(rehearsed),
             Err(StorageError::Dropped(_)) => None,
             Err(error) => crate::fatal::disk(&error),
@@ -319,7 +377,8 @@ impl Machine {
     ) -> Result<(Applied, Changes), MachineError> {
         match kind {
             Kind::Tablet(tablet) => {
-                let mut batch = Batch::decode(proposal).map_err(StorageError::from)?;
+                let (mut batch, value_max_bytes) =
+                    Batch::decode_with_limit(proposal).map_err(StorageError::from)?;
                 if mutant::is_active(Mutant::ExpiryByLocalClock) {
                     batch.now_ms = crate::clock::now_ms();
                 }
@@ -329,7 +388,11 @@ impl Machine {
                     return Ok((Applied::Batch(vec![Outcome::NotHere; batch.items.len()]), Changes::new()));
                 }
                 let flushed = self.tracking.is_used().then(|| tablet.flushed());
-                let (outcomes, changes) = tablet.apply(&self.store, &batch)?;
+                tablet.set_value_max_bytes(value_max_bytes.unwrap_or(self.bounds.value_max_bytes));
+                let (outcomes, changes) =
+                    tablet.apply(&TimedRows::new(&self.store, WhenLong::LeaveRuntime), &batch)?;
+                // For rehearsals, whose entries have this node's.
+                tablet.set_value_max_bytes(self.bounds.value_max_bytes);
                 match flushed {
                     Some(before) if before != tablet.flushed() => self.tracking.changed_all(),
                     Some(_) => self.tracking.changed(rows::changed_keys(&changes)),

@@ -36,6 +36,7 @@ pub mod snapshot_receive;
 pub mod snapshot_sends;
 mod space;
 mod splitting;
+mod succession;
 mod tracking;
 pub mod transport;
 mod tuning;

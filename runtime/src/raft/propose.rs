@@ -192,9 +192,7 @@ impl Proposer {
         let (count, mut large_answers) = (batch.items.len(), large_answers.into_iter());
         let deadline =
             taken.iter().map(|waiting| waiting.until).max().unwrap_or_else(|| Instant::now() + TICK_TIMEOUT);
-        let entry = Proposal(batch.encode());
-        // The values are in the entry now.
-        drop(batch);
+        let entry = Proposal(batch.encode_with_limit(self.machine.value_max_bytes()));
         let answers = match propose(&self.raft, entry, deadline).await {
             Ok(Applied::Batch(outcomes)) if outcomes.len() == count => {
                 self.latency.record(began.elapsed(), count as u64);

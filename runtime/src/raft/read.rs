@@ -51,6 +51,12 @@ pub struct QueuedRead {
     pub respond: Respond,
 }
 
+impl QueuedRead {
+    pub(super) fn routed(&self) -> (&Read, u32) {
+        (&self.read, self.epoch)
+    }
+}
+
 /// Why a read cannot be answered.
 enum NotReadable {
     /// Another node leads, or the leader is unknown.
@@ -102,9 +108,9 @@ impl Group {
         self.hibernation.touch();
         let now_ms = self.clock.now_ms();
         reads.iter().for_each(|read| self.tuning.quotas.note_read(&read.read, now_ms));
-        let routed = reads.iter().map(|read| (&read.read, read.epoch));
+        let routed = reads.iter().map(QueuedRead::routed);
         let ReadState { replies, applied, last_slot, is_overdue } =
-            self.machine.read(routed, REPLIES_AT_ONCE_MAX_BYTES, now_ms);
+            self.machine.read_aside(routed, REPLIES_AT_ONCE_MAX_BYTES, now_ms).await;
         let leading_term = match mutant::is_active(Mutant::ReadWithoutLease) {
             true => applied.map_or(0, |applied| applied.leader_id.term),
             false => self.check_leadership().await?,

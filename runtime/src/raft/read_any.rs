@@ -43,7 +43,7 @@ impl Group {
             }
         }
         let ReadState { mut replies, is_overdue, .. } =
-            self.machine.read(std::iter::once((&read.read, read.epoch)), usize::MAX, self.clock.now_ms());
+            self.machine.read_aside(std::iter::once(read.routed()), usize::MAX, self.clock.now_ms()).await;
         // After the rows: a process that was paused between must not answer with what they were then.
         if is_overdue || !self.is_fresh(staleness_max) {
             return None;

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use dkc_core::config::{Parameters, ReadPolicy};
+use parking_lot::Mutex;
 
 use super::outbox::Outbox;
 use super::queue_room::QueueRoom;
@@ -20,6 +21,7 @@ pub struct Tuning {
     /// In bytes, of all tablets together.
     pub(super) room: Arc<QueueRoom>,
     pub quotas: Quotas,
+    pub leader_zone: Mutex<Option<String>>,
     pub outbox: Arc<Outbox>,
 }
 
@@ -31,6 +33,7 @@ impl Tuning {
             script_timeout_ms: AtomicU64::default(),
             room: QueueRoom::new(queue_bytes_max),
             quotas: Quotas::default(),
+            leader_zone: Mutex::default(),
             outbox: Arc::default(),
         };
         tuning.set(parameters);
@@ -39,6 +42,7 @@ impl Tuning {
 
     pub fn set(&self, parameters: &Parameters) {
         self.asks_majority.store(parameters.read == ReadPolicy::Index, Ordering::Relaxed);
+        *self.leader_zone.lock() = parameters.zone_of_leaders().map(str::to_owned);
         self.quotas.set(parameters.quotas().unwrap_or_default());
         self.queue_max.store(parameters.tablet_queue_max as usize, Ordering::Relaxed);
         self.script_timeout_ms.store(parameters.script_timeout_ms, Ordering::Relaxed);

@@ -8,8 +8,8 @@
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -65,7 +65,7 @@ pub fn open(
     if empties_files(&rows) {
         moments.spare_files();
     }
-    Ok(Arc::new(Fjall { rows, database, directory: directory.into(), moments }))
+    Ok(Arc::new(Fjall { rows, database, directory: directory.into(), moments, changing: Arc::default() }))
 }
 
 struct Fjall {
@@ -73,6 +73,8 @@ struct Fjall {
     rows: Keyspace,
     directory: PathBuf,
     moments: Arc<Moments>,
+    /// Cloned while we have the engine change its manifest: it holds the lock of all reads over those syncs.
+    changing: Arc<()>,
 }
 
 impl View for Fjall {
@@ -133,10 +135,11 @@ impl Engine for Fjall {
 
     fn begin(&self) -> Result<Box<dyn Ingestion>, StorageError> {
         self.wait_for_compaction()?;
-        Ok(Box::new(Loading::begin(self.rows.clone())?))
+        Ok(Box::new(Loading::begin(self.rows.clone(), Arc::downgrade(&self.changing))?))
     }
 
     fn forget(&self, from: &[u8], to: &[u8]) -> Result<(), StorageError> {
+        let _changing = self.changing.clone();
         let forgotten = self.rows.tree.drop_range::<&[u8], _>(from..to);
         forgotten.map_err(|source| StorageError::engine("forget rows")(source.into()))
     }
@@ -163,6 +166,7 @@ impl Engine for Fjall {
     }
 
     fn merge(&self, is_awaited: bool) -> Result<(), StorageError> {
+        let _changing = self.changing.clone();
         // On a thread of its own, whose priority the compaction lowers.
         std::thread::scope(|scope| {
             let thread = std::thread::Builder::new().name("state-merge".into());
@@ -178,7 +182,12 @@ impl Engine for Fjall {
         })
     }
 
+    fn may_block(&self) -> bool {
+        Arc::strong_count(&self.changing) > 1 || self.database.active_compactions() > 0
+    }
+
     fn release(&self) -> Result<(), StorageError> {
+        let _changing = self.changing.clone();
         merging::release(&self.database, &self.rows, &self.moments).map_err(StorageError::engine("compact"))
     }
 }
@@ -211,11 +220,11 @@ struct Loading {
 }
 
 impl Loading {
-    fn begin(rows: Keyspace) -> Result<Loading, StorageError> {
+    fn begin(rows: Keyspace, changing: Weak<()>) -> Result<Loading, StorageError> {
         let (pieces, receiver) = sync_channel(PIECES_WAITING);
         let loader = std::thread::Builder::new()
             .name("state-ingest".into())
-            .spawn(move || load(&rows, &receiver))
+            .spawn(move || load(&rows, &receiver, &changing))
             .map_err(StorageError::io("start a thread for", "the state store"))?;
         Ok(Loading { pieces: Some(pieces), loader: Some(loader) })
     }
@@ -236,7 +245,7 @@ fn gave_up() -> StorageError {
     StorageError::InstallFailed("the loader has ended".into())
 }
 
-fn load(rows: &Keyspace, pieces: &Receiver<Piece>) -> Result<(), StorageError> {
+fn load(rows: &Keyspace, pieces: &Receiver<Piece>, changing: &Weak<()>) -> Result<(), StorageError> {
     let error = || StorageError::engine("ingest rows");
     let mut ingestion = rows.start_ingestion().map_err(error())?;
     loop {
@@ -257,6 +266,7 @@ fn load(rows: &Keyspace, pieces: &Receiver<Piece>) -> Result<(), StorageError> {
     let blobs = rows.path().join(VALUES_DIRECTORY);
     let synced = File::open(&blobs).and_then(|directory| directory.sync_all());
     synced.map_err(StorageError::io("sync", blobs))?;
+    let _changing = changing.upgrade();
     ingestion.finish().map_err(error())?;
     Ok(())
 }
@@ -306,7 +316,8 @@ mod tests {
         let rules = CompactionRules { incarnations: incarnations.clone(), moments: moments.clone() };
         let database = open_database(directory.path(), &options, Some(rules)).unwrap();
         let rows = rows_keyspace(&database).unwrap();
-        let engine = Fjall { rows, database, directory: directory.path().into(), moments };
+        let engine =
+            Fjall { changing: Arc::default(), rows, database, directory: directory.path().into(), moments };
         Place { _directory: directory, incarnations, engine }
     }
 

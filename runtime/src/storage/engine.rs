@@ -28,6 +28,11 @@ pub trait Engine: View {
     fn forget(&self, from: &[u8], to: &[u8]) -> Result<(), StorageError>;
     /// Replaces the catalog, durably and as a whole.
     fn write_catalog(&self, text: &str) -> Result<(), StorageError>;
+    /// Whether a read may have to wait for a sync.
+    fn may_block(&self) -> bool {
+        false
+    }
+
     /// Free bytes on the disk.
     fn free_bytes(&self) -> Result<u64, StorageError>;
     fn sizes(&self) -> Result<Sizes, StorageError>;

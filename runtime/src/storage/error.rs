@@ -25,6 +25,8 @@ pub enum StorageError {
     Damaged { path: PathBuf, why: String },
     #[error("{0} is not on this node any more")]
     Dropped(String),
+    #[error("this takes too long for the runtime's thread")]
+    TooLong,
     #[error("a row cannot be stored: {0}")]
     BadRow(&'static str),
     #[error("a row of the state store cannot be read: {0}")]

@@ -53,6 +53,7 @@ mod tablet;
 mod takeover;
 #[cfg(all(test, not(feature = "simulation")))]
 mod tests;
+mod timed;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -63,6 +64,7 @@ use bytes::Bytes;
 use dkc_core::ids::{GroupId, TabletId};
 use parking_lot::Mutex;
 
+use crate::blocking::{LongMutex, in_place};
 use budget::Budget;
 use catalog::{Catalog, CatalogEntry};
 use engine::Engine;
@@ -80,6 +82,7 @@ pub use reclaim::Reclaimed;
 pub use row::{ROW_MAX_BYTES, SYSTEM_KIND};
 pub use snapshot::{Chunk, TabletSnapshot};
 pub use tablet::TabletStore;
+pub use timed::{TimedRows, WhenLong};
 
 /// Limit on replay after a crash, as a multiple of a generation's memory limit: a row that is overwritten takes memory once but is
 /// replayed each time.
@@ -108,7 +111,7 @@ impl Default for StorageOptions {
 #[derive(Clone)]
 pub struct Storage {
     shared: Arc<Shared>,
-    stores: Arc<Mutex<BTreeMap<GroupId, TabletStore>>>,
+    stores: Arc<LongMutex<BTreeMap<GroupId, TabletStore>>>,
     /// Frozen, and not yet fully ingested.
     generation: Arc<Mutex<Option<Arc<Generation>>>>,
 }
@@ -116,7 +119,7 @@ pub struct Storage {
 struct Shared {
     directory: PathBuf,
     engine: Arc<dyn Engine>,
-    catalog: Mutex<Catalog>,
+    catalog: LongMutex<Catalog>,
     incarnations: Arc<Incarnations>,
     budget: Budget,
     row_cache_bytes: u64,
@@ -164,7 +167,7 @@ impl Storage {
         let shared = Arc::new(Shared {
             directory: directory.into(),
             engine: disk::open(directory, &options, incarnations.clone())?,
-            catalog: Mutex::new(catalog),
+            catalog: LongMutex::new(catalog),
             incarnations,
             budget: Budget::new(generation_bytes, generation_bytes * REPLAY_PER_GENERATION),
             row_cache_bytes: options.group_row_cache_bytes,
@@ -177,7 +180,7 @@ impl Storage {
             tables_bytes: AtomicU64::default(),
         });
         let stores = open_stores(&shared, kept)?;
-        Ok(Storage { stores: Arc::new(Mutex::new(stores)), generation: Arc::default(), shared })
+        Ok(Storage { stores: Arc::new(LongMutex::new(stores)), generation: Arc::default(), shared })
     }
 
     /// The state of a tablet, made empty if this node has none.
@@ -343,7 +346,7 @@ impl Shared {
         let mut changed = catalog.clone();
         change(&mut changed);
         if changed != *catalog {
-            self.engine.write_catalog(&changed.render())?;
+            in_place(|| self.engine.write_catalog(&changed.render()))?;
             *catalog = changed;
         }
         Ok(())

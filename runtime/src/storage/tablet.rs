@@ -4,7 +4,7 @@
 //! reach the disk in one ingestion (`ingest`).
 //! *Invariant:* one task commits; any number of others read, each from a snapshot, and see whole batches only.
 
-use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::{Mutex, RwLockReadGuard, RwLockWriteGuard};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -24,6 +24,7 @@ use super::position::Position;
 use super::row::{APPLIED_ROW, MEMBERSHIP_ROW, check_row, decode_applied};
 use super::snapshot::{TabletSnapshot, scan_merged};
 use super::{Shared, StorageError};
+use crate::blocking::LongRwLock;
 
 /// A handle to the state of one group.
 #[derive(Clone)]
@@ -34,7 +35,7 @@ pub struct TabletStore {
 struct Inner {
     group: GroupId,
     shared: Arc<Shared>,
-    state: RwLock<State>,
+    state: LongRwLock<State>,
     /// Of rows of the engine. Taken after `state`, if both are.
     cache: Mutex<RowCache>,
 }
@@ -65,7 +66,7 @@ impl TabletStore {
         let durable = position.clone();
         let overlay = Overlay::default();
         let split = SplitHere::default();
-        let state = RwLock::new(State { home: Some(home), overlay, position, durable, split });
+        let state = LongRwLock::new(State { home: Some(home), overlay, position, durable, split });
         let cache = Mutex::new(RowCache::new(shared.row_cache_bytes));
         Ok(TabletStore { inner: Arc::new(Inner { group, shared, state, cache }) })
     }
@@ -266,6 +267,31 @@ impl TabletStore {
         state.home.take().into_iter().for_each(|old| old.forget());
     }
 
+    /// `before_engine` is called if the row is not in memory.
+    pub(super) fn get_with(
+        &self,
+        row: &[u8],
+        before_engine: impl FnOnce() -> Result<(), StorageError>,
+    ) -> Result<Option<Bytes>, StorageError> {
+        let (key, changes) = {
+            let state = self.read();
+            let home = self.live(&state)?;
+            if let Some(value) = state.overlay.get(row) {
+                return Ok(value);
+            }
+            let mut cache = self.inner.cache.lock();
+            match cache.get(row) {
+                Some(value) => return Ok(value),
+                None => (home.key(row), cache.changes()),
+            }
+        };
+        before_engine()?;
+        // Nobody commits meanwhile, so the row can only have moved from memory into the engine: then it was here.
+        let value = self.inner.shared.engine.get(&key)?;
+        self.inner.cache.lock().looked_up(changes, row, &value);
+        Ok(value)
+    }
+
     fn live<'s>(&self, state: &'s State) -> Result<&'s Home, StorageError> {
         state.home.as_ref().ok_or_else(|| {
             StorageError::Dropped(match self.inner.group.tablet() {
@@ -289,22 +315,7 @@ impl Rows for TabletStore {
     type Error = StorageError;
 
     fn get(&self, row: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        let (key, changes) = {
-            let state = self.read();
-            let home = self.live(&state)?;
-            if let Some(value) = state.overlay.get(row) {
-                return Ok(value);
-            }
-            let mut cache = self.inner.cache.lock();
-            match cache.get(row) {
-                Some(value) => return Ok(value),
-                None => (home.key(row), cache.changes()),
-            }
-        };
-        // Nobody commits meanwhile, so the row can only have moved from memory into the engine: then it was here.
-        let value = self.inner.shared.engine.get(&key)?;
-        self.inner.cache.lock().looked_up(changes, row, &value);
-        Ok(value)
+        self.get_with(row, || Ok(()))
     }
 
     fn scan(&self, from: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), StorageError> {

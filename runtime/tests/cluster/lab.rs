@@ -407,7 +407,7 @@ impl Server {
         });
     }
 
-    fn rewrite(&self, change: impl FnOnce(&mut NodeConfig)) {
+    pub fn rewrite(&self, change: impl FnOnce(&mut NodeConfig)) {
         let path = self.directory.join(layout::CONFIG);
         let text = fs::read_to_string(&path).expect("a configuration");
         let mut config = NodeConfig::parse(&text, "node.yaml").expect("a good one");

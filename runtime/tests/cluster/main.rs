@@ -5,6 +5,7 @@ mod authority;
 mod certificates;
 // A simulated network has no TLS to enrol through.
 #[cfg(not(feature = "simulation"))]
+mod conditions;
 mod enrolment;
 // The simulated disk has no format.
 #[cfg(not(feature = "simulation"))]

@@ -164,6 +164,8 @@ parameters! {
     round_trip_ms: u64 = 0, "ms", number(0, 2_000), RestartNeeded,
         "Usual round trip between servers in different regions, where it is more than 100 ms: elections and leases allow \
          for it. `status` says which value is right.";
+    leader_zone: String = NONE.to_owned(), "", Range::Text { max_bytes: 64 }, Dynamic,
+        "Zone of the applications (`register host --zone`): a tablet is led there while it has a replica there that is up.";
     read: ReadPolicy = ReadPolicy::Lease, "", Range::Words(ReadPolicy::WORDS), Dynamic,
         "How reads are made linearizable: by the leader's lease (fast, assumes bounded clock drift) or by asking a \
          majority (index).";
@@ -353,6 +355,11 @@ impl Parameters {
     /// What is run before a start; `None` for `none`.
     pub fn command_before_start(&self) -> Option<&str> {
         some_text(&self.before_start_command)
+    }
+
+    /// `None` for `none`.
+    pub fn zone_of_leaders(&self) -> Option<&str> {
+        some_text(&self.leader_zone)
     }
 
     /// What systemd starts before the node; `None` for `none`.

@@ -35,6 +35,7 @@ parameters:
   election_timeout_min_ms: 250
   election_timeout_max_ms: 450
   round_trip_ms: 0
+  leader_zone: none
   read: lease
   request_deadline_ms: 10000
   value_max_bytes: 1048576
@@ -338,7 +339,7 @@ fn overrides_are_checked_by_name_and_value() {
         "heartbeat",
         "5",
         "'heartbeat' is not a parameter; there are: heartbeat_ms, election_timeout_min_ms, \
-         election_timeout_max_ms, round_trip_ms, read, request_deadline_ms, value_max_bytes, connections_max, slave_memory_bytes, client_idle_timeout_ms, client_stall_timeout_ms, script_timeout_ms, quotas, tablet_queue_max, \
+         election_timeout_max_ms, round_trip_ms, leader_zone, read, request_deadline_ms, value_max_bytes, connections_max, slave_memory_bytes, client_idle_timeout_ms, client_stall_timeout_ms, script_timeout_ms, quotas, tablet_queue_max, \
          log_segment_bytes, memory_bytes, persist_interval_ms, automerge, serviceout_after_ms, merge_bytes_per_s, merge_incoming_max, split_operations_per_s, split_after_ms, metrics_port, slave_metrics_port, before_start_units, before_start_pid_file, before_start_pid_file_pause_s, before_start_pause_s, before_start_command, restart_pause_s, stop_max_s, log_level, log_format",
     );
     let value_and_log = "log_segment_bytes is 67108864, but must be at least 68157440 to hold a value of \

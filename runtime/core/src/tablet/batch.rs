@@ -6,14 +6,21 @@
 //! outcome  u8 0 = unknown, 1 = reply | reply, 2 = not here
 //! ```
 //!
+//! The last item may name the leader's `value_max_bytes`, so that replicas refuse the same whatever their own files say
+//! (R1). It deletes a key only if that has a version that none ever gets, `LIMIT_MARK` and the limit: releases that do
+//! not know it apply it without effect, so that it hinders neither an upgrade nor its way back.
+//!
 //! *Invariant:* as in `kv::codec`: bounds-checked, no copy of keys and values, no large allocation for a lie.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::{Batch, Item, Outcome};
 use crate::kv::codec::{self, BadBytes, Reader};
+use crate::kv::{Key, Write};
 
 const FORMAT: u8 = 2;
+const LIMIT_MARK: u64 = 1 << 63;
+const LIMIT_KEY: &[u8] = b"\0limit";
 const MARK_RETRY: u8 = 1;
 const MARK_SESSION: u8 = 2;
 /// Marks, and the smallest write: tag and a key of nothing.
@@ -37,6 +44,22 @@ impl Batch {
 
     /// Keys and values of the batch are slices of `bytes`.
     pub fn decode(bytes: &Bytes) -> Result<Batch, BadBytes> {
+        Ok(Batch::decode_with_limit(bytes)?.0)
+    }
+
+    /// With the largest value that its writes may make.
+    pub fn encode_with_limit(mut self, value_max_bytes: usize) -> Bytes {
+        // One without items has another meaning.
+        if !self.items.is_empty() {
+            let key = Key { namespace: Default::default(), bytes: Bytes::from_static(LIMIT_KEY) };
+            let write = Write::Delete { key, version: Some(LIMIT_MARK | value_max_bytes as u64) };
+            self.items.push(Item { session: 0, sequence: 0, answered_below: 0, is_retry: false, write });
+        }
+        self.encode()
+    }
+
+    /// The batch, and its limit if it names one.
+    pub fn decode_with_limit(bytes: &Bytes) -> Result<(Batch, Option<usize>), BadBytes> {
         let mut reader = Reader::new(bytes, "batch");
         if reader.u8()? != FORMAT {
             return Err(reader.bad("unknown format version"));
@@ -48,7 +71,16 @@ impl Batch {
             items.push(decode_item(&mut reader)?);
         }
         reader.end()?;
-        Ok(Batch { now_ms, epoch, items })
+        let limit = match items.as_slice() {
+            [_, .., Item { session: 0, write: Write::Delete { key, version: Some(version) }, .. }]
+                if key.bytes == LIMIT_KEY =>
+            {
+                version.checked_sub(LIMIT_MARK)
+            }
+            _ => None,
+        };
+        items.pop_if(|_| limit.is_some());
+        Ok((Batch { now_ms, epoch, items }, limit.map(|limit| limit as usize)))
     }
 }
 

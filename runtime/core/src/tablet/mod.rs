@@ -139,7 +139,7 @@ pub struct Tablet {
 
 impl Tablet {
     /// Reads clock, version counter, counts and sessions from the rows. `value_max_bytes` must be the same on all
-    /// replicas, or they would differ in what they refuse; so must `slots`, the range that the tablet was founded with: a split
+    /// replicas for a batch, or they would differ in what they refuse; so must `slots`, the range that the tablet was founded with: a split
     /// leaves a row with another one.
     pub fn open<R: Rows>(
         rows: &R,
@@ -171,6 +171,11 @@ impl Tablet {
         tablet.expiry_not_before_ms = removal::first_expiry_ms(&own)?;
         tablet.has_garbage = removal::has_garbage(&own)?;
         Ok(tablet)
+    }
+
+    /// For the batches that follow.
+    pub fn set_value_max_bytes(&mut self, bytes: usize) {
+        self.value_max_bytes = bytes;
     }
 
     fn own<'r, R: Rows>(&self, rows: &'r R) -> OwnRows<'r, R::Error> {

@@ -72,7 +72,13 @@ pub struct NodePort {
 /// Serves one admitted connection until it ends.
 pub async fn serve(port: Arc<NodePort>, connection: Connection) {
     let sender = connection.sender.clone();
+    let server = (connection.alpn == Alpn::Peer).then_some(connection.peer.identity.node);
     take_frames(port.clone(), connection).await;
+    if let Some(node) = server.and_then(|server| port.ring.member(server)) {
+        for group in port.replicas.all().into_iter().filter(|group| group.leader() == Some(node)) {
+            crate::task::spawn(async move { group.succeed(node).await });
+        }
+    }
     port.replicas.tablets().iter().for_each(|group| group.machine.tracking.end(&sender));
 }
 

@@ -99,14 +99,24 @@ impl Leadership {
         }
     }
 
-    /// The preferred leader of a tablet that this node leads, if it could lead right now.
+    /// Of a tablet that this node leads: a voter in `leader_zone`, else its preferred leader, if that could lead right now.
     pub fn better_leader(&self, group: &Group) -> Option<NodeId> {
         if !group.is_leader() {
             return None;
         }
-        let preferred = self.ring.map()?.place_of(group.id.tablet()?)?.preferred_leader;
-        let is_steady = self.liveness.up_for(preferred).is_some_and(|up| up >= STEADY_MIN);
-        (preferred != self.node && is_steady && self.can_lead(group, preferred)).then_some(preferred)
+        let ring = self.ring.map()?;
+        let place = ring.place_of(group.id.tablet()?)?;
+        let zone = group.tuning.leader_zone.lock().clone();
+        let is_near =
+            |node: &NodeId| zone.is_some() && ring.node(*node).is_some_and(|node| node.zone == zone);
+        let mut near: Vec<NodeId> = place.voters.iter().copied().filter(is_near).collect();
+        // Tablets begin with different ones, so that all servers of the zone lead some.
+        let first = usize::from(place.tablet.0).checked_rem(near.len()).unwrap_or(0);
+        near.rotate_left(first);
+        let is_steady = |node: NodeId| self.liveness.up_for(node).is_some_and(|up| up >= STEADY_MIN);
+        let mut better =
+            near.into_iter().chain([place.preferred_leader]).take_while(|node| *node != self.node);
+        better.find(|node| is_steady(*node) && self.can_lead(group, *node))
     }
 
     fn can_lead(&self, group: &Group, node: NodeId) -> bool {

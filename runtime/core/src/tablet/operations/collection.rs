@@ -181,7 +181,8 @@ impl<R: Rows> ApplyContext<'_, R> {
             }
         }
         open.head.bytes += value.len() as u64;
-        self.changes.insert(row, Some(value));
+        // A slice would keep its whole log entry in memory.
+        self.changes.insert(row, Some(Bytes::copy_from_slice(&value)));
         Ok(old)
     }
 
