@@ -164,7 +164,7 @@ pub struct ClusterTarget {
     #[command(flatten)]
     pub of: OfCluster,
     /// Only this member; repeatable
-    #[arg(short = 'N', long = "no", value_name = "NO")]
+    #[arg(short = 'N', long = "no", value_name = "NO", add = crate::complete::members())]
     pub no: Vec<MemberNo>,
 }
 
@@ -174,7 +174,7 @@ pub struct NodeTarget {
     #[command(flatten)]
     pub of: OfCluster,
     /// Only this member
-    #[arg(short = 'N', long = "no", value_name = "NO")]
+    #[arg(short = 'N', long = "no", value_name = "NO", add = crate::complete::members())]
     pub no: Vec<MemberNo>,
     /// Show slaves instead of servers
     #[arg(long, value_name = "ID", add = crate::complete::slaves())]

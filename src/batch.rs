@@ -1,4 +1,4 @@
-//! Commands from a file, standard input or `-c`, run in order until one fails.
+//! Commands from a file, standard input or `-c`, checked as a whole, then run in order until one fails.
 //!
 //! *Invariant:* the exit status is that of the first failed command, and its position (`FILE:LINE`) is printed.
 //! No questions are asked, and verbs cannot be abbreviated.
@@ -59,16 +59,21 @@ pub async fn run(session: &mut Session, source: Source) -> Exit {
             return error.exit;
         }
     };
-    for statement in statements(&bytes, matches!(source, Source::Words(_))) {
+    let found = statements(&bytes, matches!(source, Source::Words(_)));
+    if let Some((statement, error)) = first_mistake(&found) {
+        let output = statement.words.as_ref().ok().and_then(|words| crate::cli::asked_output(words));
+        session.ui.error(&error, output.or(session.settings.output));
+        session.ui.say(&format!(
+            "{}:{}: stopped here (exit {}); no command was run",
+            source.name(),
+            statement.line,
+            error.exit.number()
+        ));
+        return error.exit;
+    }
+    for statement in found {
         let place = format!("{}:{}:", source.name(), statement.line);
-        let words = match statement.words {
-            Ok(words) => words,
-            Err(error) => {
-                session.ui.say(&place);
-                session.report(&error);
-                return error.exit;
-            }
-        };
+        let words = statement.words.unwrap_or_default();
         match crate::runner::run_words(session, words).await {
             None => return Exit::Done,
             Some(Exit::Done) => {}
@@ -81,12 +86,21 @@ pub async fn run(session: &mut Session, source: Source) -> Exit {
     Exit::Done
 }
 
+fn first_mistake(all: &[Statement]) -> Option<(&Statement, CommandError)> {
+    // An unreadable line has no words, which is no command either.
+    let (index, error) =
+        crate::runner::first_invalid(all.iter().map(|one| one.words.as_deref().unwrap_or_default()))?;
+    Some((&all[index], all[index].words.clone().err().unwrap_or(error)))
+}
+
 /// One command of a batch.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Statement {
     /// The line it begins on, counting from 1.
     pub line: usize,
     pub words: Result<Vec<String>, CommandError>,
+    /// A word begins with a `>` that is not quoted.
+    pub has_arrow: bool,
 }
 
 /// The commands in a text. A trailing `\` and an open quote continue on the next line; `#` begins a comment.
@@ -101,7 +115,7 @@ pub fn statements(bytes: &[u8], has_semicolons: bool) -> Vec<Statement> {
         match line_text(line, pending.len()) {
             Ok(text) => pending.push_str(text),
             Err(error) => {
-                found.push(Statement { line: index + 1, words: Err(error) });
+                found.push(Statement { line: index + 1, words: Err(error), has_arrow: false });
                 return found;
             }
         }
@@ -144,7 +158,7 @@ fn add(found: &mut Vec<Statement>, line: usize, text: &str, has_semicolons: bool
     for part in parts {
         match split(&part) {
             Ok(words) if words.is_empty() => {}
-            words => found.push(Statement { line, words }),
+            words => found.push(Statement { line, words, has_arrow: Scan::over(&part).has_arrow }),
         }
     }
 }
@@ -190,7 +204,7 @@ pub fn unquoted(word: &str) -> String {
     whole.unwrap_or_else(|| word.to_owned())
 }
 
-fn split_at_semicolons(text: &str) -> Vec<String> {
+pub fn split_at_semicolons(text: &str) -> Vec<String> {
     let mut parts = vec![String::new()];
     let mut scan = Scan::default();
     for c in text.chars() {
@@ -211,11 +225,12 @@ struct Scan {
     is_escaped: bool,
     is_comment: bool,
     is_word_begin: bool,
+    has_arrow: bool,
 }
 
 impl Default for Scan {
     fn default() -> Self {
-        Scan { quote: None, is_escaped: false, is_comment: false, is_word_begin: true }
+        Scan { quote: None, is_escaped: false, is_comment: false, is_word_begin: true, has_arrow: false }
     }
 }
 
@@ -235,6 +250,7 @@ impl Scan {
         } else {
             match (self.quote, c) {
                 (None | Some('"'), '\\') => self.is_escaped = true,
+                (None, '>') if was_word_begin => self.has_arrow = true,
                 (None, '#') if was_word_begin => self.is_comment = true,
                 (None, '"' | '\'') => self.quote = Some(c),
                 (Some(open), c) if open == c => self.quote = None,

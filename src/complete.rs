@@ -10,6 +10,7 @@ use std::path::PathBuf;
 
 use clap_complete::engine::{ArgValueCandidates, ArgValueCompleter, CompletionCandidate};
 use clap_complete::env::{Bash, EnvCompleter, Fish, Zsh};
+use dkc_core::config::{Parameter, Range};
 use dkc_inventory::model::Inventory;
 
 use crate::store::Store;
@@ -99,8 +100,8 @@ pub fn configs() -> ArgValueCandidates {
 }
 
 /// What `--config` of a cluster takes: a group, or `KEY=` of a parameter.
-pub fn configs_and_parameters() -> ArgValueCandidates {
-    ArgValueCandidates::new(|| {
+pub fn configs_and_parameters() -> ArgValueCompleter {
+    with_values(|| {
         let configs = inventory().map(|inventory| list_configs(&inventory)).unwrap_or_default();
         let configs =
             configs.into_iter().map(|(name, help)| CompletionCandidate::new(name).help(Some(help.into())));
@@ -141,8 +142,41 @@ pub fn selectors() -> ArgValueCandidates {
 }
 
 /// `KEY=` of every parameter of a cluster.
-pub fn parameters() -> ArgValueCandidates {
-    ArgValueCandidates::new(|| parameter_candidates().collect())
+pub fn parameters() -> ArgValueCompleter {
+    with_values(|| parameter_candidates().collect())
+}
+
+/// After `KEY=` the words that it allows, or its default.
+fn with_values(keys: fn() -> Vec<CompletionCandidate>) -> ArgValueCompleter {
+    ArgValueCompleter::new(move |typed: &std::ffi::OsStr| {
+        let typed = typed.to_string_lossy();
+        let parameter = typed.split_once('=').and_then(|(name, _)| Parameter::named(name));
+        let mut found = parameter.map_or_else(keys, |parameter| {
+            let values = match parameter.range {
+                Range::Words(words) => words.iter().map(ToString::to_string).collect(),
+                _ => vec![parameter.default_value().to_string()],
+            };
+            values
+                .iter()
+                .map(|value| CompletionCandidate::new(format!("{}={value}", parameter.name)))
+                .collect()
+        });
+        found.retain(|candidate| candidate.get_value().to_string_lossy().starts_with(&*typed));
+        found
+    })
+}
+
+/// Each number with its server in every cluster.
+pub fn members() -> ArgValueCandidates {
+    from_inventory(|inventory| {
+        let mut servers = std::collections::BTreeMap::<_, Vec<String>>::new();
+        for (name, cluster) in &inventory.clusters {
+            for server in &cluster.servers {
+                servers.entry(server.number).or_default().push(format!("{name}: {}", server.address));
+            }
+        }
+        servers.into_iter().map(|(number, addresses)| (number.to_string(), addresses.join(", "))).collect()
+    })
 }
 
 fn parameter_candidates() -> impl Iterator<Item = CompletionCandidate> {

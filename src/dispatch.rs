@@ -64,6 +64,15 @@ impl Command {
         }
     }
 
+    /// Whether its output is one text to read, while nothing waits for it.
+    pub fn is_paged(&self) -> bool {
+        use Command::*;
+        matches!(
+            self,
+            Help(_) | Show(_) | List(_) | History(_) | Audit(_) | Diff(_) | Explain(_) | Metrics(_)
+        )
+    }
+
     /// Whether the command heeds `--dry-run`: it writes nothing at all, or it says what it would do. All others refuse the flag.
     pub fn has_dry_run(&self) -> bool {
         match self {
@@ -149,7 +158,7 @@ pub async fn dispatch(session: &mut Session, command: Command) -> Result<(), Com
 mod tests {
     use super::*;
 
-    /// Say what they would do. Whoever adds a line here has seen that the command heeds `dry_run` wherever it writes.
+    /// Say what they would do. Before adding a line here, check that the command heeds `dry_run` wherever it writes.
     const SHOW: &str = "
         register host h; register cluster -n c0 h; register slave; register pair --id 0; register config -n prod
         unregister host h; unregister cluster -n c0; unregister slave --id 0; unregister pair --id 0; unregister config -n prod

@@ -2,6 +2,7 @@
 //! *Invariant:* modules import downwards only: `repl` and `batch`, `runner`, `dispatch`, `cli`, `commands`, `operation`, `session`,
 //! then `world`, `store` and `ui`; nothing below imports a command.
 
+mod ancestors;
 pub mod archive;
 mod arguments;
 mod authority;

@@ -1,9 +1,9 @@
 //! Lines that do not parse as they stand, and mean one thing all the same: a name where a noun or a flag is expected, and the words of the systems
-//! that this one follows (K2HDKC's dashboard, CHMPX, the PAXOS shell). What has no reading of its own has advice.
+//! that this one follows (K2HDKC's dashboard, CHMPX, the PAXOS shell).
 //!
 //! *Invariant:* a line that parses is never read otherwise.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::ValueEnum as _;
 use dkc_core::ids::NodeAddress;
@@ -18,40 +18,14 @@ const MEMCACHED_PORT: u16 = 11211;
 /// Words before the command in which it is looked for.
 const OPTIONS_MAX: usize = 8;
 
-/// How lines of the ancestors begin, in small letters, and what does it here.
-const ELSEWHERE: &[(&str, &str)] = &[
-    ("automerge", "modify config -c c0 automerge=off     (or on)"),
-    ("wait_dependproc_pidfile", "modify config -c c0 before_start_pid_file=/run/app.pid"),
-    ("wait_sec_after_dependproc_up", "modify config -c c0 before_start_pid_file_pause_s=15"),
-    ("wait_sec_startup", "modify config -c c0 before_start_pause_s=10"),
-    ("before_run_subprocess", "modify config -c c0 before_start_command='mount /data'"),
-    ("interval_sec_for_loop", "modify config -c c0 restart_pause_s=10"),
-    ("trycount_stop_subproc", "modify config -c c0 stop_max_s=120"),
-    ("create backup", "backup create -n c0"),
-    (
-        "create cluster",
-        "launch cluster -n c0 --servers 3 --from @GROUP     (or register cluster, then deploy)",
-    ),
-    ("create configuration", "register config -n NAME KEY=VALUE"),
-    ("create", "launch cluster, register cluster, register config or backup create"),
-    ("delete backup", "backup delete NAME"),
-    ("delete cluster", "destroy cluster -n c0"),
-    ("delete", "destroy cluster, destroy slave, unregister host or backup delete"),
-    ("status node", "show instance     (or status cluster --long)"),
-    ("openstack", "launch cluster -n c0 --servers 3 --from @GROUP"),
-    ("trove", "launch cluster -n c0 --servers 3 --from @GROUP"),
-    ("chmpxlinetool", "ring allstatus -n c0"),
-    ("k2hdkclinetool", "data -n c0"),
-    ("chmpx", "start slave --id 0"),
-    ("print", "data print -n c0 KEY"),
-];
-
 /// What is registered.
 #[derive(Debug, Default)]
 pub struct Names {
     clusters: BTreeSet<String>,
     hosts: BTreeSet<String>,
     slaves: BTreeSet<String>,
+    /// `-n` and `--no` of each address.
+    servers: BTreeMap<String, [String; 2]>,
 }
 
 impl Names {
@@ -60,6 +34,15 @@ impl Names {
             clusters: inventory.clusters.keys().map(ToString::to_string).collect(),
             hosts: inventory.hosts.keys().map(ToString::to_string).collect(),
             slaves: inventory.slaves.keys().map(ToString::to_string).collect(),
+            servers: inventory
+                .clusters
+                .iter()
+                .flat_map(|(name, cluster)| {
+                    cluster.servers.iter().map(move |server| {
+                        (server.address.to_string(), [format!("-n{name}"), format!("--no={}", server.number)])
+                    })
+                })
+                .collect(),
         }
     }
 }
@@ -67,6 +50,19 @@ impl Names {
 /// The line that these words stand for.
 pub fn meant(words: &[String], names: &Names) -> Option<Vec<String>> {
     readings(words, names).into_iter().find(|reading| parse_line(reading).is_ok())
+}
+
+/// With names that earlier lines of a batch may register.
+pub fn may_mean_something(words: &[String]) -> bool {
+    let registered = |word: &String| {
+        let one = || BTreeSet::from([word.clone()]);
+        let servers = [(word.clone(), ["-nc0".into(), "--no=0".into()])].into();
+        [
+            Names { clusters: one(), ..Names::default() },
+            Names { hosts: one(), slaves: one(), servers, ..Names::default() },
+        ]
+    };
+    words.iter().take(3).flat_map(registered).any(|names| meant(words, &names).is_some())
 }
 
 /// The same for the arguments of the program, which may begin with options.
@@ -78,17 +74,6 @@ pub fn meant_after_options(words: &[String], names: &Names) -> Option<Vec<String
     })
 }
 
-/// What to type instead of a line that begins with a word of an ancestor.
-pub fn advice(words: &[String]) -> Option<&'static str> {
-    let typed: Vec<String> = words.iter().map(|word| word.to_lowercase()).collect();
-    let begins = |known: &&(&str, &str)| {
-        known.0.split(' ').enumerate().all(|(at, word)| {
-            typed.get(at).is_some_and(|typed| typed.split('=').next().is_some_and(|name| name.trim() == word))
-        })
-    };
-    ELSEWHERE.iter().find(begins).map(|(_, instead)| *instead)
-}
-
 fn readings(words: &[String], names: &Names) -> Vec<Vec<String>> {
     let Some((verb, rest)) = words.split_first() else { return Vec::new() };
     let with = |between: &[&str], rest: &[String]| {
@@ -97,7 +82,11 @@ fn readings(words: &[String], names: &Names) -> Vec<Vec<String>> {
     };
     let mut readings = Vec::new();
     if let Some(word) = control_word(verb) {
-        readings.push([&["ring".to_owned(), word], rest].concat());
+        // `SERVICEOUT 10.0.0.10:8020`
+        let rest = rest
+            .iter()
+            .flat_map(|word| names.servers.get(word).map_or(std::slice::from_ref(word), |flags| flags));
+        readings.push(["ring".to_owned(), word].into_iter().chain(rest.cloned()).collect());
     }
     match rest {
         // `status c0`, `logs c0`, `check 10.0.0.10`
@@ -171,6 +160,7 @@ fn with_each_server_once(words: &[String]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ancestors::{ELSEWHERE, advice};
 
     fn split(line: &str) -> Vec<String> {
         shlex::split(line).unwrap()
@@ -179,7 +169,12 @@ mod tests {
     #[test]
     fn old_lines_are_read_as_what_they_mean() {
         let all = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
-        let names = Names { clusters: all(&["c0"]), hosts: all(&["10.0.0.10"]), slaves: all(&["0"]) };
+        let names = Names {
+            servers: [("10.0.0.10:8020".into(), ["-nc0".into(), "--no=0".into()])].into(),
+            clusters: all(&["c0"]),
+            hosts: all(&["10.0.0.10"]),
+            slaves: all(&["0"]),
+        };
         let check = |line: &str, want: Option<&str>| {
             let got = meant(&split(line), &names).map(|words| words.join(" "));
             assert_eq!(got.as_deref(), want, "{line}");
@@ -194,6 +189,7 @@ mod tests {
         check("unregister css c0", Some("unregister css -n c0"));
         check("stop slave 0", Some("stop slave --id 0"));
         check("SERVICEOUT -n c0 --no 2", Some("ring serviceout -n c0 --no 2"));
+        check("SERVICEOUT 10.0.0.10:8020", Some("ring serviceout -nc0 --no=0"));
         check("SELFSTATUS", Some("ring selfstatus"));
         check("grow cluster -n c0 10.0.0.11:8020", Some("grow -n c0 10.0.0.11:8020"));
         check("check 10.0.0.10", Some("check host 10.0.0.10"));

@@ -48,6 +48,21 @@ pub async fn run_words(session: &mut Session, mut words: Vec<String>) -> Option<
     Some(exit)
 }
 
+/// The first of these lines that no inventory can make a command, by its index. None runs after `quit`.
+pub fn first_invalid<'w>(lines: impl Iterator<Item = &'w [String]>) -> Option<(usize, CommandError)> {
+    let mut grammar = crate::cli::line();
+    for (index, words) in lines.enumerate() {
+        match grammar.try_get_matches_from_mut(words) {
+            Ok(matches) if matches.subcommand_name() == Some("quit") => break,
+            Err(error) if error.use_stderr() && !crate::meant::may_mean_something(words) => {
+                return Some((index, usage_error(&error, words)));
+            }
+            _ => {}
+        }
+    }
+    None
+}
+
 /// What a line says that does not parse. At a prompt it is shown.
 fn meant(session: &Session, words: &[String]) -> Option<Vec<String>> {
     let names = session.inventory().map(|inventory| Names::of(&inventory)).unwrap_or_default();
@@ -62,6 +77,8 @@ fn meant(session: &Session, words: &[String]) -> Option<Vec<String>> {
 pub async fn run_command(session: &mut Session, command: Command, line: String) -> Exit {
     session.interrupt.reset();
     session.line = line.clone();
+    session.ui.allow_questions();
+    session.ui.set_paging(session.is_interactive && command.is_paged());
     let kind = command.kind();
     let is_recorded = kind != Effect::Read && !session.settings.dry_run;
     let before = if is_recorded { generation(session) } else { Generation::NONE };
@@ -69,6 +86,10 @@ pub async fn run_command(session: &mut Session, command: Command, line: String) 
         true => Err(no_dry_run()),
         false => interruptible(session, kind, command).await,
     };
+    session.ui.set_paging(false);
+    if session.interrupt.is_requested() {
+        session.ui.dismiss_questions();
+    }
     if let Err(error) = &result {
         session.report(error);
     }
@@ -151,7 +172,7 @@ pub fn report_parse(ui: &Ui, error: clap::Error, words: &[String], output: Optio
 
 /// The parser's message in the common error format.
 fn usage_error(error: &clap::Error, words: &[String]) -> CommandError {
-    let instead = crate::meant::advice(words);
+    let instead = crate::ancestors::advice(words);
     if error.kind() == ErrorKind::InvalidSubcommand
         && let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand)
     {
@@ -231,7 +252,7 @@ fn unknown_word(word: &str, words: &[String]) -> CommandError {
     let before = words.iter().position(|typed| typed == word).unwrap_or(0);
     let (page, topic) = named(&words[..before]);
     let topic = topic.join(" ");
-    let near: Vec<String> = crate::complete::nearest_after(&page, word)
+    let near: Vec<String> = crate::complete::nearest_after(&page, &word.to_lowercase())
         .iter()
         .map(|name| format!("{topic} {name}").trim().to_owned())
         .collect();

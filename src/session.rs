@@ -8,7 +8,7 @@ use dkc_core::ids::{ClusterName, ConfigName, Namespace};
 use dkc_inventory::edit::{EditError, Edited};
 use dkc_inventory::generation::Generation;
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::{Detail, Plan, Target};
+use dkc_inventory::plan::{Detail, Plan, Screen, Target};
 
 use crate::arguments::{ConfigTarget, NodeTarget, OfConfig, Settings};
 use crate::error::{CommandError, Exit, codes};
@@ -215,7 +215,17 @@ impl Session {
 
     /// The plan's text in this line's level of detail.
     pub fn plan_text(&self, plan: &Plan) -> String {
-        plan.text_in(if self.settings.long { Detail::Full } else { Detail::Grouped })
+        match self.brief_screen() {
+            Some(screen) => plan.text_on(screen),
+            None => plan.text_in(if self.settings.long { Detail::Full } else { Detail::Grouped }),
+        }
+    }
+
+    /// The terminal of a person who has asked for no format and not for everything.
+    pub fn brief_screen(&self) -> Option<Screen> {
+        self.ui
+            .screen()
+            .filter(|_| self.is_interactive && !self.settings.long && self.settings.output.is_none())
     }
 
     /// Asks for confirmation of reversible or disruptive operations. `--yes` confirms; without a terminal only `--yes`

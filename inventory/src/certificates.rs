@@ -92,7 +92,7 @@ fn unknown_row(slave: UnknownSlave, now_s: i64) -> CertificateRow {
     row
 }
 
-/// Nobody logs in to its host, so servers tell what they know of it.
+/// The shell has no login to its host, so servers tell what they know of it.
 fn joined_row(slave: JoinedSlave, cluster: &ClusterName, now_s: i64) -> CertificateRow {
     let mut row = empty(NodeName::Slave(cluster.clone(), slave.id).to_string(), "slave");
     row.until_s = slave.certificate_until_s;

@@ -18,7 +18,7 @@ pub enum Way {
     Write,
     /// Its file is right, or written, and the running node reads it again.
     Reload(ConfigChange),
-    /// Only the next start takes it over. `None`: a running node that does not say what it goes by.
+    /// Only the next start takes it over. `None`: a running node that does not report its configuration.
     Restart(Option<ConfigChange>),
     /// Only a deploy can install it.
     NotInstalled,
@@ -120,7 +120,7 @@ fn rows_of(inventory: &Inventory, observed: &Observed, node: &NodeName) -> Vec<D
     match Way::of(inventory, node, &view) {
         Way::Nothing => Vec::new(),
         Way::NotInstalled => whole("not installed".into(), "deploy", false),
-        Way::Restart(None) => whole("runs and does not say what it goes by".into(), "restart", false),
+        Way::Restart(None) => whole("runs and does not report its configuration".into(), "restart", false),
         Way::Reload(change) => changed(inventory, node, in_use(&view), &change),
         Way::Restart(Some(change)) => changed(inventory, node, in_use(&view), &change),
         Way::Write => {

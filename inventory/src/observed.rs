@@ -83,6 +83,9 @@ pub struct HostFacts {
     /// The same of files; `None` where they are not counted, or nobody asked.
     #[serde(default)]
     pub inodes_free: Option<u64>,
+    /// Lower ones need a capability.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_unprivileged_port: Option<u16>,
     /// The user's systemd runs, but may not outlive the login.
     #[serde(default)]
     pub lacks_linger: bool,

@@ -9,7 +9,7 @@ use crate::model::{Cluster, Inventory, Overrides};
 /// Who set a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Origin {
-    /// Nobody.
+    /// Not set.
     Default,
     /// The configuration group.
     Config(ConfigName),

@@ -27,7 +27,7 @@ pub fn system_user(name: &ClusterName, id: ClusterId) -> String {
     format!("{SYSTEM_USER_PREFIX}{name}-{id}")
 }
 
-/// The system user that a node runs as; `None` for the login user. Whoever owns a node's directory goes on running it: its
+/// The system user that a node runs as; `None` for the login user. The user who owns a node's directory goes on running it: its
 /// files would be closed to anybody else. A slave with a Unix socket stays with the login user, who owns the socket's directory.
 pub fn runs_as(inventory: &Inventory, facts: &HostFacts, node: &NodeName) -> Option<String> {
     let view = facts.node(node);

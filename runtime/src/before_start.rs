@@ -164,7 +164,7 @@ fn is_running(pid: &str) -> bool {
 struct Group(Pid);
 impl Drop for Group {
     fn drop(&mut self) {
-        // Nobody is left in it in most cases.
+        // No process is left in it in most cases.
         let _ = killpg(self.0, Signal::SIGKILL);
     }
 }

@@ -258,7 +258,7 @@ fn salvage(directory: &Path) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let runtime =
         runtime.map_err(|error| Failure { message: format!("cannot start threads: {error}"), status: 1 })?;
-    // Whoever waits for it gives up by itself.
+    // A caller that waits for it gives up by itself.
     let ready = || drop(detached.has_begun());
     let result = runtime.block_on(daemon::salvage::run(directory, ready));
     runtime.shutdown_timeout(Duration::from_secs(1));

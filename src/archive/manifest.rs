@@ -112,7 +112,7 @@ impl Manifest {
         self.chunks.iter().map(|chunk| chunk.records).sum()
     }
 
-    /// Of what stopped servers had. Nobody can take that again.
+    /// Of what stopped servers had. That cannot be taken again.
     pub fn is_recovery(&self) -> bool {
         !self.recovered.is_empty() || self.ring_version == RingVersion(0)
     }

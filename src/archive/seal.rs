@@ -125,7 +125,7 @@ pub enum Sealed<W: Write> {
 }
 
 impl<W: Write> Sealed<W> {
-    /// Nobody named means that nothing is encrypted.
+    /// An empty list means that nothing is encrypted.
     pub fn to(recipients: &[String], out: W) -> io::Result<Sealed<W>> {
         if recipients.is_empty() {
             return Ok(Sealed::Plain(out));

@@ -15,7 +15,7 @@ const CHUNK_BYTES: u64 = 64 * 1024 * 1024;
 #[derive(Clone, Copy)]
 pub struct Form<'f> {
     pub cluster: &'f ClusterName,
-    /// Nobody named means that nothing is encrypted.
+    /// An empty list means that nothing is encrypted.
     pub recipients: &'f [String],
     /// For the digests of blocks; without it no increment can build on this backup.
     pub key: Option<&'f BlocksKey>,

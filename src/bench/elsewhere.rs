@@ -57,6 +57,7 @@ mod tests {
     #[test]
     fn a_load_travels_as_one_argument() {
         let load = Load {
+            removes: false,
             target: "127.0.0.1:11211".into(),
             protocol: Protocol::Memcache,
             clients: 3,

@@ -1,6 +1,7 @@
 //! The load generator behind `dkc bench`: many connections, each with a fixed number of requests in flight, over the
 //! memcached text protocol or RESP, so that one loader measures this system and its peers alike.
 
+mod cleanup;
 pub mod elsewhere;
 mod histogram;
 mod protocol;
@@ -13,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use cleanup::WrittenKeys;
 pub use elsewhere::Ran;
 pub use histogram::Histogram;
 pub use protocol::Protocol;
@@ -44,6 +46,9 @@ pub struct Load {
     pub keys_per_read: u32,
     /// Write every key once, in order, instead of random keys for a time.
     pub is_fill: bool,
+    /// Afterwards, the keys that it wrote. Earlier releases refuse the field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub removes: bool,
     pub duration: Duration,
 }
 
@@ -88,10 +93,14 @@ impl Silence {
 pub async fn run(load: &Load) -> std::io::Result<Ran> {
     // One connection first: a wrong address is an error, not a run of errors.
     TcpStream::connect(&load.target).await?;
+    let written = Arc::new(WrittenKeys::below(if load.removes { load.keys } else { 0 }));
     let begun = Instant::now();
     let silence = Arc::new(Silence::default());
-    let clients: Vec<_> =
-        (0..load.clients).map(|n| tokio::spawn(client(load.clone(), n, begun, silence.clone()))).collect();
+    let clients: Vec<_> = (0..load.clients)
+        .map(|n| {
+            tokio::spawn(client(load.clone(), Keys::new(load, n, written.clone()), begun, silence.clone()))
+        })
+        .collect();
     let mut sum = Tally::default();
     for client in clients {
         let tally = client.await.map_err(std::io::Error::other)?;
@@ -101,6 +110,12 @@ pub async fn run(load: &Load) -> std::io::Result<Ran> {
         sum.first_error = sum.first_error.or(tally.first_error);
     }
     let seconds = begun.elapsed().as_secs_f64();
+    if load.removes
+        && let Err(error) = written.remove(&load.target, load.protocol, ANSWER_LIMIT).await
+    {
+        sum.errors += 1;
+        sum.first_error.get_or_insert(format!("keys bench:N remain: {error}"));
+    }
     let operations = sum.latencies.total();
     let figures = Figures {
         operations,
@@ -117,9 +132,9 @@ pub async fn run(load: &Load) -> std::io::Result<Ran> {
     Ok(Ran { figures, first_error: sum.first_error })
 }
 
-async fn client(load: Load, number: u32, begun: Instant, silence: Arc<Silence>) -> Tally {
+async fn client(load: Load, mut keys: Keys, begun: Instant, silence: Arc<Silence>) -> Tally {
     let mut tally = Tally::default();
-    let mut keys = Keys::new(&load, number);
+
     while keys.are_left(begun) {
         if let Err(error) = connection(&load, begun, &mut keys, &mut tally, &silence).await {
             tally.errors += 1;
@@ -171,12 +186,13 @@ struct Keys {
     random: u64,
     fill: Option<std::iter::StepBy<std::ops::Range<u64>>>,
     next_fill: Option<u64>,
+    written: Arc<WrittenKeys>,
     keys: u64,
     duration: Duration,
 }
 
 impl Keys {
-    fn new(load: &Load, client: u32) -> Keys {
+    fn new(load: &Load, client: u32, written: Arc<WrittenKeys>) -> Keys {
         let mut fill =
             load.is_fill.then(|| (u64::from(client)..load.keys).step_by(load.clients.max(1) as usize));
         Keys {
@@ -184,6 +200,7 @@ impl Keys {
             next_fill: fill.as_mut().and_then(Iterator::next),
             fill,
             keys: load.keys,
+            written,
             duration: load.duration,
         }
     }
@@ -198,19 +215,22 @@ impl Keys {
     fn write_request(&mut self, load: &Load, out: &mut Vec<u8>, value: &[u8]) {
         if let (Some(fill), Some(key)) = (&mut self.fill, self.next_fill) {
             self.next_fill = fill.next();
+            self.written.note(key);
             return write_set(load.protocol, out, &format!("bench:{key}"), value);
         }
         if next(&mut self.random) % 100 < u64::from(load.read_percent) {
-            let keys: Vec<String> = (0..load.keys_per_read).map(|_| self.draw()).collect();
+            let keys: Vec<String> =
+                (0..load.keys_per_read).map(|_| format!("bench:{}", self.draw())).collect();
             write_get(load.protocol, out, &keys);
         } else {
             let key = self.draw();
-            write_set(load.protocol, out, &key, value);
+            self.written.note(key);
+            write_set(load.protocol, out, &format!("bench:{key}"), value);
         }
     }
 
-    fn draw(&mut self) -> String {
-        format!("bench:{}", next(&mut self.random) % self.keys)
+    fn draw(&mut self) -> u64 {
+        next(&mut self.random) % self.keys
     }
 }
 

@@ -97,7 +97,8 @@ fn view_of<'a>(
         Some(HostView::Facts(facts)) => match facts.nodes.get(node).filter(|view| view.exists) {
             Some(view) => Ok(view),
             None => Err(refused(format!("{place} has no {}/{node}", facts.root))
-                .next("status shows where each slave that joined is connected from")),
+                .next("status shows where each slave that joined is connected from")
+                .next(format!("if it is in another directory: modify host {place} --data-dir DIRECTORY"))),
         },
         Some(HostView::Silent { message, .. }) => {
             Err(CommandError::new(&codes::UNREACHABLE, format!("{place}: {message}")).now("nothing changed"))

@@ -21,7 +21,7 @@ pub struct Args {
     #[command(flatten)]
     pub of: OfCluster,
     /// Detached member; repeatable
-    #[arg(short = 'N', long = "no", value_name = "NO", required_unless_present = "servers")]
+    #[arg(short = 'N', long = "no", value_name = "NO", add = crate::complete::members(), required_unless_present = "servers")]
     pub no: Vec<MemberNo>,
     /// New servers (default port: 8020)
     #[arg(value_name = "HOST:PORT", add = crate::complete::hosts())]

@@ -17,7 +17,7 @@ pub struct Args {
     #[command(flatten)]
     pub of: NamedCluster,
     /// Member to detach; repeatable
-    #[arg(short = 'N', long = "no", value_name = "NO", required = true)]
+    #[arg(short = 'N', long = "no", value_name = "NO", add = crate::complete::members(), required = true)]
     pub no: Vec<MemberNo>,
     /// Proceed although a remaining member is down and no further failure is tolerated
     #[arg(long)]

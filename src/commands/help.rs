@@ -18,6 +18,7 @@ pub struct Args {
 
 /// Of more topics `help` says more than an error.
 const TOPICS_TOLD_MAX: usize = 20;
+const VERB_COLUMNS: usize = 11;
 
 /// The tasks in the order an operator meets them, each verb with its most telling example.
 pub(super) const TASKS: &[(&str, &[(&str, &str)])] = &[
@@ -108,7 +109,9 @@ pub(super) const TASKS: &[(&str, &[(&str, &str)])] = &[
 
 pub async fn run(session: &mut Session, args: Args, mut page: clap::Command) -> Result<(), CommandError> {
     if args.topic.is_empty() {
-        session.ui.data(&overview(&page));
+        session
+            .ui
+            .data(&session.brief_screen().map_or_else(|| overview(&page), |screen| brief(screen.columns)));
         return Ok(());
     }
     page.build();
@@ -120,6 +123,8 @@ pub async fn run(session: &mut Session, args: Args, mut page: clap::Command) -> 
                 let parameter =
                     Parameter::named(&word.to_lowercase()).filter(|_| at == 0).map(about_parameter);
                 told = parameter.or_else(|| about_value(&args.topic[..at], &page, word));
+                told = told
+                    .or_else(|| crate::ancestors::advice(&args.topic).map(|here| format!("here: {here}\n")));
                 told.is_some().then_some(()).ok_or_else(|| unknown_topic(word, &page))?;
                 break;
             }
@@ -159,6 +164,19 @@ fn unknown_topic(word: &str, within: &clap::Command) -> CommandError {
         true if topics.is_empty() || topics.len() > TOPICS_TOLD_MAX => "help".into(),
         true => format!("one of {}", topics.join(", ")),
     })
+}
+
+/// The verbs by task, on one screen.
+fn brief(columns: usize) -> String {
+    let mut text = String::new();
+    for (task, verbs) in TASKS {
+        text += &format!("{task}\n");
+        for row in verbs.chunks((columns.saturating_sub(2) / VERB_COLUMNS).max(1)) {
+            let row: String = row.iter().map(|(verb, _)| format!("{verb:<VERB_COLUMNS$}")).collect();
+            text += &format!("  {}\n", row.trim_end());
+        }
+    }
+    text + "\nhelp COMMAND, help PARAMETER: one of them. help --long: all, with examples.\n"
 }
 
 /// Every verb under its task, with an example below it.
@@ -272,10 +290,9 @@ mod tests {
         assert_eq!(told, there);
     }
 
-    /// An example without its redirection and without the remark after it.
+    /// An example without its redirection.
     fn command_of(line: &str) -> String {
-        let line = line.trim().split(" > ").next().unwrap_or_default();
-        line.split("     ").next().unwrap_or_default().to_owned()
+        line.trim().split(" > ").next().unwrap_or_default().to_owned()
     }
 
     /// Commands shown in help must parse.

@@ -21,7 +21,7 @@ pub struct Args {
     #[command(flatten)]
     pub of: OfCluster,
     /// Member to replace
-    #[arg(short = 'N', long = "no", value_name = "NO")]
+    #[arg(short = 'N', long = "no", value_name = "NO", add = crate::complete::members())]
     pub no: MemberNo,
     /// New server (default port: 8020)
     #[arg(short = 'a', long, value_name = "HOST:PORT", add = crate::complete::hosts())]

@@ -25,7 +25,7 @@ pub struct Args {
     #[command(flatten)]
     pub of: OfCluster,
     /// The damaged server
-    #[arg(short = 'N', long = "no", value_name = "NO")]
+    #[arg(short = 'N', long = "no", value_name = "NO", add = crate::complete::members())]
     pub no: MemberNo,
     /// Port of the new server (default: the next one that is free on the host)
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]

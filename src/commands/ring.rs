@@ -38,7 +38,7 @@ pub struct Args {
     #[command(flatten)]
     pub of: OfCluster,
     /// Member; repeatable (default for queries: all)
-    #[arg(short = 'N', long = "no", value_name = "NO")]
+    #[arg(short = 'N', long = "no", value_name = "NO", add = crate::complete::members())]
     pub no: Vec<MemberNo>,
     /// With split: the tablet (default: the one with the most data)
     #[arg(long, value_name = "ID")]

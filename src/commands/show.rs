@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use dkc_core::ids::{ClusterName, HostAddress, Namespace, SlaveId};
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::parameters::Resolved;
+use dkc_inventory::parameters::{Origin, Resolved};
 use dkc_inventory::show::{self, ClusterFilter, HostFilter, PairFilter, SlaveFilter};
 use dkc_inventory::status::InstanceReport;
 
@@ -113,8 +113,18 @@ pub struct ConfigWords {
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let usual = if matches!(args, Args::Instance(_)) { Format::Table } else { Format::Yaml };
-    let listing = listing(session, &args).await?;
+    let mut usual = if matches!(args, Args::Instance(_)) { Format::Table } else { Format::Yaml };
+    let mut listing = listing(session, &args).await?;
+    match (&args, session.brief_screen()) {
+        (Args::Config(_), Some(_)) => {
+            usual = Format::Table;
+            listing.clear(&["unit", "allowed", "change", "meaning"]);
+            listing.rows.sort_by_key(|row| row[2] == Origin::Default.to_string());
+        }
+        // The name of an instance has both.
+        (Args::Instance(_), Some(_)) => listing.clear(&["role", "cluster"]),
+        _ => {}
+    }
     session.show(usual, &listing);
     Ok(())
 }

@@ -20,7 +20,7 @@ pub struct Args {
     #[command(flatten)]
     pub of: NamedCluster,
     /// Member to remove; repeatable
-    #[arg(short = 'N', long = "no", value_name = "NO", required = true)]
+    #[arg(short = 'N', long = "no", value_name = "NO", add = crate::complete::members(), required = true)]
     pub no: Vec<MemberNo>,
     #[command(flatten)]
     pub how: HowArgs,

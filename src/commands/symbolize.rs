@@ -22,7 +22,7 @@ const UNKNOWN_FRAME: &str = " - <unknown>";
 /// deployed the node: it prints its input with function, file and line for each address.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "EXAMPLES\n  symbolize node.log\n  symbolize     (reads standard input, as in: dkc logs -n c0 | dkc symbolize)"
+    after_help = "EXAMPLES\n  symbolize node.log\n  symbolize     # reads standard input, as in: dkc logs -n c0 | dkc symbolize"
 )]
 pub struct Args {
     /// Log file or excerpt (default: standard input)

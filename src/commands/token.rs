@@ -31,7 +31,7 @@ use crate::ui::{Format, Listing};
 
 /// Let machines become slaves without SSH
 ///
-/// Whoever has a token can add a slave with access to its namespaces, until the token expires, is used up or is revoked. A token
+/// Anyone with a token can add a slave with access to its namespaces, until the token expires, is used up or is revoked. A token
 /// names the cluster's servers and its certificate authority, so that a machine needs nothing else. It is printed once: keep it
 /// where only the machine can read it, and pass it in a file or on standard input.
 #[derive(Debug, clap::Subcommand)]

@@ -398,7 +398,7 @@ codes! {
         "The key does not exist in the namespace, or it has expired.",
         "その名前空間に該当するキーはありません。または有効期限が切れています。";
     WRONG_PASSPHRASE = 734, Failed,
-        "An encrypted value cannot be read with this passphrase, or what is stored was changed. No part of it is shown. Nobody can recover a value whose passphrase is lost.",
+        "An encrypted value cannot be read with this passphrase, or what is stored was changed. No part of it is shown. A value whose passphrase is lost cannot be recovered.",
         "このパスフレーズでは暗号化された値を復号できません。または保存されている値が変更されています。値は一切表示されません。パスフレーズを失った値は復元できません。";
     NOT_SAME_VALUE = 735, Failed,
         "The number has another value than the one to compare with; the error shows it. Nothing was changed.",

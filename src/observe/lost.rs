@@ -86,7 +86,7 @@ mod tests {
     async fn only_who_everybody_has_down_is_given_up() {
         let lost = Lost::new(Duration::from_millis(1));
         let world = World::new(Arc::new(NoAsker));
-        // Nobody listens at this machine's port 1.
+        // No process listens at this machine's port 1.
         let host: HostAddress = "127.0.0.1".parse().unwrap();
         let entry = model::Host { port: 1, ..model::Host::with_defaults() };
         let say = |up, down| {

@@ -22,6 +22,7 @@ libc=${libc%%'
 say libc "${libc:-unknown}"
 say_first machine /etc/machine-id
 say user "$user"
+say_first first_port /proc/sys/net/ipv4/ip_unprivileged_port_start
 
 user_dir=${XDG_RUNTIME_DIR:-/run/user/$uid}
 may_linger() {

@@ -15,14 +15,15 @@ pub fn show_dry(session: &Session, plan: &Plan) {
         Some(Format::Yaml) => serde_yaml::to_string(plan).unwrap_or_default(),
         _ => session.plan_text(plan),
     };
+    session.ui.set_paging(session.is_interactive);
     session.ui.data(&text);
 }
 
 /// Asks for the confirmation that the plan's danger requires.
 pub fn confirm(session: &Session, plan: &Plan) -> Result<(), CommandError> {
-    match (plan.danger, &plan.confirm) {
+    session.ui.offering(plan.text(), || match (plan.danger, &plan.confirm) {
         (Danger::Read, _) => Ok(()),
         (Danger::LosesData, Some(word)) => session.confirm_word("This operation loses data.", word),
         _ => session.confirm("Apply?"),
-    }
+    })
 }

@@ -90,7 +90,12 @@ pub async fn observe_provisional(
     // New keys of registered hosts make a generation of their own, before the plan's.
     let pinned = pin(session, registered)?;
     for (address, host) in &pinned.hosts {
-        planned.hosts.insert(address.clone(), host.clone());
+        planned
+            .hosts
+            .entry(address.clone())
+            .or_insert_with(|| host.clone())
+            .host_key
+            .clone_from(&host.host_key);
     }
     planned.jump_hosts.clone_from(&pinned.jump_hosts);
     Ok((pinned, planned, observed))

@@ -3,7 +3,7 @@
 use dkc_core::ids::ClusterName;
 use dkc_inventory::edit::{self, Edited};
 use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::plan::{self, HostAction, Plan};
+use dkc_inventory::plan::{self, Plan, Record};
 
 use crate::error::CommandError;
 use crate::store::Locked;
@@ -24,17 +24,13 @@ pub struct InventoryChanges {
 impl InventoryChanges {
     /// Derived from the plan's steps, for a resumed operation.
     pub fn of_plan(plan: &Plan) -> InventoryChanges {
-        let mut record = InventoryChanges { left: plan.leaves.clone(), ..InventoryChanges::default() };
-        for step in &plan.steps {
-            let Some(node) = &step.node else { continue };
-            match step.action.on_host() {
-                Some(HostAction::CheckConfiguration { .. }) => record.deployed.push(node.clone()),
-                Some(HostAction::RemoveNode { .. }) => record.forgotten.push(node.clone()),
-                Some(HostAction::FoundCluster { .. }) => record.founded.push(node.cluster().clone()),
-                _ => {}
-            }
+        InventoryChanges {
+            left: plan.leaves.clone(),
+            deployed: plan.recorded(Record::Deployed),
+            forgotten: plan.recorded(Record::Removed),
+            founded: plan.recorded(Record::Founded).iter().map(|node| node.cluster().clone()).collect(),
+            ..InventoryChanges::default()
         }
-        record
     }
 
     /// The inventory that the steps go by, on disk before the first of them. Refused if it is not the one that the plan was made from.

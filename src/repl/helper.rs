@@ -14,8 +14,8 @@ use crate::batch::{is_quote_open, last_word_begin, unquoted};
 
 /// Columns of a candidate before its description.
 const CANDIDATE_WIDTH: usize = 24;
-/// Longest description, so that a candidate fits on one line.
-const ABOUT_MAX_CHARS: usize = 50;
+/// Of a terminal that does not tell.
+const COLUMNS_ASSUMED: u16 = 80;
 
 pub struct LineHelper {
     pub has_color: bool,
@@ -52,7 +52,10 @@ impl Completer for LineHelper {
 /// The words before the one being typed, that one, and where it begins.
 fn typed_words(before: &[String], line: &str) -> (Vec<String>, String, usize) {
     let begin = last_word_begin(line);
-    let typed = shlex::split(&line[..begin]).unwrap_or_default();
+    let typed = crate::batch::split_at_semicolons(&line[..begin])
+        .last()
+        .and_then(|last| shlex::split(last))
+        .unwrap_or_default();
     let words = before.iter().cloned().chain(typed).collect();
     // The grammar needs full words; after an ambiguous one there are no completions.
     let words = expand(words).map(|expanded| expanded.words).unwrap_or_default();
@@ -60,12 +63,17 @@ fn typed_words(before: &[String], line: &str) -> (Vec<String>, String, usize) {
 }
 
 fn in_quotes(word: &str) -> Cow<'_, str> {
+    // No assignments here: `=` needs none.
+    if word.contains('=') && word.chars().all(|c| c.is_alphanumeric() || "_=.-".contains(c)) {
+        return Cow::Borrowed(word);
+    }
     shlex::try_quote(word).unwrap_or(Cow::Borrowed(word))
 }
 
 fn display(suggestion: &crate::complete::Suggestion) -> String {
-    let about: String =
-        suggestion.help.lines().next().unwrap_or_default().chars().take(ABOUT_MAX_CHARS).collect();
+    let columns = usize::from(crate::ui::terminal_columns().unwrap_or(COLUMNS_ASSUMED));
+    let room = columns.saturating_sub(CANDIDATE_WIDTH.max(suggestion.word.len()) + 3);
+    let about: String = suggestion.help.lines().next().unwrap_or_default().chars().take(room).collect();
     if about.is_empty() {
         return suggestion.word.clone();
     }

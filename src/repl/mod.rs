@@ -7,11 +7,13 @@ mod expand;
 mod helper;
 mod history;
 mod operations;
+mod output;
 mod reader;
 
 use std::time::Duration;
 
 use dkc_core::ids::Namespace;
+use output::OutputFile;
 use reader::{KeysWanted, Reader, Typed};
 
 use crate::batch::{Statement, statements};
@@ -122,7 +124,7 @@ fn words_before(session: &Session) -> Vec<String> {
 /// Answers a Tab where a key may stand.
 async fn tell_keys(session: &Session, wanted: KeysWanted) {
     let found = data::keys_with_prefix(session, &wanted.prefix, KEYS_MAX, KEYS_TIMEOUT).await;
-    // Nobody waits any more if it took too long.
+    // The editor no longer waits if it took too long.
     let _ = wanted.answer.send(found);
 }
 
@@ -163,29 +165,34 @@ fn expanded(session: &Session, mut words: Vec<String>) -> Result<expand::Expande
 /// Runs what was typed or pasted.
 async fn run_text(session: &mut Session, text: &str) -> std::ops::ControlFlow<()> {
     use std::ops::ControlFlow::{Break, Continue};
-    let found = statements(text.as_bytes(), false);
-    if found.len() > 1 && !agreed_to(session, &found) {
+    session.ui.allow_questions();
+    let found = statements(text.as_bytes(), true);
+    let is_paste = found.windows(2).any(|pair| pair[0].line != pair[1].line);
+    if is_paste && !agreed_to(session, &found) {
         return Continue(());
     }
     let is_alone = found.len() == 1;
-    for statement in found {
-        let words = match statement.words.and_then(|words| expanded(session, words)) {
-            Ok(expanded) => {
-                if session.data_prompt.is_some() && expanded.words == ["help"] {
-                    session.ui.data(&operations::all());
-                    continue;
-                }
-                if expanded.is_changed || !is_alone {
-                    session.ui.say(&format!("{}{}", prompt(session), shown(session, &expanded.words)));
-                }
-                completed(session, expanded.words)
-            }
-            Err(error) => {
-                session.report(&error);
-                return Continue(());
-            }
+    let commands = match checked(session, found) {
+        Ok(commands) => commands,
+        Err(error) => {
+            session.report(&error);
+            return Continue(());
+        }
+    };
+    for (expanded, file) in commands {
+        if session.data_prompt.is_some() && expanded.words == ["help"] {
+            session.ui.data(&operations::all());
+            continue;
+        }
+        if expanded.is_changed || !is_alone {
+            session.ui.say(&format!("{}{}", prompt(session), shown(session, &expanded.words)));
+        }
+        let words = completed(session, expanded.words);
+        let exit = match file {
+            Some(file) => Box::pin(file.run(session, words)).await,
+            None => Box::pin(run_words(session, words)).await,
         };
-        match Box::pin(run_words(session, words)).await {
+        match exit {
             None => return Break(()),
             Some(Exit::Done) => {}
             // Later commands of a paste may depend on this one.
@@ -195,11 +202,30 @@ async fn run_text(session: &mut Session, text: &str) -> std::ops::ControlFlow<()
     Continue(())
 }
 
+/// A mistake is found before another command runs or a file is emptied: `data set k a;b` stores nothing.
+fn checked(
+    session: &Session,
+    found: Vec<Statement>,
+) -> Result<Vec<(expand::Expanded, Option<OutputFile>)>, CommandError> {
+    let mut commands = Vec::new();
+    for mut statement in found {
+        let file = OutputFile::take(&mut statement);
+        commands.push((expanded(session, statement.words?)?, file));
+    }
+    if matches!(commands[..], [(_, None)]) {
+        return Ok(commands);
+    }
+    let lines: Vec<_> = commands.iter().map(|(line, _)| completed(session, line.words.clone())).collect();
+    match crate::runner::first_invalid(lines.iter().map(Vec::as_slice)) {
+        Some((_, error)) => Err(error.now("no command was run")),
+        None => Ok(commands),
+    }
+}
+
 /// What the history file keeps of a text that was typed.
 fn kept(session: &Session, text: &str) -> Option<String> {
     let mut commands = Vec::new();
-    for statement in statements(text.as_bytes(), false) {
-        let words = expanded(session, statement.words.ok()?).ok()?.words;
+    for (expand::Expanded { words, .. }, _) in checked(session, statements(text.as_bytes(), true)).ok()? {
         let shown = shown(session, &words);
         commands.push((completed(session, words), shown));
     }

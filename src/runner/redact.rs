@@ -22,7 +22,7 @@ pub fn redacted(
     for place in secret_places(&words, command, parse) {
         words[place] = LEFT_OUT.into();
     }
-    // Nobody should type a token or a key as an argument. Whoever does it finds it nowhere afterwards.
+    // A token or key that is typed as an argument is stored nowhere.
     let is_secret = |word: &&mut String| SECRET_WORDS.iter().any(|secret| word.contains(secret));
     words.iter_mut().filter(is_secret).for_each(|word| *word = LEFT_OUT.into());
     joined(&words)

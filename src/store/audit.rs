@@ -279,7 +279,7 @@ mod tests {
             std::fs::write(store.audit_file(), damage(&text)).unwrap();
             if !has_head {
                 std::fs::remove_file(store.head_file()).unwrap();
-                // Whoever takes both away begins a new log.
+                // Removing both begins a new log.
                 if damage(&text).is_empty() {
                     continue;
                 }

@@ -5,9 +5,11 @@
 
 use std::io::{BufRead, Write};
 use std::os::fd::AsFd;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
+use parking_lot::Mutex;
 
 use super::Ui;
 use crate::world::{Asker, Secret};
@@ -24,7 +26,43 @@ pub enum Answer {
     NoTerminal,
 }
 
+#[derive(Default)]
+pub(super) struct Questions {
+    /// What the answer `d` shows.
+    details: Mutex<Option<String>>,
+    /// Held while a login asks, which it does on a thread that may outlive its command.
+    of_login: Mutex<()>,
+    are_dismissed: AtomicBool,
+}
+
 impl Ui {
+    /// Meanwhile `d` at a question shows the details, and it is asked again.
+    pub fn offering<T>(&self, details: String, ask: impl FnOnce() -> T) -> T {
+        *self.inner.questions.details.lock() = Some(details);
+        let answer = ask();
+        *self.inner.questions.details.lock() = None;
+        answer
+    }
+
+    /// Returns when the logins of an interrupted command have given the terminal back.
+    pub fn dismiss_questions(&self) {
+        self.inner.questions.are_dismissed.store(true, Ordering::Relaxed);
+        drop(self.inner.questions.of_login.lock());
+    }
+
+    pub fn allow_questions(&self) {
+        self.inner.questions.are_dismissed.store(false, Ordering::Relaxed);
+    }
+
+    fn is_dismissed(&self) -> bool {
+        self.inner.questions.are_dismissed.load(Ordering::Relaxed) || self.inner.interrupt.is_terminated()
+    }
+
+    fn for_login<T>(&self, ask: impl FnOnce() -> T) -> Option<T> {
+        let _asking = self.inner.questions.of_login.lock();
+        (!self.is_dismissed() && !self.inner.interrupt.is_requested()).then(ask)
+    }
+
     /// Asks a question whose answer is no unless it is `y` or `yes`.
     pub fn ask_yes(&self, question: &str) -> Answer {
         if !self.is_terminal() {
@@ -66,12 +104,25 @@ impl Ui {
             return None;
         }
         let _silence = EchoOff::begin()?;
-        let line = self.ask_line(prompt);
+        let line = self.read_line(prompt);
         self.talk("\n");
         line.map(Secret::new)
     }
 
     fn ask_line(&self, prompt: &str) -> Option<String> {
+        loop {
+            let line = self.read_line(prompt)?;
+            let details = self.inner.questions.details.lock().clone();
+            let Some(details) = details.filter(|_| line.trim().eq_ignore_ascii_case("d")) else {
+                return Some(line);
+            };
+            if !self.page(&details) {
+                self.say(&details);
+            }
+        }
+    }
+
+    fn read_line(&self, prompt: &str) -> Option<String> {
         self.talk(prompt);
         let _ = std::io::stderr().flush();
         if !self.wait_for_input() {
@@ -110,7 +161,7 @@ impl Ui {
         let stdin = std::io::stdin();
         let pressed_before = self.inner.interrupt.count();
         loop {
-            if self.inner.interrupt.is_terminated() || self.inner.interrupt.count() > pressed_before {
+            if self.is_dismissed() || self.inner.interrupt.count() > pressed_before {
                 return false;
             }
             let mut waiting = [PollFd::new(stdin.as_fd(), PollFlags::POLLIN)];
@@ -129,12 +180,12 @@ impl Asker for Ui {
     }
 
     fn secret(&self, prompt: &str) -> Option<Secret> {
-        self.ask_secret(prompt)
+        self.for_login(|| self.ask_secret(prompt))?
     }
 
     fn confirm(&self, question: &str, default: bool) -> bool {
-        let answer = if default { self.ask_yes_by_default(question) } else { self.ask_yes(question) };
-        answer == Answer::Yes
+        let ask = || if default { self.ask_yes_by_default(question) } else { self.ask_yes(question) };
+        self.for_login(ask) == Some(Answer::Yes)
     }
 }
 

@@ -42,6 +42,15 @@ impl Listing {
         self.rows.push(row);
     }
 
+    /// Takes these columns out of the table.
+    pub fn clear(&mut self, columns: &[&str]) {
+        for (cell, column) in self.rows.iter_mut().flat_map(|row| row.iter_mut().zip(&self.columns)) {
+            if columns.contains(&column.as_str()) {
+                cell.clear();
+            }
+        }
+    }
+
     /// The text to print; it ends in a line break unless it is empty.
     pub fn render(&self, format: Format, is_terminal: bool) -> String {
         match format {

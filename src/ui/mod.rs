@@ -9,7 +9,9 @@ mod escape;
 mod host_replies;
 mod listing;
 pub mod numbers;
+mod pager;
 mod progress;
+mod redirect;
 pub mod top;
 mod transfers;
 
@@ -17,6 +19,8 @@ use std::borrow::Cow;
 use std::io::{IsTerminal, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
 
 pub use ask::Answer;
 pub use escape::in_one_line;
@@ -36,11 +40,13 @@ pub struct Ui {
 
 struct Inner {
     interrupt: Interrupt,
-    is_stdout_terminal: bool,
+    is_stdout_terminal: AtomicBool,
     is_stderr_terminal: bool,
     is_stdin_terminal: bool,
     has_color: bool,
-    is_stdout_closed: AtomicBool,
+    stdout_failure: Mutex<Option<std::io::Error>>,
+    is_paging: AtomicBool,
+    questions: ask::Questions,
 }
 
 impl Ui {
@@ -51,13 +57,24 @@ impl Ui {
         Ui {
             inner: Arc::new(Inner {
                 interrupt,
-                is_stdout_terminal: std::io::stdout().is_terminal(),
+                is_stdout_terminal: std::io::stdout().is_terminal().into(),
                 is_stderr_terminal,
                 is_stdin_terminal: std::io::stdin().is_terminal(),
                 has_color: is_stderr_terminal && !no_color && !env_says_no,
-                is_stdout_closed: AtomicBool::new(false),
+                stdout_failure: Mutex::default(),
+                is_paging: AtomicBool::new(false),
+                questions: ask::Questions::default(),
             }),
         }
+    }
+
+    fn is_stdout_terminal(&self) -> bool {
+        self.inner.is_stdout_terminal.load(Ordering::Relaxed)
+    }
+
+    /// Whether `data` may wait in a pager.
+    pub fn set_paging(&self, is_paging: bool) {
+        self.inner.is_paging.store(is_paging, Ordering::Relaxed);
     }
 
     /// There is a terminal to ask questions on.
@@ -72,12 +89,12 @@ impl Ui {
 
     /// A program may fill the whole terminal and read its keys.
     pub fn is_full_screen(&self) -> bool {
-        self.inner.is_stdin_terminal && self.inner.is_stdout_terminal
+        self.inner.is_stdin_terminal && self.is_stdout_terminal()
     }
 
     /// Columns that data may take; `None` without a terminal.
     pub fn columns(&self) -> Option<u16> {
-        terminal_columns().filter(|_| self.inner.is_stdout_terminal)
+        terminal_columns().filter(|_| self.is_stdout_terminal())
     }
 
     pub fn has_color(&self) -> bool {
@@ -86,7 +103,9 @@ impl Ui {
 
     /// Writes data to standard output, escaped on a terminal.
     pub fn data(&self, text: &str) {
-        self.data_bytes(text.as_bytes());
+        if !(self.inner.is_paging.load(Ordering::Relaxed) && self.page(text)) {
+            self.data_bytes(text.as_bytes());
+        }
     }
 
     /// Writes one line of data to standard output.
@@ -96,7 +115,7 @@ impl Ui {
 
     /// Writes data that need not be text, such as a stored value.
     pub fn data_bytes(&self, bytes: &[u8]) {
-        match self.inner.is_stdout_terminal {
+        match self.is_stdout_terminal() {
             true => self.write(escape::bytes_for_terminal(bytes).as_bytes()),
             false => self.write(bytes),
         }
@@ -105,25 +124,26 @@ impl Ui {
     /// Writes bytes and nothing else; on a terminal also the end of their last line, over which the prompt would be drawn.
     pub fn data_raw(&self, bytes: &[u8]) {
         self.data_bytes(bytes);
-        if self.inner.is_stdout_terminal && !bytes.ends_with(b"\n") {
+        if self.is_stdout_terminal() && !bytes.ends_with(b"\n") {
             self.write(b"\n");
         }
     }
 
     fn write(&self, bytes: &[u8]) {
-        if self.inner.is_stdout_closed.load(Ordering::Relaxed) {
+        let mut failure = self.inner.stdout_failure.lock();
+        if failure.is_some() {
             return;
         }
         let mut stdout = std::io::stdout().lock();
-        if stdout.write_all(bytes).and_then(|()| stdout.flush()).is_err() {
+        if let Err(error) = stdout.write_all(bytes).and_then(|()| stdout.flush()) {
             // The reader is gone (`dkc list host | head -1`). A command that changes hosts must still finish.
-            self.inner.is_stdout_closed.store(true, Ordering::Relaxed);
+            *failure = Some(error);
         }
     }
 
     /// Clears the terminal before a refresh. Without a terminal, refreshes are appended.
     pub fn redraw(&self) {
-        if self.inner.is_stdout_terminal {
+        if self.is_stdout_terminal() {
             self.write(b"\x1b[H\x1b[2J\x1b[3J");
         }
     }
@@ -153,7 +173,7 @@ impl Ui {
 
     /// Prints a listing in a format.
     pub fn show(&self, format: Format, listing: &Listing) {
-        self.data(&listing.render(format, self.inner.is_stdout_terminal));
+        self.data(&listing.render(format, self.is_stdout_terminal()));
     }
 
     /// Colours the text if standard error is a terminal and colour is enabled.
@@ -177,7 +197,7 @@ impl Ui {
 }
 
 /// Columns of the terminal on standard output.
-fn terminal_columns() -> Option<u16> {
+pub fn terminal_columns() -> Option<u16> {
     terminal_size::terminal_size_of(std::io::stdout()).map(|(width, _)| width.0)
 }
 

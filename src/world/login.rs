@@ -1,5 +1,5 @@
 //! Logins and host keys: the state of one login, and the prompts that all logins of a session share.
-//! *Invariant:* one question at a time, one password attempt per host, and secrets exist only in this process's memory and
+//! *Invariant:* one question at a time, one attempt for each password and host, and secrets exist only in this process's memory and
 //! on a private socket to ssh. It does not run ssh itself.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -250,6 +250,7 @@ struct State {
     /// The jump host whose key was refused, and why.
     jump_verdict: Option<(String, KeyVerdict)>,
     password: Option<Given>,
+    is_asked_again: bool,
     prompt_guard: Option<OwnedMutexGuard<()>>,
     /// Answers given to jump hosts in this login; a repeated question means refusal.
     given_to_jump_hosts: BTreeMap<String, Secret>,
@@ -556,7 +557,8 @@ impl Login {
         let guard = self.prompts.asking.clone().lock_owned().await;
         let remembered = self.prompts.password_for(&self.user, &self.address);
         let is_fresh = remembered.is_none();
-        let prompt = format!("[{0}@{1}] Login password for '{0}':", self.user, self.address);
+        let before = if self.state().is_asked_again { "The password was refused.\n" } else { "" };
+        let prompt = format!("{before}[{0}@{1}] Login password for '{0}':", self.user, self.address);
         let secret = match remembered {
             Some(secret) => secret,
             None => self.prompts.ask_secret(prompt).await?,
@@ -603,6 +605,15 @@ impl Login {
             }
         }
         drop(guard);
+    }
+
+    /// Before another attempt, for which the operator is asked.
+    pub fn forget_refused_password(&self) {
+        self.gave_up();
+        self.has_failed.store(false, Ordering::Relaxed);
+        // It would end that attempt.
+        let _ = futures::FutureExt::now_or_never(self.failed.notified());
+        self.state().is_asked_again = true;
     }
 
     /// The login failed: forget its password and release the prompts.

@@ -28,6 +28,8 @@ const LOGIN_LIMIT: Duration = Duration::from_secs(20);
 const MASTER_IDLE_S: u32 = 600;
 /// By default an sshd drops connections at random once ten have not logged in yet.
 static JUMPING: Semaphore = Semaphore::const_new(8);
+/// As ssh asks for.
+const PASSWORDS_MAX: u32 = 3;
 const DROPPED_PAUSES_MS: [u64; 4] = [100, 200, 400, 800];
 /// What takes longer to fail is not there.
 const DROPPED_WITHIN: Duration = Duration::from_secs(2);
@@ -64,6 +66,7 @@ pub(super) async fn log_in(place: &ConnectionFiles, login: &Arc<Login>, port: u1
     let own = OwnConfiguration::of(login.address.as_str(), Some(&login.user), other_port(port)).await;
     login.set_way(jump::way_to(&own).await, own.revoked.clone());
     let _turn = if own.has_jump_host() { JUMPING.acquire().await.ok() } else { None };
+    let mut passwords = 1..PASSWORDS_MAX;
     let mut pauses_ms = DROPPED_PAUSES_MS.into_iter();
     loop {
         let began = Instant::now();
@@ -72,6 +75,13 @@ pub(super) async fn log_in(place: &ConnectionFiles, login: &Arc<Login>, port: u1
             && ["closed", "reset"].iter().any(|word| error.to_string().contains(word));
         match login.end_attempt() {
             Met::OtherKey => {}
+            Met::Host
+                if login.gave_password()
+                    && matches!(error, WorldError::Silent { kind: Silence::Login, .. }) =>
+            {
+                passwords.next().ok_or(error)?;
+                login.forget_refused_password();
+            }
             Met::Nobody if is_dropped => {
                 tokio::time::sleep(Duration::from_millis(pauses_ms.next().ok_or(error)?)).await
             }

@@ -218,7 +218,7 @@ pub async fn knock(address: &HostAddress, port: u16, limit: Duration) -> Door {
     let mut greeting = [0; 1];
     match tokio::time::timeout(limit, taken.read(&mut greeting)).await {
         Err(_) => Door::Silent,
-        // Whoever closes the connection is awake, too.
+        // A host that closes the connection is awake, too.
         Ok(_) => Door::Speaks,
     }
 }

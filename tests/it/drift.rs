@@ -31,7 +31,7 @@ fn what_somebody_changed_is_shown_and_mended_also_by_a_shell_that_is_killed_afte
     assert!(shown.contains("-  log_level: debug") && !shown.contains("geheim"), "{shown}");
     here.exits("status --drift --quiet", 10);
 
-    // Nobody says yes: nothing changes.
+    // Not confirmed: nothing changes.
     here.exits("check --fix", 5);
     here.exits("check --fix --dry-run --exit-code", 10);
     assert_eq!(causes(&here), ["node.yaml changed-by-hand"]);

@@ -49,6 +49,11 @@ fn a_bare_machine_becomes_a_slave_with_the_printed_script_and_is_adopted_and_rev
         .prints("");
     lab.dkc("status -n c0").ok().says("slave 1000000").says("joined c0 with a token");
     lab.dkc("status --short").ok().says("slave 1000000: running");
+    lab.dkc("status slave --id 1000000 --short").prints("slave 1000000: running");
+    lab.dkc("status slave --id 1000009").exits(3);
+    lab.dkc("stop slave --id 0 --yes").ok();
+    lab.dkc("stop cluster -n c0 --dry-run").ok().says("joined with a token: 1000000");
+    lab.dkc("start slave --id 0 --yes").ok();
     lab.dkc("token list -n c0").ok().says("used up").says("1000000");
     lab.dkc("userdata -n c0 --token /root/token").exits(1).says("is dead: used up");
     // What it wrote stays when it starts again without the token.

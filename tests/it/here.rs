@@ -39,7 +39,7 @@ impl Here {
         self.ports[number]
     }
 
-    /// Nobody listened there a moment ago.
+    /// No process listened there a moment ago.
     pub fn free_port(&self) -> u16 {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         listener.local_addr().expect("its address").port()

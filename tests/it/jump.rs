@@ -61,7 +61,7 @@ fn the_key_of_a_jump_host_is_pinned_and_a_changed_one_is_a_hard_stop() {
     let hostile = "Host *\\n  StrictHostKeyChecking no\\n  UserKnownHostsFile /dev/null\\n  KnownHostsCommand /bin/echo %%H %%t %%K\\n";
     lab.sh("admin", &format!("printf '{hostile}' >> /root/.ssh/config")).ok();
     lab.dkc("modify host --accept-new=false 10.77.0.12").ok();
-    // Nobody has seen it yet.
+    // It is still unknown.
     lab.dkc("exec 10.77.0.12 -- hostname").exits(7).says("of jump host 10.77.0.11 is not trusted yet");
     let mut shell = lab.terminal(&["exec", "10.77.0.12", "--", "hostname"]);
     shell.expect("Jump host 10.77.0.11 presents").expect("[y/N]").line("n");

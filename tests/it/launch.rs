@@ -12,7 +12,7 @@ fn a_launch_that_is_killed_after_each_of_its_steps_is_resumed_to_a_cluster_that_
     let line =
         format!("launch cluster -n c0 --servers 1 --from 127.0.0.1 --port {} --config prod", here.port(0));
     let plan = here.exits(&format!("{line} --dry-run --exit-code"), 10);
-    assert!(plan.contains("found the ring through c0-0"), "{plan}");
+    assert!(plan.contains("create the ring through c0-0"), "{plan}");
     assert!(here.ok("list cluster").is_empty(), "a dry run registers nothing");
     here.exits(&line, 5);
     assert!(here.ok("list cluster").is_empty(), "nobody said yes");

@@ -22,16 +22,27 @@ fn one_password_serves_several_hosts() {
 }
 
 #[test]
-fn a_wrong_password_is_tried_once_and_said_plainly() {
+fn a_wrong_password_is_asked_for_again_and_ctrl_c_gives_the_terminal_back() {
     let lab = Lab::up(1, &[]);
     without_key(&lab);
     lab.dkc("register host --accept-new 10.77.0.11").ok();
     let mut shell = lab.terminal(&["check", "host"]);
     shell.expect("[dkc@10.77.0.11] Login password for 'dkc':").line("wrong-horse");
-    assert_ne!(shell.ends(), 0);
+    for _ in 0..2 {
+        shell.expect("was refused").expect("for 'dkc':").line("wrong-horse");
+    }
+    assert_eq!(shell.ends(), 7);
     let shown = shell.text();
-    assert_eq!(shown.matches("Login password").count(), 1, "{shown}");
-    assert!(shown.contains("10.77.0.11") && shown.to_lowercase().contains("login"), "{shown}");
+    assert_eq!(shown.matches("Login password").count(), 3, "{shown}");
+    assert!(shown.contains("10.77.0.11") && shown.contains("the password was refused"), "{shown}");
+
+    let mut shell = lab.terminal(&[]);
+    shell.prompt().line("check host").expect("for 'dkc':").type_text("\x03").prompt();
+    shell.line("exec 10.77.0.11 -- hostname").expect("for 'dkc':").line("wrong-horse");
+    shell.expect("for 'dkc':").line(PASSWORD).expect("h1").prompt().line("quit").ends();
+    let mut shell = lab.terminal(&["check", "host"]);
+    shell.expect("for 'dkc':").type_text("\x03").expect("interrupted");
+    assert!(shell.echoes());
 }
 
 #[test]

@@ -54,6 +54,7 @@ mod replace;
 mod report;
 mod rescue;
 mod ring;
+mod screens;
 mod shell;
 mod shrink;
 mod slow;

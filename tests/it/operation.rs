@@ -37,7 +37,7 @@ fn an_authority_is_made_only_after_a_yes_and_never_again_for_a_founded_cluster()
 
     let trusted = std::fs::read_to_string(authority.join("ca.pem")).expect("the authority");
     std::fs::remove_file(authority.join("ca.key")).expect("removed");
-    // Whoever needs no certificate needs no authority.
+    // A plan that needs no certificate needs no authority.
     assert!(here.ok("deploy --yes").contains("nothing to do"));
     std::fs::remove_file(format!("{}/c0-0/tls/node.pem", here.data())).expect("removed");
     let refused = here.exits("deploy --yes", 4);

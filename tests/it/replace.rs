@@ -25,7 +25,7 @@ fn every_founder_is_replaced_one_alive_one_stopped_one_dead_with_its_host() {
         .says("tolerates 1 failure");
     writes_go_on(&lab);
     load_noticed_nothing(&lab);
-    // Nobody is left whom the slave was told of at first.
+    // No server is left that the slave was told of at first.
     lab.dkc("restart slave --id 0 --yes").ok();
     ends_well(&lab);
     lab.dkc("stop slave --id 0 --yes").ok();

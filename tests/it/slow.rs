@@ -85,7 +85,7 @@ fn a_slow_disk_a_bad_link_and_a_server_that_hangs_are_named_until_they_are_mende
         let peers = health["peers"].as_array().expect("peers");
         assert!(peers.len() == 2 && peers.iter().all(|peer| peer["round_trip_us"].is_u64()), "{health}");
     }
-    // Nobody writes: an idle disk is measured, too.
+    // No client writes: an idle disk is measured, too.
     lab.run(&["slowsync", "h3", "2"]).ok();
     wait_for_trouble(&lab, "No.2: a disk sync takes # ms (others # ms)");
     lab.run(&["slowsync", "h3", "0"]).ok();

@@ -196,7 +196,7 @@ fn one_dead_server_is_replaced_after_its_time_also_during_the_cool_down_and_two_
     assert!(model.changes[1].0 - died_ms < model.rules.cooldown_ms);
     assert_eq!((model.count(), model.spares), (3, 0));
 
-    // Nobody is left to take the place of a third.
+    // No spare host is left to take the place of a third.
     model.servers[0].1 = Some(model.now_ms);
     for _ in 0..200 {
         let decision = model.step(25_000, 30);

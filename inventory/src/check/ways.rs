@@ -7,7 +7,7 @@ use dkc_core::ids::{HostAddress, NodeAddress};
 use super::{Finding, Grade, finding};
 use crate::listeners::listeners;
 use crate::model::Inventory;
-use crate::observed::{HostFacts, Observed};
+use crate::observed::{HostFacts, Observed, ServiceManager};
 use crate::plan::Refusal;
 
 /// Each port is free, or used by the right node.
@@ -29,6 +29,13 @@ pub(super) fn ports(inventory: &Inventory, address: &HostAddress, facts: &HostFa
                     finding(address, Grade::Fail, "port", what)
                         .advise(format!("status cluster -n {}", node.cluster()))
                 }
+                None if is_privileged(facts, port) => finding(
+                    address,
+                    Grade::Fail,
+                    "port",
+                    format!("{port}: privileged, {node} may not listen there"),
+                )
+                .advise(format!("take a higher port, or: sysctl net.ipv4.ip_unprivileged_port_start={port}")),
                 None => finding(address, Grade::Ok, "port", format!("{port}: free for {node}")),
                 Some(by) => {
                     let (host, by, node) = (address.clone(), by.to_owned(), node.clone());
@@ -38,6 +45,12 @@ pub(super) fn ports(inventory: &Inventory, address: &HostAddress, facts: &HostFa
         }
     }
     findings
+}
+
+/// A system's unit has no capabilities, not even as root.
+fn is_privileged(facts: &HostFacts, port: u16) -> bool {
+    let is_capable = facts.user == "root" && facts.service != ServiceManager::SystemdSystem;
+    !is_capable && facts.first_unprivileged_port.is_some_and(|first| port < first)
 }
 
 /// Every host of a cluster's nodes must reach each of its servers.

@@ -1,4 +1,4 @@
-//! Clusters: a name, a permanent identity, and the servers that found the ring.
+//! Clusters: a name, a permanent identity, and the servers that create the ring.
 
 use std::collections::BTreeSet;
 
@@ -221,6 +221,12 @@ fn warn_of_weakness(replicas: u32, addresses: &[NodeAddress], lines: &mut Vec<St
         _ => {}
     }
     let hosts: BTreeSet<_> = addresses.iter().map(|address| &address.host).collect();
+    if hosts.len() > 1
+        && servers == 2 * hosts.len()
+        && addresses.chunks(2).all(|two| two[0].host == two[1].host)
+    {
+        lines.push("every address is a server: leave out those that are meant for UDP".into());
+    }
     if hosts.len() < addresses.len() {
         let few = format!("{} {}", hosts.len(), plural(hosts.len(), "host"));
         lines.push(format!("{} servers on {few}: losing one host loses several servers", addresses.len()));

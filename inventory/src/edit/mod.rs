@@ -56,7 +56,7 @@ pub type Fresh<'a> = &'a mut dyn FnMut() -> Uuid;
 /// A successful edit.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Edited {
-    /// What was edited. Whoever saves the result later checks that it is still there.
+    /// What was edited. The command that saves the result later checks that it is still there.
     pub before: Inventory,
     /// The next generation, or the same inventory if nothing changed.
     pub inventory: Inventory,

@@ -55,7 +55,7 @@ pub enum HostAction {
         /// The directory.
         root: String,
     },
-    /// Nobody but its owner may write to the root directory any more.
+    /// Only its owner may write to the root directory from now on.
     CloseRoot {
         /// The directory.
         root: String,
@@ -570,7 +570,7 @@ impl HostAction {
                 format!("check that {digest} takes the configuration and the disk of {}", last(dir))
             }
             PrunePrograms { root, keep } => {
-                format!("remove programs from {root}/bin that no node uses, but for the newest {keep}")
+                format!("remove unused programs from {root}/bin (keeps the newest {keep})")
             }
             InitialiseData { dir, .. } => format!("initialise {dir}/data"),
             CheckConfiguration { dir } => format!("check the configuration in {dir}"),
@@ -578,7 +578,7 @@ impl HostAction {
             InstallService { unit, manager, .. } => format!("install {unit} ({})", manager.words()),
             StartNode { dir, manager } => format!("start {} ({})", last(dir), manager.words()),
             WaitReady { dir } => format!("wait until {} is ready", last(dir)),
-            FoundCluster { dir } => format!("found the ring through {}", last(dir)),
+            FoundCluster { dir } => format!("create the ring through {}", last(dir)),
             PrepareStop { dir } => format!("transfer leaderships away from {}", last(dir)),
             StopNode { dir, manager } => format!("stop {} ({})", last(dir), manager.words()),
             RemoveNode { dir, .. } => format!("remove the service and {dir} with all its data"),

@@ -62,16 +62,9 @@ pub fn apply(inventory: &Inventory, observed: &Observed, request: &ApplyRequest)
     plan.steps = rolling.steps.numbered();
     // A plan without restarts moves no leadership, but depends on the servers that it asks all the same.
     plan.ring_version = ring_version(observed, &nodes);
-    plan.target = record_deployed(inventory, &written(&plan)).inventory.generation;
+    plan.target = record_deployed(inventory, &plan.recorded(super::Record::Deployed)).inventory.generation;
     plan.undo = "undo the inventory change, then apply config again".into();
     Ok(plan)
-}
-
-/// Nodes whose file the plan writes.
-fn written(plan: &Plan) -> Vec<NodeName> {
-    let writes = |action: &HostAction| matches!(action, HostAction::CheckConfiguration { .. });
-    let steps = plan.steps.iter().filter(|step| step.action.on_host().is_some_and(writes));
-    steps.filter_map(|step| step.node.clone()).collect()
 }
 
 struct Rolling<'a> {
@@ -185,7 +178,7 @@ fn words(nodes: &[(ObservedNode<'_>, Way)]) -> Vec<String> {
             Way::Write => "configuration written only".into(),
             Way::Reload(change) => format!("reload, no restart: {}", change.dynamic.join(", ")),
             Way::Restart(Some(change)) => format!("restart: {}", change.restart_needed.join(", ")),
-            Way::Restart(None) => "restart: it does not say what it goes by".into(),
+            Way::Restart(None) => "restart: it does not report its configuration".into(),
         };
         by_words.entry(words).or_default().push(place.node.to_string());
     }

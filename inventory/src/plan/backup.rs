@@ -38,10 +38,10 @@ pub fn backup(inventory: &Inventory, observed: &Observed, request: &BackupReques
     let bytes = facts.view.ring.tablets.iter().map(|place| facts.tablet_bytes(place.tablet)).sum();
     let mut plan = Plan::new(inventory, operation, Danger::Reversible);
     plan.ring_version = Some(facts.view.ring.version);
-    plan.impact.push(format!("reads {}, and holds writes back for a moment", amount(bytes)));
+    plan.impact.push(format!("reads {}, and pauses writes briefly", amount(bytes)));
     plan.impact.push(match encrypt_to.is_empty() {
-        true => "the backup is not encrypted: whoever reads it reads the records".into(),
-        false => format!("only who has a key of these reads the records: {}", encrypt_to.join(", ")),
+        true => "the backup is not encrypted: anyone who can read its files can read the records".into(),
+        false => format!("readable only with one of these keys: {}", encrypt_to.join(", ")),
     });
     if let Some(parent) = parent {
         plan.impact.push(format!("stores what has changed since {parent}, which it needs from then on"));

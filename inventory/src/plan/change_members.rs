@@ -94,7 +94,7 @@ pub fn change_members(
 }
 
 fn records(step: &super::Step) -> bool {
-    matches!(step.action.on_host(), Some(HostAction::CheckConfiguration { .. }))
+    step.records() == Some(super::Record::Deployed)
 }
 
 pub(super) struct Membership<'a> {

@@ -57,17 +57,10 @@ pub fn mend(inventory: &Inventory, observed: &Observed, request: &MendRequest) -
     let mut plan = Plan::new(inventory, &request.operation, Danger::Reversible);
     plan.ring_version = ring_version(observed, &nodes);
     plan.steps = steps.numbered();
-    plan.target = record_deployed(inventory, &written(&plan)).inventory.generation;
+    plan.target = record_deployed(inventory, &plan.recorded(super::Record::Deployed)).inventory.generation;
     plan.impact = impact(inventory, &plan, &places);
     plan.undo = "not needed: it makes the nodes what the inventory says".into();
     Ok(plan)
-}
-
-/// The nodes whose configuration the plan checks, and the shell records.
-fn written(plan: &Plan) -> Vec<NodeName> {
-    let is_check = |action: &HostAction| matches!(action, HostAction::CheckConfiguration { .. });
-    let checks = plan.steps.iter().filter(|step| step.action.on_host().is_some_and(is_check));
-    checks.filter_map(|step| step.node.clone()).collect()
 }
 
 /// Installed, this node's own, and not put back from an older copy.

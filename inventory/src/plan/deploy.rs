@@ -315,7 +315,7 @@ pub(super) fn unreadable(inventory: &Inventory, place: &ObservedNode<'_>) -> Opt
     Some(Refusal::ProgramTooOld { host: place.host.clone(), node: place.node.clone(), what })
 }
 
-/// What a running node would have to take over; `None` when it does not run or does not say what it goes by.
+/// What a running node would have to take over; `None` when it does not run or does not report its configuration.
 fn change_of(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<ConfigChange> {
     change_in_use(&place.facts.node(&place.node), &render::node_config(inventory, &place.node)?)
 }
@@ -334,7 +334,7 @@ pub(super) fn service_step(
     let (view, dir) = (place.facts.node(&place.node), place.dir());
     let manager = place.facts.service;
     let user = runs_as(inventory, place).unwrap_or_else(|| place.facts.user.clone());
-    // Whoever was not asked keeps what is there.
+    // A node that was not asked keeps what is there.
     let has_sandbox = || view.unit_text.as_deref().is_some_and(render::is_in_sandbox);
     let is_in_sandbox = match manager {
         ServiceManager::SystemdUser => place.facts.user_sandbox.unwrap_or_else(has_sandbox),

@@ -59,6 +59,15 @@ impl Plan {
         endpoints
     }
 
+    /// The nodes of which the inventory learns this.
+    pub fn recorded(&self, record: super::Record) -> Vec<NodeName> {
+        self.steps
+            .iter()
+            .filter(|step| step.records() == Some(record))
+            .filter_map(|step| step.node.clone())
+            .collect()
+    }
+
     /// The nodes of the steps, without duplicates, in order.
     pub fn nodes(&self) -> Vec<NodeName> {
         let nodes: BTreeSet<_> = self.steps.iter().filter_map(|step| step.node.clone()).collect();

@@ -104,10 +104,7 @@ pub fn launch(inventory: &Inventory, observed: &Observed, request: &LaunchReques
 
 /// Its result is recorded in the inventory.
 fn records(step: &super::Step) -> bool {
-    matches!(
-        step.action.on_host(),
-        Some(HostAction::CheckConfiguration { .. } | HostAction::FoundCluster { .. })
-    )
+    step.records().is_some()
 }
 
 fn endpoint(place: &ObservedNode<'_>) -> Endpoint {

@@ -39,6 +39,7 @@ mod start;
 mod status;
 mod steps;
 mod stop;
+mod summary;
 mod survivors;
 mod take_back;
 mod take_over;
@@ -85,6 +86,7 @@ pub use splitting::Splitting;
 pub use start::{StartRequest, start};
 pub use status::{Cause, DriftRequest, FileDrift, drift, drift_text};
 pub use stop::{StopRequest, stop};
+pub use summary::Screen;
 pub use survivors::{Survivors, left_to_do, silent_servers, stop_survivors, survivors};
 pub use text::Detail;
 pub use tidy::remove_leftovers;
@@ -142,6 +144,29 @@ pub struct Plan {
     /// Members to remove from the inventory after the last step.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub leaves: Vec<NodeName>,
+}
+
+/// What the inventory learns of a step's node once the plan is done.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Record {
+    /// It has the inventory's configuration.
+    Deployed,
+    /// It is not installed.
+    Removed,
+    /// Its cluster has a ring.
+    Founded,
+}
+
+impl Step {
+    /// Derived from its action, which journals of every release have.
+    pub fn records(&self) -> Option<Record> {
+        match self.action.on_host()? {
+            HostAction::CheckConfiguration { .. } => Some(Record::Deployed),
+            HostAction::RemoveNode { .. } => Some(Record::Removed),
+            HostAction::FoundCluster { .. } => Some(Record::Founded),
+            _ => None,
+        }
+    }
 }
 
 /// A step. Within a phase, hosts work in parallel, each in order; phases are barriers.

@@ -107,7 +107,8 @@ pub fn salvage(inventory: &Inventory, request: &RecoverRequest) -> Result<Plan, 
     let mut plan = Plan::new(inventory, &request.operation, Danger::Reversible);
     plan.steps = steps.numbered();
     plan.impact = read_words(request, &salvage);
-    plan.impact.push("the backup is not encrypted: whoever reads it reads the records".into());
+    plan.impact
+        .push("the backup is not encrypted: anyone who can read its files can read the records".into());
     plan.undo = format!("backup delete {}", request.backup);
     Ok(plan)
 }

@@ -273,7 +273,7 @@ pub enum Refusal {
         known: Vec<String>,
     },
     /// DKC-E0491
-    #[error("the program {digest} does not say what it speaks and reads")]
+    #[error("the program {digest} does not report its wire and disk versions")]
     ProgramSilent {
         /// The cluster concerned.
         cluster: ClusterName,
@@ -359,7 +359,7 @@ pub enum Refusal {
         records: u64,
     },
     /// DKC-E0471
-    #[error("{cluster} is not to be recovered: {why}")]
+    #[error("{cluster} does not need `recover`: {why}")]
     NotRecoverable {
         /// The cluster concerned.
         cluster: ClusterName,
@@ -772,7 +772,7 @@ impl Refusal {
         use Refusal::*;
         match self {
             ForeignRoot { .. } => Some("dkc writes and removes only files under its own marker"),
-            Exposed { .. } => Some("whoever can write there can put another program in the place of dkc's"),
+            Exposed { .. } => Some("anyone who can write there could replace the program"),
             AuthorityLost { .. } => {
                 Some("the cluster was founded with it; its nodes trust no other authority")
             }

@@ -3,13 +3,14 @@
 
 use dkc_core::ids::{ClusterName, MemberNo, TabletId};
 use dkc_core::meta::{MemberChange, MetaCommand, MetaReply, MetaState};
-use dkc_core::ring::{MemberAction, Node, TabletPlace};
+use dkc_core::ring::{InRing, MemberAction, Node, TabletPlace};
 
 use super::begun::gone;
 use super::change_members::is_pending;
 use super::header::endpoints;
 use super::ring_changes::Changes;
 use super::splitting;
+use super::standing::{failures, tolerated};
 use super::steps::{Phase, Steps};
 use super::take_over::{self, GoesOn};
 use super::undone::Undone;
@@ -117,6 +118,9 @@ pub fn ring(inventory: &Inventory, observed: &Observed, request: &RingRequest) -
     plan.steps = steps.numbered();
     check_legal(&plan, &facts, name)?;
     plan.impact.extend(impact(request.word, &facts));
+    if request.word == RingWord::ServiceOut {
+        plan.impact.extend(lost_redundancy(inventory, &facts, request));
+    }
     plan.undo = undo(request);
     Ok(plan)
 }
@@ -218,6 +222,19 @@ fn impact(word: RingWord, facts: &RingFacts<'_>) -> Vec<String> {
             one("no data moves; writes to the new tablet wait until it has a leader, less than a second")
         }
     }
+}
+
+fn lost_redundancy(inventory: &Inventory, facts: &RingFacts<'_>, request: &RingRequest) -> Option<String> {
+    let stays = |node: &&Node| {
+        node.in_ring == InRing::ServiceIn
+            && node.action == MemberAction::None
+            && !request.numbers.contains(&node.number)
+    };
+    let left = facts.view.ring.nodes.iter().filter(stays).count() as u32;
+    let (name, wanted) = (&request.cluster, inventory.clusters.get(&request.cluster)?.copies());
+    (left < wanted).then(|| {
+        format!("{name} then has {left} of {wanted} replicas and tolerates {}", failures(tolerated(left)))
+    })
 }
 
 fn undo(request: &RingRequest) -> String {

@@ -214,7 +214,7 @@ pub(super) fn founding_words(inventory: &Inventory, name: &ClusterName) -> Strin
     let Some(cluster) = inventory.clusters.get(name) else { return String::new() };
     let (servers, copies) = (cluster.servers.len(), cluster.copies() as usize);
     format!(
-        "founds {name}: {servers} {}, {} tablets, {copies} {} each; tolerates {}",
+        "creates {name}: {servers} {}, {} tablets, {copies} {} each; tolerates {}",
         plural(servers, "server"),
         cluster.tablets,
         plural(copies, "replica"),

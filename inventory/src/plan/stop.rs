@@ -62,6 +62,9 @@ pub fn stop(inventory: &Inventory, observed: &Observed, request: &StopRequest) -
     plan.steps = steps.numbered();
     if !plan.is_empty() {
         plan.impact.extend(impact(&request.target, is_whole));
+        if let (Target::Servers { cluster, .. }, true) = (&request.target, is_whole) {
+            plan.impact.extend(joined_words(inventory, observed, cluster));
+        }
     }
     let stopped = running.iter().map(|place| &place.node);
     plan.undo = words_about(inventory, "start", stopped).unwrap_or_else(|| "not needed".into());
@@ -100,6 +103,15 @@ fn slave_refusals(
         refusals.push(Refusal::SlavesUse { cluster: cluster.clone(), ids });
     }
     refusals
+}
+
+/// No refusal: their machines need not have a login by which they could be stopped.
+fn joined_words(inventory: &Inventory, observed: &Observed, cluster: &ClusterName) -> Option<String> {
+    let view = crate::enrolled::tokens(inventory, observed, cluster)?;
+    let connected = view.enrolled.iter().filter(|(uuid, _)| view.connected.contains_key(uuid));
+    let ids: Vec<_> = connected.map(|(_, slave)| slave.id.to_string()).collect();
+    (!ids.is_empty())
+        .then(|| format!("applications get errors from slaves that joined with a token: {}", ids.join(", ")))
 }
 
 /// The effect of a partial stop: refused below the quorum, otherwise reported.

@@ -124,7 +124,7 @@ impl Serving {
         startable: &BTreeSet<MemberNo>,
     ) -> Serving {
         let Some(ring) = RingFacts::of(inventory, observed, name) else {
-            // Nobody says where the replicas are: each server may have one of everything.
+            // No server reports where the replicas are: each server may have one of everything.
             let tablets = usize::from(cluster.tablets);
             let majority = cluster.copies() as usize / 2 + 1;
             let all = |count: usize| if count >= majority { tablets } else { 0 };

@@ -26,6 +26,7 @@ const HOSTS_TOGETHER_MIN: usize = 5;
 const HOSTS_NAMED_MAX: usize = 3;
 /// Stands for each host's own node where the rest is the same.
 const ANY_NODE: &str = "<node>";
+pub(super) const DIFF_INDENT: &str = "            ";
 
 /// How much of a plan is shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,6 +72,11 @@ impl Plan {
                 Detail::Grouped => write_grouped(&mut out, steps),
             }
         }
+        out + &self.foot()
+    }
+
+    pub(super) fn foot(&self) -> String {
+        let mut out = String::new();
         if !self.impact.is_empty() {
             out.push('\n');
         }
@@ -84,14 +90,14 @@ impl Plan {
         out
     }
 
-    fn head(&self) -> String {
+    pub(super) fn head(&self) -> String {
         let generation = match self.base == self.target {
             true => format!("{} (stays)", self.base),
             false => format!("{} → {}", self.base, self.target),
         };
         // Plans for slaves involve no server.
         let is_of_slaves = self.nodes().iter().all(|node| !node.is_server()) && !self.nodes().is_empty();
-        let unknown = if is_of_slaves { "not involved" } else { "not founded or not running" };
+        let unknown = if is_of_slaves { "not involved" } else { "any version, or none yet" };
         let ring = self.ring_version.map_or(unknown.into(), |v| format!("version {v}"));
         format!(
             "plan {}: {}\n  inventory: generation {generation}\n  ring:      {ring}\n  class:     {}\n",
@@ -101,7 +107,7 @@ impl Plan {
         )
     }
 
-    fn phases(&self) -> u32 {
+    pub(super) fn phases(&self) -> u32 {
         self.steps.last().map_or(0, |step| step.phase)
     }
 }
@@ -121,7 +127,7 @@ fn write_phase<'a>(out: &mut String, steps: impl Iterator<Item = &'a Step>) {
 fn write_diff(out: &mut String, action: &Action) {
     if let Some(HostAction::WriteFile { diff, .. }) = action.on_host() {
         diff.lines().for_each(|line| {
-            let _ = writeln!(out, "            {line}");
+            let _ = writeln!(out, "{DIFF_INDENT}{line}");
         });
     }
 }
@@ -155,7 +161,7 @@ fn write_group(out: &mut String, done: &[String], hosts: &[&HostAddress]) {
 }
 
 /// What a step does and the diff that it shows, in words that are the same for each host's own node.
-fn words_of_any(step: &Step) -> String {
+pub(super) fn words_of_any(step: &Step) -> String {
     let mut words = format!("{}\n", step.action.words());
     write_diff(&mut words, &step.action);
     match &step.node {

@@ -182,7 +182,7 @@ impl Turns<'_> {
         self.turn += 1;
     }
 
-    /// Whoever does not run reads its files when it starts.
+    /// A node that does not run reads its files when it starts.
     fn reload(&mut self) {
         for place in self.places.iter().filter(|place| is_running(place)) {
             self.steps.node(

@@ -238,7 +238,7 @@ fn restarted(view: &NodeView, up_s: u64) -> String {
     };
     let ago = duration(up_s);
     match why {
-        // Nobody but root or its own user can, and the kernel where memory runs out.
+        // Only root or its own user can, and the kernel where memory runs out.
         Some(why) if why.contains("SIGKILL") => {
             format!("was killed {times} {ago} ago, by somebody or for want of memory")
         }

@@ -1,4 +1,4 @@
-//! Hosts that do not answer: what that means, and what to do. Nobody but the host itself can tell more, so that no command leads to
+//! Hosts that do not answer: what that means, and what to do. Only the host itself can tell more, so that no command leads to
 //! another look at it.
 
 use dkc_core::ids::HostAddress;

@@ -25,7 +25,7 @@ pub(super) fn slave(look: &Look<'_>, id: SlaveId) -> Vec<Trouble> {
     };
     let view = facts.node(&node);
     if let Some(ill) = node::idle(look, &node, facts) {
-        // Nobody misses what was stopped on purpose, or never installed.
+        // What was stopped on purpose, or never installed, is no trouble.
         let is_missed = view.is_wanted || view.run != RunState::Stopped;
         return vec![ill.of(subject(), if is_missed { Severity::Outage } else { Severity::Notice })];
     }

@@ -73,8 +73,8 @@ plan op-0000002a: backup create -n c0
     10.77.0.11
        1. back up all records of c0 at one moment to /b/one
 
-  impact: reads 12.0 MB, and holds writes back for a moment
-  impact: the backup is not encrypted: whoever reads it reads the records
+  impact: reads 12.0 MB, and pauses writes briefly
+  impact: the backup is not encrypted: anyone who can read its files can read the records
   undo:   backup delete one
 "
     );

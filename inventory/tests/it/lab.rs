@@ -101,6 +101,7 @@ pub fn bare_host() -> HostFacts {
         service: ServiceManager::Supervise,
         login_user_only: None,
         inodes_free: None,
+        first_unprivileged_port: None,
         lacks_linger: false,
         has_selinux: false,
         root_is_noexec: false,

@@ -127,13 +127,13 @@ fn one_plan_leads_from_bare_hosts_to_a_cluster_that_serves_after_any_interruptio
         at("create /var/lib/dkc/c1-0"),
         at("start c1-0"),
         at("wait until c1-0"),
-        at("found the ring"),
+        at("create the ring"),
         at("start c1-slave1"),
         at("wait until every replica is complete and 1 failure"),
         at("write and read back a key of every tablet"),
     ];
     assert!(order.is_sorted(), "{words:?}");
-    assert_eq!(plan.impact, ["founds c1: 3 servers, 3 tablets, 3 replicas each; tolerates 1 failure"]);
+    assert_eq!(plan.impact, ["creates c1: 3 servers, 3 tablets, 3 replicas each; tolerates 1 failure"]);
     assert!(plan.target > plan.running, "its result is recorded");
     for count in 0..=plan.steps.len() {
         let there = apply_some(&bare, &plan, count);
@@ -156,7 +156,7 @@ fn a_backup_is_restored_before_any_slave_starts_and_only_once() {
     let words: Vec<String> = plan.steps.iter().map(|step| step.action.words()).collect();
     let at = |want: &str| words.iter().position(|words| words.starts_with(want)).expect(want);
     let restore = at("store and count the 5 records of /b/one");
-    let order = [at("found the ring"), at("wait until every replica"), restore, at("start c1-slave1")];
+    let order = [at("create the ring"), at("wait until every replica"), restore, at("start c1-slave1")];
     assert!(order.is_sorted(), "{words:?}");
     assert_eq!(plan.impact[1], "c1 begins with 5 records of /b/one");
 

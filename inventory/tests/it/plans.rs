@@ -105,7 +105,7 @@ fn a_first_deploy_installs_everything_everywhere() {
         "\
 plan op-0000002a: deploy
   inventory: generation 4 → 5
-  ring:      not founded or not running
+  ring:      any version, or none yet
   class:     reversible
 
   phase 1 of 2
@@ -363,7 +363,7 @@ fn a_first_start_founds_the_ring() {
         "\
 plan op-0000002a: start cluster -n c0
   inventory: generation 5 → 6
-  ring:      not founded or not running
+  ring:      any version, or none yet
   class:     disruptive
 
   phase 1 of 3
@@ -384,9 +384,9 @@ plan op-0000002a: start cluster -n c0
 
   phase 3 of 3
     10.77.0.11
-       7. found the ring through c0-0
+       7. create the ring through c0-0
 
-  impact: founds c0: 3 servers, 3 tablets, 3 replicas each; tolerates 1 failure
+  impact: creates c0: 3 servers, 3 tablets, 3 replicas each; tolerates 1 failure
   undo:   stop cluster -n c0
 ",
     );
@@ -416,7 +416,7 @@ fn a_start_waits_for_servers_that_pause_before_their_own_and_founds_after_them()
         "start c0-2 (dkcd's own supervisor)",
         "wait until c0-0 is ready",
         "wait until c0-2 is ready",
-        "found the ring through c0-0",
+        "create the ring through c0-0",
     ];
     assert_eq!(words(&start(&begun)), want);
 }

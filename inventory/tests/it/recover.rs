@@ -240,7 +240,7 @@ fn the_plan_says_what_may_be_lost_and_reads_before_it_changes_anything() {
         "create another certificate authority of c0, and keep the old one",
         "initialise /var/lib/dkc/c0-3/data",
         "start c0-3",
-        "found the ring through c0-3",
+        "create the ring through c0-3",
         "store and count the records of /b/left",
         "write and read back a key of every tablet through c0-3",
         "start c0-slave0",

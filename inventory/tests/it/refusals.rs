@@ -244,7 +244,7 @@ fn a_cluster_in_use_is_not_stopped() {
     };
     assert_eq!(refused(stop(&observed)), "Refused: slave 0 still uses c0");
     assert_eq!(stop(&observed).unwrap_err().problem("stop").advice, ["stop slave --id 0"]);
-    // Nobody knows what runs on a host that does not answer.
+    // It is unknown what runs on a host that does not answer.
     lab::silence(&mut observed, "10.77.0.21");
     assert_eq!(refused(stop(&observed)), "Unreachable: 10.77.0.21: no reply within 5 s");
     let advice = stop(&observed).unwrap_err().problem("stop").advice;

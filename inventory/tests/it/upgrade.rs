@@ -130,8 +130,7 @@ fn every_node_is_checked_before_the_first_one_changes_and_a_gate_stands_behind_e
             format!("{phase}: write and read back a key of every tablet through {through}"),
         ]
     };
-    let prune =
-        |_| "8: remove programs from /var/lib/dkc/bin that no node uses, but for the newest 2".to_owned();
+    let prune = |_| "8: remove unused programs from /var/lib/dkc/bin (keeps the newest 2)".to_owned();
     let slave: Vec<String> =
         turn(6, "c0-slave0").into_iter().filter(|words| !words.contains("transfer")).collect();
     // The leader of the meta group, c0-0, comes last of the servers, and the slave after them.
@@ -317,7 +316,7 @@ fn what_cannot_speak_or_read_is_refused_before_anything_changes() {
         let dkc_inventory::observed::HostView::Facts(facts) = facts else { panic!("silent") };
         facts.programs.insert(OTHER.into(), 1);
     }
-    check(UpgradeTo::Kept { digest: OTHER.into() }, &silent, "does not say what it speaks and reads");
+    check(UpgradeTo::Kept { digest: OTHER.into() }, &silent, "does not report its wire and disk versions");
 }
 
 #[test]

@@ -64,7 +64,7 @@ pub enum Mutant {
     ChildBornTwice,
     /// A tablet is split while it moves.
     SplitDuringMove,
-    /// Nobody keeps the rows of a tablet that comes of a split.
+    /// No replica keeps the rows of a tablet that comes of a split.
     ChildRowsNotKept,
     /// A server whose log is shorter than others remember is admitted if they know the run.
     ShorterLogAdmitted,

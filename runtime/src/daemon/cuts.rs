@@ -145,7 +145,7 @@ impl Cuts {
         Ok(parts.into_iter().map(|(taken, node)| CutPart { tablet: taken.tablet, node }).collect())
     }
 
-    /// Nobody needs the cut any more.
+    /// No backup needs the cut any more.
     pub async fn end(&self, id: u64) {
         if let Some(ring) = self.ring.map() {
             self.round(&ring, Step::Drop, id).await;

@@ -50,7 +50,7 @@ mod tests {
     fn nobody_reachable_is_said_with_every_server_and_without_the_secret() {
         let folder = tempfile::tempdir().expect("a folder");
         let key = StagedKey::at(&folder.path().join("key.pem")).expect("a key");
-        // Nobody listens there.
+        // No process listens there.
         let servers =
             vec!["127.0.0.1:1".parse().expect("an address"), "127.0.0.2:1".parse().expect("an address")];
         let token = JoinToken {

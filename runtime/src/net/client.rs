@@ -171,7 +171,7 @@ impl Client {
         let connecting = connect(tls, alpn, target, hello, (&quality, &is_taken));
         match tokio::time::timeout(CONNECT_MAX, connecting).await {
             Ok(result) => {
-                // Whoever refuses a connection has said something.
+                // A host that refuses a connection has said something.
                 quality.not_connected(false);
                 result
             }

@@ -94,7 +94,7 @@ pub(super) async fn shake_hands(
     Ok((stream.into(), wire, checked))
 }
 
-/// Whoever names one purpose that needs no certificate, and no other, has no certificate.
+/// A client that names one purpose that needs no certificate, and no other, has no certificate.
 fn opener(names: &[&[u8]]) -> Opener {
     match names {
         [name] if *name == ENROL_ALPN.as_bytes() => Opener::Newcomer,

@@ -113,7 +113,7 @@ async fn an_issuer_vouches_for_its_own_server_and_for_slaves_only() {
             Err(error) => error.to_string(),
         };
         assert!(got.contains(want), "{identity} by {chain:?}: {got}");
-        // Whoever leaves the check of its own chain out gets no further.
+        // A client that leaves the check of its own chain out gets no further.
         let Ok(forger) = Tls::load_unchecked(&directory, identity) else { panic!("{chain:?}") };
         let got = outcome(&forger, alpn, address).await;
         assert_eq!(got == "welcome", want == "welcome", "{identity} by {chain:?}: {got}");

@@ -36,7 +36,7 @@ impl EntryClock {
         self.clock.now_ms()
     }
 
-    /// Whether an entry may be made. Whoever does not lead has nothing to wait for: none of his is taken.
+    /// Whether an entry may be made. A follower has nothing to wait for: none of its entries is taken.
     pub fn is_known(&self) -> bool {
         if self.is_known.load(Ordering::Relaxed) || !self.raft.is_leader() {
             return true;

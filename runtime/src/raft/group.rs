@@ -557,7 +557,7 @@ async fn elect_later(
 /// A group whose Raft task has ended by itself can neither be trusted nor repaired in place: the process exits, and
 /// the next start recovers from disk. The task's error is in its metrics. This watches the metrics of the server role, which
 /// rarely change and end with the task, so that it does not wake up with every entry.
-/// Whoever keeps what it has read here has to ask the next leader: this node applies its writes a moment later.
+/// A slave that keeps what it has read here has to ask the next leader: this node applies its writes a moment later.
 async fn follow_role(group: GroupId, raft: Raft, machine: Arc<Machine>) {
     let mut role = raft.server_metrics();
     while role.changed().await.is_ok() {

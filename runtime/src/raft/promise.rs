@@ -21,7 +21,7 @@ pub struct Promise {
 }
 
 impl Promise {
-    /// The vote on the disk is a leader's once that was followed. Whoever has only voted had nothing promised to others any more.
+    /// The vote on the disk is a leader's once that was followed. A server that has only voted had nothing promised to others any more.
     pub fn of(log: &GroupLog, node: NodeId, until: Instant) -> io::Result<Option<Promise>> {
         let Some(vote) = log.state().vote else { return Ok(None) };
         let vote = codec::decode_vote(vote).map_err(io::Error::other)?;

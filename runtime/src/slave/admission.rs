@@ -1,7 +1,7 @@
 //! What an application has to show before it is served: the password of the pair, if there is one. The same for every protocol.
 //!
 //! *Invariant:* without the password a connection is refused everything, gets `LOGIN_MAX` (`timeouts`) for it, a bounded number of tries, and
-//! is one of a bounded number. Nobody is kept out by that bound: a new one takes the place of the oldest of the source that has the most.
+//! is one of a bounded number. No client is kept out by that bound: a new one takes the place of the oldest of the source that has the most.
 //!
 //! Rejected: certificates for applications. They would have to be renewed, and one of the cluster's authority
 //! could open connections to servers. A password is 32 random bytes that dkc makes, so that its digest needs

@@ -39,7 +39,7 @@ impl Databases {
             let namespace = namespace_of(&pair.namespace, number).ok()?;
             let pairs = || all.iter().filter(|other| other.namespace == namespace);
             pairs().next()?;
-            // Whoever reaches a port of this host without a password reaches the others. A socket's directory may be closed to them.
+            // A user who reaches a port of this host without a password reaches the others. A socket's directory may be closed to them.
             let is_port = |other: &Pair| other.password_sha256.is_none() && !other.listen.starts_with('/');
             let is_open = pair.password_sha256.is_none() && pairs().any(is_port);
             let passwords = pairs().filter(|_| !is_open).filter_map(|other| other.password_sha256);

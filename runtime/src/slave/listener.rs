@@ -96,7 +96,7 @@ impl<P: Protocol> Listener<P> {
                 while connections.try_join_next().is_some() {}
             }
         };
-        // Whoever goes on after that is cut off.
+        // A client that goes on after that is cut off.
         let _ = tokio::time::timeout(STOP_MAX, ended).await;
     }
 

@@ -1,4 +1,4 @@
-//! Who the connections of a slave belong to, so that one user of the host cannot lock out the others. Nobody is counted until
+//! Who the connections of a slave belong to, so that one user of the host cannot lock out the others. No source is counted until
 //! `connections_max` is reached; beyond it there is a reserve, which admits only users with few connections.
 //!
 //! A connection over TCP does not say whose it is. The kernel's table does, for all at once; it is read only in the reserve, and once
@@ -26,7 +26,7 @@ const RESERVE_PART: u32 = 4;
 pub(super) enum Source {
     /// A user, as a Unix socket tells it.
     User(u32),
-    /// The other end of a connection. Nobody knows whose one from another host is.
+    /// The other end of a connection. One from another host has no known user.
     Port(SocketAddr),
     Unknown,
 }

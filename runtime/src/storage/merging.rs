@@ -78,7 +78,7 @@ impl Moments {
         self.spares_files.load(Ordering::Relaxed) && self.is_any_open()
     }
 
-    /// Nobody reads an earlier moment, or will.
+    /// No snapshot reads an earlier moment, or will.
     fn earliest(&self, database: &Database) -> u64 {
         let open = self.open.lock();
         open.keys().next().copied().unwrap_or_else(|| database.snapshot().seqno())

@@ -286,7 +286,7 @@ impl TabletStore {
             }
         };
         before_engine()?;
-        // Nobody commits meanwhile, so the row can only have moved from memory into the engine: then it was here.
+        // No task commits meanwhile, so the row can only have moved from memory into the engine: then it was here.
         let value = self.inner.shared.engine.get(&key)?;
         self.inner.cache.lock().looked_up(changes, row, &value);
         Ok(value)

@@ -347,7 +347,7 @@ fn an_expired_token_is_marked_by_the_cluster_itself() {
     wait_for("the sweep", || token_at(&lab, token.id).end == Some(TokenEnd::Expired));
 }
 
-/// Nobody is left who remembers more: what was revoked since works again until its time is over.
+/// No server is left that remembers more: what was revoked since works again until its time is over.
 #[test]
 fn a_cluster_that_is_put_back_has_its_tokens_as_they_were_and_enrols_a_slave_again_as_the_same() {
     let mut lab = Lab::founded(1, 1, |_| {});

@@ -113,7 +113,7 @@ fn one_server_grows_to_three_and_five_and_shrinks_to_three_while_others_write() 
     });
     assert!(voters(&lab.servers[2]).iter().all(|voters| *voters == [NodeId(3), NodeId(4), NodeId(5)]));
     wait_for("one failure is tolerated", || lab.servers[2].status().tolerates == 1);
-    // Whoever was removed ends and writes that down. Started again it does not even take its port, which another may
+    // A server that was removed ends and writes that down. Started again it does not even take its port, which another may
     // need; and with a disk of before it is told once more.
     for gone in 0..2 {
         let server = &mut lab.servers[gone];

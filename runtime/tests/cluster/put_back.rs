@@ -151,7 +151,7 @@ fn a_cluster_that_is_put_back_to_one_moment_goes_on_and_one_of_several_moments_d
     for (server, copy) in lab.servers.iter().zip(&copies).take(2) {
         put_back(server, copy);
     }
-    // Whoever remembers more has to be there to be heard.
+    // A server that remembers more has to be there to be heard.
     lab.servers[2].start();
     lab.servers[2].wait_until_it_answers();
     lab.servers[0].start();

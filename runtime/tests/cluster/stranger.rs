@@ -131,7 +131,7 @@ fn what_is_over_a_limit_is_refused_before_it_is_queued_and_the_tablet_goes_on() 
     assert_eq!(lab.servers[1].get("after").as_deref(), Some("yes"));
 }
 
-/// What one slave asks for at once can be far more than its connection holds. Whoever shares that connection must not lose an
+/// What one slave asks for at once can be far more than its connection holds. A client that shares that connection must not lose an
 /// answer to it.
 #[test]
 fn reads_of_more_than_a_connection_holds_are_all_answered_and_a_bounded_one_with_the_size() {

@@ -31,7 +31,7 @@ async fn lives(errors_ms: &[i64]) -> (usize, usize) {
         };
         client.execute(Command::Write(store)).await.expect("it is stored");
     }
-    // Whoever is left leads.
+    // The remaining server leads.
     tokio::time::sleep(LIFE / 4).await;
     for (member, _) in cluster.all().iter().zip(errors_ms).filter(|(_, error_ms)| **error_ms == 0) {
         member.end(dkcd::simulation::process::CrashKind::Kill);
@@ -75,7 +75,7 @@ fn one_wrong_clock_ends_no_life_and_prolongs_none() {
         check(&[error_ms, 0, 0]);
         check(&[0, error_ms, 0]);
         check(&[0, 0, error_ms]);
-        // Nobody is right, or nobody knows better.
+        // No clock is right, or no server can tell.
         check(&[error_ms, error_ms, error_ms]);
         check(&[error_ms]);
     }

@@ -100,10 +100,10 @@ async fn shrink(cluster: &Cluster, record: &Record) {
         return;
     }
     if serving.len() <= OUTVOTED_MIN {
-        // The shell warns of it. Whoever is left alone goes by the clock that he has.
+        // The shell warns of it. A server that is left alone uses its own clock.
         cluster.all().iter().for_each(|member| member.set_clock_error_ms(0));
     }
-    // Nobody sends the living away while one is dead: the shell refuses that.
+    // No operator sends the living away while one is dead: the shell refuses that.
     let lost = cluster.of_fate(Fate::Lost).first().map(|lost| lost.id());
     if let Some(node) = lost.filter(|lost| serving.contains(lost)).or_else(|| pick(&serving)) {
         ask(cluster, record, MemberChange::ServiceOut { node }).await;

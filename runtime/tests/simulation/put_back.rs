@@ -130,7 +130,7 @@ pub async fn put_back(cluster: &Cluster, record: &Record) {
     let witness = cast.witness.process();
     cast.old.start().await;
     let is_refused = ends(&cast.old).await;
-    // Whoever else was at work may have sent it away.
+    // Another operator may have sent it away.
     let is_still = |before: &std::sync::Arc<Process>| {
         cast.witness.process().is_some_and(|now| std::sync::Arc::ptr_eq(before, &now))
     };

@@ -12,7 +12,7 @@ use crate::ui::{Format, Listing};
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "The file is what age-keygen writes, and age -d reads it. Whoever has it reads the backups, and without it nobody does: \
+    after_help = "The file is what age-keygen writes, and age -d reads it. The backups can be read with it, and only with it: \
                   keep a copy where it outlives the backups, and not beside them.\n\n\
                   EXAMPLES\n  backup key /root/backup-key.txt"
 )]

@@ -17,7 +17,7 @@ pub fn choose(
 ) -> Result<Option<String>, CommandError> {
     let place = location(session, to)?;
     let id = session.inventory()?.clusters.get(cluster).map(|cluster| cluster.id);
-    // Whoever has a key of the increment is to read all of it.
+    // A key of the increment is to open all of it.
     let misfit = |manifest: &Manifest| match manifest {
         _ if Some(manifest.cluster_id) != id || manifest.cluster != *cluster => {
             Some("it is of another cluster")

@@ -27,7 +27,7 @@ use place::{Place, run_on_host};
 /// authority key and network access to the servers.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "EXAMPLES\n  bench -n c0\n  bench -n c0 --clients 64 --pipeline 16 --reads 90 --seconds 10\n  bench -n c0 --own-slave\n  bench --address 127.0.0.1:11211\n  bench --address redis://127.0.0.1:6379      a peer, with the same loader"
+    after_help = "EXAMPLES\n  bench -n c0\n  bench -n c0 --clients 64 --pipeline 16 --reads 90 --seconds 10\n  bench -n c0 --own-slave\n  bench --address 127.0.0.1:11211\n  bench --address redis://127.0.0.1:6379      # a peer, with the same loader"
 )]
 pub struct Args {
     #[command(flatten)]
@@ -53,6 +53,12 @@ pub struct Args {
     /// Write every key once, in order, then stop
     #[arg(long, conflicts_with_all = ["reads", "seconds", "multiget"])]
     pub fill: bool,
+    /// Afterwards remove the keys that were written (default at a terminal, except with --fill)
+    #[arg(long, conflicts_with = "keep")]
+    pub remove: bool,
+    /// Keep them (default in scripts)
+    #[arg(long)]
+    pub keep: bool,
     /// Value size in bytes
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_048_576))]
     pub size: u32,
@@ -76,7 +82,8 @@ struct Row<'a> {
     figures: &'a Figures,
 }
 
-pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandError> {
+    args.remove |= session.brief_screen().is_some() && !args.keep && !args.fill;
     let place = match &args.address {
         Some(address) => {
             let (target, protocol) = parse_target(address);
@@ -115,6 +122,7 @@ impl Args {
             read_percent: self.reads,
             keys_per_read: self.multiget,
             is_fill: self.fill,
+            removes: self.remove,
             duration: Duration::from_secs(self.seconds),
         }
     }

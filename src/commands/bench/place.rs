@@ -114,7 +114,7 @@ async fn run_beside(
     let dir = model::node_dir(root, &NodeName::Slave(slave.cluster.clone(), slave.id));
     let program = format!("{dir}/{}", layout::PROGRAM_LINK);
     let load = args.load(slave.listen.clone(), Protocol::Memcache);
-    let limit = if args.fill { FILL_LIMIT } else { load.duration + LOAD_EXTRA };
+    let limit = if args.fill || args.remove { FILL_LIMIT } else { load.duration + LOAD_EXTRA };
     let load = serde_json::to_string(&load).map_err(|error| CommandError::bug(error.to_string()))?;
     let arguments = [program.as_str(), elsewhere::WORD, load.as_str()];
     let script = Script { what: "the load", text: RUN, arguments: &arguments, input: Input::Nothing, limit };
@@ -123,7 +123,7 @@ async fn run_beside(
         Ok(output) => output,
         Err(WorldError::Failed { status: STATUS_USAGE, .. }) => {
             return Err(what()
-                .cause("the program installed there is an earlier release without bench")
+                .cause("the program installed there is an earlier release without bench or its --remove")
                 .now("no request was sent")
                 .next(format!("deploy, or bench -n {} --own-slave", slave.cluster)));
         }

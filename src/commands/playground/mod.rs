@@ -32,7 +32,7 @@ pub struct Args {
     #[command(subcommand)]
     pub action: Option<PlaygroundAction>,
     /// Number of servers
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=32))]
     pub servers: u16,
     /// Number of slaves
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(0..=9))]

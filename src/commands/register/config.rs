@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dkc_core::config::Setting;
+use dkc_core::config::{Parameter, Setting};
 use dkc_core::ids::ConfigName;
 use dkc_inventory::edit::{self, ModifyCluster, RegisterConfig};
 
@@ -78,6 +78,11 @@ fn parse_parameter(word: &str) -> Result<(String, Setting), CommandError> {
         CommandError::new(&codes::USAGE, format!("'{word}' is not KEY=VALUE"))
             .next("for example: log_level=debug")
     })?;
+    let small = key.to_lowercase();
+    let key = Parameter::named(&small).map_or(key, |parameter| parameter.name);
+    if let (None, Some(instead)) = (Parameter::named(key), crate::ancestors::advice(&[small])) {
+        return Err(CommandError::new(&codes::USAGE, format!("'{key}' is no parameter here")).next(instead));
+    }
     let Ok(value) = value.parse();
     Ok((key.to_owned(), value))
 }

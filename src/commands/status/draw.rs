@@ -18,15 +18,20 @@ pub const COLUMNS: [&str; 9] =
     ["name", "status", "address", "ring", "leads/replicas", "records", "memory", "uptime", "what"];
 
 /// A terminal that is narrower does without some columns, so that each node keeps its line.
-pub const ALL_COLUMNS_MIN: u16 = 120;
-/// ring, records, memory, and `what`, which the answer above the table says.
-const SPARE: [usize; 4] = [3, 5, 6, 8];
+const ALL_COLUMNS_MIN: u16 = 120;
+const RING: usize = 3;
+/// Words of the ring's state that are the rule, or that the column `status` says.
+const USUAL: [&str; 6] = ["SERVICE IN", "UP", "DOWN", "n/a", "Nothing", "NoSuspend"];
 
-/// Empties the columns that a narrow terminal does without.
-pub fn spare(listing: &mut Listing) {
-    for row in &mut listing.rows {
-        let spare = row.iter_mut().enumerate().filter(|(column, _)| SPARE.contains(column));
-        spare.for_each(|(_, cell)| cell.clear());
+/// Leaves out what a terminal of this width does without.
+pub fn spare(listing: &mut Listing, columns: u16) {
+    for state in listing.rows.iter_mut().filter_map(|row| row.get_mut(RING)) {
+        let words = state.split(['[', ']']).filter(|word| !word.trim().is_empty() && !USUAL.contains(word));
+        *state = words.collect::<Vec<_>>().join(" ");
+    }
+    if columns < ALL_COLUMNS_MIN {
+        // The answer above the table says what.
+        listing.clear(&["records", "memory", "what"]);
     }
 }
 

@@ -49,7 +49,7 @@ pub struct Args {
     #[command(flatten)]
     pub of: OnlyCluster,
     /// Only this member of the cluster
-    #[arg(short = 'N', long = "no", value_name = "NO")]
+    #[arg(short = 'N', long = "no", value_name = "NO", add = crate::complete::members())]
     pub no: Vec<MemberNo>,
     /// Only this slave
     #[arg(long, value_name = "ID", add = crate::complete::slaves())]
@@ -169,12 +169,26 @@ async fn once(session: &mut Session, args: &Args) -> Result<(), CommandError> {
         .collect();
     let slaves: Vec<_> =
         wanted.slaves.iter().filter_map(|id| SlaveReport::of(&inventory, &observed, *id)).collect();
-    // A machine that comes and goes with its token decides about no exit status.
+    // A machine that comes and goes with its token decides about no exit status, unless it is named.
     let states = clusters.iter().map(|c| c.status).chain(slaves.iter().map(|s| s.status));
-    let worst = states.max();
+    let mut worst = states.max();
     let joined = wanted.joined.iter().flat_map(|name| joined_slaves(&inventory, &observed, name)).collect();
     let unknown = wanted.joined.iter().flat_map(|name| unknown_slaves(&inventory, &observed, name)).collect();
-    let reports = Reports { clusters, slaves, joined, unknown };
+    let mut reports = Reports { clusters, slaves, joined, unknown };
+    if !args.id.is_empty() {
+        reports.unknown.clear();
+        reports.joined.retain(|slave| args.id.contains(&slave.id));
+        let ids = args
+            .id
+            .iter()
+            .copied()
+            .filter(|id| reports.joined.iter().all(|slave| slave.id != *id))
+            .collect::<Vec<_>>();
+        if !ids.is_empty() {
+            Target::Slaves { ids }.nodes(&inventory).map_err(operation::refused("status"))?;
+        }
+        worst = worst.max(reports.joined.iter().map(|slave| slave.status).max());
+    }
     if args.quiet {
         let silent =
             wanted.hosts.iter().any(|host| matches!(observed.hosts.get(host), Some(HostView::Silent { .. })));
@@ -210,8 +224,10 @@ fn wanted(inventory: &Inventory, args: &Args) -> Result<StatusScope, CommandErro
         joined: Vec::new(),
         hosts: BTreeSet::new(),
     };
-    if wants(Noun::Slave) && args.id.is_empty() {
-        let is_meant = |name: &&ClusterName| is_everything || args.of.name.as_ref() == Some(name);
+    let names_joined = args.id.iter().any(|id| may_have_joined(inventory, *id));
+    if wants(Noun::Slave) && (args.id.is_empty() || names_joined) {
+        let is_meant =
+            |name: &&ClusterName| is_everything || names_joined || args.of.name.as_ref() == Some(name);
         wanted.joined = inventory.clusters.keys().filter(is_meant).cloned().collect();
     }
     for node in &nodes {
@@ -231,6 +247,10 @@ fn wanted(inventory: &Inventory, args: &Args) -> Result<StatusScope, CommandErro
     Ok(wanted)
 }
 
+fn may_have_joined(inventory: &Inventory, id: SlaveId) -> bool {
+    id >= dkc_core::meta::ENROLLED_ID_FIRST && !inventory.slaves.contains_key(&id)
+}
+
 /// Unregistered names are an error, not an empty answer.
 fn check_names(inventory: &Inventory, args: &Args) -> Result<(), CommandError> {
     let refused = operation::refused("status");
@@ -238,8 +258,9 @@ fn check_names(inventory: &Inventory, args: &Args) -> Result<(), CommandError> {
         let target = Target::Servers { cluster: cluster.clone(), numbers: args.no.clone() };
         target.nodes(inventory).map_err(&refused)?;
     }
-    if !args.id.is_empty() {
-        Target::Slaves { ids: args.id.clone() }.nodes(inventory).map_err(&refused)?;
+    let ids: Vec<_> = args.id.iter().copied().filter(|id| !may_have_joined(inventory, *id)).collect();
+    if !ids.is_empty() {
+        Target::Slaves { ids }.nodes(inventory).map_err(&refused)?;
     }
     Ok(())
 }
@@ -254,7 +275,12 @@ fn hosts_of(inventory: &Inventory, wanted: &StatusScope) -> BTreeSet<HostAddress
 
 /// The ancestor's form, for scripts: `c0: running`, `slave 0: stopped`.
 fn show_short(session: &Session, reports: &Reports, observed: &Observed, wanted: &StatusScope) {
-    let line = |name: &str, state: State| session.ui.data_line(&format!("{name}: {state}"));
+    let format = session.settings.output.filter(|format| *format != Format::Table);
+    let mut listing = Listing::default();
+    let mut line = |name: &str, state: State| match format {
+        Some(_) => listing.push(Vec::new(), serde_json::json!({ "name": name, "status": state })),
+        None => session.ui.data_line(&format!("{name}: {state}")),
+    };
     reports.clusters.iter().for_each(|cluster| line(&cluster.name, cluster.status));
     reports.slaves.iter().for_each(|slave| line(&format!("slave {}", slave.id), slave.status));
     reports.joined.iter().for_each(|slave| line(&format!("slave {}", slave.id), slave.status));
@@ -262,6 +288,9 @@ fn show_short(session: &Session, reports: &Reports, observed: &Observed, wanted:
     for host in &wanted.hosts {
         let is_silent = matches!(observed.hosts.get(host), Some(HostView::Silent { .. }) | None);
         line(host.as_str(), if is_silent { State::Unknown } else { State::Running });
+    }
+    if let Some(format) = format {
+        session.ui.show(format, &listing);
     }
 }
 
@@ -287,8 +316,8 @@ fn show(session: &Session, args: &Args, reports: &Reports, observed: &Observed, 
         listing.rows.push(draw::slave_row(slave));
         listing.documents.push(draw::document(slave, args.long).into());
     }
-    if session.ui.columns().is_some_and(|columns| columns < draw::ALL_COLUMNS_MIN) {
-        draw::spare(&mut listing);
+    if let Some(columns) = session.ui.columns().filter(|_| !args.long) {
+        draw::spare(&mut listing, columns);
     }
     for slave in &reports.joined {
         listing.push(draw::joined_row(slave), slave);

@@ -56,7 +56,7 @@ pub struct BackUp<'a> {
     pub description: &'a str,
     pub directory: &'a str,
     pub operation: &'a str,
-    /// Nobody named means that it is not encrypted.
+    /// An empty list means that it is not encrypted.
     pub encrypt_to: &'a [String],
     /// The backup beside it that it builds on.
     pub parent: Option<&'a str>,

@@ -42,7 +42,7 @@ impl Servers<'_> {
         match action {
             ClusterAction::BeginOperation { id, holder, what, .. } => {
                 let (id, holder, what) = (*id, holder.clone(), what.clone());
-                // Nobody may see the lock and a holder that was never heard.
+                // No operator may see the lock and a holder that was never heard.
                 self.hold(id).await;
                 match self.change(&ControlRequest::BeginOperation { id, holder, what }).await {
                     Err(StepError::Illegal(why)) => Err(StepError::Held(why)),

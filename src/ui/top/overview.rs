@@ -22,7 +22,7 @@ const EVENTS_SHOWN: u16 = 4;
 const SERVER_COLORS: [Color; 6] =
     [Color::Cyan, Color::Yellow, Color::Green, Color::Magenta, Color::Blue, Color::Red];
 
-const HELP: [&str; 10] = [
+const HELP: [&str; 11] = [
     "Tab, arrows   next list; choose a row",
     "Enter         open the row",
     "Esc           back",
@@ -30,6 +30,7 @@ const HELP: [&str; 10] = [
     "+, -          look less often, more often",
     "q, Ctrl-C     end",
     "",
+    "000, 0>3      in the ring: No.0 leads; it sends a replica to No.3",
     "leads/holds   tablets it leads / replicas it holds",
     "p50, p99      half of the writes, 99 of 100, took no longer",
     "any key ends this help",
@@ -116,7 +117,7 @@ fn rates_words(rates: Option<&Rates>) -> String {
     )
 }
 
-/// The slots from left to right: where tablets begin, and the number of the server that leads them.
+/// The slots from left to right: where tablets begin, and the number of the server that leads them; `0>3` while it sends them to another.
 fn ring_lines(picture: &Picture, width: u16, palette: Palette) -> Vec<Line<'static>> {
     let width = u32::from(width);
     let of_column = |column: u32| {
@@ -127,10 +128,18 @@ fn ring_lines(picture: &Picture, width: u16, palette: Palette) -> Vec<Line<'stat
             .find(|tablet| (tablet.slots.0..tablet.slots.0 + tablet.slots.1).contains(&slot))
     };
     let columns: Vec<Option<&TabletLine>> = (0..width).map(of_column).collect();
-    let leaders = columns.iter().map(|tablet| match tablet.and_then(|tablet| tablet.leader) {
-        Some(number) => Span::styled(last_digit(number), palette.server(number)),
-        None => Span::styled("-", palette.color(Color::Red)),
-    });
+    let leaders =
+        columns.iter().enumerate().map(|(column, tablet)| match tablet.and_then(|tablet| tablet.leader) {
+            Some(_)
+                if column % 4 > 0
+                    && let Some(learner) = tablet.and_then(|tablet| tablet.learners.first()) =>
+            {
+                let sign = [">", &last_digit(*learner), " "][column % 4 - 1].to_owned();
+                Span::styled(sign, palette.server(*learner))
+            }
+            Some(number) => Span::styled(last_digit(number), palette.server(number)),
+            None => Span::styled("-", palette.color(Color::Red)),
+        });
     vec![Line::raw(tablet_marks(&columns)), Line::from(leaders.collect::<Vec<_>>())]
 }
 

@@ -1,5 +1,5 @@
 //! Histories of operations on independent keys, and whether one order of events explains what applications were told.
-//! Whoever runs a store under faults records what was called, when, and what came back; `check` answers which keys
+//! A test that runs a store under faults records what was called, when, and what came back; `check` answers which keys
 //! contradict linearizability (L1–L4 of the invariants), and how: lost, stale, double, resurrected, …
 //!
 //! *Invariant:* every value written to a key is unique in that key, so that a read names the write it saw.

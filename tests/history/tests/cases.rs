@@ -181,7 +181,7 @@ fn counters_count_what_was_acknowledged_and_some_of_the_unknown() {
     wrong(&format!("{begin}1 2 4 5 get not_found"), Kind::Lost);
     wrong(&format!("{begin}1 2 4 5 get value 2\n1 2 6 7 increment 1 unknown"), Kind::Double);
     fine("1 1 0 9 add 0 stored\n1 2 1 2 increment 1 not_found\n1 2 3 4 increment 1 number 1");
-    // Nobody incremented it.
+    // No client incremented it.
     fine("1 1 0 1 add 0 stored\n1 2 2 3 add 0 not_stored\n1 2 4 5 get value 0");
     wrong("1 1 0 1 add 0 stored\n1 2 2 3 add 0 stored\n1 2 4 5 get value 0", Kind::Lost);
 }
@@ -197,7 +197,7 @@ fn lists_hold_each_piece_once_in_the_order_of_time() {
     wrong(&format!("{begin}1 2 4 5 get pieces 5 6\n1 2 6 7 get pieces 5"), Kind::Stale);
     wrong(&format!("{begin}1 1 4 5 append 7 refused\n1 2 6 7 get pieces 5 6 7"), Kind::RefusedHappened);
     wrong(&format!("{begin}1 1 4 5 append 7 stored\n1 2 6 7 get pieces 5 7 6"), Kind::Lost);
-    // Nobody appended: it is a list by what was read.
+    // No client appended: it is a list by what was read.
     fine("1 1 0 1 add 5 stored\n1 2 2 3 get pieces 5");
     wrong("1 1 0 1 add 5 stored\n1 2 2 3 get not_found\n1 2 4 5 get pieces 5", Kind::Lost);
 }

@@ -139,6 +139,7 @@ impl Lab {
             "HOME=/root",
             "LANG=C.UTF-8",
             "TERM=xterm",
+            "DKC_PAGER=",
             "DKC_INVENTORY=/root/inventory",
             "XDG_STATE_HOME=/root/state",
             env!("CARGO_BIN_EXE_dkc"),

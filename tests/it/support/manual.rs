@@ -8,7 +8,7 @@ fn shown_words() -> impl Iterator<Item = &'static str> {
     rows.flat_map(|cell| cell.split('`')).filter(|words| words.len() > 2)
 }
 
-/// Whoever reads something on the screen finds it in the manual in the same words.
+/// An operator who reads something on the screen finds it in the manual in the same words.
 #[track_caller]
 pub fn is_in_the_manual(shown: &str) {
     let is_found = |words: &str| {

@@ -53,6 +53,7 @@ impl Terminal {
             .args(words)
             // What this terminal is, whatever the tests are started from.
             .env("TERM", "xterm")
+            .env("DKC_PAGER", "")
             .envs(environment.iter().copied())
             .stdin(end(&pty.slave))
             .stdout(end(&pty.slave))
@@ -70,6 +71,19 @@ impl Terminal {
             }
         });
         Terminal { child, master, screen, reader, columns, seen: 0 }
+    }
+
+    pub fn resize(&mut self, columns: u16, rows: u16) -> &mut Terminal {
+        let mut stty = Command::new("stty");
+        stty.args(["cols", &columns.to_string(), "rows", &rows.to_string()]);
+        assert!(stty.stdin(self.master.try_clone().expect("a copy")).status().expect("stty").success());
+        self.columns = columns;
+        self
+    }
+
+    pub fn echoes(&self) -> bool {
+        let settings = nix::sys::termios::tcgetattr(&self.master).expect("a terminal");
+        settings.local_flags.contains(nix::sys::termios::LocalFlags::ECHO)
     }
 
     pub fn text(&self) -> String {

@@ -91,7 +91,7 @@ pub enum ControlRequest {
         /// Where to go on: what the last page's `next` said.
         cursor: Option<String>,
     },
-    /// Nobody reads the cut any more. Idempotent.
+    /// No backup reads the cut any more. Idempotent.
     EndCut {
         /// Which cut.
         id: u64,

@@ -120,7 +120,7 @@ pub struct SalvagePart {
 pub struct Salvage {
     /// In the order of the tablets; every slot at most once.
     pub parts: Vec<SalvagePart>,
-    /// Nobody has them.
+    /// No server has them.
     pub lost: Vec<SlotRange>,
     /// These servers are a majority of every group: the cluster needs no recovery.
     pub has_quorum: bool,

@@ -52,7 +52,7 @@ pub(super) fn permitted<T>(
     }
 }
 
-/// Whoever keeps the records that these commands read is told when they change.
+/// A slave that keeps the records that these commands read is told when they change.
 fn track(group: &Group, connection: &Connection, commands: &[Command]) {
     let keys = commands.iter().filter_map(|command| match command {
         Command::Read(Read::Get { key }) => Some(key.fingerprint()),

@@ -278,7 +278,7 @@ impl Server {
 
     /// Shuts down cleanly after the loops have ended: closes the groups and makes everything durable.
     pub async fn close(&self) -> Result<(), StorageError> {
-        // Nobody makes room any more for whoever waits to apply.
+        // No task makes room any more for a group that waits to apply.
         self.disk.store().stop_waiting();
         let groups = self.replicas.all();
         let closing = futures::future::join_all(groups.iter().map(|group| group.close()));

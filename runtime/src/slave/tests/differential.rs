@@ -255,7 +255,7 @@ enum As {
     Installed,
     /// memcached's, where that feature is switched off; an installed one says something else.
     SwitchedOff,
-    /// Nobody's.
+    /// Of no client.
     Ours(&'static str),
 }
 

@@ -476,7 +476,7 @@ async fn transactions_and_scans_that_read_large_collections_take_turns_and_the_o
     who_asks_for_large_values_waits_its_turn(sent, true).await;
 }
 
-/// Nobody could ask for it again: an element that is taken is answered, also where there is no room for it.
+/// No client could ask for it again: an element that is taken is answered, also where there is no room for it.
 #[tokio::test]
 async fn what_a_write_takes_away_is_answered_even_without_room() {
     const COUNT: usize = 12;

@@ -258,7 +258,7 @@ async fn a_database_is_opened_by_the_password_of_its_own_pair_and_closed_when_th
         refused(&mut open).await;
     }
 
-    // Nobody goes on with what a password has opened that is no longer right.
+    // No client goes on with what a password has opened that is no longer right.
     ask(&mut open, &["AUTH", "secret"]).await;
     assert_eq!(ask(&mut open, &["SELECT", "1"]).await, okay);
     reload(&slave, |pairs| pairs[3] = protected("geheim")).await;

@@ -34,7 +34,7 @@ pub(super) struct Link {
 #[derive(Default)]
 struct Breaker {
     failures: u32,
-    /// Nobody else asks before this.
+    /// No other task asks before this.
     until: Option<Instant>,
     pause: Duration,
     why: Option<String>,

@@ -101,7 +101,7 @@ pub(crate) struct Upstream {
 struct Brought {
     /// They may be in the cluster now.
     there: HashSet<Key>,
-    /// Whoever needs one of these is refused.
+    /// A command that needs one of these is refused.
     failed: HashMap<Key, RouteError>,
 }
 

@@ -1,0 +1,109 @@
+//! A plan on one screen: steps of one kind are one line, and a change of many files stands once.
+//!
+//! *Invariant:* impact, undo and the confirmation word are never shortened.
+
+use std::collections::BTreeSet;
+
+use super::text::words_of_any;
+use super::{Detail, Plan};
+use crate::edit::plural;
+
+/// For the command above a text and the question below it.
+const ROWS_AROUND: usize = 2;
+/// Lines about steps, however small the screen is.
+const STEP_ROWS_MIN: usize = 5;
+
+/// The size of a terminal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Screen {
+    /// Characters of a line.
+    pub columns: usize,
+    /// Lines.
+    pub rows: usize,
+}
+
+impl Screen {
+    /// Whether it can be read without scrolling.
+    pub fn fits(self, text: &str) -> bool {
+        self.rows_of(text) + ROWS_AROUND <= self.rows
+    }
+
+    fn rows_of(self, text: &str) -> usize {
+        text.lines().map(|line| line.chars().count().div_ceil(self.columns.max(1)).max(1)).sum()
+    }
+
+    fn cut(self, line: &str) -> String {
+        if line.chars().count() <= self.columns {
+            return format!("{line}\n");
+        }
+        line.chars().take(self.columns.saturating_sub(1)).chain(['…', '\n']).collect()
+    }
+}
+
+/// Steps whose words differ only in their nodes and in words with numbers.
+struct Kind {
+    key: String,
+    /// Of the first.
+    words: String,
+    count: usize,
+    changes: Vec<String>,
+}
+
+impl Plan {
+    /// The usual text if it fits, else its summary.
+    pub fn text_on(&self, screen: Screen) -> String {
+        let whole = self.text_in(Detail::Grouped);
+        if self.is_empty() || screen.fits(&whole) {
+            return whole;
+        }
+        let hosts = self.steps.iter().map(|step| &step.host).collect::<BTreeSet<_>>().len();
+        let [steps, phases, hosts] =
+            [(self.steps.len(), "step"), (self.phases() as usize, "phase"), (hosts, "host")]
+                .map(|(count, noun)| format!("{count} {}", plural(count, noun)));
+        let head = format!(
+            "{}  {steps} in {phases} on {hosts}     (all: d at the question, or --long)\n",
+            self.head()
+        );
+        let foot = self.foot();
+        let room = screen.rows.saturating_sub(screen.rows_of(&head) + screen.rows_of(&foot) + ROWS_AROUND);
+        let room = room.max(STEP_ROWS_MIN);
+        let mut lines = Vec::new();
+        for Kind { words, count, changes, .. } in self.kinds() {
+            lines.push(if count == 1 {
+                format!("    {words}")
+            } else {
+                format!("    {count} like: {words}")
+            });
+            lines.extend(changes.iter().map(|change| format!("        {change}")));
+        }
+        if lines.len() > room {
+            // What a plan ends with is what it is for.
+            let (first, hidden) = (room / 4, lines.len() - room + 1);
+            lines.splice(first..first + hidden, [format!("    ({hidden} more lines)")]);
+        }
+        head + &lines.iter().map(|line| screen.cut(line)).collect::<String>() + &foot
+    }
+
+    fn kinds(&self) -> Vec<Kind> {
+        let mut kinds: Vec<Kind> = Vec::new();
+        for step in &self.steps {
+            let text = words_of_any(step);
+            let mut lines = text.lines();
+            let words = lines.next().unwrap_or_default().split([' ', '/']);
+            let key: String = words.filter(|word| !word.contains(|c: char| c.is_ascii_digit())).collect();
+            let at = kinds.iter().position(|kind| kind.key == key).unwrap_or_else(|| {
+                kinds.push(Kind { key, words: step.action.words(), count: 0, changes: Vec::new() });
+                kinds.len() - 1
+            });
+            let kind = &mut kinds[at];
+            kind.count += 1;
+            for line in lines.filter_map(|line| line.strip_prefix(super::text::DIFF_INDENT)) {
+                let is_head = line.starts_with("--- ") || line.starts_with("+++ ");
+                if line.starts_with(['+', '-']) && !is_head && !kind.changes.iter().any(|seen| seen == line) {
+                    kind.changes.push(line.to_owned());
+                }
+            }
+        }
+        kinds
+    }
+}

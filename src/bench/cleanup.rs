@@ -1,0 +1,53 @@
+//! Notes which keys a load writes, and removes them after it.
+
+use std::io::{self, Write as _};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+
+use super::protocol::Protocol;
+
+const KEYS_AT_ONCE: usize = 1024;
+
+/// One bit for each key.
+pub struct WrittenKeys(Vec<AtomicU64>);
+
+impl WrittenKeys {
+    /// Keys from this number on are not noted.
+    pub fn below(keys: u64) -> Self {
+        WrittenKeys((0..keys.div_ceil(64)).map(|_| AtomicU64::new(0)).collect())
+    }
+
+    pub fn note(&self, key: u64) {
+        if let Some(bits) = self.0.get((key / 64) as usize) {
+            bits.fetch_or(1 << (key % 64), Relaxed);
+        }
+    }
+
+    pub async fn remove(&self, target: &str, protocol: Protocol, patience: Duration) -> io::Result<()> {
+        let mut stream = BufReader::new(TcpStream::connect(target).await?);
+        let verb = if protocol == Protocol::Redis { "DEL" } else { "delete" };
+        let (mut requests, mut count) = (Vec::new(), 0);
+        for (at, bits) in self.0.iter().enumerate() {
+            let mut bits = bits.load(Relaxed);
+            while bits != 0 {
+                write!(requests, "{verb} bench:{}\r\n", at * 64 + bits.trailing_zeros() as usize)?;
+                (bits, count) = (bits & (bits - 1), count + 1);
+            }
+            if count < KEYS_AT_ONCE && at + 1 < self.0.len() {
+                continue;
+            }
+            stream.write_all(&std::mem::take(&mut requests)).await?;
+            for _ in 0..std::mem::take(&mut count) {
+                let mut reply = String::new();
+                tokio::time::timeout(patience, stream.read_line(&mut reply)).await??;
+                if !["DELETED", "NOT_FOUND", ":1", ":0"].contains(&reply.trim_end()) {
+                    return Err(io::Error::other(format!("unexpected reply '{}'", reply.trim_end())));
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,48 @@
+//! `> FILE` at the prompt: standard output is that file for one command.
+
+use std::fs::OpenOptions;
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::Ui;
+
+/// Tokens and values are written this way.
+const MODE: u32 = 0o600;
+
+/// Gives standard output back when it is dropped.
+pub struct Redirection {
+    ui: Ui,
+    before: OwnedFd,
+    was_terminal: bool,
+}
+
+impl Ui {
+    pub fn redirect(&self, path: &Path, appends: bool) -> io::Result<Redirection> {
+        let mut options = OpenOptions::new();
+        let file =
+            options.create(true).write(true).append(appends).truncate(!appends).mode(MODE).open(path)?;
+        let before = io::stdout().as_fd().try_clone_to_owned()?;
+        nix::unistd::dup2_stdout(&file)?;
+        let was_terminal = self.inner.is_stdout_terminal.swap(false, Relaxed);
+        Ok(Redirection { ui: self.clone(), before, was_terminal })
+    }
+}
+
+impl Redirection {
+    /// Fails if the file lacks some of the output.
+    pub fn end(self) -> io::Result<()> {
+        let failure = self.ui.inner.stdout_failure.lock().take();
+        failure.map_or(Ok(()), Err)
+    }
+}
+
+impl Drop for Redirection {
+    fn drop(&mut self) {
+        // Both descriptors are open, so this cannot fail.
+        let _ = nix::unistd::dup2_stdout(&self.before);
+        self.ui.inner.is_stdout_terminal.store(self.was_terminal, Relaxed);
+    }
+}

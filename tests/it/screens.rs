@@ -1,0 +1,127 @@
+//! What a person sees on terminals of 80 and 120 columns and 24 rows.
+
+use crate::support::terminal::Terminal;
+use crate::transcripts::Stage;
+
+const ROWS: u16 = 24;
+
+fn open(stage: &Stage, words: &[&str], pager: &str) -> Terminal {
+    let (inventory, state) = (stage.inventory().display().to_string(), stage.state().display().to_string());
+    let environment =
+        [("DKC_INVENTORY", &*inventory), ("XDG_STATE_HOME", &state), ("NO_COLOR", "1"), ("DKC_PAGER", pager)];
+    let mut terminal = Terminal::start(&[&[env!("CARGO_BIN_EXE_dkc")], words].concat(), &environment);
+    terminal.prompt().resize(80, ROWS);
+    terminal
+}
+
+fn seen(terminal: &mut Terminal, line: &str) -> String {
+    terminal.run(line, || "n".into()).trim().to_owned()
+}
+
+fn everything_fits(servers: usize) {
+    let stage = Stage::empty();
+    let mut shell = open(&stage, &["playground", "--servers", &servers.to_string(), "--slaves", "0"], "");
+    seen(&mut shell, "modify config log_level=debug");
+    let lines = [
+        "help",
+        "restart cluster --rolling --dry-run",
+        "apply config --dry-run",
+        "status",
+        "show instance",
+        "show config",
+    ];
+    let screens = [80, 120]
+        .map(|columns| (usize::from(columns), lines.map(|line| seen(shell.resize(columns, ROWS), line))));
+    let mut answers = ["d", "n"].into_iter();
+    let asked = shell.run("apply config", || answers.next().unwrap().into());
+    shell.line("quit").ends();
+
+    for (columns, [help, restart, apply, status, instances, config]) in screens {
+        eprintln!("{help}\n{restart}\n{apply}\n{status}\n{instances}\n{config}");
+        let rows = |text: &str| {
+            text.lines().map(|line| line.chars().count().div_ceil(columns).max(1)).sum::<usize>()
+        };
+        assert!([&help, &restart, &apply].iter().all(|text| rows(text) < usize::from(ROWS)));
+        assert!(restart.contains("impact: c0 keeps serving") && restart.contains("undo:"));
+        assert_eq!(apply.matches("log_level: debug").count(), 1);
+        let of_servers = &status[status.find("\n  0 ").unwrap() + 1..];
+        assert_eq!((rows(of_servers), status.contains("SERVICE IN")), (servers, false));
+        assert_eq!(rows(&instances), servers + 1);
+        assert_eq!(rows(&config), dkc_core::config::PARAMETERS.len() + 1);
+        assert!(config.find("log_level") < config.find(" default\n"));
+    }
+    assert_eq!(
+        (asked.matches("Apply?").count(), asked.matches("log_level: debug").count()),
+        (2, servers + 1)
+    );
+}
+
+#[test]
+fn status_plans_help_and_parameters_fit() {
+    everything_fits(std::env::var("SERVERS").map_or(3, |count| count.parse().unwrap()));
+}
+
+#[test]
+fn only_what_is_taller_than_the_screen_goes_to_the_pager_if_there_is_one() {
+    let stage = Stage::empty();
+    let mut shell = open(&stage, &[], "sed s/^/paged:/");
+    assert!(seen(&mut shell, "help --long").starts_with("paged:Try it"));
+    assert!(seen(&mut shell, "help").starts_with("Try it"));
+    assert!(seen(&mut open(&stage, &[], "no-such-pager -R"), "help --long").starts_with("Try it"));
+}
+
+#[test]
+fn a_line_has_several_commands_and_files_and_none_of_it_runs_with_a_mistake() {
+    let stage = Stage::empty();
+    let mut shell = open(&stage, &[], "");
+    let file = stage.state().join("the hosts").display().to_string();
+    seen(&mut shell, &format!("register host h1; list host > '{file}'; list host >> '{file}' # twice"));
+    for mistake in [
+        format!("list hots > '{file}'"),
+        "register host h2;h3".into(),
+        format!("list host '>' '{file}'"),
+        format!("playground > '{file}'"),
+    ] {
+        assert!(seen(&mut shell, &mistake).contains("error["), "{mistake}");
+    }
+    assert_eq!(std::fs::read_to_string(&file).unwrap(), "h1\nh1\n");
+    assert!(seen(&mut shell, "list host > /dev/full").contains("No space left"));
+    assert!(seen(&mut shell, "register host h2 > /no/such").contains("cannot write /no/such"));
+    assert_eq!(seen(&mut shell, "list host"), "h1");
+}
+
+#[test]
+fn a_batch_is_checked_whole_and_may_use_the_names_that_it_registers() {
+    let stage = Stage::empty();
+    let run = |commands: &str| {
+        let output = stage.program().args(["-c", commands]).output().unwrap();
+        (output.status.code().unwrap(), String::from_utf8(output.stdout).unwrap())
+    };
+    assert_eq!(run("register host h1; list host; deploy --dry-rum"), (2, String::new()));
+    assert_eq!(run("register host h1; list 'host"), (2, String::new()));
+    assert_eq!(run("register cluster -n c0 h2; use c0; list host; quit; notes"), (0, "h2\n".into()));
+}
+
+#[test]
+fn tab_offers_members_parameters_and_their_values() {
+    let stage = Stage::empty();
+    let mut shell = open(&stage, &[], "");
+    seen(&mut shell, "register cluster -n c0 h1 h2");
+    shell.type_text("help; shrink --no \t\t").expect("c0: h2:8020").type_text("\x03").prompt();
+    shell.type_text("modify config log_le\td\t").expect_screen("modify config log_level=debug");
+}
+
+#[test]
+fn at_the_prompt_bench_removes_what_it_wrote_and_plans_say_what_is_lost() {
+    let stage = Stage::empty();
+    let mut shell = open(&stage, &["playground"], "");
+    seen(&mut shell, "bench --fill --keys 2; bench --seconds 1 --keys 2 --reads 100");
+    let kept = seen(&mut shell, "data keys");
+    seen(&mut shell, "data set other v; bench --seconds 1 --keys 3000; bench --fill --keys 2 --remove");
+    let [left, out, short] = ["data keys", "SERVICEOUT --no 2 --dry-run", "status cluster --short -o jsonl"]
+        .map(|line| seen(&mut shell, line));
+    shell.line("quit").ends();
+    assert!(kept.contains("bench:1") && left.contains("other") && !left.contains("bench:"), "{kept} {left}");
+    assert!(out.contains("c0 then has 2 of 3 replicas and tolerates 0 failures"), "{out}");
+    assert_eq!(short, r#"{"name":"c0","status":"running"}"#);
+}
