@@ -26,9 +26,9 @@ use crate::notify::notify;
 const PROCESS_MAX: Duration = Duration::from_secs(300);
 /// How long the command may run.
 const COMMAND_MAX: Duration = Duration::from_secs(300);
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// systemd is told this often that the start goes on, and to wait for three times as long.
-const TELL: Duration = Duration::from_secs(5);
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Why a node does not start.
 #[derive(Debug, thiserror::Error)]
@@ -107,10 +107,10 @@ async fn until_stopped(directory: &Path, parameters: &Parameters) -> Result<Verd
 
 /// Never ends.
 async fn keep_telling() {
-    let mut turns = interval(TELL);
+    let mut turns = interval(REPORT_INTERVAL);
     loop {
         turns.tick().await;
-        notify(NotifyState::ExtendTimeoutUsec(3 * TELL.as_micros() as u32));
+        notify(NotifyState::ExtendTimeoutUsec(3 * REPORT_INTERVAL.as_micros() as u32));
     }
 }
 
@@ -150,7 +150,7 @@ fn say(directory: &Path, words: &str) {
 /// Until the process of a PID file runs.
 async fn process_of(path: &Path) {
     while !fs::read_to_string(path).is_ok_and(|text| is_running(&text)) {
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -22,9 +22,17 @@ pub fn replace(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
 /// Syncs the directory of a file: without it a power cut may undo what was created or renamed there.
 pub fn sync_directory_of(path: &Path) -> io::Result<()> {
     match path.parent() {
-        Some(directory) if directory.as_os_str().is_empty() => File::open(".")?.sync_all(),
-        Some(directory) => File::open(directory)?.sync_all(),
+        Some(directory) if directory.as_os_str().is_empty() => sync_directory(Path::new(".")),
+        Some(directory) => sync_directory(directory),
         None => Ok(()),
+    }
+}
+
+/// `EINVAL` is no failure, as in PostgreSQL: some network shares have no such call for directories.
+pub fn sync_directory(directory: &Path) -> io::Result<()> {
+    match File::open(directory)?.sync_all() {
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
+        synced => synced,
     }
 }
 

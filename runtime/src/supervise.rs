@@ -36,9 +36,9 @@ const RAN_WELL: Duration = Duration::from_secs(3);
 const STOP_MAX: Duration = Duration::from_secs(20);
 /// Timeout of `stop`, which waits for the supervisor, which waits for the daemon.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(30);
-const LOOK: Duration = Duration::from_millis(25);
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// Without a signal the daemon is polled this often: a longer-lived process may have inherited its output.
-const LOOK_RARELY: Duration = Duration::from_secs(1);
+const POLL_RARELY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, thiserror::Error)]
 pub enum SuperviseError {
@@ -180,7 +180,7 @@ impl Supervisor<'_> {
     /// Waits for the daemon; forwards a stop request, and kills a daemon that ignores it.
     fn wait_for(&self, child: &mut Child) -> io::Result<ExitStatus> {
         let mut told: Option<Instant> = None;
-        let mut look = LOOK_RARELY;
+        let mut look = POLL_RARELY;
         loop {
             if let Some(status) = child.try_wait()? {
                 return Ok(status);
@@ -198,7 +198,7 @@ impl Supervisor<'_> {
             }
             // The message announces the exit: a process closes its output shortly before it has exited.
             if self.woken.recv_timeout(look).is_ok() {
-                look = LOOK;
+                look = POLL_INTERVAL;
             }
         }
     }
@@ -253,7 +253,7 @@ fn end_holder(lock: &Path, until: Instant) -> Result<(), SuperviseError> {
         if Instant::now() >= until {
             return Err(SuperviseError::DidNotEnd { pid });
         }
-        thread::sleep(LOOK);
+        thread::sleep(POLL_INTERVAL);
     }
     Ok(())
 }

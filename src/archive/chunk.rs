@@ -14,7 +14,7 @@ use super::ArchiveError;
 use super::blocks::{Block, Blocks, Digest};
 use super::kept::{Kept, Runs};
 use super::lines::{self, LINE_MAX_BYTES, Lines};
-use super::pieces::{Compared, Noted, Pieces};
+use super::pieces::{Compared, PieceRecorder, Pieces};
 use super::seal::{self, Identities, Opened, Sealed};
 use super::store::{NewFile, Store};
 
@@ -85,7 +85,7 @@ pub fn is_name_of_chunk(name: &str) -> bool {
 /// Of what has passed.
 #[derive(Default)]
 struct Total {
-    noted: Noted,
+    noted: PieceRecorder,
     bytes: u64,
 }
 

@@ -14,13 +14,13 @@ pub struct Pieces(Vec<[u8; 32]>);
 
 /// Notes pieces while a file is read.
 #[derive(Default)]
-pub struct Noted {
+pub struct PieceRecorder {
     hash: Sha256,
     piece_bytes: usize,
     pieces: Pieces,
 }
 
-impl Noted {
+impl PieceRecorder {
     pub fn took(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             let (now, rest) = bytes.split_at(bytes.len().min(PIECE_BYTES - self.piece_bytes));
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     fn noted(bytes: &[u8], step: usize) -> Pieces {
-        let mut noted = Noted::default();
+        let mut noted = PieceRecorder::default();
         bytes.chunks(step).for_each(|part| noted.took(part));
         assert_eq!(noted.digest(), <[u8; 32]>::from(Sha256::digest(bytes)));
         noted.pieces()

@@ -5,7 +5,7 @@ use dkc_inventory::plan::Target;
 use dkc_inventory::ring_facts::RingFacts;
 
 use super::apply;
-use super::change_members::{self, HowArgs, Wanted};
+use super::change_members::{self, HowArgs, MemberChanges};
 use crate::arguments::OfCluster;
 use crate::error::CommandError;
 use crate::operation;
@@ -45,7 +45,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let known = args.no.iter().filter_map(|number| inventory.server(&cluster, *number));
     let come = known.map(|server| server.address.clone()).chain(args.servers).collect();
     let (leave, allow_no_tolerance) = (Vec::new(), args.allow_no_tolerance);
-    let wanted = Wanted { cluster, come, leave, is_detached: false, allow_no_tolerance };
+    let wanted = MemberChanges { cluster, come, leave, is_detached: false, allow_no_tolerance };
     change_members::run(session, "attach", wanted, &HowArgs { stage: false, allow_no_tolerance }).await
 }
 
@@ -66,7 +66,7 @@ async fn leave_other_cluster(
     if !RingFacts::of(&inventory, &observed, name).is_some_and(|ring| ring.holds_nothing(number)) {
         return Ok(false);
     }
-    let wanted = Wanted {
+    let wanted = MemberChanges {
         cluster: name.clone(),
         come: Vec::new(),
         leave: vec![number],

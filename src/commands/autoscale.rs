@@ -13,7 +13,7 @@ use dkc_inventory::observed::Observed;
 use dkc_inventory::plan::{Action, ClusterAction, Endpoint, Plan, Target};
 use serde::Serialize;
 
-use super::change_members::{self, Wanted};
+use super::change_members::{self, MemberChanges};
 use crate::arguments::{OfCluster, parse_duration};
 use crate::error::{CommandError, Exit, codes};
 use crate::observe::Scope;
@@ -356,7 +356,7 @@ fn change(
     cluster: &ClusterName,
     decision: &Decision,
     spare: Option<&NodeAddress>,
-) -> Option<(&'static str, String, Wanted)> {
+) -> Option<(&'static str, String, MemberChanges)> {
     let (verb, line, come, leave) = match (decision, spare) {
         (Decision::Grow { .. }, Some(spare)) => {
             ("grow", format!("grow -n {cluster} {spare}"), Some(spare), None)
@@ -371,7 +371,7 @@ fn change(
         // What needs a spare is decided only where there is one.
         (Decision::Wait(_) | Decision::Grow { .. } | Decision::Replace { .. }, _) => return None,
     };
-    let wanted = Wanted {
+    let wanted = MemberChanges {
         cluster: cluster.clone(),
         come: come.cloned().into_iter().collect(),
         leave: leave.into_iter().collect(),
@@ -381,7 +381,7 @@ fn change(
     Some((verb, line, wanted))
 }
 
-async fn step(session: &mut Session, verb: &str, wanted: Wanted) -> Result<(), CommandError> {
+async fn step(session: &mut Session, verb: &str, wanted: MemberChanges) -> Result<(), CommandError> {
     let cluster = wanted.cluster.clone();
     let prepared = change_members::prepare(session, verb, &wanted).await?;
     change_members::carry_out(session, &cluster, prepared).await

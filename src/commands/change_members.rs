@@ -19,7 +19,7 @@ use crate::store::holder;
 
 /// The members to join and to leave.
 #[derive(Debug, Clone)]
-pub struct Wanted {
+pub struct MemberChanges {
     pub cluster: ClusterName,
     pub come: Vec<NodeAddress>,
     pub leave: Vec<MemberNo>,
@@ -54,7 +54,7 @@ pub struct HowArgs {
 pub async fn run(
     session: &mut Session,
     verb: &str,
-    wanted: Wanted,
+    wanted: MemberChanges,
     how: &HowArgs,
 ) -> Result<(), CommandError> {
     if how.stage {
@@ -65,7 +65,11 @@ pub async fn run(
 }
 
 /// Observes all hosts involved and makes the plan. Writes nothing but newly accepted host keys.
-pub async fn prepare(session: &mut Session, verb: &str, wanted: &Wanted) -> Result<Prepared, CommandError> {
+pub async fn prepare(
+    session: &mut Session,
+    verb: &str,
+    wanted: &MemberChanges,
+) -> Result<Prepared, CommandError> {
     let name = &wanted.cluster;
     let before = session.inventory()?;
     let edited = match wanted.come.is_empty() {
@@ -125,7 +129,7 @@ pub fn new_lock() -> Lock {
 }
 
 /// Skips members that have already left.
-fn still_there(inventory: &Inventory, wanted: &Wanted) -> Vec<MemberNo> {
+fn still_there(inventory: &Inventory, wanted: &MemberChanges) -> Vec<MemberNo> {
     let removed = inventory.clusters.get(&wanted.cluster).map(|c| c.removed.as_slice()).unwrap_or_default();
     let has_left = |number: &&MemberNo| removed.iter().any(|server| server.number == **number);
     wanted.leave.iter().filter(|number| !has_left(number)).copied().collect()
@@ -148,7 +152,7 @@ pub async fn carry_out(
     Ok(())
 }
 
-fn stage(session: &mut Session, verb: &str, wanted: &Wanted) -> Result<(), CommandError> {
+fn stage(session: &mut Session, verb: &str, wanted: &MemberChanges) -> Result<(), CommandError> {
     let name = &wanted.cluster;
     let inventory = session.inventory()?;
     // Names must resolve now; `plan show` and `plan apply` check whether the ring allows the change.

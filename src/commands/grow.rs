@@ -2,7 +2,7 @@
 
 use dkc_core::ids::NodeAddress;
 
-use super::change_members::{self, HowArgs, Wanted};
+use super::change_members::{self, HowArgs, MemberChanges};
 use crate::arguments::OfCluster;
 use crate::error::CommandError;
 use crate::session::Session;
@@ -27,7 +27,7 @@ pub struct Args {
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let wanted = Wanted {
+    let wanted = MemberChanges {
         cluster: session.cluster_name(args.of.name.as_ref())?,
         come: args.servers,
         leave: Vec::new(),

@@ -5,7 +5,7 @@ use dkc_core::ring::Assignment;
 use dkc_inventory::ring_facts::RingFacts;
 use serde::Serialize;
 
-use super::change_members::{self, Prepared, Wanted};
+use super::change_members::{self, MemberChanges, Prepared};
 use crate::arguments::{CLUSTER, OfCluster};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
@@ -95,8 +95,8 @@ fn staged(session: &Session, target: &TargetArgs) -> Result<(ClusterName, Staged
     Ok((cluster, staged))
 }
 
-fn wanted(cluster: &ClusterName, staged: &Staged, allow_no_tolerance: bool) -> Wanted {
-    Wanted {
+fn wanted(cluster: &ClusterName, staged: &Staged, allow_no_tolerance: bool) -> MemberChanges {
+    MemberChanges {
         cluster: cluster.clone(),
         come: staged.come.clone(),
         leave: staged.leave.clone(),

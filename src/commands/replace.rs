@@ -3,7 +3,7 @@
 use dkc_core::ids::{MemberNo, NodeAddress};
 use dkc_inventory::plan;
 
-use super::change_members::{self, HowArgs, Wanted};
+use super::change_members::{self, HowArgs, MemberChanges};
 use crate::arguments::OfCluster;
 use crate::error::CommandError;
 use crate::operation;
@@ -34,7 +34,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let cluster = session.cluster_name(args.of.name.as_ref())?;
     plan::check_replacement(&session.inventory()?, &cluster, args.no, &args.address)
         .map_err(operation::refused("replace"))?;
-    let wanted = Wanted {
+    let wanted = MemberChanges {
         cluster,
         come: vec![args.address],
         leave: vec![args.no],

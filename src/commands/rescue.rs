@@ -3,7 +3,7 @@
 use dkc_core::ids::MemberNo;
 use dkc_inventory::plan::{self, Refusal, RescueRequest, Target};
 
-use super::change_members::{self, Wanted};
+use super::change_members::{self, MemberChanges};
 use crate::arguments::OfCluster;
 use crate::error::CommandError;
 use crate::operation;
@@ -57,7 +57,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         holder: holder(),
     };
     let rescue = plan::rescue(&inventory, &observed, &request).map_err(operation::refused("rescue"))?;
-    let wanted = Wanted {
+    let wanted = MemberChanges {
         cluster: cluster.clone(),
         come: rescue.address.iter().cloned().collect(),
         leave: vec![args.no],

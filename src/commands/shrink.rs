@@ -2,7 +2,7 @@
 
 use dkc_core::ids::MemberNo;
 
-use super::change_members::{self, HowArgs, Wanted};
+use super::change_members::{self, HowArgs, MemberChanges};
 use crate::arguments::NamedCluster;
 use crate::error::CommandError;
 use crate::session::Session;
@@ -27,7 +27,7 @@ pub struct Args {
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let wanted = Wanted {
+    let wanted = MemberChanges {
         cluster: args.of.name,
         come: Vec::new(),
         leave: args.no,

@@ -304,3 +304,23 @@ fn a_backup_with_a_value_that_is_too_large_is_refused_before_a_cluster_is_made()
     assert!(!here.ok("list cluster").contains("c1"));
     here.ok(&format!("{restore} value_max_bytes=100001"));
 }
+
+#[test]
+fn a_share_that_cannot_sync_directories_takes_a_backup_and_one_that_fails_to_does_not() {
+    let here = Here::registered(1);
+    for line in ["deploy --yes", "start cluster -n c0 --yes", "data set k v"] {
+        here.ok(line);
+    }
+    for (error, is_taken) in [("EINVAL", true), ("EIO", false)] {
+        let share = tempfile::tempdir().unwrap();
+        let (share, dkc) = (share.path().display().to_string(), here.stage.program());
+        let mut strace = std::process::Command::new("strace");
+        strace.envs(dkc.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        strace.args(["-fqq", "--seccomp-bpf", "-etrace=fsync", &format!("-einject=fsync:error={error}")]);
+        strace.args(["-P", &share, "-P", &format!("{share}/b.part")]).arg(dkc.get_program());
+        let ran = strace.args(["backup", "create", "--name", "b", "--to", &share, "--yes"]).output().unwrap();
+        let said = String::from_utf8_lossy(&ran.stderr);
+        assert!(said.contains("INJECTED") && ran.status.success() == is_taken, "{said}");
+        assert_eq!(here.run(&format!("backup verify b --from {share}")).status.success(), is_taken);
+    }
+}

@@ -12,7 +12,7 @@ use nix::unistd::Pid;
 use crate::here::Here;
 
 /// Short, because several steps may follow each other at once.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// An operation that is resumed so often in a row without one more step does not go on.
 const IN_VAIN_MAX: usize = 2;
@@ -76,7 +76,7 @@ pub fn cut_after_one_more_step(here: &Here, line: &str) -> Result<(), String> {
             break is_more;
         }
         assert!(Instant::now() < until, "{line} makes no step");
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     };
     let group = Pid::from_raw(shell.id().cast_signed());
     // One that has ended is not there any more, and what it ran has ended, too.

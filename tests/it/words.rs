@@ -99,3 +99,22 @@ fn banished_phrases_stay_out_of_help_errors_and_man_pages() {
     }
     assert!(files.len() > 100 && found.is_empty(), "{}", found.join("\n"));
 }
+
+#[test]
+fn comments_keep_to_the_width_of_the_code_and_name_their_actors() {
+    let mut files = Vec::new();
+    for dir in ["src", "inventory/src", "runtime/src", "runtime/core/src", "runtime/script/src"] {
+        files_below(Path::new(dir), &mut files);
+    }
+    let mut found = Vec::new();
+    for file in files {
+        let text = std::fs::read_to_string(&file).expect("a text file");
+        let is_prose = |line: &&str| line.trim_start().starts_with("//") && !line.ends_with('|');
+        let is_bad =
+            |line: &&str| line.chars().count() > 110 || line.contains(" Whoever") || line.contains(" Nobody");
+        found.extend(
+            text.lines().filter(is_prose).filter(is_bad).map(|line| format!("{}: {line}", file.display())),
+        );
+    }
+    assert!(found.is_empty(), "{}", found.join("\n"));
+}

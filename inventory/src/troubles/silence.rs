@@ -9,7 +9,7 @@ use crate::observed::Silence;
 use crate::plan::Refusal;
 
 /// A silent host in words, and what to do about it.
-struct Told {
+struct Diagnosis {
     what: String,
     advice: String,
 }
@@ -30,14 +30,14 @@ pub(crate) fn silent_advice(host: &HostAddress, kind: Silence, message: &str) ->
     }
 }
 
-fn told(host: &HostAddress, kind: Silence, message: &str) -> Told {
+fn told(host: &HostAddress, kind: Silence, message: &str) -> Diagnosis {
     let what = match kind {
         Silence::Hangs => format!("{host} hangs: its ssh port opens, but sshd is silent"),
         Silence::Timeout => format!("{host} does not answer: it is off, or cut off"),
         Silence::Unreachable => format!("{host} is out of reach: {message}"),
         _ => format!("{host}: {message}"),
     };
-    Told { what, advice: silent_advice(host, kind, message) }
+    Diagnosis { what, advice: silent_advice(host, kind, message) }
 }
 
 /// Of a node on a silent host. `is_heard`: others are connected to it.
@@ -49,7 +49,7 @@ pub(super) fn silent(
     is_heard: bool,
 ) -> Trouble {
     let host = look.host_of(node);
-    let Told { what, advice } = told(&host, kind, message);
+    let Diagnosis { what, advice } = told(&host, kind, message);
     let is_way_lost = matches!(kind, Silence::Unreachable | Silence::Timeout);
     if is_heard {
         let what = match is_way_lost {

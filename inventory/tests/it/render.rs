@@ -180,8 +180,8 @@ fn a_socket_outside_of_the_directory_gets_a_door() {
         text.lines().filter(is_door).collect::<Vec<_>>().join(" ")
     };
     assert_eq!(doors("127.0.0.1:11211"), "PrivateTmp=yes ReadWritePaths=/var/lib/dkc/c0-slave1");
-    assert_eq!(doors("/run/app/m.sock"), "PrivateTmp=yes ReadWritePaths=/var/lib/dkc/c0-slave1 /run/app");
-    assert_eq!(doors("/tmp/m.sock"), "PrivateTmp=no ReadWritePaths=/var/lib/dkc/c0-slave1 /tmp");
+    assert_eq!(doors("/run/app/m.sock"), "PrivateTmp=yes ReadWritePaths=/var/lib/dkc/c0-slave1 -/run/app");
+    assert_eq!(doors("/tmp/m.sock"), "PrivateTmp=no ReadWritePaths=/var/lib/dkc/c0-slave1 -/tmp");
 }
 
 #[test]

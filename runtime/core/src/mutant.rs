@@ -88,13 +88,19 @@ pub enum Mutant {
     ValuesMovedOutOfTurn,
     /// The effects of a script are applied to another state than the one that it ran on.
     EffectsAtAnyIndex,
+    /// A replica that got past a split by a snapshot does not open the new tablet.
+    SkippedSplitIgnored,
+    /// A leader that has begun to transfer its leadership hibernates its group.
+    HibernatesInTransfer,
+    /// A leader lets its group hibernate on when a member reconnects.
+    RestartWakesNoGroup,
     /// A script does not see the writes before it in its entry.
     RehearsalSkipsWrites,
 }
 
 impl Mutant {
     /// For simulations that put back each of them.
-    pub const ALL: [Mutant; 43] = [
+    pub const ALL: [Mutant; 46] = [
         Mutant::AckBeforeFsync,
         Mutant::VoteNotPersisted,
         Mutant::AppliedOutsideBatch,
@@ -138,6 +144,9 @@ impl Mutant {
         Mutant::ValuesMovedOutOfTurn,
         Mutant::EffectsAtAnyIndex,
         Mutant::RehearsalSkipsWrites,
+        Mutant::SkippedSplitIgnored,
+        Mutant::HibernatesInTransfer,
+        Mutant::RestartWakesNoGroup,
     ];
 }
 

@@ -19,7 +19,7 @@ use crate::raft::Transport;
 const TIME: &[u8] = b"\x01time";
 
 /// How often it is looked who has to be asked: a server that was not heard yet, or longer ago than `ASK_AGAIN`.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const ASK_AGAIN: Duration = Duration::from_secs(5);
 const ASK_MAX: Duration = Duration::from_millis(1_000);
 
@@ -44,7 +44,7 @@ impl Clocks {
             futures::future::join_all(due.map(|node| self.ask(node, ASK_MAX))).await;
             replicas.tablets().iter().for_each(|group| self.agreed.note_logged(group.machine.clock_ms()));
             self.agreed.compare();
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

@@ -14,7 +14,7 @@ use nix::fcntl::{Flock, FlockArg};
 /// reader of the file must not take it for a running node.
 const LET_GO: &[u8] = b"-\n";
 /// Longest time without a pid in a locked file: between locking and writing it, or between clearing it and unlocking.
-const LOOK: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 const LOOKS_MAX: u32 = 1000;
 
 #[derive(Debug, thiserror::Error)]
@@ -66,7 +66,7 @@ impl DirectoryLock {
     pub fn holder(path: &Path) -> io::Result<Option<u32>> {
         for _ in 0..LOOKS_MAX {
             match look(path) {
-                Err(error) if error.kind() == io::ErrorKind::InvalidData => std::thread::sleep(LOOK),
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => std::thread::sleep(POLL_INTERVAL),
                 looked => return looked,
             }
         }

@@ -19,7 +19,7 @@ use crate::socket_table::half_open_to;
 /// A disk that had nothing to sync for so long is measured.
 const DISK_IDLE: Duration = Duration::from_secs(5);
 /// How often it is looked who cannot be reached.
-const LOOK: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 pub struct Measuring {
     local: Arc<LocalNode>,
@@ -61,7 +61,7 @@ impl Measuring {
 
     async fn keep_looking_for_the_deaf(&self) {
         loop {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let mut silent = self.transport.targets();
             silent.retain(|node, _| {
                 self.transport.link(*node).is_some_and(|link| link.reached().unanswered.is_some())

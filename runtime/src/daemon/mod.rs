@@ -31,11 +31,11 @@ mod holders;
 mod measuring;
 mod node_port;
 mod peer_control;
+mod rollback_check;
 pub mod salvage;
 pub mod server;
 #[cfg(feature = "simulation")]
 pub mod simulated;
-mod standing;
 mod start;
 mod state;
 

@@ -10,7 +10,7 @@ use super::clocks::Clocks;
 use super::cuts::Cuts;
 use super::drivers::founding::{BEGIN_META, Founding};
 use super::drivers::hibernation::Hibernator;
-use super::standing::Standing;
+use super::rollback_check::Standing;
 use super::state::liveness::Liveness;
 use super::state::load::ServerLoads;
 

@@ -30,11 +30,11 @@ struct Inner {
     connections_max: Arc<AtomicU32>,
     /// Shared with the status report.
     count: Arc<AtomicU32>,
-    taken: Mutex<Taken>,
+    taken: Mutex<Occupancy>,
 }
 
 #[derive(Default)]
-struct Taken {
+struct Occupancy {
     next: u64,
     slaves: u32,
     slaves_by_source: HashMap<IpAddr, u32>,
@@ -138,7 +138,7 @@ impl Places {
         Ok(ConnectionPlace { number, peer, alpn, source, places: self.clone() })
     }
 
-    fn taken(&self) -> MutexGuard<'_, Taken> {
+    fn taken(&self) -> MutexGuard<'_, Occupancy> {
         self.0.taken.lock()
     }
 }

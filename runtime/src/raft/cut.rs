@@ -14,10 +14,10 @@ use dkc_core::tablet::Tablet;
 use tokio::time::Instant;
 
 use super::group::Group;
-use super::hold::HOLD_MAX;
 use super::machine::{Machine, TabletBounds};
 use super::read::AGAIN_PAUSE;
 use super::types::LogId;
+use super::write_pause::HOLD_MAX;
 use crate::storage::{StorageError, TabletSnapshot};
 
 /// Costs the memory of rows that were not ingested yet when it was taken, and the disk of rows that were replaced since.

@@ -29,10 +29,9 @@ use super::codec;
 use super::entry_clock::EntryClock;
 use super::freshness::Freshness;
 use super::hibernate::Hibernation;
-use super::hold::Hold;
+use super::load::Operations;
 use super::log_store::LogStore;
 use super::machine::{Machine, Raft, StateMachine};
-use super::operations::Operations;
 use super::promise::Promise;
 use super::propose::{NotProposed, Proposer, Queued, QueuedWrite, propose, size_bytes};
 use super::quotas::Excess;
@@ -43,6 +42,7 @@ use super::transport::{NetworkOfGroup, Transport};
 use super::tuning::{QUEUE_ROOM_MAX, Tuning};
 use super::types::{Applied, LogId, Proposal, Types, Vote};
 use super::vote_floor::{VoteFloor, later};
+use super::write_pause::Hold;
 use crate::clock::agreed::AgreedClock;
 use crate::clock::standstill::Standstill;
 use crate::histogram::Histogram;
@@ -76,7 +76,7 @@ pub struct GroupContext {
     /// Of all groups of the node together.
     pub write_latency: Arc<Histogram>,
     pub ring_version: RingVersionSource,
-    /// False until this node may vote, campaign and acknowledge (`daemon::standing`).
+    /// False until this node may vote, campaign and acknowledge (`daemon::rollback_check`).
     pub takes_part: watch::Receiver<bool>,
     /// No earlier process of this node ran after it.
     pub began: Instant,

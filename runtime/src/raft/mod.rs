@@ -1,36 +1,35 @@
 //! Consensus: the glue between openraft and our log, storage and connections. One Raft group holds the node
 //! registry and ring map (the meta group), one each tablet. Nothing outside this folder names an openraft type.
 
+mod batching;
 mod channels;
 pub mod codec;
 pub mod cut;
 mod entry_clock;
+mod follower_read;
 mod freshness;
 pub mod group;
 pub mod hibernate;
-pub mod hold;
+mod idle;
 mod inquiry;
 mod limits;
 mod lines;
+mod load;
 mod log_store;
 pub mod machine;
-mod operations;
 pub mod outbox;
-mod pace;
 mod patient;
 mod promise;
 mod propose;
 mod queue_room;
 pub mod quotas;
 pub mod read;
-mod read_any;
 pub mod receive;
 mod rehearser;
 pub mod respond;
 mod ring_version;
 mod rivals;
 pub mod salvage;
-mod settled;
 pub mod snapshot;
 pub mod snapshot_receive;
 pub mod snapshot_sends;
@@ -42,6 +41,7 @@ pub mod transport;
 mod tuning;
 pub mod types;
 pub mod vote_floor;
+pub mod write_pause;
 
 pub use group::{Group, GroupContext, GroupError, GroupProgress, Members};
 pub use machine::{Machine, TabletBounds};

@@ -18,17 +18,17 @@ use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader, RaftErr
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
+use super::batching::Pace;
 use super::entry_clock::EntryClock;
 use super::hibernate::Hibernation;
-use super::hold::Hold;
 use super::limits::{BATCH_BYTES_MAX, ITEM_REST_MAX_BYTES};
 use super::machine::{Machine, Raft};
-use super::pace::Pace;
 use super::queue_room::Room;
 use super::rehearser::Rehearser;
 use super::respond::{Respond, bounded};
 use super::ring_version::RingVersionSource;
 use super::types::{Applied, Proposal, Types};
+use super::write_pause::Hold;
 use crate::histogram::Histogram;
 
 /// Writes per entry; with more a reader would wait for all of them.
@@ -82,7 +82,7 @@ pub struct Proposer {
     pub rehearser: Rehearser,
 }
 
-type Taken = Vec<Waiting>;
+type PendingReplies = Vec<Waiting>;
 
 /// Who waits for a write of an entry.
 struct Waiting {
@@ -174,7 +174,7 @@ impl Proposer {
     }
 
     /// Proposes one entry and replies to every write in it. Returns their number.
-    async fn propose(&self, mut batch: Batch, mut taken: Taken) -> usize {
+    async fn propose(&self, mut batch: Batch, mut taken: PendingReplies) -> usize {
         self.hibernation.touch();
         batch.now_ms = self.clock.now_ms();
         let began = Instant::now();
@@ -249,11 +249,11 @@ fn not_written(error: &RaftError<Types, ClientWriteError<Types>>) -> Option<&For
 
 /// All queued writes admitted under the same epoch, up to the bounds of one entry, without a time. The others
 /// stay queued; expired requests are dropped.
-fn next_batch(waiting: &mut Vec<Queued>) -> (Batch, Taken) {
+fn next_batch(waiting: &mut Vec<Queued>) -> (Batch, PendingReplies) {
     let now = Instant::now();
     let count = fitting(waiting);
     let mut batch = Batch { now_ms: 0, epoch: waiting[0].write.epoch, items: Vec::with_capacity(count) };
-    let mut taken = Taken::with_capacity(count);
+    let mut taken = PendingReplies::with_capacity(count);
     for Queued { write, room } in waiting.drain(..count) {
         if write.until <= now {
             write.respond.send(Answer::Busy);

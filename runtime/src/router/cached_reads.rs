@@ -18,9 +18,9 @@ pub trait CachedReads: Send + Sync {
 }
 
 /// What servers say to the cache.
-pub(super) struct Told(pub Arc<dyn CachedReads>);
+pub(super) struct CacheListener(pub Arc<dyn CachedReads>);
 
-impl Unrequested for Told {
+impl Unrequested for CacheListener {
     fn invalidate(&self, body: Bytes) {
         match decode_invalidate(body) {
             Ok(fingerprints) if !fingerprints.is_empty() => self.0.forget(&fingerprints),

@@ -12,9 +12,9 @@ use dkc_core::wire::{Answer, BadBody, Frame, Kind, ReadAny, Relay, Request, WIRE
 use tokio::time::Instant;
 
 use super::batch::ReplyBatch;
+use super::routes::View;
 use super::session::{Session, TabletState};
-use super::view::View;
-use super::{Call, RouteError, Shared, any, relay};
+use super::{Call, RouteError, Shared, nearest_replica, relay};
 use crate::net::{Client, Link, NetError, Receive};
 
 /// Backoff before the second retry; it doubles up to the maximum.
@@ -155,7 +155,7 @@ impl InFlight {
         let (leader, voters) = (route.state.leader(), &route.place.voters);
         if let Some(staleness_max_ms) = self.staleness_max_ms.take() {
             let reads = shared.reads_any.fetch_add(1, Ordering::Relaxed);
-            if let Some((node, client)) = any::choose(&view, voters, reads) {
+            if let Some((node, client)) = nearest_replica::choose(&view, voters, reads) {
                 self.node = node;
                 self.asked_any = Some(Instant::now());
                 self.track_by(Some(&client));

@@ -8,20 +8,20 @@
 //!
 //! The ring map here is a hint: safety depends on the leader's check and on the epoch check when the write is applied.
 
-mod any;
 mod batch;
 mod cached_reads;
 mod in_flight;
-mod pace;
+mod latency;
+mod nearest_replica;
+mod read_batch;
 mod relay;
 mod retry;
+mod routes;
 mod session;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
-mod together;
-mod view;
 mod watch;
 
 use std::future::Future;
@@ -41,13 +41,13 @@ use tokio::time::Instant;
 use crate::net::{Alpn, Peers, Target, Tls, Unrequested};
 use batch::ReplyBatch;
 pub use batch::{AdmitValue, Outcome};
+use cached_reads::CacheListener;
 pub use cached_reads::CachedReads;
-use cached_reads::Told;
 use in_flight::InFlight;
 use relay::Relayed;
 use retry::Retries;
+use routes::{Tablets, View};
 use session::TabletState;
-use view::{Tablets, View};
 
 /// For servers that are off; others are connected within milliseconds.
 const TRY_AGAIN_MAX: Duration = Duration::from_secs(1);
@@ -180,7 +180,7 @@ impl Router {
             ring_version: RingVersion(version.load(Ordering::Relaxed)),
             release: env!("CARGO_PKG_VERSION").into(),
         };
-        let told = options.cache.clone().map(|cache| Arc::new(Told(cache)) as Arc<dyn Unrequested>);
+        let told = options.cache.clone().map(|cache| Arc::new(CacheListener(cache)) as Arc<dyn Unrequested>);
         let shared = Arc::new(Shared {
             peers: Peers::listening(options.tls, options.alpn, Arc::new(hello), told),
             cluster: identity.cluster,
@@ -239,8 +239,8 @@ impl Router {
         self.shared.operations.fetch_add(calls.len() as u64, Ordering::Relaxed);
         let began = Instant::now();
         let alone = |(index, call)| InFlight::begin(&self.shared, call, began, batch.clone(), index);
-        match together::may_share(&calls) {
-            true => together::send(&self.shared, calls, began, &batch).into_iter().for_each(alone),
+        match read_batch::may_share(&calls) {
+            true => read_batch::send(&self.shared, calls, began, &batch).into_iter().for_each(alone),
             false => calls.into_iter().enumerate().for_each(alone),
         }
         batch::all_done(batch)
@@ -352,7 +352,7 @@ impl Shared {
     fn targets(&self) -> Vec<(MemberNo, Target)> {
         match self.view() {
             Some(view) => {
-                let target = |node: &dkc_core::ring::Node| (node.number, view::target_of(node));
+                let target = |node: &dkc_core::ring::Node| (node.number, routes::target_of(node));
                 view.ring.nodes.iter().map(target).collect()
             }
             None => {

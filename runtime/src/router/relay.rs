@@ -9,7 +9,7 @@ use dkc_core::wire::WIRE_VERSION_RELAY;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::view::View;
+use super::routes::View;
 use crate::net::{Client, Link};
 
 /// For so long after the last one `status` says that requests are relayed.

@@ -28,7 +28,7 @@ use crate::simulation::world;
 /// Bytes of one direction that the systems of both sides buffer.
 const PIPE_MAX_BYTES: usize = 256 * 1024;
 /// How often a connection attempt polls whether the link is open.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// One direction.
 struct Pipe {
@@ -233,7 +233,7 @@ pub(super) async fn open(
             Found::Listening(acceptor) if !is_cut => break acceptor,
             Found::Refused if !is_cut => return Err("connection refused".into()),
             // The caller's time limit ends this.
-            _ => tokio::time::sleep(LOOK).await,
+            _ => tokio::time::sleep(POLL_INTERVAL).await,
         }
     };
     let listening = network.process(host).ok_or("connection refused")?;

@@ -12,8 +12,8 @@ use super::databases::Databases;
 use super::listener::{Listener, Socket};
 use super::memcache::Memcache;
 use super::memory::Memory;
-use super::near::{Near, Own};
 use super::protocol::{Protocol, Service};
+use super::read_cache::{ReadCache, RecentWrites};
 use super::resp::Resp;
 use super::sources::Sources;
 use super::statistics::{Counters, Reset, Traffic, counts};
@@ -32,7 +32,7 @@ pub(super) struct Shared {
     pub value_max_bytes: usize,
     pub connections_max: Arc<AtomicU32>,
     pub sources: Arc<Sources>,
-    pub own: Arc<Own>,
+    pub own: Arc<RecentWrites>,
     pub started: Instant,
 }
 
@@ -89,7 +89,7 @@ fn listen<P: Protocol>(
         password: pair.password_sha256,
         databases: databases.clone(),
         upstream: upstream.clone(),
-        near: Near::of(pair, &shared.own),
+        near: ReadCache::of(pair, &shared.own),
         value_max_bytes: shared.value_max_bytes,
         traffic: shared.traffic.clone(),
         memory: shared.memory.clone(),

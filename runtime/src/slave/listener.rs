@@ -19,7 +19,7 @@ use super::memory::Share;
 use super::protocol::{Protocol, Service};
 use super::sources::{Source, Sources};
 use super::statistics::add;
-use super::timeouts::{Noted, WaitsFor};
+use super::timeouts::{WaitState, WaitsFor};
 use crate::net::Tls;
 use crate::unix_socket;
 
@@ -73,7 +73,7 @@ impl<P: Protocol> Listener<P> {
                 Some(_) = connections.join_next() => {}
                 accepted = self.socket.accept() => match accepted {
                     Ok(accepted) => {
-                        let noted = Arc::new(Noted::new(is_ending.clone()));
+                        let noted = Arc::new(WaitState::new(is_ending.clone()));
                         let task = connections.spawn(self.connection(accepted, noted.clone()));
                         self.service.timeouts.watch(noted, task);
                     }
@@ -101,7 +101,11 @@ impl<P: Protocol> Listener<P> {
     }
 
     /// Serves one connection, or refuses it when there are too many.
-    fn connection(&self, accepted: Accepted, noted: Arc<Noted>) -> impl Future<Output = ()> + Send + use<P> {
+    fn connection(
+        &self,
+        accepted: Accepted,
+        noted: Arc<WaitState>,
+    ) -> impl Future<Output = ()> + Send + use<P> {
         let (service, connections_max) = (self.service.clone(), self.connections_max.load(Ordering::Relaxed));
         let (sources, tls) = (self.sources.clone(), self.tls.clone());
         async move {
@@ -178,7 +182,7 @@ async fn enter<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
     mut stream: S,
     service: &Arc<Service<P>>,
     place: Option<Place>,
-    noted: Arc<Noted>,
+    noted: Arc<WaitState>,
 ) -> io::Result<()> {
     let Some((share, admission)) = place else {
         stream.write_all(P::TOO_MANY_CONNECTIONS).await?;
@@ -193,7 +197,7 @@ async fn enter_over_tls<P: Protocol>(
     tls: &Tls,
     service: &Arc<Service<P>>,
     place: Option<Place>,
-    noted: Arc<Noted>,
+    noted: Arc<WaitState>,
 ) -> io::Result<()> {
     // TLS keeps records of 16 KiB: as much again as the rest of a connection.
     let (Some(place), Some(_for_tls)) = (place, service.memory.connection()) else { return Ok(()) };

@@ -11,14 +11,15 @@ mod databases;
 mod endpoints;
 mod handler;
 mod keepalive;
+mod key_access;
 mod keys;
 mod listener;
 mod memcache;
 mod memory;
-mod near;
 mod output;
 mod pairs;
 mod protocol;
+mod read_cache;
 mod resp;
 mod saved_ring;
 mod shown;
@@ -29,7 +30,6 @@ mod tests;
 mod timeouts;
 mod tracked;
 mod upstream;
-mod uses;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -54,8 +54,8 @@ use crate::router::{Router, RouterOptions};
 use crate::unix_socket;
 use endpoints::Shared;
 use memory::Memory;
-use near::Own;
 use pairs::Pairs;
+use read_cache::RecentWrites;
 use saved_ring::SavedRing;
 use statistics::{Traffic, counts};
 use timeouts::{Limits, Timeouts};
@@ -148,7 +148,7 @@ pub async fn run(
     let identity = Identity { cluster: config.cluster_id, role: NodeRole::Slave, node: config.node_uuid };
     let tls = Tls::load(directory, identity)?;
     let saved = SavedRing::load(directory, &config);
-    let own = Arc::new(Own::new());
+    let own = Arc::new(RecentWrites::new());
     let router = Router::new(RouterOptions {
         tls: tls.clone(),
         alpn: Alpn::Slave,

@@ -17,8 +17,8 @@ use dkc_core::kv::{Command, Key, Operations, Reply};
 use super::admission::Admission;
 use super::databases::Databases;
 use super::memory::{Memory, Share};
-use super::near::Near;
 use super::output::Output;
+use super::read_cache::ReadCache;
 use super::statistics::{Counters, Reset, Traffic};
 use super::timeouts::Timeouts;
 use super::upstream::{Dialect, Upstream};
@@ -212,7 +212,7 @@ pub(crate) struct Service<P: Protocol> {
     /// The store that applications move away from.
     pub upstream: Option<Arc<Upstream>>,
     /// Reads that need not go to the leader.
-    pub near: Near,
+    pub near: ReadCache,
     pub value_max_bytes: usize,
     pub traffic: Arc<Traffic>,
     pub memory: Arc<Memory>,
@@ -227,7 +227,7 @@ pub(crate) struct Service<P: Protocol> {
 
 impl<P: Protocol> Service<P> {
     /// `None` while all reads of the slave go to the leaders.
-    pub fn near(&self) -> Option<&Near> {
+    pub fn near(&self) -> Option<&ReadCache> {
         self.near.own.is_needed().then_some(&self.near)
     }
 

@@ -14,7 +14,7 @@ use super::memory::Memory;
 use super::statistics::{Traffic, add};
 
 /// How often connections are checked.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout of unfinished requests and unread replies while another connection waits for memory.
 const SHORT_MAX_LOOKS: u32 = 3;
 
@@ -76,15 +76,15 @@ impl Limits {
 
 /// What one connection waits for, and since which tick.
 #[derive(Debug, Default)]
-pub(crate) struct Noted {
+pub(crate) struct WaitState {
     waiting: AtomicU64,
     /// Of its pair.
     is_ending: Arc<AtomicBool>,
 }
 
-impl Noted {
-    pub fn new(is_ending: Arc<AtomicBool>) -> Noted {
-        Noted { waiting: AtomicU64::new(0), is_ending }
+impl WaitState {
+    pub fn new(is_ending: Arc<AtomicBool>) -> WaitState {
+        WaitState { waiting: AtomicU64::new(0), is_ending }
     }
 
     /// The pair has stopped: nothing new is begun.
@@ -109,7 +109,7 @@ pub(crate) struct Timeouts {
     memory: Arc<Memory>,
     traffic: Arc<Traffic>,
     looks: AtomicU32,
-    connections: Mutex<Vec<(Arc<Noted>, AbortHandle)>>,
+    connections: Mutex<Vec<(Arc<WaitState>, AbortHandle)>>,
 }
 
 impl Timeouts {
@@ -134,7 +134,7 @@ impl Timeouts {
     }
 
     /// The connection begins to wait; if it waited for the same thing already, that timer keeps running.
-    pub fn note(&self, noted: &Noted, waiting: WaitsFor) {
+    pub fn note(&self, noted: &WaitState, waiting: WaitsFor) {
         if noted.get().0 != waiting as u8 {
             let since = u64::from(self.looks.load(Ordering::Relaxed));
             noted.waiting.store((waiting as u64) << 32 | since, Ordering::Relaxed);
@@ -142,7 +142,7 @@ impl Timeouts {
     }
 
     /// Watches a connection until its `noted` is dropped.
-    pub fn watch(&self, noted: Arc<Noted>, task: AbortHandle) {
+    pub fn watch(&self, noted: Arc<WaitState>, task: AbortHandle) {
         self.connections.lock().push((noted, task));
     }
 
@@ -154,7 +154,7 @@ impl Timeouts {
     }
 
     pub async fn run(self: Arc<Timeouts>) {
-        let mut interval = tokio::time::interval(LOOK);
+        let mut interval = tokio::time::interval(POLL_INTERVAL);
         interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             interval.tick().await;
@@ -214,7 +214,7 @@ mod tests {
         let limits = Limits { idle: Duration::from_secs(100), stall: Duration::from_secs(10) };
         let timeouts = Timeouts::new(limits, Memory::new(1 << 20), Arc::default());
         let check = async |is_ending: bool, waiting: WaitsFor, want: bool| {
-            let noted = Arc::new(Noted::new(Arc::new(AtomicBool::new(is_ending))));
+            let noted = Arc::new(WaitState::new(Arc::new(AtomicBool::new(is_ending))));
             let task = tokio::spawn(std::future::pending::<()>());
             timeouts.watch(noted.clone(), task.abort_handle());
             timeouts.note(&noted, waiting);
@@ -233,7 +233,7 @@ mod tests {
     async fn a_wait_goes_on_until_something_else_is_waited_for() {
         let limits = Limits { idle: Duration::from_secs(100), stall: Duration::from_secs(10) };
         let timeouts = Timeouts::new(limits, Memory::new(1 << 20), Arc::default());
-        let noted = Arc::new(Noted::default());
+        let noted = Arc::new(WaitState::default());
         let task = tokio::spawn(std::future::pending::<()>());
         timeouts.watch(noted.clone(), task.abort_handle());
         timeouts.note(&noted, WaitsFor::Rest);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::overlay::Growth;
+use super::memtable::Growth;
 
 /// A waiter polls at this interval, even without a notification.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);

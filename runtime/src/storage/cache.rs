@@ -2,7 +2,7 @@
 //! used while the younger generation filled up are evicted with the older one, so no order of use is kept.
 //!
 //! *Invariant:* a hit equals what the engine would answer. A look-up inserts its result only if nothing was committed since it began.
-//! A commit removes its rows: the overlay answers for them until the engine has them.
+//! A commit removes its rows: the memtable answers for them until the engine has them.
 
 use std::collections::HashMap;
 

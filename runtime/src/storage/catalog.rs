@@ -14,7 +14,7 @@ use dkc_core::kv::Feature;
 use dkc_core::ring::SlotId;
 
 use super::StorageError;
-use super::home::SharedRows;
+use super::row_prefix::SharedRows;
 
 /// 1 had a keyspace for each group (`takeover`), 2 has one keyspace and incarnations in front of rows.
 pub const FORMAT_VERSION: u32 = 2;

@@ -13,11 +13,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dkc_core::mutant::{self, Mutant};
 
-use super::birth::Birth;
 use super::engine::{IngestedRow, Ingestion};
-use super::home::{SharedRows, Stretch};
-use super::overlay::Frozen;
+use super::memtable::Frozen;
 use super::row::SYSTEM_KIND;
+use super::row_prefix::{SharedRows, Stretch};
+use super::split::Birth;
 use super::{Storage, StorageError, TabletStore, incarnation};
 
 /// Rows of one step.

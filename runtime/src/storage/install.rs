@@ -8,9 +8,9 @@ use dkc_core::mutant::{self, Mutant};
 
 use super::StorageError;
 use super::engine::Ingestion;
-use super::home::Home;
 use super::position::Position;
 use super::row::check_row;
+use super::row_prefix::Home;
 use super::tablet::TabletStore;
 
 /// An incoming snapshot. Dropped before `finish`, it has no effect.

@@ -1,4 +1,4 @@
-//! The state store of a node. The Raft log is its journal: applied rows stay in memory (`overlay`) until the generation reaches
+//! The state store of a node. The Raft log is its journal: applied rows stay in memory (`memtable`) until the generation reaches
 //! its size or age limit; it is then frozen and ingested, sorted, into the engine (`ingest`). One keyspace holds the rows of all
 //! groups, each row prefixed by the incarnation of its replica (`incarnation`).
 //!
@@ -9,12 +9,11 @@
 //! - *D5* rows, applied position, sessions, clock and membership are frozen under one lock and written in one
 //!   atomic ingestion (`Overlay::freeze`, `position_rows`, `Engine`).
 //! - *D6* an installed snapshot replaces the state by one change of the catalog (`TabletStore::switch_to`).
-//! - A tablet that a split begins is there as a whole or not at all (`birth`).
+//! - A tablet that a split begins is there as a whole or not at all (`split`).
 //! - Recovery opens the tables and replays the log from the ingested position: at most two generations.
 //!
 //! The store does not interpret rows; `dkc_core::tablet` does.
 
-mod birth;
 mod budget;
 mod cache;
 pub mod catalog;
@@ -29,23 +28,24 @@ pub mod engine;
 mod error;
 #[cfg(all(test, not(feature = "simulation")))]
 mod full_disk_tests;
-mod home;
 pub mod incarnation;
 mod ingest;
 mod install;
 mod layer;
+mod memtable;
 #[cfg(not(feature = "simulation"))]
 mod merging;
 #[cfg(all(test, not(feature = "simulation")))]
 mod model_tests;
 mod moving;
-mod overlay;
 mod position;
 mod reclaim;
 mod row;
+mod row_prefix;
 mod snapshot;
 #[cfg(all(test, not(feature = "simulation")))]
 mod space_tests;
+mod split;
 #[cfg(all(test, not(feature = "simulation")))]
 mod split_tests;
 mod tablet;
@@ -68,11 +68,10 @@ use crate::blocking::{LongMutex, in_place};
 use budget::Budget;
 use catalog::{Catalog, CatalogEntry};
 use engine::Engine;
-use home::Home;
 use incarnation::{Incarnation, Incarnations, Part};
 use ingest::Generation;
+use row_prefix::Home;
 
-pub use birth::NewTablet;
 pub use budget::Usage;
 #[cfg(feature = "simulation")]
 pub use disk::has_position_of;
@@ -81,6 +80,7 @@ pub use install::Install;
 pub use reclaim::Reclaimed;
 pub use row::{ROW_MAX_BYTES, SYSTEM_KIND};
 pub use snapshot::{Chunk, TabletSnapshot};
+pub use split::NewTablet;
 pub use tablet::TabletStore;
 pub use timed::{TimedRows, WhenLong};
 
@@ -95,7 +95,7 @@ pub struct StorageOptions {
     /// Memory for single rows of tables that were looked up, of each group.
     pub group_row_cache_bytes: u64,
     /// Memory for rows that are not ingested yet: two generations.
-    pub overlay_bytes: u64,
+    pub memtable_bytes: u64,
 }
 
 /// A simulation freezes after every few entries.
@@ -103,7 +103,7 @@ const SIMULATED_GENERATION_BYTES: u64 = 6 << 10;
 
 impl Default for StorageOptions {
     fn default() -> Self {
-        StorageOptions { cache_bytes: 16 << 20, group_row_cache_bytes: 1 << 20, overlay_bytes: 64 << 20 }
+        StorageOptions { cache_bytes: 16 << 20, group_row_cache_bytes: 1 << 20, memtable_bytes: 64 << 20 }
     }
 }
 
@@ -162,7 +162,7 @@ impl Storage {
         incarnations.end_gaps(catalog.incarnations);
         let generation_bytes = match cfg!(feature = "simulation") {
             true => SIMULATED_GENERATION_BYTES,
-            false => (options.overlay_bytes / 2).max(1),
+            false => (options.memtable_bytes / 2).max(1),
         };
         let shared = Arc::new(Shared {
             directory: directory.into(),

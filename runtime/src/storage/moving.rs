@@ -28,7 +28,7 @@ const PIECE_BYTES: usize = 1 << 20;
 const END: [u8; PREFIX_BYTES] = [0xFF; PREFIX_BYTES];
 
 /// What a step has written.
-struct Written {
+struct StepOutput {
     /// Not registered yet.
     ingestion: Option<Box<dyn Ingestion>>,
     bytes: u64,
@@ -44,7 +44,7 @@ impl Storage {
         // The turn goes with each step, which is not over when somebody drops this future.
         let writing = crate::task::spawn_blocking(move || (shared.write_again(), turn));
         let Ok((written, turn)) = writing.await else { return Ok(None) };
-        let Written { ingestion, bytes, last } = written?;
+        let StepOutput { ingestion, bytes, last } = written?;
         let registering = crate::task::spawn_blocking(move || {
             let registered = ingestion.map_or(Ok(()), |ingestion| ingestion.finish());
             (registered, turn)
@@ -57,7 +57,7 @@ impl Storage {
 }
 
 impl Shared {
-    fn write_again(&self) -> Result<Written, StorageError> {
+    fn write_again(&self) -> Result<StepOutput, StorageError> {
         // The smallest key behind another one is that with a zero byte.
         let from = self.reclaiming.lock().after().map_or_else(Vec::new, |after| [after, &[0]].concat());
         let (mut writer, mut bytes, mut looked_at, mut last) = (Writer::default(), 0, 0, Vec::new());
@@ -79,7 +79,7 @@ impl Shared {
             written.is_ok()
         })?;
         written?;
-        Ok(Written { ingestion: writer.end(self)?, bytes, last: is_full.then_some(last) })
+        Ok(StepOutput { ingestion: writer.end(self)?, bytes, last: is_full.then_some(last) })
     }
 }
 

@@ -10,12 +10,12 @@ use dkc_core::tablet::{OwnRows, Rows};
 
 use super::StorageError;
 use super::engine::View;
-use super::home::Home;
 use super::incarnation::PREFIX_BYTES;
 use super::layer::Layer;
-use super::overlay::Merged;
+use super::memtable::Merged;
 use super::position::Position;
 use super::row::SYSTEM_KIND;
+use super::row_prefix::Home;
 
 /// Memory that a chunk takes at once.
 const RESERVED_MAX_BYTES: usize = 1 << 20;

@@ -14,15 +14,15 @@ use dkc_core::kv::Feature;
 use dkc_core::ring::SlotId;
 use dkc_core::tablet::{Changes, Rows};
 
-use super::birth::{Birth, NewTablet};
 use super::cache::RowCache;
 use super::engine::View;
-use super::home::{Home, SharedRows};
 use super::incarnation::Part;
-use super::overlay::{Frozen, Overlay, SplitHere};
+use super::memtable::{Frozen, Memtables, SplitHere};
 use super::position::Position;
 use super::row::{APPLIED_ROW, MEMBERSHIP_ROW, check_row, decode_applied};
+use super::row_prefix::{Home, SharedRows};
 use super::snapshot::{TabletSnapshot, scan_merged};
+use super::split::{Birth, NewTablet};
 use super::{Shared, StorageError};
 use crate::blocking::LongRwLock;
 
@@ -43,7 +43,7 @@ struct Inner {
 struct State {
     /// `None` once the group is dropped.
     home: Option<Home>,
-    overlay: Overlay,
+    memtable: Memtables,
     position: Position,
     durable: Position,
     /// Of splits that were applied in this generation.
@@ -64,9 +64,9 @@ impl TabletStore {
         };
         let position = Position { commits, applied, membership: read(MEMBERSHIP_ROW)? };
         let durable = position.clone();
-        let overlay = Overlay::default();
+        let memtable = Memtables::default();
         let split = SplitHere::default();
-        let state = LongRwLock::new(State { home: Some(home), overlay, position, durable, split });
+        let state = LongRwLock::new(State { home: Some(home), memtable, position, durable, split });
         let cache = Mutex::new(RowCache::new(shared.row_cache_bytes));
         Ok(TabletStore { inner: Arc::new(Inner { group, shared, state, cache }) })
     }
@@ -114,7 +114,7 @@ impl TabletStore {
 
     fn take(&self, state: &mut State, changes: Changes, applied: Bytes, membership: Option<Bytes>) {
         self.inner.cache.lock().committed(&changes);
-        let growth = state.overlay.commit(changes);
+        let growth = state.memtable.commit(changes);
         state.position.commits += 1;
         state.position.applied = Some(applied);
         state.position.membership = membership.or(state.position.membership.take());
@@ -201,7 +201,7 @@ impl TabletStore {
     pub fn snapshot(&self) -> Result<TabletSnapshot, StorageError> {
         let mut state = self.write();
         let home = self.live(&state)?.clone();
-        let layers = state.overlay.snapshot();
+        let layers = state.memtable.snapshot();
         Ok(TabletSnapshot::new(home, layers, self.inner.shared.engine.view(), state.position.clone()))
     }
 
@@ -225,14 +225,14 @@ impl TabletStore {
     pub(super) fn freeze(&self) -> Option<(Arc<Frozen>, u64)> {
         let mut state = self.write();
         let home = state.home.clone().filter(|_| state.position != state.durable)?;
-        let (bytes, position) = (state.overlay.growing_bytes(), state.position.clone());
+        let (bytes, position) = (state.memtable.growing_bytes(), state.position.clone());
         let split = std::mem::take(&mut state.split);
-        Some((state.overlay.freeze(self.inner.group, home, position, split), bytes))
+        Some((state.memtable.freeze(self.inner.group, home, position, split), bytes))
     }
 
     /// The engine has what was frozen.
     pub(super) fn thaw(&self, frozen: &Arc<Frozen>) {
-        self.write().overlay.thaw(frozen);
+        self.write().memtable.thaw(frozen);
     }
 
     /// The Raft log may go up to what was frozen.
@@ -260,8 +260,8 @@ impl TabletStore {
     }
 
     fn let_go(&self, state: &mut State) {
-        self.inner.shared.budget.shrink(state.overlay.growing_bytes());
-        state.overlay = Overlay::default();
+        self.inner.shared.budget.shrink(state.memtable.growing_bytes());
+        state.memtable = Memtables::default();
         self.inner.cache.lock().clear();
         std::mem::take(&mut state.split).births.into_iter().for_each(|birth| birth.give_up());
         state.home.take().into_iter().for_each(|old| old.forget());
@@ -276,7 +276,7 @@ impl TabletStore {
         let (key, changes) = {
             let state = self.read();
             let home = self.live(&state)?;
-            if let Some(value) = state.overlay.get(row) {
+            if let Some(value) = state.memtable.get(row) {
                 return Ok(value);
             }
             let mut cache = self.inner.cache.lock();
@@ -322,6 +322,6 @@ impl Rows for TabletStore {
         let state = self.read();
         let home = self.live(&state)?;
         let engine: &dyn View = &*self.inner.shared.engine;
-        scan_merged(engine, home, state.overlay.rows_from(from), from, visit)
+        scan_merged(engine, home, state.memtable.rows_from(from), from, visit)
     }
 }

@@ -28,7 +28,7 @@ use super::authority::Authority;
 
 /// Nothing in these tests takes this long on a machine that also builds.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub struct Server {
     pub directory: PathBuf,
@@ -50,7 +50,7 @@ pub fn wait_for(what: &str, mut is_so: impl FnMut() -> bool) {
     let began = Instant::now();
     while !is_so() {
         assert!(began.elapsed() < TIMEOUT, "waited in vain for: {what}");
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 

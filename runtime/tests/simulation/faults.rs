@@ -15,7 +15,7 @@ use crate::operators::{OUTVOTED_MIN, outvotes_each};
 use crate::record::{IsolatedChange, Record};
 
 /// How often it is looked whether a fault begins or ends.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Pause between two faults.
 const PAUSE_MAX_MS: u64 = 1_200;
 const DOWN_MAX_MS: u64 = 2_500;
@@ -40,7 +40,7 @@ pub async fn run(cluster: &Cluster, record: &Record, until: Instant) {
     let mut due: Vec<(Instant, Ending)> = Vec::new();
     let mut next = Instant::now() + pause(PAUSE_MAX_MS);
     while Instant::now() < until {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let now = Instant::now();
         let (over, later): (Vec<_>, Vec<_>) = due.into_iter().partition(|(at, _)| *at <= now);
         due = later;

@@ -17,7 +17,7 @@ use crate::cluster::{Cluster, Fate, Member, pick};
 use crate::operators::{newest_ring, notice_removals};
 use crate::record::{Comeback, Last, Record, Replica};
 
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// What an operator does by hand is looked at this often.
 const OPERATE: Duration = Duration::from_millis(1_000);
 /// Longer than a straggler is waited for, elections and catching up together.
@@ -60,7 +60,7 @@ pub async fn come_to_rest(cluster: &Cluster, record: &Record) -> Result<(), Stri
             operate(cluster, record).await;
             next_operation = Instant::now() + OPERATE;
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

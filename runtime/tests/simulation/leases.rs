@@ -20,7 +20,7 @@ use crate::clients::key;
 use crate::cluster::{Cluster, Member};
 
 const SEEDS: u64 = 20;
-const LOOK: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 const LEADER_MAX: Duration = Duration::from_secs(20);
 /// Between two campaigns.
 const CAMPAIGN_LOOKS: u32 = 25;
@@ -30,12 +30,12 @@ const ASKING: Duration = Duration::from_millis(20);
 /// Followers that do not hear from a leader for so long are free.
 const SILENCE: Duration = Duration::from_millis(1_200);
 
-fn tablet_of(member: &Member) -> Option<Arc<Group>> {
+pub fn tablet_of(member: &Member) -> Option<Arc<Group>> {
     member.server()?.replicas().get(TabletId(0).group())
 }
 
 /// Who leads the tablet, among these.
-async fn leader(of: &[Rc<Member>]) -> Rc<Member> {
+pub async fn leader(of: &[Rc<Member>]) -> Rc<Member> {
     let until = Instant::now() + LEADER_MAX;
     loop {
         let leads = |member: &&Rc<Member>| tablet_of(member).is_some_and(|group| group.is_leader());
@@ -43,7 +43,7 @@ async fn leader(of: &[Rc<Member>]) -> Rc<Member> {
             return member.clone();
         }
         assert!(Instant::now() < until, "nobody leads");
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -82,18 +82,18 @@ async fn read(member: &Member) -> Option<String> {
     }
 }
 
-async fn founded() -> Cluster {
+pub async fn founded() -> Cluster {
     let cluster = Cluster::new(3, 1, 0);
     cluster.found().await.expect("it is founded");
     cluster
 }
 
-fn others(cluster: &Cluster, than: &Member) -> Vec<Rc<Member>> {
+pub fn others(cluster: &Cluster, than: &Member) -> Vec<Rc<Member>> {
     cluster.all().into_iter().filter(|member| member.id() != than.id()).collect()
 }
 
 /// Writes until it is acknowledged: a new leader needs a moment.
-async fn write_surely(those: &[Rc<Member>], value: &str) {
+pub async fn write_surely(those: &[Rc<Member>], value: &str) {
     let until = Instant::now() + LEADER_MAX;
     while !write(&*leader(those).await, value).await {
         assert!(Instant::now() < until, "{value} is not written");
@@ -144,7 +144,7 @@ async fn forgetful_follower() -> bool {
     while Instant::now() < until {
         campaign(cut_off);
         for _ in 0..CAMPAIGN_LOOKS {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             if tablet_of(cut_off).is_some_and(|group| group.is_leader()) && write(cut_off, "new").await {
                 return read(&old).await.is_some_and(|value| value == "old");
             }
@@ -167,15 +167,15 @@ async fn last_voter() -> bool {
     let until = Instant::now() + LEADER_MAX;
     while tablet_of(&rest[0]).is_none_or(|group| group.voters().len() != 1) {
         assert!(Instant::now() < until, "the voters do not change");
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     cut(&old, &rest[0]);
     write_surely(&rest, "new").await;
     read(&old).await.is_some_and(|value| value == "old")
 }
 
-/// The seeds with a stale answer.
-fn stale<F: Future<Output = bool>>(mutant: Option<Mutant>, play: impl Fn() -> F) -> Vec<u64> {
+/// The seeds in which the scenario finds its fault.
+pub fn seeds_with<F: Future<Output = bool>>(mutant: Option<Mutant>, play: impl Fn() -> F) -> Vec<u64> {
     set_active(mutant);
     let is_stale = |seed: &u64| {
         let found = Rc::new(Cell::new(false));
@@ -189,18 +189,19 @@ fn stale<F: Future<Output = bool>>(mutant: Option<Mutant>, play: impl Fn() -> F)
 
 #[test]
 fn a_leader_whose_host_stood_still_answers_nothing_stale() {
-    let [with, without] = [None, Some(Mutant::LeaseThroughStandstill)].map(|m| stale(m, suspended_leader));
+    let [with, without] =
+        [None, Some(Mutant::LeaseThroughStandstill)].map(|m| seeds_with(m, suspended_leader));
     assert!(with.is_empty() && !without.is_empty(), "seeds {with:?}; without the look {without:?}");
 }
 
 #[test]
 fn a_follower_that_restarts_keeps_its_promise_to_the_leader() {
-    let [with, without] = [None, Some(Mutant::PromiseForgotten)].map(|m| stale(m, forgetful_follower));
+    let [with, without] = [None, Some(Mutant::PromiseForgotten)].map(|m| seeds_with(m, forgetful_follower));
     assert!(with.is_empty() && !without.is_empty(), "seeds {with:?}; without the promise {without:?}");
 }
 
 #[test]
 fn a_leader_that_leaves_one_voter_behind_answers_nothing_stale() {
-    let [with, without] = [None, Some(Mutant::LeaseWithoutVote)].map(|m| stale(m, last_voter));
+    let [with, without] = [None, Some(Mutant::LeaseWithoutVote)].map(|m| seeds_with(m, last_voter));
     assert!(with.is_empty() && !without.is_empty(), "seeds {with:?}; by lease {without:?}");
 }

@@ -19,6 +19,7 @@ mod queues;
 mod record;
 mod relay;
 mod scenario;
+mod stalls;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -19,8 +19,11 @@ const SHOWN_MAX: usize = 300;
 const NOT_NOTICED_YET: [Mutant; 3] =
     [Mutant::DropWithoutVoteFloor, Mutant::ReadWhileSplitting, Mutant::ValuesMovedOutOfTurn];
 
-/// Each has a test of its own, which plays the one case that it takes: `leases`, `clocks`, `catching_up`.
-const PLAYED: [Mutant; 5] = [
+/// Each has a test of its own, which plays the one case that it takes: `leases`, `clocks`, `catching_up`, `stalls`.
+const PLAYED: [Mutant; 8] = [
+    Mutant::SkippedSplitIgnored,
+    Mutant::HibernatesInTransfer,
+    Mutant::RestartWakesNoGroup,
     Mutant::OneClockDecides,
     Mutant::LeaseThroughStandstill,
     Mutant::PromiseForgotten,

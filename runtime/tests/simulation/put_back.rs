@@ -17,7 +17,7 @@ use crate::cluster::{Cluster, Fate, Member, pick};
 use crate::operators::can_spare_one;
 use crate::record::{PutBack, Record};
 
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Worlds in which it happens, in percent.
 pub const WORLDS_PERCENT: u64 = 20;
 /// Servers that were cut off from each other connect again, and merges end, or it does not happen.
@@ -96,7 +96,7 @@ async fn calm(cluster: &Cluster) -> Option<Cast> {
         if cast.is_some() {
             return cast;
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     None
 }
@@ -153,7 +153,7 @@ pub async fn put_back(cluster: &Cluster, record: &Record) {
 async fn ends(member: &Member) -> bool {
     let until = Instant::now() + REFUSED_AFTER;
     while member.process().is_some() && Instant::now() < until {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     member.process().is_none()
 }

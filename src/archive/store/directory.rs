@@ -96,8 +96,6 @@ impl Store for DirectoryStore {
     }
 
     fn sync(&self) -> Result<(), ArchiveError> {
-        File::open(&self.path)
-            .and_then(|directory| directory.sync_all())
-            .map_err(ArchiveError::file("sync", &self.path))
+        durable_file::sync_directory(&self.path).map_err(ArchiveError::file("sync", &self.path))
     }
 }

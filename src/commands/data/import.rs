@@ -10,7 +10,7 @@ use dkc_core::ids::ClusterName;
 use dkc_core::kv::rdb;
 
 use super::Server;
-use super::saved::{SavedRecords, Wanted};
+use super::saved::{ImportLimits, SavedRecords};
 use crate::archive::lines::{LINE_MAX_BYTES, Lines};
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
@@ -46,7 +46,7 @@ pub async fn run(
 ) -> Result<(), CommandError> {
     let (path, is_dry) = (&args.file, session.settings.dry_run);
     let open = || File::open(path).map(BufReader::new).map_err(|error| cannot_read(path, &error));
-    let wanted = Wanted { database: args.database, value_max_bytes: server.value_max_bytes };
+    let wanted = ImportLimits { database: args.database, value_max_bytes: server.value_max_bytes };
     let is_file = path != Path::new("-") && path.metadata().is_ok_and(|found| found.is_file());
     let mut from: Box<dyn BufRead> =
         if path == Path::new("-") { Box::new(BufReader::new(std::io::stdin())) } else { Box::new(open()?) };
@@ -165,7 +165,11 @@ enum Form<'r> {
 }
 
 impl<'r> Source<'r> {
-    fn new(path: &'r Path, from: &'r mut dyn BufRead, wanted: Wanted) -> Result<Source<'r>, CommandError> {
+    fn new(
+        path: &'r Path,
+        from: &'r mut dyn BufRead,
+        wanted: ImportLimits,
+    ) -> Result<Source<'r>, CommandError> {
         let form = match rdb::file::is_one(from.fill_buf().map_err(|error| cannot_read(path, &error))?) {
             true => Form::Saved(SavedRecords::new(from, wanted)),
             false if wanted.database.is_some() => {

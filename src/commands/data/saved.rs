@@ -17,7 +17,7 @@ const NAMED_MAX: usize = 100;
 
 /// What a cluster takes of a file.
 #[derive(Debug, Clone, Copy)]
-pub struct Wanted {
+pub struct ImportLimits {
     /// `None`: database 0, and any other one is a loss.
     pub database: Option<u64>,
     pub value_max_bytes: usize,
@@ -25,14 +25,14 @@ pub struct Wanted {
 
 pub struct SavedRecords<'r> {
     file: SaveFile<'r>,
-    wanted: Wanted,
+    wanted: ImportLimits,
     pieces: std::vec::IntoIter<ExportedRecord>,
     /// By reason: how many, and the first of them.
     left_out: BTreeMap<String, (u64, Vec<String>)>,
 }
 
 impl<'r> SavedRecords<'r> {
-    pub fn new(from: &'r mut dyn std::io::Read, wanted: Wanted) -> SavedRecords<'r> {
+    pub fn new(from: &'r mut dyn std::io::Read, wanted: ImportLimits) -> SavedRecords<'r> {
         SavedRecords {
             file: SaveFile::new(from),
             wanted,
@@ -94,7 +94,7 @@ fn longest(content: &Content) -> (usize, usize) {
 
 fn record(
     Saved { database, key, content, expires_at_ms, field_expiries }: Saved,
-    wanted: Wanted,
+    wanted: ImportLimits,
 ) -> Result<ExportedRecord, String> {
     if database != wanted.database.unwrap_or(0) {
         return Err(format!("in database {database} (--database {database} imports it)"));

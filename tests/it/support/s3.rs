@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// The only account that the server knows; its name is its secret, too.
 pub const ACCOUNT: &str = "S3RVER";
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Looks until the server answers: half a minute.
 const TRIES_MAX: u32 = 600;
 
@@ -34,7 +34,7 @@ impl S3Server {
             .expect("node runs");
         let server = S3Server { child, port, directory };
         let answers = |_: u32| {
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
             TcpStream::connect(("127.0.0.1", port)).is_ok()
         };
         assert!((0..TRIES_MAX).any(answers), "the server does not answer");

@@ -4,7 +4,7 @@
 use dkc_core::config::{Parameters, ServerRole};
 
 /// Sixteenths of the budget.
-const OVERLAY_SIXTEENTHS: u64 = 6;
+const MEMTABLE_SIXTEENTHS: u64 = 6;
 const BLOCK_CACHE_SIXTEENTHS: u64 = 2;
 const ROW_CACHE_SIXTEENTHS: u64 = 1;
 const LOG_CACHE_SIXTEENTHS: u64 = 1;
@@ -15,7 +15,7 @@ const GROUP_CACHE_BYTES_MIN: u64 = 64 * 1024;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemorySplit {
     /// Rows that are applied and not ingested yet: two generations.
-    pub overlay_bytes: u64,
+    pub memtable_bytes: u64,
     /// Recently read blocks of tables.
     pub block_cache_bytes: u64,
     /// Recently looked up rows of tables, for each group.
@@ -36,7 +36,7 @@ impl MemorySplit {
         let sixteenths = |count: u64| parameters.memory_bytes / 16 * count;
         let groups = u64::from(role.tablets) + 1;
         MemorySplit {
-            overlay_bytes: sixteenths(OVERLAY_SIXTEENTHS),
+            memtable_bytes: sixteenths(MEMTABLE_SIXTEENTHS),
             block_cache_bytes: sixteenths(BLOCK_CACHE_SIXTEENTHS),
             group_row_cache_bytes: sixteenths(ROW_CACHE_SIXTEENTHS) / groups,
             group_cache_bytes: (sixteenths(LOG_CACHE_SIXTEENTHS) / groups).max(GROUP_CACHE_BYTES_MIN),
@@ -52,7 +52,7 @@ mod tests {
     #[test]
     fn the_parts_are_less_than_the_whole() {
         let caches = BLOCK_CACHE_SIXTEENTHS + ROW_CACHE_SIXTEENTHS + LOG_CACHE_SIXTEENTHS;
-        let sum = OVERLAY_SIXTEENTHS + caches + LOG_QUEUE_SIXTEENTHS;
+        let sum = MEMTABLE_SIXTEENTHS + caches + LOG_QUEUE_SIXTEENTHS;
         assert!(sum <= 12, "{sum} sixteenths leave too little for the rest");
     }
 }

@@ -13,7 +13,7 @@ use crate::daemon::state::liveness::Liveness;
 use crate::daemon::state::replicas::Replicas;
 
 /// At 1 GB/s the larger part of the reserve is left after one interval.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Others forget it after 30 s, and nodes that were down must learn it too.
 const DECLINE_AGAIN: Duration = Duration::from_secs(2);
 
@@ -46,7 +46,7 @@ pub async fn watch_disk(
         if declined_at != before {
             liveness.say_disk_is(disk.is_full()).await;
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -19,7 +19,7 @@ use crate::raft::quotas::{Excess, Quotas};
 use crate::router::Router;
 
 /// For what no write announces: a new leader, or the last write before a pause.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// After a round in vain, so many times its duration.
 const RESTS: u32 = 10;
 /// The margin is such a part of a share.
@@ -63,7 +63,7 @@ pub async fn keep_quotas(quotas: &Quotas, replicas: &Replicas, router: Router) {
         }
         match steps.is_empty() {
             true if all.is_empty() => quotas.passed.notified().await,
-            true => drop(tokio::time::timeout(LOOK, quotas.passed.notified()).await),
+            true => drop(tokio::time::timeout(POLL_INTERVAL, quotas.passed.notified()).await),
             false => sweeps.extend(join_all(steps).await),
         }
     }
@@ -94,11 +94,11 @@ impl Sweep {
         let outcomes = router.execute_all(victims.operations.into_iter().map(evict).collect()).await;
         if let Some(error) = outcomes.into_iter().find_map(Result::err) {
             tracing::warn!(group = %group.id, %namespace, %error, "keys not evicted");
-            sweep.rests_until = Some(Instant::now() + LOOK);
+            sweep.rests_until = Some(Instant::now() + POLL_INTERVAL);
             return sweep;
         }
         if sweep.hand.is_at_rest() {
-            let rest = LOOK.max(RESTS * std::mem::take(&mut sweep.round_took));
+            let rest = POLL_INTERVAL.max(RESTS * std::mem::take(&mut sweep.round_took));
             sweep.rests_until = sweep.hand.has_found_none().then(|| Instant::now() + rest);
         }
         let excess = match excess {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use dkc_core::config::NodeConfig;
 use dkc_core::ids::{NodeId, TabletId};
 use dkc_core::meta::{MetaCommand, MetaState};
+use dkc_core::mutant::{self, Mutant};
 use dkc_core::ring::{RingMap, SlotId, TabletPlace, founding_slots};
 
 use super::drop_replicas::drop_replicas;
@@ -101,7 +102,9 @@ impl MetaFollower {
         for split in state.splits() {
             let keeps_parent =
                 ring.place_of(split.tablet).is_some_and(|place| place.voters.contains(&self.local.id()));
-            let is_past = keeps_parent && self.replicas.is_past_split(split.tablet, split.first_slot);
+            let is_past = keeps_parent
+                && !mutant::is_active(Mutant::SkippedSplitIgnored)
+                && self.replicas.is_past_split(split.tablet, split.first_slot);
             if self.replicas.is_on_disk(split.child) || is_past {
                 self.open_tablet(state, split.child, split.first_slot).await;
             }

@@ -19,7 +19,7 @@ use crate::raft::Transport;
 /// Timeout of the whole founding; on three nodes it takes about a second.
 const FOUND_MAX: Duration = Duration::from_secs(60);
 /// Poll interval of the progress.
-const LOOK: Duration = Duration::from_millis(25);
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// Timeout of the request to one founder to initialise the meta group.
 const BEGIN_MAX: Duration = Duration::from_secs(5);
 
@@ -166,7 +166,7 @@ impl Founding {
         if Instant::now() >= until {
             return Err(FoundError::Slow { missing: missing() });
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         Ok(())
     }
 }

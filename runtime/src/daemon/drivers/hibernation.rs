@@ -26,7 +26,7 @@ use crate::raft::types::{LogId, log_id};
 use crate::raft::{Group, Transport};
 
 /// Interval of the search for idle groups.
-const LOOK: Duration = Duration::from_millis(if cfg!(feature = "simulation") { 40 } else { 1_000 });
+const POLL_INTERVAL: Duration = Duration::from_millis(if cfg!(feature = "simulation") { 40 } else { 1_000 });
 /// A group hibernates after so many idle intervals.
 const IDLE_LOOKS: u32 = if cfg!(feature = "simulation") { 2 } else { 5 };
 /// Timeout of a beat, in heartbeats.
@@ -154,7 +154,7 @@ impl Hibernator {
     pub async fn keep_hibernating(self: Arc<Self>) {
         let mut idle_looks: BTreeMap<GroupId, u32> = BTreeMap::new();
         loop {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             for group in self.replicas.all() {
                 let is_idle = group.hibernation.take_idle() && group.is_leader();
                 let looks = idle_looks.entry(group.id).or_default();

@@ -26,9 +26,9 @@ use crate::daemon::state::replicas::Replicas;
 use crate::raft::{Group, GroupError, NotProposed};
 
 /// Poll interval while a merge runs.
-const LOOK_DOING: Duration = Duration::from_millis(100);
+const POLL_DOING: Duration = Duration::from_millis(100);
 /// Poll interval otherwise.
-const LOOK_IDLE: Duration = Duration::from_millis(500);
+const POLL_IDLE: Duration = Duration::from_millis(500);
 /// Timeout of one step, after which it is retried.
 const STEP_MAX: Duration = Duration::from_secs(10);
 /// Timeout of a report to the meta group.
@@ -81,7 +81,7 @@ impl MergeDriver {
         let mut stragglers = Stragglers::new();
         loop {
             let state = meta.borrow_and_update().clone();
-            let look = if state.merge().is_some() { LOOK_DOING } else { LOOK_IDLE };
+            let look = if state.merge().is_some() { POLL_DOING } else { POLL_IDLE };
             if state.is_founded() && !self.leadership.is_stopping() {
                 self.keep_automerge(&state).await;
                 self.do_steps(&state, &mut stragglers).await;

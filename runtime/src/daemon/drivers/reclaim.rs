@@ -11,7 +11,7 @@ use crate::fatal;
 use crate::storage::Reclaimed;
 
 /// How often it looks although nothing was ingested: somebody may have ended to read an older moment, or made room.
-const LOOK: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_secs(30);
 
 pub async fn keep_reclaiming(disk: Arc<Disk>, replicas: Arc<Replicas>) {
     let store = disk.store();
@@ -22,7 +22,7 @@ pub async fn keep_reclaiming(disk: Arc<Disk>, replicas: Arc<Replicas>) {
             // Half of the time the disk is there for others.
             Ok(Reclaimed::Some { is_urgent: false }) => tokio::time::sleep(since.elapsed()).await,
             Ok(Reclaimed::Enough) => {
-                let _ = tokio::time::timeout(LOOK, store.wait_until_ingested()).await;
+                let _ = tokio::time::timeout(POLL_INTERVAL, store.wait_until_ingested()).await;
             }
             Err(error) => fatal::disk(&error),
         }

@@ -11,14 +11,14 @@ use crate::daemon::state::local_node::LocalNode;
 use crate::daemon::state::meta_group::MetaGroup;
 
 /// Interval of looks.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout of a proposal, which is repeated.
 const PROPOSE_MAX: Duration = Duration::from_secs(3);
 
 /// Looks for as long as it is polled. A leader counts silence from its own start, so that a new one waits the whole time again.
 pub async fn take_out_the_overdue(local: Arc<LocalNode>, meta: Arc<MetaGroup>, liveness: Arc<Liveness>) {
     loop {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let after_ms = local.parameters().serviceout_after_ms;
         if after_ms == 0 || !meta.group().is_leader() {
             continue;

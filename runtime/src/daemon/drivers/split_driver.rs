@@ -26,8 +26,8 @@ const TABLETS_MAX: usize = 1024;
 /// A tablet is split for its load after so many windows in a row.
 const LOAD_WINDOWS: u32 = 6;
 /// Poll interval while a tablet is being split, and otherwise.
-const LOOK_SPLITTING: Duration = Duration::from_millis(25);
-const LOOK_IDLE: Duration = Duration::from_millis(500);
+const POLL_SPLITTING: Duration = Duration::from_millis(25);
+const POLL_IDLE: Duration = Duration::from_millis(500);
 /// Timeout of a proposal and of a report, which are repeated.
 const STEP_MAX: Duration = Duration::from_secs(2);
 /// Pause before this node stands again for a tablet that has no leader.
@@ -74,7 +74,7 @@ impl SplitDriver {
             }
             self.split_large(&state).await;
             self.split_busy(&state, &mut busy).await;
-            let look = if state.splits().is_empty() { LOOK_IDLE } else { LOOK_SPLITTING };
+            let look = if state.splits().is_empty() { POLL_IDLE } else { POLL_SPLITTING };
             if let Ok(Err(_)) = tokio::time::timeout(look, meta.changed()).await {
                 return;
             }

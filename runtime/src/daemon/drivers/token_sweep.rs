@@ -9,14 +9,14 @@ use dkc_core::meta::MetaCommand;
 use crate::daemon::state::meta_group::MetaGroup;
 
 /// Interval of looks at the tokens; each is one pass over a bounded table in memory.
-const LOOK: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Timeout of a proposal, which is repeated.
 const PROPOSE_MAX: Duration = Duration::from_secs(2);
 
 /// Marks expired tokens, for as long as it is polled. A token that is marked is not looked at again: no entry without an effect.
 pub async fn keep_tokens_swept(meta: Arc<MetaGroup>) {
     loop {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let now_ms = meta.now_ms();
         if !meta.group().is_leader() || !meta.state().has_overdue_token(now_ms) {
             continue;

@@ -1,4 +1,4 @@
-//! Raft's messages that arrive before this server may take part (`daemon::standing`): they wait, in their order, for about as long
+//! Raft's messages that arrive before this server may take part (`daemon::rollback_check`): they wait, in their order, for about as long
 //! as a slow disk would make them wait.
 
 use dkc_core::wire::Frame;
@@ -10,12 +10,12 @@ const HELD_MAX: usize = 1_024;
 const HELD_MAX_BYTES: usize = 64 * 1024 * 1024;
 
 #[derive(Default)]
-pub struct Held {
+pub struct QueuedFrames {
     frames: Vec<Frame>,
     bytes: usize,
 }
 
-impl Held {
+impl QueuedFrames {
     pub fn is_empty(&self) -> bool {
         self.frames.is_empty()
     }
@@ -58,7 +58,7 @@ mod tests {
 
     #[test]
     fn messages_of_raft_wait_in_their_order_and_nothing_else_does() {
-        let mut held = Held::default();
+        let mut held = QueuedFrames::default();
         let batch = vec![frame(Kind::RaftAppend, 1), frame(Kind::PeerControl, 2), frame(Kind::RaftVote, 3)];
         assert_eq!(ids(held.pass(batch, false)), [2]);
         assert_eq!(ids(held.pass(vec![frame(Kind::RaftTransfer, 4)], false)), [0; 0]);
@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn what_waits_is_bounded() {
-        let mut held = Held::default();
+        let mut held = QueuedFrames::default();
         for id in 0..HELD_MAX as u64 {
             held.pass(vec![frame(Kind::RaftAppend, id)], false);
         }

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use dkc_core::ids::{GroupId, NodeId, NodeUuid};
 use dkc_core::kv::Read;
+use dkc_core::mutant::{self, Mutant};
 use dkc_core::wire::{self, Certified, Frame, Kind};
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -26,7 +27,7 @@ use tokio::time::Instant;
 
 use super::disk::Disk;
 use super::peer_control::PeerControl;
-use super::standing::Standing;
+use super::rollback_check::Standing;
 use super::state::known_ring::KnownRing;
 use super::state::leadership::Leadership;
 use super::state::meta_group::MetaGroup;
@@ -36,7 +37,7 @@ use crate::net::{Alpn, ConnectedSlaves, Connection, Sender, refusal_words};
 use crate::raft::{Group, receive, snapshot_receive};
 pub use admission::Admission;
 pub use connections::PortConnections;
-use held::Held;
+use held::QueuedFrames;
 pub use member_sources::learn_member_sources;
 pub use own_program::OwnProgram;
 pub use relays::Relays;
@@ -98,7 +99,7 @@ async fn take_frames(port: Arc<NodePort>, mut connection: Connection) {
     }
     let mut work: FuturesUnordered<Work> = FuturesUnordered::new();
     let mut ring = port.ring.subscribe();
-    let mut held = Held::default();
+    let mut held = QueuedFrames::default();
     loop {
         tokio::select! {
             Ok(()) = takes_part.changed(), if !held.is_empty() => {
@@ -130,7 +131,9 @@ async fn take_frames(port: Arc<NodePort>, mut connection: Connection) {
 async fn has_come_back(port: Arc<NodePort>, node: NodeId) {
     let has_it = |group: &Arc<Group>| group.is_leader() && group.membership().nodes.contains(&node);
     let led = || port.replicas.all().into_iter().filter(has_it);
-    led().for_each(|group| group.hibernation.wake());
+    if !mutant::is_active(Mutant::RestartWakesNoGroup) {
+        led().for_each(|group| group.hibernation.wake());
+    }
     if port.peer_control.has_come_back(node).await {
         futures::future::join_all(led().map(|group| async move { group.replicate_at_once(node).await }))
             .await;

@@ -33,7 +33,7 @@ use super::node_port::{
     self, Admission, NodePort, OwnProgram, PortConnections, Relays, Requests, learn_member_sources,
 };
 use super::peer_control::PeerControl;
-use super::standing::Standing;
+use super::rollback_check::Standing;
 use super::state::known_ring::KnownRing;
 use super::state::leadership::Leadership;
 use super::state::liveness::Liveness;

@@ -20,7 +20,7 @@ use crate::daemon::disk::Disk;
 use crate::raft::Group;
 
 /// Interval of balancing; at most one leadership is transferred each time.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A follower that lags by at most this many entries can lead without a noticeable pause.
 const LAG_MAX_ENTRIES: u64 = 16;
 /// Intervals for which a tablet is skipped after a failed transfer.
@@ -76,7 +76,7 @@ impl Leadership {
     pub async fn keep_balanced(self: Arc<Self>) {
         let mut skip = std::collections::BTreeMap::new();
         loop {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             if !self.is_willing() {
                 continue;
             }

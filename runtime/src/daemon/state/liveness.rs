@@ -24,7 +24,7 @@ const DRAINING_MAX: Duration = Duration::from_secs(30);
 /// An announcement that is older does not hold any more where the reason lasts: a server without disk space makes it every two seconds.
 const DECLINING_MAX: Duration = Duration::from_secs(5);
 /// Interval of reconnecting lost connections.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub struct Liveness {
     node: NodeId,
@@ -94,7 +94,7 @@ impl Liveness {
                     }
                 }
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

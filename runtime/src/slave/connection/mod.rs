@@ -1,9 +1,9 @@
 //! One connection of an application: everything received in one read is parsed, sent together, and
 //! answered in order with one write. One task per connection, none per command.
 
-mod following;
-mod moving;
-pub(super) mod scarce;
+pub(super) mod large_replies;
+mod recache;
+mod upstream_first;
 mod window;
 
 use std::io;
@@ -18,13 +18,13 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use super::admission::Admission;
 use super::batch::PipelineBatch;
 use super::memory::Share;
-use super::near::Near;
 use super::output::Output;
 use super::protocol::{Flow, Outcome, Parsed, Protocol, Request, Service};
+use super::read_cache::ReadCache;
 use super::statistics::add;
-use super::timeouts::{Noted, WaitsFor};
+use super::timeouts::{WaitState, WaitsFor};
 use crate::router::{AdmitValue, Call};
-use scarce::{Taken, is_missing};
+use large_replies::{ValueReservation, is_missing};
 use window::Window;
 
 /// Buffer for one read of small requests; an idle connection keeps no more.
@@ -43,7 +43,7 @@ pub(super) async fn serve<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     service: &Arc<Service<P>>,
     share: Arc<Share>,
-    noted: Arc<Noted>,
+    noted: Arc<WaitState>,
     admission: Admission,
 ) -> io::Result<()> {
     let _counted = service.traffic.connection();
@@ -86,7 +86,7 @@ pub(super) struct Connection<'a, P: Protocol, S> {
     stream: S,
     pub service: &'a Service<P>,
     pub share: Arc<Share>,
-    noted: Arc<Noted>,
+    noted: Arc<WaitState>,
     pub protocol: P,
     input: BytesMut,
     pub output: Output,
@@ -181,10 +181,10 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
         self.window.learn(&outcomes);
         let flow = match outcomes.iter().any(is_missing) {
             false => {
-                following::carry_out(self, &batch, 0..outcomes.len(), &mut outcomes).await;
+                recache::carry_out(self, &batch, 0..outcomes.len(), &mut outcomes).await;
                 self.answer(&batch, outcomes)
             }
-            true => scarce::answer(self, &batch, outcomes).await?,
+            true => large_replies::answer(self, &batch, outcomes).await?,
         };
         if flow == Flow::Stop {
             self.held = None;
@@ -202,7 +202,7 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
             None => self.execute(calls).await,
             Some(upstream) => {
                 let requests: Vec<Range<usize>> = requests.collect();
-                moving::execute(self, upstream, calls, &requests).await
+                upstream_first::execute(self, upstream, calls, &requests).await
             }
         }
     }
@@ -215,7 +215,7 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
     }
 
     /// What the cache has is not asked for.
-    async fn ask_near(&self, near: &Near, calls: Vec<Call>) -> Vec<Outcome> {
+    async fn ask_near(&self, near: &ReadCache, calls: Vec<Call>) -> Vec<Outcome> {
         // A read may stand behind a write of the same batch.
         calls.iter().for_each(|call| near.own.note(&call.command));
         let cached: Vec<Option<Record>> = calls.iter().map(|call| near.cached(&call.command)).collect();
@@ -243,7 +243,7 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
             && share.try_take(bytes)
         {
             calls.iter_mut().for_each(|call| call.reply_is_bounded = false);
-            return router.execute_admitted(calls, Some(Taken::new(share.clone(), bytes))).await;
+            return router.execute_admitted(calls, Some(ValueReservation::new(share.clone(), bytes))).await;
         }
         let admit: Arc<dyn AdmitValue> = share.clone();
         router.execute_admitted(calls, Some(admit)).await

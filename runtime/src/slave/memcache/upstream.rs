@@ -5,7 +5,9 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::{BufMut, BytesMut};
 use dkc_core::kv::operation::Content;
 
-use crate::slave::upstream::{Asked, Dialect, Held, Told, UpstreamKey, block, line, spoken, taken};
+use crate::slave::upstream::{
+    Acknowledgement, Asked, Dialect, Held, UpstreamKey, block, line, spoken, taken,
+};
 
 /// A longer time is taken for a time of day.
 const RELATIVE_MAX_S: u64 = 30 * 24 * 3600;
@@ -84,7 +86,7 @@ impl Dialect for MemcacheDialect {
         out.put_slice(b"flush_all\r\n");
     }
 
-    fn told(&self, input: &mut BytesMut) -> Result<Option<Told>, String> {
+    fn told(&self, input: &mut BytesMut) -> Result<Option<Acknowledgement>, String> {
         let Some((head, after)) = line(input, 0) else { return Ok(None) };
         let told = match head {
             b"HD" | b"NF" | b"OK" => Ok(()),

@@ -11,7 +11,7 @@ use super::answer::{partly_done, value_of};
 use super::hub::inquire;
 use super::{Alone, Resp, as_command};
 use crate::router::RouteError;
-use crate::slave::connection::scarce::read_bounded;
+use crate::slave::connection::large_replies::read_bounded;
 use crate::slave::memory::Share;
 use crate::slave::output::Output;
 use crate::slave::protocol::Outcome;

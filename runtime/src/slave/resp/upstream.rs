@@ -6,7 +6,9 @@ use dkc_core::ids::{HostAddress, NodeAddress};
 use dkc_core::kv::operation::Content;
 use dkc_core::kv::rdb;
 
-use crate::slave::upstream::{Asked, Dialect, Held, Told, UpstreamKey, block, line, spoken, taken};
+use crate::slave::upstream::{
+    Acknowledgement, Asked, Dialect, Held, UpstreamKey, block, line, spoken, taken,
+};
 
 pub(crate) struct RedisDialect;
 
@@ -214,7 +216,7 @@ impl Dialect for RedisDialect {
         put(&[b"FLUSHDB"], out);
     }
 
-    fn told(&self, input: &mut BytesMut) -> Result<Option<Told>, String> {
+    fn told(&self, input: &mut BytesMut) -> Result<Option<Acknowledgement>, String> {
         let read = answers(input, 0, TOLD_ANSWERS, 0)?;
         Ok(taken(input, read).map(|all| check(&all)))
     }

@@ -5,13 +5,13 @@ use std::sync::atomic::Ordering;
 
 use dkc_core::kv::operation::Content;
 
-use super::{Asked, Held, Upstream, UpstreamKey, Wanted};
+use super::{Asked, Held, UnsettledKey, Upstream, UpstreamKey};
 use crate::clock;
 use crate::slave::statistics::add;
 
 impl Upstream {
     /// What the upstream holds of each key, or why that is not known.
-    pub(super) async fn ask(&self, wanted: &[Wanted]) -> Vec<Result<Option<Held>, String>> {
+    pub(super) async fn ask(&self, wanted: &[UnsettledKey]) -> Vec<Result<Option<Held>, String>> {
         add(&self.counters.upstream_asked, wanted.len() as u64);
         let keys: Vec<UpstreamKey> = wanted.iter().map(|wanted| self.key_of(&wanted.key)).collect();
         let answers = self

@@ -49,11 +49,11 @@ pub(crate) trait Dialect: Send + Sync {
     fn flush(&self, database: u32, out: &mut BytesMut);
 
     /// Takes the first answer to `tell` or `flush` out of the input; `None`: it is not complete yet.
-    fn told(&self, input: &mut BytesMut) -> Result<Option<Told>, String>;
+    fn told(&self, input: &mut BytesMut) -> Result<Option<Acknowledgement>, String>;
 }
 
 /// Whether the upstream has done what it was told, or why not. Other keys it takes all the same.
-pub(crate) type Told = Result<(), String>;
+pub(crate) type Acknowledgement = Result<(), String>;
 
 /// A key as the upstream knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -39,11 +39,11 @@ use dkc_core::ring::companion;
 use futures::future::join_all;
 use parking_lot::Mutex;
 
+use super::key_access::{Use, all_uses_of, may_miss, uses_of};
 use super::statistics::{add, counters};
-use super::uses::{Use, all_uses_of, may_miss, uses_of};
 use crate::clock;
 use crate::router::{Call, Outcome, RouteError, Router};
-pub(super) use dialect::{Asked, Dialect, Held, Told, UpstreamKey, block, line, spoken, taken};
+pub(super) use dialect::{Acknowledgement, Asked, Dialect, Held, UpstreamKey, block, line, spoken, taken};
 use nodes::Nodes;
 
 /// The companion that settles a key.
@@ -106,7 +106,7 @@ struct Brought {
 }
 
 /// A key that is not known to be settled, and the name of its mark.
-struct Wanted {
+struct UnsettledKey {
     key: Key,
     mark: Bytes,
     of: Use,
@@ -246,7 +246,7 @@ impl Upstream {
         })
     }
 
-    async fn flush_database(&self, database: u32) -> Told {
+    async fn flush_database(&self, database: u32) -> Acknowledgement {
         if !self.has_database(database).await? {
             return Ok(());
         }
@@ -259,7 +259,7 @@ impl Upstream {
     async fn bring(&self, uses: HashMap<Key, Use>) -> Brought {
         let mut brought = Brought::default();
         let wanted = uses.into_iter().filter_map(|(key, of)| self.unsettled(key, of));
-        let (mut unknown, mut to_mark): (Vec<Wanted>, Vec<Wanted>) =
+        let (mut unknown, mut to_mark): (Vec<UnsettledKey>, Vec<UnsettledKey>) =
             wanted.partition(|wanted| wanted.of.reads);
         for _ in 0..ROUNDS_MAX {
             if unknown.is_empty() {
@@ -280,10 +280,10 @@ impl Upstream {
     /// Which of these keys the cluster has never had.
     async fn look_at(
         &self,
-        unknown: Vec<Wanted>,
-        to_mark: &mut Vec<Wanted>,
+        unknown: Vec<UnsettledKey>,
+        to_mark: &mut Vec<UnsettledKey>,
         brought: &mut Brought,
-    ) -> Vec<Wanted> {
+    ) -> Vec<UnsettledKey> {
         let looks =
             unknown.iter().map(|wanted| look(&wanted.key, [&wanted.key.bytes, &wanted.mark])).collect();
         let mut absent = Vec::new();
@@ -305,10 +305,10 @@ impl Upstream {
     /// What the upstream has of these keys.
     async fn ask_all(
         &self,
-        absent: Vec<Wanted>,
-        to_mark: &mut Vec<Wanted>,
+        absent: Vec<UnsettledKey>,
+        to_mark: &mut Vec<UnsettledKey>,
         brought: &mut Brought,
-    ) -> Vec<(Wanted, Held)> {
+    ) -> Vec<(UnsettledKey, Held)> {
         let asked = join_all(absent.chunks(EXCHANGE_KEYS_MAX).map(|wanted| self.ask(wanted))).await;
         let mut found = Vec::new();
         for (wanted, held) in absent.into_iter().zip(asked.into_iter().flatten()) {
@@ -322,14 +322,14 @@ impl Upstream {
         found
     }
 
-    fn unsettled(&self, key: Key, of: Use) -> Option<Wanted> {
+    fn unsettled(&self, key: Key, of: Use) -> Option<UnsettledKey> {
         let is_settled = self.settled.lock().get(&key).is_some_and(|since| since.elapsed() < SETTLED_LIFE);
         if is_settled {
             return None;
         }
         // A key that can have no mark is the cluster's from the beginning.
         let mark = companion(&key.bytes, MARK).filter(|mark| mark.len() <= dkc_core::kv::KEY_MAX_BYTES)?;
-        Some(Wanted { key, mark, of })
+        Some(UnsettledKey { key, mark, of })
     }
 
     fn remember(&self, key: &Key) {
@@ -342,8 +342,8 @@ impl Upstream {
     }
 
     /// Settles keys before they are written.
-    async fn mark(&self, wanted: Vec<Wanted>, brought: &mut Brought) {
-        let call = |wanted: &Wanted| {
+    async fn mark(&self, wanted: Vec<UnsettledKey>, brought: &mut Brought) {
+        let call = |wanted: &UnsettledKey| {
             let all = vec![mark_of(wanted)];
             write(Operations { key: wanted.key.clone(), watched: None, all })
         };
@@ -461,7 +461,7 @@ impl Upstream {
 
 impl Brought {
     /// The cluster has this key; who writes it has to settle it first.
-    fn has(&mut self, wanted: Wanted, to_mark: &mut Vec<Wanted>) {
+    fn has(&mut self, wanted: UnsettledKey, to_mark: &mut Vec<UnsettledKey>) {
         self.there.insert(wanted.key.clone());
         if wanted.of.writes {
             to_mark.push(wanted);
@@ -482,7 +482,7 @@ fn overwritten(command: &Command) -> Option<&Key> {
     }
 }
 
-fn mark_of(wanted: &Wanted) -> Operation {
+fn mark_of(wanted: &UnsettledKey) -> Operation {
     let set = StringAct::Set {
         value: Bytes::new(),
         condition: None,

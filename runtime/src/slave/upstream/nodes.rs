@@ -17,7 +17,7 @@ use super::dialect::{Dialect, UpstreamKey};
 use super::link::Link;
 
 /// How often it is asked who the masters are, while they are needed.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Each with the last slot of a range, in that order.
 type Masters = Arc<Vec<(u16, Arc<Link>)>>;
@@ -67,7 +67,7 @@ impl Nodes {
             return Ok(Arc::new(vec![(u16::MAX, self.first.clone())]));
         }
         let mut looked = self.looked.lock().await;
-        if looked.is_none_or(|at| at.elapsed() > LOOK) {
+        if looked.is_none_or(|at| at.elapsed() > POLL_INTERVAL) {
             let question = self.dialect.locate(access.sentinel.as_deref());
             if let Ok(found) =
                 self.first.exchange(&question, 1, |input| self.dialect.located(input, &address.host)).await

@@ -7,7 +7,7 @@ use dkc_core::kv::operation::{Act, Content, KeyAct};
 use dkc_core::kv::{Command, Expiry, Key, Operation, Operations, Reply, StoreMode, Value, Write};
 use dkc_core::ring::companion;
 
-use super::{Brought, Held, STAGED, Upstream, Wanted, not_carried_out, write};
+use super::{Brought, Held, STAGED, UnsettledKey, Upstream, not_carried_out, write};
 use crate::clock;
 use crate::router::{Call, RouteError};
 use crate::slave::statistics::add;
@@ -25,10 +25,10 @@ impl Upstream {
     /// another look tells whether it is there.
     pub(super) async fn store(
         &self,
-        found: Vec<(Wanted, Held)>,
-        to_mark: &mut Vec<Wanted>,
+        found: Vec<(UnsettledKey, Held)>,
+        to_mark: &mut Vec<UnsettledKey>,
         brought: &mut Brought,
-    ) -> Vec<Wanted> {
+    ) -> Vec<UnsettledKey> {
         let staged = self.stage(&found).await;
         let mut ready = Vec::new();
         for ((wanted, held), staged) in found.into_iter().zip(staged) {
@@ -38,7 +38,7 @@ impl Upstream {
             }
         }
         let now_ms = clock::now_ms();
-        let call = |(wanted, held, staged): &(Wanted, Held, Option<Staged>)| {
+        let call = |(wanted, held, staged): &(UnsettledKey, Held, Option<Staged>)| {
             let mut watched = vec![(wanted.key.bytes.clone(), 0), (wanted.mark.clone(), 0)];
             let expiry = match held.expires_at_ms {
                 None => Expiry::Never,
@@ -94,7 +94,7 @@ impl Upstream {
 
     /// Only a store of memcached's writes flags, and it cannot be part of a transaction: such an item is written under another name
     /// first, in its slot, and renamed by the transaction.
-    async fn stage(&self, found: &[(Wanted, Held)]) -> Vec<Result<Option<Staged>, RouteError>> {
+    async fn stage(&self, found: &[(UnsettledKey, Held)]) -> Vec<Result<Option<Staged>, RouteError>> {
         let mut staged: Vec<_> = found.iter().map(|_| Ok(None)).collect();
         let (mut places, mut calls) = (Vec::new(), Vec::new());
         for (at, (wanted, held)) in found.iter().enumerate() {

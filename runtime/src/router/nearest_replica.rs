@@ -4,8 +4,8 @@
 use dkc_core::ids::NodeId;
 use dkc_core::wire::WIRE_VERSION_READ_ANY;
 
-use super::pace::Pace;
-use super::view::View;
+use super::latency::Pace;
+use super::routes::View;
 use crate::net::Client;
 
 /// One of so many reads goes to a replica by turns, so that all of them stay measured.

@@ -11,7 +11,7 @@ use dkc_core::kv::{Command, Reply};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::window::{IN_FLIGHT_MAX_BYTES, value_bytes};
-use super::{Connection, ROOM_TIMEOUT, following};
+use super::{Connection, ROOM_TIMEOUT, recache};
 use crate::router::{AdmitValue, Call, RouteError};
 use crate::slave::batch::PipelineBatch;
 use crate::slave::memory::{Share, UNCOUNTED_MAX_BYTES};
@@ -21,18 +21,18 @@ use crate::slave::protocol::{Flow, Outcome, Protocol, Service};
 const READS_MAX: usize = 3;
 
 /// Memory reserved for values before they are requested.
-pub(super) struct Taken {
+pub(super) struct ValueReservation {
     share: Arc<Share>,
     left_bytes: AtomicUsize,
 }
 
-impl Taken {
-    pub fn new(share: Arc<Share>, bytes: usize) -> Arc<Taken> {
-        Arc::new(Taken { share, left_bytes: AtomicUsize::new(bytes) })
+impl ValueReservation {
+    pub fn new(share: Arc<Share>, bytes: usize) -> Arc<ValueReservation> {
+        Arc::new(ValueReservation { share, left_bytes: AtomicUsize::new(bytes) })
     }
 }
 
-impl AdmitValue for Taken {
+impl AdmitValue for ValueReservation {
     fn admit(&self, bytes: usize) -> bool {
         let take = |left: usize| left.checked_sub(bytes);
         self.left_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
@@ -61,7 +61,7 @@ pub(super) async fn answer<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
                 read_again(connection, batch, &mut outcomes, place).await;
             }
             // Only now: whatever is let go above is read once more, and would no longer say what has followed from it.
-            following::carry_out(connection, batch, place..place + 1, &mut outcomes).await;
+            recache::carry_out(connection, batch, place..place + 1, &mut outcomes).await;
             let part = batch.part(pending, place..place + 1, &mut outcomes);
             of_this = connection.protocol.answer(&pending.answer, part, &mut connection.output);
             if of_this == Flow::Stop {
@@ -106,7 +106,7 @@ pub(in crate::slave) async fn read_bounded<P: Protocol>(
         }
         let Some(_turn) = service.memory.turn(bytes, ROOM_TIMEOUT).await else { break };
         let call = Call { reply_is_bounded: false, ..call.clone() };
-        outcome = one(service, call, Taken::new(share.clone(), bytes)).await;
+        outcome = one(service, call, ValueReservation::new(share.clone(), bytes)).await;
     }
     outcome
 }
@@ -152,7 +152,7 @@ async fn read_from<P: Protocol, S>(
     };
     let call = |place: &usize| Call::from(batch.again(*place).expect("only such are grouped"));
     let calls = places.iter().map(call).collect();
-    let taken = Taken::new(share.clone(), bytes);
+    let taken = ValueReservation::new(share.clone(), bytes);
     let read = connection.service.router.execute_admitted(calls, Some(taken)).await;
     places.into_iter().zip(read).for_each(|(place, outcome)| outcomes[place] = outcome);
     ControlFlow::Continue(())

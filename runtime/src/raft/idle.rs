@@ -3,6 +3,8 @@
 
 use std::sync::atomic::Ordering;
 
+use dkc_core::mutant::{self, Mutant};
+
 use super::group::Group;
 use super::hibernate::Keeper;
 use super::types::LogId;
@@ -18,7 +20,8 @@ impl Group {
         let is_settled = self.is_leader()
             && !members.is_joint
             && progress.applied_index == progress.last_index
-            && progress.term != self.transferred_in.load(Ordering::Relaxed)
+            && (progress.term != self.transferred_in.load(Ordering::Relaxed)
+                || mutant::is_active(Mutant::HibernatesInTransfer))
             && others.into_iter().all(|node| caught_up.contains(node));
         self.machine.applied().filter(|_| is_settled).map(|last| (progress.term, last))
     }

@@ -11,8 +11,8 @@ use tokio::time::Instant;
 
 use super::batch::ReplyBatch;
 use super::in_flight::{ATTEMPT_MIN, InFlight};
+use super::routes::{Route, View};
 use super::session::TabletState;
-use super::view::{Route, View};
 use super::{Call, RouteError, Shared, relay};
 use crate::net::{Client, NetError, Receive};
 

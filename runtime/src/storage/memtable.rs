@@ -14,10 +14,10 @@ use dkc_core::mutant::{self, Mutant};
 use dkc_core::ring::SlotId;
 use dkc_core::tablet::Changes;
 
-use super::birth::Birth;
-use super::home::Home;
 use super::layer::{Layer, LayerRows, Row};
 use super::position::Position;
+use super::row_prefix::Home;
+use super::split::Birth;
 
 /// What a row takes beside its bytes: its place in the map and the heads of two allocations.
 const ROW_OVERHEAD_BYTES: usize = 128;
@@ -51,7 +51,7 @@ impl Frozen {
 }
 
 #[derive(Default)]
-pub struct Overlay {
+pub struct Memtables {
     growing: Layer,
     /// Older parts of the growing generation that snapshots read, the newest first.
     sealed: Vec<Arc<Layer>>,
@@ -68,7 +68,7 @@ pub struct Growth {
     pub replay_bytes: u64,
 }
 
-impl Overlay {
+impl Memtables {
     pub fn commit(&mut self, changes: Changes) -> Growth {
         let mut growth = Growth::default();
         for (row, value) in changes {

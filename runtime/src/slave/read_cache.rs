@@ -17,9 +17,9 @@ use dkc_core::kv::{Command, Key, Read, Record, Reply};
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 
+use super::key_access::uses_of;
 use super::statistics::{add, counters};
 use super::tracked::Tracked;
-use super::uses::uses_of;
 use crate::clock;
 use crate::clock::standstill::Standstill;
 use crate::router::{CachedReads, Call, RouteError};
@@ -44,19 +44,19 @@ counters!(
 );
 
 /// When keys were last written: milliseconds from the start of the slave, and 1; 0 if there was no write.
-struct Written {
+struct WriteTimes {
     places: Box<[AtomicU64]>,
     all: AtomicU64,
 }
 
 /// What all pairs of a slave know of its own writes, and their cache.
-pub(crate) struct Own {
+pub(crate) struct RecentWrites {
     started: Instant,
     /// From the first pair on that needs it. Before, nothing is noted.
     is_needed: AtomicBool,
-    written: Written,
+    written: WriteTimes,
     /// By others, as servers tell. Only the cache goes by it: a replica may still lack such a write.
-    told: Written,
+    told: WriteTimes,
     /// When a reply came last that no server tracks.
     untracked: AtomicU64,
     /// By the fingerprints of their keys. There from the first pair on that has a cache.
@@ -91,9 +91,12 @@ impl Weighter<u64, Cached> for Weight {
     }
 }
 
-impl Written {
-    fn new() -> Written {
-        Written { places: (0..WRITTEN_PLACES).map(|_| AtomicU64::new(0)).collect(), all: AtomicU64::new(0) }
+impl WriteTimes {
+    fn new() -> WriteTimes {
+        WriteTimes {
+            places: (0..WRITTEN_PLACES).map(|_| AtomicU64::new(0)).collect(),
+            all: AtomicU64::new(0),
+        }
     }
 
     fn place(&self, fingerprint: u64) -> &AtomicU64 {
@@ -115,13 +118,13 @@ impl Written {
     }
 }
 
-impl Own {
-    pub fn new() -> Own {
-        Own {
+impl RecentWrites {
+    pub fn new() -> RecentWrites {
+        RecentWrites {
             started: Instant::now(),
             is_needed: AtomicBool::new(false),
-            written: Written::new(),
-            told: Written::new(),
+            written: WriteTimes::new(),
+            told: WriteTimes::new(),
             untracked: AtomicU64::new(0),
             cache: OnceLock::new(),
             standstill: Standstill::default(),
@@ -166,13 +169,13 @@ impl Own {
         }
     }
 
-    fn drop_one(&self, written: &Written, fingerprint: u64) {
+    fn drop_one(&self, written: &WriteTimes, fingerprint: u64) {
         written.note(fingerprint, self.now_ms());
         // After the note: who is about to keep what was read before looks for it afterwards.
         self.cache.get().into_iter().for_each(|cache| drop(cache.remove(&fingerprint)));
     }
 
-    fn drop_all(&self, written: &Written) {
+    fn drop_all(&self, written: &WriteTimes) {
         written.note_all(self.now_ms());
         self.cache.get().into_iter().for_each(Cache::clear);
     }
@@ -195,7 +198,7 @@ impl Own {
     }
 }
 
-impl CachedReads for Own {
+impl CachedReads for RecentWrites {
     fn forget(&self, fingerprints: &[u64]) {
         fingerprints.iter().for_each(|fingerprint| self.drop_one(&self.told, *fingerprint));
         self.tracked.changed(fingerprints);
@@ -213,8 +216,8 @@ impl CachedReads for Own {
 }
 
 /// Of one pair.
-pub(crate) struct Near {
-    pub own: Arc<Own>,
+pub(crate) struct ReadCache {
+    pub own: Arc<RecentWrites>,
     staleness_max_ms: Option<u32>,
     cache_ttl: Option<Duration>,
 }
@@ -226,14 +229,14 @@ pub(crate) struct Asked {
     at_ms: u64,
 }
 
-impl Near {
+impl ReadCache {
     /// Whether the pair may answer with what is not the latest.
     pub fn may_be_stale(&self) -> bool {
         self.staleness_max_ms.is_some() || self.cache_ttl.is_some()
     }
 
-    pub fn of(pair: &Pair, own: &Arc<Own>) -> Near {
-        Near {
+    pub fn of(pair: &Pair, own: &Arc<RecentWrites>) -> ReadCache {
+        ReadCache {
             own: own.clone(),
             staleness_max_ms: pair.staleness_max_ms,
             cache_ttl: pair.cache.as_ref().map(|cache| Duration::from_millis(cache.ttl_ms.into())),
@@ -314,19 +317,19 @@ mod tests {
         Command::Write(Write::Store { key: key(text), mode, flags: 0, expiry, value: "new".into() })
     }
 
-    fn near() -> Near {
+    fn near() -> ReadCache {
         near_after(Duration::ZERO)
     }
 
-    fn near_after(unnoted_max: Duration) -> Near {
+    fn near_after(unnoted_max: Duration) -> ReadCache {
         let mut pair = Pair::new("127.0.0.1:11211", Protocol::Memcache, Default::default());
         pair.cache = Some(PairCache { bytes: 1 << 20, ttl_ms: 3_600_000 });
         pair.staleness_max_ms = Some(3_600_000);
-        let own = Arc::new(Own::new());
+        let own = Arc::new(RecentWrites::new());
         assert!(!own.is_needed());
         own.serve(&[pair.clone()], unnoted_max);
         assert!(own.is_needed());
-        Near::of(&pair, &own)
+        ReadCache::of(&pair, &own)
     }
 
     fn record(expires_at_ms: Option<u64>) -> Result<Reply, RouteError> {
@@ -368,7 +371,7 @@ mod tests {
     }
 
     /// Reads it until it is kept: not in the millisecond of a change.
-    fn read(near: &Near, name: &'static str) {
+    fn read(near: &ReadCache, name: &'static str) {
         let until = Instant::now() + Duration::from_secs(20);
         while near.cached(&get(name)).is_none() {
             assert!(Instant::now() < until, "{name} is never kept");

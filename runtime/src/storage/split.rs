@@ -14,9 +14,9 @@ use dkc_core::ring::SlotId;
 use dkc_core::tablet::Changes;
 
 use super::catalog::CatalogEntry;
-use super::home::Home;
 use super::incarnation::Part;
 use super::position::Position;
+use super::row_prefix::Home;
 use super::{Shared, StorageError, TabletStore};
 
 /// A tablet that begins.

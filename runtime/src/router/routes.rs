@@ -7,7 +7,7 @@ use dkc_core::ids::{NodeId, RingVersion, TabletId};
 use dkc_core::kv::Key;
 use dkc_core::ring::{Node, RingMap, TabletPlace, slot_of};
 
-use super::pace::Pace;
+use super::latency::Pace;
 use super::session::TabletState;
 use crate::net::{Link, Peers, Target};
 

@@ -1,0 +1,100 @@
+//! Groups that could stand still for good although a majority runs. Each scenario answers whether one did.
+
+use std::time::Duration;
+
+use dkc_core::ids::{GroupId, NodeId, TabletId};
+use dkc_core::meta::MemberChange;
+use dkcd::simulation::Mutant;
+use dkcd::simulation::process::CrashKind;
+use dkcd::simulation::task::spawn_in;
+use tokio::time::{sleep, timeout};
+
+use crate::cluster::{Cluster, Member};
+use crate::leases::{founded, leader, others, seeds_with, tablet_of, write_surely};
+use crate::operators::newest_ring;
+
+const CALM: Duration = Duration::from_secs(4);
+
+async fn comes(is_so: impl Fn() -> bool) -> bool {
+    let waiting = async {
+        while !is_so() {
+            sleep(Duration::from_millis(1)).await;
+        }
+    };
+    timeout(3 * CALM, waiting).await.is_ok()
+}
+
+#[track_caller]
+fn check<F: Future<Output = bool>>(mutant: Mutant, stalls: impl Fn() -> F) {
+    let [sound, mutated] = [None, Some(mutant)].map(|mutant| seeds_with(mutant, &stalls));
+    println!("{mutant:?}: seeds {mutated:?}");
+    assert!(sound.is_empty() && !mutated.is_empty(), "seeds {sound:?} stall");
+}
+
+#[test]
+fn a_replica_that_skipped_a_split_by_a_snapshot_votes_in_the_new_tablet() {
+    check(Mutant::SkippedSplitIgnored, || async {
+        let cluster = founded().await;
+        sleep(CALM).await;
+        let first = leader(&cluster.all()).await;
+        let [lagging, lost] = &others(&cluster, &first)[..] else { panic!("three servers") };
+        lagging.end(CrashKind::Kill);
+        for _ in 0..150 {
+            write_surely(&cluster.running(), "v").await;
+        }
+        sleep(CALM).await;
+        let slots = || tablet_of(&first).and_then(|group| group.machine.slots());
+        let before = slots();
+        let splitting =
+            first.change(None, MemberChange::SplitTablet { tablet: TabletId(0), child: TabletId(1) });
+        tokio::join!(biased; splitting, async {
+            assert!(comes(|| slots() != before).await, "no split");
+            lost.end(CrashKind::Kill);
+        });
+        sleep(CALM).await;
+        lagging.start().await;
+        !comes(|| newest_ring(&cluster).is_some_and(|ring| ring.tablets.len() == 2)).await
+    });
+}
+
+#[test]
+fn a_transfer_of_leadership_that_no_server_takes_up_ends_in_an_election() {
+    check(Mutant::HibernatesInTransfer, || async {
+        let cluster = founded().await;
+        sleep(CALM).await;
+        write_surely(&cluster.all(), "v").await;
+        let old = leader(&cluster.all()).await;
+        let group = tablet_of(&old).expect("it leads");
+        let (term, leaving) = (group.progress().term, group.clone());
+        sleep(Duration::from_millis(60)).await;
+        drop(spawn_in(
+            &old.process().expect("it runs"),
+            async move { leaving.transfer_leader(NodeId(9)).await },
+        ));
+        !comes(|| group.progress().term > term).await
+    });
+}
+
+#[test]
+fn a_learner_that_restarts_while_its_group_hibernates_gets_the_last_entries() {
+    check(Mutant::RestartWakesNoGroup, || async {
+        let cluster = Cluster::new(4, 1, 0);
+        cluster.found().await.expect("it is founded");
+        sleep(CALM).await;
+        let meta = |member: &Member| {
+            member.server().and_then(|server| server.replicas().get(GroupId::META)).expect("it runs")
+        };
+        let learner = cluster
+            .all()
+            .into_iter()
+            .find(|member| !meta(member).voters().contains(&member.id()))
+            .expect("a learner");
+        learner.change(None, MemberChange::SuspendMerge).await;
+        sleep(Duration::from_millis(50)).await;
+        assert!(comes(|| meta(&learner).hibernation.keeper().is_some()).await, "it does not hibernate");
+        let applied = meta(&learner).machine.applied();
+        learner.end(CrashKind::Kill);
+        learner.start().await;
+        !comes(|| meta(&learner).machine.applied() >= applied).await
+    });
+}
