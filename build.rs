@@ -1,5 +1,6 @@
-//! The commit that this build is of, for `--version`: `DKC_COMMIT` if it is set, otherwise what git says, otherwise none.
-//! And static linking where cargo does not read `.cargo/config.toml`, as in `cargo install --git`.
+//! The commit that this build is of, for `--version`: `DKC_COMMIT` if it is set, otherwise what git says,
+//! otherwise none. And static linking where cargo does not read `.cargo/config.toml`, as in
+//! `cargo install --git`.
 
 use std::path::Path;
 use std::process::Command;

@@ -40,8 +40,8 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// These settings overridden by a line's own flags. `--yes` and `--confirm` apply to one line only, unless the
-    /// program was started with them.
+    /// These settings overridden by a line's own flags. `--yes` and `--confirm` apply to one line only,
+    /// unless the program was started with them.
     pub fn overlaid(&self, line: &Settings) -> Settings {
         Settings {
             output: line.output.or(self.output),
@@ -68,9 +68,9 @@ pub enum Noun {
     Slave,
 }
 
-// `-n`, which cluster a command is about: every verb flattens one of these blocks. Where a verb means something narrower, it says
-// so with `#[command(mut_arg(CLUSTER, |arg| arg.help(...)))]`. No doc comments on the blocks: clap would take them for the text of
-// the command that they are flattened into.
+// `-n`, which cluster a command is about: every verb flattens one of these blocks. Where a verb means
+// something narrower, it says so with `#[command(mut_arg(CLUSTER, |arg| arg.help(...)))]`. No doc comments on
+// the blocks: clap would take them for the text of the command that they are flattened into.
 
 /// Name of the argument `-n`, for `mut_arg`.
 pub const CLUSTER: &str = "name";
@@ -116,8 +116,8 @@ pub struct NewShape {
     /// Number of replicas (default: 3; with fewer servers, every server holds all data)
     #[arg(long, value_name = "COUNT")]
     pub replicas: Option<u32>,
-    /// Number of tablets to begin with (default: 3 for up to 3 servers, beyond that twice the number of servers). grow splits
-    /// them where the servers need more, ring split does it by hand
+    /// Number of tablets to begin with (default: 3 for up to 3 servers, beyond that twice the number of
+    /// servers). grow splits them where the servers need more, ring split does it by hand
     #[arg(long, value_name = "COUNT")]
     pub tablets: Option<u16>,
     /// Attach it to a configuration group, or set a parameter for this cluster alone; repeatable

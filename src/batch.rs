@@ -1,7 +1,7 @@
 //! Commands from a file, standard input or `-c`, checked as a whole, then run in order until one fails.
 //!
-//! *Invariant:* the exit status is that of the first failed command, and its position (`FILE:LINE`) is printed.
-//! No questions are asked, and verbs cannot be abbreviated.
+//! *Invariant:* the exit status is that of the first failed command, and its position (`FILE:LINE`) is
+//! printed. No questions are asked, and verbs cannot be abbreviated.
 
 use std::io::Read;
 use std::path::PathBuf;
@@ -163,7 +163,8 @@ fn add(found: &mut Vec<Statement>, line: usize, text: &str, has_semicolons: bool
     }
 }
 
-/// Splits a line into words as a shell does; a comment has none. What only looks like a space is one, too, but not inside of quotes.
+/// Splits a line into words as a shell does; a comment has none. What only looks like a space is one, too,
+/// but not inside of quotes.
 pub fn split(line: &str) -> Result<Vec<String>, CommandError> {
     let mut scan = Scan::default();
     let spaced = |c: char| {

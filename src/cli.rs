@@ -1,5 +1,5 @@
-//! The grammar of `dkc`: the parser for the OS shell (`CommandLine`) and the one for a line of the prompt or of a batch
-//! (`Line`), both around the one `enum Command`.
+//! The grammar of `dkc`: the parser for the OS shell (`CommandLine`) and the one for a line of the prompt or
+//! of a batch (`Line`), both around the one `enum Command`.
 //!
 //! *Invariant:* every verb here is implemented. The words and help of a verb are in its own file
 //! under `commands/`; completions, man pages and `help` are generated from these definitions.
@@ -14,8 +14,8 @@ use crate::ui::Format;
 
 /// Admin shell for an elastic, replicated key-value ring on plain hosts.
 ///
-/// Without a command, dkc opens a prompt on a terminal. If standard input is not a terminal, it runs commands from
-/// there and stops at the first failure.
+/// Without a command, dkc opens a prompt on a terminal. If standard input is not a terminal, it runs commands
+/// from there and stops at the first failure.
 #[derive(Debug, Parser)]
 #[command(name = "dkc", version = env!("DKC_VERSION"), subcommand_required = false, disable_help_subcommand = true)]
 pub struct CommandLine {
@@ -216,7 +216,8 @@ mod tests {
         walk(&line(), &[]);
     }
 
-    /// A line that is broken by hand is broken again by a terminal that is narrower. Commands stand one on a line.
+    /// A line that is broken by hand is broken again by a terminal that is narrower. Commands stand one on a
+    /// line.
     #[test]
     fn paragraphs_of_help_are_wrapped_by_the_terminal() {
         const LONG: usize = 70;
@@ -234,8 +235,9 @@ mod tests {
         assert!(found > 10, "{found} paragraphs");
     }
 
-    /// `-n` names a cluster in every command that has it, under the same long name and aliases; but for commands about
-    /// configuration groups, where it names one of these. `backup create` has `--name` for the backup.
+    /// `-n` names a cluster in every command that has it, under the same long name and aliases; but for
+    /// commands about configuration groups, where it names one of these. `backup create` has `--name` for the
+    /// backup.
     #[test]
     fn every_command_spells_the_cluster_alike() {
         fn walk(command: &clap::Command, found: &mut usize) {

@@ -1,8 +1,9 @@
-//! Completion: one engine for the OS shells and for the prompt. Everything that knows `clap_complete` is here.
+//! Completion: one engine for the OS shells and for the prompt. Everything that knows `clap_complete` is
+//! here.
 //!
-//! *Invariant:* completing only reads the local inventory file; it connects to nothing, takes no lock, and a file
-//! that cannot be read completes nothing rather than disturbing the line that is being typed. Only keys, and only in a data
-//! prompt, are asked of the cluster, for a short time.
+//! *Invariant:* completing only reads the local inventory file; it connects to nothing, takes no lock, and a
+//! file that cannot be read completes nothing rather than disturbing the line that is being typed. Only keys,
+//! and only in a data prompt, are asked of the cluster, for a short time.
 
 use std::cell::RefCell;
 use std::ffi::OsString;
@@ -37,8 +38,8 @@ pub fn nearest_after(command: &clap::Command, word: &str) -> Vec<String> {
 }
 
 thread_local! {
-    /// The inventory of the session that completes on this thread; the OS shells' completion has none and chooses
-    /// as a command would.
+    /// The inventory of the session that completes on this thread; the OS shells' completion has none and
+    /// chooses as a command would.
     static DIRECTORY: RefCell<Option<PathBuf>> = const { RefCell::new(None) };
 }
 

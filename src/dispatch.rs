@@ -73,7 +73,8 @@ impl Command {
         )
     }
 
-    /// Whether the command heeds `--dry-run`: it writes nothing at all, or it says what it would do. All others refuse the flag.
+    /// Whether the command heeds `--dry-run`: it writes nothing at all, or it says what it would do. All
+    /// others refuse the flag.
     pub fn has_dry_run(&self) -> bool {
         match self {
             Command::Exec(_)
@@ -158,7 +159,8 @@ pub async fn dispatch(session: &mut Session, command: Command) -> Result<(), Com
 mod tests {
     use super::*;
 
-    /// Say what they would do. Before adding a line here, check that the command heeds `dry_run` wherever it writes.
+    /// Say what they would do. Before adding a line here, check that the command heeds `dry_run` wherever it
+    /// writes.
     const SHOW: &str = "
         register host h; register cluster -n c0 h; register slave; register pair --id 0; register config -n prod
         unregister host h; unregister cluster -n c0; unregister slave --id 0; unregister pair --id 0; unregister config -n prod

@@ -1,6 +1,7 @@
-//! The shell `dkc` as a library, used by the program (`main.rs` only calls `main` here), by tests, and later by a full screen.
-//! *Invariant:* modules import downwards only: `repl` and `batch`, `runner`, `dispatch`, `cli`, `commands`, `operation`, `session`,
-//! then `world`, `store` and `ui`; nothing below imports a command.
+//! The shell `dkc` as a library, used by the program (`main.rs` only calls `main` here), by tests, and later
+//! by a full screen.
+//! *Invariant:* modules import downwards only: `repl` and `batch`, `runner`, `dispatch`, `cli`, `commands`,
+//! `operation`, `session`, then `world`, `store` and `ui`; nothing below imports a command.
 
 mod ancestors;
 pub mod archive;
@@ -40,8 +41,8 @@ use session::Session;
 use store::Store;
 use ui::Ui;
 
-/// Chooses the mode (one command, batch, interactive) and returns the exit status. Invoked as `dkcd`, or as `dkc daemon`, the
-/// program is the daemon: dkc deploys its own executable.
+/// Chooses the mode (one command, batch, interactive) and returns the exit status. Invoked as `dkcd`, or as
+/// `dkc daemon`, the program is the daemon: dkc deploys its own executable.
 pub fn main() -> ExitCode {
     dkcd::names::keep_to_files();
     let arguments: Vec<OsString> = std::env::args_os().collect();

@@ -1,5 +1,5 @@
-//! Lines that do not parse as they stand, and mean one thing all the same: a name where a noun or a flag is expected, and the words of the systems
-//! that this one follows (K2HDKC's dashboard, CHMPX, the PAXOS shell).
+//! Lines that do not parse as they stand, and mean one thing all the same: a name where a noun or a flag is
+//! expected, and the words of the systems that this one follows (K2HDKC's dashboard, CHMPX, the PAXOS shell).
 //!
 //! *Invariant:* a line that parses is never read otherwise.
 

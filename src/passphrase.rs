@@ -1,4 +1,5 @@
-//! Passphrases of operators: typed at a terminal, or in a file. *Invariant:* never in an argument, the environment, a log or a journal.
+//! Passphrases of operators: typed at a terminal, or in a file. *Invariant:* never in an argument, the
+//! environment, a log or a journal.
 
 use std::path::Path;
 
@@ -12,8 +13,9 @@ use crate::world::Secret;
 /// Of the first line of a file.
 const PASSPHRASE_MAX_BYTES: usize = 4096;
 
-/// Of a passphrase that protects a file which may be taken away and tried at leisure. What NIST SP 800-63B-4 wants of a password that
-/// is the only protection; a guess at a copy of an authority takes about a second of one processor.
+/// Of a passphrase that protects a file which may be taken away and tried at leisure. What NIST SP 800-63B-4
+/// wants of a password that is the only protection; a guess at a copy of an authority takes about a second of
+/// one processor.
 const LENGTH_MIN: usize = 15;
 
 /// Refuses a new passphrase that is too short to protect a key.
@@ -64,8 +66,8 @@ fn from_file(file: &Path) -> Result<Secret, CommandError> {
     first_line(&plain).ok_or_else(|| cannot(file, why))
 }
 
-/// What the file may stand for where something was sealed with it before: earlier releases took a byte-order mark for a part of the
-/// passphrase.
+/// What the file may stand for where something was sealed with it before: earlier releases took a byte-order
+/// mark for a part of the passphrase.
 fn from_file_to_open(file: &Path) -> Result<Vec<Secret>, CommandError> {
     let mut secrets = vec![from_file(file)?];
     secrets.extend(first_line(&read(file)?).filter(|earlier| *earlier != secrets[0]));

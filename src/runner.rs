@@ -1,7 +1,8 @@
-//! Runs one line: parse, apply its flags over the session's, run, handle Ctrl-C, record, return the exit status.
+//! Runs one line: parse, apply its flags over the session's, run, handle Ctrl-C, record, return the exit
+//! status.
 //!
-//! *Invariant:* whatever a command does, its error is printed once, here; and a command that changes something
-//! leaves a line in the audit log, also when it was refused.
+//! *Invariant:* whatever a command does, its error is printed once, here; and a command that changes
+//! something leaves a line in the audit log, also when it was refused.
 //! *Invariant:* a command without a dry run never begins with `--dry-run`.
 
 pub mod redact;
@@ -216,7 +217,8 @@ fn in_plain_words(text: &str) -> String {
         .replace("number too large to fit in target type", "the number is too large")
 }
 
-/// The innermost command that these words name, and its name. Options and their values may stand between them.
+/// The innermost command that these words name, and its name. Options and their values may stand between
+/// them.
 fn named(words: &[String]) -> (clap::Command, Vec<String>) {
     let mut page = crate::cli::line();
     page.build();

@@ -1,6 +1,8 @@
-//! Text files as people save them: with a byte-order mark, in UTF-16, with the line ends of any system. They are read as what they say.
+//! Text files as people save them: with a byte-order mark, in UTF-16, with the line ends of any system. They
+//! are read as what they say.
 
-/// UTF-8 with `\n` at its line ends, where that can be had; other bytes stay as they are, for whoever reads them to refuse.
+/// UTF-8 with `\n` at its line ends, where that can be had; other bytes stay as they are, for whoever reads
+/// them to refuse.
 pub fn plain(bytes: Vec<u8>) -> Vec<u8> {
     let bytes = match &bytes[..] {
         [0xff, 0xfe, text @ ..] => utf16(text, u16::from_le_bytes).unwrap_or(bytes),

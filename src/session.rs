@@ -20,8 +20,8 @@ use crate::world::World;
 /// Default of `--timeout`: a host that does not reply within this time is `unknown`.
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 
-/// Reads and runs commands until the operator leaves: the prompt, or the lines of standard input. A function value, because
-/// `playground` opens a prompt of its own, and the prompt is a layer above the commands.
+/// Reads and runs commands until the operator leaves: the prompt, or the lines of standard input. A function
+/// value, because `playground` opens a prompt of its own, and the prompt is a layer above the commands.
 pub type CommandLoop = for<'a> fn(&'a mut Session) -> Pin<Box<dyn Future<Output = Exit> + 'a>>;
 
 /// Whose keys the lines of a data prompt are about.
@@ -175,7 +175,8 @@ impl Session {
         Ok(Target::Servers { cluster, numbers: nodes.no.clone() })
     }
 
-    /// The cluster of a command: the one named, else the one in use, else the only one. Commands that lose data require a name.
+    /// The cluster of a command: the one named, else the one in use, else the only one. Commands that lose
+    /// data require a name.
     pub fn cluster_name(&self, named: Option<&ClusterName>) -> Result<ClusterName, CommandError> {
         if let Some(name) = named.or(self.current_cluster.as_ref()) {
             return Ok(name.clone());
@@ -202,8 +203,8 @@ impl Session {
         }
     }
 
-    /// A configuration group, else the cluster of this name: the first release had parameters of clusters only, and its scripts say
-    /// `-n CLUSTER`.
+    /// A configuration group, else the cluster of this name: the first release had parameters of clusters
+    /// only, and its scripts say `-n CLUSTER`.
     pub fn config_named(&self, name: &ConfigName) -> Result<ConfigTarget, CommandError> {
         let inventory = self.inventory()?;
         let cluster = inventory.clusters.keys().find(|cluster| cluster.as_str() == name.as_str());
@@ -228,8 +229,8 @@ impl Session {
             .filter(|_| self.is_interactive && !self.settings.long && self.settings.output.is_none())
     }
 
-    /// Asks for confirmation of reversible or disruptive operations. `--yes` confirms; without a terminal only `--yes`
-    /// does.
+    /// Asks for confirmation of reversible or disruptive operations. `--yes` confirms; without a terminal
+    /// only `--yes` does.
     pub fn confirm(&self, question: &str) -> Result<(), CommandError> {
         if self.settings.yes {
             return Ok(());
@@ -238,7 +239,8 @@ impl Session {
         confirmed(answer, "add --yes to apply without asking")
     }
 
-    /// Asks for a word before data is lost. Only the word confirms, typed or given with `--confirm`; `--yes` does not.
+    /// Asks for a word before data is lost. Only the word confirms, typed or given with `--confirm`; `--yes`
+    /// does not.
     pub fn confirm_word(&self, question: &str, word: &str) -> Result<(), CommandError> {
         match &self.settings.confirm {
             Some(given) if given == word => Ok(()),

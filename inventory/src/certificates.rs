@@ -1,5 +1,5 @@
-//! The certificates of a cluster as rows: its authority, its servers, its slaves. What the files on a host say, and where a
-//! running node differs from them.
+//! The certificates of a cluster as rows: its authority, its servers, its slaves. What the files on a host
+//! say, and where a running node differs from them.
 
 use dkc_core::ids::{ClusterName, NodeUuid};
 use serde::Serialize;
@@ -49,8 +49,8 @@ pub struct CertificateRow {
     pub is_silent: bool,
 }
 
-/// The authority first, then servers and slaves in the order of the inventory, then slaves that joined and are not adopted, then those
-/// that are connected and that nobody has registered.
+/// The authority first, then servers and slaves in the order of the inventory, then slaves that joined and
+/// are not adopted, then those that are connected and that nobody has registered.
 pub fn rows(
     inventory: &Inventory,
     observed: &Observed,

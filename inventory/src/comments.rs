@@ -1,5 +1,5 @@
-//! Comments that people write into the inventory. The file is written anew with each change; what stood above or beside a line stands there
-//! again, for as long as that line does.
+//! Comments that people write into the inventory. The file is written anew with each change; what stood above
+//! or beside a line stands there again, for as long as that line does.
 
 use std::collections::BTreeMap;
 

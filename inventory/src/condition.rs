@@ -132,7 +132,8 @@ impl NodeCondition {
     }
 }
 
-/// That it ends, from 30 days before on, while there is time to renew it; or that it has ended, which is a trouble.
+/// That it ends, from 30 days before on, while there is time to renew it; or that it has ended, which is a
+/// trouble.
 fn certificate_end(view: &NodeView) -> (Option<String>, Option<String>) {
     match view.certificate_days {
         Some(days) if days < 0 => (None, Some(certificate_words(Some(days)))),

@@ -1,5 +1,5 @@
-//! What a node goes by against what the inventory says: the rows of `diff config`, and what `apply config` and `deploy` have to do
-//! about it. *Invariant:* both ask here, so that what is shown is what is done.
+//! What a node goes by against what the inventory says: the rows of `diff config`, and what `apply config`
+//! and `deploy` have to do about it. *Invariant:* both ask here, so that what is shown is what is done.
 
 use dkc_core::config::{ConfigChange, NodeConfig, Pair, Parameter, layout};
 use dkc_core::control::RoleStatus;
@@ -48,8 +48,8 @@ impl Way {
     }
 }
 
-/// What a running node goes by; `None` when it does not run or does not say. Another release may know other parameters: then only
-/// a restart is certain to help.
+/// What a running node goes by; `None` when it does not run or does not say. Another release may know other
+/// parameters: then only a restart is certain to help.
 pub fn in_use(view: &NodeView) -> Option<NodeConfig> {
     let text = view.status.as_ref().filter(|_| view.is_running())?.config_in_use.as_deref()?;
     NodeConfig::parse(text, layout::CONFIG).ok()
@@ -65,7 +65,8 @@ pub fn change_in_use(view: &NodeView, wanted: &NodeConfig) -> Option<ConfigChang
     Some(if reloads_pairs { change } else { change.with_fixed_pairs() })
 }
 
-/// What applications notice when a slave reloads: who is connected to a pair that changes or goes has to connect anew.
+/// What applications notice when a slave reloads: who is connected to a pair that changes or goes has to
+/// connect anew.
 pub fn closed_by_reload(inventory: &Inventory, node: &NodeName, view: &NodeView) -> Option<String> {
     let (in_use, wanted) = (in_use(view)?, render::node_config(inventory, node)?);
     let is_closed = |pair: &&Pair| !wanted.pairs().contains(pair);
@@ -92,7 +93,8 @@ pub struct DiffRow {
     pub is_silent: bool,
 }
 
-/// Everything that differs on these nodes, in their order; no row for a node that goes by what the inventory says.
+/// Everything that differs on these nodes, in their order; no row for a node that goes by what the inventory
+/// says.
 pub fn rows(inventory: &Inventory, observed: &Observed, nodes: &[NodeName]) -> Vec<DiffRow> {
     nodes.iter().flat_map(|node| rows_of(inventory, observed, node)).collect()
 }

@@ -1,6 +1,6 @@
-//! A document as people read it: ordered fields, written as YAML in the shape of the PAXOS shell, or serialised
-//! (in the same order) as JSON. Every scalar is written so that readers of YAML 1.1 and 1.2 see the same text;
-//! there is no anchor, tag or multi-line scalar.
+//! A document as people read it: ordered fields, written as YAML in the shape of the PAXOS shell, or
+//! serialised (in the same order) as JSON. Every scalar is written so that readers of YAML 1.1 and 1.2 see
+//! the same text; there is no anchor, tag or multi-line scalar.
 
 use std::fmt::Write as _;
 
@@ -271,7 +271,8 @@ pub fn quoted(text: &str) -> String {
             '\n' => out.push_str("\\n"),
             '\t' => out.push_str("\\t"),
             '\r' => out.push_str("\\r"),
-            // YAML counts these among line ends and invisible marks; inside quotes they would be folded or refused.
+            // YAML counts these among line ends and invisible marks; inside quotes they would be folded or
+            // refused.
             c if c.is_control() || matches!(c, '\u{2028}' | '\u{2029}' | '\u{feff}') => {
                 let _ = write!(out, "\\u{:04X}", c as u32);
             }

@@ -1,4 +1,5 @@
-//! Tokens of a cluster, the slaves that joined with them, and slaves that nobody has registered, from what its servers answered.
+//! Tokens of a cluster, the slaves that joined with them, and slaves that nobody has registered, from what
+//! its servers answered.
 
 use std::collections::BTreeMap;
 
@@ -12,8 +13,8 @@ use crate::model::{Inventory, NodeName};
 use crate::observed::Observed;
 use crate::ring_facts::RingFacts;
 
-/// A slave that is connected with a good certificate, and neither this inventory nor a token tells of it: another operator's, one
-/// that was unregistered while no server answered, or a copy of one.
+/// A slave that is connected with a good certificate, and neither this inventory nor a token tells of it:
+/// another operator's, one that was unregistered while no server answered, or a copy of one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct UnknownSlave {
     /// Its identity, by which it can be revoked.

@@ -1,5 +1,5 @@
-//! The generation of an inventory. *Invariant:* generations are only compared or incremented; the difference between two
-//! has no meaning.
+//! The generation of an inventory. *Invariant:* generations are only compared or incremented; the difference
+//! between two has no meaning.
 
 use std::fmt;
 use std::str::FromStr;

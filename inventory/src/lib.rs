@@ -1,7 +1,7 @@
 //! The inventory of dkc: the wanted state, the observed state, and the plan from one to the other.
 //!
-//! *Invariant:* pure. No file, socket, clock, randomness, environment or printing; callers pass in the time, new UUIDs and
-//! observed facts. `clippy.toml` forbids the standard library's I/O.
+//! *Invariant:* pure. No file, socket, clock, randomness, environment or printing; callers pass in the time,
+//! new UUIDs and observed facts. `clippy.toml` forbids the standard library's I/O.
 
 #![warn(missing_docs)]
 

@@ -1,6 +1,6 @@
-//! The inventory as a value: hosts, clusters with their servers, slaves with their pairs, and common queries. It holds the
-//! wanted state and what the last deploy wrote; facts from hosts are in `observed`. Ordered maps make its text
-//! deterministic.
+//! The inventory as a value: hosts, clusters with their servers, slaves with their pairs, and common queries.
+//! It holds the wanted state and what the last deploy wrote; facts from hosts are in `observed`. Ordered maps
+//! make its text deterministic.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,5 @@
-//! Suggestions for mistyped names. Only small edit distances count; two letters in the wrong order are one edit.
+//! Suggestions for mistyped names. Only small edit distances count; two letters in the wrong order are one
+//! edit.
 
 /// Suggestions shown at most.
 const SUGGESTIONS_MAX: usize = 3;

@@ -102,7 +102,8 @@ pub struct HostFacts {
     pub clock_offset_ms: i64,
     /// What starts and restarts nodes there.
     pub service: ServiceManager,
-    /// Why nodes cannot have a system user of their own there although systemd keeps them. Empty where nobody asked.
+    /// Why nodes cannot have a system user of their own there although systemd keeps them. Empty where nobody
+    /// asked.
     #[serde(default)]
     pub login_user_only: Option<String>,
     /// Whether the user's systemd can put a service into a sandbox; `None`: it was not asked.
@@ -149,7 +150,8 @@ pub enum ServiceManager {
 
 /// How the message of a `Failing` node begins that is started over and over.
 pub const KEEPS_CRASHING: &str = "it keeps crashing";
-/// How the reason begins why others could replace files, where a directory's mode allows it to them; else it has another owner.
+/// How the reason begins why others could replace files, where a directory's mode allows it to them; else it
+/// has another owner.
 pub const EXPOSED_BY_MODE: &str = "others may write there";
 /// How the names of clusters' system users begin, and of no other user.
 pub const SYSTEM_USER_PREFIX: &str = "dkc-";
@@ -165,7 +167,8 @@ pub struct CertificateView {
     pub fingerprint: String,
     /// The server whose issuer signed it; `None` for the authority itself.
     pub issuer: Option<NodeUuid>,
-    /// Of the authority's key that vouches for it, directly or through the issuer. Empty where it does not say.
+    /// Of the authority's key that vouches for it, directly or through the issuer. Empty where it does not
+    /// say.
     pub authority: String,
     /// Seconds since the Unix epoch.
     pub from_s: i64,
@@ -237,7 +240,8 @@ pub struct NodeView {
     pub issuer_days: Option<i64>,
     /// Whether its daemon runs.
     pub run: RunState,
-    /// Its supervisor or systemd does not start it any more: it ended with what another start does not change.
+    /// Its supervisor or systemd does not start it any more: it ended with what another start does not
+    /// change.
     #[serde(default)]
     pub has_given_up: bool,
     /// What its daemon waits for before it starts (`before_start_*`), in its own words.
@@ -336,7 +340,8 @@ impl NodeView {
         self.identity.is_none() && self.files.is_empty() && self.program.is_none()
     }
 
-    /// The directory of this node, whose marker a power cut has left empty, and nothing in it contradicts that.
+    /// The directory of this node, whose marker a power cut has left empty, and nothing in it contradicts
+    /// that.
     pub fn is_torn_directory_of(&self, uuid: NodeUuid) -> bool {
         let says_otherwise =
             |text: &String| !text.trim_matches(['\0', '\n']).is_empty() && !text.contains(&uuid.to_string());
@@ -345,12 +350,14 @@ impl NodeView {
             && !self.config_text.as_ref().is_some_and(says_otherwise)
     }
 
-    /// The words in which its configuration has to be written. A program that nobody asked is taken for one of this release.
+    /// The words in which its configuration has to be written. A program that nobody asked is taken for one
+    /// of this release.
     pub fn vocabulary(&self) -> Vocabulary {
         self.reads.unwrap_or(Vocabulary::NEWEST)
     }
 
-    /// Whether its program finds the key in the file of the certificate, where deploys write it. The first release has another file for it.
+    /// Whether its program finds the key in the file of the certificate, where deploys write it. The first
+    /// release has another file for it.
     pub fn takes_certificates(&self) -> bool {
         self.vocabulary() > Vocabulary::FIRST
     }

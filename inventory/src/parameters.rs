@@ -1,5 +1,6 @@
-//! Where the value of a parameter comes from: set for the cluster, else by its configuration group, else the default. *Invariant:*
-//! this is the only place that resolves one; configurations of nodes, checks and `show config` all ask here.
+//! Where the value of a parameter comes from: set for the cluster, else by its configuration group, else the
+//! default. *Invariant:* this is the only place that resolves one; configurations of nodes, checks and
+//! `show config` all ask here.
 
 use dkc_core::config::{PARAMETERS, Parameter, Parameters, Setting};
 use dkc_core::ids::{ClusterName, ConfigName};

@@ -1,5 +1,5 @@
-//! The common form of this crate's refusals: a stable id, what happened, why, and what to do next. The shell maps the kind
-//! to an exit status and prints the rest.
+//! The common form of this crate's refusals: a stable id, what happened, why, and what to do next. The shell
+//! maps the kind to an exit status and prints the rest.
 
 /// The kind of refusal; the shell has one exit status for each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,5 +1,5 @@
-//! Renders what a deploy writes on hosts: each node's complete configuration and its systemd unit. Deterministic: the
-//! digest of the text decides what a deploy does.
+//! Renders what a deploy writes on hosts: each node's complete configuration and its systemd unit.
+//! Deterministic: the digest of the text decides what a deploy does.
 //!
 //! Parameters that only systemd can carry out stand in the unit itself, so that drop-ins are the operator's
 //! alone. Words of operators never become lines of a unit, except for names of units, which are checked.
@@ -17,10 +17,11 @@ use crate::observed::{NodeView, ServiceManager};
 
 /// Longest path of a Unix socket (`sun_path` without its terminator).
 pub const SOCKET_PATH_MAX_BYTES: usize = 107;
-/// Watchdog timeout after which systemd restarts a hung daemon: ten times the longest pause seen on a loaded two-core
-/// host.
+/// Watchdog timeout after which systemd restarts a hung daemon: ten times the longest pause seen on a loaded
+/// two-core host.
 const WATCHDOG_S: u32 = 30;
-/// Start timeout: the first start after a power cut replays the log of every tablet. A node that waits before its start extends it.
+/// Start timeout: the first start after a power cut replays the log of every tablet. A node that waits before
+/// its start extends it.
 const START_MAX_S: u32 = 300;
 
 /// A node's configuration; `None` if the node is unknown or its parameters are invalid.
@@ -65,8 +66,8 @@ pub fn node_config(inventory: &Inventory, node: &NodeName) -> Option<NodeConfig>
     })
 }
 
-/// A server only needs to know whom it founded the ring with, or whom it joined: a list that changed with every
-/// member that comes or leaves would make the configuration of all others differ for nothing.
+/// A server only needs to know whom it founded the ring with, or whom it joined: a list that changed with
+/// every member that comes or leaves would make the configuration of all others differ for nothing.
 fn first_contacts<'a>(cluster: &'a Cluster, server: &Server) -> Vec<&'a Server> {
     let ever = cluster.servers.iter().chain(&cluster.removed);
     let is_listed = |other: &&Server| match server.is_founder {
@@ -88,7 +89,8 @@ fn file_text(content: serde_yaml::Value) -> String {
     format!("{head}\n{}", Document::from(content).file_text())
 }
 
-/// The same for a program that knows these words only, in place of what is there. `Err`: what it cannot be told.
+/// The same for a program that knows these words only, in place of what is there. `Err`: what it cannot be
+/// told.
 pub fn config_text_for(
     config: &NodeConfig,
     vocabulary: Vocabulary,
@@ -150,9 +152,9 @@ pub struct UnitHost {
     pub has_selinux: bool,
 }
 
-/// The targeted policy of Fedora and RHEL lets systemd start programs of type `bin_t`, which those below `/var/lib`
-/// are not, as `unconfined_service_t` (selinux-policy, `system/unconfined.te`). `env` is one. Labels of our own would
-/// lead to the same domain, and be lost when the file system is relabelled.
+/// The targeted policy of Fedora and RHEL lets systemd start programs of type `bin_t`, which those below
+/// `/var/lib` are not, as `unconfined_service_t` (selinux-policy, `system/unconfined.te`). `env` is one.
+/// Labels of our own would lead to the same domain, and be lost when the file system is relabelled.
 const START_WITH_SELINUX: &str = "SyslogIdentifier=dkcd\nExecStart=/usr/bin/env ";
 
 /// The unit of one node. `dir` is the node's directory, `user` who runs it (the system's manager only). Unix
@@ -223,8 +225,8 @@ pub fn unit_text(
     Some(format!("{UNIT_HEAD}{}\n{body}", short_digest(&body)))
 }
 
-/// How the first line of a unit begins; the digest of the lines below it follows, so that the file itself says whether somebody
-/// changed it.
+/// How the first line of a unit begins; the digest of the lines below it follows, so that the file itself
+/// says whether somebody changed it.
 const UNIT_HEAD: &str =
     "# Written by dkc deploy, which overwrites manual changes. Digest of the lines below: ";
 const UNIT_DIGEST_DIGITS: usize = 16;
@@ -264,8 +266,9 @@ pub fn is_in_sandbox(unit: &str) -> bool {
 /// Only root may make a process less likely to be ended for its memory.
 const SYSTEM_ONLY: &str = "OOMScoreAdjust=-100\n";
 
-/// The manager of a user has neither mount namespaces nor capabilities to set up a sandbox with, except in a user namespace. Where the
-/// system keeps these from users, systemd refuses to start a unit that asks for one.
+/// The manager of a user has neither mount namespaces nor capabilities to set up a sandbox with, except in a
+/// user namespace. Where the system keeps these from users, systemd refuses to start a unit that asks for
+/// one.
 const USER_ONLY: &str = "PrivateUsers=yes\n";
 
 /// Not `RemoveIPC`, which removes the semaphores of the user's other programs, too.
@@ -285,8 +288,8 @@ CapabilityBoundingSet=
 AmbientCapabilities=
 ";
 
-/// Options that need no privileges, so every manager can apply them: seccomp filters need `NoNewPrivileges` only.
-/// The filter of an old systemd lacks `clone3`, and glibc falls back to `clone` only after `ENOSYS`.
+/// Options that need no privileges, so every manager can apply them: seccomp filters need `NoNewPrivileges`
+/// only. The filter of an old systemd lacks `clone3`, and glibc falls back to `clone` only after `ENOSYS`.
 const PROCESS: &str = "\
 NoNewPrivileges=yes
 RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6

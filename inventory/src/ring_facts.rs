@@ -1,5 +1,5 @@
-//! The ring of one cluster from its servers' answers: which members are up, failures tolerated, the data a change of members
-//! would move, and a merge's progress. Pure.
+//! The ring of one cluster from its servers' answers: which members are up, failures tolerated, the data a
+//! change of members would move, and a merge's progress. Pure.
 
 use std::collections::BTreeMap;
 
@@ -22,8 +22,8 @@ pub struct RingFacts<'a> {
     pub view: &'a MetaView,
     /// Of every server that answered.
     pub statuses: Vec<&'a ServerStatus>,
-    /// The status of the server with that view, of several one that others hear; it also knows the voters of the
-    /// meta group.
+    /// The status of the server with that view, of several one that others hear; it also knows the voters of
+    /// the meta group.
     pub speaker: &'a ServerStatus,
 }
 
@@ -112,19 +112,22 @@ impl<'a> RingFacts<'a> {
         self.statuses.iter().any(|status| status.node_id == node) || self.statuses.iter().any(hears)
     }
 
-    /// For how long no server has heard a member: the least that any says. `None` for one that is up, or of which nobody says it.
+    /// For how long no server has heard a member: the least that any says. `None` for one that is up, or of
+    /// which nobody says it.
     pub fn silent_ms(&self, node: NodeId) -> Option<u64> {
         let told = self.statuses.iter().flat_map(|status| &status.members);
         let of_node = told.filter(|member| member.node.node_id == node && !member.is_up);
         of_node.filter_map(|member| member.silent_ms).min().filter(|_| !self.is_up(node))
     }
 
-    /// For how long no other server has heard a member, which may answer here all the same. `None`: one does, or no other answered.
+    /// For how long no other server has heard a member, which may answer here all the same. `None`: one does,
+    /// or no other answered.
     pub fn unheard_ms(&self, node: NodeId) -> Option<u64> {
         unheard_ms(node, &self.statuses)
     }
 
-    /// It can acknowledge a write now: it runs, another server hears it if there is one, and nothing hinders it, such as a full disk.
+    /// It can acknowledge a write now: it runs, another server hears it if there is one, and nothing hinders
+    /// it, such as a full disk.
     pub fn takes_writes(&self, node: NodeId) -> bool {
         let own = self.statuses.iter().find(|status| status.node_id == node);
         let is_hindered = own.is_some_and(|status| status.trouble.is_some());
@@ -173,7 +176,8 @@ impl<'a> RingFacts<'a> {
         held.filter(|held| held.tablet == tablet).map(|held| held.bytes).max().unwrap_or(0)
     }
 
-    /// Replicas that each tablet should have: the configured number, at most the number of members in service.
+    /// Replicas that each tablet should have: the configured number, at most the number of members in
+    /// service.
     pub fn copies_wanted(&self) -> usize {
         let in_service = self.view.ring.nodes.iter().filter(|node| node.in_ring == InRing::ServiceIn);
         (self.view.ring.replicas as usize).min(in_service.count())
@@ -186,8 +190,8 @@ impl<'a> RingFacts<'a> {
         self.view.ring.tablets.iter().filter(|place| up(&place.voters) < wanted).count()
     }
 
-    /// Further server failures that every group survives, by the servers that can take a write now; `None`: a group is below its
-    /// quorum.
+    /// Further server failures that every group survives, by the servers that can take a write now; `None`: a
+    /// group is below its quorum.
     pub fn tolerates(&self) -> Option<u32> {
         let places = self.view.ring.tablets.iter().map(|place| &place.voters);
         let room = places.map(|voters| self.room(voters, &[])).min().unwrap_or(Some(0))?;
@@ -200,7 +204,8 @@ impl<'a> RingFacts<'a> {
         up.checked_sub(voters.len() / 2 + 1).map(|room| room as u32)
     }
 
-    /// The placement of a ring after members join and leave, as the meta group will compute it; with the size of each tablet.
+    /// The placement of a ring after members join and leave, as the meta group will compute it; with the size
+    /// of each tablet.
     pub fn reshape(
         &self,
         ring: &RingMap,
@@ -303,7 +308,8 @@ fn unheard_ms(node: NodeId, all: &[&ServerStatus]) -> Option<u64> {
     is_unheard.then(|| told.iter().filter_map(|member| member.silent_ms).min().unwrap_or(0))
 }
 
-/// Another server hears this one, or none other has answered. One that is cut off from the others knows little of the ring.
+/// Another server hears this one, or none other has answered. One that is cut off from the others knows
+/// little of the ring.
 pub fn is_in_touch(server: &ServerStatus, all: &[&ServerStatus]) -> bool {
     unheard_ms(server.node_id, all).is_none()
 }

@@ -1,5 +1,6 @@
-//! Takes secrets out of text before it is shown or given away: private keys, tokens, and values of fields whose names say that they are
-//! secret. *Invariant:* what is taken out leaves a mark, so that a reader knows that something was there.
+//! Takes secrets out of text before it is shown or given away: private keys, tokens, and values of fields
+//! whose names say that they are secret. *Invariant:* what is taken out leaves a mark, so that a reader knows
+//! that something was there.
 
 use dkc_core::token;
 
@@ -40,8 +41,8 @@ pub fn mask_line(line: &str) -> String {
     }
 }
 
-/// `name: value`, `name=value` and `"name": "value"`: the rest of the line behind a secret name, or the value where it is quoted or a
-/// word.
+/// `name: value`, `name=value` and `"name": "value"`: the rest of the line behind a secret name, or the value
+/// where it is quoted or a word.
 fn mask_fields(line: &str) -> String {
     let lower = line.to_ascii_lowercase();
     let found = SECRET_NAMES.iter().filter_map(|name| lower.find(name)).min();

@@ -1,5 +1,5 @@
-//! Compares the servers' views of each other. A server is good if it answers, has the newest ring map, and all servers
-//! that answer agree that it is up. Pure.
+//! Compares the servers' views of each other. A server is good if it answers, has the newest ring map, and
+//! all servers that answer agree that it is up. Pure.
 
 use dkc_core::control::{NodeStatus, RoleStatus, ServerStatus};
 use dkc_core::ids::{ClusterName, RingVersion};

@@ -1,6 +1,6 @@
-//! The system user of a cluster's nodes on a host, where root is to be had: one for each cluster, so that a node cannot read what
-//! another cluster's node on the same host keeps. *Invariant:* two clusters never get the same user, because its name ends with a
-//! part of the cluster's id.
+//! The system user of a cluster's nodes on a host, where root is to be had: one for each cluster, so that a
+//! node cannot read what another cluster's node on the same host keeps. *Invariant:* two clusters never get
+//! the same user, because its name ends with a part of the cluster's id.
 //!
 //! The user's directories belong to the login user's group, which may look and use the control socket, so
 //! that only changes need `sudo`; keys and data are the user's alone. A node that is there keeps its owner,
@@ -18,8 +18,8 @@ const NAME_MAX_BYTES: usize = 32;
 /// Hexadecimal digits of the cluster's id: 48 bits tell the clusters of one host apart.
 const ID_DIGITS: usize = 12;
 
-/// `dkc-c0-0f1e2d3c4b5a`: the name for people, the id for uniqueness. A long name is cut, and what a user's name cannot hold is
-/// replaced.
+/// `dkc-c0-0f1e2d3c4b5a`: the name for people, the id for uniqueness. A long name is cut, and what a user's
+/// name cannot hold is replaced.
 pub fn system_user(name: &ClusterName, id: ClusterId) -> String {
     let id: String = id.to_string().chars().filter(char::is_ascii_hexdigit).take(ID_DIGITS).collect();
     let room = NAME_MAX_BYTES - SYSTEM_USER_PREFIX.len() - ID_DIGITS - 1;
@@ -27,8 +27,9 @@ pub fn system_user(name: &ClusterName, id: ClusterId) -> String {
     format!("{SYSTEM_USER_PREFIX}{name}-{id}")
 }
 
-/// The system user that a node runs as; `None` for the login user. The user who owns a node's directory goes on running it: its
-/// files would be closed to anybody else. A slave with a Unix socket stays with the login user, who owns the socket's directory.
+/// The system user that a node runs as; `None` for the login user. The user who owns a node's directory goes
+/// on running it: its files would be closed to anybody else. A slave with a Unix socket stays with the login
+/// user, who owns the socket's directory.
 pub fn runs_as(inventory: &Inventory, facts: &HostFacts, node: &NodeName) -> Option<String> {
     let view = facts.node(node);
     if view.exists {

@@ -1,5 +1,5 @@
-//! What of the inventory its hosts do not have yet: the wanted configuration of each node against the digest that the last deploy
-//! recorded.
+//! What of the inventory its hosts do not have yet: the wanted configuration of each node against the digest
+//! that the last deploy recorded.
 
 use crate::model::{Inventory, NodeName};
 use crate::render::{config_digest, node_config};

@@ -1,6 +1,6 @@
-//! The inventory file: from text to a checked inventory and back. Unknown fields, dangling names and invalid values are
-//! refused with file, line and column; nothing is repaired silently. Parameters that the release before had and this one has
-//! not are left out.
+//! The inventory file: from text to a checked inventory and back. Unknown fields, dangling names and invalid
+//! values are refused with file, line and column; nothing is repaired silently. Parameters that the release
+//! before had and this one has not are left out.
 
 use dkc_core::config::Retired;
 use dkc_core::ids::{ClusterName, MemberNo, NodeAddress, SlaveId};
@@ -260,7 +260,8 @@ fn slave_fault(inventory: &Inventory, id: SlaveId) -> Option<Fault> {
     Some(fault(near(), format!("slave {id}: {}", said(&error))))
 }
 
-/// A UUID identifies one data directory permanently: two nodes with the same one could start on each other's data.
+/// A UUID identifies one data directory permanently: two nodes with the same one could start on each other's
+/// data.
 fn uuid_fault(inventory: &Inventory) -> Option<Fault> {
     let mut seen = BTreeSet::new();
     let mut nodes = inventory.node_names().into_iter();

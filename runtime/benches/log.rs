@@ -1,6 +1,6 @@
-//! How fast the Raft log is, beside a plain write and fdatasync of the same bytes to a zero-filled file in the
-//! same run: `cargo bench -p dkcd --bench log`. The directory is `DKCD_BENCH_DIRECTORY` or the system's one for
-//! temporary files, which should not be in memory.
+//! How fast the Raft log is, beside a plain write and fdatasync of the same bytes to a zero-filled file in
+//! the same run: `cargo bench -p dkcd --bench log`. The directory is `DKCD_BENCH_DIRECTORY` or the system's
+//! one for temporary files, which should not be in memory.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;

@@ -1,4 +1,5 @@
-//! Processes of this program that outlive the one that starts them, in a session of their own: an SSH session that started one can end.
+//! Processes of this program that outlive the one that starts them, in a session of their own: an SSH session
+//! that started one can end.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};

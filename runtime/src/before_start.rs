@@ -1,7 +1,9 @@
-//! What precedes the start of a node, by its parameters: a pause, another service's process, a pause after it, a command. It is the
-//! daemon itself that waits, so that it is the same under systemd, under own supervision and in the foreground.
+//! What precedes the start of a node, by its parameters: a pause, another service's process, a pause after
+//! it, a command. It is the daemon itself that waits, so that it is the same under systemd, under own
+//! supervision and in the foreground.
 //!
-//! *Invariant:* every wait has an end, and whoever stops the node meanwhile ends it at once, with the command.
+//! *Invariant:* every wait has an end, and whoever stops the node meanwhile ends it at once, with the
+//! command.
 
 use std::fs;
 use std::io;
@@ -142,7 +144,8 @@ fn say(directory: &Path, words: &str) {
     tracing::info!("waiting for {words}");
     notify(NotifyState::Status(&format!("waiting for {words}")));
     let path = directory.join(layout::WAITING);
-    // Only words for people: a full disk must not keep the node from starting. The unit's umask would hide them from the operator.
+    // Only words for people: a full disk must not keep the node from starting. The unit's umask would hide
+    // them from the operator.
     let written = durable_file::replace(&path, format!("{words}\n").as_bytes(), 0o644);
     let _ = written.and_then(|()| fs::set_permissions(&path, fs::Permissions::from_mode(0o644)));
 }

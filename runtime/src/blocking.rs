@@ -1,6 +1,6 @@
-//! Long work and long waits inside a task. A server on two cores has one thread for all its tasks, heartbeats and votes
-//! among them; handing every piece of work to another thread would cost more than most of them take. So work begins
-//! where it is, and the other tasks move to a new thread once it turns out to be long.
+//! Long work and long waits inside a task. A server on two cores has one thread for all its tasks, heartbeats
+//! and votes among them; handing every piece of work to another thread would cost more than most of them
+//! take. So work begins where it is, and the other tasks move to a new thread once it turns out to be long.
 
 use std::time::Duration;
 
@@ -22,8 +22,8 @@ pub fn in_place<T>(work: impl FnOnce() -> T) -> T {
     if has_threads() { tokio::task::block_in_place(work) } else { work() }
 }
 
-/// From now until its next `await` this task has its thread to itself: tokio leaves the other tasks with the thread
-/// that has begun to run them.
+/// From now until its next `await` this task has its thread to itself: tokio leaves the other tasks with the
+/// thread that has begun to run them.
 pub fn leave_runtime() {
     if !has_threads() {
         return;

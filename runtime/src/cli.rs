@@ -1,5 +1,5 @@
-//! The command line of `dkcd`, and its exit statuses: 0 done, 1 failed, 2 invalid usage, 70 a bug, 74 disk error, 78 invalid
-//! configuration.
+//! The command line of `dkcd`, and its exit statuses: 0 done, 1 failed, 2 invalid usage, 70 a bug, 74 disk
+//! error, 78 invalid configuration.
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -73,8 +73,8 @@ enum Command {
     },
     /// Read and check the configuration
     CheckConfig(Directory),
-    /// Check that this program can run the node: its configuration and the formats on its disk. Changes nothing, also beside a
-    /// running node
+    /// Check that this program can run the node: its configuration and the formats on its disk. Changes
+    /// nothing, also beside a running node
     #[cfg(not(feature = "simulation"))]
     CheckDirectory(Directory),
     /// Send a CHMPX word or a JSON request to the running node; - reads it from standard input
@@ -293,7 +293,8 @@ fn run_config(directory: &Path, config: NodeConfig) -> Result<(), Failure> {
     Ok(result?)
 }
 
-/// As many files as the host allows. A process that no unit started may open 1,024, fewer than `connections_max`.
+/// As many files as the host allows. A process that no unit started may open 1,024, fewer than
+/// `connections_max`.
 fn raise_open_files() {
     let raised = getrlimit(Resource::RLIMIT_NOFILE)
         .and_then(|(_, most)| setrlimit(Resource::RLIMIT_NOFILE, most, most));
@@ -303,8 +304,9 @@ fn raise_open_files() {
 }
 
 /// Worker threads. The log's writer and the store's compaction have threads of their own, and a request
-/// passes through several short tasks: on one thread they run back to back, on two each hand-over wakes the other
-/// thread, which costs more than the work (measured on two cores: a read 11 µs instead of 28 µs over three servers).
+/// passes through several short tasks: on one thread they run back to back, on two each hand-over wakes the
+/// other thread, which costs more than the work (measured on two cores: a read 11 µs instead of 28 µs over
+/// three servers).
 fn worker_threads(cores: usize) -> usize {
     (cores / 2).max(1)
 }

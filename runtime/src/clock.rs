@@ -1,6 +1,6 @@
-//! The only place where the daemon reads the time of day. Only proposals carry it; applying and reading never depend on it
-//! directly. Durations are measured with `tokio::time::Instant` everywhere, so that a simulation controls them
-//! too.
+//! The only place where the daemon reads the time of day. Only proposals carry it; applying and reading never
+//! depend on it directly. Durations are measured with `tokio::time::Instant` everywhere, so that a simulation
+//! controls them too.
 
 pub mod agreed;
 pub mod standstill;
@@ -15,7 +15,8 @@ pub fn now_ms() -> u64 {
     shown_ms
 }
 
-/// How far the time of day is ahead of the clock that `Instant` has, in microseconds from an arbitrary beginning.
+/// How far the time of day is ahead of the clock that `Instant` has, in microseconds from an arbitrary
+/// beginning.
 #[cfg(not(feature = "simulation"))]
 pub fn ahead_us() -> i64 {
     use std::sync::LazyLock;
@@ -42,8 +43,8 @@ pub fn ahead_us() -> i64 {
 #[cfg(feature = "simulation")]
 pub use crate::simulation::{ahead_us, now_ms};
 
-/// Seconds since the Unix epoch, for certificates only. A build with assertions (never a release) adds the seconds in the file
-/// named by `TEST_CLOCK_AHEAD`: tests let days pass with it.
+/// Seconds since the Unix epoch, for certificates only. A build with assertions (never a release) adds the
+/// seconds in the file named by `TEST_CLOCK_AHEAD`: tests let days pass with it.
 pub fn certificate_now_s() -> i64 {
     #[cfg(all(debug_assertions, not(feature = "simulation")))]
     let ahead_s = ahead_s();
@@ -60,8 +61,8 @@ fn ahead_s() -> i64 {
     seconds_in(std::env::var_os(TEST_CLOCK_AHEAD))
 }
 
-/// Environment variable with the path of a file, by whose seconds the whole clock of this process is off, in a build with assertions:
-/// hosts of a test share one clock.
+/// Environment variable with the path of a file, by whose seconds the whole clock of this process is off, in
+/// a build with assertions: hosts of a test share one clock.
 #[cfg(all(debug_assertions, not(feature = "simulation")))]
 const TEST_CLOCK_OFF: &str = "DKCD_TEST_CLOCK_OFF";
 

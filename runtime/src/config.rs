@@ -1,6 +1,8 @@
-//! A node's configuration: reading `node.yaml`, the configuration in use, and reloading it while the node runs.
+//! A node's configuration: reading `node.yaml`, the configuration in use, and reloading it while the node
+//! runs.
 //!
-//! *Invariant:* a reload applies completely or not at all. What needs a restart never changes while a node runs.
+//! *Invariant:* a reload applies completely or not at all. What needs a restart never changes while a node
+//! runs.
 
 use std::io;
 use std::path::{Path, PathBuf};

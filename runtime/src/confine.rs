@@ -1,6 +1,7 @@
-//! What a node can never do, whoever starts it. A unit of systemd says more than this; where dkcd's own supervisor or another one
-//! starts the node, this is all that somebody who took it over would be refused.
-//! *Invariant:* it holds before the first thread and before the operator's command runs, and can never be taken back.
+//! What a node can never do, whoever starts it. A unit of systemd says more than this; where dkcd's own
+//! supervisor or another one starts the node, this is all that somebody who took it over would be refused.
+//! *Invariant:* it holds before the first thread and before the operator's command runs, and can never be
+//! taken back.
 //!
 //! The filter lists what is refused, not what is allowed: the calls of libraries change with their versions,
 //! and a server that a new call ends is worse than what the rest would add.
@@ -11,8 +12,9 @@ use nix::errno::Errno;
 use nix::libc::{self, c_long};
 use seccompiler::{BpfProgram, SeccompAction, SeccompFilter};
 
-/// System calls that no part of a node makes: they change the machine, look into other processes, or have been ways into the
-/// kernel. They fail as if the caller lacked the privilege, so that a program that can do without them goes on.
+/// System calls that no part of a node makes: they change the machine, look into other processes, or have
+/// been ways into the kernel. They fail as if the caller lacked the privilege, so that a program that can do
+/// without them goes on.
 const NEVER: &[c_long] = &[
     // File systems and swap.
     libc::SYS_mount,
@@ -64,7 +66,8 @@ const NEVER: &[c_long] = &[
     libc::SYS_io_uring_register,
 ];
 
-/// Confines this thread, and all threads and processes that it starts. Where systemd has done so, there is nothing to add.
+/// Confines this thread, and all threads and processes that it starts. Where systemd has done so, there is
+/// nothing to add.
 pub fn begin() {
     if is_confined() {
         return;

@@ -1,6 +1,6 @@
-//! The control socket of a node, for both roles: a Unix socket that only the node's user may open. A line that
-//! begins with `{` is a structured request and is answered with one JSON line; any other line is a CHMPX word and
-//! is answered with text, after which the connection is closed, so that `nc -U` ends by itself.
+//! The control socket of a node, for both roles: a Unix socket that only the node's user may open. A line
+//! that begins with `{` is a structured request and is answered with one JSON line; any other line is a CHMPX
+//! word and is answered with text, after which the connection is closed, so that `nc -U` ends by itself.
 
 use std::fs;
 use std::io;
@@ -41,8 +41,8 @@ pub enum ControlError {
 const OPEN_TO_GROUP: u32 = 0o2750;
 const MODE_BITS: u32 = 0o7777;
 
-/// Opens the socket. A stale socket file is removed only if no process answers on it. It is the own user's alone, unless the
-/// directory was made for a group: then that group may ask as well.
+/// Opens the socket. A stale socket file is removed only if no process answers on it. It is the own user's
+/// alone, unless the directory was made for a group: then that group may ask as well.
 pub fn open(path: &Path) -> Result<UnixListener, ControlError> {
     let fail = |source| ControlError::Open { path: path.to_owned(), source };
     let mut mode = 0o600;

@@ -1,5 +1,6 @@
-//! What a panic does: it prints a report and ends the process. The deployed program has no symbols, so the report names the program and
-//! its load address: `dkc symbolize` needs both to resolve functions and lines with the program that deployed it.
+//! What a panic does: it prints a report and ends the process. The deployed program has no symbols, so the
+//! report names the program and its load address: `dkc symbolize` needs both to resolve functions and lines
+//! with the program that deployed it.
 
 use std::backtrace::Backtrace;
 use std::fs;
@@ -17,7 +18,8 @@ pub fn report_panics() {
     panic::set_hook(Box::new(move |info| {
         // Standard error may be a file on a full disk; the process ends all the same.
         let _ = write!(stderr(), "dkcd {release}: {info}\n{}", report());
-        // A daemon whose invariant broke must not go on, also in a debug build, which would only end the thread.
+        // A daemon whose invariant broke must not go on, also in a debug build, which would only end the
+        // thread.
         process::abort();
     }));
 }

@@ -42,8 +42,9 @@ fn beside(path: &Path) -> PathBuf {
     name.into()
 }
 
-/// A new file of this name, which belongs to who makes it and has this mode. What had the name is removed: an earlier writer's
-/// unfinished file, or what somebody else put into a directory that is open to him, such as a link to another file.
+/// A new file of this name, which belongs to who makes it and has this mode. What had the name is removed: an
+/// earlier writer's unfinished file, or what somebody else put into a directory that is open to him, such as
+/// a link to another file.
 pub fn create_new(path: &Path, mode: u32) -> io::Result<File> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),

@@ -1,6 +1,6 @@
-//! Fatal errors: a failed disk, a broken invariant. The process reports its version, its node and the failed step,
-//! and exits; the next start recovers from disk. Nothing is retried,
-//! because after a failed fsync the state of the page cache is unknown.
+//! Fatal errors: a failed disk, a broken invariant. The process reports its version, its node and the failed
+//! step, and exits; the next start recovers from disk. Nothing is retried, because after a failed fsync the
+//! state of the page cache is unknown.
 
 use std::fmt::Display;
 use std::io;
@@ -52,8 +52,8 @@ fn end(status: i32, words: &str) -> ! {
     std::process::exit(status)
 }
 
-/// The cluster has removed this node. This is recorded before the exit: a removed node that starts with its host,
-/// before it is refused again, would take the port from the node at its address.
+/// The cluster has removed this node. This is recorded before the exit: a removed node that starts with its
+/// host, before it is refused again, would take the port from the node at its address.
 pub fn removed(by: &dyn Display) -> ! {
     if let Some(Err(error)) = NODE.get().map(|node| mark_removed(&node.directory, by)) {
         tracing::warn!(%error, "removal mark not written");
@@ -81,8 +81,8 @@ fn write_mark(directory: &Path, name: &str, words: &str) -> io::Result<()> {
     durable_file::replace(&path, words.as_bytes(), MARK_MODE)
 }
 
-/// The data of this node was put back from an older copy. This is recorded before the exit, for when it starts again while whoever
-/// remembers more is down.
+/// The data of this node was put back from an older copy. This is recorded before the exit, for when it
+/// starts again while whoever remembers more is down.
 pub fn put_back(words: &dyn Display) -> ! {
     let mark = |node: &ThisNode| write_mark(&node.directory, layout::PUT_BACK, &format!("{words}\n"));
     if let Some(Err(error)) = NODE.get().map(mark) {
@@ -91,7 +91,8 @@ pub fn put_back(words: &dyn Display) -> ! {
     end(EXIT_CONFIG, &words.to_string())
 }
 
-/// For the shell, which replaces the node with `rescue`. The next start tries again: an image of the data may have been put back.
+/// For the shell, which replaces the node with `rescue`. The next start tries again: an image of the data may
+/// have been put back.
 pub fn mark_damaged(directory: &Path, why: &dyn Display) {
     let words = why.to_string().replace('\n', " ") + "\n";
     if let Err(error) = durable_file::replace(&directory.join(layout::DAMAGED), words.as_bytes(), MARK_MODE) {

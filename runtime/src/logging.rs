@@ -29,8 +29,8 @@ pub fn begin(parameters: &Parameters) {
         .with_env_filter(filter)
         .with_writer(std::io::stderr)
         .with_ansi(false)
-        // A line that cannot be written is dropped. Reporting that on standard error would panic: the supervisor that read it may
-        // have been killed.
+        // A line that cannot be written is dropped. Reporting that on standard error would panic: the
+        // supervisor that read it may have been killed.
         .log_internal_errors(false)
         .event_format(TextOrJson::default())
         .with_filter_reloading();

@@ -1,6 +1,8 @@
-//! Tells a node's metrics to Prometheus over HTTP, on 127.0.0.1 only. One request for each connection, one path.
+//! Tells a node's metrics to Prometheus over HTTP, on 127.0.0.1 only. One request for each connection, one
+//! path.
 //!
-//! *Invariant:* it serves nothing but metrics, which hold no keys or values, and can use only a little memory whatever is sent to it.
+//! *Invariant:* it serves nothing but metrics, which hold no keys or values, and can use only a little memory
+//! whatever is sent to it.
 //!
 //! Written by hand: a library for HTTP servers would be the largest dependency of the daemon, for thirty
 //! lines.
@@ -26,7 +28,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Until a port in use is retried, and after a failed accept.
 const PAUSE: Duration = Duration::from_secs(10);
 
-/// Serves on the port of the configuration in use for as long as it is polled, and on another one as soon as that names it.
+/// Serves on the port of the configuration in use for as long as it is polled, and on another one as soon as
+/// that names it.
 pub async fn serve(
     mut config: watch::Receiver<Arc<NodeConfig>>,
     port_of: fn(&Parameters) -> u16,

@@ -1,6 +1,7 @@
-//! Names of users and hosts. The C library is linked statically, and such a program dies of a segmentation fault when it loads a module of
-//! the system's name service (SSSD, LDAP, systemd, mDNS). So the library keeps to files and DNS, which it has built in, also where other
-//! libraries ask it; what only a module knows is asked of `getent`, a program of the system.
+//! Names of users and hosts. The C library is linked statically, and such a program dies of a segmentation
+//! fault when it loads a module of the system's name service (SSSD, LDAP, systemd, mDNS). So the library
+//! keeps to files and DNS, which it has built in, also where other libraries ask it; what only a module knows
+//! is asked of `getent`, a program of the system.
 //!
 //! *Invariant:* `keep_to_files` was called before the first name is looked up.
 
@@ -129,7 +130,8 @@ fn has_modules_for_hosts(nsswitch: &str) -> bool {
     })
 }
 
-/// `getent ahosts` has a line for each address and kind of socket; a link-local address may name its interface.
+/// `getent ahosts` has a line for each address and kind of socket; a link-local address may name its
+/// interface.
 fn parse_addresses(said: &str) -> Vec<IpAddr> {
     let mut found: Vec<IpAddr> = Vec::new();
     for address in said.lines().filter_map(|line| line.split_whitespace().next()?.parse().ok()) {

@@ -1,5 +1,5 @@
-//! Reports the daemon's state to systemd through the socket in `NOTIFY_SOCKET`. Without that variable every call is a
-//! no-op.
+//! Reports the daemon's state to systemd through the socket in `NOTIFY_SOCKET`. Without that variable every
+//! call is a no-op.
 
 use std::time::Duration;
 
@@ -24,8 +24,8 @@ pub fn begins() {
     notify(NotifyState::Status(""));
 }
 
-/// Why the daemon ends. systemd keeps the text until the next start, and tells it to everybody, also to those who may not read the
-/// journal.
+/// Why the daemon ends. systemd keeps the text until the next start, and tells it to everybody, also to those
+/// who may not read the journal.
 pub fn ended(why: &str) {
     notify(NotifyState::Status(&why.replace('\n', "; ")));
 }

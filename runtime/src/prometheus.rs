@@ -5,7 +5,8 @@ use std::fmt::Write;
 use dkc_core::control::{LATENCY_BOUNDS_US, Latency};
 use dkc_core::metrics::{Kind, Metric};
 
-/// Collects samples; the head of a name is written once, before its first sample, so samples of one name follow each other.
+/// Collects samples; the head of a name is written once, before its first sample, so samples of one name
+/// follow each other.
 #[derive(Default)]
 pub struct Text {
     out: String,

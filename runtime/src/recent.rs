@@ -1,4 +1,5 @@
-//! Times that were measured during the last half minute: a few numbers for each second, however many there were.
+//! Times that were measured during the last half minute: a few numbers for each second, however many there
+//! were.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -11,7 +11,8 @@ pub const ESTABLISHED: &str = "01";
 /// A peer has asked for a connection, and has not confirmed the answer.
 const SYN_RECEIVED: &str = "03";
 
-/// Who has asked for a connection to this port and does not get the answer. Blocks for milliseconds where there are many connections.
+/// Who has asked for a connection to this port and does not get the answer. Blocks for milliseconds where
+/// there are many connections.
 #[cfg(not(feature = "simulation"))]
 pub fn half_open_to(port: u16) -> BTreeSet<IpAddr> {
     let texts = TABLES.map(|table| std::fs::read_to_string(table).unwrap_or_default());

@@ -1,7 +1,8 @@
-//! The built-in supervisor for hosts without systemd: a process in its own session that keeps the daemon running and writes
-//! its log with rotation. *Invariant:* it exits only on request, or when the daemon's exit status says that its
-//! configuration is refused or that it was removed from its cluster; after any other exit it restarts the daemon, as systemd does.
-//! The next supervisor stops a daemon whose supervisor died and starts another: its log output had no reader.
+//! The built-in supervisor for hosts without systemd: a process in its own session that keeps the daemon
+//! running and writes its log with rotation. *Invariant:* it exits only on request, or when the daemon's exit
+//! status says that its configuration is refused or that it was removed from its cluster; after any other
+//! exit it restarts the daemon, as systemd does. The next supervisor stops a daemon whose supervisor died and
+//! starts another: its log output had no reader.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -26,8 +27,8 @@ use crate::fatal;
 /// The log file is rotated at this size; the last ones are kept.
 const LOG_BYTES_MAX: u64 = 16 * 1024 * 1024;
 const LOG_FILES_MAX: u32 = 4;
-/// Pause before a restart of the daemon: the first, and the maximum. A cluster whose servers were all killed should
-/// serve again within three seconds, so the first is short.
+/// Pause before a restart of the daemon: the first, and the maximum. A cluster whose servers were all killed
+/// should serve again within three seconds, so the first is short.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// A daemon that ran this long counts as well started, and is restarted after the first pause.
@@ -120,7 +121,8 @@ fn watch_signals(is_told_to_stop: Arc<AtomicBool>, wake: Sender<()>) -> io::Resu
     Ok(())
 }
 
-/// A daemon that an earlier supervisor left behind: it serves, but would not be restarted, and its log has no reader.
+/// A daemon that an earlier supervisor left behind: it serves, but would not be restarted, and its log has no
+/// reader.
 fn end_orphan(directory: &Path) -> Result<(), SuperviseError> {
     end_holder(&directory.join(layout::DAEMON_LOCK), Instant::now() + STOP_WAIT_MAX)
 }
@@ -241,8 +243,8 @@ pub fn stop(directory: &Path) -> Result<(), SuperviseError> {
         .try_for_each(|name| end_holder(&directory.join(name), until))
 }
 
-/// Asks the holder of this lock to exit, and waits for it. The lock counts, not the process table: a process that
-/// has exited holds no lock, even as a zombie.
+/// Asks the holder of this lock to exit, and waits for it. The lock counts, not the process table: a process
+/// that has exited holds no lock, even as a zombie.
 fn end_holder(lock: &Path, until: Instant) -> Result<(), SuperviseError> {
     let holder =
         || DirectoryLock::holder(lock).map_err(step("cannot check which process holds the directory"));
@@ -275,8 +277,8 @@ impl Log {
         Ok(Log { path: path.to_owned(), file, bytes })
     }
 
-    /// Writes everything until the end of `output`; returns the last line. A line that cannot be written is lost:
-    /// the daemon must not stop because its log's disk is full.
+    /// Writes everything until the end of `output`; returns the last line. A line that cannot be written is
+    /// lost: the daemon must not stop because its log's disk is full.
     fn take_all(&mut self, output: impl Read) -> String {
         let mut last = String::new();
         let mut reader = BufReader::new(output);

@@ -1,6 +1,7 @@
 //! Listens on a Unix socket whose file may be stale, left by a killed process.
 //!
-//! *Invariant:* nothing is removed but a socket: the path comes from people, who may have named a file of theirs.
+//! *Invariant:* nothing is removed but a socket: the path comes from people, who may have named a file of
+//! theirs.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -12,8 +13,8 @@ use tokio::net::UnixListener;
 
 const NOT_A_SOCKET: &str = "what lies there is not a socket; move it, or choose another path";
 
-/// Listens at `path` with this mode. A stale socket file is removed only if no process answers on it; otherwise
-/// the error is `AddrInUse`. Of anything else that lies there the error tells, and it stays.
+/// Listens at `path` with this mode. A stale socket file is removed only if no process answers on it;
+/// otherwise the error is `AddrInUse`. Of anything else that lies there the error tells, and it stays.
 pub fn bind(path: &Path, mode: u32) -> io::Result<UnixListener> {
     if is_socket(path)? {
         match UnixStream::connect(path) {
@@ -27,7 +28,8 @@ pub fn bind(path: &Path, mode: u32) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-/// Removes the socket of a listener that has ended. Others may have removed it before, or put something else there.
+/// Removes the socket of a listener that has ended. Others may have removed it before, or put something else
+/// there.
 pub fn remove(path: &Path) -> io::Result<()> {
     if is_socket(path)? { fs::remove_file(path) } else { Ok(()) }
 }

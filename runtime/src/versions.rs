@@ -1,11 +1,13 @@
-//! What this program speaks and reads, told in its own file, and which program it is by the directory that it lies in.
+//! What this program speaks and reads, told in its own file, and which program it is by the directory that it
+//! lies in.
 
 use std::path::Path;
 
 use dkc_core::control::RunningProgram;
 use dkc_core::versions::{DiskFormats, ProgramVersions};
 
-/// Found in the file by `ProgramVersions::told_by`, which needs neither this machine nor a start. A test holds it to the code.
+/// Found in the file by `ProgramVersions::told_by`, which needs neither this machine nor a start. A test
+/// holds it to the code.
 #[used]
 static TOLD: &str = concat!(
     "dkc-program-versions: ",

@@ -1,7 +1,8 @@
-//! What an increment leaves out. Records are taken in blocks of a few keys each; beside every chunk lies a file with a digest of each of its
-//! blocks, by which the next backup recognises those that are as they were. Blocks end at certain keys, so that a key that comes or goes
-//! changes one block and not all that follow.
-//! *Invariant:* a restore does not read these files: a damaged, missing or foreign one makes the next increment larger, never wrong.
+//! What an increment leaves out. Records are taken in blocks of a few keys each; beside every chunk lies a
+//! file with a digest of each of its blocks, by which the next backup recognises those that are as they were.
+//! Blocks end at certain keys, so that a key that comes or goes changes one block and not all that follow.
+//! *Invariant:* a restore does not read these files: a damaged, missing or foreign one makes the next
+//! increment larger, never wrong.
 //!
 //! Keys lie in the order of their hashes, so that one changed key in a hundred touches every chunk, however
 //! it is cut. Rejected: deltas of single records, whose digests are a fifth of a backup of small records; and
@@ -39,7 +40,8 @@ pub type Digest = [u8; DIGEST_BYTES];
 /// Of a block that is never recognised.
 pub const NEVER: Digest = [0; DIGEST_BYTES];
 
-/// Digests are made with a key, so that nobody can try from an encrypted backup what is in it. It lies beside the inventory.
+/// Digests are made with a key, so that nobody can try from an encrypted backup what is in it. It lies beside
+/// the inventory.
 pub struct BlocksKey(hmac::Key);
 
 impl BlocksKey {
@@ -97,7 +99,8 @@ impl Block {
         self.ends = is_end || self.text.len() >= TEXT_BYTES_MAX || self.counted.records == RECORDS_MAX;
     }
 
-    /// Whether this record belongs to the next block. A part of a collection shows only by the part that follows it.
+    /// Whether this record belongs to the next block. A part of a collection shows only by the part that
+    /// follows it.
     pub fn is_full(&self, next: &ExportedRecord) -> bool {
         self.counted.records > 0 && if next.continues { self.is_part } else { self.ends || self.is_part }
     }

@@ -1,5 +1,6 @@
-//! One file of a backup: records of one tablet and one namespace, a whole export of its own compressed with zstd, and then encrypted
-//! if the backup is. `age -d`, `zstd -d` and `data import` read it, too. The manifest knows its size and SHA-256, as it is on disk.
+//! One file of a backup: records of one tablet and one namespace, a whole export of its own compressed with
+//! zstd, and then encrypted if the backup is. `age -d`, `zstd -d` and `data import` read it, too. The
+//! manifest knows its size and SHA-256, as it is on disk.
 
 use std::io::{self, BufRead as _, BufReader, Read, Write};
 use std::path::PathBuf;
@@ -230,7 +231,8 @@ fn is_as_said(chunk: &Chunk, total: &Total) -> Result<(), String> {
     }
 }
 
-/// Reads a chunk record by record. What it said is right only once it has ended without an error, or if it was read before.
+/// Reads a chunk record by record. What it said is right only once it has ended without an error, or if it
+/// was read before.
 pub struct ChunkReader<'c> {
     path: PathBuf,
     chunk: &'c Chunk,
@@ -245,7 +247,8 @@ pub struct ChunkReader<'c> {
 }
 
 impl<'c> ChunkReader<'c> {
-    /// Without identities it is taken as not encrypted. With the pieces of an earlier reading nothing else is given out.
+    /// Without identities it is taken as not encrypted. With the pieces of an earlier reading nothing else is
+    /// given out.
     pub fn open(
         store: &dyn Store,
         chunk: &'c Chunk,

@@ -1,5 +1,5 @@
-//! What an increment has of the backup before it, its parent. A chunk of which half is gone is not kept: its records are stored again, so that
-//! old backups come free at some time.
+//! What an increment has of the backup before it, its parent. A chunk of which half is gone is not kept: its
+//! records are stored again, so that old backups come free at some time.
 
 use std::collections::HashMap;
 

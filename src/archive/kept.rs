@@ -1,4 +1,5 @@
-//! Which records of an earlier backup's chunk a later one has, as runs: so many are left out, so many kept, and so on.
+//! Which records of an earlier backup's chunk a later one has, as runs: so many are left out, so many kept,
+//! and so on.
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};

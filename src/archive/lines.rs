@@ -1,5 +1,6 @@
-//! The file of an export: a line that says what it is, a line for each record, and a line with their number, so that a file that
-//! was cut short is noticed. A file without the first line is taken too, for records that another program wrote.
+//! The file of an export: a line that says what it is, a line for each record, and a line with their number,
+//! so that a file that was cut short is noticed. A file without the first line is taken too, for records that
+//! another program wrote.
 
 use dkc_core::control::ExportedRecord;
 use dkc_core::ids::{ClusterName, Namespace};

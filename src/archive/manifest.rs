@@ -1,5 +1,5 @@
-//! What a backup says of itself: `manifest.json` is one line of JSON, and a second one with its SHA-256. The spelling never
-//! changes; a later release only adds to it.
+//! What a backup says of itself: `manifest.json` is one line of JSON, and a second one with its SHA-256. The
+//! spelling never changes; a later release only adds to it.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +30,8 @@ pub struct Manifest {
     pub ring_version: RingVersion,
     /// The one moment of all records; milliseconds since the Unix epoch.
     pub taken_at_ms: u64,
-    /// Of a recovery: what is known of what it lacks, in words. Its tablets are of different moments, and this is the newest.
+    /// Of a recovery: what is known of what it lacks, in words. Its tablets are of different moments, and
+    /// this is the newest.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recovered: Vec<String>,
     /// Who can read the chunks; nobody named means that they are not encrypted. The manifest itself never is.
@@ -54,8 +55,8 @@ struct Seal {
 }
 
 impl Manifest {
-    /// Rises when a reader of before would misread what a writer of now writes. 2: chunks are encrypted. 3: chunks may be of another
-    /// backup.
+    /// Rises when a reader of before would misread what a writer of now writes. 2: chunks are encrypted. 3:
+    /// chunks may be of another backup.
     pub const FORMAT: u32 = 3;
     const FORMAT_ENCRYPTED: u32 = 2;
     /// What readers of all releases take.

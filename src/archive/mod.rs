@@ -1,6 +1,7 @@
-//! Files that hold the records of a cluster: the lines of an export, and backups, which are compressed and, by choice, encrypted
-//! exports with a manifest, in a directory or under a prefix of a bucket. A backup is one only when it is whole and durable: in a
-//! directory it is `NAME.part` until then, and in a bucket it has no manifest.
+//! Files that hold the records of a cluster: the lines of an export, and backups, which are compressed and,
+//! by choice, encrypted exports with a manifest, in a directory or under a prefix of a bucket. A backup is
+//! one only when it is whole and durable: in a directory it is `NAME.part` until then, and in a bucket it has
+//! no manifest.
 
 mod blocks;
 mod chunk;

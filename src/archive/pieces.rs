@@ -1,5 +1,6 @@
-//! A file that is read twice: what its pieces were when it was found to be right, and the second reading, which compares each of them
-//! before it gives out a byte. *Invariant:* what changed between the readings is never used.
+//! A file that is read twice: what its pieces were when it was found to be right, and the second reading,
+//! which compares each of them before it gives out a byte. *Invariant:* what changed between the readings is
+//! never used.
 
 use std::io::{self, Read};
 

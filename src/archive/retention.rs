@@ -1,5 +1,6 @@
-//! Which backups stay, by rules that restic and borg have, too: the newest ones, and the newest one of each of the last hours, days, ISO
-//! weeks and months that have one, in UTC. Each cluster by itself. *Invariant:* what a backup that stays needs stays, too.
+//! Which backups stay, by rules that restic and borg have, too: the newest ones, and the newest one of each
+//! of the last hours, days, ISO weeks and months that have one, in UTC. Each cluster by itself. *Invariant:*
+//! what a backup that stays needs stays, too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;

@@ -1,6 +1,7 @@
-//! The encryption of backups: each chunk is a file of the `age` format (https://age-encryption.org/v1), encrypted to the public
-//! keys of those who may read it, its recipients. Writing needs no secret; reading needs the identity of one recipient, which lies in
-//! a file of the operator. *Invariant:* no identity is in a backup, a plan, an argument, a journal or a message.
+//! The encryption of backups: each chunk is a file of the `age` format (https://age-encryption.org/v1),
+//! encrypted to the public keys of those who may read it, its recipients. Writing needs no secret; reading
+//! needs the identity of one recipient, which lies in a file of the operator. *Invariant:* no identity is in
+//! a backup, a plan, an argument, a journal or a message.
 
 use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};

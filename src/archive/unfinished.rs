@@ -1,6 +1,6 @@
-//! A backup that is being written: its chunks, and `progress.json`, which says which tablets are whole and at which moment. A shell
-//! that was killed goes on from it while the servers keep that moment. In a directory it is `NAME.part`; elsewhere it has its name,
-//! and no manifest yet.
+//! A backup that is being written: its chunks, and `progress.json`, which says which tablets are whole and at
+//! which moment. A shell that was killed goes on from it while the servers keep that moment. In a directory
+//! it is `NAME.part`; elsewhere it has its name, and no manifest yet.
 
 use std::fs::{self, DirBuilder};
 use std::io;

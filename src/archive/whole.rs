@@ -67,7 +67,8 @@ impl Backup {
         !self.manifest.encrypted_to.is_empty()
     }
 
-    /// Takes the identities of this file; refused if the backup is encrypted to others. One that is not encrypted needs none.
+    /// Takes the identities of this file; refused if the backup is encrypted to others. One that is not
+    /// encrypted needs none.
     pub fn unlock(&mut self, file: &Path) -> Result<(), ArchiveError> {
         let identities = Identities::read(file)?;
         if !self.is_encrypted() {
@@ -104,7 +105,8 @@ impl Backup {
         ChunkReader::open(self.store_of(chunk), chunk, cluster, identities, (self.runs(chunk)?, pieces))
     }
 
-    /// Reads a chunk to its end: its records where there is a key, otherwise its bytes. Counts those of the selection.
+    /// Reads a chunk to its end: its records where there is a key, otherwise its bytes. Counts those of the
+    /// selection.
     pub fn check(&self, chunk: &Chunk, selection: Selection<'_>) -> Result<Counted, ArchiveError> {
         if !self.is_readable() {
             self.runs(chunk)?;
@@ -114,7 +116,8 @@ impl Backup {
         Ok(self.read(chunk, selection)?.0)
     }
 
-    /// Reads the records of a chunk to their end: counts those of the selection, and notes the pieces of the file.
+    /// Reads the records of a chunk to their end: counts those of the selection, and notes the pieces of the
+    /// file.
     pub fn read(&self, chunk: &Chunk, selection: Selection<'_>) -> Result<(Counted, Pieces), ArchiveError> {
         let (mut counted, mut reader) = (Counted::default(), self.chunk(chunk, None)?);
         while let Some((record, _)) = reader.next_record()? {

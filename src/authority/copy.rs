@@ -1,6 +1,6 @@
-//! A copy of an authority in one file, to be kept where the inventory cannot be lost with it. The file is of the `age` format
-//! (https://age-encryption.org/v1); inside are the cluster's name, the certificate and the key as PEM, so that `age -d` and `openssl`
-//! can read it without us.
+//! A copy of an authority in one file, to be kept where the inventory cannot be lost with it. The file is of
+//! the `age` format (https://age-encryption.org/v1); inside are the cluster's name, the certificate and the
+//! key as PEM, so that `age -d` and `openssl` can read it without us.
 //! *Invariant:* a key leaves the inventory only encrypted. One that is there is never replaced by another.
 
 use std::io::{self, Read as _, Write as _};
@@ -60,7 +60,8 @@ pub struct AuthorityCopy {
 }
 
 impl AuthorityCopy {
-    /// Of the authority that signs now. During a rotation there are two, and the one to keep is not there yet.
+    /// Of the authority that signs now. During a rotation there are two, and the one to keep is not there
+    /// yet.
     pub fn of(root: &Path, cluster: &ClusterName, id: ClusterId) -> Result<AuthorityCopy, AuthorityError> {
         if rotation::rotation(root, cluster, id)? != Rotation::None {
             return Err(AuthorityError::Rotating { cluster: cluster.clone() });
@@ -150,7 +151,8 @@ impl AuthorityCopy {
         })
     }
 
-    /// The other authorities that a node with these trust anchors (`tls/ca.pem`) trusts; `None` if it does not trust this one.
+    /// The other authorities that a node with these trust anchors (`tls/ca.pem`) trusts; `None` if it does
+    /// not trust this one.
     pub fn others_trusted(&self, anchors_pem: &str) -> Option<Vec<String>> {
         let own = certificates(&self.certificate_pem);
         let (same, others): (Vec<_>, Vec<_>) =
@@ -169,8 +171,9 @@ impl AuthorityCopy {
         }
     }
 
-    /// Puts the authority beside the inventory, unless it is there. `other` is the certificate of another authority that the nodes
-    /// trust as well: a rotation was under way when the inventory was lost, and `tls rotate --ca` ends it.
+    /// Puts the authority beside the inventory, unless it is there. `other` is the certificate of another
+    /// authority that the nodes trust as well: a rotation was under way when the inventory was lost, and
+    /// `tls rotate --ca` ends it.
     pub fn place(&self, root: &Path, other: Option<&str>) -> Result<(), AuthorityError> {
         if self.is_in(root)? {
             return Ok(());

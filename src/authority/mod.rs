@@ -1,7 +1,9 @@
-//! The certificate authority of each cluster: its key is stored next to the inventory (`authority/<cluster>/ca.key`, mode
-//! 0600) and never leaves this machine. It signs the certificate of every node, and gives each server an issuer of its own.
+//! The certificate authority of each cluster: its key is stored next to the inventory
+//! (`authority/<cluster>/ca.key`, mode 0600) and never leaves this machine. It signs the certificate of every
+//! node, and gives each server an issuer of its own.
 //! *Invariant:* a leaf names role, cluster and node in a URI; authorisation uses that, never the common name.
-//! *Invariant:* its files are always in a state between two steps of a rotation (`rotation`). No network access here.
+//! *Invariant:* its files are always in a state between two steps of a rotation (`rotation`). No network
+//! access here.
 
 mod copy;
 mod read;
@@ -116,7 +118,8 @@ impl Authority {
         let (certificate, key) = (dir.join(CERTIFICATE), dir.join(KEY));
         match (certificate.exists(), key.exists()) {
             (true, true) => {}
-            // The key is written last, so a certificate alone is the remainder of an interrupted creation or of a lost authority.
+            // The key is written last, so a certificate alone is the remainder of an interrupted creation or
+            // of a lost authority.
             (_, false) => return Err(AuthorityError::Missing { cluster: cluster.clone(), dir }),
             (false, true) => return Err(AuthorityError::Incomplete { cluster: cluster.clone(), dir }),
         }
@@ -186,7 +189,8 @@ pub fn predecessor(root: &Path, cluster: &ClusterName, id: ClusterId) -> Option<
     }
 }
 
-/// Renames the authority of the cluster that had this name before: it signs nothing any more, and its files stay. Idempotent.
+/// Renames the authority of the cluster that had this name before: it signs nothing any more, and its files
+/// stay. Idempotent.
 pub fn set_aside(root: &Path, cluster: &ClusterName, old: ClusterId) -> Result<(), AuthorityError> {
     let dir = root.join(cluster.as_str());
     let certificate = dir.join(CERTIFICATE);

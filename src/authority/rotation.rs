@@ -1,6 +1,6 @@
-//! Replaces an authority so that every node trusts the signing one at all times. Three idempotent steps on disk: the next
-//! authority is created (`next.pem`, `next.key`) and both are trusted; the next one signs and the previous one stays trusted
-//! (`previous.pem`); the previous one is removed.
+//! Replaces an authority so that every node trusts the signing one at all times. Three idempotent steps on
+//! disk: the next authority is created (`next.pem`, `next.key`) and both are trusted; the next one signs and
+//! the previous one stays trusted (`previous.pem`); the previous one is removed.
 
 use std::path::Path;
 
@@ -65,8 +65,8 @@ pub fn end_rotation(root: &Path, cluster: &ClusterName, id: ClusterId) -> Result
     sync_directory_of(&path)
 }
 
-/// Nodes trust this authority as well, whose key is lost: as after a switch, until the rotation ends. Files of a rotation that are
-/// there stay.
+/// Nodes trust this authority as well, whose key is lost: as after a switch, until the rotation ends. Files
+/// of a rotation that are there stay.
 pub(super) fn keep_trusting(dir: &Path, certificate_pem: &str) -> Result<(), AuthorityError> {
     let path = dir.join(PREVIOUS_CERTIFICATE);
     match path.exists() || dir.join(NEXT_CERTIFICATE).exists() {

@@ -1,5 +1,6 @@
-//! The loader as a separate program, `dkcd bench-load`: `bench` starts the deployed program on a slave's host. The load is one
-//! argument in JSON, the result one line of JSON. It knows no inventory, session or terminal.
+//! The loader as a separate program, `dkcd bench-load`: `bench` starts the deployed program on a slave's
+//! host. The load is one argument in JSON, the result one line of JSON. It knows no inventory, session or
+//! terminal.
 
 use std::ffi::OsString;
 use std::process::ExitCode;

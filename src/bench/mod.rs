@@ -1,5 +1,5 @@
-//! The load generator behind `dkc bench`: many connections, each with a fixed number of requests in flight, over the
-//! memcached text protocol or RESP, so that one loader measures this system and its peers alike.
+//! The load generator behind `dkc bench`: many connections, each with a fixed number of requests in flight,
+//! over the memcached text protocol or RESP, so that one loader measures this system and its peers alike.
 
 mod cleanup;
 pub mod elsewhere;
@@ -63,7 +63,8 @@ pub struct Figures {
     pub p99_us: u64,
     pub p99_9_us: u64,
     pub max_us: u64,
-    /// The longest time in which no request of the whole run was answered: the outage an application sees during a failover.
+    /// The longest time in which no request of the whole run was answered: the outage an application sees
+    /// during a failover.
     pub longest_silence_ms: u64,
 }
 
@@ -234,7 +235,8 @@ impl Keys {
     }
 }
 
-/// Removes all complete replies from the input; returns the number of keys that they answered, hits and misses.
+/// Removes all complete replies from the input; returns the number of keys that they answered, hits and
+/// misses.
 fn take_answers(load: &Load, input: &mut Vec<u8>, open: &mut u32, tally: &mut Tally) -> u64 {
     let (mut used, mut answered) = (0, 0);
     while let Some(answer) = next_answer(load.protocol, &input[used..]) {

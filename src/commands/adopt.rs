@@ -1,4 +1,5 @@
-//! `adopt`: a slave that joined with a token gets its place in the inventory. Its host says what it is; the cluster confirms it.
+//! `adopt`: a slave that joined with a token gets its place in the inventory. Its host says what it is; the
+//! cluster confirms it.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! `apply config`: brings changed parameters to the nodes, one by one, behind a health check and a canary write.
+//! `apply config`: brings changed parameters to the nodes, one by one, behind a health check and a canary
+//! write.
 
 use std::collections::BTreeSet;
 
@@ -16,8 +17,9 @@ use crate::session::Session;
 
 /// Bring changed parameters to running nodes
 ///
-/// Nodes reload what a running node can take over, and restart for the rest: one node at a time. After each one the cluster must be
-/// healthy and take a write of a canary key in every tablet, or the operation stops there. Fix the cause, then resume.
+/// Nodes reload what a running node can take over, and restart for the rest: one node at a time. After each
+/// one the cluster must be healthy and take a write of a canary key in every tablet, or the operation stops
+/// there. Fix the cause, then resume.
 #[derive(Debug, clap::Subcommand)]
 #[command(
     after_help = "EXAMPLES\n  apply config -n prod --dry-run\n  apply config -n prod\n  apply config -c c0"

@@ -25,8 +25,9 @@ const ANCHORS: &str = r#"if [ -e "$1/tls/ca.pem" ]; then cat "$1/tls/ca.pem"; fi
 
 /// Keep an encrypted copy of a cluster's certificate authority, and bring it back
 ///
-/// The authority's key lies beside the inventory and nowhere else. Without it a cluster serves on and renews its certificates, but
-/// nothing that needs a new certificate works: deploy, grow, replace, tls rotate, token. fetch cannot rebuild it.
+/// The authority's key lies beside the inventory and nowhere else. Without it a cluster serves on and renews
+/// its certificates, but nothing that needs a new certificate works: deploy, grow, replace, tls rotate,
+/// token. fetch cannot rebuild it.
 #[derive(Debug, clap::Subcommand)]
 #[command(
     after_help = "EXAMPLES\n  authority export -n c0 --to c0-authority.age\n  authority export -n c0 --to c0-authority.age --encrypt-to team.txt\n  \
@@ -52,7 +53,8 @@ pub struct ExportArgs {
     /// Where the copy goes; a file that exists is never overwritten
     #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
     pub to: PathBuf,
-    /// Encrypt to this age recipient (age1…) or to those in a file; repeatable (default: a passphrase, which is asked for)
+    /// Encrypt to this age recipient (age1…) or to those in a file; repeatable (default: a passphrase, which
+    /// is asked for)
     #[arg(long, value_name = "RECIPIENT", value_parser = EncryptTo::parse, value_hint = clap::ValueHint::FilePath)]
     pub encrypt_to: Vec<EncryptTo>,
     /// Encrypt with the passphrase in the first line of this file
@@ -219,7 +221,8 @@ impl Trust {
     }
 }
 
-/// An authority that the servers do not trust would sign certificates that cut off whoever gets them: it is refused.
+/// An authority that the servers do not trust would sign certificates that cut off whoever gets them: it is
+/// refused.
 async fn asked(
     session: &Session,
     inventory: &Inventory,

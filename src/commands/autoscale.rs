@@ -1,6 +1,6 @@
-//! `autoscale`: a cluster grows from spare hosts and shrinks back, and a dead server is replaced, by stated rules. Runs in the foreground,
-//! here or as a service (`packaging/autoscale`): no second control plane. *Invariant:* every step is an ordinary plan, made, carried
-//! out and audited as if an operator had typed it.
+//! `autoscale`: a cluster grows from spare hosts and shrinks back, and a dead server is replaced, by stated
+//! rules. Runs in the foreground, here or as a service (`packaging/autoscale`): no second control plane.
+//! *Invariant:* every step is an ordinary plan, made, carried out and audited as if an operator had typed it.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -29,14 +29,16 @@ const FAILURES_MAX: usize = 5;
 
 /// Let a cluster grow and shrink by itself, from spare hosts
 ///
-/// Looks at the cluster every --interval, and says what it decides and why. One change at a time, each an ordinary grow, shrink or
-/// replace with its plan and its line in the audit log: it asks before each one, or needs --yes.
+/// Looks at the cluster every --interval, and says what it decides and why. One change at a time, each an
+/// ordinary grow, shrink or replace with its plan and its line in the audit log: it asks before each one, or
+/// needs --yes.
 ///
-/// Grows by a server when any server's memory or disk, or the operations of an average server, have been above their bound for --for;
-/// shrinks by the server with the highest number when one server less would stay below 60 % of every bound. Never outside of --min and
-/// --max, and after a change nothing for --cooldown. A server that no other has heard for --serviceout-after is replaced; two silent
-/// servers at once are left to an operator. Nothing changes while a merge or another operation runs. A spare that does not answer is none,
-/// and a step that failed half-way is resumed at the next look.
+/// Grows by a server when any server's memory or disk, or the operations of an average server, have been
+/// above their bound for --for; shrinks by the server with the highest number when one server less would stay
+/// below 60 % of every bound. Never outside of --min and --max, and after a change nothing for --cooldown. A
+/// server that no other has heard for --serviceout-after is replaced; two silent servers at once are left to
+/// an operator. Nothing changes while a merge or another operation runs. A spare that does not answer is
+/// none, and a step that failed half-way is resumed at the next look.
 ///
 /// Ends with Ctrl-C, or when five steps in a row have failed. The user unit dkc-autoscale@CLUSTER keeps it
 /// running; the package installs it, from packaging/autoscale.
@@ -113,7 +115,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     loops.run(session).await
 }
 
-/// A step of an earlier `autoscale` that was cut off, unless somebody has changed the cluster's members since.
+/// A step of an earlier `autoscale` that was cut off, unless somebody has changed the cluster's members
+/// since.
 fn own_cut_off(session: &Session, name: &ClusterName, inventory: &Inventory) -> Option<String> {
     let dir = session.store.journal_dir();
     let newest = Recorded::newest_if_open(&dir, inventory.generation, |plan| changes_members(plan, name))?;
@@ -196,7 +199,8 @@ impl Loop {
             match self.carry_out(session, &decision, spares.first()).await {
                 Ok(()) => failures = 0,
                 Err(error) if self.args.once || session.interrupt.is_requested() => return Err(error),
-                // Somebody else works with the inventory or the ring: that speaks against no spare, and the next look knows more.
+                // Somebody else works with the inventory or the ring: that speaks against no spare, and the
+                // next look knows more.
                 Err(error) if error.exit == Exit::Busy => session.report(&error),
                 Err(error) => {
                     session.report(&error);

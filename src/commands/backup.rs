@@ -25,9 +25,10 @@ use crate::ui::{Format, Listing};
 
 /// Back up a cluster, and list, check or delete backups
 ///
-/// A backup has every record of the cluster as of one moment: all that was acknowledged before the backup began, and no write
-/// without those that came before it. Applications go on; writes wait for some milliseconds while the moment is taken. A backup
-/// is a directory of compressed files with checksums, encrypted with age if recipients are named.
+/// A backup has every record of the cluster as of one moment: all that was acknowledged before the backup
+/// began, and no write without those that came before it. Applications go on; writes wait for some
+/// milliseconds while the moment is taken. A backup is a directory of compressed files with checksums,
+/// encrypted with age if recipients are named.
 #[derive(Debug, clap::Subcommand)]
 #[command(
     after_help = "EXAMPLES\n  backup create -n c0 --name before-upgrade\n  backup create -n c0 --to /mnt/backups --description \"nightly\"\n  \
@@ -62,7 +63,8 @@ pub enum Args {
 
 #[derive(Debug, clap::Args)]
 pub struct Location {
-    /// Where backups are: a directory, ssh://HOST/DIR or s3://BUCKET/PREFIX (default: backups beside the inventory)
+    /// Where backups are: a directory, ssh://HOST/DIR or s3://BUCKET/PREFIX (default: backups beside the
+    /// inventory)
     #[arg(long, value_name = "PLACE", value_parser = Place::parse)]
     pub from: Option<Place>,
 }
@@ -87,7 +89,8 @@ pub struct VerifyArgs {
 // For commands that read records of a backup.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Unlock {
-    /// File with the age identity that an encrypted backup is encrypted to, as age-keygen or backup key wrote it
+    /// File with the age identity that an encrypted backup is encrypted to, as age-keygen or backup key wrote
+    /// it
     #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
     pub identity: Option<PathBuf>,
 }

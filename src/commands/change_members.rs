@@ -1,5 +1,5 @@
-//! Shared by `grow`, `shrink`, `replace`, `detach`, `attach` and `plan apply`: which members join and leave, carried out as one plan. With `--stage`
-//! the change is only stored, for `plan show` and `plan apply`.
+//! Shared by `grow`, `shrink`, `replace`, `detach`, `attach` and `plan apply`: which members join and leave,
+//! carried out as one plan. With `--stage` the change is only stored, for `plan show` and `plan apply`.
 
 use dkc_core::ids::{ClusterName, MemberNo, NodeAddress};
 use dkc_core::meta::OperationId;
@@ -99,7 +99,8 @@ pub async fn prepare(
     Ok(Prepared { plan, reshape, inventory, observed, edited })
 }
 
-/// Observes the hosts of a cluster with its new members. Those that another machine has begun are the same ones, under whatever number.
+/// Observes the hosts of a cluster with its new members. Those that another machine has begun are the same
+/// ones, under whatever number.
 pub async fn observe_with(
     session: &mut Session,
     verb: &str,

@@ -21,13 +21,15 @@ use crate::ui::{Format, Listing};
 
 /// Check that hosts are ready: login, host key, disk, clock, ports, connections between members
 ///
-/// Read-only. Finds every reason for which deploy or start would refuse, and nodes that do not do their work, and names the remedy. For a
-/// running cluster it also shows how the members see each server: OK if they agree, NG with the differences.
-/// Warns of certificates that expire within 30 days, also of connected slaves that joined with a token; they should have been renewed by then.
+/// Read-only. Finds every reason for which deploy or start would refuse, and nodes that do not do their work,
+/// and names the remedy. For a running cluster it also shows how the members see each server: OK if they
+/// agree, NG with the differences. Warns of certificates that expire within 30 days, also of connected slaves
+/// that joined with a token; they should have been renewed by then.
 ///
-/// With --fix, shows a plan of what can be mended safely and asks: torn, missing or changed files of installed nodes,
-/// certificates, a missing program, a root directory that others may write to, parts of uploads. It starts, stops and installs nothing.
-/// Directories of removed servers are deleted after a question of their own, which --yes does not answer. Then it checks.
+/// With --fix, shows a plan of what can be mended safely and asks: torn, missing or changed files of
+/// installed nodes, certificates, a missing program, a root directory that others may write to, parts of
+/// uploads. It starts, stops and installs nothing. Directories of removed servers are deleted after a
+/// question of their own, which --yes does not answer. Then it checks.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "EXAMPLES\n  check\n  check host 10.0.0.10 @rack1\n  check cluster -n c0\n  check --fix --dry-run\n  check host 10.0.0.10 --fix"

@@ -1,5 +1,5 @@
-//! `destroy`: removes nodes and their data from hosts. They stay registered, as before the first deploy: a destroyed
-//! cluster can be deployed and started again, empty, or be unregistered.
+//! `destroy`: removes nodes and their data from hosts. They stay registered, as before the first deploy: a
+//! destroyed cluster can be deployed and started again, empty, or be unregistered.
 
 use dkc_core::ids::SlaveId;
 use dkc_inventory::plan::{self, DestroyRequest, DestroyTarget};
@@ -11,9 +11,10 @@ use crate::session::Session;
 
 /// Remove a cluster and all its data, or a slave, from the hosts
 ///
-/// Shows a plan first. To destroy a cluster that holds data, type the word that the plan shows, such as c0@g42, or pass
-/// it with --confirm; --yes is not enough. The cluster stays registered: deploy and start create it again, empty;
-/// unregister removes the entry. Refused while slaves of the cluster are installed, unless --with-slaves is given.
+/// Shows a plan first. To destroy a cluster that holds data, type the word that the plan shows, such as
+/// c0@g42, or pass it with --confirm; --yes is not enough. The cluster stays registered: deploy and start
+/// create it again, empty; unregister removes the entry. Refused while slaves of the cluster are installed,
+/// unless --with-slaves is given.
 #[derive(Debug, clap::Subcommand)]
 #[command(
     after_help = "EXAMPLES\n  destroy slave --id 0\n  destroy cluster -n c0\n  destroy cluster -n c0 --with-slaves --with-programs\n  destroy cluster -n c0 --confirm c0@g42"

@@ -9,8 +9,9 @@ use crate::session::Session;
 
 /// Take servers out of the ring and leave them running
 ///
-/// Moves their data to the others first, while the cluster keeps serving. A detached server stays a member, holds no data and counts
-/// for no quorum; attach brings it back, shrink removes it. Detaching below the number of replicas requires the word that the plan shows.
+/// Moves their data to the others first, while the cluster keeps serving. A detached server stays a member,
+/// holds no data and counts for no quorum; attach brings it back, shrink removes it. Detaching below the
+/// number of replicas requires the word that the plan shows.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "EXAMPLES\n  detach -n c0 --no 3\n  detach -n c0 --no 3 --no 4 --dry-run")]
 pub struct Args {

@@ -13,8 +13,8 @@ use crate::ui::{Format, Listing};
 
 /// Compare the parameters that nodes go by with the inventory
 ///
-/// Asks every node. One line for each difference, and what takes it over: a reload, a restart or the next start. Nothing is shown
-/// if there is none. With --exit-code, ends with status 10 if there is one.
+/// Asks every node. One line for each difference, and what takes it over: a reload, a restart or the next
+/// start. Nothing is shown if there is none. With --exit-code, ends with status 10 if there is one.
 #[derive(Debug, clap::Subcommand)]
 #[command(
     after_help = "EXAMPLES\n  diff config -n prod\n  diff config -c c0 --exit-code\n  diff config -n prod -o json"

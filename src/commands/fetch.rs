@@ -18,11 +18,13 @@ const ROUNDS_MAX: usize = 8;
 
 /// Rebuild the inventory from what hosts carry
 ///
-/// Reads the configuration of every node on these hosts, and the ring from running servers: clusters with their identity, members and
-/// parameters, and slaves. Only reads on the hosts. What is registered already stays as it is; a cluster of the same name with another
-/// identity is refused. Hosts of members that were not asked are registered and named; --follow asks them, too.
+/// Reads the configuration of every node on these hosts, and the ring from running servers: clusters with
+/// their identity, members and parameters, and slaves. Only reads on the hosts. What is registered already
+/// stays as it is; a cluster of the same name with another identity is refused. Hosts of members that were
+/// not asked are registered and named; --follow asks them, too.
 ///
-/// Not on hosts: the key of each certificate authority (kept beside the inventory, in authority/), names of configuration groups, groups of hosts.
+/// Not on hosts: the key of each certificate authority (kept beside the inventory, in authority/), names of
+/// configuration groups, groups of hosts.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "EXAMPLES\n  fetch 10.0.0.10 10.0.0.11 10.0.0.12\n  fetch --follow --accept-new 10.0.0.10\n  fetch --dry-run 10.0.0.10"

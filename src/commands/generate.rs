@@ -1,8 +1,10 @@
-//! Generates the completion scripts, the man pages and the reference of the book from the parser and the tables of the
-//! programs. They are committed; a test fails if they are out of date, and `UPDATE=1 cargo test` rewrites them.
+//! Generates the completion scripts, the man pages and the reference of the book from the parser and the
+//! tables of the programs. They are committed; a test fails if they are out of date, and
+//! `UPDATE=1 cargo test` rewrites them.
 //!
-//! The completion scripts are the registration of the dynamic engine: at each Tab the shell asks `dkc` itself. Static
-//! scripts could not know the names in the inventory, and would be a second description of the grammar.
+//! The completion scripts are the registration of the dynamic engine: at each Tab the shell asks `dkc`
+//! itself. Static scripts could not know the names in the inventory, and would be a second description of the
+//! grammar.
 
 mod limits;
 mod reference;

@@ -9,9 +9,9 @@ use crate::session::Session;
 
 /// Add servers to a running cluster
 ///
-/// Registers and installs the servers, adds them to the ring and moves their share of the data while the cluster keeps
-/// serving. Unknown hosts are registered with defaults. Several servers join in one merge. Ctrl-C stops waiting; continue
-/// with resume or the same command, or roll back with ring abortmerge.
+/// Registers and installs the servers, adds them to the ring and moves their share of the data while the
+/// cluster keeps serving. Unknown hosts are registered with defaults. Several servers join in one merge.
+/// Ctrl-C stops waiting; continue with resume or the same command, or roll back with ring abortmerge.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "EXAMPLES\n  grow -n c0 10.77.0.14:8020\n  grow -n c0 10.77.0.14 10.77.0.15 --dry-run\n  grow -n c0 10.77.0.14 --stage"

@@ -1,4 +1,5 @@
-//! `help`: the verbs by task with one example each, and the page of one verb. Also the closing sections of every page.
+//! `help`: the verbs by task with one example each, and the page of one verb. Also the closing sections of
+//! every page.
 
 use dkc_core::config::Parameter;
 

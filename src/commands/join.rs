@@ -1,7 +1,10 @@
-//! `join`: this machine becomes a slave of a cluster, with a token. It is the other end of `userdata`, and can be run by hand.
+//! `join`: this machine becomes a slave of a cluster, with a token. It is the other end of `userdata`, and
+//! can be run by hand.
 //!
-//! *Invariant:* what can be refused on this machine (a port in use, no space, files of others) is refused before the token is shown.
-//! *Invariant:* a command that was killed at any moment continues when it is run again with the same token, as the same slave.
+//! *Invariant:* what can be refused on this machine (a port in use, no space, files of others) is refused
+//! before the token is shown.
+//! *Invariant:* a command that was killed at any moment continues when it is run again with the same token,
+//! as the same slave.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -35,8 +38,9 @@ const PRIVATE_MODE: u32 = 0o600;
 
 /// Make this machine a slave of a cluster, with a token
 ///
-/// Enrols at one of the token's servers, installs this program and a service as deploy does, and starts it. The slave keeps its
-/// own certificate and follows the cluster. userdata prints a script that does this on a bare machine.
+/// Enrols at one of the token's servers, installs this program and a service as deploy does, and starts it.
+/// The slave keeps its own certificate and follows the cluster. userdata prints a script that does this on a
+/// bare machine.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "EXAMPLES\n  join --token token.txt\n  join --token token.txt --listen 127.0.0.1:11311 --namespace sessions"
@@ -52,7 +56,8 @@ pub struct Args {
 // Where a slave that joins listens for applications.
 #[derive(Debug, Clone, clap::Args)]
 pub struct PairArguments {
-    /// Loopback ADDRESS:PORT, or the path of a Unix socket (default: 127.0.0.1:11211, for redis 127.0.0.1:6379)
+    /// Loopback ADDRESS:PORT, or the path of a Unix socket (default: 127.0.0.1:11211, for redis
+    /// 127.0.0.1:6379)
     #[arg(long, value_name = "ADDRESS:PORT")]
     pub listen: Option<String>,
     /// Protocol for applications

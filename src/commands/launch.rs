@@ -21,9 +21,10 @@ use crate::session::Session;
 
 /// Launch a new cluster on free hosts
 ///
-/// Chooses free hosts from different zones, registers the cluster, installs and starts it, and waits until it takes a write: one plan.
-/// With --backup it begins with the records of that backup, which is checked as a whole before anything changes. If it was interrupted,
-/// resume, or run the same command again, which goes on with the hosts that were chosen.
+/// Chooses free hosts from different zones, registers the cluster, installs and starts it, and waits until it
+/// takes a write: one plan. With --backup it begins with the records of that backup, which is checked as a
+/// whole before anything changes. If it was interrupted, resume, or run the same command again, which goes on
+/// with the hosts that were chosen.
 #[derive(Debug, clap::Subcommand)]
 #[command(
     after_help = "EXAMPLES\n  launch cluster --name c1 --servers 3 --from @rack1 --dry-run\n  launch cluster --name c1 --servers 3 --from @rack1 --config prod --slaves @apps\n  launch cluster --name c2 --servers 1 --from 10.0.0.14\n  launch cluster --name c3 --servers 3 --from @rack1 --backup nightly --backup-from /mnt/backups --identity key.txt"
@@ -54,7 +55,8 @@ pub struct ClusterArgs {
     /// Begin with the records of this backup; they are stored and counted before any slave starts
     #[arg(long, value_name = "BACKUP", value_parser = archive::check_name)]
     pub backup: Option<String>,
-    /// Where backups are: a directory, ssh://HOST/DIR or s3://BUCKET/PREFIX (default: backups beside the inventory)
+    /// Where backups are: a directory, ssh://HOST/DIR or s3://BUCKET/PREFIX (default: backups beside the
+    /// inventory)
     #[arg(long, value_name = "PLACE", value_parser = Place::parse, requires = "backup")]
     pub backup_from: Option<Place>,
     #[command(flatten)]

@@ -11,15 +11,17 @@ use crate::world::{Host, OnBytes};
 
 /// Copy a file from hosts
 ///
-/// The file of each host goes to DIR/HOST under its own name and keeps its mode. It appears there only when it is whole; a file that is there is
-/// replaced. A log that grows meanwhile is copied up to where it ended at first.
+/// The file of each host goes to DIR/HOST under its own name and keeps its mode. It appears there only when
+/// it is whole; a file that is there is replaced. A log that grows meanwhile is copied up to where it ended
+/// at first.
 #[derive(Debug, clap::Args)]
 #[command(
     override_usage = "pull [OPTIONS] <SELECTOR>... <FILE> <DIR>",
     after_help = "EXAMPLES\n  pull c0 /var/log/syslog logs\n  pull @rack1 10.0.0.14 /etc/chrony/chrony.conf /tmp/chrony -o json"
 )]
 pub struct Args {
-    /// HOST, @GROUP, CLUSTER or CLUSTER/NO, several if need be; then the file on the hosts, and the directory here
+    /// HOST, @GROUP, CLUSTER or CLUSTER/NO, several if need be; then the file on the hosts, and the directory
+    /// here
     #[arg(required = true, num_args = 3.., value_name = "SELECTOR FILE DIR", add = crate::complete::selectors())]
     pub words: Vec<String>,
 }

@@ -21,15 +21,17 @@ use crate::ui::Answer;
 
 /// Recover what is left of a cluster that lost its quorum for good
 ///
-/// For a cluster whose servers are lost, so that no majority is left, now or later. Reads the stopped servers that are left, on each
-/// host, and takes for every tablet the replica whose log ends last. The plan says what is read, what is lost and what may be lost. It
-/// writes a backup of it, marks the old servers so that they never start again (their directories stay), founds a cluster of the same
-/// name with another id and another certificate authority on the hosts that are left, restores the backup into it, and starts its
+/// For a cluster whose servers are lost, so that no majority is left, now or later. Reads the stopped servers
+/// that are left, on each host, and takes for every tablet the replica whose log ends last. The plan says
+/// what is read, what is lost and what may be lost. It writes a backup of it, marks the old servers so that
+/// they never start again (their directories stay), founds a cluster of the same name with another id and
+/// another certificate authority on the hosts that are left, restores the backup into it, and starts its
 /// slaves. Nodes of the old cluster can never join the new one.
 ///
-/// A server that still runs and cannot serve is stopped first. Refused where the servers that are left are a majority: start cluster loses
-/// nothing then. A host that does not answer may serve with others: say that its server is lost, when asked or with --lost, only if
-/// it is gone for good. The last line says what is left to do.
+/// A server that still runs and cannot serve is stopped first. Refused where the servers that are left are a
+/// majority: start cluster loses nothing then. A host that does not answer may serve with others: say that
+/// its server is lost, when asked or with --lost, only if it is gone for good. The last line says what is
+/// left to do.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "After an interruption, continue with resume.\n\nEXAMPLES\n  recover -n c0 --dry-run\n  recover -n c0 --lost 1 --lost 2\n  recover -n c0 --only-backup --to /mnt/backups\n  \
@@ -53,7 +55,8 @@ pub struct Args {
     /// The backup's name (default: the cluster and the time)
     #[arg(long, value_name = "BACKUP", value_parser = archive::check_name)]
     pub backup: Option<String>,
-    /// Where the backup goes: a directory, ssh://HOST/DIR or s3://BUCKET/PREFIX (default: backups beside the inventory)
+    /// Where the backup goes: a directory, ssh://HOST/DIR or s3://BUCKET/PREFIX (default: backups beside the
+    /// inventory)
     #[arg(long, value_name = "PLACE", value_parser = Place::parse)]
     pub to: Option<Place>,
 }
@@ -113,7 +116,8 @@ fn given_up(
     lost
 }
 
-/// Stops what runs and cannot serve. Without a terminal the word that confirms the recovery is needed before that.
+/// Stops what runs and cannot serve. Without a terminal the word that confirms the recovery is needed before
+/// that.
 async fn stop(
     session: &mut Session,
     args: &Args,

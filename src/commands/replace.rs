@@ -11,8 +11,8 @@ use crate::session::Session;
 
 /// Replace a server with a new one
 ///
-/// The new server joins and the old one leaves in one merge while the cluster keeps serving. The old server may be
-/// running, stopped, or lost with its host.
+/// The new server joins and the old one leaves in one merge while the cluster keeps serving. The old server
+/// may be running, stopped, or lost with its host.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "EXAMPLES\n  replace -n c0 --no 2 --address 10.77.0.14:8020\n  replace -n c0 --no 2 --address 10.77.0.14 --dry-run"

@@ -12,11 +12,12 @@ use crate::store::holder;
 
 /// Bring a damaged server back on its own host
 ///
-/// For a server that does not start because its log or state is damaged, lost, or an older copy; status and check say so. A new server on the
-/// same host takes its place and gets all data from the others, while the cluster keeps serving. The damaged directory is kept.
+/// For a server that does not start because its log or state is damaged, lost, or an older copy; status and
+/// check say so. A new server on the same host takes its place and gets all data from the others, while the
+/// cluster keeps serving. The damaged directory is kept.
 ///
-/// The new server has another number and another port: an identity that forgot what it acknowledged may never vote again. Refused where the
-/// others lack a majority of some data; recover is for that.
+/// The new server has another number and another port: an identity that forgot what it acknowledged may never
+/// vote again. Refused where the others lack a majority of some data; recover is for that.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "EXAMPLES\n  rescue -n c0 --no 2\n  rescue -n c0 --no 2 --port 8030\n  rescue -n c0 --no 2 --dry-run"

@@ -1,4 +1,5 @@
-//! `restore`: the records of a backup into an empty cluster of any size, or into one that the same plan makes.
+//! `restore`: the records of a backup into an empty cluster of any size, or into one that the same plan
+//! makes.
 
 use dkc_core::ids::{Namespace, NodeAddress};
 use dkc_inventory::edit::{self, RegisterCluster};
@@ -16,12 +17,13 @@ use crate::session::Session;
 
 /// Store the records of a backup in an empty cluster, or in a new one
 ///
-/// With HOST:PORT… the cluster is new: it is registered with exactly these servers, installed and started, and gets the records before
-/// any slave of it starts, all in one plan. Without them it runs and is empty. It may have another name, another size and another number
-/// of replicas than the one that was backed up.
+/// With HOST:PORT… the cluster is new: it is registered with exactly these servers, installed and started,
+/// and gets the records before any slave of it starts, all in one plan. Without them it runs and is empty. It
+/// may have another name, another size and another number of replicas than the one that was backed up.
 ///
-/// The whole backup is checked before anything changes, and the records are counted at the end. If a restore was interrupted, resume, or
-/// run the same command again. An encrypted backup needs the key of one of its recipients. Let applications in when it has ended.
+/// The whole backup is checked before anything changes, and the records are counted at the end. If a restore
+/// was interrupted, resume, or run the same command again. An encrypted backup needs the key of one of its
+/// recipients. Let applications in when it has ended.
 #[derive(Debug, clap::Args)]
 #[command(
     mut_arg("replicas", |arg| arg.requires("servers")),
@@ -40,7 +42,8 @@ pub struct Args {
     /// The backup's name
     #[arg(long, value_name = "BACKUP", value_parser = archive::check_name)]
     pub backup: String,
-    /// Where backups are: a directory, ssh://HOST/DIR or s3://BUCKET/PREFIX (default: backups beside the inventory)
+    /// Where backups are: a directory, ssh://HOST/DIR or s3://BUCKET/PREFIX (default: backups beside the
+    /// inventory)
     #[arg(long, value_name = "PLACE", value_parser = Place::parse)]
     pub from: Option<Place>,
     /// Only this namespace
@@ -67,7 +70,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
             RegisterCluster { name: cluster.clone(), servers, replicas, tablets, config, parameters };
         let planned = edit::register_cluster(&session.inventory()?, &request, &mut Uuid::new_v4)?;
         let records = source.check(session, &planned.inventory, &cluster)?;
-        // Again, because it takes time to read a whole backup: what others saved meanwhile is no reason to refuse.
+        // Again, because it takes time to read a whole backup: what others saved meanwhile is no reason to
+        // refuse.
         let edited = edit::register_cluster(&session.inventory()?, &request, &mut Uuid::new_v4)?;
         return launch::carry_out(session, "restore", &cluster, edited, Some(records)).await;
     }

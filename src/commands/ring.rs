@@ -1,4 +1,5 @@
-//! `ring`: the CHMPX words. Queries go to every server; changes are a plan of one step, sent to any server that answers.
+//! `ring`: the CHMPX words. Queries go to every server; changes are a plan of one step, sent to any server
+//! that answers.
 
 use std::time::Duration;
 
@@ -23,10 +24,12 @@ use crate::world::{World, WorldError};
 
 /// Query the ring, or change it step by step
 ///
-/// grow, shrink and replace do all of this in one plan. servicein and serviceout require --no and also work for a server
-/// that is down. merge copies the data, compmerge switches to the new replicas, abortmerge takes back what an interrupted operation has
-/// done, from any machine: a new server is stopped and leaves the ring, or stays as a member without data once the inventory knows
-/// that it was deployed. With automerge on, merge and compmerge run automatically unless suspendmerge is set. split cuts a tablet in two without moving data, so that more servers can lead a part of it; grow does this by itself where it is needed.
+/// grow, shrink and replace do all of this in one plan. servicein and serviceout require --no and also work
+/// for a server that is down. merge copies the data, compmerge switches to the new replicas, abortmerge takes
+/// back what an interrupted operation has done, from any machine: a new server is stopped and leaves the
+/// ring, or stays as a member without data once the inventory knows that it was deployed. With automerge on,
+/// merge and compmerge run automatically unless suspendmerge is set. split cuts a tablet in two without
+/// moving data, so that more servers can lead a part of it; grow does this by itself where it is needed.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "EXAMPLES\n  ring version -n c0\n  ring allstatus -n c0 --no 1\n  ring serviceout -n c0 --no 2\n  ring abortmerge -n c0\n  ring split -n c0 --tablet 3"
@@ -181,7 +184,8 @@ async fn change(session: &mut Session, word: RingWord, args: Args) -> Result<(),
     operation::carry_out(session, plan, record).await
 }
 
-/// The new members of the running operation, if another machine has begun it and this inventory does not know them: they are taken back, too.
+/// The new members of the running operation, if another machine has begun it and this inventory does not know
+/// them: they are taken back, too.
 async fn begun_elsewhere(
     session: &mut Session,
     cluster: &ClusterName,

@@ -9,9 +9,9 @@ use crate::session::Session;
 
 /// Remove servers from a running cluster
 ///
-/// Moves their data to the others first while the cluster keeps serving; a server that is down can be removed too. A
-/// removed server cannot return: its directory stays on its host, marked as removed. Shrinking below the number of
-/// replicas requires the word that the plan shows, such as c0@g42.
+/// Moves their data to the others first while the cluster keeps serving; a server that is down can be removed
+/// too. A removed server cannot return: its directory stays on its host, marked as removed. Shrinking below
+/// the number of replicas requires the word that the plan shows, such as c0@g42.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "EXAMPLES\n  shrink -n c0 --no 3\n  shrink -n c0 --no 3 --no 4 --dry-run\n  shrink -n c0 --no 4 --stage"

@@ -9,8 +9,8 @@ use crate::session::Session;
 
 /// Start a cluster or slaves, and wait until they serve
 ///
-/// The first start of a cluster founds its ring. Nodes that already run are left alone. A slave without a host starts on
-/// this machine.
+/// The first start of a cluster founds its ring. Nodes that already run are left alone. A slave without a
+/// host starts on this machine.
 #[derive(Debug, clap::Subcommand)]
 #[command(after_help = "EXAMPLES\n  start cluster -n c0\n  start cluster -n c0 --no 2\n  start slave --id 0")]
 pub enum Args {

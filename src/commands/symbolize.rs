@@ -1,5 +1,5 @@
-//! `symbolize`: resolves the addresses in a node's crash report to functions and lines. The deployed program is stripped;
-//! the dkc that deployed it has the symbols.
+//! `symbolize`: resolves the addresses in a node's crash report to functions and lines. The deployed program
+//! is stripped; the dkc that deployed it has the symbols.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -18,8 +18,8 @@ const UNKNOWN_FRAME: &str = " - <unknown>";
 
 /// Resolve the addresses in a node's crash report to functions and lines
 ///
-/// Nodes run without debug information, so their crash reports contain bare addresses. Run this with the dkc that
-/// deployed the node: it prints its input with function, file and line for each address.
+/// Nodes run without debug information, so their crash reports contain bare addresses. Run this with the dkc
+/// that deployed the node: it prints its input with function, file and line for each address.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "EXAMPLES\n  symbolize node.log\n  symbolize     # reads standard input, as in: dkc logs -n c0 | dkc symbolize"
@@ -104,7 +104,8 @@ fn hexadecimal(text: &str) -> Option<u64> {
     u64::from_str_radix(text.trim().strip_prefix("0x")?, 16).ok()
 }
 
-/// Innermost first; inlined calls are frames of their own. Only the symbol table has the outermost function's full name.
+/// Innermost first; inlined calls are frames of their own. Only the symbol table has the outermost function's
+/// full name.
 fn frames(loader: &Loader, address: u64) -> Vec<String> {
     let Ok(mut found) = loader.find_frames(address) else { return Vec::new() };
     let (mut names, mut places) = (Vec::new(), Vec::new());

@@ -1,5 +1,5 @@
-//! `tls`: certificates of a cluster and its slaves. Nodes renew them automatically; this shows them, replaces them at once, and
-//! revokes a slave's identity.
+//! `tls`: certificates of a cluster and its slaves. Nodes renew them automatically; this shows them, replaces
+//! them at once, and revokes a slave's identity.
 
 use dkc_core::ids::{ClusterName, SlaveId};
 use dkc_inventory::certificates::{self, CertificateRow};
@@ -18,7 +18,8 @@ use crate::ui::{Format, Listing};
 
 /// Show, rotate or revoke certificates
 ///
-/// Certificates are valid for 90 days. Servers renew their own and those of slaves automatically when 36 days are left.
+/// Certificates are valid for 90 days. Servers renew their own and those of slaves automatically when 36 days
+/// are left.
 #[derive(Debug, clap::Subcommand)]
 #[command(
     after_help = "EXAMPLES\n  tls show -n c0\n  tls show -n c0 -o json\n  tls show -n c0 --ca > c0.pem\n  tls rotate -n c0 --dry-run\n  tls rotate -n c0 --ca\n  tls revoke -n c0 --slave 0\n  tls revoke -n c0 --slave 1000000 --with-token"
@@ -28,7 +29,8 @@ pub enum Args {
     Show {
         #[command(flatten)]
         of: OfCluster,
-        /// Print the certificate of the authority instead, in PEM, for applications that connect to a slave over TLS
+        /// Print the certificate of the authority instead, in PEM, for applications that connect to a slave
+        /// over TLS
         #[arg(long)]
         ca: bool,
     },
@@ -36,7 +38,8 @@ pub enum Args {
     Rotate {
         #[command(flatten)]
         of: OfCluster,
-        /// Also replace the certificate authority: trust both, reissue all certificates, trust only the new one
+        /// Also replace the certificate authority: trust both, reissue all certificates, trust only the new
+        /// one
         #[arg(long)]
         ca: bool,
     },
@@ -155,8 +158,8 @@ async fn revocation(
     plan::revoke(&inventory, &observed, &request).map_err(operation::refused("tls revoke"))
 }
 
-/// Revokes a slave that is about to be unregistered: a copy of its directory would serve whoever has it, and nobody would know of it.
-/// Where the cluster does not answer, the operator is told what is left to do.
+/// Revokes a slave that is about to be unregistered: a copy of its directory would serve whoever has it, and
+/// nobody would know of it. Where the cluster does not answer, the operator is told what is left to do.
 pub async fn cut_off(session: &mut Session, slave: SlaveId) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
     let Some(known) = inventory.slaves.get(&slave) else { return Ok(()) };

@@ -1,5 +1,6 @@
-//! `token`: what lets a machine become a slave of a cluster without SSH. The cluster keeps the hash of a token only; the text is
-//! printed once, to standard output, and is in no plan, journal, audit log or history.
+//! `token`: what lets a machine become a slave of a cluster without SSH. The cluster keeps the hash of a
+//! token only; the text is printed once, to standard output, and is in no plan, journal, audit log or
+//! history.
 
 use std::time::Duration;
 
@@ -31,9 +32,10 @@ use crate::ui::{Format, Listing};
 
 /// Let machines become slaves without SSH
 ///
-/// Anyone with a token can add a slave with access to its namespaces, until the token expires, is used up or is revoked. A token
-/// names the cluster's servers and its certificate authority, so that a machine needs nothing else. It is printed once: keep it
-/// where only the machine can read it, and pass it in a file or on standard input.
+/// Anyone with a token can add a slave with access to its namespaces, until the token expires, is used up or
+/// is revoked. A token names the cluster's servers and its certificate authority, so that a machine needs
+/// nothing else. It is printed once: keep it where only the machine can read it, and pass it in a file or on
+/// standard input.
 #[derive(Debug, clap::Subcommand)]
 #[command(
     after_help = "EXAMPLES\n  token issue -n c0\n  token issue -n c0 --namespace sessions --ttl 30m --uses 10 --label \"web tier\"\n  \
@@ -281,7 +283,8 @@ fn now_ms() -> u64 {
     u64::try_from(OffsetDateTime::now_utc().unix_timestamp_nanos() / 1_000_000).unwrap_or(0)
 }
 
-/// How the token ended; `None` while it is alive. The cluster marks an expired token a little later; its time is over all the same.
+/// How the token ended; `None` while it is alive. The cluster marks an expired token a little later; its time
+/// is over all the same.
 pub fn end_of(token: &TokenView) -> Option<String> {
     match &token.end {
         Some(TokenEnd::UsedUp) => Some("used up".into()),

@@ -18,11 +18,11 @@ use crate::ui::{Format, Listing};
 
 /// Watch a cluster: operations, latencies, ring, merges and events
 ///
-/// On a terminal, top fills the screen: Tab chooses the list (servers, tablets, slaves, events), Enter opens a row, ? shows all
-/// keys. Without a terminal it prints one line for each look, and one for each event.
+/// On a terminal, top fills the screen: Tab chooses the list (servers, tablets, slaves, events), Enter opens
+/// a row, ? shows all keys. Without a terminal it prints one line for each look, and one for each event.
 ///
-/// Rates and latencies are those between two looks. The latency of a write is that of its tablet's leader, from the proposal to the
-/// answer; that of a slave is what applications see.
+/// Rates and latencies are those between two looks. The latency of a write is that of its tablet's leader,
+/// from the proposal to the answer; that of a slave is what applications see.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "EXAMPLES\n  top\n  top -n c0 --interval 5s\n  top -n c0 --count 3 -o jsonl")]
 pub struct Args {

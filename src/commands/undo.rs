@@ -1,5 +1,5 @@
-//! `undo`: restores an earlier inventory generation as a new generation, so it can be undone too. Hosts are not touched
-//! until the next `deploy`.
+//! `undo`: restores an earlier inventory generation as a new generation, so it can be undone too. Hosts are
+//! not touched until the next `deploy`.
 
 use dkc_inventory::edit;
 use dkc_inventory::generation::Generation;

@@ -1,5 +1,6 @@
-//! `unregister`: removes entries from the inventory. It does not touch hosts, so it refuses installed entries unless the
-//! operator chooses to clean up by hand. Only the cluster of a slave is told, so that it serves nobody who still has its certificate.
+//! `unregister`: removes entries from the inventory. It does not touch hosts, so it refuses installed entries
+//! unless the operator chooses to clean up by hand. Only the cluster of a slave is told, so that it serves
+//! nobody who still has its certificate.
 
 use dkc_core::ids::{HostAddress, SlaveId};
 use dkc_inventory::edit::{

@@ -17,10 +17,11 @@ use crate::world::program::{Program, SHORT_DIGEST};
 
 /// Upgrade the program of a cluster, node by node
 ///
-/// Hosts get the program where they lack it, and each node is checked with it before any node is touched: that it runs there, takes the
-/// configuration and reads what is on the disk. Then one node after the other hands its leaderships away, stops and starts with it. After
-/// each one the cluster must be healthy and take a write of a canary key in every tablet, or the operation stops there, with the
-/// others as they were. Then fix the cause and resume, or roll back. Hosts keep the program that each node had before.
+/// Hosts get the program where they lack it, and each node is checked with it before any node is touched:
+/// that it runs there, takes the configuration and reads what is on the disk. Then one node after the other
+/// hands its leaderships away, stops and starts with it. After each one the cluster must be healthy and take
+/// a write of a canary key in every tablet, or the operation stops there, with the others as they were. Then
+/// fix the cause and resume, or roll back. Hosts keep the program that each node had before.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Servers come first, those that are stopped before the others, then the slaves that run. Programs of two releases run side by side if their wire versions have one in common; \

@@ -1,8 +1,8 @@
-//! `userdata`: a script that turns a bare machine into a slave: it fetches the cluster's program from a server, verifies it, and runs
-//! `join` with it. Also as a cloud-init document.
+//! `userdata`: a script that turns a bare machine into a slave: it fetches the cluster's program from a
+//! server, verifies it, and runs `join` with it. Also as a cloud-init document.
 //!
-//! *Invariant:* the script runs only the program whose SHA-256 it names. The token is in the script and in one file of the machine, never
-//! in arguments or the environment.
+//! *Invariant:* the script runs only the program whose SHA-256 it names. The token is in the script and in
+//! one file of the machine, never in arguments or the environment.
 //!
 //! Rejected: a mirror, which must be trusted and reached; the program inside the user data, which clouds
 //! limit to 16 to 64 KiB; and SSH, which is what the machine does without.
@@ -30,9 +30,10 @@ const CLOUD_PATH: &str = "/run/dkc-join.sh";
 
 /// Print a script or cloud-init document that makes a bare machine a slave
 ///
-/// The machine needs curl or openssl, and a way to the cluster's servers; it needs no SSH. The script fetches the program from a
-/// server over TLS, verified against the cluster's certificate authority and by its SHA-256, joins with the token, and installs and
-/// starts a service. The output contains the token: handle it like a password until the token is used or expires.
+/// The machine needs curl or openssl, and a way to the cluster's servers; it needs no SSH. The script fetches
+/// the program from a server over TLS, verified against the cluster's certificate authority and by its
+/// SHA-256, joins with the token, and installs and starts a service. The output contains the token: handle it
+/// like a password until the token is used or expires.
 #[derive(Debug, clap::Args)]
 #[command(
     group(clap::ArgGroup::new("form").args(["shell", "cloud_init"])),

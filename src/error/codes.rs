@@ -1,9 +1,10 @@
 //! The registry of error ids: number, usual exit status, and what `explain` says in English and Japanese.
 //!
-//! *Invariant:* an id is never reused and never changes its meaning; a row is only ever added. The hundreds group
-//! them: 01 typing and confirming, 02 words of edits, 03 unknown names, 04 edits and plans refused, 05 execution of
-//! plans, 06 stale plans, 07 hosts, daemons and data, 08 files of the inventory, 09 our own mistakes. Some are named
-//! by text in the pure crates, which know no exit statuses; a test looks for them there.
+//! *Invariant:* an id is never reused and never changes its meaning; a row is only ever added. The hundreds
+//! group them: 01 typing and confirming, 02 words of edits, 03 unknown names, 04 edits and plans refused, 05
+//! execution of plans, 06 stale plans, 07 hosts, daemons and data, 08 files of the inventory, 09 our own
+//! mistakes. Some are named by text in the pure crates, which know no exit statuses; a test looks for them
+//! there.
 
 use std::fmt;
 

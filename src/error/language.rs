@@ -25,8 +25,8 @@ impl Language {
     }
 }
 
-/// `ja`, `ja_JP`, `ja_JP.UTF-8`, `ja.utf8`, `ja@…`; but not `jam`, which is another language. An encoding that is not UTF-8 cannot
-/// show what we print.
+/// `ja`, `ja_JP`, `ja_JP.UTF-8`, `ja.utf8`, `ja@…`; but not `jam`, which is another language. An encoding
+/// that is not UTF-8 cannot show what we print.
 fn is_japanese(locale: &str) -> bool {
     let language = locale.split(['_', '.', '@']).next().unwrap_or_default();
     let encoding = locale.split_once('.').map(|(_, rest)| rest.split('@').next().unwrap_or_default());

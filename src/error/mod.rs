@@ -1,7 +1,7 @@
 //! The error that a failed command returns, and the one table of exit statuses.
 //!
-//! *Invariant:* every error has a stable id from the registry in `codes`, which `explain` knows in two languages.
-//! Nothing here prints; `src/ui` does.
+//! *Invariant:* every error has a stable id from the registry in `codes`, which `explain` knows in two
+//! languages. Nothing here prints; `src/ui` does.
 
 pub mod codes;
 mod language;

@@ -1,4 +1,5 @@
-//! Parses the probe's output. Pure: text in, facts out. Unknown lines are ignored for compatibility with newer probes.
+//! Parses the probe's output. Pure: text in, facts out. Unknown lines are ignored for compatibility with
+//! newer probes.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -175,7 +176,8 @@ impl NodeLines {
         let gave_up =
             self.gave_up.is_some() || self.unit.get("ActiveState").is_some_and(|state| state == "failed");
         self.view.has_given_up = gave_up && matches!(self.view.run, RunState::Failing { .. });
-        // A daemon that was killed while it waited leaves the words behind; one that has its lock has started.
+        // A daemon that was killed while it waited leaves the words behind; one that has its lock has
+        // started.
         if self.daemon.is_some() || !self.view.is_running() {
             self.view.waits_for = None;
         }
@@ -297,7 +299,8 @@ fn program_of_link(link: &str) -> Option<String> {
     folder.rsplit('/').next().filter(|digest| !digest.is_empty()).map(str::to_owned)
 }
 
-/// `0100007F:1F54` as `127.0.0.1:8020`: the kernel prints each 32-bit word of the address in its own byte order.
+/// `0100007F:1F54` as `127.0.0.1:8020`: the kernel prints each 32-bit word of the address in its own byte
+/// order.
 fn listening(word: &str) -> Option<String> {
     let (address, port) = word.split_once(':')?;
     let port = u16::from_str_radix(port, 16).ok()?;

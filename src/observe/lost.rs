@@ -1,6 +1,7 @@
-//! Hosts not worth waiting for: the servers that answered have theirs DOWN. *Invariant:* a host is given up only if its sshd did not
-//! greet within its limit and every server that reported on it has it DOWN, and never while the operator is asked something:
-//! a server that is partitioned from the others, but not from us, must be shown.
+//! Hosts not worth waiting for: the servers that answered have theirs DOWN. *Invariant:* a host is given up
+//! only if its sshd did not greet within its limit and every server that reported on it has it DOWN, and
+//! never while the operator is asked something: a server that is partitioned from the others, but not from
+//! us, must be shown.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Queries hosts and daemons and fills [`Observed`]. Read-only: it leaves nothing on hosts. Hosts are queried concurrently;
-//! one that does not answer costs its timeout once and is reported as silent, not as an error.
+//! Queries hosts and daemons and fills [`Observed`]. Read-only: it leaves nothing on hosts. Hosts are queried
+//! concurrently; one that does not answer costs its timeout once and is reported as silent, not as an error.
 
 mod facts;
 mod lost;
@@ -48,7 +48,8 @@ pub struct Scope {
     pub wants_reaches: bool,
     /// Do not use this machine's systemd (playground).
     pub is_supervised: bool,
-    /// Also detect the service manager for nodes to be installed, which may try sudo: once for each connection to a host.
+    /// Also detect the service manager for nodes to be installed, which may try sudo: once for each
+    /// connection to a host.
     pub wants_manager: bool,
     /// Also ask the programs on each host what they speak and read.
     pub wants_programs: bool,

@@ -1,6 +1,7 @@
-//! The journal of one operation: a file `operations/<operation>.jsonl` whose first line is the plan and each further
-//! line a finished step. *Invariant:* every line is synced before the next step begins, so that after any kill it is
-//! known which steps may have been done. Only the last line may be torn; it then counts as not written.
+//! The journal of one operation: a file `operations/<operation>.jsonl` whose first line is the plan and each
+//! further line a finished step. *Invariant:* every line is synced before the next step begins, so that after
+//! any kill it is known which steps may have been done. Only the last line may be torn; it then counts as not
+//! written.
 
 use std::collections::BTreeSet;
 use std::fs::{DirBuilder, File, OpenOptions};
@@ -126,14 +127,14 @@ pub fn past(dir: &Path) -> Vec<PastPlan> {
 }
 
 impl Recorded {
-    /// The newest unfinished operation that can still be resumed: the inventory is unchanged since, and the operation
-    /// was not refused entirely.
+    /// The newest unfinished operation that can still be resumed: the inventory is unchanged since, and the
+    /// operation was not refused entirely.
     pub fn last_open(dir: &Path, now: Generation) -> Option<String> {
         newest_first(dir).into_iter().find(|name| read(dir, name).is_ok_and(|recorded| recorded.is_open(now)))
     }
 
-    /// The newest of the operations that this is about, if it can still be resumed: whoever did something later has seen what an
-    /// older one left.
+    /// The newest of the operations that this is about, if it can still be resumed: whoever did something
+    /// later has seen what an older one left.
     pub fn newest_if_open(dir: &Path, now: Generation, is_about: impl Fn(&Plan) -> bool) -> Option<Plan> {
         let mut recorded = newest_first(dir).into_iter().filter_map(|name| read(dir, &name).ok());
         let newest = recorded.find(|recorded| !recorded.was_refused() && is_about(&recorded.plan))?;

@@ -1,7 +1,7 @@
-//! The steps of every command that changes hosts, one file each: observe, confirm, carry out, record, report. Between
-//! observe and confirm a pure function of `dkc_inventory::plan` makes the plan.
-//! *Invariant:* a plan is carried out only under the inventory's lock, and only if the inventory and the ring have not
-//! changed since it was made. The operator always learns what was done and how to continue.
+//! The steps of every command that changes hosts, one file each: observe, confirm, carry out, record, report.
+//! Between observe and confirm a pure function of `dkc_inventory::plan` makes the plan.
+//! *Invariant:* a plan is carried out only under the inventory's lock, and only if the inventory and the ring
+//! have not changed since it was made. The operator always learns what was done and how to continue.
 
 mod carry_out;
 mod confirm;
@@ -42,7 +42,8 @@ pub async fn meet(session: &Session, inventory: &Inventory, nodes: &[NodeName]) 
     session.world.meet(inventory.hosts.iter().filter(|(address, _)| hosts.contains(*address))).await;
 }
 
-/// Asks all nodes at once, and pins the keys of hosts that were met. What they said, and why others said nothing.
+/// Asks all nodes at once, and pins the keys of hosts that were met. What they said, and why others said
+/// nothing.
 pub async fn ask_each<'n, T, F>(
     session: &Session,
     nodes: &'n [NodeName],

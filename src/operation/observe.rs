@@ -1,4 +1,5 @@
-//! The first step of an operation: observes hosts and rings. *Invariant:* it writes nothing but newly accepted host keys.
+//! The first step of an operation: observes hosts and rings. *Invariant:* it writes nothing but newly
+//! accepted host keys.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -39,8 +40,8 @@ pub async fn observe_scope(
     Ok((pin_learned(session)?, observed))
 }
 
-/// Observes the hosts, and retries briefly if tablets of a cluster lack a leader: an election in progress is no reason
-/// to report a failure or to refuse a change.
+/// Observes the hosts, and retries briefly if tablets of a cluster lack a leader: an election in progress is
+/// no reason to report a failure or to refuse a change.
 async fn look(session: &Session, inventory: &Inventory, scope: &Scope) -> Observed {
     let until = Instant::now() + LEADER_TIMEOUT;
     loop {
@@ -55,8 +56,8 @@ async fn look(session: &Session, inventory: &Inventory, scope: &Scope) -> Observ
     }
 }
 
-/// The same for an edit that a command writes with its plan. Refused if somebody has saved something else meanwhile: it would be lost.
-/// Returns the edit with the keys that were pinned.
+/// The same for an edit that a command writes with its plan. Refused if somebody has saved something else
+/// meanwhile: it would be lost. Returns the edit with the keys that were pinned.
 pub async fn observe_planned(
     session: &mut Session,
     verb: &str,
@@ -101,7 +102,8 @@ pub async fn observe_provisional(
     Ok((pinned, planned, observed))
 }
 
-/// The newest ring version among the servers that the plan's version came from. `None` if the plan has none, or none answers.
+/// The newest ring version among the servers that the plan's version came from. `None` if the plan has none,
+/// or none answers.
 pub async fn ring_version_now(session: &Session, inventory: &Inventory, plan: &Plan) -> Option<RingVersion> {
     plan.ring_version?;
     let asked = plan.endpoints().into_iter().map(|endpoint| async move {

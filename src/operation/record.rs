@@ -16,8 +16,8 @@ pub struct InventoryChanges {
     pub founded: Vec<ClusterName>,
     /// Members that have left the ring.
     pub left: Vec<NodeName>,
-    /// Written before the first step: the inventory must know a member before the ring does, or a retry would create it
-    /// twice.
+    /// Written before the first step: the inventory must know a member before the ring does, or a retry would
+    /// create it twice.
     pub first: Option<Edited>,
 }
 
@@ -33,7 +33,8 @@ impl InventoryChanges {
         }
     }
 
-    /// The inventory that the steps go by, on disk before the first of them. Refused if it is not the one that the plan was made from.
+    /// The inventory that the steps go by, on disk before the first of them. Refused if it is not the one
+    /// that the plan was made from.
     pub fn begin(&self, locked: &Locked, plan: &Plan, now: Inventory) -> Result<Inventory, CommandError> {
         let refused = super::refused(&plan.command);
         let Some(first) = self.first.as_ref().filter(|first| first.is_changed) else {

@@ -1,5 +1,5 @@
-//! The history file: what was typed, without secrets. They are left out where the audit log leaves them out ([`redact`]); the lines of
-//! this session stay as they were typed, in memory only.
+//! The history file: what was typed, without secrets. They are left out where the audit log leaves them out
+//! ([`redact`]); the lines of this session stay as they were typed, in memory only.
 //!
 //! *Invariant:* it is readable by its owner only and grows by each command as it is typed.
 
@@ -40,8 +40,9 @@ impl History {
     }
 }
 
-/// What of a typed text is kept: all of it, or its commands without their secrets. Each command comes as its whole line, and as it is
-/// shown. Nothing is kept of one that does not parse: what is secret in it, nobody knows.
+/// What of a typed text is kept: all of it, or its commands without their secrets. Each command comes as its
+/// whole line, and as it is shown. Nothing is kept of one that does not parse: what is secret in it, nobody
+/// knows.
 pub fn kept(typed: &str, commands: &[(Vec<String>, String)]) -> Option<String> {
     // What begins with a blank is not to be remembered.
     if typed.starts_with(char::is_whitespace) {

@@ -1,7 +1,7 @@
 //! The prompt: reads lines on a separate thread, runs them in order, and exits at Ctrl-D or `quit`.
 //!
-//! *Invariant:* drawing the prompt reads the local inventory file and nothing else. Several pasted commands run
-//! only after they were shown and confirmed together.
+//! *Invariant:* drawing the prompt reads the local inventory file and nothing else. Several pasted commands
+//! run only after they were shown and confirmed together.
 
 mod expand;
 mod helper;
@@ -27,8 +27,8 @@ use crate::ui::Answer;
 /// Consecutive unreadable lines after which the terminal counts as broken.
 const BAD_LINES_MAX: u32 = 20;
 
-/// Reads and runs lines until the operator leaves. Returns the exit status of leaving, not that of the last command: each
-/// command has reported its own result.
+/// Reads and runs lines until the operator leaves. Returns the exit status of leaving, not that of the last
+/// command: each command has reported its own result.
 pub async fn interact(session: &mut Session) -> Exit {
     let (reader, mut keys_wanted, mut history) =
         match Reader::start(session.store.dir(), session.ui.has_color()) {
@@ -144,7 +144,8 @@ fn completed(session: &Session, mut words: Vec<String>) -> Vec<String> {
     }
 }
 
-/// Expanded as the line that it is part of. In a data prompt a leading `data` changes nothing: examples and advice begin with it.
+/// Expanded as the line that it is part of. In a data prompt a leading `data` changes nothing: examples and
+/// advice begin with it.
 fn expanded(session: &Session, mut words: Vec<String>) -> Result<expand::Expanded, CommandError> {
     let before = words_before(session);
     operations::drop_prefix(&mut words, &before);

@@ -1,7 +1,7 @@
 //! The line editor on its own thread, so that waiting for input blocks nothing else.
 //!
-//! *Invariant:* the thread touches the terminal only while a line is asked for; in between the running command owns
-//! it.
+//! *Invariant:* the thread touches the terminal only while a line is asked for; in between the running
+//! command owns it.
 
 use std::path::Path;
 use std::sync::mpsc;
@@ -51,7 +51,8 @@ struct Request {
 /// The handle that asks for lines. The thread ends when it is dropped.
 pub struct Reader {
     requests: mpsc::Sender<Request>,
-    /// The terminal's original settings: the editor cannot restore them if the process exits while it waits for a key.
+    /// The terminal's original settings: the editor cannot restore them if the process exits while it waits
+    /// for a key.
     before: Option<Termios>,
 }
 

@@ -1,8 +1,8 @@
-//! Redacts a command line for the audit log, journals, the lock and the history file: removes the values of keys and the
-//! arguments of programs that are run on hosts.
+//! Redacts a command line for the audit log, journals, the lock and the history file: removes the values of
+//! keys and the arguments of programs that are run on hosts.
 //!
-//! *Invariant:* the parsed command knows the secret, and the parser finds its word: a word is the secret one if replacing it changes
-//! the parsed value. No spelling is ever guessed.
+//! *Invariant:* the parsed command knows the secret, and the parser finds its word: a word is the secret one
+//! if replacing it changes the parsed value. No spelling is ever guessed.
 
 use dkc_core::token;
 
@@ -13,7 +13,8 @@ const SECRET_WORDS: [&str; 2] = [token::PREFIX, "AGE-SECRET-KEY-"];
 /// Replaces a redacted word.
 const LEFT_OUT: &str = "…";
 
-/// The words of a line that was parsed to `command`, quoted where necessary. `parse` parses other words the same way.
+/// The words of a line that was parsed to `command`, quoted where necessary. `parse` parses other words the
+/// same way.
 pub fn redacted(
     mut words: Vec<String>,
     command: Option<&Command>,
@@ -28,7 +29,8 @@ pub fn redacted(
     joined(&words)
 }
 
-/// Redacts one line of the prompt or of a batch. A line that does not parse is neither run nor stored, so it is shown as typed.
+/// Redacts one line of the prompt or of a batch. A line that does not parse is neither run nor stored, so it
+/// is shown as typed.
 pub fn line(words: &[String]) -> String {
     let parse = |words: &[String]| crate::cli::parse_line(words).ok().map(|line| line.command);
     redacted(words.to_vec(), parse(words).as_ref(), parse)

@@ -1,9 +1,9 @@
-//! The audit log: one line of JSON per change or refusal. Each line holds the digest of the line before it, which exposes
-//! modified and removed lines; a file beside it holds that of the last one.
+//! The audit log: one line of JSON per change or refusal. Each line holds the digest of the line before it,
+//! which exposes modified and removed lines; a file beside it holds that of the last one.
 //!
-//! *Invariants:* it is append-only and contains no secrets; failed commands are logged too. A shell that ends while it writes, or a
-//! disk that is full then, leaves the beginning of a line, or a line that the head does not know yet: the next line mends either. Nothing
-//! else is forgiven.
+//! *Invariants:* it is append-only and contains no secrets; failed commands are logged too. A shell that ends
+//! while it writes, or a disk that is full then, leaves the beginning of a line, or a line that the head does
+//! not know yet: the next line mends either. Nothing else is forgiven.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
@@ -50,7 +50,8 @@ pub struct AuditLog {
 }
 
 impl Store {
-    /// Appends a line. The command must be redacted already. Whether a line was removed that had been cut off while it was written.
+    /// Appends a line. The command must be redacted already. Whether a line was removed that had been cut off
+    /// while it was written.
     pub fn record(
         &self,
         command: &str,
@@ -182,8 +183,8 @@ fn entry_of(line: &[u8]) -> Option<AuditEntry> {
     serde_json::from_slice(line).ok()
 }
 
-/// The last whole line of a log. What stands behind it was cut off while it was written, and is removed; a line that lacks nothing
-/// but its end gets it.
+/// The last whole line of a log. What stands behind it was cut off while it was written, and is removed; a
+/// line that lacks nothing but its end gets it.
 fn mend_end(path: &Path) -> io::Result<(Option<String>, bool)> {
     let mut file = match OpenOptions::new().read(true).write(true).open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((None, false)),

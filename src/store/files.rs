@@ -41,8 +41,8 @@ fn broken(path: &Path, cause: String) -> CommandError {
         .cause(cause)
 }
 
-/// Replaces a file atomically. After success the new text survives a power cut; on failure the old text remains. A link stays one: the file
-/// that it names is replaced.
+/// Replaces a file atomically. After success the new text survives a power cut; on failure the old text
+/// remains. A link stays one: the file that it names is replaced.
 pub fn replace(path: &Path, text: &str) -> Result<(), CommandError> {
     let target = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     durable_file::replace(&target, text.as_bytes(), FILE_MODE)

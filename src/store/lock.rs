@@ -1,8 +1,8 @@
 //! The lock of an inventory, and the writing that only its holder may do.
 //!
-//! *Invariant:* the kernel holds the lock (`flock`), so it ends with its process and is never stale. The file's text names
-//! the owner for people only. `lock break` replaces the file; a holder whose file is no longer the one in the directory
-//! has lost the lock and cannot write.
+//! *Invariant:* the kernel holds the lock (`flock`), so it ends with its process and is never stale. The
+//! file's text names the owner for people only. `lock break` replaces the file; a holder whose file is no
+//! longer the one in the directory has lost the lock and cannot write.
 
 use std::fs::File;
 use std::io::{Read, Seek, Write};

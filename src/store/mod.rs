@@ -1,7 +1,7 @@
 //! The inventory directory: the inventory, its lock, earlier generations and the audit log.
 //!
-//! *Invariant:* `inventory.yaml` is only ever replaced as a whole, by the holder of the lock, after the generation
-//! it replaces was kept. A file that cannot be read is an error; no older copy is used silently.
+//! *Invariant:* `inventory.yaml` is only ever replaced as a whole, by the holder of the lock, after the
+//! generation it replaces was kept. A file that cannot be read is an error; no older copy is used silently.
 
 pub mod audit;
 mod files;

@@ -1,5 +1,6 @@
-//! Staged membership changes: one file per cluster next to the inventory. *Invariant:* every change of a stage increments
-//! its version and discarding does not reset it, so a version always denotes the same change.
+//! Staged membership changes: one file per cluster next to the inventory. *Invariant:* every change of a
+//! stage increments its version and discarding does not reset it, so a version always denotes the same
+//! change.
 
 use dkc_core::ids::{ClusterName, MemberNo, NodeAddress};
 use serde::{Deserialize, Serialize};

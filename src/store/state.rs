@@ -8,7 +8,8 @@ pub(super) use dkcd::names::user_name;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-/// One of the user's directories for dkc. `below_home`: where it is for somebody whose home only a module of the name service knows.
+/// One of the user's directories for dkc. `below_home`: where it is for somebody whose home only a module of
+/// the name service knows.
 fn user_dir(of: impl Fn(&ProjectDirs) -> Option<&Path>, below_home: &str) -> Option<PathBuf> {
     match ProjectDirs::from("", "", "dkc") {
         Some(directories) => of(&directories).map(Path::to_owned),

@@ -1,7 +1,7 @@
 //! Questions: yes or no, a word to type, a secret. End of input and Ctrl-C mean no.
 //!
-//! *Invariant:* without a terminal nothing is asked; the caller gets `Answer::NoTerminal` and refuses with exit 5.
-//! A secret is never echoed.
+//! *Invariant:* without a terminal nothing is asked; the caller gets `Answer::NoTerminal` and refuses with
+//! exit 5. A secret is never echoed.
 
 use std::io::{BufRead, Write};
 use std::os::fd::AsFd;
@@ -142,7 +142,8 @@ impl Ui {
         }
     }
 
-    /// Lines that are typed up to Ctrl-D, or until they are longer than `bytes_max`. `None`: Ctrl-C, or the terminal is gone.
+    /// Lines that are typed up to Ctrl-D, or until they are longer than `bytes_max`. `None`: Ctrl-C, or the
+    /// terminal is gone.
     pub fn ask_text(&self, prompt: &str, bytes_max: u64) -> Option<Vec<u8>> {
         self.say(prompt);
         let mut text = Vec::new();

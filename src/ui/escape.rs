@@ -1,7 +1,8 @@
-//! Escapes text for a terminal. Bytes from others (hosts, their files, stored values) may contain sequences that move the cursor,
-//! answer questions or hide earlier output.
+//! Escapes text for a terminal. Bytes from others (hosts, their files, stored values) may contain sequences
+//! that move the cursor, answer questions or hide earlier output.
 //!
-//! *Invariant:* the result contains no control characters except line breaks and tabs, and nothing that changes the text direction.
+//! *Invariant:* the result contains no control characters except line breaks and tabs, and nothing that
+//! changes the text direction.
 
 use std::borrow::Cow;
 

@@ -1,5 +1,5 @@
-//! Shows which hosts have replied while an operator waits at a terminal: one line per host, updated as replies arrive, and
-//! cleared before the result is printed. Without a terminal it shows nothing.
+//! Shows which hosts have replied while an operator waits at a terminal: one line per host, updated as
+//! replies arrive, and cleared before the result is printed. Without a terminal it shows nothing.
 //!
 //! *Invariant:* drawing starts after a delay, so that quick replies do not flicker.
 

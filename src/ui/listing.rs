@@ -94,8 +94,8 @@ impl Listing {
     }
 }
 
-/// A cell that is too long for the terminal is broken between words, so that an address can be read and copied. Where not even the words fit,
-/// each row is one long line, which the terminal wraps.
+/// A cell that is too long for the terminal is broken between words, so that an address can be read and
+/// copied. Where not even the words fit, each row is one long line, which the terminal wraps.
 fn keep_words_whole(table: &mut Table, longest_words: &[u16]) {
     if table.width().is_none_or(|width| longest_words.iter().sum::<u16>() > width) {
         table.set_content_arrangement(ContentArrangement::Disabled);

@@ -1,4 +1,5 @@
-//! The only module that prints. Data goes to standard output, messages to standard error: pipes carry data only.
+//! The only module that prints. Data goes to standard output, messages to standard error: pipes carry data
+//! only.
 //!
 //! *Invariant:* output contains colour or cursor codes only on a terminal, and only ours: text
 //! from hosts, files and stored values is escaped (`escape`). A pipe gets it unchanged. A closed
@@ -121,7 +122,8 @@ impl Ui {
         }
     }
 
-    /// Writes bytes and nothing else; on a terminal also the end of their last line, over which the prompt would be drawn.
+    /// Writes bytes and nothing else; on a terminal also the end of their last line, over which the prompt
+    /// would be drawn.
     pub fn data_raw(&self, bytes: &[u8]) {
         self.data_bytes(bytes);
         if self.is_stdout_terminal() && !bytes.ends_with(b"\n") {

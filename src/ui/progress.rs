@@ -1,7 +1,7 @@
 //! Progress on several hosts: bars on a terminal, plain lines without one, JSON events with `-o jsonl`.
 //!
-//! *Invariant:* bars leave at least three rows of the terminal free. Without a terminal a host's steps are printed at
-//! most every five seconds (begin and end always), unchanged ones every thirty.
+//! *Invariant:* bars leave at least three rows of the terminal free. Without a terminal a host's steps are
+//! printed at most every five seconds (begin and end always), unchanged ones every thirty.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -64,7 +64,8 @@ impl Bars {
         self.bars.lock().get(host).cloned()
     }
 
-    /// Prints a permanent line. The bars are hidden meanwhile: a line that they print themselves is cleared with them at the end.
+    /// Prints a permanent line. The bars are hidden meanwhile: a line that they print themselves is cleared
+    /// with them at the end.
     fn line(&self, text: &str) {
         self.multi.suspend(|| self.ui.write_error(&format!("{text}\n")));
     }

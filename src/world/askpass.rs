@@ -1,5 +1,5 @@
-//! `dkc` as SSH_ASKPASS and KnownHostsCommand: ssh starts `dkc` with the path of a private socket in its environment; that
-//! child passes the question to its parent over the socket and prints the answer.
+//! `dkc` as SSH_ASKPASS and KnownHostsCommand: ssh starts `dkc` with the path of a private socket in its
+//! environment; that child passes the question to its parent over the socket and prints the answer.
 //! *Invariant:* a secret travels only over that socket (in a directory of mode 0700) and the pipe to ssh.
 
 use std::ffi::OsString;

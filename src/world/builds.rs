@@ -1,4 +1,5 @@
-//! The builds of a program for other architectures: `dkc-aarch64` beside `dkc`, or in `../lib/dkc` as packages have it.
+//! The builds of a program for other architectures: `dkc-aarch64` beside `dkc`, or in `../lib/dkc` as
+//! packages have it.
 
 use std::path::Path;
 

@@ -1,5 +1,5 @@
-//! Client of one daemon's control socket: one JSON line per request and reply. How the socket of a host is reached is in
-//! [`super::ssh`] and [`super::local`].
+//! Client of one daemon's control socket: one JSON line per request and reply. How the socket of a host is
+//! reached is in [`super::ssh`] and [`super::local`].
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! One request and one reply on a daemon's control socket, one line of JSON each. Errors do not name the daemon; the caller
-//! adds it.
+//! One request and one reply on a daemon's control socket, one line of JSON each. Errors do not name the
+//! daemon; the caller adds it.
 
 use std::io::ErrorKind::{BrokenPipe, ConnectionReset};
 use std::time::Duration;

@@ -1,5 +1,7 @@
-//! Files of the operator to a host, and of a host to the operator: of any size, in pieces, so that memory holds a piece of each.
-//! *Invariant:* a file has its name only when it is whole, synced and has the digest that it had where it came from.
+//! Files of the operator to a host, and of a host to the operator: of any size, in pieces, so that memory
+//! holds a piece of each.
+//! *Invariant:* a file has its name only when it is whole, synced and has the digest that it had where it
+//! came from.
 
 use std::fs::{DirBuilder, File, OpenOptions, Permissions};
 use std::io::{Read, Write as _};
@@ -20,7 +22,8 @@ const SLOWEST_BYTES_PER_S: u64 = 25_000;
 const DIGEST_LIMIT: Duration = Duration::from_secs(3600);
 const MODE_BITS: u32 = 0o777;
 
-/// $1 where to, $2 the file's own name, $3 mode, $4 digest; the file comes in, unless $5 is `look`. Prints the path.
+/// $1 where to, $2 the file's own name, $3 mode, $4 digest; the file comes in, unless $5 is `look`. Prints
+/// the path.
 const PUSH: &str = with_digest!(
     r#"set -eu
 umask 077
@@ -139,7 +142,8 @@ impl Host {
         Ok(self.must(script).await?.text())
     }
 
-    /// Copies a file of the host into a directory of this machine, made if it is missing. Returns its path and size.
+    /// Copies a file of the host into a directory of this machine, made if it is missing. Returns its path
+    /// and size.
     pub async fn pull(
         &self,
         file: &str,

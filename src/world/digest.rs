@@ -2,7 +2,8 @@
 
 use ring::digest::{SHA256, digest};
 
-/// Every command that looks at hosts needs the digest of the whole program; ring's is the fastest on processors without instructions for it.
+/// Every command that looks at hosts needs the digest of the whole program; ring's is the fastest on
+/// processors without instructions for it.
 pub fn digest_of(bytes: &[u8]) -> String {
     hex::encode(digest(&SHA256, bytes))
 }

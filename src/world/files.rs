@@ -1,6 +1,6 @@
-//! Files on a host: read, atomic writes, program uploads. *Invariant:* a file appears under its name only after it is
-//! complete, synced and verified by digest on the host; a lost connection leaves `NAME.part-OPERATION`, which the next
-//! attempt overwrites.
+//! Files on a host: read, atomic writes, program uploads. *Invariant:* a file appears under its name only
+//! after it is complete, synced and verified by digest on the host; a lost connection leaves
+//! `NAME.part-OPERATION`, which the next attempt overwrites.
 
 use std::time::Duration;
 
@@ -32,7 +32,8 @@ settle() { sync "$1" 2>/dev/null || sync; }
 
 pub(crate) use with_digest;
 
-/// Replaces a small file, all or nothing. $1 path, $2 operation, $3 mode, $4 digest of the new text, $5 digest that must be there: `-` nothing, `*` anything.
+/// Replaces a small file, all or nothing. $1 path, $2 operation, $3 mode, $4 digest of the new text, $5
+/// digest that must be there: `-` nothing, `*` anything.
 pub(crate) const WRITE: &str = with_digest!(
     r#"set -eu
 umask 077

@@ -1,5 +1,5 @@
-//! Following what a script on a host prints, line by line. *Invariant:* the script ends when its input does, so that nothing stays on a
-//! host whose connection is gone; and a line never takes more than its bound.
+//! Following what a script on a host prints, line by line. *Invariant:* the script ends when its input does,
+//! so that nothing stays on a host whose connection is gone; and a line never takes more than its bound.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
-//! Jump hosts, as configured in the operator's own ssh configuration (`ProxyJump`). dkc opens each of them itself, chaining
-//! `ssh -W`, so that their keys are verified like every other host's.
-//! *Invariant:* no traffic passes a jump host whose key is not the pinned one. A `ProxyCommand` of the operator is used
-//! unchanged.
+//! Jump hosts, as configured in the operator's own ssh configuration (`ProxyJump`). dkc opens each of them
+//! itself, chaining `ssh -W`, so that their keys are verified like every other host's.
+//! *Invariant:* no traffic passes a jump host whose key is not the pinned one. A `ProxyCommand` of the
+//! operator is used unchanged.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -12,7 +12,8 @@ use super::ssh_options::{MASTER_LIMIT, hop_options};
 
 /// Jump hosts in one chain; more means a cycle in the configuration.
 const HOPS_MAX: usize = 8;
-/// First argument when ssh runs the `ProxyCommand`; the number of the last jump host, the next address and port follow.
+/// First argument when ssh runs the `ProxyCommand`; the number of the last jump host, the next address and
+/// port follow.
 pub const WORD: &str = "jump";
 /// First argument when ssh asks about a jump host's key; its number follows, ssh fills in the others.
 pub const KEY_WORD: &str = "jump-key";
@@ -25,8 +26,8 @@ pub struct OwnConfiguration {
     proxy_jump: Option<String>,
     /// The operator configured a `ProxyCommand`.
     pub has_proxy_command: bool,
-    /// This ssh supports GSSAPI key exchange (a patch of some distributions), which would bypass the host key. Other builds
-    /// reject the option that disables it.
+    /// This ssh supports GSSAPI key exchange (a patch of some distributions), which would bypass the host
+    /// key. Other builds reject the option that disables it.
     pub knows_gssapi_key_exchange: bool,
     known_hosts_files: Vec<String>,
     /// Fingerprints that these mark as `@revoked`.
@@ -56,7 +57,8 @@ impl OwnConfiguration {
         OwnConfiguration { revoked: own.known_keys(true).await, ..own }
     }
 
-    /// The fingerprints that the operator's known_hosts files have for this host: the revoked ones, or the others.
+    /// The fingerprints that the operator's known_hosts files have for this host: the revoked ones, or the
+    /// others.
     async fn known_keys(&self, are_revoked: bool) -> Vec<String> {
         let may_have = |file: &&String| {
             std::fs::read(file)
@@ -121,8 +123,8 @@ fn destination(user: Option<&str>, port: Option<u16>) -> Vec<String> {
     user.chain(port.into_iter().flat_map(|port| ["-p".to_owned(), port.to_string()])).collect()
 }
 
-/// The jump hosts of this configuration, in the order of connection. Only the first may have jump hosts of its own, as with
-/// ssh itself.
+/// The jump hosts of this configuration, in the order of connection. Only the first may have jump hosts of
+/// its own, as with ssh itself.
 pub async fn way_to(own: &OwnConfiguration) -> Vec<Hop> {
     let mut hops: Vec<Hop> = Vec::new();
     let mut before = own.proxy_jump.clone();

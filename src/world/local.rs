@@ -1,5 +1,5 @@
-//! This machine as a host: the same scripts and the same sockets without SSH. Used by `--local` hosts, the playground
-//! and slaves without a host.
+//! This machine as a host: the same scripts and the same sockets without SSH. Used by `--local` hosts, the
+//! playground and slaves without a host.
 
 use std::path::PathBuf;
 use std::process::Stdio;

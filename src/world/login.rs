@@ -1,6 +1,6 @@
 //! Logins and host keys: the state of one login, and the prompts that all logins of a session share.
-//! *Invariant:* one question at a time, one attempt for each password and host, and secrets exist only in this process's memory and
-//! on a private socket to ssh. It does not run ssh itself.
+//! *Invariant:* one question at a time, one attempt for each password and host, and secrets exist only in
+//! this process's memory and on a private socket to ssh. It does not run ssh itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
@@ -84,7 +84,8 @@ struct Known {
     /// Keys accepted in this session; they count as pinned.
     accepted_keys: BTreeMap<HostAddress, String>,
     learned_keys: BTreeMap<HostAddress, String>,
-    /// Keys of jump hosts, by name: pinned or accepted in this session, accepted and to be pinned, and declined.
+    /// Keys of jump hosts, by name: pinned or accepted in this session, accepted and to be pinned, and
+    /// declined.
     jump_pins: BTreeMap<String, Vec<String>>,
     learned_jump_keys: BTreeMap<String, String>,
     declined_jump_keys: BTreeSet<String>,
@@ -520,8 +521,8 @@ impl Login {
         answer
     }
 
-    /// Asks for a jump host's password with ssh's prompt, which names the jump host. The answer is reused for every host
-    /// behind it until it is refused.
+    /// Asks for a jump host's password with ssh's prompt, which names the jump host. The answer is reused for
+    /// every host behind it until it is refused.
     pub async fn answer_for_jump_host(&self, prompt: &str, is_confirmation: bool) -> Option<String> {
         if !self.is_interactive() {
             return None;

@@ -60,8 +60,8 @@ pub async fn look_at_key(
     }
 }
 
-/// Tries again for the host's other types of keys, one of which may be the pinned one, and when a busy sshd has
-/// dropped the connection (`MaxStartups`).
+/// Tries again for the host's other types of keys, one of which may be the pinned one, and when a busy sshd
+/// has dropped the connection (`MaxStartups`).
 pub(super) async fn log_in(place: &ConnectionFiles, login: &Arc<Login>, port: u16) -> Result<(), WorldError> {
     let own = OwnConfiguration::of(login.address.as_str(), Some(&login.user), other_port(port)).await;
     login.set_way(jump::way_to(&own).await, own.revoked.clone());
@@ -154,8 +154,8 @@ async fn end_group(child: &mut tokio::process::Child) {
     let _ = child.kill().await;
 }
 
-/// A connection is used only if its host key was presented to us and is the pinned one. Our options disable every known way
-/// around that; this check also covers unknown ones.
+/// A connection is used only if its host key was presented to us and is the pinned one. Our options disable
+/// every known way around that; this check also covers unknown ones.
 fn key_was_checked(verdict: Option<KeyVerdict>) -> bool {
     verdict == Some(KeyVerdict::Trusted)
 }
@@ -194,8 +194,8 @@ fn master_command(
     Ok(command)
 }
 
-/// The operator may be asked about a jump host first, while the host behind it seems silent. Then only the login timeout
-/// applies, which excludes time for typing.
+/// The operator may be asked about a jump host first, while the host behind it seems silent. Then only the
+/// login timeout applies, which excludes time for typing.
 fn connect_timeout(has_jump_host: bool) -> String {
     match has_jump_host {
         true => "ConnectTimeout=none".into(),
@@ -254,7 +254,8 @@ pub(super) fn silent(login: &Login, kind: Silence, message: String) -> WorldErro
     WorldError::Silent { host: login.address.clone(), kind, message }
 }
 
-/// What a host does whose processes are frozen or starved, or whose disk does not answer: its kernel still takes connections.
+/// What a host does whose processes are frozen or starved, or whose disk does not answer: its kernel still
+/// takes connections.
 pub const HANGS: &str = "its ssh port opens, but sshd is silent: the host hangs";
 
 fn no_answer(limit: Duration) -> String {
@@ -395,8 +396,8 @@ mod tests {
 
     #[test]
     fn no_secret_is_in_the_arguments_or_the_environment_of_ssh() {
-        // The command is built before any password is known, and nothing is added to it afterwards: what can be
-        // checked is that it only holds paths, options and names.
+        // The command is built before any password is known, and nothing is added to it afterwards: what can
+        // be checked is that it only holds paths, options and names.
         let host = dkc_inventory::model::Host { port: 2222, ..dkc_inventory::model::Host::with_defaults() };
         struct Ready;
         impl super::super::Asker for Ready {

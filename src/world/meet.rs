@@ -1,6 +1,7 @@
-//! First contact with several hosts: fetches their keys before any login, and asks the operator once about all of them.
-//! *Invariant:* a key is accepted only by an operator who has seen its fingerprint. The key of a single new host is confirmed when
-//! the host is opened.
+//! First contact with several hosts: fetches their keys before any login, and asks the operator once about
+//! all of them.
+//! *Invariant:* a key is accepted only by an operator who has seen its fingerprint. The key of a single new
+//! host is confirmed when the host is opened.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +18,8 @@ const WIDTH: usize = 16;
 const KEYS_TOGETHER_MIN: usize = 2;
 
 impl World {
-    /// Asks about all new keys of these hosts in one question. Declined keys are not asked about again during this command.
+    /// Asks about all new keys of these hosts in one question. Declined keys are not asked about again during
+    /// this command.
     pub async fn meet(&self, hosts: impl Iterator<Item = (&HostAddress, &model::Host)>) {
         self.prompts.begin_meeting();
         let is_new = |(address, host): &(&HostAddress, &model::Host)| {

@@ -1,5 +1,5 @@
-//! The only code that touches other machines. A [`World`] opens hosts (over SSH, or this machine for `--local` hosts) and
-//! keeps them open for the session; callers use [`Host`] regardless of its kind.
+//! The only code that touches other machines. A [`World`] opens hosts (over SSH, or this machine for
+//! `--local` hosts) and keeps them open for the session; callers use [`Host`] regardless of its kind.
 //! *Invariant:* what runs on a host is a fixed script of ours with its values as arguments, never text pasted
 //! together. It never decides what should be done.
 
@@ -297,7 +297,8 @@ impl World {
         self.prompts.know_jump_hosts(pins);
     }
 
-    /// Keys of jump hosts that were seen and accepted for the first time: the caller pins them in the inventory.
+    /// Keys of jump hosts that were seen and accepted for the first time: the caller pins them in the
+    /// inventory.
     pub fn take_learned_jump_keys(&self) -> BTreeMap<String, String> {
         self.prompts.take_learned_jump_keys()
     }
@@ -320,7 +321,8 @@ impl World {
         }
     }
 
-    /// A fresh directory that only this user can enter: access to a master's socket means access to the hosts.
+    /// A fresh directory that only this user can enter: access to a master's socket means access to the
+    /// hosts.
     fn private_dir(&self) -> Result<PathBuf, WorldError> {
         let mut present = self.private_dir.lock();
         if let Some(dir) = present.as_ref() {

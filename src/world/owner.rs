@@ -1,5 +1,5 @@
-//! What is done in a node's directory is done as the user that owns it: the login user, or the system user of its cluster. Root only
-//! changes to that user, so that nothing in the directory can lead root anywhere else.
+//! What is done in a node's directory is done as the user that owns it: the login user, or the system user of
+//! its cluster. Root only changes to that user, so that nothing in the directory can lead root anywhere else.
 
 use super::{Host, Output, Script, WorldError};
 use crate::with_root;
@@ -17,7 +17,8 @@ $script" dkc "$@""#
 );
 
 impl Host {
-    /// Runs the script as the owner of a node's directory; as the login user where there is no such directory.
+    /// Runs the script as the owner of a node's directory; as the login user where there is no such
+    /// directory.
     pub async fn run_as_owner(&self, dir: &str, script: Script<'_>) -> Result<Output, WorldError> {
         let limit_s = script.limit.as_secs().max(1).to_string();
         let mut arguments = vec![dir, limit_s.as_str(), script.text];

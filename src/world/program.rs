@@ -1,6 +1,7 @@
-//! The deployed program: this executable without its debug information. A node needs only the loaded segments; what follows them
-//! in the file (symbols, line tables) stays here for `dkc symbolize`.
-//! *Invariant:* the digest is that of the bytes that run on a host, however they were transferred; stripping is idempotent.
+//! The deployed program: this executable without its debug information. A node needs only the loaded
+//! segments; what follows them in the file (symbols, line tables) stays here for `dkc symbolize`.
+//! *Invariant:* the digest is that of the bytes that run on a host, however they were transferred; stripping
+//! is idempotent.
 
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
@@ -20,7 +21,8 @@ use super::digest::digest_of;
 /// The headers of a program's segments lie in the first bytes of its file.
 const HEADERS_BYTES: u64 = 64 * 1024;
 const COMPRESSED: Compression = Compression::new(6);
-/// A debug build is four times as large, and is sent to hosts that are near: compressing it takes longer than sending it.
+/// A debug build is four times as large, and is sent to hosts that are near: compressing it takes longer than
+/// sending it.
 const LEVEL: Compression = if cfg!(debug_assertions) { Compression::none() } else { COMPRESSED };
 /// Hex digits of the digest in the name of a program's directory.
 pub const SHORT_DIGEST: usize = 16;
@@ -54,7 +56,8 @@ impl Program {
         Ok(OWN.get_or_init(|| program))
     }
 
-    /// The program in a file, if it is the one that a plan means. The last one of each architecture is kept, since many hosts get the same.
+    /// The program in a file, if it is the one that a plan means. The last one of each architecture is kept,
+    /// since many hosts get the same.
     pub fn in_file(path: &Path, short_digest: &str) -> Result<Arc<Self>, WorldError> {
         static LAST: Mutex<Vec<Arc<Program>>> = Mutex::new(Vec::new());
         let mut last = LAST.lock();
@@ -67,7 +70,8 @@ impl Program {
         Ok(program)
     }
 
-    /// As `uname -m` prints it; `None` for a file that is no program for Linux, or for a machine that dkc is not built for.
+    /// As `uname -m` prints it; `None` for a file that is no program for Linux, or for a machine that dkc is
+    /// not built for.
     pub fn architecture(&self) -> Option<&'static str> {
         let header = FileHeader64::<LittleEndian>::parse(self.bytes.as_slice()).ok()?;
         ARCHITECTURES
@@ -123,7 +127,8 @@ fn read_stripped(path: &Path) -> io::Result<Vec<u8>> {
     Ok(stripped(bytes))
 }
 
-/// The loaded part of an ELF program, with a header that no longer refers to sections. Any other file is left unchanged.
+/// The loaded part of an ELF program, with a header that no longer refers to sections. Any other file is left
+/// unchanged.
 fn stripped(mut file: Vec<u8>) -> Vec<u8> {
     let Some(end) = loaded_bytes(&file).filter(|end| *end < file.len()) else { return file };
     file.truncate(end);

@@ -1,5 +1,6 @@
-//! Whether a login may become root through `sudo`. Trying leaves a line in the host's log when it is refused, so the verdict is kept
-//! with the connection. *Invariant:* it is forgotten with the connection, and after a while: sudo may have come meanwhile.
+//! Whether a login may become root through `sudo`. Trying leaves a line in the host's log when it is refused,
+//! so the verdict is kept with the connection. *Invariant:* it is forgotten with the connection, and after a
+//! while: sudo may have come meanwhile.
 
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
@@ -8,9 +9,9 @@ use parking_lot::Mutex;
 
 use super::login::Secret;
 
-/// Stands before a script whose input begins with the password, and takes the place of `sudo -n`. sudo gives its
-/// prompt to `cat`, which so reads a pipe: the password is in no argument, environment or file, is tried once,
-/// and the command keeps its own input.
+/// Stands before a script whose input begins with the password, and takes the place of `sudo -n`. sudo gives
+/// its prompt to `cat`, which so reads a pipe: the password is in no argument, environment or file, is tried
+/// once, and the command keeps its own input.
 pub const WITH_PASSWORD: &str = r#"IFS= read -r sudo_password
 sudo() {
   shift

@@ -1,4 +1,5 @@
-//! The process on a host that reads the directory of a stopped server (`dkcd salvage`), begun where it does not run yet.
+//! The process on a host that reads the directory of a stopped server (`dkcd salvage`), begun where it does
+//! not run yet.
 
 use std::time::Duration;
 

@@ -27,8 +27,8 @@ use super::{Input, OUTPUT_MAX_BYTES, Output, RootAccess, Script, WorldError};
 const CHANNELS_MAX: usize = 8;
 /// Upload chunk between two progress reports.
 const UPLOAD_PIECE_BYTES: usize = 256 * 1024;
-/// For hosts whose sshd does not forward sockets: runs `dkcd ctl` there. The request goes through standard input to keep
-/// values out of the process list.
+/// For hosts whose sshd does not forward sockets: runs `dkcd ctl` there. The request goes through standard
+/// input to keep values out of the process list.
 const ASK_THERE: &str = r#"exec "$1/dkcd" ctl --dir "$1" -"#;
 
 pub struct SshHost {
@@ -225,8 +225,8 @@ impl SshHost {
         }
     }
 
-    /// A forwarded connection that closes at once means that nothing listens there or that sshd forbids forwarding. A query
-    /// on the host distinguishes the two; while nothing listens it stays unknown.
+    /// A forwarded connection that closes at once means that nothing listens there or that sshd forbids
+    /// forwarding. A query on the host distinguishes the two; while nothing listens it stays unknown.
     async fn finds_out_forwarding(&self, dir: &str) -> Result<bool, WorldError> {
         let broken = |reason: String| no_daemon(&self.address, dir, &reason);
         let line = control_line::encode(&ControlRequest::Status).map_err(broken)?;

@@ -1,5 +1,5 @@
-//! The options of every ssh that dkc starts; they override the operator's configuration: only dkc verifies host keys,
-//! and nothing is forwarded.
+//! The options of every ssh that dkc starts; they override the operator's configuration: only dkc verifies
+//! host keys, and nothing is forwarded.
 
 use std::time::Duration;
 

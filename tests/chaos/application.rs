@@ -1,5 +1,6 @@
-//! One application: a connection to a slave in memcached's text protocol, one command at a time, and what an answer
-//! says about the outcome. Whatever ends the connection with a command under way leaves its outcome unknown.
+//! One application: a connection to a slave in memcached's text protocol, one command at a time, and what an
+//! answer says about the outcome. Whatever ends the connection with a command under way leaves its outcome
+//! unknown.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;

@@ -1,5 +1,5 @@
-//! The cluster under test: five servers on h1–h5 and a slave on h6 and h7, made by the commands a person types; h8 and
-//! h9 are there to join it.
+//! The cluster under test: five servers on h1–h5 and a slave on h6 and h7, made by the commands a person
+//! types; h8 and h9 are there to join it.
 
 use std::fs;
 use std::path::PathBuf;
@@ -68,7 +68,8 @@ impl Cluster {
         *self.members.lock() = members;
     }
 
-    /// A slave's socket as this machine sees it: an application on the slave's host, without the way through a network.
+    /// A slave's socket as this machine sees it: an application on the slave's host, without the way through
+    /// a network.
     pub fn socket(&self, slave: &str) -> PathBuf {
         let pid = fs::read_to_string(format!("/run/dkc-lab/{}/{slave}/pid", self.name)).unwrap_or_default();
         PathBuf::from(format!("/proc/{}/root{SOCKET}", pid.trim()))

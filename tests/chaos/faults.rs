@@ -1,5 +1,5 @@
-//! The faults of a run: what each does to the lab's hosts, and how it ends. A fault ends by taking back what it did;
-//! nodes of a host that died are started again as its boot would.
+//! The faults of a run: what each does to the lab's hosts, and how it ends. A fault ends by taking back what
+//! it did; nodes of a host that died are started again as its boot would.
 
 use crate::chance::Chance;
 use crate::cluster::{Cluster, SLAVES};
@@ -167,8 +167,9 @@ fn lab(cluster: &Cluster, command: &[&str]) -> Result<(), String> {
     }
 }
 
-/// What a host's boot does where systemd does not: starts every node that was ever installed on it, those that were
-/// removed from the ring too. The shell stays free for the operator, whose operation may be under way.
+/// What a host's boot does where systemd does not: starts every node that was ever installed on it, those
+/// that were removed from the ring too. The shell stays free for the operator, whose operation may be under
+/// way.
 fn revive(cluster: &Cluster, host: &str) -> Result<(), String> {
     let line = "for d in /var/lib/dkc/c0-*; do [ -x $d/dkcd ] && $d/dkcd supervise --dir $d; done; true";
     lab(cluster, &["service", "dkc", host, "sh", "-c", line])

@@ -1,6 +1,6 @@
-//! Which key an application works on: a fixed number of places, each with one key at a time that all applications
-//! share. A key is left after some hundred operations for a new one, so that a history of a key stays short, and an
-//! unknown write cannot excuse everything that follows.
+//! Which key an application works on: a fixed number of places, each with one key at a time that all
+//! applications share. A key is left after some hundred operations for a new one, so that a history of a key
+//! stays short, and an unknown write cannot excuse everything that follows.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 

@@ -1,7 +1,7 @@
-//! The chaos run: servers and slaves deployed by the shell on lab hosts, applications that write through the slaves,
-//! faults drawn by a seed, membership operations throughout; then everything is healed and read, and every answer that
-//! any application got is checked against linearizability. Started by `tests/chaos/run`; a plain `cargo test` only
-//! builds it.
+//! The chaos run: servers and slaves deployed by the shell on lab hosts, applications that write through the
+//! slaves, faults drawn by a seed, membership operations throughout; then everything is healed and read, and
+//! every answer that any application got is checked against linearizability. Started by `tests/chaos/run`; a
+//! plain `cargo test` only builds it.
 
 mod application;
 mod chance;

@@ -1,4 +1,5 @@
-//! Draws faults by the seed, one or two at a time, and ends them. All classes are drawn before any is drawn again.
+//! Draws faults by the seed, one or two at a time, and ends them. All classes are drawn before any is drawn
+//! again.
 
 use std::time::{Duration, Instant};
 

@@ -1,6 +1,6 @@
-//! The operator of a run: changes the members of the ring through the shell while faults happen and applications
-//! write. Some operations are interrupted, as by Ctrl-C or by the end of the operator's machine; each is gone on with
-//! until it is done or refused.
+//! The operator of a run: changes the members of the ring through the shell while faults happen and
+//! applications write. Some operations are interrupted, as by Ctrl-C or by the end of the operator's machine;
+//! each is gone on with until it is done or refused.
 
 use std::time::{Duration, Instant};
 
@@ -100,8 +100,8 @@ impl Operator<'_> {
         }
     }
 
-    /// Asks the shell until the operation is done, or was refused at once. One that may have begun is never left for
-    /// another, whatever `resume` finds in its way at the moment: one at a time changes the members.
+    /// Asks the shell until the operation is done, or was refused at once. One that may have begun is never
+    /// left for another, whatever `resume` finds in its way at the moment: one at a time changes the members.
     fn carry_out(&mut self, line: String) -> Changed {
         let begin = since(self.epoch);
         let (mut status, mut said) = self.first_attempt(&line);
@@ -117,8 +117,8 @@ impl Operator<'_> {
             if !waits {
                 (status, said) = self.dkc("resume --yes", "INT", PATIENCE_S);
             }
-            // Nothing is left half way: it never began, or it is done and only the word of it was lost; or what was left
-            // half way is of another time.
+            // Nothing is left half way: it never began, or it is done and only the word of it was lost; or
+            // what was left half way is of another time.
             if waits || status == UNKNOWN_NAME || status == STALE {
                 (status, said) = self.dkc(&format!("{line} --yes"), "INT", PATIENCE_S);
                 // The member that it is about is gone: that was what it wanted.

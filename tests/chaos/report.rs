@@ -34,7 +34,8 @@ pub struct Run {
     pub is_interrupted: bool,
 }
 
-/// Checks, prints, keeps what failed. Not a success: a violation, a run that proves too little, or one without an end.
+/// Checks, prints, keeps what failed. Not a success: a violation, a run that proves too little, or one
+/// without an end.
 pub fn conclude(cluster: &Cluster, run: Run) -> ExitCode {
     let report = check(&run.history.operations);
     let summary = summary(&run, &report);

@@ -1,5 +1,5 @@
-//! A configuration group reaches the nodes of its clusters with `apply config`: by a reload or a restart, node by node, and a shell
-//! that is killed after any step leaves what `resume` brings to the same end.
+//! A configuration group reaches the nodes of its clusters with `apply config`: by a reload or a restart,
+//! node by node, and a shell that is killed after any step leaves what `resume` brings to the same end.
 
 use crate::cuts::cut_after_each_step;
 use crate::here::Here;

@@ -1,5 +1,5 @@
-//! `authority`: the certificate authority of a lost inventory comes back from its encrypted copy and signs again. What the cluster
-//! does not trust is refused.
+//! `authority`: the certificate authority of a lost inventory comes back from its encrypted copy and signs
+//! again. What the cluster does not trust is refused.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

@@ -1,5 +1,5 @@
-//! `autoscale` on real servers: it grows onto a spare host, shrinks back, and each step is a plan in the audit log. The decision itself
-//! is tested over days of load beside it (`dkc_inventory::autoscale`).
+//! `autoscale` on real servers: it grows onto a spare host, shrinks back, and each step is a plan in the
+//! audit log. The decision itself is tested over days of load beside it (`dkc_inventory::autoscale`).
 
 use crate::cuts::cut_after_each_step;
 use crate::here::Here;

@@ -1,5 +1,5 @@
-//! `backup` and `restore`: every record of one moment comes back in a cluster of another size, whatever is interrupted; and what is
-//! damaged, foreign or taken is refused before anything changes.
+//! `backup` and `restore`: every record of one moment comes back in a cluster of another size, whatever is
+//! interrupted; and what is damaged, foreign or taken is refused before anything changes.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -15,7 +15,8 @@ use crate::support::lab::Lab;
 use crate::support::wait_for;
 use crate::support::writer::{acknowledged, end_writer, start_fast_writer, wait_until_acknowledged};
 
-/// A cluster `c0` with records, also many small ones, in two namespaces and an empty one, `c1`, of another size; both run.
+/// A cluster `c0` with records, also many small ones, in two namespaces and an empty one, `c1`, of another
+/// size; both run.
 pub struct Two {
     pub here: Here,
 }
@@ -139,7 +140,8 @@ fn a_restored_cluster_has_the_same_records_and_what_is_damaged_or_taken_changes_
     assert!(here.exits(&format!("restore -n c0 --backup one {from} --yes"), 4).contains("DKC-E0451"));
     assert_eq!(content(&two.export("c1", "default")).len(), 0);
 
-    // Encrypted to two keys: either opens it, another one does not, and without a key only its checksums are read.
+    // Encrypted to two keys: either opens it, another one does not, and without a key only its checksums are
+    // read.
     let key = |name: &str| here.stage.state().join(name).display().to_string();
     let recipient = |name: &str| {
         let made = here.ok(&format!("backup key {} -o json", key(name)));
@@ -278,7 +280,8 @@ fn a_backup_under_writes_is_one_moment_of_three_servers_and_comes_back_on_two() 
     lab.dkc(&format!("backup delete one --from {ELSEWHERE} --confirm one")).ok();
     lab.sh("h4", "ls -A /home/dkc/of\\ c0").ok().prints("");
     let restored = numbers(&lab, "c1");
-    // The writer goes on when a write is acknowledged, and its keys lie on all tablets: one moment has all numbers up to one.
+    // The writer goes on when a write is acknowledged, and its keys lie on all tablets: one moment has all
+    // numbers up to one.
     let last = *restored.last().expect("records");
     let missing: Vec<u64> = (1..=last).filter(|number| !restored.contains(number)).collect();
     let acknowledged = acknowledged(&lab);

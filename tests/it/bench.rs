@@ -1,4 +1,5 @@
-//! `bench` from the admin's machine, where no slave is: on a slave's host, and through a slave that exists for the run only.
+//! `bench` from the admin's machine, where no slave is: on a slave's host, and through a slave that exists
+//! for the run only.
 
 use crate::support::lab::Lab;
 

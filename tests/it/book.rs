@@ -1,5 +1,5 @@
-//! The book in `docs/`: its links, its includes and its pages. *Invariant:* no page is missing from the summary of its book,
-//! and nothing that a page points to is missing.
+//! The book in `docs/`: its links, its includes and its pages. *Invariant:* no page is missing from the
+//! summary of its book, and nothing that a page points to is missing.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -104,7 +104,8 @@ fn the_summary_of_each_book_has_every_page_once() {
     }
 }
 
-/// What looks as if it was run is run: commands stand in console blocks, and these on pages that a test plays.
+/// What looks as if it was run is run: commands stand in console blocks, and these on pages that a test
+/// plays.
 #[test]
 fn only_pages_that_a_test_plays_have_console_blocks() {
     for page in BOOKS.iter().flat_map(|dir| pages(Path::new(dir))) {

@@ -1,5 +1,5 @@
-//! `backup` and `restore` with an S3 bucket, beside a server of another project: what a directory can do, a bucket can, too, and keys
-//! are written down nowhere.
+//! `backup` and `restore` with an S3 bucket, beside a server of another project: what a directory can do, a
+//! bucket can, too, and keys are written down nowhere.
 
 use std::fs;
 use std::path::{Path, PathBuf};

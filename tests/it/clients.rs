@@ -1,4 +1,5 @@
-//! Common clients of both protocols against a slave of a real cluster: each is a program in `tests/clients`, which fails by itself.
+//! Common clients of both protocols against a slave of a real cluster: each is a program in `tests/clients`,
+//! which fails by itself.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -88,7 +89,8 @@ fn clients_of_both_protocols_get_from_a_slave_what_they_expect() {
     check("set open 0 0 1\r\nx\r\n", "STORED\r\n");
     // The slave takes over all other pairs while it runs.
     here.ok(&format!("register pair --id 0 --protocol redis --namespace other --listen 127.0.0.1:{redis}"));
-    // A slave's certificate is for the namespaces of its pairs: this one is what `SELECT 1` of the other chooses.
+    // A slave's certificate is for the namespaces of its pairs: this one is what `SELECT 1` of the other
+    // chooses.
     here.ok(&format!(
         "register pair --id 0 --protocol redis --namespace other-1 --listen 127.0.0.1:{}",
         free_port()

@@ -1,6 +1,8 @@
-//! Console blocks of the book: what a page says that is typed and seen is typed at a real place and compared with what is seen.
-//! *Invariant:* every line of every console block is either typed or compared; what differs from run to run (times, sizes, ids) is
-//! compared by its shape. `UPDATE=1 cargo test` writes what was seen; accept it by reading it.
+//! Console blocks of the book: what a page says that is typed and seen is typed at a real place and compared
+//! with what is seen.
+//! *Invariant:* every line of every console block is either typed or compared; what differs from run to run
+//! (times, sizes, ids) is compared by its shape. `UPDATE=1 cargo test` writes what was seen; accept it by
+//! reading it.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -69,8 +71,8 @@ pub trait Place {
     fn aside(&mut self, what: &str);
 }
 
-/// The remark that lets a page wait until `status --short` has nothing to say against any node: a slave may take a moment to
-/// connect to a server that has just started.
+/// The remark that lets a page wait until `status --short` has nothing to say against any node: a slave may
+/// take a moment to connect to a server that has just started.
 pub const ALL_RUN: &str = "all nodes run";
 
 /// Waits for it, with a limit.

@@ -1,5 +1,5 @@
-//! `push` and `pull` on real hosts over SSH: a file of several pieces arrives whole with its mode, one host that is down keeps no other
-//! from it, and a file that is there is never half replaced.
+//! `push` and `pull` on real hosts over SSH: a file of several pieces arrives whole with its mode, one host
+//! that is down keeps no other from it, and a file that is there is never half replaced.
 
 use crate::support::lab::Lab;
 

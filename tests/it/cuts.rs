@@ -1,5 +1,5 @@
-//! Shells that are killed: after each step of an operation, and resumed until it has ended. The commands that a shell runs on this
-//! machine are killed with it, as when the machine loses its power; nodes go on.
+//! Shells that are killed: after each step of an operation, and resumed until it has ended. The commands that
+//! a shell runs on this machine are killed with it, as when the machine loses its power; nodes go on.
 
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -17,7 +17,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// An operation that is resumed so often in a row without one more step does not go on.
 const IN_VAIN_MAX: usize = 2;
 
-/// Steps that the newest operation has written down as done, and all of its plan; `None` while it has written nothing.
+/// Steps that the newest operation has written down as done, and all of its plan; `None` while it has written
+/// nothing.
 fn steps(here: &Here) -> Option<(PathBuf, usize, usize)> {
     let dir = std::fs::read_dir(here.stage.inventory().join("journal")).ok()?;
     let newest = dir.flatten().max_by_key(|entry| entry.metadata().and_then(|m| m.modified()).ok())?;
@@ -28,8 +29,8 @@ fn steps(here: &Here) -> Option<(PathBuf, usize, usize)> {
     Some((newest.path(), done, all))
 }
 
-/// Begins a command, kills the shell after one more step again and again, and resumes it each time until nothing is left. The number of
-/// its steps.
+/// Begins a command, kills the shell after one more step again and again, and resumes it each time until
+/// nothing is left. The number of its steps.
 pub fn cut_after_each_step(here: &Here, line: &str) -> usize {
     cut_after_each_step_of(here, line, "--yes")
 }
@@ -43,7 +44,8 @@ pub fn cut_after_each_step_of(here: &Here, line: &str, consent: &str) -> usize {
     while steps(here).is_some_and(|(_, done, all)| done < all) {
         match cut_after_one_more_step(here, &format!("resume {operation} {consent}")) {
             Ok(()) => (cuts, in_vain) = (cuts + 1, 0),
-            // A node that the killed shell was starting comes up beside the resumed step, which says that it runs already.
+            // A node that the killed shell was starting comes up beside the resumed step, which says that it
+            // runs already.
             Err(why) => {
                 in_vain += 1;
                 assert!(in_vain <= IN_VAIN_MAX, "{why}");
@@ -55,7 +57,8 @@ pub fn cut_after_each_step_of(here: &Here, line: &str, consent: &str) -> usize {
     all
 }
 
-/// Begins a command and kills the shell as soon as one more step is written down as done; what it said if it ended without one.
+/// Begins a command and kills the shell as soon as one more step is written down as done; what it said if it
+/// ended without one.
 pub fn cut_after_one_more_step(here: &Here, line: &str) -> Result<(), String> {
     let before = steps(here);
     let words = shlex::split(line).expect("words");

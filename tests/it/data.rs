@@ -1,5 +1,5 @@
-//! The data model of the shell on a running server: sub-keys, queues, numbers of a width, attributes, earlier values, encrypted values,
-//! and the prompt of its own. What other clients see of it is read from an export.
+//! The data model of the shell on a running server: sub-keys, queues, numbers of a width, attributes, earlier
+//! values, encrypted values, and the prompt of its own. What other clients see of it is read from an export.
 
 use std::fs;
 

@@ -1,5 +1,6 @@
-//! `deny.toml` holds for what `Cargo.lock` names: licences, where packages come from, and no second version of a crate that
-//! is not explained. `cargo deny check` reads the same file and asks for advisories too, which needs their database.
+//! `deny.toml` holds for what `Cargo.lock` names: licences, where packages come from, and no second version
+//! of a crate that is not explained. `cargo deny check` reads the same file and asks for advisories too,
+//! which needs their database.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -67,7 +68,8 @@ fn is_of(skipped: &str, package: &Package) -> bool {
     package.name == name && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }
 
-/// Whether an SPDX expression is satisfied: `OR`, `AND`, `WITH`, parentheses, and `/` as crates of long ago wrote `OR`.
+/// Whether an SPDX expression is satisfied: `OR`, `AND`, `WITH`, parentheses, and `/` as crates of long ago
+/// wrote `OR`.
 fn satisfied(expression: &str, is_allowed: &dyn Fn(&str) -> bool) -> bool {
     let spaced = expression.replace('/', " OR ").replace('(', " ( ").replace(')', " ) ");
     let mut words = spaced.split_whitespace().peekable();
@@ -115,8 +117,8 @@ struct Package {
     source: Option<String>,
 }
 
-/// Every package that a build for Linux, a test or a build script uses. `cargo tree` and not `cargo metadata`, which also lists
-/// what features that nobody asks for would bring.
+/// Every package that a build for Linux, a test or a build script uses. `cargo tree` and not
+/// `cargo metadata`, which also lists what features that nobody asks for would bring.
 fn packages() -> Vec<Package> {
     let output = Command::new(env!("CARGO"))
         .args([

@@ -1,5 +1,5 @@
-//! A machine without a program, without SSH and with a token becomes a slave on real hosts; the operator sees it, adopts it and
-//! revokes it.
+//! A machine without a program, without SSH and with a token becomes a slave on real hosts; the operator sees
+//! it, adopts it and revokes it.
 
 use crate::support::cluster::{founded, talk};
 use crate::support::lab::Lab;

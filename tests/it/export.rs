@@ -1,5 +1,5 @@
-//! `data export` and `data import` on a running server: every type, large collections, torn files; and other programs load the other
-//! formats.
+//! `data export` and `data import` on a running server: every type, large collections, torn files; and other
+//! programs load the other formats.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -53,7 +53,8 @@ pub fn records() -> String {
     text
 }
 
-/// What an export says, part by part put together: the type, elements (in order only where the type has one) and the rest by key.
+/// What an export says, part by part put together: the type, elements (in order only where the type has one)
+/// and the rest by key.
 pub fn content(export: &str) -> BTreeMap<String, (String, Vec<String>, String)> {
     let mut all: BTreeMap<String, (String, Vec<String>, String)> = BTreeMap::new();
     for line in export.lines() {
@@ -242,7 +243,8 @@ fn redis_and_memcached_load_what_is_exported_for_them() {
         assert_eq!(redis.cli(words, b""), want, "{words:?}");
     }
 
-    // memcached has strings only, and no words for a key of other bytes: seven records are left out, and it says so.
+    // memcached has strings only, and no words for a key of other bytes: seven records are left out, and it
+    // says so.
     let text = file(&here, "c0.memcached");
     let said = here.exits(&format!("data export -n c0 --format memcached --to {}", text.display()), 1);
     assert!(said.contains("left out"), "{said}");

@@ -1,5 +1,5 @@
-//! What must survive: a server killed while applications write, a server cut off from the others though not from its
-//! clients, all servers losing power at once, also while they ingest.
+//! What must survive: a server killed while applications write, a server cut off from the others though not
+//! from its clients, all servers losing power at once, also while they ingest.
 
 use std::time::Duration;
 
@@ -52,7 +52,8 @@ fn a_leader_cut_off_from_the_others_but_not_from_the_slave_loses_nothing_and_ans
     });
 }
 
-/// Returns while h1 writes the tables of an ingestion that its engine does not name yet, as seen on the host itself.
+/// Returns while h1 writes the tables of an ingestion that its engine does not name yet, as seen on the host
+/// itself.
 fn wait_for_an_ingestion(lab: &Lab) {
     let look = "tables=$(ls -d /var/lib/dkc/c0-*/data/state/fjall/keyspaces/*/tables); \
                 before=$(ls $tables | sort | tail -n 1000 | md5sum); n=0; \

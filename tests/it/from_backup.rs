@@ -1,5 +1,5 @@
-//! A backup becomes a new cluster in one plan: by `restore` with members, and by `launch`. Whatever interrupts it, `resume` or the same
-//! command again reaches the end; and what is damaged changes nothing.
+//! A backup becomes a new cluster in one plan: by `restore` with members, and by `launch`. Whatever
+//! interrupts it, `resume` or the same command again reaches the end; and what is damaged changes nothing.
 
 use std::fs;
 use std::path::{Path, PathBuf};

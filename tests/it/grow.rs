@@ -1,4 +1,5 @@
-//! `grow` on real hosts while an application writes: from one server to three, interrupted, killed and gone on with.
+//! `grow` on real hosts while an application writes: from one server to three, interrupted, killed and gone
+//! on with.
 
 use std::time::Duration;
 

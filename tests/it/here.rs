@@ -1,5 +1,5 @@
-//! A cluster of servers on this very machine, made with the same commands that a person types. Nothing of it is left
-//! when the handle is dropped.
+//! A cluster of servers on this very machine, made with the same commands that a person types. Nothing of it
+//! is left when the handle is dropped.
 
 use std::net::TcpListener;
 use std::process::{Command, Output};

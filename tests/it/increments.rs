@@ -1,4 +1,5 @@
-//! Increments store what has changed, and are as good as full backups; what they need is not removed; and `prune` and `schedule` keep it so.
+//! Increments store what has changed, and are as good as full backups; what they need is not removed; and
+//! `prune` and `schedule` keep it so.
 
 use std::fmt::Write as _;
 use std::fs;

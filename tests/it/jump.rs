@@ -54,7 +54,8 @@ fn a_jump_host_with_a_password_asks_in_its_own_name_and_waits_for_a_slow_typist(
     assert!(!shell.text().contains(PASSWORD), "the password is on the screen");
 }
 
-/// Its key is pinned when it is first seen, by whoever asks: the operator's own list of known hosts no longer matters then.
+/// Its key is pinned when it is first seen, by whoever asks: the operator's own list of known hosts no longer
+/// matters then.
 #[test]
 fn the_key_of_a_jump_host_is_pinned_and_a_changed_one_is_a_hard_stop() {
     let lab = behind_a_jump_host();

@@ -1,5 +1,5 @@
-//! Two operators on one inventory: while a command looks at hosts and while it asks, another shell saves something. Nothing of it is lost,
-//! whatever the command is.
+//! Two operators on one inventory: while a command looks at hosts and while it asks, another shell saves
+//! something. Nothing of it is lost, whatever the command is.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -7,8 +7,9 @@ use std::os::unix::fs::PermissionsExt;
 
 use crate::here::Here;
 
-/// Runs a command while a second shell registers a configuration group each time that the first one runs anything on a host. What the
-/// second one has saved must be there afterwards; what the first one did must be its whole change or none.
+/// Runs a command while a second shell registers a configuration group each time that the first one runs
+/// anything on a host. What the second one has saved must be there afterwards; what the first one did must be
+/// its whole change or none.
 #[track_caller]
 fn with_a_second_operator(here: &Here, line: &str) -> String {
     let bin = here.stage.state().join("bin");

@@ -1,5 +1,6 @@
-//! Names that only a module of the system's name service knows, as with LDAP, SSSD and systemd: of the user who runs `dkc`, and of hosts. The
-//! module is a real one, made here; the program, which is linked statically, must not load it.
+//! Names that only a module of the system's name service knows, as with LDAP, SSSD and systemd: of the user
+//! who runs `dkc`, and of hosts. The module is a real one, made here; the program, which is linked
+//! statically, must not load it.
 
 use std::fs;
 use std::path::PathBuf;

@@ -1,4 +1,5 @@
-//! Woken at three: the first screen of `status` says what is wrong and what to type, and typing it leads to a whole cluster.
+//! Woken at three: the first screen of `status` says what is wrong and what to type, and typing it leads to a
+//! whole cluster.
 
 use std::time::Duration;
 
@@ -44,8 +45,8 @@ fn first_remedy(screen: &str) -> Option<String> {
     remedies(screen).into_iter().find(|remedy| !remedy.starts_with("logs"))
 }
 
-/// Types what the screen says, the first thing first, until nothing is left to do. What no command can do is done by hand. That the test itself
-/// has killed something needs no look at a log.
+/// Types what the screen says, the first thing first, until nothing is left to do. What no command can do is
+/// done by hand. That the test itself has killed something needs no look at a log.
 #[track_caller]
 fn is_mended_as_told(lab: &Lab, causes: &[&str], by_hand: &[(&str, &dyn Fn())]) {
     let mut shown = String::new();

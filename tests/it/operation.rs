@@ -1,5 +1,5 @@
-//! An operation between its plan and its end, on nodes of this machine: the ring or the inventory changes while the operator
-//! thinks, or between an operation that stopped half way and its resume.
+//! An operation between its plan and its end, on nodes of this machine: the ring or the inventory changes
+//! while the operator thinks, or between an operation that stopped half way and its resume.
 
 use crate::cuts::cut_after_one_more_step;
 use crate::here::Here;

@@ -1,5 +1,5 @@
-//! Power that fails while something is deployed: what a step said it did is there afterwards, and what an older shell left
-//! torn is mended.
+//! Power that fails while something is deployed: what a step said it did is there afterwards, and what an
+//! older shell left torn is mended.
 
 use crate::support::lab::Lab;
 
@@ -26,7 +26,8 @@ fn wipe(lab: &Lab) {
     lab.sh("h1", line).ok();
 }
 
-/// The power of h1 fails as soon as the receipt of this step is there; the shell is ended before it can go on.
+/// The power of h1 fails as soon as the receipt of this step is there; the shell is ended before it can go
+/// on.
 fn deploy_until(lab: &Lab, step: usize) {
     let begin = format!("{} deploy --yes > /root/said 2>&1 & echo $! > /root/pid", lab.dkc_line());
     lab.run(&["service", "root", "admin", "sh", "-c", &begin]).ok();
@@ -43,7 +44,8 @@ fn deploy_until(lab: &Lab, step: usize) {
 #[test]
 fn a_power_cut_after_any_step_of_a_deploy_leads_to_the_same_end() {
     let lab = registered();
-    // The authority is made once, on the admin's machine; from then on every deploy has the same steps on the host.
+    // The authority is made once, on the admin's machine; from then on every deploy has the same steps on the
+    // host.
     lab.dkc("deploy --yes").ok();
     wipe(&lab);
     let steps = steps_of_a_deploy(&lab);

@@ -1,5 +1,5 @@
-//! The procedures of the book, line by line on real hosts. One lab for all pages, in the order of the book: each page begins
-//! where the one before ended.
+//! The procedures of the book, line by line on real hosts. One lab for all pages, in the order of the book:
+//! each page begins where the one before ended.
 
 use std::time::Duration;
 

@@ -1,9 +1,10 @@
-//! What operators have written into scripts goes on working: the commands, flags and fields of every release, each kept in a
-//! file of `tests/releases`, against today's program. For a release that is out, write its file once:
-//! `RELEASE=COMMIT cargo test --workspace --test it what_a_release_promised`. It is made of that commit's manual pages, book and transcripts,
-//! and never changes afterwards.
+//! What operators have written into scripts goes on working: the commands, flags and fields of every release,
+//! each kept in a file of `tests/releases`, against today's program. For a release that is out, write its
+//! file once: `RELEASE=COMMIT cargo test --workspace --test it what_a_release_promised`. It is made of that
+//! commit's manual pages, book and transcripts, and never changes afterwards.
 //!
-//! A line that is refused or means something else since, because what it did was wrong, is in `CORRECTED` with the reason.
+//! A line that is refused or means something else since, because what it did was wrong, is in `CORRECTED`
+//! with the reason.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -27,7 +28,8 @@ fn is_corrected(line: &str) -> bool {
     CORRECTED.iter().any(|(begin, _)| line.starts_with(begin))
 }
 
-/// The files of releases: a command with its flags, a line that must parse, or a session, line by line with the fields that it printed.
+/// The files of releases: a command with its flags, a line that must parse, or a session, line by line with
+/// the fields that it printed.
 fn releases() -> Vec<(PathBuf, String)> {
     let files = std::fs::read_dir(RELEASES).expect("releases").map(|entry| entry.expect("an entry").path());
     let mut all: Vec<_> =
@@ -98,7 +100,8 @@ fn fields(value: &Value, above: &str, found: &mut BTreeSet<String>) {
     match value {
         Value::Object(object) => {
             for (name, value) in object {
-                // Parameters and other keys that an operator chose are no promise, but that they are there is one.
+                // Parameters and other keys that an operator chose are no promise, but that they are there is
+                // one.
                 let path = if above.is_empty() { name.clone() } else { format!("{above}.{name}") };
                 fields(value, &path, found);
                 found.insert(path.replace(' ', "_"));
@@ -266,7 +269,8 @@ fn what_a_release_promised() {
     std::fs::write(format!("{RELEASES}/{commit}"), out).expect("written");
 }
 
-/// A server as one of the first release: it answers all requests itself, but for those that this one did not know.
+/// A server as one of the first release: it answers all requests itself, but for those that this one did not
+/// know.
 fn answer_as_the_first_release(directory: &std::path::Path) {
     let socket = directory.join("run/control.sock");
     let own = socket.with_extension("own");

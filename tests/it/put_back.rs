@@ -1,5 +1,6 @@
-//! A server's data that is put back from an older copy, as a restored disk or a snapshot of a virtual machine does it: refused by the
-//! server itself, shown with the way out, and healed by `replace` while an application writes.
+//! A server's data that is put back from an older copy, as a restored disk or a snapshot of a virtual machine
+//! does it: refused by the server itself, shown with the way out, and healed by `replace` while an
+//! application writes.
 
 use crate::support::cluster::founded;
 use crate::support::elastic::{ends_well, is_running, writes_go_on};

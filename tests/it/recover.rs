@@ -1,5 +1,6 @@
-//! `recover`: what a majority of lost servers leaves comes back in a new cluster, with every record that an application was told is
-//! stored; and what could still serve, or cannot be read, is refused before anything changes.
+//! `recover`: what a majority of lost servers leaves comes back in a new cluster, with every record that an
+//! application was told is stored; and what could still serve, or cannot be read, is refused before anything
+//! changes.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,4 +1,5 @@
-//! Servers in two regions: what is near is answered as before, and `status` names the one parameter that the distance needs.
+//! Servers in two regions: what is near is answered as before, and `status` names the one parameter that the
+//! distance needs.
 
 use std::time::{Duration, Instant};
 
@@ -46,7 +47,8 @@ fn regions_are_served_at_80_ms_and_at_200_with_the_parameter_that_status_names()
     println!("200 ms: {:?}", is_served(&lab, "far"));
     let said = wait_for("the parameter to be named", LIMIT, || {
         let said = lab.dkc("status cluster -n c0").stdout;
-        // The median of half a minute passes through what was measured while the lab changed one host after the other.
+        // The median of half a minute passes through what was measured while the lab changed one host after
+        // the other.
         let (before, _) = said.split_once(" ms apart: reads wait for their leader's lease")?;
         (before.rsplit(' ').next()?.parse::<u32>().ok()? >= 200).then_some(said)
     });

@@ -2,8 +2,8 @@
 
 use std::process::Command;
 
-/// The compiler's own words about the daemon's sources with the feature `simulation`. Without its dependencies nothing else is
-/// decided, but what forbids the build is.
+/// The compiler's own words about the daemon's sources with the feature `simulation`. Without its
+/// dependencies nothing else is decided, but what forbids the build is.
 fn said(debug_assertions: &str) -> String {
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/runtime/src/lib.rs");
     let place = tempfile::tempdir().expect("a folder");

@@ -1,5 +1,6 @@
-//! One command for each repair, on real hosts: what a fault has stopped runs afterwards, what a colleague has left half-way is continued or taken back
-//! from another machine, and a lost majority is recovered by one command that says what is left to do.
+//! One command for each repair, on real hosts: what a fault has stopped runs afterwards, what a colleague has
+//! left half-way is continued or taken back from another machine, and a lost majority is recovered by one
+//! command that says what is left to do.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! `replace` on real hosts while an application writes: a member that runs, one that is stopped, one that is gone.
+//! `replace` on real hosts while an application writes: a member that runs, one that is stopped, one that is
+//! gone.
 
 use crate::support::cluster::founded_for_both_protocols;
 use crate::support::elastic::{ends_well, is_running, writes_go_on};

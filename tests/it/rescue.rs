@@ -1,5 +1,5 @@
-//! `rescue`: a server that cannot read its data comes back on its own host with the data of the others, also when the shell is killed
-//! after each step; and where the others lack something it is refused.
+//! `rescue`: a server that cannot read its data comes back on its own host with the data of the others, also
+//! when the shell is killed after each step; and where the others lack something it is refused.
 
 use std::fs;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Slow is a fault, too: what `status` says of a disk, a link, a clock and a process that work badly, and that they are silent
-//! soon after it is over. Expiry is right all the while.
+//! Slow is a fault, too: what `status` says of a disk, a link, a clock and a process that work badly, and
+//! that they are silent soon after it is over. Expiry is right all the while.
 
 use std::time::Duration;
 

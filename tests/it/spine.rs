@@ -1,4 +1,5 @@
-//! The line of the first release, typed by a person: from registering hosts to a replicated, fsynced key and back.
+//! The line of the first release, typed by a person: from registering hosts to a replicated, fsynced key and
+//! back.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Nodes without systemd: what a supervisor that was killed leaves behind, a pid 1 that collects nobody, and a reboot where
-//! cron runs.
+//! Nodes without systemd: what a supervisor that was killed leaves behind, a pid 1 that collects nobody, and
+//! a reboot where cron runs.
 
 use std::time::Duration;
 
@@ -156,7 +156,8 @@ fn what_sudo_refuses_is_never_said_to_be_done() {
     lab.dkc("start cluster -n c0 --yes").exits(1).says("it was started, but will not be after a reboot");
     may_become_root(&lab, "ALL");
 
-    // Old programs go although system users run the others, and the disk has a directory that nobody may enter.
+    // Old programs go although system users run the others, and the disk has a directory that nobody may
+    // enter.
     let old = "for n in 1 2 3 4; do install -D -o dkc -m 755 /bin/true /var/lib/dkc/bin/old$n/dkc; chown dkc /var/lib/dkc/bin/old$n; done";
     lab.sh("h1", old).ok();
     let told = |release: &str| format!(r#"{{"release":"{release}","wire"#);

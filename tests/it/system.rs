@@ -229,7 +229,8 @@ fn sudo_that_is_refused_is_tried_once_for_a_deploy_and_never_to_look() {
     assert_eq!(sudo_attempts(&lab), Vec::<String>::new());
 }
 
-/// CHMPX's service helper waits for another service, pauses, and runs a command before a node starts. So does a node.
+/// CHMPX's service helper waits for another service, pauses, and runs a command before a node starts. So does
+/// a node.
 #[test]
 fn a_node_starts_after_what_its_parameters_want_and_says_what_it_waits_for() {
     let lab = Lab::up(1, &[1]);

@@ -177,7 +177,8 @@ fn steps_and_done(lab: &Lab) -> (usize, usize) {
     (plan["plan"]["steps"].as_array().expect("steps").len(), done)
 }
 
-/// A server and the slave are killed and come back, so that everybody shows everybody the certificate of this moment.
+/// A server and the slave are killed and come back, so that everybody shows everybody the certificate of this
+/// moment.
 fn everybody_connects_anew(lab: &Lab, turn: usize) {
     let (host, node) = NODES[turn % 3];
     for (host, node) in [(host, node), NODES[3]] {
@@ -223,7 +224,8 @@ fn a_rotation_of_the_authority_that_is_killed_after_each_of_its_steps_goes_on_an
     ends_well(&lab);
 }
 
-/// Writes by how many days the clock of a host is ahead, for certificates; see `TEST_CLOCK_AHEAD` of the daemon.
+/// Writes by how many days the clock of a host is ahead, for certificates; see `TEST_CLOCK_AHEAD` of the
+/// daemon.
 fn set_days_ahead(lab: &Lab, host: &str, days: i64) {
     let seconds = days * 86_400;
     lab.sh(host, &format!("echo {seconds} > /etc/dkc-ahead.new && chmod 644 /etc/dkc-ahead.new && mv /etc/dkc-ahead.new /etc/dkc-ahead")).ok();

@@ -1,7 +1,7 @@
-//! Transcripts: a file of `(dkc) command` lines, each followed by what a person would see. Each command runs through
-//! the real program, all of a file against one inventory that begins empty; those in `running` against a cluster that a test
-//! has made, which plays them. Comments and empty lines stand above a command. `UPDATE=1 cargo test` writes what was seen; accept it by
-//! reading it.
+//! Transcripts: a file of `(dkc) command` lines, each followed by what a person would see. Each command runs
+//! through the real program, all of a file against one inventory that begins empty; those in `running`
+//! against a cluster that a test has made, which plays them. Comments and empty lines stand above a command.
+//! `UPDATE=1 cargo test` writes what was seen; accept it by reading it.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

@@ -1,4 +1,5 @@
-//! The tutorial of the book, line by line on this machine: in a playground, with the applications' own clients.
+//! The tutorial of the book, line by line on this machine: in a playground, with the applications' own
+//! clients.
 
 use std::io::Read;
 use std::net::TcpListener;

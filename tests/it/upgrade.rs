@@ -1,4 +1,5 @@
-//! `upgrade`: nodes go to another program one by one and back, and what a program cannot do stops it before the first node.
+//! `upgrade`: nodes go to another program one by one and back, and what a program cannot do stops it before
+//! the first node.
 
 use std::path::PathBuf;
 
@@ -13,8 +14,8 @@ use crate::support::writer::{
 /// What the program tells of itself, for a variant to say something else.
 pub const TOLD_RELEASE: &str = concat!(r#"{"release":""#, env!("CARGO_PKG_VERSION"), r#"","wire"#);
 
-/// A program like the one that was deployed, with a text in it replaced by another one of the same length, so that its digest
-/// differs.
+/// A program like the one that was deployed, with a text in it replaced by another one of the same length, so
+/// that its digest differs.
 fn variant_of(program: &[u8], change: (&str, &str)) -> Vec<u8> {
     let (from, to) = (change.0.as_bytes(), change.1.as_bytes());
     assert_eq!(from.len(), to.len(), "every place in the file stays where it is");

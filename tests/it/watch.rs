@@ -1,4 +1,5 @@
-//! `status --watch` without a terminal: lines for a pipe. On a terminal it is the full screen of `top` (`prompt`).
+//! `status --watch` without a terminal: lines for a pipe. On a terminal it is the full screen of `top`
+//! (`prompt`).
 
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::process::Stdio;

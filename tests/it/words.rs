@@ -1,5 +1,6 @@
-//! Wording: phrases that were replaced once do not come back into help, errors, plans, logs, man pages or documents. The list
-//! names the phrase and what to write instead; sources are searched as text, so it covers comments too.
+//! Wording: phrases that were replaced once do not come back into help, errors, plans, logs, man pages or
+//! documents. The list names the phrase and what to write instead; sources are searched as text, so it covers
+//! comments too.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,5 @@
-//! What `autoscale` sees of a cluster at one moment, taken from two observations: rates are what was counted between them.
+//! What `autoscale` sees of a cluster at one moment, taken from two observations: rates are what was counted
+//! between them.
 
 use std::collections::BTreeMap;
 
@@ -65,7 +66,8 @@ impl Look {
         let fits = |now: Option<u64>, bound: u64| {
             now.is_some_and(|now| after(now) * 100 < bound * LOW_PERCENT_OF_HIGH)
         };
-        // A budget of memory is used whatever there is to keep, so that less of it says nothing; only more would.
+        // A budget of memory is used whatever there is to keep, so that less of it says nothing; only more
+        // would.
         let memory = self.fullest(|server| server.memory_percent).map(|(_, percent)| percent);
         let disk = self.fullest(|server| server.disk_percent).map(|(_, percent)| percent);
         let load = match rules.operations_per_s {

@@ -1,6 +1,7 @@
-//! `autoscale`: when a cluster grows, shrinks, or gets another server in the place of a dead one. A pure function of what was seen, by
-//! stated rules. *Invariant:* one change at a time, never while another one or a merge runs, never outside of the bounds, and after a
-//! change nothing for the cool-down, but for the replacement of a dead server.
+//! `autoscale`: when a cluster grows, shrinks, or gets another server in the place of a dead one. A pure
+//! function of what was seen, by stated rules. *Invariant:* one change at a time, never while another one or
+//! a merge runs, never outside of the bounds, and after a change nothing for the cool-down, but for the
+//! replacement of a dead server.
 //!
 //! It runs where an operator runs it, with the plans, locks and refusals of the commands. Rejected: servers
 //! that add servers. They would need logins to hosts that hold nothing yet.

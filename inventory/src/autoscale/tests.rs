@@ -1,4 +1,5 @@
-//! Days of load against the decision: a model of a cluster that does what it is told, and the rules that must hold at every moment.
+//! Days of load against the decision: a model of a cluster that does what it is told, and the rules that must
+//! hold at every moment.
 
 use dkc_core::ids::MemberNo;
 
@@ -40,7 +41,8 @@ impl Model {
         }
     }
 
-    /// Operations a second of all servers together, and percent of one server's disk that all data would fill.
+    /// Operations a second of all servers together, and percent of one server's disk that all data would
+    /// fill.
     fn step(&mut self, operations: u64, data_percent: u64) -> Decision {
         self.now_ms += STEP_MS;
         let up = self.servers.iter().filter(|(_, dead)| dead.is_none()).count().max(1) as u64;

@@ -38,7 +38,8 @@ pub(super) fn certificates(inventory: &Inventory, address: &HostAddress, facts: 
     installed.into_iter().map(found).chain(renewals).collect()
 }
 
-/// When the certificates of slaves that joined with a token, and are not adopted, end. Found where they are connected from.
+/// When the certificates of slaves that joined with a token, and are not adopted, end. Found where they are
+/// connected from.
 pub fn joined(inventory: &Inventory, observed: &Observed, cluster: &ClusterName, now_s: i64) -> Vec<Finding> {
     let found = |slave: JoinedSlave| {
         let address = slave.address.as_deref()?.parse().ok()?;

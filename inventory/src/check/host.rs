@@ -90,8 +90,8 @@ pub(super) fn directory(inventory: &Inventory, address: &HostAddress, facts: &Ho
     findings
 }
 
-/// Directories of removed servers, which stay until somebody deletes them. One whose host was away during a `recover` does not know
-/// that it was removed, and may serve the old cluster.
+/// Directories of removed servers, which stay until somebody deletes them. One whose host was away during a
+/// `recover` does not know that it was removed, and may serve the old cluster.
 pub(super) fn left_behind(inventory: &Inventory, address: &HostAddress, facts: &HostFacts) -> Vec<Finding> {
     let removed = inventory.clusters.keys().flat_map(|name| inventory.removed_of(name));
     let here = removed.filter(|node| inventory.host_of(node).as_ref() == Some(address));
@@ -113,8 +113,8 @@ pub(super) fn left_behind(inventory: &Inventory, address: &HostAddress, facts: &
     told.chain(parts).collect()
 }
 
-/// Nodes that run as the login user can read each other's keys, and may ask those with a user of their own anything: that user's
-/// group is the login user's.
+/// Nodes that run as the login user can read each other's keys, and may ask those with a user of their own
+/// anything: that user's group is the login user's.
 pub(super) fn isolation(inventory: &Inventory, address: &HostAddress, facts: &HostFacts) -> Option<Finding> {
     let nodes = inventory.nodes_on(address);
     let (own, shared): (Vec<&NodeName>, Vec<&NodeName>) =

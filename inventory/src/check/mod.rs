@@ -1,5 +1,5 @@
-//! Preflight: judges the facts of hosts before anything changes on them. A reason for deploy or start to refuse is a
-//! `fail`; a weakness that does not prevent them is a `warn`. Both come with advice.
+//! Preflight: judges the facts of hosts before anything changes on them. A reason for deploy or start to
+//! refuse is a `fail`; a weakness that does not prevent them is a `warn`. Both come with advice.
 
 mod certificates;
 mod host;
@@ -40,8 +40,8 @@ pub struct Finding {
     pub host: HostAddress,
     /// How serious it is.
     pub grade: Grade,
-    /// `login`, `host key`, `architecture`, `disk`, `clock`, `directory`, `port`, `mesh`, `server`, `slave`, `cluster`,
-    /// `machine`, `service`, `certificate`, `isolation`.
+    /// `login`, `host key`, `architecture`, `disk`, `clock`, `directory`, `port`, `mesh`, `server`, `slave`,
+    /// `cluster`, `machine`, `service`, `certificate`, `isolation`.
     pub topic: &'static str,
     /// The fact, without advice.
     pub what: String,

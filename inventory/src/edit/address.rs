@@ -1,4 +1,5 @@
-//! Hosts that have got other addresses. They keep their pinned keys, so that a mistyped address is noticed at the first login.
+//! Hosts that have got other addresses. They keep their pinned keys, so that a mistyped address is noticed at
+//! the first login.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

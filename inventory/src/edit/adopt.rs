@@ -1,4 +1,5 @@
-//! A slave that joined with a token gets its place in the inventory: from then on it is like one that was registered here.
+//! A slave that joined with a token gets its place in the inventory: from then on it is like one that was
+//! registered here.
 
 use dkc_core::config::Pair;
 use dkc_core::ids::{ClusterName, HostAddress, NodeUuid, SlaveId};

@@ -13,7 +13,8 @@ use crate::model::{Cluster, Host, Inventory, Overrides, Server};
 
 /// Default number of replicas: one server may fail.
 pub const DEFAULT_REPLICAS: u32 = 3;
-/// Default number of tablets by the number of servers at registration, and no more than that: they are split when the cluster grows.
+/// Default number of tablets by the number of servers at registration, and no more than that: they are split
+/// when the cluster grows.
 pub const fn default_tablets(servers: usize) -> u16 {
     let wanted = tablets_wanted(servers);
     if wanted < TABLETS_MAX as usize { wanted as u16 } else { TABLETS_MAX }
@@ -186,7 +187,8 @@ fn check_config_known(inventory: &Inventory, config: Option<&ConfigName>) -> Res
     }
 }
 
-/// As in the PAXOS shell: unknown hosts of servers are registered, and all join the group named after the cluster.
+/// As in the PAXOS shell: unknown hosts of servers are registered, and all join the group named after the
+/// cluster.
 pub(super) fn register_unknown_hosts(
     after: &mut Inventory,
     cluster: &ClusterName,
@@ -277,7 +279,8 @@ fn check_same(
     }
 }
 
-/// Changes parameters, and the ring's shape and the limit of values while it is not founded. A deploy brings them to the nodes.
+/// Changes parameters, and the ring's shape and the limit of values while it is not founded. A deploy brings
+/// them to the nodes.
 pub fn modify_cluster(inventory: &Inventory, request: &ModifyCluster) -> Result<Edited, EditError> {
     let mut after = inventory.clone();
     let Some(cluster) = after.clusters.get_mut(&request.name) else {

@@ -1,5 +1,5 @@
-//! Configuration groups: parameters under a name, for any number of clusters. A group is valid by itself and together with what
-//! each attached cluster sets; a change brings nothing to nodes before it is applied.
+//! Configuration groups: parameters under a name, for any number of clusters. A group is valid by itself and
+//! together with what each attached cluster sets; a change brings nothing to nodes before it is applied.
 
 use dkc_core::ids::ConfigName;
 

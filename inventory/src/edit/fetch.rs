@@ -1,5 +1,6 @@
-//! `fetch`: rebuilds what the inventory knew of clusters from what hosts carry: the configuration of each node, and the ring as running
-//! servers tell it. *Invariant:* what is registered already stays as it is; a cluster of the same name with another id is refused.
+//! `fetch`: rebuilds what the inventory knew of clusters from what hosts carry: the configuration of each
+//! node, and the ring as running servers tell it. *Invariant:* what is registered already stays as it is; a
+//! cluster of the same name with another id is refused.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -323,7 +324,8 @@ fn add_slaves(
     Ok(())
 }
 
-/// The hosts of all nodes. A server's host is named by the address that other servers know, with the login that reached it.
+/// The hosts of all nodes. A server's host is named by the address that other servers know, with the login
+/// that reached it.
 fn add_hosts(after: &mut Inventory, request: &Fetch, found: &[Found<'_>], lines: &mut Vec<String>) {
     for node in found {
         let Some(login) = request.hosts.get(node.host) else { continue };

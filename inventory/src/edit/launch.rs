@@ -1,5 +1,6 @@
-//! `launch`: a cluster on free hosts, and slaves beside its applications, as one edit. A host is free when no node is registered on
-//! it. Repeated, it leaves the cluster as it is, so that a launch that was cut off goes on with the hosts that it chose.
+//! `launch`: a cluster on free hosts, and slaves beside its applications, as one edit. A host is free when no
+//! node is registered on it. Repeated, it leaves the cluster as it is, so that a launch that was cut off goes
+//! on with the hosts that it chose.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -102,7 +103,8 @@ fn choose(inventory: &Inventory, request: &LaunchCluster) -> Result<Vec<NodeAddr
     Ok(chosen.into_iter().map(address).collect())
 }
 
-/// Those of these hosts that no node is registered on, first those in whose zones the cluster has the fewest servers.
+/// Those of these hosts that no node is registered on, first those in whose zones the cluster has the fewest
+/// servers.
 pub fn spare_hosts(
     inventory: &Inventory,
     name: &ClusterName,

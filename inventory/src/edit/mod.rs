@@ -1,5 +1,5 @@
-//! Edits of the inventory, one file per noun. Each takes an inventory and a request and returns the next inventory with
-//! messages for the operator, or an error; its input is not modified.
+//! Edits of the inventory, one file per noun. Each takes an inventory and a request and returns the next
+//! inventory with messages for the operator, or an error; its input is not modified.
 
 mod address;
 mod adopt;

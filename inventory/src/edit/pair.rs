@@ -1,4 +1,5 @@
-//! Pairs: the address a slave listens on for applications, their namespace, and the store that they move away from.
+//! Pairs: the address a slave listens on for applications, their namespace, and the store that they move away
+//! from.
 
 use std::net::SocketAddr;
 
@@ -9,7 +10,8 @@ use super::unknown::unknown_slave;
 use super::{Change, EditError, Edited, check_listen};
 use crate::model::{Inventory, Slave};
 
-/// `register pair --id N [--listen ADDRESS:PORT] [--password] [--protocol memcache|redis] [--namespace NS] [--upstream HOST:PORT]`.
+/// `register pair --id N [--listen ADDRESS:PORT] [--password] [--protocol memcache|redis] [--namespace NS]
+/// [--upstream HOST:PORT]`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RegisterPair {
     /// The slave that will listen.
@@ -262,8 +264,8 @@ pub(crate) fn check_free(inventory: &Inventory, id: SlaveId, listen: &str) -> Re
     }
 }
 
-/// The options of each pair are possible, the listeners of one slave differ from each other, and none is the upstream of a pair: it
-/// would ask itself.
+/// The options of each pair are possible, the listeners of one slave differ from each other, and none is the
+/// upstream of a pair: it would ask itself.
 pub(crate) fn check_own(slave: &Slave, id: SlaveId) -> Result<(), EditError> {
     for (index, pair) in slave.pairs.iter().enumerate() {
         if let Some((what, rule)) = pair.fault() {

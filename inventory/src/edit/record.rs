@@ -37,8 +37,8 @@ pub fn record_founded(inventory: &Inventory, cluster: &ClusterName) -> Edited {
     Edited::from(inventory, after, Vec::new())
 }
 
-/// Prepares an earlier inventory to replace the current one: registered values are restored, records about hosts are kept,
-/// because hosts do not change.
+/// Prepares an earlier inventory to replace the current one: registered values are restored, records about
+/// hosts are kept, because hosts do not change.
 pub fn keep_recorded(mut earlier: Inventory, now: &Inventory) -> Inventory {
     for (name, cluster) in &mut earlier.clusters {
         let Some(present) = now.clusters.get(name).filter(|present| present.id == cluster.id) else {

@@ -1,5 +1,5 @@
-//! `recover`: the cluster of this name starts over, with another id, on the hosts that are left. What its servers were is kept as removed:
-//! their numbers, ids and directories are never used again.
+//! `recover`: the cluster of this name starts over, with another id, on the hosts that are left. What its
+//! servers were is kept as removed: their numbers, ids and directories are never used again.
 
 use dkc_core::ids::{ClusterId, ClusterName, NodeAddress, NodeId, NodeUuid};
 

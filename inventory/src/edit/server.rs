@@ -1,5 +1,6 @@
-//! Members added and removed after the ring was founded. Registering one changes only the inventory; `plan::change_members`
-//! adds it to the ring. Removed members stay in `removed`: their number, identity and directory are never reused.
+//! Members added and removed after the ring was founded. Registering one changes only the inventory;
+//! `plan::change_members` adds it to the ring. Removed members stay in `removed`: their number, identity and
+//! directory are never reused.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,8 @@ use super::unknown::unknown_cluster;
 use super::{EditError, Edited, Fresh};
 use crate::model::{Cluster, Inventory, Server};
 
-/// Adds a server for each new address; unknown hosts are registered with defaults. Existing members are left unchanged.
+/// Adds a server for each new address; unknown hosts are registered with defaults. Existing members are left
+/// unchanged.
 pub fn add_members(
     inventory: &Inventory,
     name: &ClusterName,

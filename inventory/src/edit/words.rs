@@ -1,5 +1,5 @@
-//! The rules for values without a type in `dkc_core`: users, groups, directories, keys, listeners. They apply to the
-//! command line and to the file.
+//! The rules for values without a type in `dkc_core`: users, groups, directories, keys, listeners. They apply
+//! to the command line and to the file.
 
 use std::net::SocketAddr;
 

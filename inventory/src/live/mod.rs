@@ -1,5 +1,5 @@
-//! What `top` shows: rates, latencies and events, from two looks at a cluster one after the other. Pure; the caller brings the
-//! time.
+//! What `top` shows: rates, latencies and events, from two looks at a cluster one after the other. Pure; the
+//! caller brings the time.
 //!
 //! *Invariant:* everything kept is bounded: `HISTORY_MAX` numbers for each curve and `EVENTS_MAX` events.
 

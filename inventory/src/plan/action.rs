@@ -1,5 +1,5 @@
-//! The actions of steps, on one host or on the cluster. *Invariant:* actions are idempotent. A new action is defined here with
-//! its text and carried out by the one interpreter of its kind.
+//! The actions of steps, on one host or on the cluster. *Invariant:* actions are idempotent. A new action is
+//! defined here with its text and carried out by the one interpreter of its kind.
 
 use dkc_core::ids::{ClusterId, ClusterName, HostAddress, Namespace, NodeId, NodeUuid, SlaveId, TabletId};
 use dkc_core::meta::{MemberChange, NewToken, OperationId};
@@ -19,7 +19,8 @@ pub const UNREGISTERED: SlaveId = SlaveId(u32::MAX);
 pub enum Action {
     /// On the step's host, through scripts and its daemon.
     Host(HostAction),
-    /// On the cluster as a whole, through the first endpoint that answers. Plans that are written down call it `Ring`.
+    /// On the cluster as a whole, through the first endpoint that answers. Plans that are written down call
+    /// it `Ring`.
     #[serde(rename = "Ring")]
     Cluster {
         /// Servers that answered when the plan was made, in order of preference.
@@ -93,7 +94,8 @@ pub enum HostAction {
         /// One of `HostFacts::leftovers`.
         path: String,
     },
-    /// The node's directory with marker and subdirectories. An existing directory without the marker must be empty.
+    /// The node's directory with marker and subdirectories. An existing directory without the marker must be
+    /// empty.
     MakeNode {
         /// The node's directory.
         dir: String,
@@ -116,7 +118,8 @@ pub enum HostAction {
         /// The diff shown to the operator, with secrets masked.
         diff: String,
     },
-    /// The certificate authority of a cluster that was never founded, beside the inventory on the operator's machine.
+    /// The certificate authority of a cluster that was never founded, beside the inventory on the operator's
+    /// machine.
     MakeAuthority {
         /// The root directory of the host that the step is listed under.
         root: String,
@@ -145,7 +148,8 @@ pub enum HostAction {
         /// The node's directory.
         dir: String,
     },
-    /// A fresh key and certificate signed by the cluster's authority, the trust anchors, and for a server its issuer.
+    /// A fresh key and certificate signed by the cluster's authority, the trust anchors, and for a server its
+    /// issuer.
     IssueCertificate {
         /// The node's directory.
         dir: String,
@@ -181,7 +185,8 @@ pub enum HostAction {
         /// The program's digest.
         digest: String,
     },
-    /// The program itself says that it runs on this host, takes the node's configuration and reads what is on its disk. Changes nothing.
+    /// The program itself says that it runs on this host, takes the node's configuration and reads what is on
+    /// its disk. Changes nothing.
     CheckProgram {
         /// The node's directory.
         dir: String,
@@ -223,7 +228,8 @@ pub enum HostAction {
         /// Its service manager.
         manager: ServiceManager,
     },
-    /// Waits until the control socket answers and, for a server of a founded cluster, its tablets have leaders.
+    /// Waits until the control socket answers and, for a server of a founded cluster, its tablets have
+    /// leaders.
     WaitReady {
         /// The node's directory.
         dir: String,
@@ -372,7 +378,8 @@ pub enum ClusterAction {
         /// The operator, shown to others.
         by: String,
     },
-    /// Writes a backup of all records at one moment, on the operator's machine. Goes on where it was interrupted.
+    /// Writes a backup of all records at one moment, on the operator's machine. Goes on where it was
+    /// interrupted.
     BackUp {
         /// Whose records.
         cluster: ClusterName,
@@ -394,9 +401,11 @@ pub enum ClusterAction {
         #[serde(default)]
         blocks_key: Option<String>,
     },
-    /// Stores records of a backup in an empty cluster and counts them. Repeated, it leads to the same records.
+    /// Stores records of a backup in an empty cluster and counts them. Repeated, it leads to the same
+    /// records.
     Restore(Restoration),
-    /// Writes a backup of what stopped servers have, on the operator's machine. Goes on where it was interrupted.
+    /// Writes a backup of what stopped servers have, on the operator's machine. Goes on where it was
+    /// interrupted.
     Salvage {
         /// Whose records.
         cluster: ClusterName,

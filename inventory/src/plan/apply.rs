@@ -1,6 +1,7 @@
-//! Apply: brings the parameters of the inventory to running nodes, node by node. A node reloads if that is enough, restarts if it
-//! is not, and between two nodes stands the gate. What does not run gets its file only. Some parameters stand in a node's unit, too.
-//! The pairs of a slave come along, with the certificate that they need.
+//! Apply: brings the parameters of the inventory to running nodes, node by node. A node reloads if that is
+//! enough, restarts if it is not, and between two nodes stands the gate. What does not run gets its file
+//! only. Some parameters stand in a node's unit, too. The pairs of a slave come along, with the certificate
+//! that they need.
 
 use std::collections::BTreeMap;
 
@@ -77,7 +78,8 @@ struct Rolling<'a> {
 }
 
 impl Rolling<'_> {
-    /// Servers before slaves, and the leader of the meta group last of the servers, so that it changes only once.
+    /// Servers before slaves, and the leader of the meta group last of the servers, so that it changes only
+    /// once.
     fn cluster(
         &mut self,
         name: &ClusterName,
@@ -136,7 +138,8 @@ impl Rolling<'_> {
             Way::Write => Phase::InstallNodes,
             Way::Reload(_) | Way::Restart(_) => Phase::Turn(self.turn),
         };
-        // Before the file: once that is written, nothing tells of a stopped node that its unit is still the old one.
+        // Before the file: once that is written, nothing tells of a stopped node that its unit is still the
+        // old one.
         if let Some(install) = service_step(self.inventory, place, &config) {
             self.steps.node(phase, place, install);
         }
@@ -160,7 +163,8 @@ impl Rolling<'_> {
         self.turn += 1;
     }
 
-    /// The certificate of a slave names the namespaces of its pairs, and the addresses that others reach it at.
+    /// The certificate of a slave names the namespaces of its pairs, and the addresses that others reach it
+    /// at.
     fn needs_certificate(&self, place: &ObservedNode<'_>) -> bool {
         let has_authority = self.request.authorities.contains_key(place.node.cluster());
         let is_taken = place.facts.node(&place.node).takes_certificates();

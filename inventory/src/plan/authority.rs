@@ -1,5 +1,6 @@
-//! Which nodes need a certificate, and whether the authority that signs it is there. *Invariant:* an authority is made by
-//! a step of the plan, only when there is none, and never for a cluster that was founded: its nodes trust the lost one.
+//! Which nodes need a certificate, and whether the authority that signs it is there. *Invariant:* an
+//! authority is made by a step of the plan, only when there is none, and never for a cluster that was
+//! founded: its nodes trust the lost one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -119,7 +120,8 @@ fn pairs<'a>(inventory: &'a Inventory, node: &NodeName) -> &'a [Pair] {
     }
 }
 
-/// What applications call a slave that they reach over TLS: where its pairs with a password listen, and what its host is registered as.
+/// What applications call a slave that they reach over TLS: where its pairs with a password listen, and what
+/// its host is registered as.
 fn addresses(inventory: &Inventory, node: &NodeName) -> BTreeSet<HostAddress> {
     let protected = || pairs(inventory, node).iter().filter(|pair| pair.password_sha256.is_some());
     let listens = protected().filter_map(|pair| pair.listen.parse::<SocketAddr>().ok()).map(|at| at.ip());

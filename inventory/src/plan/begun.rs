@@ -1,5 +1,6 @@
-//! Members that an operation on another machine has begun, or taken back: this inventory does not know them, or still does. The ring and the
-//! directories on the hosts tell who they are, so that the same command goes on with them and makes no others.
+//! Members that an operation on another machine has begun, or taken back: this inventory does not know them,
+//! or still does. The ring and the directories on the hosts tell who they are, so that the same command goes
+//! on with them and makes no others.
 
 use std::collections::BTreeSet;
 
@@ -21,8 +22,8 @@ struct Identity {
     joins: Option<Vec<NodeId>>,
 }
 
-/// The inventory of a change of members with the newcomers as the ring and the hosts know them; `None` if it says so already. `before` is the one
-/// that the change was made from.
+/// The inventory of a change of members with the newcomers as the ring and the hosts know them; `None` if it
+/// says so already. `before` is the one that the change was made from.
 pub fn as_begun(
     before: &Inventory,
     planned: &Inventory,
@@ -97,7 +98,8 @@ fn in_ring(ring: &RingFacts<'_>, address: &NodeAddress) -> Option<Identity> {
     Some(Identity { number: node.number, node_id: node.node_id, uuid: node.uuid, joins: None })
 }
 
-/// A directory on its host that was made for a member of this cluster at this address, and that never was one.
+/// A directory on its host that was made for a member of this cluster at this address, and that never was
+/// one.
 fn on_host(
     ring: &RingFacts<'_>,
     observed: &Observed,

@@ -1,5 +1,6 @@
-//! The common plan of grow, shrink and replace, derived from the cluster's current state, so running the command again
-//! continues it. Joining members are already in the inventory, leaving ones still are. Data moves once for all members.
+//! The common plan of grow, shrink and replace, derived from the cluster's current state, so running the
+//! command again continues it. Joining members are already in the inventory, leaving ones still are. Data
+//! moves once for all members.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,7 @@
-//! `check --fix`: puts right what can be put right without a risk: files of installed nodes that are torn, missing or not what the
-//! inventory says, certificates that expire soon, a program that is gone, a root directory that others may write to, parts of uploads. It starts,
-//! stops, installs and removes no node. *Invariant:* a directory that is not this node's, or lost its data, is left alone.
+//! `check --fix`: puts right what can be put right without a risk: files of installed nodes that are torn,
+//! missing or not what the inventory says, certificates that expire soon, a program that is gone, a root
+//! directory that others may write to, parts of uploads. It starts, stops, installs and removes no node.
+//! *Invariant:* a directory that is not this node's, or lost its data, is left alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 

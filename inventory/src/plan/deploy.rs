@@ -1,6 +1,6 @@
 //! Deploy: makes the hosts match the inventory. Only differences are applied, and nothing is
-//! restarted: a running node reloads if that is enough; otherwise it keeps its old configuration, and the plan says
-//! so.
+//! restarted: a running node reloads if that is enough; otherwise it keeps its old configuration, and the
+//! plan says so.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +25,8 @@ use crate::system_user;
 
 /// A larger clock offset would make new certificates invalid and expiry times wrong.
 pub const CLOCK_OFFSET_MAX_MS: i64 = 30_000;
-/// A server's log keeps two segments besides the one that is written; the state needs some room to begin with.
+/// A server's log keeps two segments besides the one that is written; the state needs some room to begin
+/// with.
 const LOG_SEGMENTS_MIN: u64 = 3;
 const STATE_BYTES_MIN: u64 = 64 * 1024 * 1024;
 /// Configuration, certificates and logs of a slave.
@@ -97,7 +98,8 @@ pub(super) fn parameter_refusals(inventory: &Inventory, nodes: &[NodeName]) -> V
     clusters.into_iter().filter_map(refusal).collect()
 }
 
-/// Timeouts that the servers could not go to one by one are not written while a server runs: the next restart would be refused.
+/// Timeouts that the servers could not go to one by one are not written while a server runs: the next restart
+/// would be refused.
 pub(super) fn timeouts_refusals(
     inventory: &Inventory,
     nodes: &[NodeName],
@@ -263,7 +265,8 @@ pub(super) fn node_steps(
     let program = request.program.for_host(place.facts);
     let is_linked = !request.config_only && view.program.as_ref() != Some(&program.digest);
     if is_linked && view.program.is_some() {
-        // First: a node that restarts in between must find a program that reads its files, and a later one reads earlier files.
+        // First: a node that restarts in between must find a program that reads its files, and a later one
+        // reads earlier files.
         actions.push(link_program(&dir, program));
     }
     if authorities.needs_certificate(place) && (!request.config_only || view.takes_certificates()) {
@@ -290,7 +293,8 @@ fn link_program(dir: &str, program: &Program) -> HostAction {
     HostAction::LinkProgram { dir: dir.to_owned(), digest: program.digest.clone() }
 }
 
-/// Writes the configuration in words that the node's program reads; nothing where there are none, which `unreadable` says.
+/// Writes the configuration in words that the node's program reads; nothing where there are none, which
+/// `unreadable` says.
 pub(super) fn config_step(
     dir: &str,
     config: &NodeConfig,
@@ -315,7 +319,8 @@ pub(super) fn unreadable(inventory: &Inventory, place: &ObservedNode<'_>) -> Opt
     Some(Refusal::ProgramTooOld { host: place.host.clone(), node: place.node.clone(), what })
 }
 
-/// What a running node would have to take over; `None` when it does not run or does not report its configuration.
+/// What a running node would have to take over; `None` when it does not run or does not report its
+/// configuration.
 fn change_of(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<ConfigChange> {
     change_in_use(&place.facts.node(&place.node), &render::node_config(inventory, &place.node)?)
 }
@@ -434,7 +439,8 @@ fn needs_restart(inventory: &Inventory, plan: &Plan, place: &ObservedNode<'_>) -
     let goes_by_it = || change_of(inventory, place) == Some(ConfigChange::default());
     actions_of(plan, &place.node).any(|action| match action {
         HostAction::LinkProgram { .. } => true,
-        // What a reload takes over matters to a unit at its next start only, or to systemd, which reads it at once.
+        // What a reload takes over matters to a unit at its next start only, or to systemd, which reads it at
+        // once.
         HostAction::InstallService { .. } => !is_reloaded,
         HostAction::WriteFile { .. } => !is_reloaded && !goes_by_it(),
         _ => false,

@@ -1,5 +1,5 @@
-//! Destroy: removes services and directories of a cluster or a slave with all their data. Only directories with the node's
-//! own marker are removed; everything else on the host stays.
+//! Destroy: removes services and directories of a cluster or a slave with all their data. Only directories
+//! with the node's own marker are removed; everything else on the host stays.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -98,8 +98,8 @@ fn installed_slaves(inventory: &Inventory, cluster: &ClusterName) -> Vec<String>
     inventory.slaves_of(cluster).into_iter().filter(is_installed).map(|id| id.to_string()).collect()
 }
 
-/// Plans the end of services and directories, with all their data. Stays registered: `deploy` would reinstall it,
-/// empty.
+/// Plans the end of services and directories, with all their data. Stays registered: `deploy` would reinstall
+/// it, empty.
 pub fn destroy(
     inventory: &Inventory,
     observed: &Observed,

@@ -1,5 +1,5 @@
-//! A small unified diff for plans. Values of fields that look like secrets are masked, although planned files should not
-//! contain any.
+//! A small unified diff for plans. Values of fields that look like secrets are masked, although planned files
+//! should not contain any.
 
 use similar::{ChangeTag, TextDiff};
 

@@ -1,5 +1,5 @@
-//! The membership operation that holds the ring's lock: what is done, who does it, and whether they still live. Everything that the shell
-//! says about an operation of somebody else begins here.
+//! The membership operation that holds the ring's lock: what is done, who does it, and whether they still
+//! live. Everything that the shell says about an operation of somebody else begins here.
 
 use dkc_core::ids::{ClusterName, MemberNo, NodeAddress};
 use dkc_core::meta::{HOLDER_SILENT_MS, MembershipOperation};
@@ -18,7 +18,8 @@ pub struct Doing {
 }
 
 impl Doing {
-    /// `grow c0 by 10.0.0.14:8020`, `replace No.2 of c0 by 10.0.0.14:8020`. The lock keeps it, so releases have to agree.
+    /// `grow c0 by 10.0.0.14:8020`, `replace No.2 of c0 by 10.0.0.14:8020`. The lock keeps it, so releases
+    /// have to agree.
     pub fn words(&self, cluster: &ClusterName) -> String {
         let numbers: Vec<String> = self.leave.iter().map(|number| format!("No.{number}")).collect();
         let addresses: Vec<String> = self.come.iter().map(ToString::to_string).collect();
@@ -92,8 +93,9 @@ impl RingFacts<'_> {
     }
 }
 
-/// The operation that holds the ring's lock, in one line; `None` without one. Of one that was left half-way it says how to go on with it and how to
-/// take it back: `grow c0 by 10.0.0.14:8020 of ann@admin1, silent for 4 min → …`.
+/// The operation that holds the ring's lock, in one line; `None` without one. Of one that was left half-way
+/// it says how to go on with it and how to take it back: `grow c0 by 10.0.0.14:8020 of ann@admin1, silent for
+/// 4 min → …`.
 pub fn operation_words(facts: &RingFacts<'_>, cluster: &ClusterName) -> Option<String> {
     let MembershipOperation { holder, what, .. } = facts.view.operation.as_ref()?;
     Some(match facts.holder_state() {

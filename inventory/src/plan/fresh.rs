@@ -1,5 +1,5 @@
-//! Whether a plan still fits: the inventory and the ring are what it was made from. A generation alone does not tell: a file that was edited
-//! by hand, or came from another clone, may have the same number.
+//! Whether a plan still fits: the inventory and the ring are what it was made from. A generation alone does
+//! not tell: a file that was edited by hand, or came from another clone, may have the same number.
 
 use dkc_core::ids::RingVersion;
 use serde::{Deserialize, Serialize};
@@ -9,7 +9,8 @@ use crate::generation::Generation;
 use crate::model::Inventory;
 use crate::render;
 
-/// What an inventory says, as a digest. Host keys are no part of it: one that was pinned meanwhile changes no plan.
+/// What an inventory says, as a digest. Host keys are no part of it: one that was pinned meanwhile changes no
+/// plan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Content(String);

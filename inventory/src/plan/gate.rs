@@ -1,5 +1,6 @@
-//! The gate between two nodes of a rolling change: the cluster must be as healthy as it was, and must take a write and give it
-//! back. What fails there stops the plan before the next node, and `resume` goes on with it.
+//! The gate between two nodes of a rolling change: the cluster must be as healthy as it was, and must take a
+//! write and give it back. What fails there stops the plan before the next node, and `resume` goes on with
+//! it.
 
 use dkc_core::ids::ClusterName;
 
@@ -13,7 +14,8 @@ use crate::ring_facts::RingFacts;
 pub(super) struct Gate {
     /// Servers that answer.
     endpoints: Vec<Endpoint>,
-    /// Failures tolerated when the plan was made. `None` while data moves, or waits for MERGE: neither ends while a node is waited for.
+    /// Failures tolerated when the plan was made. `None` while data moves, or waits for MERGE: neither ends
+    /// while a node is waited for.
     failures: Option<u32>,
 }
 

@@ -1,5 +1,5 @@
-//! The joining members of `grow` and `replace`. They are installed like any node, registered in the ring before they start,
-//! and hold no data until the merge.
+//! The joining members of `grow` and `replace`. They are installed like any node, registered in the ring
+//! before they start, and hold no data until the merge.
 
 use dkc_core::meta::MemberChange;
 use dkc_core::ring::{self, InRing};

@@ -1,5 +1,6 @@
-//! Join: makes this machine a slave that has enrolled with a token, laid out as a deploy does, so that it can be adopted later. There is
-//! no inventory here; what a plan needs of one follows from the slave's configuration.
+//! Join: makes this machine a slave that has enrolled with a token, laid out as a deploy does, so that it can
+//! be adopted later. There is no inventory here; what a plan needs of one follows from the slave's
+//! configuration.
 
 use dkc_core::config::{NodeConfig, Role, Vocabulary};
 use dkc_core::ids::NodeId;

@@ -1,5 +1,6 @@
-//! Launch: a cluster that was just registered is installed, started and founded, gets the records of a backup if one is named, and its
-//! slaves are started, in one plan. Refused for the same reasons as deploy and start. What an earlier launch has done already is left out.
+//! Launch: a cluster that was just registered is installed, started and founded, gets the records of a backup
+//! if one is named, and its slaves are started, in one plan. Refused for the same reasons as deploy and
+//! start. What an earlier launch has done already is left out.
 //! *Invariant:* no slave of the cluster starts before all records of the backup are stored and counted.
 
 use std::collections::BTreeMap;

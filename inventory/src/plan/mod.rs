@@ -1,5 +1,5 @@
-//! Plans: numbered steps that can be printed, compared and tested before anything changes. Each verb's file holds its
-//! reasons to refuse and the order of its steps.
+//! Plans: numbered steps that can be printed, compared and tested before anything changes. Each verb's file
+//! holds its reasons to refuse and the order of its steps.
 
 mod action;
 mod apply;
@@ -110,7 +110,8 @@ pub enum Danger {
     LosesData,
 }
 
-/// Everything that a command will do. Bound to what it was made from: `check_fresh` refuses it when that has changed.
+/// Everything that a command will do. Bound to what it was made from: `check_fresh` refuses it when that has
+/// changed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
     /// `op-` and 8 hex digits.

@@ -1,10 +1,12 @@
-//! `recover`: a cluster that lost its quorum for good starts over with what its stopped servers still have. First a backup of that is
-//! written; then the servers are marked as removed, a cluster with another id and another authority is founded on the hosts that are
-//! left, and the backup is restored into it. Old directories stay as they are.
+//! `recover`: a cluster that lost its quorum for good starts over with what its stopped servers still have.
+//! First a backup of that is written; then the servers are marked as removed, a cluster with another id and
+//! another authority is founded on the hosts that are left, and the backup is restored into it. Old
+//! directories stay as they are.
 //!
-//! *Invariant:* until the backup is whole nothing has changed on any host; the old cluster may be started again until its first server is
-//! marked.
-//! *Invariant:* refused while a majority could serve (`survivors`), and where the survivors are a majority themselves.
+//! *Invariant:* until the backup is whole nothing has changed on any host; the old cluster may be started
+//! again until its first server is marked.
+//! *Invariant:* refused while a majority could serve (`survivors`), and where the survivors are a majority
+//! themselves.
 
 use std::collections::{BTreeMap, BTreeSet};
 

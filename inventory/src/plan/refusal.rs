@@ -1,5 +1,5 @@
-//! Every reason to refuse a plan, with advice. Reasons of all hosts are collected and reported together, so one round of
-//! repairs is enough.
+//! Every reason to refuse a plan, with advice. Reasons of all hosts are collected and reported together, so
+//! one round of repairs is enough.
 
 use dkc_core::ids::{ClusterName, HostAddress, MemberNo, NodeAddress, NodeUuid};
 use dkc_core::meta::HOLDER_SILENT_MS;

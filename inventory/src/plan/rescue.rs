@@ -1,6 +1,7 @@
-//! Rescue: a server whose data cannot be used comes back on its own host, empty, as a new member. Here is whether that is the right
-//! way, and where the new member listens; the plan itself is that of `replace`. *Invariant:* what a member acknowledged and lost is
-//! never given to it again under its old identity: it would vote with what it forgot.
+//! Rescue: a server whose data cannot be used comes back on its own host, empty, as a new member. Here is
+//! whether that is the right way, and where the new member listens; the plan itself is that of `replace`.
+//! *Invariant:* what a member acknowledged and lost is never given to it again under its old identity: it
+//! would vote with what it forgot.
 
 use dkc_core::ids::{ClusterName, MemberNo, NodeAddress, NodeId};
 
@@ -97,7 +98,8 @@ fn damage(inventory: &Inventory, node: &NodeName, view: &NodeView) -> Option<Str
     view.damaged.clone().or_else(|| view.put_back.clone()).or(gone).or(removed)
 }
 
-/// Why the others cannot give a new member everything: some tablet, or the meta group, has no majority among them.
+/// Why the others cannot give a new member everything: some tablet, or the meta group, has no majority among
+/// them.
 fn missing_without(ring: &RingFacts<'_>, damaged: NodeId) -> Option<String> {
     let is_left = |node: &&NodeId| **node != damaged && ring.is_up(**node);
     let tablets = &ring.view.ring.tablets;
@@ -114,7 +116,8 @@ fn missing_without(ring: &RingFacts<'_>, damaged: NodeId) -> Option<String> {
     }
 }
 
-/// The new member of an earlier attempt that the ring's lock is still held for, also if another machine has begun it.
+/// The new member of an earlier attempt that the ring's lock is still held for, also if another machine has
+/// begun it.
 fn goes_on(ring: &RingFacts<'_>, request: &RescueRequest, damaged: &Server) -> Option<NodeAddress> {
     let running = ring.view.operation.as_ref()?;
     take_over::goes_on(ring, running, &request.holder)?;

@@ -1,4 +1,5 @@
-//! Restart: rolling, one server at a time with a health check and a canary write in between, or all at once. Stopped nodes are started.
+//! Restart: rolling, one server at a time with a health check and a canary write in between, or all at once.
+//! Stopped nodes are started.
 
 use dkc_core::control::RoleStatus;
 use dkc_core::ids::{ClusterName, NodeId};

@@ -1,5 +1,5 @@
-//! Restore: the records of a backup into a cluster that has none. A restore that was cut off leaves some behind; the journals tell those
-//! from records of applications, so that the same command again goes on.
+//! Restore: the records of a backup into a cluster that has none. A restore that was cut off leaves some
+//! behind; the journals tell those from records of applications, so that the same command again goes on.
 
 use std::collections::BTreeSet;
 

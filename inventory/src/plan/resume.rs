@@ -1,5 +1,5 @@
-//! Resuming a plan: whether it is still valid, and which steps count as done. Steps are idempotent, so repeating one is
-//! always safe; skipping a needed one is not.
+//! Resuming a plan: whether it is still valid, and which steps count as done. Steps are idempotent, so
+//! repeating one is always safe; skipping a needed one is not.
 
 use std::collections::BTreeSet;
 
@@ -10,8 +10,8 @@ use crate::generation::Generation;
 use crate::model::NodeName;
 
 impl Plan {
-    /// The plan's files were rendered from one generation of the inventory. After any other change, related or not, the
-    /// command has to be run again to make a new plan.
+    /// The plan's files were rendered from one generation of the inventory. After any other change, related
+    /// or not, the command has to be run again to make a new plan.
     pub fn check_resumable(&self, now: Generation) -> Result<(), Refused> {
         if now == self.running {
             return Ok(());
@@ -46,8 +46,8 @@ impl Plan {
         starts.filter(move |step| !is_ready(&step.node)).map(|step| step.number)
     }
 
-    /// Repeats acquiring the ring's lock unless it was released, and the changes of the ring until data has moved: another
-    /// operator may have ended or aborted the operation.
+    /// Repeats acquiring the ring's lock unless it was released, and the changes of the ring until data has
+    /// moved: another operator may have ended or aborted the operation.
     fn ring_changes_to_repeat(&self, done: &BTreeSet<u32>) -> impl Iterator<Item = u32> {
         let holds_lock = self
             .is_left(done, |action| matches!(action.on_cluster(), Some(ClusterAction::EndOperation { .. })));

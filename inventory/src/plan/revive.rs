@@ -1,5 +1,6 @@
-//! Nodes that failed because of what a deploy mends: they run when it has ended. *Invariant:* what somebody stopped stays stopped; only a
-//! service manager that gave up, or that keeps restarting a node, says that a node should run and cannot.
+//! Nodes that failed because of what a deploy mends: they run when it has ended. *Invariant:* what somebody
+//! stopped stays stopped; only a service manager that gave up, or that keeps restarting a node, says that a
+//! node should run and cannot.
 
 use std::collections::BTreeSet;
 
@@ -42,7 +43,8 @@ pub(super) fn revive_steps(
     }
 }
 
-/// Servers that still serve at their old address restart one by one, each when the cluster is as healthy as it can be.
+/// Servers that still serve at their old address restart one by one, each when the cluster is as healthy as
+/// it can be.
 pub(super) fn move_steps(
     steps: &mut Steps,
     (inventory, observed): (&Inventory, &Observed),
@@ -105,7 +107,8 @@ fn has_no_use_for_its_certificate(view: &NodeView) -> bool {
     view.is_running() && view.certificate_days.is_none_or(|days| days < 0)
 }
 
-/// What the operator has to start: nodes that were mended and that somebody, or a reboot, had stopped. One line for each command.
+/// What the operator has to start: nodes that were mended and that somebody, or a reboot, had stopped. One
+/// line for each command.
 pub fn still_stopped(
     inventory: &Inventory,
     observed: &Observed,

@@ -1,5 +1,6 @@
-//! The CHMPX words that change members, and `split`, each a plan of one step: shown, confirmed and journalled like any other.
-//! `abortmerge` has more steps: it takes back all that the interrupted operation has done; `split` also waits for the new tablet.
+//! The CHMPX words that change members, and `split`, each a plan of one step: shown, confirmed and journalled
+//! like any other. `abortmerge` has more steps: it takes back all that the interrupted operation has done;
+//! `split` also waits for the new tablet.
 
 use dkc_core::ids::{ClusterName, MemberNo, TabletId};
 use dkc_core::meta::{MemberChange, MetaCommand, MetaReply, MetaState};

@@ -1,4 +1,5 @@
-//! The leaving members of `shrink` and `replace`. No node stops before its data has moved; removed members never return.
+//! The leaving members of `shrink` and `replace`. No node stops before its data has moved; removed members
+//! never return.
 
 use super::change_members::Membership;
 use super::standing::is_up;

@@ -1,7 +1,8 @@
-//! Which tablets are split for a number of servers, and what the ring is like afterwards. Splits come before data moves: they move
-//! none themselves, and the merge then spreads more and smaller tablets.
+//! Which tablets are split for a number of servers, and what the ring is like afterwards. Splits come before
+//! data moves: they move none themselves, and the merge then spreads more and smaller tablets.
 //!
-//! *Invariant:* tried on the observed ring by the meta group's own code, so that ids and refusals are those of the cluster.
+//! *Invariant:* tried on the observed ring by the meta group's own code, so that ids and refusals are those
+//! of the cluster.
 
 use std::collections::BTreeMap;
 

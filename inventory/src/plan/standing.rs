@@ -1,4 +1,5 @@
-//! A cluster's state from inventory and hosts: whether it is founded, its running members, the failures it tolerates.
+//! A cluster's state from inventory and hosts: whether it is founded, its running members, the failures it
+//! tolerates.
 
 use std::collections::BTreeSet;
 

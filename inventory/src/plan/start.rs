@@ -1,5 +1,5 @@
-//! Start: starts stopped nodes, all at once, and founds the ring on the first start, which requires all founders. Running
-//! nodes are left alone; those that still wait before their start are waited for.
+//! Start: starts stopped nodes, all at once, and founds the ring on the first start, which requires all
+//! founders. Running nodes are left alone; those that still wait before their start are waited for.
 
 use std::collections::BTreeSet;
 
@@ -247,7 +247,8 @@ pub(super) fn ring_version_of(
     }
 }
 
-/// `start` or `stop` of exactly these nodes, which are all servers of one cluster or all slaves; `None` without any.
+/// `start` or `stop` of exactly these nodes, which are all servers of one cluster or all slaves; `None`
+/// without any.
 pub(super) fn words_about<'a>(
     inventory: &Inventory,
     verb: &str,

@@ -1,5 +1,5 @@
-//! `status --drift`: each file of a node beside what a deploy would make of it. *Invariant:* what is shown is what a deploy would do:
-//! both ask the same functions.
+//! `status --drift`: each file of a node beside what a deploy would make of it. *Invariant:* what is shown is
+//! what a deploy would do: both ask the same functions.
 //!
 //! Who changed a file is told by digests: that of a `node.yaml` is in the inventory, that of a unit in its
 //! own first line, which survives a lost inventory.
@@ -179,7 +179,8 @@ impl Judge<'_> {
         Some(of(place, layout::CONFIG, cause, diff, advice.to_owned()))
     }
 
-    /// Certificates are renewed by the nodes themselves, so that only what a deploy would do about them counts.
+    /// Certificates are renewed by the nodes themselves, so that only what a deploy would do about them
+    /// counts.
     fn certificate(&self, place: &ObservedNode<'_>, view: &NodeView, advice: &str) -> Option<FileDrift> {
         if !self.authorities.needs_certificate(place) {
             return None;

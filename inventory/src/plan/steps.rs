@@ -6,7 +6,8 @@ use super::{Action, ClusterAction, Endpoint, HostAction, Refusal, Step};
 use crate::model::{Inventory, NodeName};
 use crate::observed::{HostFacts, HostView, Observed};
 
-/// The phases in order; a phase starts when the previous one has completed on all hosts. A plan has only those it needs.
+/// The phases in order; a phase starts when the previous one has completed on all hosts. A plan has only
+/// those it needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Phase {
     /// Before anything changes: what stopped servers have.

@@ -1,5 +1,5 @@
-//! Stop: slaves, a whole cluster, or some of its servers. Refused for a cluster that a running slave uses, and for a part
-//! that would cost the rest its quorum.
+//! Stop: slaves, a whole cluster, or some of its servers. Refused for a cluster that a running slave uses,
+//! and for a part that would cost the rest its quorum.
 
 use dkc_core::ids::{ClusterName, MemberNo};
 

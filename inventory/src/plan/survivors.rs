@@ -1,5 +1,5 @@
-//! Before a recovery: which servers are left, and whether they could still serve. What runs and cannot serve is stopped, so that it can
-//! be read; what can serve never is, unless the operator gives up what it serves.
+//! Before a recovery: which servers are left, and whether they could still serve. What runs and cannot serve
+//! is stopped, so that it can be read; what can serve never is, unless the operator gives up what it serves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,8 +41,9 @@ fn servers<'a>(inventory: &'a Inventory, name: &ClusterName) -> &'a [Server] {
     inventory.clusters.get(name).map(|cluster| cluster.servers.as_slice()).unwrap_or_default()
 }
 
-/// The servers that are left. Refused while one does not answer that was not given up by name (`lost`), where those that are left are enough
-/// to serve, and while they serve some of the data, unless that is given up, too (`allow_serving`).
+/// The servers that are left. Refused while one does not answer that was not given up by name (`lost`), where
+/// those that are left are enough to serve, and while they serve some of the data, unless that is given up,
+/// too (`allow_serving`).
 pub fn survivors(
     inventory: &Inventory,
     observed: &Observed,
@@ -226,8 +227,8 @@ pub fn stop_survivors(
     plan
 }
 
-/// What is left to do after a recovery: `1 server for 3 replicas → grow -n c0 10.0.0.12:8020 10.0.0.13:8020`. Hosts of lost servers come
-/// first, if they answer; `None` where there are servers enough.
+/// What is left to do after a recovery: `1 server for 3 replicas → grow -n c0 10.0.0.12:8020 10.0.0.13:8020`.
+/// Hosts of lost servers come first, if they answer; `None` where there are servers enough.
 pub fn left_to_do(
     inventory: &Inventory,
     observed: &Observed,

@@ -12,8 +12,9 @@ use crate::model::{Inventory, NodeName};
 use crate::observed::Observed;
 use crate::ring_facts::RingFacts;
 
-/// Who gives a slave a certificate for fewer namespaces takes the rest back from all that the one before has become: whoever has a copy
-/// could open them, and renew it forever. To be done when the slave has the new one.
+/// Who gives a slave a certificate for fewer namespaces takes the rest back from all that the one before has
+/// become: whoever has a copy could open them, and renew it forever. To be done when the slave has the new
+/// one.
 pub(super) fn take_back_steps(
     steps: &mut Steps,
     phase: Phase,
@@ -32,7 +33,8 @@ pub(super) fn take_back_steps(
     }
 }
 
-/// What earlier operations were to take back when they were cut off. The slaves have their new certificates, which no longer tell it.
+/// What earlier operations were to take back when they were cut off. The slaves have their new certificates,
+/// which no longer tell it.
 pub(super) fn owed_steps(
     steps: &mut Steps,
     (inventory, observed): (&Inventory, &Observed),

@@ -1,5 +1,6 @@
-//! Operations that others have left half-way: who may go on with them, and how the ring's lock changes hands. *Invariant:* nobody who lives loses it,
-//! and nothing that an earlier holder sends counts once it has changed hands.
+//! Operations that others have left half-way: who may go on with them, and how the ring's lock changes hands.
+//! *Invariant:* nobody who lives loses it, and nothing that an earlier holder sends counts once it has
+//! changed hands.
 
 use dkc_core::ids::ClusterName;
 use dkc_core::meta::{MembershipOperation, OperationId};
@@ -18,8 +19,8 @@ pub(super) fn refusal(
     Refusal::OperationRuns { cluster: cluster.clone(), holder, what, state: facts.holder_state() }
 }
 
-/// The lock of an operation that was left half-way goes to who continues it or takes it back. It gets another id: what a holder that wakes up after
-/// all sends with the old one is refused.
+/// The lock of an operation that was left half-way goes to who continues it or takes it back. It gets another
+/// id: what a holder that wakes up after all sends with the old one is refused.
 pub(super) fn take_over(
     running: &MembershipOperation,
     cluster: &ClusterName,

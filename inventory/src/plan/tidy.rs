@@ -1,5 +1,5 @@
-//! The second half of `check --fix`: deletes the directories of removed servers. After a `recover` they may be the last
-//! copy of some data, so that the plan wants its word.
+//! The second half of `check --fix`: deletes the directories of removed servers. After a `recover` they may
+//! be the last copy of some data, so that the plan wants its word.
 
 use std::collections::BTreeSet;
 

@@ -7,8 +7,9 @@ use super::Refusal;
 use super::steps::ObservedNode;
 use crate::config_drift::in_use;
 
-/// Refuses timeouts with which a leader of the old ones and a follower of the new ones, or the other way round, would break reads by
-/// lease while the servers restart one by one. `changes` are what each goes by and will go by; `is_written` if that is in the files.
+/// Refuses timeouts with which a leader of the old ones and a follower of the new ones, or the other way
+/// round, would break reads by lease while the servers restart one by one. `changes` are what each goes by
+/// and will go by; `is_written` if that is in the files.
 pub(super) fn timeouts_refusal(
     name: &ClusterName,
     changes: impl Iterator<Item = (Parameters, Parameters)>,

@@ -1,7 +1,7 @@
-//! Plans of `tls rotate` and `tls revoke`: new leaves for all nodes, a new authority while every node always trusts the signing
-//! one, and the revocation of a slave's identity. *Invariant:* every node trusts the new authority before any node presents a
-//! certificate of it; no node presents a certificate of the old one when it is removed. An unreachable node
-//! stops the plan before its first step.
+//! Plans of `tls rotate` and `tls revoke`: new leaves for all nodes, a new authority while every node always
+//! trusts the signing one, and the revocation of a slave's identity. *Invariant:* every node trusts the new
+//! authority before any node presents a certificate of it; no node presents a certificate of the old one when
+//! it is removed. An unreachable node stops the plan before its first step.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -37,7 +37,8 @@ pub struct RotateRequest {
     pub ca: bool,
 }
 
-/// A slave as an operator names it: its id, or its identity, which is all that is left of one that nobody has registered.
+/// A slave as an operator names it: its id, or its identity, which is all that is left of one that nobody has
+/// registered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NamedSlave {
     /// As in `status`.
@@ -120,8 +121,8 @@ pub fn rotate(inventory: &Inventory, observed: &Observed, request: &RotateReques
     Ok(plan)
 }
 
-/// Programs of the first release look for the key in a file of its own. There they would find the one before, which does not fit the new
-/// certificate, and would not start again.
+/// Programs of the first release look for the key in a file of its own. There they would find the one before,
+/// which does not fit the new certificate, and would not start again.
 fn cannot_read_key(place: &ObservedNode<'_>) -> Option<Refusal> {
     let what = "a key that lies in the file of its certificate".to_owned();
     let (host, node) = (place.host.clone(), place.node.clone());
@@ -273,7 +274,8 @@ fn living_token(
     view.tokens.into_iter().find(|token| token.id == shown && token.end.is_none() && token.uses_left > 0)
 }
 
-/// Of a registered slave, of one that joined with a token and is in no inventory, or of any that is named by its identity.
+/// Of a registered slave, of one that joined with a token and is in no inventory, or of any that is named by
+/// its identity.
 fn identity_of(
     inventory: &Inventory,
     observed: &Observed,

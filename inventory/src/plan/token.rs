@@ -1,4 +1,5 @@
-//! Plans of `token issue` and `token revoke`: one step each, at whichever server answers. The secret of a token is in no plan.
+//! Plans of `token issue` and `token revoke`: one step each, at whichever server answers. The secret of a
+//! token is in no plan.
 
 use dkc_core::ids::ClusterName;
 use dkc_core::meta::{NewToken, TokenEnd};

@@ -15,8 +15,8 @@ use crate::model::{Inventory, NodeName, Server};
 use crate::observed::Observed;
 use crate::ring_facts::RingFacts;
 
-/// The new members of an operation that is taken back. One that the inventory knows as deployed stays a member without data, and
-/// one that holds its data already stays as it is.
+/// The new members of an operation that is taken back. One that the inventory knows as deployed stays a
+/// member without data, and one that holds its data already stays as it is.
 pub(super) struct Undone<'a> {
     cluster: &'a ClusterName,
     observed: &'a Observed,

@@ -1,6 +1,8 @@
-//! Upgrade: brings the nodes of a cluster to another program, one at a time, and takes them back. Between two nodes stands the gate.
-//! Before the first one is stopped, the program must say that it can speak with the programs that run and read what they wrote.
-//! *Invariant:* a plan names the digest that each node goes to, so that `resume` reaches the same end whatever the hosts say then.
+//! Upgrade: brings the nodes of a cluster to another program, one at a time, and takes them back. Between two
+//! nodes stands the gate. Before the first one is stopped, the program must say that it can speak with the
+//! programs that run and read what they wrote.
+//! *Invariant:* a plan names the digest that each node goes to, so that `resume` reaches the same end
+//! whatever the hosts say then.
 
 mod goal;
 mod refusals;
@@ -116,8 +118,9 @@ struct Turn<'a> {
 }
 
 impl<'a> Turn<'a> {
-    /// `None` for a node that is where it shall be. A server of a cluster that serves is started if it is stopped, or the cluster would
-    /// have one less at each turn; so is what a program could not start that is taken back. Everything else that is stopped stays so.
+    /// `None` for a node that is where it shall be. A server of a cluster that serves is started if it is
+    /// stopped, or the cluster would have one less at each turn; so is what a program could not start that is
+    /// taken back. Everything else that is stopped stays so.
     fn of(
         place: ObservedNode<'a>,
         goal: Goal,
@@ -139,7 +142,8 @@ impl<'a> Turn<'a> {
     }
 }
 
-/// A server that is down is the first to start, and from then on as many failures must be tolerated as with all of them.
+/// A server that is down is the first to start, and from then on as many failures must be tolerated as with
+/// all of them.
 fn gate(inventory: &Inventory, observed: &Observed, name: &ClusterName, turns: &[Turn<'_>]) -> Option<Gate> {
     let gate = Gate::of(inventory, observed, name)?;
     let is_down = turns.iter().any(|turn| turn.place.node.is_server() && !is_running(&turn.place));
@@ -147,8 +151,8 @@ fn gate(inventory: &Inventory, observed: &Observed, name: &ClusterName, turns: &
     Some(if is_down { gate.at_least(tolerated(copies) as u32) } else { gate })
 }
 
-/// Servers that do not run come first, since the others need them; the leader of the meta group is the last server, so that it
-/// changes only once. Then the slaves.
+/// Servers that do not run come first, since the others need them; the leader of the meta group is the last
+/// server, so that it changes only once. Then the slaves.
 fn order(inventory: &Inventory, observed: &Observed, name: &ClusterName, turns: &mut [Turn<'_>]) {
     meta_leader_last(inventory, observed, name, turns, |turn| &turn.place.node);
     turns.sort_by_key(|turn| (!turn.place.node.is_server(), is_running(&turn.place)));
@@ -175,7 +179,8 @@ fn steps(
         turn_steps(&mut steps, Phase::Turn(at), request, turn);
         at += 1;
         if let Some(gate) = gate.filter(|_| turn.is_started) {
-            // The steps of one phase run in order on one host only, and the gate of a slave stands on a server's.
+            // The steps of one phase run in order on one host only, and the gate of a slave stands on a
+            // server's.
             let phase = if turn.place.node.is_server() { Phase::Turn(at - 1) } else { Phase::Turn(at) };
             gate.steps(&mut steps, phase, &turn.place);
             at += 1;
@@ -187,7 +192,8 @@ fn steps(
     steps.numbered()
 }
 
-/// The configuration in words that an earlier program reads, if the file has others. Later programs read them, too.
+/// The configuration in words that an earlier program reads, if the file has others. Later programs read
+/// them, too.
 fn readable_config(inventory: &Inventory, place: &ObservedNode<'_>, goal: &Goal) -> Option<HostAction> {
     let vocabulary = goal.versions.as_ref()?.vocabulary;
     let view = place.facts.node(&place.node);

@@ -1,5 +1,6 @@
-//! `show` and `list`. `show` returns documents (YAML in the PAXOS shell's format, or JSON) and table rows; `list` returns
-//! names only. A filter with an unknown name is refused; one that matches nothing returns nothing.
+//! `show` and `list`. `show` returns documents (YAML in the PAXOS shell's format, or JSON) and table rows;
+//! `list` returns names only. A filter with an unknown name is refused; one that matches nothing returns
+//! nothing.
 
 mod cluster;
 mod config;

@@ -140,7 +140,8 @@ fn select_pairs<'a>(
     Ok(pairs.filter(matches).collect())
 }
 
-/// The PAXOS shell's fields. Each pair has its own namespace; a namespace shared by all pairs is shown for the slave.
+/// The PAXOS shell's fields. Each pair has its own namespace; a namespace shared by all pairs is shown for
+/// the slave.
 fn fields(id: SlaveId, slave: &Slave) -> Vec<(String, Document)> {
     let mut spaces: Vec<String> = slave.pairs.iter().map(|pair| pair.namespace.to_string()).collect();
     spaces.sort();

@@ -1,4 +1,5 @@
-//! One line for each node of all clusters: where it runs, what it belongs to, which release it is, and how it is.
+//! One line for each node of all clusters: where it runs, what it belongs to, which release it is, and how it
+//! is.
 
 use serde::Serialize;
 

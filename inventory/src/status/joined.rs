@@ -1,5 +1,5 @@
-//! Slaves that joined with a token. They are in no inventory until they are adopted: the cluster knows them, and servers know which of
-//! them are connected.
+//! Slaves that joined with a token. They are in no inventory until they are adopted: the cluster knows them,
+//! and servers know which of them are connected.
 
 use dkc_core::ids::{ClusterName, Namespace, NodeUuid, SlaveId};
 use dkc_core::token::TokenId;

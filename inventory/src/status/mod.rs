@@ -1,5 +1,5 @@
-//! The status of clusters, slaves and hosts as data, judged from observed facts; callers draw it. *Invariant:* states are
-//! never guessed: a host that does not answer is `unknown`, never `stopped`.
+//! The status of clusters, slaves and hosts as data, judged from observed facts; callers draw it.
+//! *Invariant:* states are never guessed: a host that does not answer is `unknown`, never `stopped`.
 
 mod cluster;
 mod instance;

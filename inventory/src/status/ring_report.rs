@@ -1,5 +1,5 @@
-//! The ring's report for `status cluster`: each member's state in CHMPX's notation, the merge, the running operation and its
-//! holder, and missing replicas. Pure.
+//! The ring's report for `status cluster`: each member's state in CHMPX's notation, the merge, the running
+//! operation and its holder, and missing replicas. Pure.
 
 use dkc_core::ids::{ClusterName, MemberNo};
 use dkc_core::member::MemberState;

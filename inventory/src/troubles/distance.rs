@@ -1,4 +1,5 @@
-//! Servers that are farther from each other than the cluster's parameters allow for: everything works, and reads wait now and then.
+//! Servers that are farther from each other than the cluster's parameters allow for: everything works, and
+//! reads wait now and then.
 
 use dkc_core::config::Parameters;
 use dkc_core::control::Health;
@@ -22,7 +23,8 @@ pub(super) fn far_apart(look: &Look<'_>) -> Option<Trouble> {
         .filter_map(|server| to_majority_us(look.health(server.number)?, &nodes, replicas))
         .max()?;
     let round_trip_ms = farthest_us.div_ceil(1_000);
-    // A busy host measures more than the distance: a value that is right within a quarter is not worth a restart.
+    // A busy host measures more than the distance: a value that is right within a quarter is not worth a
+    // restart.
     if parameters.has_lease_over(round_trip_ms) || round_trip_ms <= parameters.round_trip_ms * 5 / 4 {
         return None;
     }
@@ -37,7 +39,8 @@ pub(super) fn far_apart(look: &Look<'_>) -> Option<Trouble> {
     Some(Trouble::new(Severity::Slow, "", what).advise(advice))
 }
 
-/// The round trip that a server needs to hear from a majority of the replicas, itself included, if all are as near as can be.
+/// The round trip that a server needs to hear from a majority of the replicas, itself included, if all are as
+/// near as can be.
 fn to_majority_us(health: &Health, nodes: &[NodeId], replicas: usize) -> Option<u64> {
     let others = health.peers.iter().filter(|peer| nodes.contains(&peer.node));
     let mut round_trips_us: Vec<u64> = others.filter_map(|peer| peer.round_trip_us).collect();

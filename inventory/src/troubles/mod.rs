@@ -1,5 +1,6 @@
-//! What is wrong, how bad that is, since when, and the one command that mends it or leads on. *Invariant:* `status`, `check` and `top` ask
-//! these functions, so that none of them calls well what another one calls broken.
+//! What is wrong, how bad that is, since when, and the one command that mends it or leads on. *Invariant:*
+//! `status`, `check` and `top` ask these functions, so that none of them calls well what another one calls
+//! broken.
 
 mod cluster;
 mod distance;
@@ -140,7 +141,8 @@ pub fn troubles_of_slave(inventory: &Inventory, observed: &Observed, id: SlaveId
     slave::slave(&look, id)
 }
 
-/// All that is wrong with a cluster, its servers and its slaves, the worst first. *Invariant:* only about hosts that were asked.
+/// All that is wrong with a cluster, its servers and its slaves, the worst first. *Invariant:* only about
+/// hosts that were asked.
 pub fn troubles_of(inventory: &Inventory, observed: &Observed, cluster: &ClusterName) -> Vec<Trouble> {
     let look = Look { inventory, observed, cluster, ring: RingFacts::of(inventory, observed, cluster) };
     let mut found = match cluster::at_rest(&look) {

@@ -102,7 +102,8 @@ fn certificate(view: &NodeView) -> Option<String> {
     }
 }
 
-/// What a next start makes of a `node.yaml` that is not as it was deployed; nothing of one that is, or of which nobody knows it.
+/// What a next start makes of a `node.yaml` that is not as it was deployed; nothing of one that is, or of
+/// which nobody knows it.
 fn changed_configuration(look: &Look<'_>, node: &NodeName, view: &NodeView) -> Option<String> {
     let (present, deployed) = (view.files.get(layout::CONFIG)?, look.inventory.deployed_of(node)?);
     if present == deployed || deployed == DEPLOYED_UNSEEN || is_written(look, node, view) {
@@ -179,7 +180,8 @@ fn failing(look: &Look<'_>, node: &NodeName, view: &NodeView, message: &str) -> 
     }
 }
 
-/// What the daemon itself said when it ended, without the way to its own directory; else the words of whoever watched it end.
+/// What the daemon itself said when it ended, without the way to its own directory; else the words of whoever
+/// watched it end.
 fn cause(message: &str, node: &NodeName) -> String {
     let said = message.split_once(DAEMON_SAYS).map(|(_, said)| said);
     let said = said.or_else(|| message.split_once("exit-code: ").map(|(_, said)| said));

@@ -1,4 +1,5 @@
-//! Troubles as a person reads them in the night: one below the other, the worst first, each with what to type.
+//! Troubles as a person reads them in the night: one below the other, the worst first, each with what to
+//! type.
 
 use super::{Severity, Trouble};
 use crate::duration::duration;
@@ -8,7 +9,8 @@ const COLUMNS: usize = 80;
 /// The screen has 24 lines, and the table of nodes stands below.
 const LINES_MAX: usize = 12;
 
-/// The verdict, then the troubles. What is wrong with the cluster as a whole says more than the verdict, and takes its place.
+/// The verdict, then the troubles. What is wrong with the cluster as a whole says more than the verdict, and
+/// takes its place.
 pub fn screen(cluster: &str, verdict: &str, troubles: &[Trouble]) -> String {
     let of_whole = troubles.first().filter(|first| {
         let is_of_cluster = first.subject.is_empty();

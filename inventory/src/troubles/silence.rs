@@ -1,5 +1,5 @@
-//! Hosts that do not answer: what that means, and what to do. Only the host itself can tell more, so that no command leads to
-//! another look at it.
+//! Hosts that do not answer: what that means, and what to do. Only the host itself can tell more, so that no
+//! command leads to another look at it.
 
 use dkc_core::ids::HostAddress;
 

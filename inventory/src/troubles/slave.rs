@@ -1,4 +1,5 @@
-//! Slaves whose applications are refused, or will be after the next failure, and slaves that nobody has registered.
+//! Slaves whose applications are refused, or will be after the next failure, and slaves that nobody has
+//! registered.
 
 use dkc_core::control::{RoleStatus, ServerLink, SlaveStatus};
 use dkc_core::ids::{ClusterName, SlaveId};

@@ -1,7 +1,9 @@
-//! Disks, links and clocks that work, and worse than those of the other servers. Servers measure themselves and each other
-//! (`dkc_core::control::Health`) over half a minute, so one bad moment is no trouble, and a trouble is over soon after its cause.
+//! Disks, links and clocks that work, and worse than those of the other servers. Servers measure themselves
+//! and each other (`dkc_core::control::Health`) over half a minute, so one bad moment is no trouble, and a
+//! trouble is over soon after its cause.
 //!
-//! *Invariant:* what all servers have in common is no trouble: a healthy cluster is quiet over any distance and on any disk.
+//! *Invariant:* what all servers have in common is no trouble: a healthy cluster is quiet over any distance
+//! and on any disk.
 
 use dkc_core::control::{Health, PeerHealth};
 use dkc_core::ids::{ClusterName, MemberNo, NodeAddress, NodeId};
@@ -23,7 +25,8 @@ const LOSS_PERMILLE: u32 = 50;
 const SILENT_MS: u64 = 5_000;
 /// Over a link that loses packets it may take many attempts.
 const SILENT_AND_LOSSY_MS: u64 = 20_000;
-/// Below it clocks are as good as the time they are compared with. Servers go by the others' clocks from one second on.
+/// Below it clocks are as good as the time they are compared with. Servers go by the others' clocks from one
+/// second on.
 const CLOCK_OFF_MS: i64 = 2_000;
 
 /// A registered server; without `health` it did not say anything of itself.

@@ -1,4 +1,5 @@
-//! Plans that bring parameters to running nodes: who reloads, who restarts, what stands between two nodes, and what is refused.
+//! Plans that bring parameters to running nodes: who reloads, who restarts, what stands between two nodes,
+//! and what is refused.
 
 use dkc_core::control::RoleStatus;
 use dkc_inventory::config_drift;
@@ -247,7 +248,8 @@ fn what_would_endanger_the_cluster_is_refused() {
     let bare = lab::bare_hosts(&inventory);
     assert!(refused(planned(&faster, &bare)).contains("server 0 of c0 is not installed"));
 
-    // 0.9 × 1000 of a leader with the new ones is more than the 450 of a follower with the old ones, and the other way round.
+    // 0.9 × 1000 of a leader with the new ones is more than the 450 of a follower with the old ones, and the
+    // other way round.
     let slow = [("election_timeout_min_ms", 1000), ("election_timeout_max_ms", 2000)];
     let text = refused(planned(&with_parameters(&inventory, &slow), &observed));
     assert!(text.contains("c0 cannot restart one server at a time with these timeouts"), "{text}");

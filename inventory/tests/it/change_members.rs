@@ -1,5 +1,5 @@
-//! Plans that change members, and every reason why they are not made. The ring beside the hosts is a real meta state,
-//! so that what the plan shows is what the meta group would do.
+//! Plans that change members, and every reason why they are not made. The ring beside the hosts is a real
+//! meta state, so that what the plan shows is what the meta group would do.
 
 use dkc_core::config::Vocabulary;
 use dkc_core::control::{MetaView, RoleStatus, TabletStatus, TokensView};
@@ -383,7 +383,8 @@ undo:   before completion: ring abortmerge -n c0; after: grow -n c0 HOST:PORT (r
     );
 }
 
-/// What `autoscale` does, from what the servers tell to the plan: `lab::server_status` has a dead one silent for 90 s.
+/// What `autoscale` does, from what the servers tell to the plan: `lab::server_status` has a dead one silent
+/// for 90 s.
 #[test]
 fn a_server_that_has_been_dead_for_too_long_is_replaced_by_a_registered_spare() {
     let mut stage = Stage::three().down(2);
@@ -458,7 +459,8 @@ undo:   before completion: ring abortmerge -n c0; after: shrink -n c0 --no 3
     );
 }
 
-/// Killed between the removal of the old server and the release of the lock: still the same command, not a removal without a new server.
+/// Killed between the removal of the old server and the release of the lock: still the same command, not a
+/// removal without a new server.
 #[test]
 fn a_rescue_goes_on_after_the_old_server_has_left_the_ring() {
     let mut stage = Stage::three();
@@ -766,7 +768,8 @@ fn a_detached_server_gives_its_data_away_and_is_neither_stopped_nor_removed() {
     assert!(text.starts_with("Refused: c0 would lose its quorum"), "{text}");
 }
 
-/// As after `upgrade --without-slaves`: a slave that starts again has to find the servers that are there then.
+/// As after `upgrade --without-slaves`: a slave that starts again has to find the servers that are there
+/// then.
 #[test]
 fn a_slave_of_an_earlier_release_is_told_of_new_servers_in_words_that_it_reads() {
     let mut stage = Stage::three();

@@ -1,5 +1,5 @@
-//! A cluster whose programs are of the first release, under this release's shell: whatever is written for them they can read, and what
-//! cannot be taken back is said before.
+//! A cluster whose programs are of the first release, under this release's shell: whatever is written for
+//! them they can read, and what cannot be taken back is said before.
 
 use dkc_core::config::{NodeConfig, Vocabulary, layout};
 use dkc_inventory::model::{Inventory, NodeName};
@@ -12,7 +12,8 @@ use dkc_inventory::render;
 use crate::lab::{authorities, deploy_request, facts_mut, operation, with_parameters};
 use crate::plans::deployed;
 
-/// As the first release wrote it for slave 0 of these three servers, with a parameter that an operator had set.
+/// As the first release wrote it for slave 0 of these three servers, with a parameter that an operator had
+/// set.
 const SLAVE: &str = "\
 # Written by dkc deploy. Change it with dkc: what is written here is replaced.
 version: 1

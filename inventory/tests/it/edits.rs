@@ -1,5 +1,5 @@
-//! The seed's sessions and every refusal of an edit. Each line of a script is what would be typed; the wanted side is
-//! what is told.
+//! The seed's sessions and every refusal of an edit. Each line of a script is what would be typed; the wanted
+//! side is what is told.
 
 use dkc_core::config::PasswordHash;
 use dkc_core::ids::{MemberNo, SlaveId};

@@ -196,7 +196,8 @@ fn the_examples_fit_the_schema() {
     }
 }
 
-/// The reader names all fields it expects when it meets one that it does not know: the schema must list the same.
+/// The reader names all fields it expects when it meets one that it does not know: the schema must list the
+/// same.
 #[test]
 fn the_schema_lists_the_fields_that_the_reader_knows() {
     let schema: Value = serde_json::from_str(SCHEMA).unwrap();

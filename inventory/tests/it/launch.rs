@@ -1,4 +1,5 @@
-//! A cluster launched on free hosts: which hosts are chosen, what is refused, and the plan from nothing to a cluster that serves.
+//! A cluster launched on free hosts: which hosts are chosen, what is refused, and the plan from nothing to a
+//! cluster that serves.
 
 use std::collections::BTreeSet;
 

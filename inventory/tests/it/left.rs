@@ -1,4 +1,5 @@
-//! Operations that others have left half-way: how they are named, who may go on with them, and how they are taken back.
+//! Operations that others have left half-way: how they are named, who may go on with them, and how they are
+//! taken back.
 
 use dkc_core::config::layout;
 use dkc_core::ids::{ClusterName, MemberNo};

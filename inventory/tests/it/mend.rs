@@ -36,7 +36,8 @@ fn steps(plan: &Plan) -> Vec<String> {
     plan.steps.iter().map(|step| step.action.words()).collect()
 }
 
-/// Mends what `hurt` did, checks the steps, and that nothing is left to do: also when it was stopped after any step.
+/// Mends what `hurt` did, checks the steps, and that nothing is left to do: also when it was stopped after
+/// any step.
 #[track_caller]
 fn check(hurt: impl Fn(&mut Observed), want: &[&str]) {
     let (inventory, mut observed) = deployed();

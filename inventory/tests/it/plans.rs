@@ -42,8 +42,8 @@ pub fn running() -> (Inventory, Observed) {
     (inventory, observed)
 }
 
-/// New nodes get a user of their cluster where root is to be had; nodes of the login user keep it, and so does a slave with a
-/// Unix socket. A directory that the login user may not look into is left alone.
+/// New nodes get a user of their cluster where root is to be had; nodes of the login user keep it, and so
+/// does a slave with a Unix socket. A directory that the login user may not look into is left alone.
 #[test]
 fn a_node_runs_as_a_user_of_its_cluster_from_its_first_deploy_or_not_at_all() {
     let inventory = three_servers();

@@ -18,7 +18,8 @@ fn name() -> ClusterName {
     "c0".parse().unwrap()
 }
 
-/// A founded cluster of three servers that are stopped; the directories of those whose numbers are given are there.
+/// A founded cluster of three servers that are stopped; the directories of those whose numbers are given are
+/// there.
 fn stopped(present: &[u32]) -> (Inventory, Observed) {
     let (inventory, mut observed) = deployed();
     for number in (0..3).filter(|number| !present.contains(number)) {

@@ -1,4 +1,5 @@
-//! Plans that bring nodes to another program and back: the order, what stands between two nodes, and what is refused.
+//! Plans that bring nodes to another program and back: the order, what stands between two nodes, and what is
+//! refused.
 
 use dkc_core::control::RunningProgram;
 use dkc_core::versions::{DiskFormats, ProgramVersions, VersionRange};

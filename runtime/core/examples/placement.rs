@@ -1,5 +1,5 @@
-//! Prints how the ring spreads a million keys over 1 to 50 nodes: each node's share, and what moves at each step.
-//! `cargo run -p dkc-core --example placement`
+//! Prints how the ring spreads a million keys over 1 to 50 nodes: each node's share, and what moves at each
+//! step. `cargo run -p dkc-core --example placement`
 
 use std::error::Error;
 use std::io::Write;

@@ -1,5 +1,6 @@
-//! What certificates of nodes say and how long they live: the words on which the shell (which signs with the cluster's CA), the
-//! servers (which sign with the issuer that the CA gave each of them) and every reader of a certificate agree.
+//! What certificates of nodes say and how long they live: the words on which the shell (which signs with the
+//! cluster's CA), the servers (which sign with the issuer that the CA gave each of them) and every reader of
+//! a certificate agree.
 //!
 //! *Invariant:* a renewed certificate says the same as the one before it; only its key and its time differ.
 
@@ -90,14 +91,16 @@ pub fn holder_of_uri(uri: &str) -> Option<(ClusterId, Holder, NodeUuid)> {
     Some((cluster.parse().ok()?, Holder::from_word(holder)?, node.parse().ok()?))
 }
 
-/// The SAN URIs that bind a slave to namespaces. There is always one, so that a slave without any namespace is bound too.
+/// The SAN URIs that bind a slave to namespaces. There is always one, so that a slave without any namespace
+/// is bound too.
 pub fn namespace_uris<'a>(namespaces: impl IntoIterator<Item = &'a Namespace>) -> Vec<String> {
     let uris: Vec<String> =
         namespaces.into_iter().map(|namespace| format!("{NAMESPACE_SCHEME}{namespace}")).collect();
     if uris.is_empty() { vec![NAMESPACE_SCHEME.to_owned()] } else { uris }
 }
 
-/// The namespaces that a certificate with these SAN URIs is bound to; `None` where it is bound to none in particular.
+/// The namespaces that a certificate with these SAN URIs is bound to; `None` where it is bound to none in
+/// particular.
 pub fn namespaces_of_uris<'a>(
     uris: impl IntoIterator<Item = &'a str>,
 ) -> Result<Option<Vec<Namespace>>, BadWord> {
@@ -111,8 +114,8 @@ pub fn namespaces_of_uris<'a>(
     Ok(bound)
 }
 
-/// The SAN URI that names what one deploy lets a slave use. Renewals keep it, so that all certificates that come of one can be refused
-/// when a later deploy takes a namespace away. Earlier releases do not read it.
+/// The SAN URI that names what one deploy lets a slave use. Renewals keep it, so that all certificates that
+/// come of one can be refused when a later deploy takes a namespace away. Earlier releases do not read it.
 pub fn access_uri(access: NodeUuid) -> String {
     format!("{ACCESS_SCHEME}{access}")
 }
@@ -122,8 +125,8 @@ pub fn access_of_uris<'a>(uris: impl IntoIterator<Item = &'a str>) -> Option<Nod
     uris.into_iter().find_map(|uri| uri.strip_prefix(ACCESS_SCHEME)?.parse().ok())
 }
 
-/// The same where a certificate does not name it, because a token or an earlier release brought it: it follows from what it lets the slave
-/// use.
+/// The same where a certificate does not name it, because a token or an earlier release brought it: it
+/// follows from what it lets the slave use.
 pub fn unnamed_access(slave: NodeUuid, namespaces: &[Namespace]) -> NodeUuid {
     let mut names: Vec<&str> = namespaces.iter().map(Namespace::as_str).collect();
     names.sort_unstable();
@@ -150,8 +153,8 @@ impl Validity {
         self.until_s.saturating_sub(self.from_s).max(0)
     }
 
-    /// Three fifths into its life: of 90 days, 36 are left for whatever is in the way of the renewal, and `check` warns
-    /// during the last 30 of them.
+    /// Three fifths into its life: of 90 days, 36 are left for whatever is in the way of the renewal, and
+    /// `check` warns during the last 30 of them.
     pub fn renew_at_s(&self) -> i64 {
         self.from_s + self.lifetime_s() / 5 * 3 + self.lifetime_s() % 5 * 3 / 5
     }

@@ -34,8 +34,8 @@ fn bad(word: &str, what: &'static str, rule: impl Into<String>) -> BadWord {
     BadWord { word: word.chars().take(80).collect(), what, rule: rule.into() }
 }
 
-/// A type that is a checked string: parsed by `FromStr` only, and the same text in YAML and JSON. Copies share the text,
-/// because a namespace goes with every key.
+/// A type that is a checked string: parsed by `FromStr` only, and the same text in YAML and JSON. Copies
+/// share the text, because a namespace goes with every key.
 macro_rules! checked_string {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
@@ -107,8 +107,8 @@ impl FromStr for ConfigName {
 }
 
 checked_string!(
-    /// The name of a key space inside a cluster. `default` is used if none is named. One that begins with a `{tag}` has all its keys in
-    /// one slot, so that any of them can change together.
+    /// The name of a key space inside a cluster. `default` is used if none is named. One that begins with a
+    /// `{tag}` has all its keys in one slot, so that any of them can change together.
     Namespace
 );
 impl FromStr for Namespace {

@@ -1,5 +1,5 @@
-//! Every figure that a node gives Prometheus: name, type and help. The nodes write their samples from these rows, and
-//! the reference of the book is made from them, so a name stands in one place only.
+//! Every figure that a node gives Prometheus: name, type and help. The nodes write their samples from these
+//! rows, and the reference of the book is made from them, so a name stands in one place only.
 
 /// One row of the table.
 #[derive(Debug, PartialEq, Eq)]

@@ -42,7 +42,8 @@ pub enum Mutant {
     TombstoneLostAtFreezing,
     /// A snapshot is installed over the rows of the state before.
     InstallUnderOldIncarnation,
-    /// An ingestion brings the position of the moment when it is written, not of the one when its rows were frozen.
+    /// An ingestion brings the position of the moment when it is written, not of the one when its rows were
+    /// frozen.
     PositionNewerThanRows,
     /// Incarnations that are in use count as ended.
     LiveIncarnationsEnded,
@@ -60,7 +61,8 @@ pub enum Mutant {
     BirthNotNamed,
     /// A leader reads slots that it is about to give away without a look at whether it has.
     ReadWhileSplitting,
-    /// A replica that has not applied the split yet begins the new tablet empty, and goes on with what it has.
+    /// A replica that has not applied the split yet begins the new tablet empty, and goes on with what it
+    /// has.
     ChildBornTwice,
     /// A tablet is split while it moves.
     SplitDuringMove,

@@ -1,11 +1,13 @@
-//! The text of a token: what a machine needs to become a slave, and nothing else. It names the cluster and its servers, and holds the
-//! digest of the CA, so that the machine authenticates the cluster before it shows the secret.
+//! The text of a token: what a machine needs to become a slave, and nothing else. It names the cluster and
+//! its servers, and holds the digest of the CA, so that the machine authenticates the cluster before it shows
+//! the secret.
 //!
 //! ```text
 //! dkc-token-1.BASE64URL(postcard, then its xxh3 in 8 bytes, big endian)
 //! ```
 //!
-//! *Invariant:* a text that was cut, damaged or written by another release is refused in words before anything is sent.
+//! *Invariant:* a text that was cut, damaged or written by another release is refused in words before
+//! anything is sent.
 //! *Invariant:* `Debug` shows neither a secret nor its hash: commands are logged when they are refused.
 
 use std::fmt;

@@ -1,8 +1,8 @@
-//! What a program speaks and reads: the versions of its wire and of everything that it keeps on disk. An upgrade compares them
-//! before anything is changed.
+//! What a program speaks and reads: the versions of its wire and of everything that it keeps on disk. An
+//! upgrade compares them before anything is changed.
 //!
-//! *Invariant:* a program says them in a text inside of its file (`told_by`), so that they can be read without running it, also
-//! where it was built for another machine.
+//! *Invariant:* a program says them in a text inside of its file (`told_by`), so that they can be read
+//! without running it, also where it was built for another machine.
 //!
 //! Rejected: to compare releases, which needs a table of what each can do; and to run the file, which needs
 //! its architecture.
@@ -22,8 +22,8 @@ pub const STATE_FORMAT_OLDEST: u32 = 1;
 /// The newest format of the state store.
 pub const STATE_FORMAT_NEWEST: u32 = 6;
 
-/// What stands in a program's file before the JSON of its `ProgramVersions`, backwards: spelled forwards here, a program's own
-/// search for it would be found.
+/// What stands in a program's file before the JSON of its `ProgramVersions`, backwards: spelled forwards
+/// here, a program's own search for it would be found.
 const MARK_BACKWARDS: &[u8] = b" :snoisrev-margorp-ckd";
 /// A text behind a mark that is longer is not one of ours.
 const TOLD_MAX_BYTES: usize = 1024;
@@ -161,7 +161,8 @@ impl ProgramVersions {
         })
     }
 
-    /// What the bytes of a program say; `None` for one that says nothing: another program, or an earlier release.
+    /// What the bytes of a program say; `None` for one that says nothing: another program, or an earlier
+    /// release.
     pub fn told_by(program: &[u8]) -> Option<ProgramVersions> {
         let mark: Vec<u8> = MARK_BACKWARDS.iter().rev().copied().collect();
         memchr::memmem::find_iter(program, &mark).find_map(|at| {

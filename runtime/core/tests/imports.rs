@@ -1,6 +1,6 @@
-//! No circle of imports between sibling modules, in any of the four crates and at any depth: what lies above may use what
-//! lies below and never the other way round. Read from the sources: the `mod` lines give the tree, the `use` lines and
-//! paths give the imports. Code that only tests use may look anywhere.
+//! No circle of imports between sibling modules, in any of the four crates and at any depth: what lies above
+//! may use what lies below and never the other way round. Read from the sources: the `mod` lines give the
+//! tree, the `use` lines and paths give the imports. Code that only tests use may look anywhere.
 
 #![expect(clippy::disallowed_methods, reason = "reads the sources of the project")]
 
@@ -109,7 +109,8 @@ fn declared_modules(text: &str) -> Vec<(String, Option<String>)> {
     modules
 }
 
-/// Every path that begins with `crate`, `super` or `self`, in `use` lines (with their braces spread out) and elsewhere.
+/// Every path that begins with `crate`, `super` or `self`, in `use` lines (with their braces spread out) and
+/// elsewhere.
 fn paths(text: &str) -> Vec<Vec<String>> {
     let mut paths = Vec::new();
     let starts = ["crate::", "super::", "self::"];

@@ -1,4 +1,5 @@
-//! A server's issuer: an intermediate of the cluster's CA whose key never leaves this node. It signs leaves only.
+//! A server's issuer: an intermediate of the cluster's CA whose key never leaves this node. It signs leaves
+//! only.
 //!
 //! Rejected: one signing key in the meta group. It would be in every log and snapshot, so that one stolen
 //! disk could forge any identity, and no certificate could be renewed without a quorum, which is what expired

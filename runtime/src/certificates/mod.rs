@@ -1,8 +1,10 @@
-//! The certificates of this node while it runs: reloads changed files, and renews the node's own certificate before it expires. A
-//! server uses its own issuer, a slave any server. Open connections are kept.
+//! The certificates of this node while it runs: reloads changed files, and renews the node's own certificate
+//! before it expires. A server uses its own issuer, a slave any server. Open connections are kept.
 //!
-//! *Invariant:* a renewed certificate replaces the one in use only if every node that trusts this node's CA would accept it.
-//! *Invariant:* key and chain are one file that is replaced as a whole, synced: a key never precedes its certificate.
+//! *Invariant:* a renewed certificate replaces the one in use only if every node that trusts this node's CA
+//! would accept it.
+//! *Invariant:* key and chain are one file that is replaced as a whole, synced: a key never precedes its
+//! certificate.
 
 mod issuer;
 pub mod params;
@@ -100,8 +102,8 @@ impl Certificates {
         })
     }
 
-    /// Signs a slave's request for the identity, namespaces and addresses of the certificate it was sent with, whatever the request
-    /// names.
+    /// Signs a slave's request for the identity, namespaces and addresses of the certificate it was sent
+    /// with, whatever the request names.
     pub fn certify(&self, peer: &Peer, request: &[u8]) -> Certified {
         match self.sign_for_slave(peer, request) {
             Ok(chain) => {

@@ -1,4 +1,5 @@
-//! Parameters common to all certificates of a cluster, whether the shell's authority or a server's issuer signs them.
+//! Parameters common to all certificates of a cluster, whether the shell's authority or a server's issuer
+//! signs them.
 
 use dkc_core::certificate::{SERVER_NAME, Validity};
 use dkc_core::ids::HostAddress;

@@ -31,7 +31,8 @@ pub enum Signer {
 }
 
 impl Signer {
-    /// The server that signed has left or is leaving: certificates signed by it are refused once it is removed.
+    /// The server that signed has left or is leaving: certificates signed by it are refused once it is
+    /// removed.
     pub(super) fn is_urgent(&self, own: &Peer) -> bool {
         let Signer::Servers(servers) = self else { return false };
         let servers = servers();

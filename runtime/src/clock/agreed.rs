@@ -1,8 +1,9 @@
-//! What time it is, by the clocks of all servers together. The time that a leader writes into a log can never be taken back: with a clock that is
-//! ahead by years, everything with a time to live would be gone for good.
+//! What time it is, by the clocks of all servers together. The time that a leader writes into a log can never
+//! be taken back: with a clock that is ahead by years, everything with a time to live would be gone for good.
 //!
-//! *Invariant:* a clock that is far from the others' moves no log, whichever way it is off and whoever leads: the median counts. Between two
-//! clocks it is the earlier one, unless the logs have been further already and are nearer to the later one.
+//! *Invariant:* a clock that is far from the others' moves no log, whichever way it is off and whoever leads:
+//! the median counts. Between two clocks it is the earlier one, unless the logs have been further already and
+//! are nearer to the later one.
 //! *Invariant:* a server that hears nobody, and servers that are all off together, go by what they have.
 
 use std::collections::BTreeMap;
@@ -18,7 +19,8 @@ use super::now_ms;
 /// A clock that is off by less is used as it is.
 const OFF_MAX_MS: u64 = 1_000;
 
-/// Clocks are kept as what they showed when this began, so that one that is set does not change what is known of the others.
+/// Clocks are kept as what they showed when this began, so that one that is set does not change what is known
+/// of the others.
 pub struct AgreedClock {
     began: Instant,
     /// `None`: a server of a release that does not tell its time.

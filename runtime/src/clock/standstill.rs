@@ -1,8 +1,10 @@
-//! Notices that this host may have stood still: it was suspended, or its virtual machine was paused. `Instant` does not count that time,
-//! so a lease that was measured with it may have ended for everybody else.
+//! Notices that this host may have stood still: it was suspended, or its virtual machine was paused.
+//! `Instant` does not count that time, so a lease that was measured with it may have ended for everybody
+//! else.
 //!
-//! The kernel adds a suspend to the time of day when the host wakes up; after a pause by the hypervisor its agent, or a time service, sets it.
-//! Either way the time of day gains on `Instant`. Nothing in a guest shows a pause before its clock has been set: there only `read: index` helps.
+//! The kernel adds a suspend to the time of day when the host wakes up; after a pause by the hypervisor its
+//! agent, or a time service, sets it. Either way the time of day gains on `Instant`. Nothing in a guest shows
+//! a pause before its clock has been set: there only `read: index` helps.
 //!
 //! *Invariant:* whoever relies on a time that `Instant` has measured looks here after that.
 
@@ -31,7 +33,8 @@ impl Default for Standstill {
 }
 
 impl Standstill {
-    /// Whether the host may have stood still since `Instant` was this much earlier. A clock that is set counts, too, whichever way.
+    /// Whether the host may have stood still since `Instant` was this much earlier. A clock that is set
+    /// counts, too, whichever way.
     pub fn is_possible_within(&self, last: Duration) -> bool {
         let ahead_us = ahead_us();
         let mut seen = self.0.lock();

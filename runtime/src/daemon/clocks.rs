@@ -15,10 +15,12 @@ use crate::clock::agreed::AgreedClock;
 use crate::clock::now_ms;
 use crate::raft::Transport;
 
-/// Body of a `PeerControl`, and of its answer before a u64. A release that does not know it answers differently.
+/// Body of a `PeerControl`, and of its answer before a u64. A release that does not know it answers
+/// differently.
 const TIME: &[u8] = b"\x01time";
 
-/// How often it is looked who has to be asked: a server that was not heard yet, or longer ago than `ASK_AGAIN`.
+/// How often it is looked who has to be asked: a server that was not heard yet, or longer ago than
+/// `ASK_AGAIN`.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const ASK_AGAIN: Duration = Duration::from_secs(5);
 const ASK_MAX: Duration = Duration::from_millis(1_000);

@@ -1,12 +1,14 @@
 //! Cuts: the state of all tablets at one moment, kept by their leaders while a backup reads it.
 //!
-//! A server takes one in two rounds. First every leader holds its tablets' writes back and takes their states; once all have,
-//! every leader is asked whether its states are still the newest ones. If all are, the cut is the state of the whole cluster at
-//! any moment between the rounds: writes that were acknowledged before it are in it, writes that began after it are not, and
-//! if one write is in it, so is every write that its application had seen acknowledged. If not (a leader changed, a hold ended), the
-//! cut is taken again. Holds make that succeed; the question alone makes it right (`raft/cut.rs`).
+//! A server takes one in two rounds. First every leader holds its tablets' writes back and takes their
+//! states; once all have, every leader is asked whether its states are still the newest ones. If all are, the
+//! cut is the state of the whole cluster at any moment between the rounds: writes that were acknowledged
+//! before it are in it, writes that began after it are not, and if one write is in it, so is every write that
+//! its application had seen acknowledged. If not (a leader changed, a hold ended), the cut is taken again.
+//! Holds make that succeed; the question alone makes it right (`raft/cut.rs`).
 //!
-//! Each attempt has its own id, so that a late message of an earlier one never replaces what a later one has confirmed.
+//! Each attempt has its own id, so that a late message of an earlier one never replaces what a later one has
+//! confirmed.
 //!
 //! *Invariant:* a node keeps one cut at most, and none that nobody has read for `IDLE_MAX`.
 //!
@@ -279,8 +281,8 @@ impl Taken {
     }
 }
 
-/// The first slot that no tablet of a cut has, or that two have. It is the tablets themselves that say, because a ring map may not
-/// know yet that one was split.
+/// The first slot that no tablet of a cut has, or that two have. It is the tablets themselves that say,
+/// because a ring map may not know yet that one was split.
 fn first_slot_amiss(parts: &[(Taken, NodeId)]) -> Option<u16> {
     let mut ranges: Vec<(u16, u16)> =
         parts.iter().map(|(taken, _)| (taken.first_slot, taken.last_slot)).collect();

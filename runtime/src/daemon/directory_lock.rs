@@ -1,5 +1,5 @@
-//! One process per directory: a file with the process's pid and an advisory lock, which the kernel releases when the
-//! process ends, however it ends.
+//! One process per directory: a file with the process's pid and an advisory lock, which the kernel releases
+//! when the process ends, however it ends.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, Write};
@@ -13,7 +13,8 @@ use nix::fcntl::{Flock, FlockArg};
 /// Replaces the pid on a clean release: the process may exist for a moment longer, and a
 /// reader of the file must not take it for a running node.
 const LET_GO: &[u8] = b"-\n";
-/// Longest time without a pid in a locked file: between locking and writing it, or between clearing it and unlocking.
+/// Longest time without a pid in a locked file: between locking and writing it, or between clearing it and
+/// unlocking.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 const LOOKS_MAX: u32 = 1000;
 

@@ -1,4 +1,5 @@
-//! Whether this program can open a server's directory: asked before a node is stopped for it, while the node runs.
+//! Whether this program can open a server's directory: asked before a node is stopped for it, while the node
+//! runs.
 //!
 //! *Invariant:* nothing is opened for writing and no lock is taken.
 

@@ -1,5 +1,6 @@
-//! Who holds the ring's lock says at every server that it lives. Only this node's memory of it is here: the lock itself is of the meta group,
-//! which reads no clock. *Invariant:* a holder is called silent only if this process would have heard it.
+//! Who holds the ring's lock says at every server that it lives. Only this node's memory of it is here: the
+//! lock itself is of the meta group, which reads no clock. *Invariant:* a holder is called silent only if
+//! this process would have heard it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,7 +27,8 @@ impl Holders {
         }
     }
 
-    /// `None` where silence means nothing: the holder is of an earlier release, or this process is too young to have heard it.
+    /// `None` where silence means nothing: the holder is of an earlier release, or this process is too young
+    /// to have heard it.
     pub fn silent_for(&self, id: OperationId, uptime: Duration) -> Option<Duration> {
         if !id.has_speaking_holder() {
             return None;

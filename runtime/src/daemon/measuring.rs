@@ -1,5 +1,5 @@
-//! What this server measures of its disk, its clock and the ways to the others (`dkc_core::control::Health`). Nearly all of it comes from
-//! what happens anyway; only an idle disk is given something to do.
+//! What this server measures of its disk, its clock and the ways to the others (`dkc_core::control::Health`).
+//! Nearly all of it comes from what happens anyway; only an idle disk is given something to do.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

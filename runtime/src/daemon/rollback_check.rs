@@ -1,8 +1,10 @@
-//! Whether this server may take part. Before it votes, campaigns or acknowledges anything after a start, it asks every other server
-//! what that remembers of it (`dkc_core::lineage`); whoever remembers more ends it. Later it tells them how far its log has come.
+//! Whether this server may take part. Before it votes, campaigns or acknowledges anything after a start, it
+//! asks every other server what that remembers of it (`dkc_core::lineage`); whoever remembers more ends it.
+//! Later it tells them how far its log has come.
 //!
-//! *Invariant (D4):* a server that was put back from an older copy of its directory does not take part once a server that
-//! remembers more has answered, and one that answers within `ANSWERS_MAX` of the start has answered before it does.
+//! *Invariant (D4):* a server that was put back from an older copy of its directory does not take part once a
+//! server that remembers more has answered, and one that answers within `ANSWERS_MAX` of the start has
+//! answered before it does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,18 +25,20 @@ use super::state::known_ring::KnownRing;
 use super::state::local_node::LocalNode;
 use crate::raft::Transport;
 
-/// How long a server that has started waits for those that do not answer. A healthy one answers within milliseconds; after a power
-/// cut of all, this is also how much later than this one another may boot and still be asked in time.
+/// How long a server that has started waits for those that do not answer. A healthy one answers within
+/// milliseconds; after a power cut of all, this is also how much later than this one another may boot and
+/// still be asked in time.
 const ANSWERS_MAX: Duration = Duration::from_millis(1_000);
 const ASK_AGAIN: Duration = Duration::from_millis(50);
-/// How far the log has come is told so often, if it has come any further: a copy that is older than this is noticed.
+/// How far the log has come is told so often, if it has come any further: a copy that is older than this is
+/// noticed.
 const REPORT_INTERVAL: Duration = Duration::from_millis(if cfg!(feature = "simulation") { 100 } else { 250 });
 const TELL_MAX: Duration = Duration::from_millis(1_000);
 /// What others told is written so often, if it has changed.
 const PERSIST: Duration = Duration::from_millis(if cfg!(feature = "simulation") { 500 } else { 5_000 });
 
-/// Body of a `PeerControl`, before a `Tell`, and the beginning of its answer, before a `Mark` or none. A release that does not know
-/// it answers differently, and remembers nothing.
+/// Body of a `PeerControl`, before a `Tell`, and the beginning of its answer, before a `Mark` or none. A
+/// release that does not know it answers differently, and remembers nothing.
 const RUNS: &[u8] = b"\x01runs";
 const REMEMBERED: &[u8] = b"\x01remembered";
 

@@ -1,8 +1,10 @@
-//! `dkcd salvage`: a process that reads the directory of a stopped server for a recovery, and answers at the server's control
-//! socket: what is there, and pages of it. It holds the server's lock, so that the server does not start meanwhile.
+//! `dkcd salvage`: a process that reads the directory of a stopped server for a recovery, and answers at the
+//! server's control socket: what is there, and pages of it. It holds the server's lock, so that the server
+//! does not start meanwhile.
 //!
-//! *Invariant:* it takes no part in its cluster, and what it applies stays in memory: the directory remains that of the stopped server, to be
-//! read again or started. Log and state store are opened as a start does it, which keeps what they hold.
+//! *Invariant:* it takes no part in its cluster, and what it applies stays in memory: the directory remains
+//! that of the stopped server, to be read again or started. Log and state store are opened as a start does
+//! it, which keeps what they hold.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! A server on a simulated host: the real one, assembled from its parts, without certificates, control socket and
-//! signals.
+//! A server on a simulated host: the real one, assembled from its parts, without certificates, control socket
+//! and signals.
 
 use std::path::PathBuf;
 use std::sync::Arc;

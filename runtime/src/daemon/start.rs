@@ -1,5 +1,6 @@
-//! Starting a node from its directory: configuration, identity, disk, certificates, groups, listeners, in this order, each with its
-//! own refusal; and the clean shutdown. A crash at any point does not affect the next start.
+//! Starting a node from its directory: configuration, identity, disk, certificates, groups, listeners, in
+//! this order, each with its own refusal; and the clean shutdown. A crash at any point does not affect the
+//! next start.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -116,7 +117,8 @@ pub fn initialise(directory: &Path, uuid: NodeUuid) -> Result<bool, StartError> 
     Ok(true)
 }
 
-/// Replaces an identity that a power cut left empty before there was any data: a node starts only with a whole one.
+/// Replaces an identity that a power cut left empty before there was any data: a node starts only with a
+/// whole one.
 fn is_torn(directory: &Path, identity: &str) -> bool {
     let has_data = [layout::RAFT_LOG_DIR, layout::STATE_DIR].iter().any(|name| directory.join(name).exists());
     identity.trim_matches(['\0', '\n', ' ']).is_empty() && !has_data

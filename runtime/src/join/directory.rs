@@ -1,4 +1,5 @@
-//! A slave's directory, made from a token: under another name first, then renamed. It is there whole or not at all.
+//! A slave's directory, made from a token: under another name first, then renamed. It is there whole or not
+//! at all.
 //!
 //! ```text
 //! DIR.joining/   0700, until the join is complete: the key, then everything else
@@ -26,7 +27,8 @@ const CONFIG_MODE: u32 = 0o640;
 const KEY_FILE: &str = "join.key";
 const JOINING_SUFFIX: &str = ".joining";
 
-/// Makes the directory of a slave, unless it is there: then the token is not read. True if the machine has joined now.
+/// Makes the directory of a slave, unless it is there: then the token is not read. True if the machine has
+/// joined now.
 pub async fn join_directory(directory: &Path, token: &Path, wanted: &WantedPair) -> Result<bool, JoinError> {
     if directory.join(layout::CONFIG).exists() {
         return Ok(false);

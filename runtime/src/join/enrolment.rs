@@ -1,5 +1,6 @@
-//! Enrols at whichever server of the token does it. A machine that has just booted may have no route or a wrong clock for a moment, and a
-//! cluster may be electing, so this tries again for a while; a refusal is final.
+//! Enrols at whichever server of the token does it. A machine that has just booted may have no route or a
+//! wrong clock for a moment, and a cluster may be electing, so this tries again for a while; a refusal is
+//! final.
 
 use std::time::Duration;
 
@@ -14,7 +15,8 @@ const TRY_MAX: Duration = Duration::from_secs(60);
 /// Pause after all servers were asked.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Asks one server after another. A server that lags behind may not know a token yet, so a refusal counts when all were asked.
+/// Asks one server after another. A server that lags behind may not know a token yet, so a refusal counts
+/// when all were asked.
 pub async fn enrol_somewhere(token: &JoinToken, key: &StagedKey) -> Result<Enrolled, JoinError> {
     enrol_within(token, key, TRY_MAX).await
 }

@@ -1,10 +1,11 @@
-//! From a token to a slave: the machine makes a key, enrols it at one of the token's servers and gets all that a slave's directory
-//! holds. Which directory, and who runs it, is the caller's: `dkcd slave --join` writes one itself, `dkc join` installs it as a deploy
-//! does.
+//! From a token to a slave: the machine makes a key, enrols it at one of the token's servers and gets all
+//! that a slave's directory holds. Which directory, and who runs it, is the caller's: `dkcd slave --join`
+//! writes one itself, `dkc join` installs it as a deploy does.
 //!
-//! *Invariant:* the key is on the disk before it is shown to a server, so that a machine that is killed at any moment enrols the same
-//! slave when it tries again, and takes no second use of the token.
-//! *Invariant:* the key never leaves the machine, and neither key nor token is ever an argument, logged or in an error.
+//! *Invariant:* the key is on the disk before it is shown to a server, so that a machine that is killed at
+//! any moment enrols the same slave when it tries again, and takes no second use of the token.
+//! *Invariant:* the key never leaves the machine, and neither key nor token is ever an argument, logged or in
+//! an error.
 
 mod directory;
 mod enrolment;

@@ -1,11 +1,12 @@
 //! The format of a log segment: a header, then consecutive records. Pure: no file access.
 //!
-//! *Invariant:* a record is valid only if its checksum matches, and the checksum covers the segment's salt (new at
-//! every reuse of the file) and the record's own offset. So neither a record of the file's earlier use nor
-//! bytes inside a client's value can pass as a record of this segment.
+//! *Invariant:* a record is valid only if its checksum matches, and the checksum covers the segment's salt
+//! (new at every reuse of the file) and the record's own offset. So neither a record of the file's earlier
+//! use nor bytes inside a client's value can pass as a record of this segment.
 //!
-//! *Invariant:* every record carries the offset at which its round (one write, one fdatasync) began. Everything
-//! before that was durable when the record was written, which distinguishes damage from a torn last round.
+//! *Invariant:* every record carries the offset at which its round (one write, one fdatasync) began.
+//! Everything before that was durable when the record was written, which distinguishes damage from a torn
+//! last round.
 
 /// Little endian throughout.
 const MAGIC: [u8; 8] = *b"dkcdlog\n";

@@ -1,8 +1,8 @@
-//! The index of one group: `Tail` is the state that callers see immediately; `RecordIndex` has the positions of its records in
-//! the segments, as far as the writer has written.
+//! The index of one group: `Tail` is the state that callers see immediately; `RecordIndex` has the positions
+//! of its records in the segments, as far as the writer has written.
 //!
-//! *Invariant:* an entry whose payload `Tail` has released has been written, and `RecordIndex` has its position. Nothing
-//! unwritten is ever released.
+//! *Invariant:* an entry whose payload `Tail` has released has been written, and `RecordIndex` has its
+//! position. Nothing unwritten is ever released.
 
 use std::collections::VecDeque;
 use std::ops::Range;

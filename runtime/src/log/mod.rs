@@ -5,7 +5,8 @@
 //! fdatasync that covers it, in submission order.
 //! *Invariant (D2):* on a full disk everything waits, with the reason in `trouble`, until there is space; a
 //! failed fdatasync ends the process and is never retried.
-//! *Invariant (D3):* the log opens only if everything ever acknowledged is present; otherwise it reports what is missing.
+//! *Invariant (D3):* the log opens only if everything ever acknowledged is present; otherwise it reports what
+//! is missing.
 //!
 //! It knows nothing of terms, votes or commands; those belong to the Raft library and its glue.
 
@@ -157,8 +158,9 @@ impl SharedLog {
         tails.iter().filter(|(_, tail)| !tail.lock().is_empty()).map(|(group, _)| *group).collect()
     }
 
-    /// The end of what is synced: the segment's generation and the offset in it. It only grows, also over restarts, crashes and
-    /// power cuts, whatever is truncated or purged; a copy that lacks something written since has a smaller one.
+    /// The end of what is synced: the segment's generation and the offset in it. It only grows, also over
+    /// restarts, crashes and power cuts, whatever is truncated or purged; a copy that lacks something written
+    /// since has a smaller one.
     pub fn synced_end(&self) -> LogEnd {
         LogEnd(self.open.shared.synced_end.load(Ordering::Acquire))
     }
@@ -173,7 +175,8 @@ impl SharedLog {
         &self.open.shared.syncs
     }
 
-    /// Makes one byte durable beside the segments, so that the disk of an idle log is measured, too. Blocks meanwhile.
+    /// Makes one byte durable beside the segments, so that the disk of an idle log is measured, too. Blocks
+    /// meanwhile.
     pub fn measure(&self) -> io::Result<()> {
         let shared = &self.open.shared;
         let file = OpenOptions::new().write(true).open(&shared.measured)?;
@@ -291,8 +294,8 @@ impl GroupLog {
         self.read_up_to(range, usize::MAX)
     }
 
-    /// The same, ending with the entry that reaches `bytes_max`. All are of one moment: a new leader may truncate them meanwhile, and a
-    /// purge may overtake a slow reader.
+    /// The same, ending with the entry that reaches `bytes_max`. All are of one moment: a new leader may
+    /// truncate them meanwhile, and a purge may overtake a slow reader.
     pub fn read_up_to(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<(u64, Bytes)>> {
         loop {
             let (found, truncations, purged) = {
@@ -328,7 +331,8 @@ impl GroupLog {
         self.tail.lock().state()
     }
 
-    /// The caller holds the lock of `tail`, so that the queue has a group's requests in the order of its state.
+    /// The caller holds the lock of `tail`, so that the queue has a group's requests in the order of its
+    /// state.
     fn enqueue(&self, operation: Submission, done: Done) {
         let mut queue = self.open.shared.queue.lock();
         if queue.is_closing {

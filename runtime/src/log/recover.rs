@@ -20,8 +20,8 @@ use super::{LiveSegment, Locations, LogError, LogOptions, Queue, Shared, SyncTim
 
 /// It has no content that matters: `SharedLog::measure` writes to it.
 const LOCK_FILE: &str = "lock";
-/// Size of the first segment of a new log, and of the one after an interrupted segment change: small, because the caller waits
-/// while it is created.
+/// Size of the first segment of a new log, and of the one after an interrupted segment change: small, because
+/// the caller waits while it is created.
 const FIRST_SEGMENT_BYTES: u64 = 1 << 20;
 
 /// A group's state after the records read so far.
@@ -201,7 +201,8 @@ fn read_segment(
     }
 }
 
-/// A process that was killed may have written the last records and not synced them. From now on they count as durable.
+/// A process that was killed may have written the last records and not synced them. From now on they count as
+/// durable.
 fn sync(file: &SegmentFile) -> Result<(), LogError> {
     file.sync().map_err(LogError::io("sync", &file.path))
 }

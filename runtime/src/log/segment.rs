@@ -127,7 +127,8 @@ pub fn is_disk_full(error: &io::Error) -> bool {
         .is_some_and(|errno| matches!(errno, Errno::ENOSPC | Errno::EDQUOT))
 }
 
-/// A log always has a segment in use, one in reserve and some that are not purged yet: together they must leave most of the disk.
+/// A log always has a segment in use, one in reserve and some that are not purged yet: together they must
+/// leave most of the disk.
 fn allowed(segment_bytes: u64, disk_bytes: u64) -> u64 {
     let of_disk = (disk_bytes / SEGMENTS_OF_DISK_MIN).next_multiple_of(HEADER_BYTES as u64);
     segment_bytes.min(of_disk).clamp(*SEGMENT_BYTES.start(), *SEGMENT_BYTES.end())
@@ -142,7 +143,8 @@ fn disk_bytes(directory: &Path) -> u64 {
 /// The directory of the log with its spare files.
 pub(super) struct SegmentPool {
     directory: PathBuf,
-    /// May change at any time. A spare has the size that it was made with, and is used for a segment of that size only.
+    /// May change at any time. A spare has the size that it was made with, and is used for a segment of that
+    /// size only.
     segment_bytes: AtomicU64,
     state: Mutex<PoolState>,
     changed: Condvar,
@@ -308,7 +310,8 @@ impl SegmentPool {
         self.activate(&spare?, header)
     }
 
-    /// `None` when no spare of this size is to be had: it is not the usual one, or is no longer, or the log is being closed.
+    /// `None` when no spare of this size is to be had: it is not the usual one, or is no longer, or the log
+    /// is being closed.
     fn take_spare(&self, bytes: u64) -> Option<PathBuf> {
         let mut state = self.state.lock();
         while self.segment_bytes() == bytes {
@@ -351,8 +354,9 @@ impl SegmentPool {
         Ok(path)
     }
 
-    /// Called between the chunks of a new spare. A disk that is given a whole segment at once holds up every log on it for as long as that
-    /// takes. So each chunk goes to the disk by itself, and unless the spare is awaited, the disk has as much time for others.
+    /// Called between the chunks of a new spare. A disk that is given a whole segment at once holds up every
+    /// log on it for as long as that takes. So each chunk goes to the disk by itself, and unless the spare is
+    /// awaited, the disk has as much time for others.
     fn let_others_sync(&self, file: &File) -> io::Result<()> {
         let began = Instant::now();
         file.sync_data()?;
@@ -375,7 +379,8 @@ impl SegmentPool {
         let path = segment.path.clone();
         let bytes = segment.header.segment_bytes;
         let has_right_size = bytes == self.segment_bytes();
-        // A reader that still holds the file must not see it overwritten, so it is deleted instead of recycled.
+        // A reader that still holds the file must not see it overwritten, so it is deleted instead of
+        // recycled.
         let is_free = Arc::try_unwrap(segment).is_ok();
         if is_free && has_right_size && self.state.lock().spares.len() < SPARES_MAX {
             let spare = Spare { path: self.new_spare_path(), bytes };

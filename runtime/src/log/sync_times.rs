@@ -1,4 +1,5 @@
-//! How long the log's disk takes until what was written is durable, also a sync that has not ended. Shared with the simulated log.
+//! How long the log's disk takes until what was written is durable, also a sync that has not ended. Shared
+//! with the simulated log.
 
 use std::time::Duration;
 

@@ -28,7 +28,8 @@ type Committed = Vec<(GroupId, Bytes)>;
 const BUFFER_BYTES: usize = 4 << 20;
 /// Nothing is copied with fewer segments than this: purges usually free them.
 const SEGMENTS_BEFORE_REWRITE: usize = 3;
-/// Most bytes copied in one round, so that acknowledgements wait a few milliseconds and not for a whole segment.
+/// Most bytes copied in one round, so that acknowledgements wait a few milliseconds and not for a whole
+/// segment.
 const REWRITE_BYTES_PER_ROUND: usize = 1 << 20;
 /// Idle time after a round before an empty record marks it as durable: under load the next round does.
 const MARK_AFTER: Duration = Duration::from_millis(5);
@@ -347,8 +348,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Copies live entries out of the oldest segment, if it pins much more than their size. Readers use the old positions
-    /// until the copies are readable.
+    /// Copies live entries out of the oldest segment, if it pins much more than their size. Readers use the
+    /// old positions until the copies are readable.
     fn rewrite_some(&mut self) -> Result<Vec<Move>, Closed> {
         let mut moves = Vec::new();
         let Some(oldest) = self.segment_to_rewrite() else { return Ok(moves) };

@@ -32,7 +32,8 @@ pub const PENDING_MAX: usize = 65_536;
 const TICK: Duration = Duration::from_millis(250);
 /// Ticks without a frame after which a Ping is sent.
 const QUIET_TICKS_BEFORE_PING: u32 = 2;
-/// Ticks without a frame after which another way is tried, if there is one: a Ping was not answered within a tick.
+/// Ticks without a frame after which another way is tried, if there is one: a Ping was not answered within a
+/// tick.
 const SILENT_TICKS: u32 = 3;
 /// Ticks without a frame after which the peer counts as dead: 1.75 s.
 const SILENCE_TICKS_MAX: u32 = 7;
@@ -56,7 +57,8 @@ impl Receive for oneshot::Sender<Result<Frame, NetError>> {
     }
 }
 
-/// Receives what a server says without having been asked. Runs on the task that reads the connection, so it must not block.
+/// Receives what a server says without having been asked. Runs on the task that reads the connection, so it
+/// must not block.
 pub trait Unrequested: Send + Sync {
     /// A `Kind::Invalidate`.
     fn invalidate(&self, body: Bytes);
@@ -70,7 +72,8 @@ struct Waiting {
     deadline: Instant,
 }
 
-/// Requests in flight, one slot each: the slot's number is the low half of the id, its use count the high half.
+/// Requests in flight, one slot each: the slot's number is the low half of the id, its use count the high
+/// half.
 #[derive(Default)]
 struct Pending {
     slots: Vec<(u32, Option<Waiting>)>,
@@ -271,7 +274,8 @@ impl Client {
         }
     }
 
-    /// The peer has not answered a Ping for a moment: it is slow, or the way to it is cut. Long before the connection counts as lost.
+    /// The peer has not answered a Ping for a moment: it is slow, or the way to it is cut. Long before the
+    /// connection counts as lost.
     pub fn is_silent(&self) -> bool {
         self.shared.is_silent.load(Ordering::Relaxed)
     }
@@ -318,8 +322,8 @@ async fn connect(
     let greeted = exchange_hello(&mut frames, &sender, hello, peer).await;
     if let Some(wanted) = target.node.filter(|wanted| *wanted != peer.node) {
         sender.close("another node was expected");
-        // Another member may have taken over the address. It may know that this node was removed, and after a long absence
-        // no other node may be left to report it.
+        // Another member may have taken over the address. It may know that this node was removed, and after a
+        // long absence no other node may be left to report it.
         return Err(match greeted {
             Err(NetError::Refused(Refusal::Removed)) => NetError::Refused(Refusal::Removed),
             _ => at(format!("node {} answered, expected node {wanted}", peer.node)),

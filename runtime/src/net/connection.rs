@@ -1,9 +1,10 @@
-//! One connection that carries frames both ways. Frames queued during a write go out together in the next one;
-//! frames received in one read are delivered as one batch. Pings are answered here and never reach a
+//! One connection that carries frames both ways. Frames queued during a write go out together in the next
+//! one; frames received in one read are delivered as one batch. Pings are answered here and never reach a
 //! caller.
 //!
 //! *Invariant:* frames leave in the order of `send`, and arrive in that order.
-//! *Invariant:* the receiver of a large frame sends keep-alives while it arrives, so that a slow link is not taken for a dead peer.
+//! *Invariant:* the receiver of a large frame sends keep-alives while it arrives, so that a slow link is not
+//! taken for a dead peer.
 
 use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
@@ -34,8 +35,8 @@ use super::tls::{Alpn, explain};
 pub const QUEUE_SOFT_MAX_BYTES: usize = 4 * 1024 * 1024;
 /// Above this many queued bytes `send` refuses. Two of the largest frames fit.
 pub const QUEUE_MAX_BYTES: usize = 2 * FRAME_MAX_BYTES;
-/// Above this many queued bytes there is no room for large replies. The rest up to `QUEUE_MAX_BYTES` is reserved for small ones,
-/// which belong to other requests than those that filled the queue.
+/// Above this many queued bytes there is no room for large replies. The rest up to `QUEUE_MAX_BYTES` is
+/// reserved for small ones, which belong to other requests than those that filled the queue.
 const QUEUE_LARGE_MAX_BYTES: usize = QUEUE_MAX_BYTES / 2;
 /// Allocated when the read buffer is used up; frames share it without copying.
 const READ_BYTES: usize = 64 * 1024;
@@ -132,8 +133,8 @@ impl Sender {
         self.send_with(kind, id, group, |out| out.extend_from_slice(body))
     }
 
-    /// Waits until there is room in the queue (or the connection is closed). A server calls this before it takes
-    /// the next batch of requests, so that a peer that does not read its answers is not served further.
+    /// Waits until there is room in the queue (or the connection is closed). A server calls this before it
+    /// takes the next batch of requests, so that a peer that does not read its answers is not served further.
     pub async fn ready(&self) {
         loop {
             let room = self.shared.room.notified();
@@ -176,7 +177,8 @@ impl Sender {
         self.shared.queue().closed.clone()
     }
 
-    /// The wire version that both sides speak here. Who writes or reads bodies of more than one version asks for it.
+    /// The wire version that both sides speak here. Who writes or reads bodies of more than one version asks
+    /// for it.
     pub fn wire_version(&self) -> u8 {
         self.shared.wire
     }

@@ -1,8 +1,9 @@
-//! A peer without a certificate that speaks HTTP/1.1: it may fetch one file, which the node names by a path that cannot be guessed.
-//! A bare machine has `curl` or `openssl` and nothing of ours; this is how it gets the program.
+//! A peer without a certificate that speaks HTTP/1.1: it may fetch one file, which the node names by a path
+//! that cannot be guessed. A bare machine has `curl` or `openssl` and nothing of ours; this is how it gets
+//! the program.
 //!
-//! *Invariant:* until its path has been read, such a peer has a handshake slot like any stranger; afterwards it is one of
-//! `DOWNLOADS_MAX` and ends within `DOWNLOAD_MAX`.
+//! *Invariant:* until its path has been read, such a peer has a handshake slot like any stranger; afterwards
+//! it is one of `DOWNLOADS_MAX` and ends within `DOWNLOAD_MAX`.
 //! *Invariant:* nothing of it reaches a caller but a path, and no answer has more than the file.
 
 use std::fs::File;

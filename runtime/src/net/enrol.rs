@@ -1,7 +1,8 @@
-//! The side that enrols: it knows a token and nothing else. It learns the cluster's CAs, compares them with the digest in the token,
-//! and shows the secret only to a server whose chain leads to one of them.
+//! The side that enrols: it knows a token and nothing else. It learns the cluster's CAs, compares them with
+//! the digest in the token, and shows the secret only to a server whose chain leads to one of them.
 //!
-//! *Invariant:* the secret is sent after the chain, the cluster and the role of the server have been checked, never before.
+//! *Invariant:* the secret is sent after the chain, the cluster and the role of the server have been checked,
+//! never before.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -141,8 +142,8 @@ fn client_config() -> Result<Arc<ClientConfig>, rustls::Error> {
     Ok(Arc::new(config))
 }
 
-/// Takes any chain, because the CA is only known once the server has sent it: `check_server` checks it before anything is sent. That
-/// the server has the key of the chain is checked here.
+/// Takes any chain, because the CA is only known once the server has sent it: `check_server` checks it before
+/// anything is sent. That the server has the key of the chain is checked here.
 #[derive(Debug)]
 struct CheckedLater;
 

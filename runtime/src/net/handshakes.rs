@@ -1,9 +1,9 @@
-//! Handshake slots for peers that are not authenticated yet: only their source address is known. None is refused: when the slots
-//! are used up, a new peer evicts the oldest handshake of the source with the most. The same for applications that have not shown
-//! their password.
+//! Handshake slots for peers that are not authenticated yet: only their source address is known. None is
+//! refused: when the slots are used up, a new peer evicts the oldest handshake of the source with the most.
+//! The same for applications that have not shown their password.
 //!
-//! *Invariant:* other sources never evict a handshake from a member's source address, and never use the slots reserved for
-//! members.
+//! *Invariant:* other sources never evict a handshake from a member's source address, and never use the slots
+//! reserved for members.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::IpAddr;
@@ -30,7 +30,8 @@ const MEMBER_SOURCES_MAX: usize = 4096;
 /// Timeout of a name lookup, which is retried later.
 const RESOLVE_MAX: Duration = Duration::from_secs(5);
 
-/// Source addresses of members: learned from their certificates as they connect, and from their names in the ring map.
+/// Source addresses of members: learned from their certificates as they connect, and from their names in the
+/// ring map.
 #[derive(Clone, Default)]
 pub struct MemberSources(Arc<RwLock<HashSet<IpAddr>>>);
 

@@ -1,8 +1,8 @@
-//! The identity in a certificate and who vouches for it. Reads a chain of certificates after the handshake has verified that it
-//! leads to a CA that this node trusts.
+//! The identity in a certificate and who vouches for it. Reads a chain of certificates after the handshake
+//! has verified that it leads to a CA that this node trusts.
 //!
-//! *Invariant:* a chain is a leaf alone, or a leaf and one issuer; an issuer vouches for the server that it belongs to and for
-//! slaves, never for another server.
+//! *Invariant:* a chain is a leaf alone, or a leaf and one issuer; an issuer vouches for the server that it
+//! belongs to and for slaves, never for another server.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -76,7 +76,8 @@ pub struct Peer {
     pub identity: Identity,
     /// The server whose issuer signed it; `None` for the cluster's CA itself.
     pub issuer: Option<NodeUuid>,
-    /// The namespaces of a slave. `None` for servers, and for slaves whose certificate an earlier release issued.
+    /// The namespaces of a slave. `None` for servers, and for slaves whose certificate an earlier release
+    /// issued.
     pub namespaces: Option<Arc<[Namespace]>>,
     /// What a deploy has named so when it gave a slave these namespaces.
     pub access: Option<NodeUuid>,
@@ -131,7 +132,8 @@ impl Peer {
         }
     }
 
-    /// By which servers know that a namespace was taken away from a slave, and that this certificate is from before.
+    /// By which servers know that a namespace was taken away from a slave, and that this certificate is from
+    /// before.
     pub fn access(&self) -> Option<NodeUuid> {
         let namespaces = self.namespaces.as_ref()?;
         Some(self.access.unwrap_or_else(|| certificate::unnamed_access(self.identity.node, namespaces)))

@@ -1,6 +1,6 @@
-//! The accepting side. Until a peer has presented a certificate and its Hello, it holds one of a bounded number of
-//! handshake slots for a bounded time (`handshakes`), and cannot make the node allocate more than a small frame.
-//! Afterwards it is limited by identity and source address (`places`).
+//! The accepting side. Until a peer has presented a certificate and its Hello, it holds one of a bounded
+//! number of handshake slots for a bounded time (`handshakes`), and cannot make the node allocate more than a
+//! small frame. Afterwards it is limited by identity and source address (`places`).
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -85,8 +85,8 @@ impl Listener {
         self.places.connections_max()
     }
 
-    /// Accepts until dropped. `serve` gets each admitted connection, in a task of its own; the connection ends
-    /// when its future does.
+    /// Accepts until dropped. `serve` gets each admitted connection, in a task of its own; the connection
+    /// ends when its future does.
     pub async fn run<A, S, F>(self, admit: Arc<A>, serve: S)
     where
         A: Admit,

@@ -1,5 +1,5 @@
-//! Connections between nodes: TLS 1.3 with a certificate on both sides, frames, multiplexed requests. Used by the Raft
-//! glue, the server role and the slave role; it interprets no body except Hello.
+//! Connections between nodes: TLS 1.3 with a certificate on both sides, frames, multiplexed requests. Used by
+//! the Raft glue, the server role and the slave role; it interprets no body except Hello.
 //!
 //! *Invariant:* no frame reaches a caller before the peer's certificate, cluster and ALPN have been checked.
 //! A peer without a certificate may enrol (`newcomer`) or fetch the program (`download`), and nothing else.

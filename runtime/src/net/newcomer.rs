@@ -1,11 +1,12 @@
-//! A peer without a certificate, who may do one thing: show a token and ask for a certificate. All of it happens in its handshake
-//! slot and within the handshake's time, in frames as small as those before Hello.
+//! A peer without a certificate, who may do one thing: show a token and ask for a certificate. All of it
+//! happens in its handshake slot and within the handshake's time, in frames as small as those before Hello.
 //!
 //! ```text
 //! server: AnchorsAre (PEM)   newcomer, once it trusts them: Enrol   server: EnrolAnswer, and the connection ends
 //! ```
 //!
-//! *Invariant:* whatever else a newcomer sends ends the connection; nothing of it reaches a caller but one `Enrol`.
+//! *Invariant:* whatever else a newcomer sends ends the connection; nothing of it reaches a caller but one
+//! `Enrol`.
 
 use dkc_core::ids::GroupId;
 use dkc_core::wire::{Enrol, EnrolAnswer, Kind};

@@ -6,7 +6,8 @@ use nix::libc;
 
 use super::quality::Packets;
 
-/// Of a connection that another part of the program uses. To be dropped when that ends: until then the connection is not closed.
+/// Of a connection that another part of the program uses. To be dropped when that ends: until then the
+/// connection is not closed.
 pub(super) struct PacketCounts(Option<OwnedFd>);
 
 /// `struct tcp_info` in `linux/tcp.h` up to the last field that is read here, as words of 32 bits.

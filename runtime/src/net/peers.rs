@@ -75,7 +75,8 @@ impl Peers {
         link
     }
 
-    /// Replaces all connections by new ones, which show the certificate of now: servers go by the one that they were shown.
+    /// Replaces all connections by new ones, which show the certificate of now: servers go by the one that
+    /// they were shown.
     pub async fn reconnect(&self) {
         let links: Vec<Arc<Link>> = self.links.lock().values().cloned().collect();
         join_all(links.iter().map(Link::reconnect)).await;
@@ -257,7 +258,8 @@ impl Link {
         }
     }
 
-    /// Replaces the connection if there is one. Requests go over the old one until then, and those in flight are still answered there.
+    /// Replaces the connection if there is one. Requests go over the old one until then, and those in flight
+    /// are still answered there.
     async fn reconnect(self: &Arc<Self>) {
         let attempt = match &self.lock().state {
             State::Connecting(ended) => Some(ended.clone()),

@@ -1,7 +1,8 @@
 //! Connection slots for authenticated peers. Each node has a limit; slaves leave slots to
 //! servers, and one host leaves slots to others.
 //!
-//! *Invariant:* however many connections slaves open, a member gets a slot; a node that opens too many evicts its own oldest.
+//! *Invariant:* however many connections slaves open, a member gets a slot; a node that opens too many evicts
+//! its own oldest.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -50,7 +51,8 @@ impl ConnectedSlaves {
         self.0.slaves(|taker| taker.source)
     }
 
-    /// When the certificate of each ends, in seconds since the Unix epoch: the one that it has shown, or a newer one that it got here.
+    /// When the certificate of each ends, in seconds since the Unix epoch: the one that it has shown, or a
+    /// newer one that it got here.
     pub fn certificates_until_s(&self) -> BTreeMap<NodeUuid, i64> {
         self.0.slaves(|taker| taker.until_s)
     }

@@ -1,5 +1,5 @@
-//! How well a server is reached, over all connections to it one after the other: round trips, lost packets, silence. Measured on what is
-//! sent anyway.
+//! How well a server is reached, over all connections to it one after the other: round trips, lost packets,
+//! silence. Measured on what is sent anyway.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +10,8 @@ use tokio::time::Instant;
 
 use crate::recent::{Recent, WINDOW};
 
-/// A living server is heard within a second, because it is sent a Ping when it says nothing; this is twice as long.
+/// A living server is heard within a second, because it is sent a Ping when it says nothing; this is twice as
+/// long.
 const SILENCE_MIN: Duration = Duration::from_secs(2);
 /// With fewer packets than this one that was lost by chance would look like a bad link.
 const PACKETS_MIN: u64 = 40;

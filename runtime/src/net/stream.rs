@@ -20,8 +20,8 @@ pub(crate) type Stream = TlsStream<TcpStream>;
 /// A stream before the handshake.
 pub(super) type Incoming = TcpStream;
 
-/// Connects and performs the handshake: the stream with its wire version, and the peer's identity and address, or the error. `is_taken`
-/// becomes true as soon as the other host has taken the connection.
+/// Connects and performs the handshake: the stream with its wire version, and the peer's identity and
+/// address, or the error. `is_taken` becomes true as soon as the other host has taken the connection.
 pub(super) async fn open(
     tls: &Tls,
     alpn: Alpn,
@@ -70,7 +70,8 @@ pub(super) async fn resolve(address: &NodeAddress) -> Vec<IpAddr> {
     found.map(|addresses| addresses.iter().map(|address| address.ip()).collect()).unwrap_or_default()
 }
 
-/// The accepting side's handshake: the stream with its wire version, and the peer's identity and purpose, or the refusal.
+/// The accepting side's handshake: the stream with its wire version, and the peer's identity and purpose, or
+/// the refusal.
 pub(super) async fn shake_hands(
     tls: &Tls,
     stream: Incoming,

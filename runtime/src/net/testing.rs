@@ -1,5 +1,5 @@
-//! For the tests of this crate: a cluster's CA and the TLS files of its nodes in a temporary directory, made the
-//! way the shell makes them.
+//! For the tests of this crate: a cluster's CA and the TLS files of its nodes in a temporary directory, made
+//! the way the shell makes them.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -19,7 +19,8 @@ use uuid::Uuid;
 use super::tls::{Alpn, Tls};
 use super::{Admit, Identity, NodeRole, Peer, Target};
 
-/// An address of the loopback network that no other test gets: a port alone may be another's as soon as it is free.
+/// An address of the loopback network that no other test gets: a port alone may be another's as soon as it is
+/// free.
 pub fn free_address() -> SocketAddr {
     static LAST: AtomicU16 = AtomicU16::new(0);
     let [high, low] = LAST.fetch_add(1, Ordering::Relaxed).to_be_bytes();
@@ -74,7 +75,8 @@ impl Authority {
         std::fs::write(directory.join(layout::TLS_KEY), key.serialize_pem()).unwrap();
     }
 
-    /// The directory of a node whose leaf is signed by the last of these intermediates (their URIs, from the CA down).
+    /// The directory of a node whose leaf is signed by the last of these intermediates (their URIs, from the
+    /// CA down).
     pub fn chained(&self, identity: Identity, intermediates: &[String]) -> PathBuf {
         let directory = self.node(identity);
         let mut chain: Vec<String> = Vec::new();

@@ -1,4 +1,5 @@
-//! Two sides on loopback: who is admitted, what happens to foreign peers and garbage, and that replies reach their callers.
+//! Two sides on loopback: who is admitted, what happens to foreign peers and garbage, and that replies reach
+//! their callers.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

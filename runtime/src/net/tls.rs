@@ -1,6 +1,6 @@
-//! Authentication of peers. Certificates are read from the node's directory and reloaded on request (`certificates`);
-//! every handshake uses the newest. Unsupported on purpose: plaintext, TLS 1.2, common names, and session resumption, because a
-//! resumed session would outlive a removed trust anchor.
+//! Authentication of peers. Certificates are read from the node's directory and reloaded on request
+//! (`certificates`); every handshake uses the newest. Unsupported on purpose: plaintext, TLS 1.2, common
+//! names, and session resumption, because a resumed session would outlive a removed trust anchor.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -26,11 +26,12 @@ use crate::clock;
 /// The one in use and its successor during a rotation.
 pub const TRUST_ANCHORS_MAX: usize = 2;
 
-/// The wire versions of this program: negotiated for each connection, so that nodes of two releases understand each other.
+/// The wire versions of this program: negotiated for each connection, so that nodes of two releases
+/// understand each other.
 const WIRE: VersionRange = VersionRange::new(WIRE_VERSION_OLDEST as u32, WIRE_VERSION as u32);
 
-/// Environment variable with the newest wire version that a node speaks. Only a build with assertions (never a release) goes by it:
-/// tests run a node of an earlier release with it.
+/// Environment variable with the newest wire version that a node speaks. Only a build with assertions (never
+/// a release) goes by it: tests run a node of an earlier release with it.
 pub const TEST_WIRE_NEWEST: &str = "DKCD_TEST_WIRE_NEWEST";
 
 /// What this process speaks.
@@ -40,7 +41,8 @@ fn spoken() -> VersionRange {
     VersionRange { newest, ..WIRE }
 }
 
-/// The purpose of a connection. Negotiated in the handshake (ALPN) with the wire version, so that both are checked before any frame.
+/// The purpose of a connection. Negotiated in the handshake (ALPN) with the wire version, so that both are
+/// checked before any frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Alpn {
     Peer,
@@ -56,7 +58,8 @@ impl Alpn {
             Alpn::Slave => "dkc-slave",
         }
     }
-    /// Its names in the handshake, as `dkc-peer/2`: the newest version first, which the accepting side prefers.
+    /// Its names in the handshake, as `dkc-peer/2`: the newest version first, which the accepting side
+    /// prefers.
     fn names(self, wire: VersionRange) -> impl Iterator<Item = Vec<u8>> {
         let name = move |version| format!("{}/{version}", self.as_str()).into_bytes();
         (wire.oldest..=wire.newest).rev().map(name)
@@ -269,7 +272,8 @@ impl Tls {
         Ok((peer, alpn))
     }
 
-    /// After the handshake on the accepting side: what both speak, also for a refusal. With who names no version it is the oldest.
+    /// After the handshake on the accepting side: what both speak, also for a refusal. With who names no
+    /// version it is the oldest.
     pub(crate) fn wire_version(&self, tls: &rustls::ServerConnection) -> u8 {
         self.negotiated(tls.alpn_protocol()).map_or(WIRE_VERSION_OLDEST, |(_, wire)| wire)
     }
@@ -280,7 +284,8 @@ impl Tls {
         Ok((alpn, wire.ok_or(TlsError::NoProtocol)?))
     }
 
-    /// Before the handshake on the accepting side: whether what a node names has a version in common with this program.
+    /// Before the handshake on the accepting side: whether what a node names has a version in common with
+    /// this program.
     pub(crate) fn check_names(&self, names: &[&[u8]]) -> Result<(), TlsError> {
         let named: Vec<(Alpn, u32)> = names.iter().filter_map(|name| Alpn::parse(name)).collect();
         // Who names none of ours is told so after the handshake.
@@ -291,7 +296,8 @@ impl Tls {
         Err(TlsError::WireVersion { theirs: theirs.join(", "), ours: self.wire })
     }
 
-    /// After the handshake on the opening side: the peer's identity and the wire version of the connection. Only servers accept connections.
+    /// After the handshake on the opening side: the peer's identity and the wire version of the connection.
+    /// Only servers accept connections.
     pub(crate) fn check_opened(
         &self,
         tls: &rustls::ClientConnection,
@@ -495,7 +501,8 @@ fn server_config(
     Ok(config)
 }
 
-/// The same without asking for a certificate, for the one purpose that needs none. Applications name no purpose.
+/// The same without asking for a certificate, for the one purpose that needs none. Applications name no
+/// purpose.
 fn anonymous_config(
     alpn: Option<&str>,
     chain: Vec<CertificateDer<'static>>,
@@ -524,8 +531,8 @@ fn client_config(
     Ok(config)
 }
 
-/// Describes a failed handshake, or a failed first read after it (TLS 1.3 reports a refusal to the opening side only
-/// then): which side refused, and why.
+/// Describes a failed handshake, or a failed first read after it (TLS 1.3 reports a refusal to the opening
+/// side only then): which side refused, and why.
 pub(crate) fn explain(error: &std::io::Error) -> String {
     use rustls::{AlertDescription as Alert, CertificateError as Bad, Error};
     let Some(tls) = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) else {

@@ -1,6 +1,6 @@
-//! Decides when a tablet's next entry is proposed. Each entry costs a round on every replica, so it pays to wait
-//! for more writes to share it while more are certain to arrive soon: while an entry is in flight, and for
-//! a moment after it, when clients that were answered send their next write.
+//! Decides when a tablet's next entry is proposed. Each entry costs a round on every replica, so it pays to
+//! wait for more writes to share it while more are certain to arrive soon: while an entry is in flight, and
+//! for a moment after it, when clients that were answered send their next write.
 //!
 //! *Invariant:* while no entry is in flight, a write waits at most `HOLD`.
 
@@ -12,7 +12,8 @@ use tokio::time::Instant;
 const ENTRIES_MAX: usize = 2;
 /// With this many writes the cost of a round is amortised: no reason to wait.
 const ENOUGH: usize = 64;
-/// With fewer writes than this nothing is held back: the processors are idle, and waiting would only add latency.
+/// With fewer writes than this nothing is held back: the processors are idle, and waiting would only add
+/// latency.
 const WORTH_HOLDING: usize = 8;
 /// How long to wait for clients that were just answered: the shortest possible timer.
 const HOLD: Duration = Duration::from_millis(1);

@@ -1,9 +1,10 @@
-//! The state of a tablet at one moment, read long afterwards while writes go on: the tablet's part of a cut through all tablets
-//! of the cluster (`daemon/cuts.rs`).
+//! The state of a tablet at one moment, read long afterwards while writes go on: the tablet's part of a cut
+//! through all tablets of the cluster (`daemon/cuts.rs`).
 //!
-//! *Invariant:* if `is_still` answers true, nothing was committed in the group between the moment of the cut and that call, by
-//! this leader or another one: the lease excludes other leaders, and this one has applied nothing. Nor has a tablet that is split off
-//! it acknowledged anything: only one whose split this leader proposed could have, and then the answer is false.
+//! *Invariant:* if `is_still` answers true, nothing was committed in the group between the moment of the cut
+//! and that call, by this leader or another one: the lease excludes other leaders, and this one has applied
+//! nothing. Nor has a tablet that is split off it acknowledged anything: only one whose split this leader
+//! proposed could have, and then the answer is false.
 
 use std::ops::RangeInclusive;
 
@@ -20,7 +21,8 @@ use super::types::LogId;
 use super::write_pause::HOLD_MAX;
 use crate::storage::{StorageError, TabletSnapshot};
 
-/// Costs the memory of rows that were not ingested yet when it was taken, and the disk of rows that were replaced since.
+/// Costs the memory of rows that were not ingested yet when it was taken, and the disk of rows that were
+/// replaced since.
 pub struct TabletCut {
     snapshot: TabletSnapshot,
     applied: LogId,
@@ -34,8 +36,8 @@ pub struct OpenCut {
 }
 
 impl Group {
-    /// Holds writes back and takes the state as it is then. `None` if this node does not lead. The hold goes on until
-    /// `is_still` is asked, or for `HOLD_MAX`.
+    /// Holds writes back and takes the state as it is then. `None` if this node does not lead. The hold goes
+    /// on until `is_still` is asked, or for `HOLD_MAX`.
     pub async fn cut(&self) -> Result<Option<TabletCut>, StorageError> {
         if !self.leads_for_certain().await {
             return Ok(None);

@@ -1,7 +1,8 @@
 //! The time that a leader writes into a tablet's log.
 //!
-//! *Invariant (T1):* a leader writes none before a majority of the voters has been asked what time it is, itself included: its own clock may be
-//! off by years. They were asked when it started, but for those that started later.
+//! *Invariant (T1):* a leader writes none before a majority of the voters has been asked what time it is,
+//! itself included: its own clock may be off by years. They were asked when it started, but for those that
+//! started later.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

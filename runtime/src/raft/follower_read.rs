@@ -1,10 +1,13 @@
-//! Reads that any replica may answer, with a bound of staleness. A follower asks its leader for the end of what is committed; once
-//! it has applied that much it knows everything that was acknowledged before it asked, and may answer from its own rows until that
-//! moment is as long ago as the reader allows. Then it asks again, once for all who wait.
+//! Reads that any replica may answer, with a bound of staleness. A follower asks its leader for the end of
+//! what is committed; once it has applied that much it knows everything that was acknowledged before it
+//! asked, and may answer from its own rows until that moment is as long ago as the reader allows. Then it
+//! asks again, once for all who wait.
 //!
-//! *Invariant:* what was acknowledged longer before the answer than the bound is in the answer. That holds however late messages
-//! arrive and whatever clocks say: the only time that counts is the follower's own, from before it asked.
-//! *Invariant:* a replica that does not hear from its leader answers nothing older than the bound; the reader turns to the leader.
+//! *Invariant:* what was acknowledged longer before the answer than the bound is in the answer. That holds
+//! however late messages arrive and whatever clocks say: the only time that counts is the follower's own,
+//! from before it asked.
+//! *Invariant:* a replica that does not hear from its leader answers nothing older than the bound; the reader
+//! turns to the leader.
 
 use std::time::Duration;
 
@@ -65,7 +68,8 @@ impl Group {
         Some(())
     }
 
-    /// The end of what this leader has committed, after a majority has confirmed that it leads; `None` if it does not.
+    /// The end of what this leader has committed, after a majority has confirmed that it leads; `None` if it
+    /// does not.
     pub async fn read_index(&self) -> Option<u64> {
         if !self.is_leader() {
             return None;

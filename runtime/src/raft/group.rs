@@ -1,5 +1,5 @@
-//! One Raft group on this node: its state machine, its Raft task, its queue of writes. Open while the ring map (or the
-//! membership of the meta group) assigns a replica to this node and the node runs.
+//! One Raft group on this node: its state machine, its Raft task, its queue of writes. Open while the ring
+//! map (or the membership of the meta group) assigns a replica to this node and the node runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -114,7 +114,8 @@ pub struct Group {
     /// The log end that this node had in an earlier replica, if it was longer.
     floor: Option<LogId>,
     takes_part: watch::Receiver<bool>,
-    /// The term in which this node has last begun to transfer its leadership: in that term it sends no heartbeats any more.
+    /// The term in which this node has last begun to transfer its leadership: in that term it sends no
+    /// heartbeats any more.
     pub(super) transferred_in: AtomicU64,
     /// The first slot of a split that this node has proposed.
     pub(super) splitting: Mutex<Option<SlotId>>,
@@ -159,13 +160,15 @@ fn settings(
         election_timeout_max: parameters.election_ms().end,
         enable_pre_vote: Some(true),
         enable_elect: may_elect,
-        // The default resumes leadership after a restart without an election, which served stale reads in a test.
+        // The default resumes leadership after a restart without an election, which served stale reads in a
+        // test.
         enable_leader_restore: Some(mutant::is_active(Mutant::LeaderRestore)),
         max_payload_entries: APPEND_ENTRIES_MAX,
         // Purging depends on what the state store has made durable, so the library must not decide on it.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
-        // Without `quorum_loss_probe_interval`: a leader that steps down by itself stopped writes for as long as a partition lasted.
+        // Without `quorum_loss_probe_interval`: a leader that steps down by itself stopped writes for as long
+        // as a partition lasted.
         ..openraft::Config::default()
     };
     settings.validate().map_err(|error| GroupError::Start { group, why: error.to_string() })
@@ -299,8 +302,8 @@ impl Group {
         }
     }
 
-    /// Queues a write for the next entry; a full queue refuses it at once. An entry reaches every replica, so what one of them may not know
-    /// is refused.
+    /// Queues a write for the next entry; a full queue refuses it at once. An entry reaches every replica, so
+    /// what one of them may not know is refused.
     pub fn write(&self, write: QueuedWrite) {
         if write.item.write.has_script() && self.tuning.script_timeout().is_zero() {
             return write
@@ -384,8 +387,8 @@ impl Group {
         self.change_members(ChangeMembers::RemoveNodes(nodes), seen).await
     }
 
-    /// Makes exactly these the voters, through joint consensus. A node that loses its vote leaves the group, or stays as a
-    /// learner in the meta group, which every server follows.
+    /// Makes exactly these the voters, through joint consensus. A node that loses its vote leaves the group,
+    /// or stays as a learner in the meta group, which every server follows.
     pub async fn change_voters(&self, voters: &[NodeId], seen: &Members) -> Result<(), GroupError> {
         let voters = voters.iter().map(|node| node.0).collect();
         self.change_members(ChangeMembers::ReplaceAllVoters(voters), seen).await
@@ -403,8 +406,8 @@ impl Group {
         changed.map(|_| ()).map_err(|error| GroupError::Members { group: self.id, why: error.to_string() })
     }
 
-    /// Whether this node may vote for a candidate with this log end: not if the candidate lacks entries that this node once
-    /// acknowledged, as long as its own log lacks them too.
+    /// Whether this node may vote for a candidate with this log end: not if the candidate lacks entries that
+    /// this node once acknowledged, as long as its own log lacks them too.
     pub fn may_vote_for(&self, candidate_last: Option<LogId>) -> bool {
         let Some(floor) = self.floor else { return true };
         candidate_last >= Some(floor) || self.metrics.borrow_watched().last_applied >= Some(floor)
@@ -432,7 +435,8 @@ impl Group {
     }
 
     /// Purges the log up to the index that the state store has made durable (`persisted`, applied before its
-    /// last persist), if the log has grown enough or is short of space. `may_wait`: there is room to keep what followers lack.
+    /// last persist), if the log has grown enough or is short of space. `may_wait`: there is room to keep
+    /// what followers lack.
     pub async fn purge(&self, persisted: LogId, is_pressed: bool, may_wait: bool) {
         let (purged, snapshot) = {
             let metrics = self.metrics.borrow_watched();
@@ -452,14 +456,16 @@ impl Group {
             // Only names the index up to which the library may purge.
             let _ = self.raft.trigger().snapshot().await;
         }
-        // Under load there is always a later index to name. So this round purges what the last one has named: the library never goes beyond.
+        // Under load there is always a later index to name. So this round purges what the last one has named:
+        // the library never goes beyond.
         if snapshot > purged {
             let _ = self.raft.trigger().purge_log(upto).await;
         }
     }
 
-    /// The last entry that every connected member has, by the log or by a snapshot on its way, if some lack what follows. Without that entry's
-    /// successor a follower whose snapshot has just arrived would need another one, and so on for as long as writes come in. Known to the leader only.
+    /// The last entry that every connected member has, by the log or by a snapshot on its way, if some lack
+    /// what follows. Without that entry's successor a follower whose snapshot has just arrived would need
+    /// another one, and so on for as long as writes come in. Known to the leader only.
     fn lacking_after(&self, purged: u64) -> Option<u64> {
         let metrics = self.metrics.borrow_watched();
         let has = |(node, matched): (&u64, &Option<LogId>)| {
@@ -476,8 +482,8 @@ impl Group {
         lacking.filter(|_| !mutant::is_active(Mutant::PurgeBehindSnapshot))
     }
 
-    /// Purges a log that still has its beginning, so that a new replica gets the state and not all that has led to it: the library
-    /// sends a snapshot only where the log no longer suffices.
+    /// Purges a log that still has its beginning, so that a new replica gets the state and not all that has
+    /// led to it: the library sends a snapshot only where the log no longer suffices.
     pub async fn shorten_log(&self) {
         let is_whole = self.metrics.borrow_watched().purged.is_none();
         // An error is the persister's to report.
@@ -532,7 +538,8 @@ async fn restore_vote(log: &GroupLog, promised: Vote) -> Result<(), std::io::Err
     LogStore(log.clone()).save_vote(&promised).await
 }
 
-/// Lets the group campaign once this node takes part, no promise binds it and its log reaches the vote floor, if it has one.
+/// Lets the group campaign once this node takes part, no promise binds it and its log reaches the vote floor,
+/// if it has one.
 async fn elect_later(
     (mut takes_part, at, floor): (watch::Receiver<bool>, Option<Instant>, Option<LogId>),
     raft: Raft,
@@ -554,10 +561,11 @@ async fn elect_later(
     may_elect.store(true, Ordering::Relaxed);
 }
 
-/// A group whose Raft task has ended by itself can neither be trusted nor repaired in place: the process exits, and
-/// the next start recovers from disk. The task's error is in its metrics. This watches the metrics of the server role, which
-/// rarely change and end with the task, so that it does not wake up with every entry.
-/// A slave that keeps what it has read here has to ask the next leader: this node applies its writes a moment later.
+/// A group whose Raft task has ended by itself can neither be trusted nor repaired in place: the process
+/// exits, and the next start recovers from disk. The task's error is in its metrics. This watches the metrics
+/// of the server role, which rarely change and end with the task, so that it does not wake up with every
+/// entry. A slave that keeps what it has read here has to ask the next leader: this node applies its writes a
+/// moment later.
 async fn follow_role(group: GroupId, raft: Raft, machine: Arc<Machine>) {
     let mut role = raft.server_metrics();
     while role.changed().await.is_ok() {

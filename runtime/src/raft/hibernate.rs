@@ -1,10 +1,11 @@
 //! Hibernation of one replica: an idle group stops its timers on every replica, so that an idle tablet
-//! costs nothing (TiKV's hibernate region). The leader's node then sends one beat for all of its hibernating groups to
-//! each of their followers (`daemon::drivers::hibernation`), and a follower that misses those wakes up.
+//! costs nothing (TiKV's hibernate region). The leader's node then sends one beat for all of its hibernating
+//! groups to each of their followers (`daemon::drivers::hibernation`), and a follower that misses those wakes
+//! up.
 //!
-//! *Invariant:* only timers stop. Votes, leases and acknowledgements follow Raft's own rules all the time, so that a
-//! group that wakes up late answers late, never wrongly: after some seconds without heartbeats the leader's lease
-//! for reads has run out, and a majority must confirm it before the first answer.
+//! *Invariant:* only timers stop. Votes, leases and acknowledgements follow Raft's own rules all the time, so
+//! that a group that wakes up late answers late, never wrongly: after some seconds without heartbeats the
+//! leader's lease for reads has run out, and a majority must confirm it before the first answer.
 //! *Invariant:* a follower hibernates only while it receives beats from the very process that asked it to.
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -55,7 +56,8 @@ impl Hibernation {
         }
     }
 
-    /// The timers run again. A leader sends a heartbeat at once, which wakes up the others and renews its lease.
+    /// The timers run again. A leader sends a heartbeat at once, which wakes up the others and renews its
+    /// lease.
     pub fn wake(&self) {
         if self.is_awake.load(Ordering::SeqCst) {
             return;

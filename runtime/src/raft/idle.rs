@@ -1,5 +1,5 @@
-//! Whether a group has nothing left to do and may hibernate: checked on its leader, and on each follower on the leader's
-//! request.
+//! Whether a group has nothing left to do and may hibernate: checked on its leader, and on each follower on
+//! the leader's request.
 
 use std::sync::atomic::Ordering;
 
@@ -10,8 +10,9 @@ use super::hibernate::Keeper;
 use super::types::LogId;
 
 impl Group {
-    /// The end of the log in a term that this node leads, if everything is applied here and replicated to every member. Not once
-    /// it has begun to transfer its leadership: if that fails, only the timers of the others bring another leader.
+    /// The end of the log in a term that this node leads, if everything is applied here and replicated to
+    /// every member. Not once it has begun to transfer its leadership: if that fails, only the timers of the
+    /// others bring another leader.
     pub fn settled(&self) -> Option<(u64, LogId)> {
         let progress = self.progress();
         let members = self.membership();

@@ -1,5 +1,6 @@
-//! Size limits of entries and appends. A request admitted by the node port fits into an entry, and an entry fits into an append
-//! next to whatever else is read with it: a tablet never has an entry that cannot be sent.
+//! Size limits of entries and appends. A request admitted by the node port fits into an entry, and an entry
+//! fits into an append next to whatever else is read with it: a tablet never has an entry that cannot be
+//! sent.
 
 use dkc_core::kv::{KEY_MAX_BYTES, VALUE_MAX_BYTES_LIMIT};
 use dkc_core::wire::FRAME_MAX_BYTES;

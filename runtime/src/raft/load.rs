@@ -1,5 +1,5 @@
-//! The operations that one tablet was given on this node since its replica was opened, by the half of its slots: what its load is
-//! counted from.
+//! The operations that one tablet was given on this node since its replica was opened, by the half of its
+//! slots: what its load is counted from.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,9 +1,9 @@
-//! The replicated state of one group on this node: a tablet or the meta state, hot state in memory, durable state in
-//! the state store. openraft drives it through `StateMachine`; readers come in beside it.
+//! The replicated state of one group on this node: a tablet or the meta state, hot state in memory, durable
+//! state in the state store. openraft drives it through `StateMachine`; readers come in beside it.
 //!
 //! *Invariant (D5):* rows, applied log id and membership of an entry go to the store in one commit.
-//! *Invariant:* readers see the state of one applied index, because applying holds the lock from the first change
-//! in memory until the commit is done.
+//! *Invariant:* readers see the state of one applied index, because applying holds the lock from the first
+//! change in memory until the commit is done.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -40,7 +40,8 @@ use super::types::{
 use crate::blocking::LongRwLock;
 use crate::storage::{Install, NewTablet, StorageError, TabletSnapshot, TabletStore, TimedRows, WhenLong};
 
-/// The row of group 0's keyspace that holds the whole meta state: a few kilobytes, written with each meta command.
+/// The row of group 0's keyspace that holds the whole meta state: a few kilobytes, written with each meta
+/// command.
 const META_ROW: &[u8] = b"meta";
 
 enum Kind {
@@ -121,7 +122,8 @@ pub struct ReadState {
     pub applied: Option<LogId>,
     /// The last slot of the tablet then.
     pub last_slot: SlotId,
-    /// One of them has something that has expired by the clock of the servers, and not yet by that of the log.
+    /// One of them has something that has expired by the clock of the servers, and not yet by that of the
+    /// log.
     pub is_overdue: bool,
 }
 
@@ -214,8 +216,9 @@ impl Machine {
         self.read_state().tablet().map(|tablet| tablet.slots().clone())
     }
 
-    /// Reads from one applied state, each with the epoch that it was sent by; the caller checks whether the replies may be used.
-    /// Answers at least one read, and stops once the values of the replies exceed `bytes_max`. What has expired by `now_ms` is overdue.
+    /// Reads from one applied state, each with the epoch that it was sent by; the caller checks whether the
+    /// replies may be used. Answers at least one read, and stops once the values of the replies exceed
+    /// `bytes_max`. What has expired by `now_ms` is overdue.
     pub fn read<'a>(
         &self,
         reads: impl Iterator<Item = (&'a Read, u32)>,
@@ -611,8 +614,8 @@ impl RaftStateMachine<Types> for StateMachine {
         installing.await.map_err(io::Error::other)?.map_err(io_error)
     }
 
-    /// Any moment's state is as good as a stored snapshot: taking it costs nothing, and it is never older than what
-    /// has been purged.
+    /// Any moment's state is as good as a stored snapshot: taking it costs nothing, and it is never older
+    /// than what has been purged.
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, SnapshotData>>> {
         let (meta, snapshot) = self.0.snapshot().map_err(io_error)?;
         Ok(meta.last_log_id.is_some().then_some(openraft::storage::Snapshot { meta, snapshot }))

@@ -1,5 +1,6 @@
 //! Consensus: the glue between openraft and our log, storage and connections. One Raft group holds the node
-//! registry and ring map (the meta group), one each tablet. Nothing outside this folder names an openraft type.
+//! registry and ring map (the meta group), one each tablet. Nothing outside this folder names an openraft
+//! type.
 
 mod batching;
 mod channels;

@@ -1,14 +1,16 @@
 //! The runtime that openraft is given: one that waits longer for the answer to a heartbeat.
 //!
-//! openraft gives a heartbeat up after one interval, and then its answer does not count for the leader's lease: with servers that are farther apart
-//! than that, or with a follower whose disk is slow, no read would ever be answered. Nothing else in it goes by this timeout but a shutdown.
+//! openraft gives a heartbeat up after one interval, and then its answer does not count for the leader's
+//! lease: with servers that are farther apart than that, or with a follower whose disk is slow, no read would
+//! ever be answered. Nothing else in it goes by this timeout but a shutdown.
 
 use std::marker::PhantomData;
 use std::time::Duration;
 
 use openraft::{AsyncRuntime, OptionalSend};
 
-/// Timeout of an append, a heartbeat among them, which waits for the follower's disk; the connection itself detects a silent peer earlier.
+/// Timeout of an append, a heartbeat among them, which waits for the follower's disk; the connection itself
+/// detects a silent peer earlier.
 pub const APPEND_MAX: Duration = Duration::from_secs(5);
 
 /// `R`, with patience.

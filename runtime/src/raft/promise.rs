@@ -1,8 +1,10 @@
-//! What a server promised to a leader before it restarted. A follower that confirms a leader votes for nobody else for a while, and the leader
-//! answers reads because of that. The consensus library keeps it in memory only, and a server may be back before the leader's lease has ended.
+//! What a server promised to a leader before it restarted. A follower that confirms a leader votes for nobody
+//! else for a while, and the leader answers reads because of that. The consensus library keeps it in memory
+//! only, and a server may be back before the leader's lease has ended.
 //!
-//! *Invariant (L1):* a restarted server gives no vote, itself included, for as long as it may have promised. Only the leader that it followed gets one
-//! at once: who campaigns leads no more. So a cluster that starts as a whole waits for nothing.
+//! *Invariant (L1):* a restarted server gives no vote, itself included, for as long as it may have promised.
+//! Only the leader that it followed gets one at once: who campaigns leads no more. So a cluster that starts
+//! as a whole waits for nothing.
 
 use std::io;
 use std::time::Duration;
@@ -21,7 +23,8 @@ pub struct Promise {
 }
 
 impl Promise {
-    /// The vote on the disk is a leader's once that was followed. A server that has only voted had nothing promised to others any more.
+    /// The vote on the disk is a leader's once that was followed. A server that has only voted had nothing
+    /// promised to others any more.
     pub fn of(log: &GroupLog, node: NodeId, until: Instant) -> io::Result<Option<Promise>> {
         let Some(vote) = log.state().vote else { return Ok(None) };
         let vote = codec::decode_vote(vote).map_err(io::Error::other)?;

@@ -1,8 +1,9 @@
-//! The writing side of one tablet: a bounded queue, and one task that turns the writes it finds there into one log
-//! entry. The next one accumulates while the disks sync (see `pace`); that is where the throughput comes from.
+//! The writing side of one tablet: a bounded queue, and one task that turns the writes it finds there into
+//! one log entry. The next one accumulates while the disks sync (see `pace`); that is where the throughput
+//! comes from.
 //!
-//! *Invariant:* every queued write is answered exactly once, and with a definite result only if that is certain:
-//! `Unknown` whenever the entry may have been appended.
+//! *Invariant:* every queued write is answered exactly once, and with a definite result only if that is
+//! certain: `Unknown` whenever the entry may have been appended.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -362,8 +363,8 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(48))]
 
-        /// What the limits let in makes an entry that fits into an append, next to whatever else is read with it; sizes on
-        /// both sides of every limit.
+        /// What the limits let in makes an entry that fits into an append, next to whatever else is read with
+        /// it; sizes on both sides of every limit.
         #[test]
         fn what_is_let_in_can_be_sent(
             kind in 0..4_usize,

@@ -1,7 +1,7 @@
 //! Room for writes that wait until they are on a majority's disks, in all tablets of a server together.
 //!
-//! *Invariant:* however long the disks take, these writes take no more memory than their part of `memory_bytes`, but for a single one
-//! that is larger.
+//! *Invariant:* however long the disks take, these writes take no more memory than their part of
+//! `memory_bytes`, but for a single one that is larger.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

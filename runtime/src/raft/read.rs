@@ -1,18 +1,22 @@
-//! Linearizable reads of one group. The rows are read FIRST and the leadership is checked AFTERWARDS, once for all
-//! reads that came together.
+//! Linearizable reads of one group. The rows are read FIRST and the leadership is checked AFTERWARDS, once
+//! for all reads that came together.
 //!
 //! Why that is enough: if, after reading, this node still holds the lease (or a fresh round of heartbeats
-//! confirms it), no other leader can have acknowledged a write that the read should have seen. And if the newest
-//! entry applied at the time of reading was of this very term, then everything earlier leaders acknowledged had been
-//! applied, and everything this leader had acknowledged too, because it acknowledges after applying. A process that
-//! was paused between reading and answering fails the check; checking only before reading would not notice it.
+//! confirms it), no other leader can have acknowledged a write that the read should have seen. And if the
+//! newest entry applied at the time of reading was of this very term, then everything earlier leaders
+//! acknowledged had been applied, and everything this leader had acknowledged too, because it acknowledges
+//! after applying. A process that was paused between reading and answering fails the check; checking only
+//! before reading would not notice it.
 //!
-//! The lease is measured with a clock that stands still while the host does. So after any sign of that (`clock::standstill`) a majority is asked.
+//! The lease is measured with a clock that stands still while the host does. So after any sign of that
+//! (`clock::standstill`) a majority is asked.
 //!
-//! Expiry is decided by the clock that the log carries. A read that finds what has expired by the servers' clocks has an entry made that
-//! moves that one, and waits for it: so nobody reads a record after its time, and none comes back with a slower clock.
+//! Expiry is decided by the clock that the log carries. A read that finds what has expired by the servers'
+//! clocks has an entry made that moves that one, and waits for it: so nobody reads a record after its time,
+//! and none comes back with a slower clock.
 //!
-//! A split is the one entry whose effect others may show before this leader has applied it: see `is_splitting`.
+//! A split is the one entry whose effect others may show before this leader has applied it: see
+//! `is_splitting`.
 
 use std::time::Duration;
 
@@ -36,8 +40,8 @@ use super::types::{LogId, Types};
 /// Pause before a check is repeated that a new leader could not pass yet.
 pub(super) const AGAIN_PAUSE: Duration = Duration::from_millis(5);
 
-/// Bytes of values in memory for reads that arrived together; further reads wait until these replies have been
-/// sent, so that a peer that requests more than its connection carries costs no more memory.
+/// Bytes of values in memory for reads that arrived together; further reads wait until these replies have
+/// been sent, so that a peer that requests more than its connection carries costs no more memory.
 const REPLIES_AT_ONCE_MAX_BYTES: usize = 2 * 1024 * 1024;
 
 /// A read and where its reply goes.
@@ -87,7 +91,8 @@ impl Group {
         let Some(until) = reads.iter().map(|read| read.until).max() else { return Vec::new() };
         let mut has_read = false;
         loop {
-            // Large reads are not repeated before this node leads for certain: the lease that they wait for needs the same processor.
+            // Large reads are not repeated before this node leads for certain: the lease that they wait for
+            // needs the same processor.
             let leads = if has_read { self.check_leadership().await.map(drop) } else { Ok(()) };
             has_read = true;
             let answers = match leads {
@@ -133,8 +138,9 @@ impl Group {
         }
     }
 
-    /// Whether a split may be committed that had not been applied here when these were read: the new tablet may have acknowledged
-    /// writes already. Only the leader that proposed the split can be in this place; a later one applies it before it reads.
+    /// Whether a split may be committed that had not been applied here when these were read: the new tablet
+    /// may have acknowledged writes already. Only the leader that proposed the split can be in this place; a
+    /// later one applies it before it reads.
     fn is_splitting(&self, last_slot: SlotId, reads: &[QueuedRead]) -> bool {
         let Some(first_slot) = *self.splitting.lock() else { return false };
         let concerns = |read: &QueuedRead| match read.read.key() {
@@ -174,8 +180,8 @@ impl Group {
         Ok(term)
     }
 
-    /// Then a lease is worth nothing: a voter that is left alone elects itself at once, whatever it has promised.
-    /// True from the joint configuration on, which is a round before that.
+    /// Then a lease is worth nothing: a voter that is left alone elects itself at once, whatever it has
+    /// promised. True from the joint configuration on, which is a round before that.
     fn is_leaving(&self) -> bool {
         let metrics = self.metrics.borrow_watched();
         let next = metrics.membership_config.membership().get_joint_config().last();

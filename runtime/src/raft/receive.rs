@@ -1,5 +1,5 @@
-//! The receiving side of Raft's messages: passes a frame of another server to its group, and returns the reply.
-//! Messages of one connection are passed to each group in the order in which they arrived.
+//! The receiving side of Raft's messages: passes a frame of another server to its group, and returns the
+//! reply. Messages of one connection are passed to each group in the order in which they arrived.
 
 use bytes::Bytes;
 use dkc_core::ids::NodeId;
@@ -42,8 +42,8 @@ pub fn is_raft_message(kind: Kind) -> bool {
     matches!(kind, Kind::RaftAppend | Kind::RaftVote | Kind::RaftTransfer)
 }
 
-/// Gives a message to the group and returns the body of its answer. The message is in the group's queue once the
-/// future has been polled for the first time; that is what keeps the order.
+/// Gives a message to the group and returns the body of its answer. The message is in the group's queue once
+/// the future has been polled for the first time; that is what keeps the order.
 pub async fn answer(group: &Group, kind: Kind, body: Bytes, accepts: Accepts) -> Result<Bytes, ReceiveError> {
     let has_rested = group.hibernation.keeper().is_some();
     group.hibernation.wake();
@@ -55,9 +55,9 @@ pub async fn answer(group: &Group, kind: Kind, body: Bytes, accepts: Accepts) ->
     }
 }
 
-/// A node that is short of disk space keeps voting and confirming the leader, and accepts the empty entry that a new
-/// leader begins with: so a cluster whose disks are all full can still be read. It accepts no data and applies
-/// nothing.
+/// A node that is short of disk space keeps voting and confirming the leader, and accepts the empty entry
+/// that a new leader begins with: so a cluster whose disks are all full can still be read. It accepts no data
+/// and applies nothing.
 async fn append(group: &Group, body: Bytes, accepts: Accepts) -> Result<Bytes, ReceiveError> {
     let mut request = codec::decode_append(body)?;
     if !accepts.data {
@@ -74,8 +74,9 @@ async fn append(group: &Group, body: Bytes, accepts: Accepts) -> Result<Bytes, R
     Ok(codec::encode_append_answer(&answer))
 }
 
-/// A candidate in a hibernating group has just started, or has lost the leader. The leader receives the request too: if it is up,
-/// its heartbeat is already in flight and no election is needed; if not, this node campaigns on its own.
+/// A candidate in a hibernating group has just started, or has lost the leader. The leader receives the
+/// request too: if it is up, its heartbeat is already in flight and no election is needed; if not, this node
+/// campaigns on its own.
 async fn vote(group: &Group, body: Bytes, has_rested: bool) -> Result<Bytes, ReceiveError> {
     let (request, is_pre_vote) = codec::decode_vote_request(body)?;
     if is_pre_vote && has_rested {
@@ -102,7 +103,8 @@ async fn vote(group: &Group, body: Bytes, has_rested: bool) -> Result<Bytes, Rec
     Ok(codec::encode_vote_answer(&answer.map_err(stopped)?))
 }
 
-/// A node that is about to stop, or short of disk space, accepts no leadership: it would only have to transfer it again.
+/// A node that is about to stop, or short of disk space, accepts no leadership: it would only have to
+/// transfer it again.
 async fn transfer(group: &Group, body: Bytes, accepts: Accepts) -> Result<Bytes, ReceiveError> {
     let request = codec::decode_transfer(body)?;
     let answer = if !accepts.leadership {

@@ -1,8 +1,8 @@
-//! The destination of a reply to a key-value request: the connection that the request arrived on, or a task of this
-//! process.
+//! The destination of a reply to a key-value request: the connection that the request arrived on, or a task
+//! of this process.
 //!
-//! *Invariant:* small replies always fit: when a connection is behind, a large one is replaced by "unknown", and the
-//! caller may retry.
+//! *Invariant:* small replies always fit: when a connection is behind, a large one is replaced by "unknown",
+//! and the caller may retry.
 
 use std::sync::Arc;
 

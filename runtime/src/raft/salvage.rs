@@ -1,5 +1,6 @@
-//! A replica on the disk of a stopped server, with every entry of its log applied, whether it was committed or not: nobody can tell
-//! here what a majority had. All of it happens in memory: nothing is ingested, so that the disk stays as it is.
+//! A replica on the disk of a stopped server, with every entry of its log applied, whether it was committed
+//! or not: nobody can tell here what a majority had. All of it happens in memory: nothing is ingested, so
+//! that the disk stays as it is.
 
 use std::io;
 

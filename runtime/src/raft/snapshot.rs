@@ -1,6 +1,6 @@
-//! Streaming snapshots: the sender streams the rows of one applied state in chunks, a few of them in flight; the receiver
-//! ingests each chunk under a new incarnation, which becomes the state once complete. Neither side holds more than a few chunks
-//! in memory, and applying continues meanwhile.
+//! Streaming snapshots: the sender streams the rows of one applied state in chunks, a few of them in flight;
+//! the receiver ingests each chunk under a new incarnation, which becomes the state once complete. Neither
+//! side holds more than a few chunks in memory, and applying continues meanwhile.
 //!
 //! ```text
 //! each request   u8 step | 0 head: vote, log id, membership (`codec`) | 1 chunk: rows | 2 end: u64 chunks
@@ -89,7 +89,8 @@ impl SnapshotData {
     }
 }
 
-/// The next chunk after the row `after` as a request's body, and the next position. `None` without further rows.
+/// The next chunk after the row `after` as a request's body, and the next position. `None` without further
+/// rows.
 fn chunk_after(
     state: &TabletSnapshot,
     after: Option<&[u8]>,

@@ -1,4 +1,5 @@
-//! The receiving side of snapshots: one connection on which another server sends snapshots of the groups that it leads.
+//! The receiving side of snapshots: one connection on which another server sends snapshots of the groups that
+//! it leads.
 //!
 //! *Invariant (D6):* a snapshot is installed whole or not at all; a broken stream leaves the old state.
 
@@ -25,12 +26,12 @@ struct Incoming {
     chunks: u64,
 }
 
-/// Unfinished snapshots of one connection, by group: the peer may lead several groups and send their snapshots
-/// concurrently. Bounded by the groups that are open here.
+/// Unfinished snapshots of one connection, by group: the peer may lead several groups and send their
+/// snapshots concurrently. Bounded by the groups that are open here.
 type Unfinished = BTreeMap<GroupId, Incoming>;
 
-/// Serves one snapshot connection until it ends. It carries one snapshot per group at a time; a new head discards an
-/// unfinished snapshot of the same group.
+/// Serves one snapshot connection until it ends. It carries one snapshot per group at a time; a new head
+/// discards an unfinished snapshot of the same group.
 pub async fn receive(mut connection: Connection, group_of: impl Fn(GroupId) -> Option<Arc<Group>>) {
     let mut unfinished = Unfinished::new();
     while let Ok(batch) = connection.frames.next_batch().await {

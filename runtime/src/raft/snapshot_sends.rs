@@ -1,5 +1,5 @@
-//! Snapshots that this node sends: their common rate limit, and the progress of each. The limit leaves disk and
-//! network bandwidth to the service while replicas move.
+//! Snapshots that this node sends: their common rate limit, and the progress of each. The limit leaves disk
+//! and network bandwidth to the service while replicas move.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! A leader's part in the split of its tablet: it proposes the entry, and as long as the entry may be committed without having been
-//! applied here, it answers no read of what it gives away (`read`).
+//! A leader's part in the split of its tablet: it proposes the entry, and as long as the entry may be
+//! committed without having been applied here, it answers no read of what it gives away (`read`).
 
 use std::time::Duration;
 
@@ -26,7 +26,8 @@ impl Group {
         self.hibernation.touch();
         #[cfg(feature = "simulation")]
         crate::simulation::disk::fill_now_and_then();
-        // Without a result it stays as it is: an earlier attempt may be in the log, and the next one will tell.
+        // Without a result it stays as it is: an earlier attempt may be in the log, and the next one will
+        // tell.
         match propose(&self.raft, Proposal(split.encode()), Instant::now() + timeout).await {
             Ok(_) => *self.splitting.lock() = None,
             Err(NotProposed::NotLeader(leader)) => return Err(failed(format!("the leader is {leader:?}"))),

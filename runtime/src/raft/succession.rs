@@ -1,8 +1,8 @@
-//! An election as soon as the lease of a leader whose connections have ended allows it. Silence alone makes a follower
-//! wait for another election timeout after that.
+//! An election as soon as the lease of a leader whose connections have ended allows it. Silence alone makes a
+//! follower wait for another election timeout after that.
 //!
-//! *Invariant (L1):* it is a pre-vote like any other, which openraft refuses while this node's promise to the leader
-//! holds; and only by a replica whose own timer may campaign.
+//! *Invariant (L1):* it is a pre-vote like any other, which openraft refuses while this node's promise to the
+//! leader holds; and only by a replica whose own timer may campaign.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

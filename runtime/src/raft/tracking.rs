@@ -1,12 +1,13 @@
-//! Who is told when a record changes: slaves that keep what they have read, as in Redis' client-side caching. A key is told once;
-//! the next read tracks it again.
+//! Who is told when a record changes: slaves that keep what they have read, as in Redis' client-side caching.
+//! A key is told once; the next read tracks it again.
 //!
-//! *Invariant:* a key is tracked before it is read, and a change is told under the lock that readers of the state wait for. So whoever
-//! has read the old value is told, perhaps before the answer arrives.
-//! *Invariant:* a write never waits for a slave. One that does not take what it is sent is told to forget everything, in a few bytes.
+//! *Invariant:* a key is tracked before it is read, and a change is told under the lock that readers of the
+//! state wait for. So whoever has read the old value is told, perhaps before the answer arrives.
+//! *Invariant:* a write never waits for a slave. One that does not take what it is sent is told to forget
+//! everything, in a few bytes.
 //!
-//! Nothing of this is replicated: each replica tells what it has answered when it applies the change itself, also one that no longer
-//! leads.
+//! Nothing of this is replicated: each replica tells what it has answered when it applies the change itself,
+//! also one that no longer leads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,7 +18,8 @@ use parking_lot::Mutex;
 
 use crate::net::Sender;
 
-/// Keys of one tablet, counted for each slave that keeps them; about 2 MB. Above it, one has to be forgotten for each new one.
+/// Keys of one tablet, counted for each slave that keeps them; about 2 MB. Above it, one has to be forgotten
+/// for each new one.
 const TRACKED_MAX: usize = 64 * 1024;
 
 /// Of one tablet.

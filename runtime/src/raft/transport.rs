@@ -1,9 +1,9 @@
-//! Raft's transport to other nodes: one multiplexed connection for all groups of a pair of nodes, and a separate one for
-//! snapshots, so that bulk data never delays a heartbeat.
+//! Raft's transport to other nodes: one multiplexed connection for all groups of a pair of nodes, and a
+//! separate one for snapshots, so that bulk data never delays a heartbeat.
 //!
 //! Two pitfalls are avoided here. openraft pauses after a failure only when the stream of requests is
-//! polled, so the first request is taken BEFORE connecting; otherwise a dead peer costs a whole core. And its timeout
-//! of an append is the heartbeat interval, which a slow disk or a large batch can always exceed, so
+//! polled, so the first request is taken BEFORE connecting; otherwise a dead peer costs a whole core. And its
+//! timeout of an append is the heartbeat interval, which a slow disk or a large batch can always exceed, so
 //! appends have their own timeout.
 
 use std::collections::BTreeMap;
@@ -38,8 +38,8 @@ use crate::net::{Client, Link, NetError, Peers, Target};
 const APPENDS_IN_FLIGHT_MAX: usize = 64;
 /// Slowest link that still carries the largest entry: an append's timeout grows with its size.
 const APPEND_BYTES_PER_S_MIN: usize = 2 * 1024 * 1024;
-/// Timeout of votes and transfers, which are answered after one sync of a small record. Much shorter fails on a
-/// slow disk, longer delays an election.
+/// Timeout of votes and transfers, which are answered after one sync of a small record. Much shorter fails on
+/// a slow disk, longer delays an election.
 const VOTE_MAX: Duration = Duration::from_secs(2);
 /// What servers are told must not delay whoever tells it: a node that stops, for one.
 const TELL_MAX: Duration = Duration::from_millis(500);
@@ -88,8 +88,8 @@ impl Transport {
         Some(self.messages.link(&self.target(node)?))
     }
 
-    /// Whether every server speaks at least this version, as far as is known: of one that was not connected since this node started
-    /// it is taken for granted, so that a dead server refuses nothing.
+    /// Whether every server speaks at least this version, as far as is known: of one that was not connected
+    /// since this node started it is taken for granted, so that a dead server refuses nothing.
     pub fn all_speak(&self, version: u8) -> bool {
         let speaks = |target: &Target| {
             self.messages.link(target).wire_version().is_none_or(|spoken| spoken >= version)
@@ -175,7 +175,8 @@ pub struct Network {
 
 type Rpc<T> = Result<T, RPCError<Types>>;
 
-/// After a message that was certainly not sent openraft pauses before the next attempt; a lost reply is retried sooner.
+/// After a message that was certainly not sent openraft pauses before the next attempt; a lost reply is
+/// retried sooner.
 fn rpc_error(error: NetError) -> RPCError<Types> {
     if error.is_never_sent() {
         RPCError::Unreachable(Unreachable::new(&error))

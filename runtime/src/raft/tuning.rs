@@ -1,4 +1,5 @@
-//! The parameters that open groups take over while they run. All groups of a node share one `Tuning`, which a reload sets.
+//! The parameters that open groups take over while they run. All groups of a node share one `Tuning`, which a
+//! reload sets.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -11,7 +12,8 @@ use super::outbox::Outbox;
 use super::queue_room::QueueRoom;
 use super::quotas::Quotas;
 
-/// Room in the queue of a tablet, whatever `tablet_queue_max` is: its upper bound. An empty queue takes no memory for it.
+/// Room in the queue of a tablet, whatever `tablet_queue_max` is: its upper bound. An empty queue takes no
+/// memory for it.
 pub const QUEUE_ROOM_MAX: usize = 1_000_000;
 
 pub struct Tuning {
@@ -53,7 +55,8 @@ impl Tuning {
         Duration::from_millis(self.script_timeout_ms.load(Ordering::Relaxed))
     }
 
-    /// How reads are made linearizable. Either way is right by itself, so groups may change at different moments.
+    /// How reads are made linearizable. Either way is right by itself, so groups may change at different
+    /// moments.
     pub fn read_policy(&self) -> ReadPolicy {
         if self.asks_majority.load(Ordering::Relaxed) { ReadPolicy::Index } else { ReadPolicy::Lease }
     }

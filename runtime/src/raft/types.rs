@@ -1,4 +1,5 @@
-//! The type configuration of openraft. These types never reach disk or wire: `codec` translates them to our own layouts.
+//! The type configuration of openraft. These types never reach disk or wire: `codec` translates them to our
+//! own layouts.
 
 use std::fmt;
 
@@ -7,8 +8,9 @@ use dkc_core::meta::MetaReply;
 use dkc_core::tablet::Outcome;
 use openraft::type_config::alias;
 
-/// The payload of a log entry: an encoded `tablet::Batch` or `tablet::Split` in a tablet's group, an encoded meta
-/// command in the meta group. Kept encoded, because most copies of an entry are only forwarded or stored.
+/// The payload of a log entry: an encoded `tablet::Batch` or `tablet::Split` in a tablet's group, an encoded
+/// meta command in the meta group. Kept encoded, because most copies of an entry are only forwarded or
+/// stored.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Proposal(pub Bytes);
 

@@ -1,6 +1,7 @@
-//! The vote and log end that a node keeps when it drops its replica of a tablet: entries were acknowledged because of that log.
-//! If the node gets a replica of the same tablet again, it starts with an empty log. Until that log is as long as the old one
-//! was, the node votes only for candidates with at least the old log end, and does not campaign.
+//! The vote and log end that a node keeps when it drops its replica of a tablet: entries were acknowledged
+//! because of that log. If the node gets a replica of the same tablet again, it starts with an empty log.
+//! Until that log is as long as the old one was, the node votes only for candidates with at least the old log
+//! end, and does not campaign.
 //!
 //! *Invariant (D4):* a log that lost its tail does not help to elect a leader without that tail.
 

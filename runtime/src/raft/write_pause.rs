@@ -1,5 +1,6 @@
-//! Holds the writes of a group back for a moment, so that the states of several groups can be taken while none of them changes.
-//! Nothing depends on a hold for being right: whoever takes a state checks afterwards that it is still the newest one.
+//! Holds the writes of a group back for a moment, so that the states of several groups can be taken while
+//! none of them changes. Nothing depends on a hold for being right: whoever takes a state checks afterwards
+//! that it is still the newest one.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
-//! The replies of commands that were started together. The last one wakes the waiter, so that sixteen pipelined
-//! commands cost one wake-up.
+//! The replies of commands that were started together. The last one wakes the waiter, so that sixteen
+//! pipelined commands cost one wake-up.
 //!
-//! *Invariant:* a record that is not admitted is dropped at once, so that admission bounds the memory of unconsumed
-//! replies.
+//! *Invariant:* a record that is not admitted is dropped at once, so that admission bounds the memory of
+//! unconsumed replies.
 
 use std::future::{Future, poll_fn};
 use std::sync::Arc;

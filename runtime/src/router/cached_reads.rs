@@ -13,7 +13,8 @@ pub trait CachedReads: Send + Sync {
     fn forget(&self, fingerprints: &[u64]);
     /// Anything may have changed.
     fn forget_all(&self);
-    /// A read that should be tracked was answered in a way that cannot be, and the caller is about to get the reply.
+    /// A read that should be tracked was answered in a way that cannot be, and the caller is about to get the
+    /// reply.
     fn note_untracked(&self);
 }
 

@@ -1,5 +1,5 @@
-//! One command in flight. The same box is passed from the first attempt through every retry to its reply, without a
-//! task of its own.
+//! One command in flight. The same box is passed from the first attempt through every retry to its reply,
+//! without a task of its own.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,13 +19,14 @@ use crate::net::{Client, Link, NetError, Receive};
 
 /// Backoff before the second retry; it doubles up to the maximum.
 const BACKOFF_MIN: Duration = Duration::from_millis(2);
-/// The maximum. An election takes some hundred milliseconds; a retry every 40 ms notices its end soon and costs little.
+/// The maximum. An election takes some hundred milliseconds; a retry every 40 ms notices its end soon and
+/// costs little.
 const BACKOFF_MAX: Duration = Duration::from_millis(40);
 /// Redirects followed at once; later ones with backoff, in case two servers name each other.
 const REDIRECTIONS_AT_ONCE_MAX: u32 = 2;
 
-/// Retries of "unknown". A leader that is stepping down returns it for a moment, and a retry resolves it; a tablet that has
-/// forgotten the session returns it on every attempt.
+/// Retries of "unknown". A leader that is stepping down returns it for a moment, and a retry resolves it; a
+/// tablet that has forgotten the session returns it on every attempt.
 const UNKNOWN_ANSWERS_MAX: u32 = 10;
 /// Timeout of the first attempt, doubled for every further one: a leader that is partitioned from
 /// the other servers still answers pings but commits nothing, while another replica already leads. Longer
@@ -195,7 +196,8 @@ impl InFlight {
         }
     }
 
-    /// Only who answers on a connection of its own can tell changes there, and not in an earlier wire version.
+    /// Only who answers on a connection of its own can tell changes there, and not in an earlier wire
+    /// version.
     fn track_by(&mut self, client: Option<&Client>) {
         let is_able = |client: &Client| client.wire_version() >= WIRE_VERSION_TRACKING;
         self.request.is_tracked = self.is_cached && client.is_some_and(is_able);
@@ -216,7 +218,8 @@ impl InFlight {
         until
     }
 
-    /// Sets the fields that depend on the route. Where the tablet was split meanwhile, the new one knows the session of the old one.
+    /// Sets the fields that depend on the route. Where the tablet was split meanwhile, the new one knows the
+    /// session of the old one.
     fn prepare(&mut self, state: &Arc<TabletState>, epoch: u32, version: RingVersion) {
         self.request.epoch = epoch;
         self.request.ring_version = version;

@@ -1,12 +1,13 @@
-//! Sends a command to the leader of its tablet and returns the reply, while leadership moves, servers fail and the ring
-//! changes. Used by slaves and by a server's control socket.
+//! Sends a command to the leader of its tablet and returns the reply, while leadership moves, servers fail
+//! and the ring changes. Used by slaves and by a server's control socket.
 //!
 //! *Invariant:* a write is applied at most once: every attempt carries the same session and sequence, and
 //! a retry is marked as one if an earlier attempt may have arrived.
-//! *Invariant:* `RouteError::Unreachable` and `Refused` mean that the command was not applied and never will be; every
-//! other error is `Unknown`.
+//! *Invariant:* `RouteError::Unreachable` and `Refused` mean that the command was not applied and never will
+//! be; every other error is `Unknown`.
 //!
-//! The ring map here is a hint: safety depends on the leader's check and on the epoch check when the write is applied.
+//! The ring map here is a hint: safety depends on the leader's check and on the epoch check when the write is
+//! applied.
 
 mod batch;
 mod cached_reads;
@@ -87,7 +88,8 @@ impl RouteError {
 pub struct Call {
     pub command: Command,
     pub tablet: Option<TabletId>,
-    /// A reply with a value larger than `REPLY_BOUNDED_MAX_BYTES` ends with `NoRoom`, and the value is not sent.
+    /// A reply with a value larger than `REPLY_BOUNDED_MAX_BYTES` ends with `NoRoom`, and the value is not
+    /// sent.
     pub reply_is_bounded: bool,
     /// A read that any replica may answer with what was acknowledged longer ago than this, in milliseconds.
     pub staleness_max_ms: Option<u32>,
@@ -221,7 +223,8 @@ impl Router {
     }
 
     /// Carries out commands concurrently: all of them are sent when this returns, those to the same server in
-    /// one write, and the future wakes once, when all replies have arrived. The results are in the order of the calls.
+    /// one write, and the future wakes once, when all replies have arrived. The results are in the order of
+    /// the calls.
     pub fn execute_all(
         &self,
         calls: Vec<Call>,
@@ -246,14 +249,16 @@ impl Router {
         batch::all_done(batch)
     }
 
-    /// Carries out a command on every tablet, in the order of their ids. Waits for a ring map if there is none yet.
+    /// Carries out a command on every tablet, in the order of their ids. Waits for a ring map if there is
+    /// none yet.
     pub async fn execute_everywhere(
         &self,
         command: Command,
     ) -> Result<Vec<Result<Reply, RouteError>>, RouteError> {
         let mut results = Vec::new();
         loop {
-            // A tablet that has been split meanwhile has answered for what it kept: the new one comes behind all others.
+            // A tablet that has been split meanwhile has answered for what it kept: the new one comes behind
+            // all others.
             let tablets = self.tablets().await?;
             if tablets.len() <= results.len() {
                 return Ok(results);
@@ -263,7 +268,8 @@ impl Router {
         }
     }
 
-    /// All tablets, in the order of their ids, so that those of later splits come last. Waits for a ring map if there is none yet.
+    /// All tablets, in the order of their ids, so that those of later splits come last. Waits for a ring map
+    /// if there is none yet.
     pub async fn tablets(&self) -> Result<Vec<TabletId>, RouteError> {
         let mut ring = self.shared.ring.subscribe();
         let (began, deadline) = (Instant::now(), self.shared.deadline());
@@ -293,7 +299,8 @@ impl Router {
         self.shared.deadline_ms.store(deadline.as_millis() as u64, Ordering::Relaxed);
     }
 
-    /// Replaces the connections to all servers, so that they know what the certificate of now allows. Fails no operation.
+    /// Replaces the connections to all servers, so that they know what the certificate of now allows. Fails
+    /// no operation.
     pub async fn reconnect(&self) {
         self.shared.peers.reconnect().await;
     }
@@ -365,8 +372,8 @@ impl Shared {
         }
     }
 
-    /// Why nothing will ever be carried out for this node. One server's word is enough, since an identity is never given back, but for
-    /// one that still serves it and may not know yet.
+    /// Why nothing will ever be carried out for this node. One server's word is enough, since an identity is
+    /// never given back, but for one that still serves it and may not know yet.
     fn revoked(&self) -> Option<String> {
         let links: Vec<_> = self.targets().iter().map(|(_, target)| self.peers.link(target)).collect();
         let is_served = links.iter().any(|link| link.connected_for().is_some());

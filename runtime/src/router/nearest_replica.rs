@@ -1,5 +1,5 @@
-//! Which replica a read goes to that any may answer: the one that has answered soonest lately, which is the nearest of those with
-//! little to do.
+//! Which replica a read goes to that any may answer: the one that has answered soonest lately, which is the
+//! nearest of those with little to do.
 
 use dkc_core::ids::NodeId;
 use dkc_core::wire::WIRE_VERSION_READ_ANY;

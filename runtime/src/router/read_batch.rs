@@ -1,5 +1,6 @@
-//! Reads of one tablet that were started together go to its leader in one frame and come back in one, so that a key of a
-//! multi-get costs neither side a request of its own. Whatever is not answered by that is sent alone, with all its retries.
+//! Reads of one tablet that were started together go to its leader in one frame and come back in one, so that
+//! a key of a multi-get costs neither side a request of its own. Whatever is not answered by that is sent
+//! alone, with all its retries.
 
 use std::sync::Arc;
 use std::time::Duration;

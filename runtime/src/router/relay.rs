@@ -1,5 +1,5 @@
-//! The detour of a request whose server does not answer here, while others may reach it: some other server passes it on.
-//! How many requests went so is counted for each server that was not reached.
+//! The detour of a request whose server does not answer here, while others may reach it: some other server
+//! passes it on. How many requests went so is counted for each server that was not reached.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -36,12 +36,14 @@ impl Relayed {
     }
 }
 
-/// Whether another way to the server is worth a try: it was reached once, or could not be, and does not answer now.
+/// Whether another way to the server is worth a try: it was reached once, or could not be, and does not
+/// answer now.
 pub(super) fn is_wanted(link: &Link) -> bool {
     link.answering().is_none() && link.has_failed()
 }
 
-/// A server that answers and can pass requests on to `leader`: a voter of the tablet if possible, which knows the next leader first.
+/// A server that answers and can pass requests on to `leader`: a voter of the tablet if possible, which knows
+/// the next leader first.
 pub(super) fn through(view: &View, leader: NodeId, voters: &[NodeId]) -> Option<Client> {
     let others = view.ring.nodes.iter().map(|node| node.node_id);
     voters.iter().copied().chain(others).filter(|node| *node != leader).find_map(|node| {

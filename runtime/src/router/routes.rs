@@ -79,8 +79,8 @@ impl View {
     }
 }
 
-/// Forgets a leader that is no longer a replica. A tablet that was split off another goes on with its session: what that one has
-/// applied is answered again by this one.
+/// Forgets a leader that is no longer a replica. A tablet that was split off another goes on with its
+/// session: what that one has applied is answered again by this one.
 fn state_of(place: &TabletPlace, before: Option<&RingMap>, tablets: &mut Tablets) -> Arc<TabletState> {
     let parent = before.map(|ring| ring.tablet_of_slot(place.first_slot));
     let parent = parent.and_then(|parent| tablets.get(&parent).cloned());

@@ -75,8 +75,8 @@ impl TabletState {
         TabletState { tablet, session, leader: AtomicU64::new(leader.0) }
     }
 
-    /// A sequence for a new write. One slow write keeps its session's window open; once the window is as wide as the
-    /// tablet remembers, a new session begins and the old one ends with its last reply.
+    /// A sequence for a new write. One slow write keeps its session's window open; once the window is as wide
+    /// as the tablet remembers, a new session begins and the old one ends with its last reply.
     pub fn begin(&self) -> Ticket {
         let mut session = self.session.lock();
         if session.sequences().is_answered.len() >= WINDOW_MAX {
@@ -99,7 +99,8 @@ impl TabletState {
         self.leader.store(leader.0, Ordering::Relaxed);
     }
 
-    /// `failed` did not serve: presumes the next of `voters`, unless another operation has learnt the leader since.
+    /// `failed` did not serve: presumes the next of `voters`, unless another operation has learnt the leader
+    /// since.
     pub fn leader_failed(&self, failed: NodeId, voters: &[NodeId]) {
         let at = voters.iter().position(|voter| *voter == failed).map_or(0, |at| at + 1);
         if let Some(next) = voters.get(at % voters.len().max(1)) {

@@ -39,8 +39,8 @@ fn not_leader(leader: Option<u64>) -> Act {
 /// Every request in the order in which servers saw them.
 type Seen = Arc<Mutex<Vec<(u64, Request)>>>;
 
-/// One set against three servers; the script gets the node and how many requests came before. The outcome, and
-/// what the servers saw: `node:sequence`, with `!` for a retry.
+/// One set against three servers; the script gets the node and how many requests came before. The outcome,
+/// and what the servers saw: `node:sequence`, with `!` for a retry.
 async fn check(
     deadline: Duration,
     script: impl Fn(u64, usize) -> Act + Send + Sync + 'static,
@@ -355,7 +355,8 @@ impl CachedReads for Untracked {
     }
 }
 
-/// Two tracked reads of which the second one goes through another server: whether the leader was asked to track them.
+/// Two tracked reads of which the second one goes through another server: whether the leader was asked to
+/// track them.
 async fn tracked_by_the_leader(newest: u8) -> Vec<bool> {
     let (cluster, seen) = seen_by_the_leader().await;
     let tls = cluster.authority.tls_speaking(VersionRange::new(1, newest.into()), NodeRole::Slave);

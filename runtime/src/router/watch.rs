@@ -20,8 +20,9 @@ const WATCH_MAX: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(200);
 /// When another server has mentioned a newer ring, the watched server has this long to deliver it.
 const NEWER_RING_MAX: Duration = Duration::from_millis(300);
-/// A server that is not connected within this time is passed over; its attempt goes on. Hosts that are gone take seconds to fail, and
-/// two of them would leave requests with an old ring map for longer than their deadline.
+/// A server that is not connected within this time is passed over; its attempt goes on. Hosts that are gone
+/// take seconds to fail, and two of them would leave requests with an old ring map for longer than their
+/// deadline.
 const CONNECTED_MAX: Duration = Duration::from_millis(300);
 
 /// Interval of reconnecting lost connections: a server that has returned is connected before it leads again.

@@ -1,5 +1,5 @@
-//! A simulated host's disk: synced bytes, unsynced bytes, and its current slowness. It carries a log and a state store, as `log` and
-//! `storage` use them.
+//! A simulated host's disk: synced bytes, unsynced bytes, and its current slowness. It carries a log and a
+//! state store, as `log` and `storage` use them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -100,8 +100,8 @@ pub async fn wait_for_room() {
     }
 }
 
-/// Fills the store of this host for a while, now and then: what was proposed here before is committed and applied by others long
-/// before it is applied here.
+/// Fills the store of this host for a while, now and then: what was proposed here before is committed and
+/// applied by others long before it is applied here.
 pub fn fill_now_and_then() {
     if let Some(process) = Process::current()
         && world().chance(FULL_PERCENT)
@@ -215,7 +215,8 @@ impl LogDisk {
     }
 }
 
-/// The contents of the state store's engine, all durable: a finished ingestion is, and an unfinished one leaves nothing.
+/// The contents of the state store's engine, all durable: a finished ingestion is, and an unfinished one
+/// leaves nothing.
 #[derive(Default, Clone)]
 pub struct StateDisk {
     pub rows: Arc<BTreeMap<Vec<u8>, Bytes>>,

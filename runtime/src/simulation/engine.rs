@@ -1,5 +1,6 @@
-//! The state store's engine on a simulated disk: an ordered map that an ingestion changes in one step. Everything
-//! above it is the daemon's own code: freezing, the steps of an ingestion, reading, installing and the catalog.
+//! The state store's engine on a simulated disk: an ordered map that an ingestion changes in one step.
+//! Everything above it is the daemon's own code: freezing, the steps of an ingestion, reading, installing and
+//! the catalog.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! The clock that the consensus library measures leases with. As on a real host it stands still while the host does.
+//! The clock that the consensus library measures leases with. As on a real host it stands still while the
+//! host does.
 
 use std::ops::{Add, AddAssign, Sub, SubAssign};
 use std::time::Duration;

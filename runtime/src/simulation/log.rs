@@ -1,5 +1,5 @@
-//! The Raft log on a simulated disk: the interface and guarantees of the real one. Its writer syncs after a delay drawn from the
-//! seed, and loses unsynced entries when its process ends.
+//! The Raft log on a simulated disk: the interface and guarantees of the real one. Its writer syncs after a
+//! delay drawn from the seed, and loses unsynced entries when its process ends.
 
 #[path = "../log/error.rs"]
 mod error;

@@ -1,9 +1,11 @@
-//! One seed's world, for builds with the feature `simulation` only: several nodes run their real code on one thread
-//! under tokio's paused clock. This folder replaces the spawning of tasks (`task`), the stream
-//! below the frames (`stream`), the disks of the log and of the state store's engine (`log`, `engine`), the time of day and chance.
+//! One seed's world, for builds with the feature `simulation` only: several nodes run their real code on one
+//! thread under tokio's paused clock. This folder replaces the spawning of tasks (`task`), the stream below
+//! the frames (`stream`), the disks of the log and of the state store's engine (`log`, `engine`), the time of
+//! day and chance.
 //!
 //! *Invariant:* a run is determined by its seed: no other clock, thread or random number is used.
-//! *Invariant:* an ended process has no further effect: none of its tasks is polled, none of its bytes is sent or stored.
+//! *Invariant:* an ended process has no further effect: none of its tasks is polled, none of its bytes is
+//! sent or stored.
 //!
 //! | edge | in the daemon | in a simulation |
 //! |---|---|---|

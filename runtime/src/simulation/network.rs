@@ -108,7 +108,8 @@ impl Network {
         self.state.lock().slow.insert((from.to_owned(), to.to_owned()), delay_max_ms);
     }
 
-    /// Puts the hosts of servers, by their numbers, into so many regions with this round trip between them, for good.
+    /// Puts the hosts of servers, by their numbers, into so many regions with this round trip between them,
+    /// for good.
     pub fn set_regions(&self, count: u32, round_trip: Duration) {
         self.state.lock().distance = Some(Distance { regions: count, one_way: round_trip / 2 });
     }

@@ -1,5 +1,5 @@
-//! A process on a simulated host: the tasks that began in it, whether it runs, is paused or has ended, and how far
-//! its clock is off.
+//! A process on a simulated host: the tasks that began in it, whether it runs, is paused or has ended, and
+//! how far its clock is off.
 
 use std::cell::RefCell;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering};
@@ -125,8 +125,8 @@ impl Process {
         self.is_paused.store(true, Ordering::Relaxed);
     }
 
-    /// The host is suspended, or its virtual machine paused: besides, its clock for durations stands still. The time of day is right
-    /// again when it resumes.
+    /// The host is suspended, or its virtual machine paused: besides, its clock for durations stands still.
+    /// The time of day is right again when it resumes.
     pub fn suspend(&self) {
         self.pause();
         *self.still_since.lock() = Some(Instant::now());

@@ -1,4 +1,5 @@
-//! The runtime that openraft is given: tokio, with our tasks and with random numbers that follow from the seed.
+//! The runtime that openraft is given: tokio, with our tasks and with random numbers that follow from the
+//! seed.
 
 use std::time::Duration;
 

@@ -1,7 +1,9 @@
-//! What an application has to show before it is served: the password of the pair, if there is one. The same for every protocol.
+//! What an application has to show before it is served: the password of the pair, if there is one. The same
+//! for every protocol.
 //!
-//! *Invariant:* without the password a connection is refused everything, gets `LOGIN_MAX` (`timeouts`) for it, a bounded number of tries, and
-//! is one of a bounded number. No client is kept out by that bound: a new one takes the place of the oldest of the source that has the most.
+//! *Invariant:* without the password a connection is refused everything, gets `LOGIN_MAX` (`timeouts`) for
+//! it, a bounded number of tries, and is one of a bounded number. No client is kept out by that bound: a new
+//! one takes the place of the oldest of the source that has the most.
 //!
 //! Rejected: certificates for applications. They would have to be renewed, and one of the cluster's authority
 //! could open connections to servers. A password is 32 random bytes that dkc makes, so that its digest needs
@@ -21,7 +23,8 @@ use crate::net::{Eviction, HandshakePlace};
 pub(super) const USER: &[u8] = b"default";
 /// Wrong passwords before a connection is closed.
 const WRONG_MAX: u32 = 10;
-/// Connections that have not shown the password are at most this part of `connections_max`, so that they cannot keep out the others.
+/// Connections that have not shown the password are at most this part of `connections_max`, so that they
+/// cannot keep out the others.
 const PART: u32 = 4;
 
 /// Of one connection.
@@ -99,7 +102,8 @@ impl Admission {
         is_right
     }
 
-    /// Whether it is the password of another pair that can be reached from here. To be shown after the connection's own one.
+    /// Whether it is the password of another pair that can be reached from here. To be shown after the
+    /// connection's own one.
     pub fn unlock(&mut self, user: &[u8], password: &[u8], databases: &Databases) -> bool {
         let password = PasswordHash::of(password);
         let is_right = self.is_admitted() && user == USER && databases.have(&password);

@@ -1,8 +1,8 @@
 //! Pipelined requests of one application that are executed together and answered in order. It knows which
 //! keys are read and written and how much, and nothing of the protocol.
 //!
-//! *Invariant:* two requests of a batch that name the same key both only read it, so that an application that pipelines
-//! sees its own writes, in its own order.
+//! *Invariant:* two requests of a batch that name the same key both only read it, so that an application that
+//! pipelines sees its own writes, in its own order.
 //! *Invariant:* what a worker may wait for is sent when the other writes before it are done, so that no job
 //! is seen before its data.
 
@@ -59,8 +59,8 @@ impl<P: Protocol> PipelineBatch<P> {
             || self.written_bytes >= WRITES_MAX_BYTES
     }
 
-    /// Adds a request, or as many of its commands as there is room for. Returns the rest, which has to wait until this batch
-    /// is answered.
+    /// Adds a request, or as many of its commands as there is room for. Returns the rest, which has to wait
+    /// until this batch is answered.
     pub fn offer(&mut self, mut request: Request<P>) -> Option<Request<P>> {
         let may_write = P::may_write(&request.answer);
         if self.is_full() || !self.has_room_for(&request.commands, may_write) {
@@ -93,7 +93,8 @@ impl<P: Protocol> PipelineBatch<P> {
         self.calls.push(Call { reply_is_bounded, ..Call::from(command) });
     }
 
-    /// Whether no command uses a key of the batch in conflict, and all of them fit or would not even fit into an empty batch.
+    /// Whether no command uses a key of the batch in conflict, and all of them fit or would not even fit into
+    /// an empty batch.
     fn has_room_for(&self, commands: &Commands<P::Many>, may_write: bool) -> bool {
         match commands {
             Commands::None => true,

@@ -1,8 +1,8 @@
-//! The databases of a pair that speaks Redis: number 0 is the namespace of the pair, and the names of the others are derived from it.
-//! Other pairs of the slave may serve them, too.
+//! The databases of a pair that speaks Redis: number 0 is the namespace of the pair, and the names of the
+//! others are derived from it. Other pairs of the slave may serve them, too.
 //!
-//! *Invariant:* a database whose own pair has a password is opened only to a connection that has shown it. It need not be shown on this
-//! host where the database has a port without a password as well.
+//! *Invariant:* a database whose own pair has a password is opened only to a connection that has shown it. It
+//! need not be shown on this host where the database has a port without a password as well.
 
 use dkc_core::config::{Pair, PasswordHash, Protocol};
 use dkc_core::ids::Namespace;
@@ -39,7 +39,8 @@ impl Databases {
             let namespace = namespace_of(&pair.namespace, number).ok()?;
             let pairs = || all.iter().filter(|other| other.namespace == namespace);
             pairs().next()?;
-            // A user who reaches a port of this host without a password reaches the others. A socket's directory may be closed to them.
+            // A user who reaches a port of this host without a password reaches the others. A socket's
+            // directory may be closed to them.
             let is_port = |other: &Pair| other.password_sha256.is_none() && !other.listen.starts_with('/');
             let is_open = pair.password_sha256.is_none() && pairs().any(is_port);
             let passwords = pairs().filter(|_| !is_open).filter_map(|other| other.password_sha256);
@@ -48,7 +49,8 @@ impl Databases {
         Databases((1..DATABASES).filter_map(database).collect())
     }
 
-    /// Whether a connection that may use these may use the others as well: nothing was taken away, and no password came.
+    /// Whether a connection that may use these may use the others as well: nothing was taken away, and no
+    /// password came.
     pub fn are_all_in(&self, others: &Databases) -> bool {
         let is_new = |database: &&Database| !self.0.iter().any(|it| it.namespace == database.namespace);
         self.0.iter().all(|database| others.0.contains(database))

@@ -91,7 +91,8 @@ impl Slave {
         let has_other_namespaces = namespaces(&now) != namespaces(&wanted);
         let router = self.router.clone();
         let ready = async move {
-            // Servers go by the certificate that they were shown: what it no longer names is taken away with the connections.
+            // Servers go by the certificate that they were shown: what it no longer names is taken away with
+            // the connections.
             if has_other_namespaces {
                 router.reconnect().await;
             }

@@ -36,7 +36,8 @@ pub(crate) fn uses_of(command: &Command) -> Vec<(Key, Use)> {
     }
 }
 
-/// The same, each key once. What is overwritten first is not read by what follows: `SET` and `EXPIRE` in one transaction.
+/// The same, each key once. What is overwritten first is not read by what follows: `SET` and `EXPIRE` in one
+/// transaction.
 pub(crate) fn all_uses_of<'c>(commands: impl Iterator<Item = &'c Command>) -> HashMap<Key, Use> {
     let mut uses: HashMap<Key, Use> = HashMap::new();
     for (key, of) in commands.flat_map(uses_of) {

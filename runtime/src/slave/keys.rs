@@ -16,7 +16,8 @@ use super::protocol::{Protocol, Service};
 use super::upstream::Upstream;
 use crate::router::RouteError;
 
-/// Clients ask for statistics when they connect, and do nothing before the answer. A tablet without a leader must not keep them.
+/// Clients ask for statistics when they connect, and do nothing before the answer. A tablet without a leader
+/// must not keep them.
 const SOON: Duration = Duration::from_millis(500);
 
 /// What the cluster says soon.
@@ -30,7 +31,8 @@ pub(super) fn slot_of_row(row: &[u8]) -> SlotId {
 }
 
 impl<P: Protocol> Service<P> {
-    /// Keys of a namespace behind a row, which begins with its slot, and the row behind which there may be more; `None` at the end.
+    /// Keys of a namespace behind a row, which begins with its slot, and the row behind which there may be
+    /// more; `None` at the end.
     pub async fn keys_behind(
         &self,
         namespace: &Namespace,
@@ -86,7 +88,8 @@ impl<P: Protocol> Service<P> {
         Ok(self.ring()?.tablet_of_slot(slot))
     }
 
-    /// Asked for after the tablet has answered: one that was split before has not answered for more than this.
+    /// Asked for after the tablet has answered: one that was split before has not answered for more than
+    /// this.
     fn last_slot_of(&self, tablet: TabletId) -> Result<u32, RouteError> {
         let ring = self.ring()?;
         let place = ring.place_of(tablet).ok_or_else(|| RouteError::Refused("no such tablet".into()))?;

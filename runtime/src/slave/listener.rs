@@ -1,4 +1,5 @@
-//! The listener for applications: a port or a Unix socket. A pair with a password speaks TLS, with the certificate of the slave.
+//! The listener for applications: a port or a Unix socket. A pair with a password speaks TLS, with the
+//! certificate of the slave.
 
 use std::io;
 use std::net::SocketAddr;

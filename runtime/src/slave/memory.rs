@@ -1,9 +1,10 @@
 //! The memory budget of all connections of a slave, and each connection's share of it.
 //!
-//! Three quarters are shared by all. The last quarter is reserved for connections that hold little, so that a new
-//! connection or a small request is served while others hold as much as they can.
+//! Three quarters are shared by all. The last quarter is reserved for connections that hold little, so that a
+//! new connection or a small request is served while others hold as much as they can.
 //!
-//! *Invariant:* every wait for memory has a timeout, so that two connections that wait for each other do not deadlock.
+//! *Invariant:* every wait for memory has a timeout, so that two connections that wait for each other do not
+//! deadlock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -24,8 +25,8 @@ const FREE_BYTES: usize = 8 * 1024;
 pub(super) const UNCOUNTED_MAX_BYTES: usize = 64;
 /// A connection that uses no more than this may use the reserve.
 const SMALL_MAX_BYTES: usize = 64 * 1024;
-/// Bytes of large values in flight from servers to all connections together. All replies of a server share one
-/// connection: a small one may have to wait behind this much.
+/// Bytes of large values in flight from servers to all connections together. All replies of a server share
+/// one connection: a small one may have to wait behind this much.
 const LARGE_IN_FLIGHT_MAX_BYTES: usize = 16 * 1024 * 1024;
 
 /// Of one slave.
@@ -38,8 +39,8 @@ pub(crate) struct Memory {
     waiting: AtomicUsize,
 }
 
-/// The memory of one connection. It is released when the last part of the connection is dropped, with the replies still
-/// in flight to it.
+/// The memory of one connection. It is released when the last part of the connection is dropped, with the
+/// replies still in flight to it.
 pub(crate) struct Share {
     memory: Arc<Memory>,
     held: Mutex<Held>,
@@ -52,8 +53,8 @@ struct Held {
     reserve_units: usize,
 }
 
-/// Units that connections take and give back. There may become more or fewer of them at any time; what is taken beyond the new
-/// number is owed, and is missing when it comes back.
+/// Units that connections take and give back. There may become more or fewer of them at any time; what is
+/// taken beyond the new number is owed, and is missing when it comes back.
 struct Pool {
     free: Semaphore,
     size: Mutex<PoolSize>,

@@ -1,5 +1,6 @@
-//! The slave role: runs next to applications, speaks their protocol and routes their requests to the servers of the
-//! ring. It holds no data; the ring map that it saves on disk lets it start when the configured servers are gone.
+//! The slave role: runs next to applications, speaks their protocol and routes their requests to the servers
+//! of the ring. It holds no data; the ring map that it saves on disk lets it start when the configured
+//! servers are gone.
 //!
 //! *Invariant:* a failure is reported to the application as a definite error (nothing happened) or as
 //! `outcome unknown`, never as a wrong reply.
@@ -90,8 +91,8 @@ pub(crate) struct Slave {
 }
 
 impl Slave {
-    /// The servers that may sign: in the ring map, those in service that are not leaving; until there is a map, the configured ones.
-    /// Certificates signed by a leaving server would be refused once it is removed.
+    /// The servers that may sign: in the ring map, those in service that are not leaving; until there is a
+    /// map, the configured ones. Certificates signed by a leaving server would be refused once it is removed.
     fn servers(&self) -> Vec<Target> {
         match &*self.router.ring().borrow() {
             Some(ring) => {
@@ -136,8 +137,8 @@ impl Slave {
     }
 }
 
-/// Runs a slave until `stop` is true. `started` is called once, when every listener is open. The caller guarantees
-/// that the directory is this node's and no other process uses it.
+/// Runs a slave until `stop` is true. `started` is called once, when every listener is open. The caller
+/// guarantees that the directory is this node's and no other process uses it.
 pub async fn run(
     directory: &Path,
     config: NodeConfig,

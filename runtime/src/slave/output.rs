@@ -1,5 +1,5 @@
-//! The output to an application. Small pieces are collected in one buffer; a large value is sent without copying it, so that
-//! it is in memory once.
+//! The output to an application. Small pieces are collected in one buffer; a large value is sent without
+//! copying it, so that it is in memory once.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};

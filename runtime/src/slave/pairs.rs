@@ -1,9 +1,10 @@
 //! The pairs that a slave has open, and how others take their place while it runs.
 //!
 //! *Invariant:* all pairs change or none: every new address is bound before anything else happens.
-//! *Invariant:* a pair that stays as it is keeps its listener and its connections. A pair that changes keeps its socket, so that
-//! nobody finds the address closed, but none of its connections: they may have shown a password that is no longer right. The same
-//! holds for a pair that stays, when one of its databases is taken away or gets a password.
+//! *Invariant:* a pair that stays as it is keeps its listener and its connections. A pair that changes keeps
+//! its socket, so that nobody finds the address closed, but none of its connections: they may have shown a
+//! password that is no longer right. The same holds for a pair that stays, when one of its databases is taken
+//! away or gets a password.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -82,8 +83,8 @@ impl Pairs {
         state.open.iter().find(|endpoint| endpoint.pair.listen == listen).map(|it| it.socket.clone())
     }
 
-    /// Closes every pair that is not wanted as it is, and opens those that are missing on the sockets of `bind`. Writes in flight last
-    /// `in_flight_max` at most. Must be called inside a runtime.
+    /// Closes every pair that is not wanted as it is, and opens those that are missing on the sockets of
+    /// `bind`. Writes in flight last `in_flight_max` at most. Must be called inside a runtime.
     pub fn replace(
         &self,
         wanted: &[Pair],
@@ -172,8 +173,8 @@ impl Pairs {
     }
 }
 
-/// Without Unix sockets whose directory is missing, as those below `/run` are after a reboot. If that leaves none, all:
-/// the start fails then, and is tried again.
+/// Without Unix sockets whose directory is missing, as those below `/run` are after a reboot. If that leaves
+/// none, all: the start fails then, and is tried again.
 pub(super) fn possible(wanted: &[Pair]) -> Vec<Pair> {
     let (missing, possible): (Vec<Pair>, Vec<Pair>) = wanted.iter().cloned().partition(lacks_directory);
     if possible.is_empty() {

@@ -1,9 +1,9 @@
-//! The interface between an application protocol and the rest of a slave. A protocol parses bytes into requests, writes outcomes
-//! as bytes, and keeps per-connection state. Reading, writing, routing, and what may run concurrently are common to all
-//! protocols.
+//! The interface between an application protocol and the rest of a slave. A protocol parses bytes into
+//! requests, writes outcomes as bytes, and keeps per-connection state. Reading, writing, routing, and what
+//! may run concurrently are common to all protocols.
 //!
-//! To add a protocol: a folder next to this file with an implementation of `Protocol`, its line in `endpoints`, and its row (name,
-//! default address) in `dkc_core::config`.
+//! To add a protocol: a folder next to this file with an implementation of `Protocol`, its line in
+//! `endpoints`, and its row (name, default address) in `dkc_core::config`.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
@@ -52,10 +52,12 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
 
     fn admission(&self) -> &Admission;
 
-    /// Parses the next request of the input. Before the connection is admitted only a password is one, and little is waited for.
+    /// Parses the next request of the input. Before the connection is admitted only a password is one, and
+    /// little is waited for.
     fn parse(&mut self, input: &mut BytesMut) -> Parsed<Self>;
 
-    /// What `next` brings may change what other requests see of the same keys: none of those runs at the same time.
+    /// What `next` brings may change what other requests see of the same keys: none of those runs at the same
+    /// time.
     fn may_write(_answer: &Self::Answer) -> bool {
         false
     }
@@ -73,8 +75,8 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
     /// Appends the reply to a request, or to a part of it. Called in request order.
     fn answer(&mut self, answer: &Self::Answer, part: Part<'_>, output: &mut Output) -> Flow;
 
-    /// Executes a request alone and appends its reply. May wait for as long as the protocol allows. Large replies are
-    /// reserved in the connection's share, which is released once the reply is sent.
+    /// Executes a request alone and appends its reply. May wait for as long as the protocol allows. Large
+    /// replies are reserved in the connection's share, which is released once the reply is sent.
     fn alone(
         &mut self,
         request: Self::Alone,
@@ -82,8 +84,8 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
         output: &mut Output,
     ) -> impl Future<Output = ()> + Send;
 
-    /// There is no memory for the rest of the request at the beginning of the input: refuses it, and discards its
-    /// remaining bytes. `Stop` ends the connection.
+    /// There is no memory for the rest of the request at the beginning of the input: refuses it, and discards
+    /// its remaining bytes. `Stop` ends the connection.
     fn refuse_unfinished(&mut self, input: &mut BytesMut, output: &mut Output) -> Flow;
 
     /// Whether the client gets more than answers: then its silence is not idleness, and `pushed` is waited

@@ -1,11 +1,13 @@
-//! Reads that need not go to the leader: from any replica, or from a cache of this slave. Both are off unless a pair asks for them.
+//! Reads that need not go to the leader: from any replica, or from a cache of this slave. Both are off unless
+//! a pair asks for them.
 //!
-//! *Invariant:* what was written through this slave, by any of its pairs, is in every later answer of this slave.
-//! *Invariant:* what others wrote is in an answer once it was acknowledged longer ago than the pair allows: `staleness_max_ms` for a
-//! replica, `cache.ttl_ms` for the cache, and both together where both are on.
+//! *Invariant:* what was written through this slave, by any of its pairs, is in every later answer of this
+//! slave.
+//! *Invariant:* what others wrote is in an answer once it was acknowledged longer ago than the pair allows:
+//! `staleness_max_ms` for a replica, `cache.ttl_ms` for the cache, and both together where both are on.
 //!
-//! The cache hears of others' writes from the servers (`raft/tracking.rs`) and seldom needs that bound: it is for what is lost, as
-//! where a leader is cut off from the other servers and not from this slave.
+//! The cache hears of others' writes from the servers (`raft/tracking.rs`) and seldom needs that bound: it is
+//! for what is lost, as where a leader is cut off from the other servers and not from this slave.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -24,10 +26,11 @@ use crate::clock;
 use crate::clock::standstill::Standstill;
 use crate::router::{CachedReads, Call, RouteError};
 
-/// Keys that share a place in a table of late writes are taken for each other, which costs a read of the leader.
+/// Keys that share a place in a table of late writes are taken for each other, which costs a read of the
+/// leader.
 const WRITTEN_PLACES: usize = 4096;
-/// What no server tracks is answered from memory for so long at most: it was read by way of another server, or from one of an earlier
-/// release.
+/// What no server tracks is answered from memory for so long at most: it was read by way of another server,
+/// or from one of an earlier release.
 const UNTRACKED_TTL_MAX: Duration = Duration::from_millis(100);
 /// Larger values are not cached: one would take the place of many.
 const CACHED_MAX_BYTES: usize = 64 * 1024;
@@ -133,8 +136,8 @@ impl RecentWrites {
         }
     }
 
-    /// To be called before these pairs are opened. Writes that begin before the first one needs this are not noted: they end within
-    /// `unnoted_max`, and until then any key may have been written.
+    /// To be called before these pairs are opened. Writes that begin before the first one needs this are not
+    /// noted: they end within `unnoted_max`, and until then any key may have been written.
     pub fn serve(&self, pairs: &[Pair], unnoted_max: Duration) {
         let bytes: u64 = pairs.iter().filter_map(|pair| pair.cache.as_ref()).map(|cache| cache.bytes).sum();
         match bytes {
@@ -258,8 +261,8 @@ impl ReadCache {
         record
     }
 
-    /// Lets any replica answer the reads among these calls, but for keys that this slave wrote lately. What the cache is to keep,
-    /// servers track.
+    /// Lets any replica answer the reads among these calls, but for keys that this slave wrote lately. What
+    /// the cache is to keep, servers track.
     pub fn prepare(&self, calls: &mut [Call]) -> Asked {
         let asked = Asked {
             commands: calls.iter().map(|call| call.command.clone()).collect(),

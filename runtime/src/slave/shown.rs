@@ -1,4 +1,5 @@
-//! What a pair shows of the counters, to whoever asks it: since the start of the slave, or since one of its clients has reset them.
+//! What a pair shows of the counters, to whoever asks it: since the start of the slave, or since one of its
+//! clients has reset them.
 
 use super::protocol::{Protocol, Service};
 use super::statistics::counts;

@@ -1,8 +1,9 @@
-//! Who the connections of a slave belong to, so that one user of the host cannot lock out the others. No source is counted until
-//! `connections_max` is reached; beyond it there is a reserve, which admits only users with few connections.
+//! Who the connections of a slave belong to, so that one user of the host cannot lock out the others. No
+//! source is counted until `connections_max` is reached; beyond it there is a reserve, which admits only
+//! users with few connections.
 //!
-//! A connection over TCP does not say whose it is. The kernel's table does, for all at once; it is read only in the reserve, and once
-//! for everybody who waits for it.
+//! A connection over TCP does not say whose it is. The kernel's table does, for all at once; it is read only
+//! in the reserve, and once for everybody who waits for it.
 //!
 //! *Invariant:* a user with `connections_max` connections gets no further one.
 
@@ -124,7 +125,8 @@ fn owners(listeners: &[SocketAddr]) -> HashMap<SocketAddr, u32> {
     owners
 }
 
-/// `sl local_address rem_address st tx:rx tr:when retrnsmt uid …`: a socket of a client has the listener as its remote address.
+/// `sl local_address rem_address st tx:rx tr:when retrnsmt uid …`: a socket of a client has the listener as
+/// its remote address.
 fn client_of(line: &str, listeners: &[SocketAddr]) -> Option<(SocketAddr, u32)> {
     let mut columns = line.split_ascii_whitespace().skip(1);
     let (local, remote, state) = (columns.next()?, columns.next()?, columns.next()?);

@@ -1,5 +1,5 @@
-//! A slave's counters, independent of the protocol: for `stats`, for metrics and for status. Counted since the start;
-//! what a pair shows of them is in `shown`.
+//! A slave's counters, independent of the protocol: for `stats`, for metrics and for status. Counted since
+//! the start; what a pair shows of them is in `shown`.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
@@ -33,8 +33,9 @@ macro_rules! counters {
 pub(crate) use counters;
 
 counters!(
-    /// Over all connections of any protocol. `auth_cmds` are passwords that were shown, `auth_errors` wrong ones. `errors` are
-    /// commands that ended with a definite error, `outcomes_unknown` those with an unknown outcome.
+    /// Over all connections of any protocol. `auth_cmds` are passwords that were shown, `auth_errors` wrong
+    /// ones. `errors` are commands that ended with a definite error, `outcomes_unknown` those with an unknown
+    /// outcome.
     TrafficCounters:
     total_connections,
     rejected_connections,
@@ -131,7 +132,8 @@ pub(crate) fn write_metrics(text: &mut Text, counters: Vec<(&'static str, u64)>)
 
 /// What the counters were when a client reset them, in their order. Empty before.
 ///
-/// *Invariant:* no counter ever goes back. A client resets what its own pair shows; metrics, `status` and other pairs are the operator's.
+/// *Invariant:* no counter ever goes back. A client resets what its own pair shows; metrics, `status` and
+/// other pairs are the operator's.
 #[derive(Default)]
 pub(crate) struct Reset(Mutex<Vec<u64>>);
 

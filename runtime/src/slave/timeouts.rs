@@ -1,6 +1,7 @@
-//! Closes client connections that are idle for too long, do not finish a request, or do not read their replies. One
-//! task checks all connections once a second; a connection only records what it waits for, so that a request needs no
-//! timer. When a pair stops, the same records tell which of its connections are doing nothing.
+//! Closes client connections that are idle for too long, do not finish a request, or do not read their
+//! replies. One task checks all connections once a second; a connection only records what it waits for, so
+//! that a request needs no timer. When a pair stops, the same records tell which of its connections are doing
+//! nothing.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};

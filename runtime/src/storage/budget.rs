@@ -1,8 +1,8 @@
-//! The memory limit of rows that are not ingested yet, and the backpressure behind it. There are at most two generations: one
-//! grows while the other is ingested; when both are full, applying waits.
+//! The memory limit of rows that are not ingested yet, and the backpressure behind it. There are at most two
+//! generations: one grows while the other is ingested; when both are full, applying waits.
 //!
-//! *Invariant:* no task waits while it holds a lock that freezing or ingesting needs, nor before the ingesting loop runs: a starting
-//! node replays its log first, up to three generations. The log bounds that.
+//! *Invariant:* no task waits while it holds a lock that freezing or ingesting needs, nor before the
+//! ingesting loop runs: a starting node replays its log first, up to three generations. The log bounds that.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;

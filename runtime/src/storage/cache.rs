@@ -1,8 +1,10 @@
-//! A cache of one tablet's rows in the engine, for reads and for the previous value of a write. It evicts by generations: rows not
-//! used while the younger generation filled up are evicted with the older one, so no order of use is kept.
+//! A cache of one tablet's rows in the engine, for reads and for the previous value of a write. It evicts by
+//! generations: rows not used while the younger generation filled up are evicted with the older one, so no
+//! order of use is kept.
 //!
-//! *Invariant:* a hit equals what the engine would answer. A look-up inserts its result only if nothing was committed since it began.
-//! A commit removes its rows: the memtable answers for them until the engine has them.
+//! *Invariant:* a hit equals what the engine would answer. A look-up inserts its result only if nothing was
+//! committed since it began. A commit removes its rows: the memtable answers for them until the engine has
+//! them.
 
 use std::collections::HashMap;
 

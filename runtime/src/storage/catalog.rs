@@ -1,8 +1,10 @@
-//! The catalog: a small text file that names each group's incarnation and the least number of its commits that are durable. It is
-//! replaced as a whole.
+//! The catalog: a small text file that names each group's incarnation and the least number of its commits
+//! that are durable. It is replaced as a whole.
 //!
-//! *Invariant:* rows of an incarnation that the catalog does not name are unfinished or abandoned, and never read.
-//! *Invariant (D3):* a group that has fewer commits than the catalog says has lost some, whatever the engine reports.
+//! *Invariant:* rows of an incarnation that the catalog does not name are unfinished or abandoned, and never
+//! read.
+//! *Invariant (D3):* a group that has fewer commits than the catalog says has lost some, whatever the engine
+//! reports.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -20,7 +22,8 @@ use super::row_prefix::SharedRows;
 pub const FORMAT_VERSION: u32 = 2;
 /// Since the first split of a tablet that shares rows; what lies in the engine is as in 2.
 pub const FORMAT_WITH_SHARED_ROWS: u32 = 3;
-/// Since the first write about `kv::Recache`; the state is as in 3, but the log has what no release before knows.
+/// Since the first write about `kv::Recache`; the state is as in 3, but the log has what no release before
+/// knows.
 pub const FORMAT_WITH_RECACHE: u32 = 4;
 /// Since the first script, message or stream.
 pub const FORMAT_WITH_SCRIPTS: u32 = 5;

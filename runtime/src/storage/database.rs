@@ -1,4 +1,5 @@
-//! Opening fjall's database and its one keyspace, the compaction filter that goes with it, and the catalog's file beside it.
+//! Opening fjall's database and its one keyspace, the compaction filter that goes with it, and the catalog's
+//! file beside it.
 
 use std::cell::Cell;
 use std::fs;
@@ -23,17 +24,18 @@ const CATALOG_MODE: u32 = 0o600;
 const WORKER_THREADS: usize = 2;
 /// The niceness of those threads: rows that are served come first.
 const COMPACTION_NICENESS: i32 = 10;
-/// Compaction begins with so many tables of ingestions: each time it writes the first level anew, however few rows they have, as after
-/// a split.
+/// Compaction begins with so many tables of ingestions: each time it writes the first level anew, however few
+/// rows they have, as after a split.
 const INGESTED_TABLES: u8 = 8;
 /// Open table files.
 const OPEN_FILES_MAX: usize = 256;
-/// Of separated values. They are in the order of keys, so that a small one has few slots and goes as soon as the living values of these have moved
-/// (`reclaim`).
+/// Of separated values. They are in the order of keys, so that a small one has few slots and goes as soon as
+/// the living values of these have moved (`reclaim`).
 const VALUE_FILE_BYTES: u64 = (8 << 20) / SMALLER;
-/// More than a file can have: the engine does not empty half-dead files by itself. It passes over those that tables outside of a
-/// compaction refer to, nearly all; and it ends the process if two such files have the same key, both later than a moment that is being read. Stores of
-/// releases before this one do empty them (`Moments::spare_files`).
+/// More than a file can have: the engine does not empty half-dead files by itself. It passes over those that
+/// tables outside of a compaction refer to, nearly all; and it ends the process if two such files have the
+/// same key, both later than a moment that is being read. Stores of releases before this one do empty them
+/// (`Moments::spare_files`).
 const NEVER_STALE: f32 = 2.0;
 
 pub fn open_database(
@@ -65,10 +67,11 @@ pub fn rows_keyspace(database: &Database) -> Result<Keyspace, StorageError> {
         KeyspaceCreateOptions::default()
             .with_kv_separation(Some(separation.clone()))
             .compaction_strategy(strategy.clone())
-            // The writer of an undivided index keeps every block that it has copied a key from, until the table ends: hundreds of megabytes.
+            // The writer of an undivided index keeps every block that it has copied a key from, until the
+            // table ends: hundreds of megabytes.
             .index_block_partitioning_policy(PartitioningPolicy::all(true))
-            // A filter that is larger than a shard of the block cache is never kept there: with 2 M keys in a table every read of it loaded
-            // 4 MB. The tables of ingestions, in level 0, are small.
+            // A filter that is larger than a shard of the block cache is never kept there: with 2 M keys in a
+            // table every read of it loaded 4 MB. The tables of ingestions, in level 0, are small.
             .filter_block_partitioning_policy(PartitioningPolicy::new([false, true]))
     };
     let opened = database.keyspace(ROWS_KEYSPACE, options).and_then(|rows| {
@@ -78,15 +81,17 @@ pub fn rows_keyspace(database: &Database) -> Result<Keyspace, StorageError> {
     opened.map_err(StorageError::engine("open a keyspace"))
 }
 
-/// While somebody reads the moment before the first row, fjall 3.1.13 loses count of who reads the ones after it (`SnapshotTracker::gc` takes 0 for
-/// "nobody"), removes what they read, and ends the process when they go on. So nobody ever reads that moment.
+/// While somebody reads the moment before the first row, fjall 3.1.13 loses count of who reads the ones after
+/// it (`SnapshotTracker::gc` takes 0 for "nobody"), removes what they read, and ends the process when they go
+/// on. So nobody ever reads that moment.
 fn leave_first_moment(rows: &Keyspace) -> fjall::Result<()> {
     // The moment that a store is opened at again is that of its newest row.
     if rows.tree.get_highest_seqno().is_some() {
         return Ok(());
     }
     let mut ingestion = rows.start_ingestion()?;
-    // Shorter than any row's key. It stays, unlike a tombstone: whoever opens the store on a full disk must not have to write.
+    // Shorter than any row's key. It stays, unlike a tombstone: whoever opens the store on a full disk must
+    // not have to write.
     ingestion.write([0], [])?;
     ingestion.finish()
 }
@@ -172,8 +177,8 @@ impl CompactionFilter for Filter {
                 None => self.incarnations.is_kept(key),
             },
         };
-        // Without a tombstone: older rows of the same incarnation, and of the same slots in it, go the same way; no number
-        // and no slot of it is given twice.
+        // Without a tombstone: older rows of the same incarnation, and of the same slots in it, go the same
+        // way; no number and no slot of it is given twice.
         Ok(if is_kept { Verdict::Keep } else { Verdict::Destroy })
     }
 }

@@ -1,10 +1,11 @@
-//! fjall as the engine: one keyspace, filled by ingestion only, so that its journal stays empty. Beside its directory lies
-//! the catalog, a small file that is replaced by rename.
+//! fjall as the engine: one keyspace, filled by ingestion only, so that its journal stays empty. Beside its
+//! directory lies the catalog, a small file that is replaced by rename.
 //!
-//! Relied on, and verified in fjall 3.1.13 and lsm-tree 3.1.10: an ingestion writes tables and blob files, syncs
-//! each, and registers all of them in one new version of the manifest, which is synced too before `finish` returns; what
-//! was not registered is removed when the tree is opened. Rows of an ingestion have one sequence number, so that the later
-//! ingestion wins and a snapshot sees all of it or nothing. Keys must ascend, or the process ends.
+//! Relied on, and verified in fjall 3.1.13 and lsm-tree 3.1.10: an ingestion writes tables and blob files,
+//! syncs each, and registers all of them in one new version of the manifest, which is synced too before
+//! `finish` returns; what was not registered is removed when the tree is opened. Rows of an ingestion have
+//! one sequence number, so that the later ingestion wins and a snapshot sees all of it or nothing. Keys must
+//! ascend, or the process ends.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -206,8 +207,8 @@ impl Fjall {
     }
 }
 
-/// Messages for the loader. Without `End` nothing is registered: the unfinished tables have no owner and are removed when the
-/// engine is next opened.
+/// Messages for the loader. Without `End` nothing is registered: the unfinished tables have no owner and are
+/// removed when the engine is next opened.
 enum Piece {
     Rows(Vec<IngestedRow>),
     End,
@@ -262,7 +263,8 @@ fn load(rows: &Keyspace, pieces: &Receiver<Piece>, changing: &Weak<()>) -> Resul
             Err(_) => return Ok(()),
         }
     }
-    // The engine syncs blob files, but not the directory that names them: done before the manifest names the files.
+    // The engine syncs blob files, but not the directory that names them: done before the manifest names the
+    // files.
     let blobs = rows.path().join(VALUES_DIRECTORY);
     let synced = File::open(&blobs).and_then(|directory| directory.sync_all());
     synced.map_err(StorageError::io("sync", blobs))?;

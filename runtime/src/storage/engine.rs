@@ -1,5 +1,6 @@
-//! The interface of the state store to the engine that keeps its rows on disk: fjall in the daemon (`disk.rs`), a simulated disk
-//! that loses power in the simulation (`simulation/engine.rs`). Freezing, ingesting and reading are the same code over both.
+//! The interface of the state store to the engine that keeps its rows on disk: fjall in the daemon
+//! (`disk.rs`), a simulated disk that loses power in the simulation (`simulation/engine.rs`). Freezing,
+//! ingesting and reading are the same code over both.
 //!
 //! *Invariant (D5):* an ingestion is atomic, and durable when `finish` has returned.
 //! *Invariant:* of two ingestions that hold the same key, the one that finished later wins.
@@ -38,8 +39,9 @@ pub trait Engine: View {
     fn sizes(&self) -> Result<Sizes, StorageError>;
     /// Whether somebody holds a `view`: what was replaced since stays.
     fn is_pinned(&self) -> bool;
-    /// Brings rows together with what replaced them, so that the older ones go, and releases what is not needed then. Blocks for seconds; rows are
-    /// read and ingested meanwhile. Everything else comes first unless somebody waits for it.
+    /// Brings rows together with what replaced them, so that the older ones go, and releases what is not
+    /// needed then. Blocks for seconds; rows are read and ingested meanwhile. Everything else comes first
+    /// unless somebody waits for it.
     fn merge(&self, is_awaited: bool) -> Result<(), StorageError>;
     /// Removes files that are not needed any more.
     fn release(&self) -> Result<(), StorageError>;

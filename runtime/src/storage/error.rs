@@ -1,5 +1,5 @@
-//! Errors of the state store. After an error of the engine none of its answers can be trusted: the daemon exits (`is_fatal`), and a
-//! restart reads what is really on disk.
+//! Errors of the state store. After an error of the engine none of its answers can be trusted: the daemon
+//! exits (`is_fatal`), and a restart reads what is really on disk.
 
 use std::io;
 use std::path::PathBuf;
@@ -41,7 +41,8 @@ impl StorageError {
         matches!(self, StorageError::Io { .. } | StorageError::Engine { .. } | StorageError::BadBytes(_))
     }
 
-    /// What is on the disk is not what was written, and reading it again changes nothing. A disk that is full, gone or in use is no damage.
+    /// What is on the disk is not what was written, and reading it again changes nothing. A disk that is
+    /// full, gone or in use is no damage.
     pub fn is_damage(&self) -> bool {
         use fjall::Error::{InvalidVersion, Io, Locked, Poisoned};
         match self {

@@ -1,9 +1,10 @@
-//! Incarnations: the number that prefixes every row and names the state of the replica that it belongs to. A new number is allocated
-//! for a created replica and for an incoming snapshot, durably before the first row is written under it, and never reused.
+//! Incarnations: the number that prefixes every row and names the state of the replica that it belongs to. A
+//! new number is allocated for a created replica and for an incoming snapshot, durably before the first row
+//! is written under it, and never reused.
 //!
-//! *Invariant:* an incarnation is released only when the catalog durably no longer names it and no store, snapshot or ingestion
-//! holds it. Compaction removes rows of released incarnations, and of slots that nobody holds in a shared one, so garbage is decided
-//! here alone.
+//! *Invariant:* an incarnation is released only when the catalog durably no longer names it and no store,
+//! snapshot or ingestion holds it. Compaction removes rows of released incarnations, and of slots that nobody
+//! holds in a shared one, so garbage is decided here alone.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;

@@ -1,8 +1,9 @@
-//! Freezing and ingesting: recently applied rows become rows of the engine, in one ingestion for all groups of the node. It runs in
-//! short steps, and a crash between any two of them is safe.
+//! Freezing and ingesting: recently applied rows become rows of the engine, in one ingestion for all groups
+//! of the node. It runs in short steps, and a crash between any two of them is safe.
 //!
-//! *Invariant (D1, D5, and the rule for the log):* the rows of a group and its position and membership, as of the same commit, are in
-//! one ingestion. `durable_applied` advances only once it is durable, and the Raft log is purged no further than that.
+//! *Invariant (D1, D5, and the rule for the log):* the rows of a group and its position and membership, as of
+//! the same commit, are in one ingestion. `durable_applied` advances only once it is durable, and the Raft
+//! log is purged no further than that.
 //! *Invariant:* a frozen generation is read from memory until the engine has it.
 //! *Invariant (D3):* the catalog says how many commits of a group are durable at least.
 
@@ -44,7 +45,8 @@ enum GenerationPart {
 
 /// An ingestion under way.
 pub struct Ingesting {
-    /// Held until every step has ended: an abandoned ingestion that registers late would put older rows over newer ones.
+    /// Held until every step has ended: an abandoned ingestion that registers late would put older rows over
+    /// newer ones.
     _turn: Turn,
     storage: Storage,
     generation: Arc<Generation>,
@@ -64,8 +66,8 @@ enum Stage {
 pub type Turn = tokio::sync::OwnedMutexGuard<()>;
 
 impl Storage {
-    /// Makes everything applied so far durable, concurrently with applying. On a disk without room for it nothing is begun
-    /// (`StorageError::is_disk_full`).
+    /// Makes everything applied so far durable, concurrently with applying. On a disk without room for it
+    /// nothing is begun (`StorageError::is_disk_full`).
     pub async fn ingest(&self) -> Result<(), StorageError> {
         let turn = self.shared.turn.clone().lock_owned().await;
         let is_new = self.generation.lock().is_none();
@@ -117,7 +119,8 @@ impl Storage {
         Ok(())
     }
 
-    /// Freezes what has grown, unless an earlier generation was not ingested to its end. `None` if nothing has.
+    /// Freezes what has grown, unless an earlier generation was not ingested to its end. `None` if nothing
+    /// has.
     pub fn begin_ingesting(&self, turn: Turn) -> Result<Option<Ingesting>, StorageError> {
         let generation = {
             let mut current = self.generation.lock();
@@ -164,8 +167,8 @@ impl Storage {
 }
 
 impl Ingesting {
-    /// Runs one step; returns whether more remain. After an error the generation stays frozen and readable, and the next ingestion
-    /// starts over.
+    /// Runs one step; returns whether more remain. After an error the generation stays frozen and readable,
+    /// and the next ingestion starts over.
     pub fn step(&mut self) -> Result<bool, StorageError> {
         self.stage = match std::mem::replace(&mut self.stage, Stage::Done) {
             Stage::Rows { ingestion, part, after } => self.write_some(ingestion, part, after)?,
@@ -222,7 +225,8 @@ impl Ingesting {
         }
     }
 
-    /// Before the ingestion is registered: from then on nothing else would lead to the tablets that it begins.
+    /// Before the ingestion is registered: from then on nothing else would lead to the tablets that it
+    /// begins.
     fn name_births(&self) -> Result<(), StorageError> {
         if mutant::is_active(Mutant::BirthNotNamed) {
             return Ok(());
@@ -280,7 +284,8 @@ impl Ingesting {
     }
 }
 
-/// In the order of keys: by incarnation, and within one by kind. Tablets that were one before a split have a stretch in common.
+/// In the order of keys: by incarnation, and within one by kind. Tablets that were one before a split have a
+/// stretch in common.
 fn parts_of(tablets: &[(TabletStore, Arc<Frozen>)]) -> Vec<GenerationPart> {
     let mut ordered: BTreeMap<(u64, u8, u8), GenerationPart> = BTreeMap::new();
     for (tablet, (_, frozen)) in tablets.iter().enumerate() {
@@ -316,7 +321,8 @@ fn some_rows(
     while bytes < STEP_BYTES {
         let smallest = layers.iter_mut().filter_map(|layer| layer.peek().map(|(row, _)| *row)).min();
         let Some(smallest) = smallest.filter(|row| stretch.holds(row)) else { return (rows, None) };
-        // Two tablets have a row in common only where a parent's generation still has what it gave away: it is not newer.
+        // Two tablets have a row in common only where a parent's generation still has what it gave away: it
+        // is not newer.
         let found: Vec<_> =
             layers.iter_mut().filter_map(|layer| layer.next_if(|(row, _)| *row == smallest)).collect();
         let Some((row, value)) = found.last() else { return (rows, None) };

@@ -1,7 +1,8 @@
-//! Installing a snapshot: rows are ingested under a new incarnation, and one line of the catalog makes it the state.
+//! Installing a snapshot: rows are ingested under a new incarnation, and one line of the catalog makes it the
+//! state.
 //!
-//! *Invariant (D6):* until `finish` has returned, the old state serves; a crash before that leaves rows of an incarnation that the
-//! catalog does not name, which are never read and which compaction removes.
+//! *Invariant (D6):* until `finish` has returned, the old state serves; a crash before that leaves rows of an
+//! incarnation that the catalog does not name, which are never read and which compaction removes.
 
 use bytes::Bytes;
 use dkc_core::mutant::{self, Mutant};

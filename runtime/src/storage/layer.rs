@@ -1,5 +1,6 @@
-//! An ordered map of rows in memory. A look-up compares the first bytes of rows, which lie in the map itself, and follows a
-//! pointer only where those are equal: rows begin with kind and slot, so that is where the search ends.
+//! An ordered map of rows in memory. A look-up compares the first bytes of rows, which lie in the map itself,
+//! and follows a pointer only where those are equal: rows begin with kind and slot, so that is where the
+//! search ends.
 //!
 //! *Invariant:* the order is that of the bytes, as in the engine.
 
@@ -80,7 +81,8 @@ impl Sought<'_> {
     }
 }
 
-/// The first eight bytes, a shorter row filled up with zeros: where two heads differ, they are in the order of their rows.
+/// The first eight bytes, a shorter row filled up with zeros: where two heads differ, they are in the order
+/// of their rows.
 fn head_of(row: &[u8]) -> u64 {
     match row.first_chunk() {
         Some(head) => u64::from_be_bytes(*head),
@@ -175,7 +177,8 @@ mod tests {
 
     use super::*;
 
-    /// Few bytes and many lengths around that of a head, so that rows begin alike and end within and behind it.
+    /// Few bytes and many lengths around that of a head, so that rows begin alike and end within and behind
+    /// it.
     fn row() -> impl Strategy<Value = Vec<u8>> {
         proptest::collection::vec(prop_oneof![Just(0_u8), Just(1), Just(255)], 0..12)
     }

@@ -1,5 +1,5 @@
-//! The recently applied rows of one tablet, in ordered maps that are read before the engine. A generation grows until it is frozen;
-//! a frozen one stays readable here until the engine has ingested it.
+//! The recently applied rows of one tablet, in ordered maps that are read before the engine. A generation
+//! grows until it is frozen; a frozen one stays readable here until the engine has ingested it.
 //!
 //! *Invariant (D5):* a frozen generation has the rows and the position of one moment between two commits.
 //! *Invariant:* a removed row stays here as a tombstone, or an older value in the engine would reappear.

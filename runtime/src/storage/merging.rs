@@ -1,11 +1,13 @@
-//! Merges of the engine's tables that are asked for, beside those that it does by itself; and what its files take.
+//! Merges of the engine's tables that are asked for, beside those that it does by itself; and what its files
+//! take.
 //!
-//! Relied on, and verified in lsm-tree 3.1.10: a compaction leaves the files that it replaced to the version of the manifest before it, so
-//! that whoever reads an older moment finds them; a version goes with the next compaction that is given a later moment. A file of values
-//! that has none alive goes with the compaction after the one that has found that out.
+//! Relied on, and verified in lsm-tree 3.1.10: a compaction leaves the files that it replaced to the version
+//! of the manifest before it, so that whoever reads an older moment finds them; a version goes with the next
+//! compaction that is given a later moment. A file of values that has none alive goes with the compaction
+//! after the one that has found that out.
 //!
-//! *Invariant:* no compaction is given a moment later than the earliest that somebody reads: the engine ends the process when the version
-//! of a moment is gone.
+//! *Invariant:* no compaction is given a moment later than the earliest that somebody reads: the engine ends
+//! the process when the version of a moment is gone.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -19,7 +21,8 @@ use parking_lot::Mutex;
 use super::StorageError;
 use super::reclaim::MERGED_AT_ONCE_BYTES;
 
-/// The engine's directories inside that of a keyspace: of tables, and of values that lie apart from their keys.
+/// The engine's directories inside that of a keyspace: of tables, and of values that lie apart from their
+/// keys.
 const TABLES_DIRECTORY: &str = "tables";
 pub const VALUES_DIRECTORY: &str = "blobs";
 const TABLE_BYTES: u64 = 16 << 20;
@@ -60,7 +63,8 @@ impl Moments {
         !self.open.lock().is_empty()
     }
 
-    /// From now on no file becomes half-dead while a moment is read: rows that nobody keeps stay in compactions.
+    /// From now on no file becomes half-dead while a moment is read: rows that nobody keeps stay in
+    /// compactions.
     pub fn spare_files(&self) {
         self.spares_files.store(true, Ordering::Relaxed);
     }
@@ -129,8 +133,9 @@ pub fn merge(database: &Database, rows: &Keyspace, moments: &Moments) -> fjall::
     Ok(())
 }
 
-/// Removes the files that are not needed any more. The first compaction of nothing ends the versions before it and takes the dead files of values out
-/// of the manifest, the second ends the version that still had them.
+/// Removes the files that are not needed any more. The first compaction of nothing ends the versions before
+/// it and takes the dead files of values out of the manifest, the second ends the version that still had
+/// them.
 pub fn release(database: &Database, rows: &Keyspace, moments: &Moments) -> fjall::Result<()> {
     for _ in 0..2 {
         let nothing = Arc::new(PullDown(EMPTY_LEVELS.0, EMPTY_LEVELS.1));

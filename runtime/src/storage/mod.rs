@@ -1,10 +1,12 @@
-//! The state store of a node. The Raft log is its journal: applied rows stay in memory (`memtable`) until the generation reaches
-//! its size or age limit; it is then frozen and ingested, sorted, into the engine (`ingest`). One keyspace holds the rows of all
-//! groups, each row prefixed by the incarnation of its replica (`incarnation`).
+//! The state store of a node. The Raft log is its journal: applied rows stay in memory (`memtable`) until the
+//! generation reaches its size or age limit; it is then frozen and ingested, sorted, into the engine
+//! (`ingest`). One keyspace holds the rows of all groups, each row prefixed by the incarnation of its replica
+//! (`incarnation`).
 //!
 //! Invariants across crashes and power cuts, and where the code keeps them:
-//! - *D1* no acknowledged write is lost: whatever is not yet ingested durably is in the Raft log, which is purged only up to
-//!   `TabletStore::durable_applied`; that advances once `Ingestion::finish` has returned (`Ingesting::step`).
+//! - *D1* no acknowledged write is lost: whatever is not yet ingested durably is in the Raft log, which is
+//!   purged only up to `TabletStore::durable_applied`; that advances once `Ingestion::finish` has returned
+//!   (`Ingesting::step`).
 //! - *D3* a directory opens only if it has every commit that the catalog counts (`open_stores`).
 //! - *D5* rows, applied position, sessions, clock and membership are frozen under one lock and written in one
 //!   atomic ingestion (`Overlay::freeze`, `position_rows`, `Engine`).
@@ -84,8 +86,8 @@ pub use split::NewTablet;
 pub use tablet::TabletStore;
 pub use timed::{TimedRows, WhenLong};
 
-/// Limit on replay after a crash, as a multiple of a generation's memory limit: a row that is overwritten takes memory once but is
-/// replayed each time.
+/// Limit on replay after a crash, as a multiple of a generation's memory limit: a row that is overwritten
+/// takes memory once but is replayed each time.
 const REPLAY_PER_GENERATION: u64 = 2;
 
 #[derive(Debug, Clone)]
@@ -227,7 +229,8 @@ impl Storage {
     }
 
     /// Forgets a tablet's state and keeps `vote_floor` in its place, durably and in one step. Remaining
-    /// handles answer `Dropped`; snapshots stay valid. Rows are not deleted one by one: compaction removes them.
+    /// handles answer `Dropped`; snapshots stay valid. Rows are not deleted one by one: compaction removes
+    /// them.
     pub fn drop_tablet(&self, tablet: TabletId, vote_floor: Bytes) -> Result<(), StorageError> {
         let mut stores = self.stores.lock();
         let Some(store) = stores.get(&tablet.group()) else { return Ok(()) };
@@ -274,7 +277,8 @@ impl Storage {
         self.shared.catalog.lock().format_version()
     }
 
-    /// Bytes of all files of the engine when `reclaim` last looked at them: that takes long where there are many.
+    /// Bytes of all files of the engine when `reclaim` last looked at them: that takes long where there are
+    /// many.
     pub fn disk_bytes(&self) -> u64 {
         self.shared.files_bytes.load(Ordering::Relaxed)
     }
@@ -295,7 +299,8 @@ fn open_stores(
         let is_shared = home.shared_rows().is_some();
         let store = TabletStore::open(Arc::clone(shared), group, home)?;
         if is_shared && store.applied().is_none() {
-            // It was named, and then a crash came before its beginning was durable: the parent's log has the split.
+            // It was named, and then a crash came before its beginning was durable: the parent's log has the
+            // split.
             shared.change_catalog(|catalog| {
                 catalog.groups.remove(&group);
             })?;
@@ -323,8 +328,8 @@ fn home_of(entry: &CatalogEntry, incarnations: &Arc<Incarnations>) -> Home {
 }
 
 impl Shared {
-    /// A number never used before, durable before any row is written under it: rows of an interrupted install must not be
-    /// mistaken for rows of the next one.
+    /// A number never used before, durable before any row is written under it: rows of an interrupted install
+    /// must not be mistaken for rows of the next one.
     fn new_incarnation(&self) -> Result<Arc<Incarnation>, StorageError> {
         let mut number = 0;
         self.change_catalog(|catalog| {

@@ -1,5 +1,6 @@
-//! The store against a map: whatever is committed, frozen, half ingested, snapshotted, installed, dropped and opened again, what
-//! is read is the state after one commit, and after a restart it is none before the last that was durable.
+//! The store against a map: whatever is committed, frozen, half ingested, snapshotted, installed, dropped and
+//! opened again, what is read is the state after one commit, and after a restart it is none before the last
+//! that was durable.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,10 @@
-//! Moves values that lie apart from their keys: the living ones of a stretch of keys are ingested again as they are, side by side in a new file, so
-//! that the files that they were in have no living value left and go.
+//! Moves values that lie apart from their keys: the living ones of a stretch of keys are ingested again as
+//! they are, side by side in a new file, so that the files that they were in have no living value left and
+//! go.
 //!
-//! *Invariant:* nobody else ingests from reading the rows until they are registered (`Turn`): older rows would lie over newer ones. Nothing
-//! but the place of the rows changes, so a crash at any point loses nothing.
+//! *Invariant:* nobody else ingests from reading the rows until they are registered (`Turn`): older rows
+//! would lie over newer ones. Nothing but the place of the rows changes, so a crash at any point loses
+//! nothing.
 
 use bytes::Bytes;
 use dkc_core::mutant::{self, Mutant};
@@ -12,9 +14,9 @@ use super::incarnation::PREFIX_BYTES;
 use super::ingest::Turn;
 use super::{Shared, Storage, StorageError};
 
-/// Values from here on lie apart from their keys, in files that a compaction of the keys does not copy. With values of 1,000 bytes over 5 M keys half
-/// as much is written as from 4096 bytes on, and a read takes half the processor time; a scan takes 1.5 times as much. A store keeps
-/// the border that it was made with.
+/// Values from here on lie apart from their keys, in files that a compaction of the keys does not copy. With
+/// values of 1,000 bytes over 5 M keys half as much is written as from 4096 bytes on, and a read takes half
+/// the processor time; a scan takes 1.5 times as much. A store keeps the border that it was made with.
 pub const SEPARATE_FROM_BYTES: u32 = if cfg!(feature = "simulation") { 1 } else { 512 };
 /// Tests of space have a sixteenth of everything, so that they take seconds.
 pub const SMALLER: u64 = if cfg!(test) { 16 } else { 1 };
@@ -37,7 +39,8 @@ struct StepOutput {
 }
 
 impl Storage {
-    /// Moves some of the values behind the last that has moved. Gives the turn back, unless the runtime is shutting down.
+    /// Moves some of the values behind the last that has moved. Gives the turn back, unless the runtime is
+    /// shutting down.
     pub(super) async fn move_values(&self, turn: Option<Turn>) -> Result<Option<Turn>, StorageError> {
         let turn = turn.filter(|_| !mutant::is_active(Mutant::ValuesMovedOutOfTurn));
         let shared = self.shared.clone();

@@ -1,10 +1,12 @@
-//! Gives the disk back what was overwritten, deleted or has expired. The engine drops an old row when a compaction brings it together with a newer
-//! one, and a file of separated values when the last of them is dead. For a small state both come late, and with random writes such a file
-//! keeps some living values for ten rounds over all keys. So when the files have grown to a multiple of what lives, the tables are merged;
-//! and if that does not do, the living values move into new files, a stretch of keys at a time, until it does (`moving`).
+//! Gives the disk back what was overwritten, deleted or has expired. The engine drops an old row when a
+//! compaction brings it together with a newer one, and a file of separated values when the last of them is
+//! dead. For a small state both come late, and with random writes such a file keeps some living values for
+//! ten rounds over all keys. So when the files have grown to a multiple of what lives, the tables are merged;
+//! and if that does not do, the living values move into new files, a stretch of keys at a time, until it does
+//! (`moving`).
 //!
-//! *Invariant:* one short task at a time, with pauses between them; none while an older moment is read, whose files would stay anyway, and none
-//! on a disk that has no room for it.
+//! *Invariant:* one short task at a time, with pauses between them; none while an older moment is read, whose
+//! files would stay anyway, and none on a disk that has no room for it.
 
 use std::sync::atomic::Ordering;
 
@@ -13,7 +15,8 @@ use super::ingest::{MANIFEST_ROOM_BYTES, Turn};
 use super::moving::{SMALLER, STEP_BYTES};
 use super::{Storage, StorageError};
 
-/// A run begins when the files have so many percent of what lives, and some more that does not matter; and it ends at so many.
+/// A run begins when the files have so many percent of what lives, and some more that does not matter; and it
+/// ends at so many.
 const BEGIN_PERCENT: u64 = 175;
 const END_PERCENT: u64 = 160;
 const SPARED_BYTES: u64 = if cfg!(feature = "simulation") { 1 << 10 } else { (16 << 20) / SMALLER };
@@ -21,7 +24,8 @@ const SPARED_BYTES: u64 = if cfg!(feature = "simulation") { 1 << 10 } else { (16
 const URGENT_PERCENT: u64 = 200;
 /// Tables are merged whenever such a part of what lives has moved: until then it lies there twice.
 const PARTS: u64 = 4;
-/// So many times over all keys, and what is still there is needed: rows have a size beside that of their records.
+/// So many times over all keys, and what is still there is needed: rows have a size beside that of their
+/// records.
 const ROUNDS_MAX: u8 = 2;
 /// Moving does not help if values have less than this part of the files.
 const VALUES_PART: u64 = 4;

@@ -1,5 +1,5 @@
-//! Which rows may be stored, and the storage's own: the applied position and the membership of a group, behind all others of
-//! their incarnation.
+//! Which rows may be stored, and the storage's own: the applied position and the membership of a group,
+//! behind all others of their incarnation.
 
 use bytes::Bytes;
 

@@ -1,5 +1,6 @@
-//! Where the rows of a group lie: under one incarnation, or, after a split, the rows of its slots under one that it shares with the tablets
-//! that it was one with, and its own (clock, counters, sessions, position) under one of its own.
+//! Where the rows of a group lie: under one incarnation, or, after a split, the rows of its slots under one
+//! that it shares with the tablets that it was one with, and its own (clock, counters, sessions, position)
+//! under one of its own.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;

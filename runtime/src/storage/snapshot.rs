@@ -1,5 +1,5 @@
-//! The state of a group at one moment, read while commits, freezing and ingestions go on; and how rows in memory and rows
-//! of the engine become one.
+//! The state of a group at one moment, read while commits, freezing and ingestions go on; and how rows in
+//! memory and rows of the engine become one.
 
 use std::ops::{Bound, RangeInclusive};
 use std::sync::Arc;
@@ -60,8 +60,8 @@ impl TabletSnapshot {
         self.inner.position.membership.clone()
     }
 
-    /// The rows behind `after` (from the beginning with `None`): as many as reach `bytes_max`, at least one. With `slots`, no
-    /// rows of other slots. The storage's own rows are not among them.
+    /// The rows behind `after` (from the beginning with `None`): as many as reach `bytes_max`, at least one.
+    /// With `slots`, no rows of other slots. The storage's own rows are not among them.
     pub fn chunk(
         &self,
         after: Option<&[u8]>,
@@ -114,8 +114,8 @@ impl Rows for TabletSnapshot {
     }
 }
 
-/// Visits the rows of a group from `from` on: those of the engine, and over them `newer` ones. The storage's own
-/// rows are none.
+/// Visits the rows of a group from `from` on: those of the engine, and over them `newer` ones. The storage's
+/// own rows are none.
 pub(super) fn scan_merged(
     engine: &dyn View,
     home: &Home,

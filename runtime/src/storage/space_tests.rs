@@ -1,4 +1,5 @@
-//! How much of the disk the state takes, beside what lives: whatever is written over and over, is deleted or has expired.
+//! How much of the disk the state takes, beside what lives: whatever is written over and over, is deleted or
+//! has expired.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -74,7 +75,8 @@ impl Load {
         self.noise.slice(from..from + bytes)
     }
 
-    /// Writes these keys, or removes those without a length, in one ingestion; then what the daemon does afterwards.
+    /// Writes these keys, or removes those without a length, in one ingestion; then what the daemon does
+    /// afterwards.
     async fn write(&mut self, keys: impl Iterator<Item = (u64, Option<usize>)>) {
         let mut changes = Changes::new();
         for (key, bytes) in keys {

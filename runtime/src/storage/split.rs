@@ -1,8 +1,10 @@
-//! The birth of a tablet by a split: the rows of its slots stay where they are, under the parent's incarnation; its own rows and its
-//! first position reach the disk in the same ingestion as the parent's position behind the split.
+//! The birth of a tablet by a split: the rows of its slots stay where they are, under the parent's
+//! incarnation; its own rows and its first position reach the disk in the same ingestion as the parent's
+//! position behind the split.
 //!
-//! *Invariant:* the new tablet is opened only once that ingestion is durable. A crash before it leaves the parent before the split,
-//! whose log entry is applied again; a crash after it finds both. Nothing in between can have voted or acknowledged.
+//! *Invariant:* the new tablet is opened only once that ingestion is durable. A crash before it leaves the
+//! parent before the split, whose log entry is applied again; a crash after it finds both. Nothing in between
+//! can have voted or acknowledged.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;

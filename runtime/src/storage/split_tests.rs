@@ -1,5 +1,5 @@
-//! Splits in the state store: both tablets read their rows before and after the ingestion, across a crash at any step of it and
-//! across a second split; what is given up goes with compaction.
+//! Splits in the state store: both tablets read their rows before and after the ingestion, across a crash at
+//! any step of it and across a second split; what is given up goes with compaction.
 
 use bytes::Bytes;
 use dkc_core::ring::SlotId;
@@ -129,7 +129,8 @@ fn both_tablets_have_their_rows_in_memory_on_disk_and_after_reopening() {
     assert_eq!((parent_seen(&storage), child_seen(&storage)), (lower, later));
 }
 
-/// After a crash at any step either the parent is before the split and nothing of the child is there, or both are there.
+/// After a crash at any step either the parent is before the split and nothing of the child is there, or both
+/// are there.
 #[test]
 fn a_crash_at_any_step_of_the_ingestion_finds_one_tablet_or_two() {
     let mut found = std::collections::BTreeSet::new();

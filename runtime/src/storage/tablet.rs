@@ -1,8 +1,9 @@
 //! The state of one group: its rows, what was applied last, and its membership.
 //!
-//! *Invariant (D5):* rows, applied position and membership change in memory under one lock, are frozen under that lock, and
-//! reach the disk in one ingestion (`ingest`).
-//! *Invariant:* one task commits; any number of others read, each from a snapshot, and see whole batches only.
+//! *Invariant (D5):* rows, applied position and membership change in memory under one lock, are frozen under
+//! that lock, and reach the disk in one ingestion (`ingest`).
+//! *Invariant:* one task commits; any number of others read, each from a snapshot, and see whole batches
+//! only.
 
 use parking_lot::{Mutex, RwLockReadGuard, RwLockWriteGuard};
 use std::ops::RangeInclusive;
@@ -75,8 +76,8 @@ impl TabletStore {
         self.inner.group
     }
 
-    /// Takes rows, applied position and (where given) membership in one step, in memory. A reader of the newest rows
-    /// must be kept out meanwhile.
+    /// Takes rows, applied position and (where given) membership in one step, in memory. A reader of the
+    /// newest rows must be kept out meanwhile.
     pub fn commit(
         &self,
         changes: Changes,
@@ -90,8 +91,8 @@ impl TabletStore {
         Ok(())
     }
 
-    /// The same for the split of a tablet, which keeps `slots`. The new tablet, if this node gets a replica of it, is there once all
-    /// this has been ingested, which happens at once.
+    /// The same for the split of a tablet, which keeps `slots`. The new tablet, if this node gets a replica
+    /// of it, is there once all this has been ingested, which happens at once.
     pub fn commit_split(
         &self,
         changes: Changes,
@@ -132,7 +133,8 @@ impl TabletStore {
         }
     }
 
-    /// Gives up the rows of all other slots, if they are kept only for this group: what a crash in the middle of a split left.
+    /// Gives up the rows of all other slots, if they are kept only for this group: what a crash in the middle
+    /// of a split left.
     pub fn keep_slots(&self, slots: RangeInclusive<SlotId>) -> Result<(), StorageError> {
         let is_wider = self.live(&self.read())?.shared_rows().is_none_or(|rows| rows.slots != slots);
         // An own incarnation has no rows of others; a split that is not durable is not to be anticipated.
@@ -196,8 +198,8 @@ impl TabletStore {
         self.read().durable.applied.clone()
     }
 
-    /// The current state, without copying it. The engine retains its rows while the snapshot exists, so do not hold one for
-    /// hours.
+    /// The current state, without copying it. The engine retains its rows while the snapshot exists, so do
+    /// not hold one for hours.
     pub fn snapshot(&self) -> Result<TabletSnapshot, StorageError> {
         let mut state = self.write();
         let home = self.live(&state)?.clone();
@@ -221,7 +223,8 @@ impl TabletStore {
         self.live(&self.read()).cloned()
     }
 
-    /// Begins a new generation, if anything was committed since the last one: what was frozen, and its memory.
+    /// Begins a new generation, if anything was committed since the last one: what was frozen, and its
+    /// memory.
     pub(super) fn freeze(&self) -> Option<(Arc<Frozen>, u64)> {
         let mut state = self.write();
         let home = state.home.clone().filter(|_| state.position != state.durable)?;
@@ -286,7 +289,8 @@ impl TabletStore {
             }
         };
         before_engine()?;
-        // No task commits meanwhile, so the row can only have moved from memory into the engine: then it was here.
+        // No task commits meanwhile, so the row can only have moved from memory into the engine: then it was
+        // here.
         let value = self.inner.shared.engine.get(&key)?;
         self.inner.cache.lock().looked_up(changes, row, &value);
         Ok(value)

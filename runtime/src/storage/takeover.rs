@@ -1,9 +1,10 @@
-//! Migration of a directory of the previous release, which had a keyspace for each group: its rows are ingested under the
-//! incarnation of their group, the catalog of this release is written, and the old keyspaces are removed, at every opening that
-//! still finds one.
+//! Migration of a directory of the previous release, which had a keyspace for each group: its rows are
+//! ingested under the incarnation of their group, the catalog of this release is written, and the old
+//! keyspaces are removed, at every opening that still finds one.
 //!
-//! *Invariant:* until the new catalog is written, the old state is untouched and the next start begins again. Afterwards the
-//! previous release refuses the directory, because it does not know the catalog's format version.
+//! *Invariant:* until the new catalog is written, the old state is untouched and the next start begins again.
+//! Afterwards the previous release refuses the directory, because it does not know the catalog's format
+//! version.
 
 use std::path::Path;
 
@@ -15,8 +16,8 @@ use super::{StorageError, StorageOptions, incarnation};
 
 const VERSION_BEFORE: &str = "1";
 
-/// The catalog of this release's format: `text` itself, unless it is of the one before. Any other is refused by whoever
-/// reads it.
+/// The catalog of this release's format: `text` itself, unless it is of the one before. Any other is refused
+/// by whoever reads it.
 pub fn take_over(directory: &Path, text: String, options: &StorageOptions) -> Result<String, StorageError> {
     if version_of(&text, directory)? != VERSION_BEFORE {
         return Ok(text);

@@ -278,7 +278,8 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// A copy of the kept state of the release before. Its engine makes a journal at its full length; kept is what was written.
+/// A copy of the kept state of the release before. Its engine makes a journal at its full length; kept is
+/// what was written.
 fn copy_of_state_1(to: &Path) -> PathBuf {
     const JOURNAL_BYTES: u64 = 64 << 20;
     copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/formats/state-1"), to);

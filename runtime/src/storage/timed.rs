@@ -1,5 +1,5 @@
-//! The rows of a tablet for work that begins on the runtime's thread (`blocking`). It is long once it has taken
-//! `SHORT`, or needs the engine while that may be syncing.
+//! The rows of a tablet for work that begins on the runtime's thread (`blocking`). It is long once it has
+//! taken `SHORT`, or needs the engine while that may be syncing.
 
 use std::cell::Cell;
 use std::time::Instant;

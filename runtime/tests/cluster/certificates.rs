@@ -1,5 +1,5 @@
-//! Certificates end and nobody comes: servers renew their own and those of slaves, under traffic, and whoever was away comes back.
-//! What a certificate does not allow is refused.
+//! Certificates end and nobody comes: servers renew their own and those of slaves, under traffic, and whoever
+//! was away comes back. What a certificate does not allow is refused.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! Machines without a certificate enrol with a token, over real connections; whatever else they have is refused and costs nothing.
+//! Machines without a certificate enrol with a token, over real connections; whatever else they have is
+//! refused and costs nothing.
 
 use std::fs;
 use std::sync::Arc;

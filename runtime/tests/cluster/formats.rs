@@ -1,10 +1,10 @@
-//! Directories of landed formats: each starts with this program, has what was written, and takes more. What a later program has written
-//! is refused before anything is changed.
+//! Directories of landed formats: each starts with this program, has what was written, and takes more. What a
+//! later program has written is refused before anything is changed.
 //!
-//! `KEEP=node-7 cargo test -p dkcd --test cluster -- --ignored keeps_a_directory` made `tests/formats/node-7`:
-//! a server's data after writes, a split, a token (from `node-4` on), a stale record (5), a script with a
-//! stream (6), a user and a field that expires (7), stopped by `kill -9`. A release that changes a format
-//! keeps one more, and leaves these as they are.
+//! `KEEP=node-7 cargo test -p dkcd --test cluster -- --ignored
+//! keeps_a_directory` made `tests/formats/node-7`: a server's data after writes, a split, a token (from
+//! `node-4` on), a stale record (5), a script with a stream (6), a user and a field that expires (7), stopped
+//! by `kill -9`. A release that changes a format keeps one more, and leaves these as they are.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,5 @@
-//! Servers of one cluster as real processes on loopback, each in a directory of its own with certificates made the
-//! way the shell makes them. Whatever a test starts ends with the test.
+//! Servers of one cluster as real processes on loopback, each in a directory of its own with certificates
+//! made the way the shell makes them. Whatever a test starts ends with the test.
 
 use std::fs;
 use std::net::TcpListener;
@@ -159,7 +159,8 @@ impl Lab {
         (slave, listen)
     }
 
-    /// A slave of the cluster that is no program of ours: its certificate, with which it says whatever it likes.
+    /// A slave of the cluster that is no program of ours: its certificate, with which it says whatever it
+    /// likes.
     pub fn stranger(&self) -> Arc<Tls> {
         let node = NodeUuid(Uuid::new_v4());
         let directory = self.root.path().join(format!("stranger-{node}"));
@@ -218,7 +219,8 @@ impl Lab {
     }
 }
 
-/// A port that stays free while its server is down: none that Linux gives to outgoing connections (32768 and above).
+/// A port that stays free while its server is down: none that Linux gives to outgoing connections (32768 and
+/// above).
 pub fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let first = 21_000 + (std::process::id() % 100) as u16 * 50;
@@ -360,7 +362,8 @@ impl Server {
         nix::sys::signal::kill(nix::unistd::Pid::from_raw(self.pid() as i32), signal).expect("a signal");
     }
 
-    /// Stops the process and waits until each of its threads stands still: until then those that were at work go on answering.
+    /// Stops the process and waits until each of its threads stands still: until then those that were at work
+    /// go on answering.
     pub fn pause(&self) {
         self.signal(nix::sys::signal::Signal::SIGSTOP);
         wait_for("every thread stands still", || self.threads_at_work() == 0);

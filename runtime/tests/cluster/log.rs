@@ -1,4 +1,5 @@
-//! The Raft log stays small while writes go on without a pause: what the state store has made durable is purged.
+//! The Raft log stays small while writes go on without a pause: what the state store has made durable is
+//! purged.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,5 @@
-//! Whole servers as processes on loopback: founding, service through the death of a leader, restarts, snapshots,
-//! supervision, refusals, directories that go back in time.
+//! Whole servers as processes on loopback: founding, service through the death of a leader, restarts,
+//! snapshots, supervision, refusals, directories that go back in time.
 
 mod authority;
 mod certificates;

@@ -1,4 +1,5 @@
-//! Members come and go while others write: nothing that was acknowledged is lost, and who was removed stays out.
+//! Members come and go while others write: nothing that was acknowledged is lost, and who was removed stays
+//! out.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -37,7 +38,8 @@ impl Drop for SetOnDrop<'_> {
     }
 }
 
-/// Writes through server `at` while `what` happens; afterwards all that was acknowledged is there, and most was.
+/// Writes through server `at` while `what` happens; afterwards all that was acknowledged is there, and most
+/// was.
 pub fn while_writing(lab: &mut Lab, at: usize, what: impl FnOnce(&mut Lab)) {
     let is_over = AtomicBool::new(false);
     let socket = lab.servers[at].socket();
@@ -113,8 +115,8 @@ fn one_server_grows_to_three_and_five_and_shrinks_to_three_while_others_write() 
     });
     assert!(voters(&lab.servers[2]).iter().all(|voters| *voters == [NodeId(3), NodeId(4), NodeId(5)]));
     wait_for("one failure is tolerated", || lab.servers[2].status().tolerates == 1);
-    // A server that was removed ends and writes that down. Started again it does not even take its port, which another may
-    // need; and with a disk of before it is told once more.
+    // A server that was removed ends and writes that down. Started again it does not even take its port,
+    // which another may need; and with a disk of before it is told once more.
     for gone in 0..2 {
         let server = &mut lab.servers[gone];
         let mark = server.directory.join(layout::REMOVED);

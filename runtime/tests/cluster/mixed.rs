@@ -29,7 +29,8 @@ fn writes_and_reads(application: &mut Application, value: &str) {
     application.check(&format!("get {}\r\n", keys.join(" ")), &format!("{values}END\r\n"));
 }
 
-/// Some keys are written through a server while the slave has them in its cache: the application sees the new values all the same.
+/// Some keys are written through a server while the slave has them in its cache: the application sees the new
+/// values all the same.
 fn sees_what_others_write(application: &mut Application, slave: &Server, other: &Server, value: &str) {
     let hits = || metric(slave, "dkc_slave_cache_hits_total");
     for key in names().step_by(10) {

@@ -1,5 +1,5 @@
-//! A slave that is cut off from one server, while the servers see each other: another server passes its requests on, exactly once,
-//! and the slave says so.
+//! A slave that is cut off from one server, while the servers see each other: another server passes its
+//! requests on, exactly once, and the slave says so.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -18,7 +18,8 @@ const SLAVE: &[u8] = b"dkc-slave";
 const FIRST_BYTES: usize = 16 * 1024;
 const KEYS: u32 = 24;
 
-/// The only way to a server. Those of slaves can be cut: nothing arrives any more, in neither direction, and nobody is told.
+/// The only way to a server. Those of slaves can be cut: nothing arrives any more, in neither direction, and
+/// nobody is told.
 #[derive(Clone)]
 struct Way(Arc<(Mutex<bool>, Condvar)>);
 

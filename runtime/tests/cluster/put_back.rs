@@ -1,5 +1,5 @@
-//! A server whose directory is put back from an older copy of itself does not take part again, whoever else is down; a cluster that is
-//! put back as a whole goes on.
+//! A server whose directory is put back from an older copy of itself does not take part again, whoever else
+//! is down; a cluster that is put back as a whole goes on.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -79,7 +79,8 @@ fn a_server_with_an_older_copy_of_its_data_is_refused_and_replaced() {
     lab.servers[2].wait_until_it_answers();
     lab.wait_for_leaders();
 
-    // An older copy is not, and with one server down nobody else makes a quorum with it: there is no leader at all.
+    // An older copy is not, and with one server down nobody else makes a quorum with it: there is no leader
+    // at all.
     lab.servers[2].kill();
     lab.servers[0].kill();
     put_back(&lab.servers[2], &old);

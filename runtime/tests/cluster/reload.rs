@@ -92,8 +92,8 @@ fn a_slave_takes_over_its_limits_for_connections_that_stand_too() {
     wait_for("one more stands", || connections() == Some(17));
 }
 
-/// With timeouts so long that a lease outlives the test: while the other servers are frozen, the leader reads by its lease, and cannot
-/// where a majority is asked.
+/// With timeouts so long that a lease outlives the test: while the other servers are frozen, the leader reads
+/// by its lease, and cannot where a majority is asked.
 #[test]
 fn reads_ask_a_majority_from_the_reload_on() {
     let lab = Lab::founded(3, 1, |parameters| {

@@ -151,7 +151,8 @@ fn a_server_that_stops_hands_its_leadership_away_first() {
     assert_eq!(write(&lab.servers[1], 0, 20).len(), 20);
 }
 
-/// As a rolling restart does it: the next server follows as soon as the one before serves again, whoever leads by then.
+/// As a rolling restart does it: the next server follows as soon as the one before serves again, whoever
+/// leads by then.
 #[test]
 fn a_rolling_restart_moves_leaders_first_each_time_and_spreads_them_again() {
     let mut lab = Lab::founded(3, 6, |_| {});

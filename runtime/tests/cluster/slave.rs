@@ -1,4 +1,5 @@
-//! A slave as a process, and applications that do it harm: it stays within its memory and serves those who behave.
+//! A slave as a process, and applications that do it harm: it stays within its memory and serves those who
+//! behave.
 
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -225,7 +226,8 @@ fn who_says_nothing_or_never_ends_a_request_or_takes_no_answer_is_closed() {
     assert!(taken.len() < 64 * MIB, "it was answered in full");
 }
 
-/// So many connections have room in `slave_memory_bytes` as it is by default. None where the host allows fewer open files.
+/// So many connections have room in `slave_memory_bytes` as it is by default. None where the host allows
+/// fewer open files.
 fn idle_connections(listen: &str) -> Vec<TcpStream> {
     const COUNT: usize = 10_000;
     /// What the other tests of this process may have open meanwhile.
@@ -248,7 +250,8 @@ fn idle_connections(listen: &str) -> Vec<TcpStream> {
     (0..COUNT).map(connect).collect()
 }
 
-/// libmemcached refuses a server whose version does not begin with three numbers, and so does what is built on it.
+/// libmemcached refuses a server whose version does not begin with three numbers, and so does what is built
+/// on it.
 #[test]
 fn the_tools_of_libmemcached_work_beside_ten_thousand_idle_connections() {
     let lab = Lab::founded(1, 1, |_| {});

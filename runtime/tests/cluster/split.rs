@@ -1,5 +1,5 @@
-//! Tablets are split while others write: nothing that was acknowledged is lost or counted twice, also after `kill -9` of all, and the
-//! new tablets move like any other.
+//! Tablets are split while others write: nothing that was acknowledged is lost or counted twice, also after
+//! `kill -9` of all, and the new tablets move like any other.
 
 use dkc_core::control::{ControlReply, DataRequest};
 use dkc_core::ids::TabletId;
@@ -48,7 +48,8 @@ fn counted(at: &Server) -> u64 {
     }
 }
 
-/// One tablet carries everything that three servers have to do, so it is split, and another server leads the new one.
+/// One tablet carries everything that three servers have to do, so it is split, and another server leads the
+/// new one.
 #[test]
 fn a_tablet_with_more_than_its_share_of_the_load_is_split_by_itself() {
     let mut lab = Lab::founded(3, 1, |parameters| {

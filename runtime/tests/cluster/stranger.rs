@@ -1,5 +1,5 @@
-//! Slaves that are no program of ours: with a good certificate they send what no slave of ours sends. It is refused at the door
-//! and costs nobody else anything.
+//! Slaves that are no program of ours: with a good certificate they send what no slave of ours sends. It is
+//! refused at the door and costs nobody else anything.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -123,7 +123,8 @@ fn what_is_over_a_limit_is_refused_before_it_is_queued_and_the_tablet_goes_on() 
         check(store(KEY_MAX_BYTES, 1), "Stored").await;
         before
     });
-    // A write of our own, and what the server does by itself once something expires: far less than was refused.
+    // A write of our own, and what the server does by itself once something expires: far less than was
+    // refused.
     assert!(last_index(leader) - before < 4, "what was refused has gone to the log");
     wait_for("the tablet commits", || {
         matches!(lab.servers[0].set("after", "yes"), ControlReply::Data(Reply::Stored { .. }))
@@ -131,8 +132,8 @@ fn what_is_over_a_limit_is_refused_before_it_is_queued_and_the_tablet_goes_on() 
     assert_eq!(lab.servers[1].get("after").as_deref(), Some("yes"));
 }
 
-/// What one slave asks for at once can be far more than its connection holds. A client that shares that connection must not lose an
-/// answer to it.
+/// What one slave asks for at once can be far more than its connection holds. A client that shares that
+/// connection must not lose an answer to it.
 #[test]
 fn reads_of_more_than_a_connection_holds_are_all_answered_and_a_bounded_one_with_the_size() {
     const READS: usize = 400;

@@ -1,5 +1,5 @@
-//! Applications beside slaves: each is a router in a process of its own, and a few tasks that read and write a few keys
-//! through it, with values that are never written twice.
+//! Applications beside slaves: each is a router in a process of its own, and a few tasks that read and write
+//! a few keys through it, with values that are never written twice.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -12,8 +12,8 @@ const KEYS: u32 = 6;
 /// What is written lives so long.
 const LIFE: Duration = Duration::from_secs(20);
 
-/// Founds a cluster whose servers' clocks are off by this, writes, puts the clocks right, and looks how many of the values are there a moment
-/// later, and how many when their time is over.
+/// Founds a cluster whose servers' clocks are off by this, writes, puts the clocks right, and looks how many
+/// of the values are there a moment later, and how many when their time is over.
 async fn lives(errors_ms: &[i64]) -> (usize, usize) {
     let cluster = Cluster::new(errors_ms.len() as u32, 1, 0);
     for (member, error_ms) in cluster.all().iter().zip(errors_ms) {

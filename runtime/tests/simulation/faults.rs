@@ -1,5 +1,6 @@
-//! What goes wrong during the safety phase, drawn from the seed: processes killed, hosts without power, one or all at
-//! once; processes and hosts that stand still; ways cut, both or one; slow ways, slow disks, clocks that jump, one of them by years.
+//! What goes wrong during the safety phase, drawn from the seed: processes killed, hosts without power, one
+//! or all at once; processes and hosts that stand still; ways cut, both or one; slow ways, slow disks, clocks
+//! that jump, one of them by years.
 
 use std::rc::Rc;
 use std::time::Duration;

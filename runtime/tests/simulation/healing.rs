@@ -1,5 +1,6 @@
-//! After the safety phase everything is repaired, and then the cluster has to come to rest by itself: one ring map, no
-//! merge, every tablet with all its replicas, all replicas alike. What it looks like then goes into the record.
+//! After the safety phase everything is repaired, and then the cluster has to come to rest by itself: one
+//! ring map, no merge, every tablet with all its replicas, all replicas alike. What it looks like then goes
+//! into the record.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -153,7 +154,8 @@ fn unrest(cluster: &Cluster) -> Option<String> {
     })
 }
 
-/// Only the applied index is compared: that those with the same index are the same is another's to check (D5).
+/// Only the applied index is compared: that those with the same index are the same is another's to check
+/// (D5).
 fn unlike(name: &str, replicas: &[Replica]) -> Option<String> {
     let applied: BTreeMap<NodeId, u64> =
         replicas.iter().map(|replica| (replica.node, replica.applied)).collect();

@@ -1,5 +1,5 @@
-//! A namespace of its own whose keys are set and read one by one, and flushed, counted and listed as a whole: what names no key
-//! has to reach every tablet, also one that comes of a split meanwhile.
+//! A namespace of its own whose keys are set and read one by one, and flushed, counted and listed as a whole:
+//! what names no key has to reach every tablet, also one that comes of a split meanwhile.
 
 use dkc_core::ids::TabletId;
 use dkc_core::kv::{Command, Expiry, Key, Read, Reply, StoreMode, Write};
@@ -95,7 +95,8 @@ impl Clients {
     }
 }
 
-/// The numbers of all keys, tablet by tablet. A tablet that comes of a split has a higher id than all there were, so it comes last.
+/// The numbers of all keys, tablet by tablet. A tablet that comes of a split has a higher id than all there
+/// were, so it comes last.
 async fn list(router: Router) -> Result<Vec<u64>, RouteError> {
     let mut found = Vec::new();
     let mut done = 0;

@@ -1,5 +1,6 @@
-//! A leader's lease for reads, where clocks or memory fail: its host stands still, or a follower that confirmed the lease is back before it has
-//! ended. Each is told by a read that is sent to the old leader after another one has acknowledged a write.
+//! A leader's lease for reads, where clocks or memory fail: its host stands still, or a follower that
+//! confirmed the lease is back before it has ended. Each is told by a read that is sent to the old leader
+//! after another one has acknowledged a write.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -127,8 +128,8 @@ async fn suspended_leader() -> bool {
     read(&old).await.is_some_and(|value| value == "old")
 }
 
-/// The same, where a follower has confirmed the leader and restarts at once. The other one hears nothing from that leader, nor does the first
-/// one any more: it would tell the leader of the new one.
+/// The same, where a follower has confirmed the leader and restarts at once. The other one hears nothing from
+/// that leader, nor does the first one any more: it would tell the leader of the new one.
 async fn forgetful_follower() -> bool {
     let cluster = founded().await;
     write_surely(&cluster.all(), "old").await;

@@ -1,5 +1,5 @@
-//! Whole servers in one process, under a simulated network, disk and clock, from seeds. A seed that fails reproduces
-//! with `SEED=n tests/simulate`; `SEEDS=n tests/simulate` runs more than the gate does.
+//! Whole servers in one process, under a simulated network, disk and clock, from seeds. A seed that fails
+//! reproduces with `SEED=n tests/simulate`; `SEEDS=n tests/simulate` runs more than the gate does.
 
 mod catching_up;
 mod checkers;
@@ -61,7 +61,8 @@ pub fn run_all(
     });
 }
 
-/// With `LOG=debug` (or any filter) beside `SEED`, what the servers say goes to stderr, with simulated time and host.
+/// With `LOG=debug` (or any filter) beside `SEED`, what the servers say goes to stderr, with simulated time
+/// and host.
 fn show_log() {
     let Ok(filter) = std::env::var("LOG") else { return };
     let subscriber = tracing_subscriber::fmt()

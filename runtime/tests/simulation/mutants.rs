@@ -11,15 +11,17 @@ const SEEDS_MAX: u64 = 1_000;
 /// Characters of what was noticed.
 const SHOWN_MAX: usize = 300;
 
-/// Seeds have not noticed these yet. They are looked for only when asked for by name, and are a gap, not a proof:
-/// a replica must leave, come back and vote while what it once acknowledged is still in doubt; and a leader must take longer
-/// to apply a split that it has committed than the others take to apply it and to elect a leader of the new tablet, while a
-/// client with the old ring map asks it. Its store is full now and then just then, and a thousand seeds were not enough. For the third,
-/// a row must be ingested between the two steps of a move of its value.
+/// Seeds have not noticed these yet. They are looked for only when asked for by name, and are a gap, not a
+/// proof: a replica must leave, come back and vote while what it once acknowledged is still in doubt; and a
+/// leader must take longer to apply a split that it has committed than the others take to apply it and to
+/// elect a leader of the new tablet, while a client with the old ring map asks it. Its store is full now and
+/// then just then, and a thousand seeds were not enough. For the third, a row must be ingested between the
+/// two steps of a move of its value.
 const NOT_NOTICED_YET: [Mutant; 3] =
     [Mutant::DropWithoutVoteFloor, Mutant::ReadWhileSplitting, Mutant::ValuesMovedOutOfTurn];
 
-/// Each has a test of its own, which plays the one case that it takes: `leases`, `clocks`, `catching_up`, `stalls`.
+/// Each has a test of its own, which plays the one case that it takes: `leases`, `clocks`, `catching_up`,
+/// `stalls`.
 const PLAYED: [Mutant; 8] = [
     Mutant::SkippedSplitIgnored,
     Mutant::HibernatesInTransfer,

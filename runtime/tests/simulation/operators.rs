@@ -1,5 +1,6 @@
-//! What operators do meanwhile: grow, shrink, replace, remove, split, abort and complete merges, and begin operations in each
-//! other's way. Also those who should stay away and come back: removed nodes with their old disk or their old name.
+//! What operators do meanwhile: grow, shrink, replace, remove, split, abort and complete merges, and begin
+//! operations in each other's way. Also those who should stay away and come back: removed nodes with their
+//! old disk or their old name.
 
 use std::time::Duration;
 
@@ -147,7 +148,8 @@ pub fn can_spare_one(cluster: &Cluster, serving_min: usize) -> bool {
     !cluster.has_lost.get() && outvotes_each(cluster, serving_min)
 }
 
-/// Whether nobody comes or goes, and every group has a majority without any one of its voters. A group of two has not.
+/// Whether nobody comes or goes, and every group has a majority without any one of its voters. A group of two
+/// has not.
 pub fn outvotes_each(cluster: &Cluster, serving_min: usize) -> bool {
     let members = cluster.of_fate(Fate::Member);
     let servers: Vec<_> = members.iter().filter_map(|member| member.server()).collect();
@@ -245,8 +247,8 @@ pub async fn operate(cluster: &Cluster, record: &Record, operator: u64, until: I
             let held = (held, record.now());
             record.locks.borrow_mut().push(Lock { operator, held, asked });
         }
-        // Also what is not known to be held: it would stand in everybody's way. What is left over at the end of the
-        // ordeal is ended by whoever heals.
+        // Also what is not known to be held: it would stand in everybody's way. What is left over at the end
+        // of the ordeal is ended by whoever heals.
         let is_refused = matches!(begun, Some(ControlReply::Error { is_outcome_unknown: false, .. }));
         while !is_refused && Instant::now() < until {
             let Some(member) = cluster.any_running() else {

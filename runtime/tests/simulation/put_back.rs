@@ -1,6 +1,7 @@
-//! A server's disk is put back from an older copy of itself, and often the servers that know best what it forgets are down just then:
-//! its leader for a while, and another one restarts after a power cut that took what it had not synced. It happens at the end of the
-//! safety phase of some worlds, while clients work and nothing else breaks.
+//! A server's disk is put back from an older copy of itself, and often the servers that know best what it
+//! forgets are down just then: its leader for a while, and another one restarts after a power cut that took
+//! what it had not synced. It happens at the end of the safety phase of some worlds, while clients work and
+//! nothing else breaks.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -65,7 +66,8 @@ impl Cast {
     }
 }
 
-/// Of each group the vote and the last entry: what others rely on. Opening a log may purge, which promises nothing.
+/// Of each group the vote and the last entry: what others rely on. Opening a log may purge, which promises
+/// nothing.
 type Promises = BTreeMap<GroupId, (Option<Bytes>, Option<(u64, Bytes)>)>;
 
 fn promises(log: &LogDisk) -> Promises {

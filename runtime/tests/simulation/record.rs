@@ -1,5 +1,6 @@
-//! What one run leaves behind for the checkers: what clients were told, what operators were told, what was seen of the
-//! servers while they ran, and how they stand at the end. Times are numbers of events, so that no two are equal.
+//! What one run leaves behind for the checkers: what clients were told, what operators were told, what was
+//! seen of the servers while they ran, and how they stand at the end. Times are numbers of events, so that no
+//! two are equal.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -1,5 +1,5 @@
-//! A client that is cut off from one server, while the servers see each other: another one passes its requests on, soon, and each is
-//! applied once.
+//! A client that is cut off from one server, while the servers see each other: another one passes its
+//! requests on, soon, and each is applied once.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! One run: a cluster is founded, clients work, faults and operators do their worst for a while, then everything is
-//! repaired and must come to rest; at last everything is read again.
+//! One run: a cluster is founded, clients work, faults and operators do their worst for a while, then
+//! everything is repaired and must come to rest; at last everything is read again.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,5 +1,6 @@
-//! How a bucket is reached, from where the AWS tools take it: `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`, `AWS_SESSION_TOKEN`, or the
-//! profile `AWS_PROFILE` of `~/.aws/credentials`; `AWS_REGION`, `AWS_ENDPOINT_URL` and `AWS_CA_BUNDLE`.
+//! How a bucket is reached, from where the AWS tools take it: `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`,
+//! `AWS_SESSION_TOKEN`, or the profile `AWS_PROFILE` of `~/.aws/credentials`; `AWS_REGION`,
+//! `AWS_ENDPOINT_URL` and `AWS_CA_BUNDLE`.
 //! *Invariant:* keys stay in this process: they are in no plan, journal, argument or message.
 
 use std::path::PathBuf;

@@ -1,6 +1,6 @@
-//! A directory of another host as a place for files, by the operator's own `ssh`: its configuration, keys and known hosts decide, as
-//! they do for scp. *Invariant:* nobody is asked anything, so that a timer can use it too; what a connection that broke left half
-//! written is never taken for whole.
+//! A directory of another host as a place for files, by the operator's own `ssh`: its configuration, keys and
+//! known hosts decide, as they do for scp. *Invariant:* nobody is asked anything, so that a timer can use it
+//! too; what a connection that broke left half written is never taken for whole.
 
 use std::io::{self, BufRead as _, BufReader, Read, Write};
 use std::path::{Path, PathBuf};

@@ -1,5 +1,6 @@
-//! Places for backups: a directory of this machine or of another host, or a prefix of an S3 bucket. A place is a value that can be written down and read
-//! again (in plans, too); opened, it takes and gives files by their names. *Invariant:* nothing secret is part of a place.
+//! Places for backups: a directory of this machine or of another host, or a prefix of an S3 bucket. A place
+//! is a value that can be written down and read again (in plans, too); opened, it takes and gives files by
+//! their names. *Invariant:* nothing secret is part of a place.
 
 mod access;
 mod bucket;
@@ -166,7 +167,8 @@ fn parse_bucket(rest: &str) -> Result<Place, String> {
     Ok(Place::Bucket { bucket: bucket.into(), prefix: prefix.into() })
 }
 
-/// A file that is being written. It is there, whole and durable, once `finish` has returned, and not before in a bucket.
+/// A file that is being written. It is there, whole and durable, once `finish` has returned, and not before
+/// in a bucket.
 pub trait NewFile: Write + Send {
     fn finish(self: Box<Self>) -> std::io::Result<()>;
 }

@@ -1,5 +1,6 @@
-//! One object of a bucket as a stream. *Invariants:* memory is bounded by one part, whatever the size; an object has its name only when
-//! all of it was taken; a connection that breaks while an object is read is continued at the byte where it broke.
+//! One object of a bucket as a stream. *Invariants:* memory is bounded by one part, whatever the size; an
+//! object has its name only when all of it was taken; a connection that breaks while an object is read is
+//! continued at the byte where it broke.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Requests to an S3 server: signed, repeated where a repetition may help, and bounded in time. Every request here may be repeated:
-//! it leaves the same object behind.
+//! Requests to an S3 server: signed, repeated where a repetition may help, and bounded in time. Every request
+//! here may be repeated: it leaves the same object behind.
 
 use std::io::{self, Read as _};
 use std::sync::Arc;
@@ -41,7 +41,8 @@ impl Remote {
         let endpoint = access.endpoint.clone().unwrap_or_else(amazon);
         let url =
             endpoint.parse().map_err(|error| format!("AWS_ENDPOINT_URL {endpoint} is no URL: {error}"))?;
-        // A certificate for *.amazonaws.com has no second level, and a server of one's own often has no such names.
+        // A certificate for *.amazonaws.com has no second level, and a server of one's own often has no such
+        // names.
         let style = match access.endpoint.is_none() && !bucket.contains('.') {
             true => UrlStyle::VirtualHost,
             false => UrlStyle::Path,
@@ -168,7 +169,8 @@ pub fn refusal(mut answer: Response<Body>) -> (String, io::Error) {
     (code, io::Error::other(words))
 }
 
-/// The text of an element without attributes; not every server gives its answers the namespace that a strict reader wants.
+/// The text of an element without attributes; not every server gives its answers the namespace that a strict
+/// reader wants.
 pub fn element<'t>(text: &'t str, name: &str) -> Option<&'t str> {
     let (_, rest) = text.split_once(&format!("<{name}>"))?;
     rest.split_once(&format!("</{name}>")).map(|(inner, _)| inner)

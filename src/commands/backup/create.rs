@@ -58,7 +58,8 @@ pub struct CreateArgs {
 // Where backups go, and who can read them.
 #[derive(Debug, Clone, clap::Args)]
 pub struct HowArgs {
-    /// Where the backup goes: a directory, ssh://HOST/DIR or s3://BUCKET/PREFIX (default: backups beside the inventory)
+    /// Where the backup goes: a directory, ssh://HOST/DIR or s3://BUCKET/PREFIX (default: backups beside the
+    /// inventory)
     #[arg(long, value_name = "PLACE", value_parser = Place::parse)]
     pub to: Option<Place>,
     /// Encrypt to this age recipient (age1…) or to those in a file; repeatable

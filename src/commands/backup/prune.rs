@@ -1,4 +1,5 @@
-//! `backup prune`: removes backups that no rule keeps. Decided by `archive::retention`; here it is shown, asked for and done.
+//! `backup prune`: removes backups that no rule keeps. Decided by `archive::retention`; here it is shown,
+//! asked for and done.
 
 use std::collections::BTreeSet;
 

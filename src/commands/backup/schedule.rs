@@ -1,5 +1,6 @@
-//! `backup schedule`: a systemd timer on this machine that makes backups and removes old ones. dkc itself has no clock: the timer runs the
-//! same commands that an operator types, with the same inventory and the same rights.
+//! `backup schedule`: a systemd timer on this machine that makes backups and removes old ones. dkc itself has
+//! no clock: the timer runs the same commands that an operator types, with the same inventory and the same
+//! rights.
 
 mod units;
 

@@ -1,4 +1,5 @@
-//! The backup that `restore` and `launch` take records from, and which of them. It is read as a whole before anything changes.
+//! The backup that `restore` and `launch` take records from, and which of them. It is read as a whole before
+//! anything changes.
 
 use dkc_core::ids::{ClusterName, Namespace};
 use dkc_inventory::model::Inventory;

@@ -1,5 +1,6 @@
-//! `bench`: many clients load a slave's memcached listener; prints throughput and latencies. The load runs on a slave's host, as
-//! applications do: this machine, another host, or a slave that is started for this run only.
+//! `bench`: many clients load a slave's memcached listener; prints throughput and latencies. The load runs on
+//! a slave's host, as applications do: this machine, another host, or a slave that is started for this run
+//! only.
 
 mod own_slave;
 mod place;
@@ -18,13 +19,13 @@ use place::{Place, run_on_host};
 
 /// Measure a cluster's throughput and latency through a slave
 ///
-/// Writes keys `bench:0` to `bench:KEYS-1` in the default namespace, and reads them with --reads. Each connection keeps
-/// a fixed number of requests in flight. The longest silence is the longest time without any reply: the outage that
-/// applications see during a failover.
+/// Writes keys `bench:0` to `bench:KEYS-1` in the default namespace, and reads them with --reads. Each
+/// connection keeps a fixed number of requests in flight. The longest silence is the longest time without any
+/// reply: the outage that applications see during a failover.
 ///
-/// The load runs where one of the cluster's slaves runs: on this machine if there is one, otherwise on the slave's host, over
-/// SSH. For a cluster without slaves, or with --own-slave, a temporary slave is started on this machine; it needs the cluster's
-/// authority key and network access to the servers.
+/// The load runs where one of the cluster's slaves runs: on this machine if there is one, otherwise on the
+/// slave's host, over SSH. For a cluster without slaves, or with --own-slave, a temporary slave is started on
+/// this machine; it needs the cluster's authority key and network access to the servers.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "EXAMPLES\n  bench -n c0\n  bench -n c0 --clients 64 --pipeline 16 --reads 90 --seconds 10\n  bench -n c0 --own-slave\n  bench --address 127.0.0.1:11211\n  bench --address redis://127.0.0.1:6379      # a peer, with the same loader"

@@ -1,5 +1,5 @@
-//! A temporary slave on this machine for one run of `bench`: installed like any other, in a private directory, with a certificate
-//! whose key is deleted afterwards. It is never written into the inventory.
+//! A temporary slave on this machine for one run of `bench`: installed like any other, in a private
+//! directory, with a certificate whose key is deleted afterwards. It is never written into the inventory.
 
 use std::fs::{DirBuilder, OpenOptions};
 use std::io::{self, Write};

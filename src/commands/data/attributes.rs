@@ -1,7 +1,7 @@
 //! What belongs to a key beside its value: type, times, version, cipher, and earlier values.
 //!
-//! *Invariant:* a value and the one before it change in one log entry, so that the history misses no value that `data set --history`
-//! replaced. Other clients do not write to it.
+//! *Invariant:* a value and the one before it change in one log entry, so that the history misses no value
+//! that `data set --history` replaced. Other clients do not write to it.
 
 use std::time::{Duration, SystemTime};
 

@@ -1,6 +1,8 @@
-//! Numbers of a fixed width, compared and set. They are decimal text, as the counters of every protocol are; the width bounds them.
+//! Numbers of a fixed width, compared and set. They are decimal text, as the counters of every protocol are;
+//! the width bounds them.
 //!
-//! *Invariant:* a number is replaced only if its record has not changed since it was read; the time to live stays.
+//! *Invariant:* a number is replaced only if its record has not changed since it was read; the time to live
+//! stays.
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
-//! The names of keys that belong to another key: its list of sub-keys and the history of its value. *Invariant:* they lie in the slot
-//! of the key they belong to, so that both change in one log entry, and no two keys share one.
+//! The names of keys that belong to another key: its list of sub-keys and the history of its value.
+//! *Invariant:* they lie in the slot of the key they belong to, so that both change in one log entry, and no
+//! two keys share one.
 
 use bytes::Bytes;
 use dkc_core::control::DataRequest;
@@ -26,7 +27,8 @@ fn companion(key: &str, what: &str) -> Result<Bytes, CommandError> {
     })
 }
 
-/// Removes a key with its list of sub-keys and its earlier values, in one log entry; false if there was nothing.
+/// Removes a key with its list of sub-keys and its earlier values, in one log entry; false if there was
+/// nothing.
 pub async fn remove_key(server: &mut Server, key: &str) -> Result<bool, CommandError> {
     let line = [words(&["DEL"]), whole(key)].concat();
     match server.run(line).await {

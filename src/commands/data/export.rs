@@ -1,5 +1,5 @@
-//! `data export`: all keys of a namespace with what they hold, page by page, in bounded memory. Each key is as of one moment;
-//! different keys are of different moments, because applications go on writing.
+//! `data export`: all keys of a namespace with what they hold, page by page, in bounded memory. Each key is
+//! as of one moment; different keys are of different moments, because applications go on writing.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{BufWriter, Write as _};

@@ -112,7 +112,8 @@ fn put_stream_part(key: &[u8], part: StreamPart<Vec<u8>>, out: &mut Vec<u8>) {
     }
 }
 
-/// A `set` of memcached; `None` for what memcached has no words for: a collection, or a key that is long or not a word.
+/// A `set` of memcached; `None` for what memcached has no words for: a collection, or a key that is long or
+/// not a word.
 pub fn memcached(record: &ExportedRecord) -> Result<Option<Vec<u8>>, BadBase64> {
     let key = record.key.to_bytes()?;
     let is_word = key.iter().all(|byte| *byte > b' ' && *byte != 0x7f);

@@ -1,4 +1,5 @@
-//! `data import`: stores the records of an export or of an RDB file. A file is read twice: whole and valid, or nothing is changed.
+//! `data import`: stores the records of an export or of an RDB file. A file is read twice: whole and valid,
+//! or nothing is changed.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read as _};

@@ -1,4 +1,5 @@
-//! Operations on keys, whatever they hold: remove, rename, list. *Invariant:* what belongs to a key goes with it, in the same log entry.
+//! Operations on keys, whatever they hold: remove, rename, list. *Invariant:* what belongs to a key goes with
+//! it, in the same log entry.
 
 use bytes::Bytes;
 use dkc_core::control::DataRequest;

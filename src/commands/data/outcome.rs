@@ -1,4 +1,5 @@
-//! How outcomes of single operations are printed: in the ancestor's form for people, as a listing where a format is asked for.
+//! How outcomes of single operations are printed: in the ancestor's form for people, as a listing where a
+//! format is asked for.
 
 use dkc_core::kv::{Fault, Record, Reply};
 use serde::Serialize;

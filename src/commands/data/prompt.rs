@@ -1,4 +1,5 @@
-//! The prompt for the keys of one cluster: `data` without an operation. Its lines are read by the same loop as all others.
+//! The prompt for the keys of one cluster: `data` without an operation. Its lines are read by the same loop
+//! as all others.
 
 use std::time::{Duration, Instant};
 

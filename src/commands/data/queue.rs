@@ -1,5 +1,5 @@
-//! Queues and key-queues. A queue is a list; a key-queue is a list in which a key stands before each value. What is pushed goes to the
-//! end; FIFO takes the oldest, from the beginning, LIFO the newest, from the end.
+//! Queues and key-queues. A queue is a list; a key-queue is a list in which a key stands before each value.
+//! What is pushed goes to the end; FIFO takes the oldest, from the beginning, LIFO the newest, from the end.
 //!
 //! *Invariant:* a push, a pop and a removal are one log entry each.
 

@@ -1,15 +1,17 @@
-//! Values that only those who know a passphrase can read. The cluster, its backups and other clients see ciphertext; the passphrase
-//! and the key never leave this process.
+//! Values that only those who know a passphrase can read. The cluster, its backups and other clients see
+//! ciphertext; the passphrase and the key never leave this process.
 //!
 //! ```text
 //! sealed value  "dkc-enc1", u32 iterations, 16 bytes salt, 12 bytes nonce, ciphertext, 16 bytes tag
 //! ```
 //!
-//! The key is PBKDF2-HMAC-SHA256 of passphrase, salt and iterations; the cipher is AES-256-GCM, with everything before the nonce
-//! as associated data. The name of the key is not part of it, so that a renamed value can still be read: whoever may write to the
-//! cluster can put one sealed value in the place of another.
+//! The key is PBKDF2-HMAC-SHA256 of passphrase, salt and iterations; the cipher is AES-256-GCM, with
+//! everything before the nonce as associated data. The name of the key is not part of it, so that a renamed
+//! value can still be read: whoever may write to the cluster can put one sealed value in the place of
+//! another.
 //!
-//! *Invariant:* what was changed by a single bit, or sealed with another passphrase, is refused; no byte of it is given out.
+//! *Invariant:* what was changed by a single bit, or sealed with another passphrase, is refused; no byte of
+//! it is given out.
 
 use std::collections::HashMap;
 use std::num::NonZeroU32;

@@ -1,5 +1,5 @@
-//! A connection to one server of the cluster, and what can be asked of it. *Invariant:* a request that was sent and not answered
-//! is an unknown outcome, never a failure.
+//! A connection to one server of the cluster, and what can be asked of it. *Invariant:* a request that was
+//! sent and not answered is an unknown outcome, never a failure.
 
 use std::time::Duration;
 
@@ -104,7 +104,8 @@ impl Server {
         }
     }
 
-    /// Carries out commands on keys of one slot together. `None`: a watched key has another version, and nothing was done.
+    /// Carries out commands on keys of one slot together. `None`: a watched key has another version, and
+    /// nothing was done.
     pub async fn run_together(
         &mut self,
         commands: Vec<Vec<Bytes>>,
@@ -160,7 +161,8 @@ impl Server {
     }
 }
 
-/// The cluster is stopped if every host was reached and none runs a daemon; otherwise the causes are listed by server.
+/// The cluster is stopped if every host was reached and none runs a daemon; otherwise the causes are listed
+/// by server.
 fn no_server(cluster: &ClusterName, failures: Vec<String>, is_stopped: bool) -> CommandError {
     if is_stopped {
         let what = format!("{cluster} is not running: no daemon answers on any of its hosts");

@@ -1,7 +1,8 @@
-//! Sub-keys: a key may have a set of names of other keys, which are keys of their own. Printed and removed recursively.
+//! Sub-keys: a key may have a set of names of other keys, which are keys of their own. Printed and removed
+//! recursively.
 //!
-//! *Invariant:* whatever cycles the names form, each key is visited once, and at most `TREE_KEYS_MAX`. A removal goes from the leaves to
-//! the root: one that was interrupted can be repeated.
+//! *Invariant:* whatever cycles the names form, each key is visited once, and at most `TREE_KEYS_MAX`. A
+//! removal goes from the leaves to the root: one that was interrupted can be repeated.
 
 use std::collections::HashSet;
 
@@ -138,7 +139,8 @@ pub async fn run(session: &Session, server: &mut Server, command: SubCommand) ->
     }
 }
 
-/// In one log entry if both keys lie in one slot; otherwise the name comes first, so that no value is out of reach.
+/// In one log entry if both keys lie in one slot; otherwise the name comes first, so that no value is out of
+/// reach.
 async fn set(server: &mut Server, parent: &str, key: &str, value: Vec<u8>) -> Result<(), CommandError> {
     let add = vec![Bytes::from_static(b"SADD"), sub_keys(parent)?, Bytes::from(key.to_owned())];
     let store = vec![Bytes::from_static(b"SET"), Bytes::from(key.to_owned()), value.into()];

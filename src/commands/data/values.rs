@@ -1,4 +1,5 @@
-//! Where a command takes values from, and how it prints them: quoted in one line, as they are, or as a hex dump.
+//! Where a command takes values from, and how it prints them: quoted in one line, as they are, or as a hex
+//! dump.
 
 use std::fmt::Write as _;
 use std::io::Read as _;

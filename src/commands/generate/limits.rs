@@ -1,5 +1,5 @@
-//! The limits that an operator or an application can meet, for the reference of the book. Each is read from the constant
-//! that the programs go by.
+//! The limits that an operator or an application can meet, for the reference of the book. Each is read from
+//! the constant that the programs go by.
 
 use std::fmt;
 

@@ -1,5 +1,6 @@
-//! The reference of the book: commands from the parser, parameters, exit statuses, states, limits, metrics and error ids
-//! from the tables that the programs themselves use. *Invariant:* no page here says anything that is not read from there.
+//! The reference of the book: commands from the parser, parameters, exit statuses, states, limits, metrics
+//! and error ids from the tables that the programs themselves use. *Invariant:* no page here says anything
+//! that is not read from there.
 
 use std::fmt::Write;
 

@@ -1,4 +1,5 @@
-//! `logs --follow`: new lines of several nodes at once, until Ctrl-C. One script for each host, which follows all of its nodes.
+//! `logs --follow`: new lines of several nodes at once, until Ctrl-C. One script for each host, which follows
+//! all of its nodes.
 
 use std::collections::BTreeMap;
 

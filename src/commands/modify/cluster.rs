@@ -20,7 +20,8 @@ pub struct Args {
     /// Attach it to a configuration group, or set a parameter for this cluster alone; repeatable
     #[arg(long, value_name = "NAME|KEY=VALUE", add = crate::complete::configs_and_parameters())]
     pub config: Vec<String>,
-    /// Set a parameter for this cluster no longer; config detaches it from its configuration group; repeatable
+    /// Set a parameter for this cluster no longer; config detaches it from its configuration group;
+    /// repeatable
     #[arg(long, value_name = "KEY")]
     pub reset: Vec<String>,
 }

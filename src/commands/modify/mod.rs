@@ -1,4 +1,5 @@
-//! `modify`: changes registered entries. Fields that are not named keep their value; `--reset FIELD` restores a default.
+//! `modify`: changes registered entries. Fields that are not named keep their value; `--reset FIELD` restores
+//! a default.
 
 mod cluster;
 mod config;
@@ -22,7 +23,8 @@ use crate::session::Session;
 pub enum Args {
     /// Change how to reach hosts
     Host(host::Args),
-    /// Change a cluster's configuration group or parameters and, before its first start, its replicas and tablets
+    /// Change a cluster's configuration group or parameters and, before its first start, its replicas and
+    /// tablets
     #[command(alias = "css")]
     Cluster(cluster::Args),
     /// Change where a slave runs, before it is deployed

@@ -1,6 +1,7 @@
-//! The directory of a playground: `<temporary directory>/dkc-play-<uid>/<4 hex>/`, with its inventory and its data.
-//! *Invariant:* a playground that is not kept leaves nothing behind, even if its command is dropped half-way. Nothing is
-//! removed unless it carries the playground's marker and belongs to this user.
+//! The directory of a playground: `<temporary directory>/dkc-play-<uid>/<4 hex>/`, with its inventory and its
+//! data.
+//! *Invariant:* a playground that is not kept leaves nothing behind, even if its command is dropped half-way.
+//! Nothing is removed unless it carries the playground's marker and belongs to this user.
 
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io;

@@ -1,4 +1,5 @@
-//! `playground`: a complete cluster on this machine, created by the same plans and steps as a real one and removed on quit.
+//! `playground`: a complete cluster on this machine, created by the same plans and steps as a real one and
+//! removed on quit.
 
 mod directory;
 

@@ -35,8 +35,8 @@ pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     }
 }
 
-/// What `register config` and `unregister config` are about: a group. With parameters it may be a cluster, or the only one, as in lines of
-/// the first release, which had no groups.
+/// What `register config` and `unregister config` are about: a group. With parameters it may be a cluster, or
+/// the only one, as in lines of the first release, which had no groups.
 pub fn target(
     session: &Session,
     named: &NamedConfig,

@@ -1,5 +1,5 @@
-//! `register`: adds hosts, clusters, slaves, pairs and parameters to the inventory. Registering the same values again
-//! changes nothing and succeeds.
+//! `register`: adds hosts, clusters, slaves, pairs and parameters to the inventory. Registering the same
+//! values again changes nothing and succeeds.
 
 mod cluster;
 mod config;

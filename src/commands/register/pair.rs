@@ -34,10 +34,12 @@ pub struct Args {
     /// Namespace for applications (default: default)
     #[arg(long, value_name = "NS")]
     pub namespace: Option<Namespace>,
-    /// Keep all keys in one slot, so that any of them can change together: no CROSSSLOT. The namespace is then {NS}
+    /// Keep all keys in one slot, so that any of them can change together: no CROSSSLOT. The namespace is
+    /// then {NS}
     #[arg(long)]
     pub one_slot: bool,
-    /// An existing memcached or Redis to move away from: keys that the cluster does not have are taken from there
+    /// An existing memcached or Redis to move away from: keys that the cluster does not have are taken from
+    /// there
     #[arg(long, value_name = "HOST:PORT", value_parser = upstream)]
     pub upstream: Option<NodeAddress>,
     /// Where writes go while there is an upstream (default: cluster)
@@ -97,7 +99,8 @@ pub struct Near {
     /// Memory for values that were read lately; 0 is none (default: 0)
     #[arg(long, value_name = "BYTES")]
     pub cache_bytes: Option<u64>,
-    /// With --cache-bytes: what others write is seen after this time at the latest, normally at once (default: 1s)
+    /// With --cache-bytes: what others write is seen after this time at the latest, normally at once
+    /// (default: 1s)
     #[arg(long, value_name = "TIME", value_parser = parse_duration, requires = "cache_bytes")]
     pub cache_ttl: Option<Duration>,
 }

@@ -1,5 +1,5 @@
-//! The files of a report, bounded, and the compressed archive that they become. *Invariant:* nothing gets in unmasked, and the
-//! archive has its name only when it is whole and synced.
+//! The files of a report, bounded, and the compressed archive that they become. *Invariant:* nothing gets in
+//! unmasked, and the archive has its name only when it is whole and synced.
 
 use std::io::{self, Write};
 use std::path::Path;

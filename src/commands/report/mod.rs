@@ -1,5 +1,6 @@
-//! `report`: one archive for a bug report: what is registered, what the hosts and nodes say, their logs and metrics. *Invariant:* every
-//! text goes through `secrets::mask` on its way in, and files with keys are never read.
+//! `report`: one archive for a bug report: what is registered, what the hosts and nodes say, their logs and
+//! metrics. *Invariant:* every text goes through `secrets::mask` on its way in, and files with keys are never
+//! read.
 
 mod archive;
 
@@ -33,9 +34,10 @@ const AUDIT_LINES: usize = 500;
 
 /// Collect everything a bug report needs into one archive
 ///
-/// What is registered, the facts of hosts, status, configuration, metrics and logs of nodes, what check finds, and the end of the audit
-/// log, as a tar file compressed with gzip. Only reads on hosts. Private keys are not collected; passwords, tokens and what looks like
-/// them are masked. Look at it before you give it away: names and addresses of hosts are in it. Keys and values of the data are not.
+/// What is registered, the facts of hosts, status, configuration, metrics and logs of nodes, what check
+/// finds, and the end of the audit log, as a tar file compressed with gzip. Only reads on hosts. Private keys
+/// are not collected; passwords, tokens and what looks like them are masked. Look at it before you give it
+/// away: names and addresses of hosts are in it. Keys and values of the data are not.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "EXAMPLES\n  report\n  report -n c0 --to /tmp/c0.tar.gz --lines 5000")]
 pub struct Args {

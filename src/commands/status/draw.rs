@@ -132,7 +132,8 @@ pub fn unknown_row(slave: &UnknownSlave) -> Vec<String> {
     row
 }
 
-/// Restarts of a node that may be restarted once more. Those of one that works well since are only in its document.
+/// Restarts of a node that may be restarted once more. Those of one that works well since are only in its
+/// document.
 fn lately(restarts: u64, said: Option<&NodeStatus>) -> u64 {
     if said.is_none_or(|said| said.uptime_s < RESTARTED_LATELY_S) { restarts } else { 0 }
 }
@@ -176,7 +177,8 @@ fn change_mappings(value: &mut serde_yaml::Value, change: fn(&mut serde_yaml::Ma
     }
 }
 
-/// The configuration as fields instead of the text that a node sends, without what passwords are checked against.
+/// The configuration as fields instead of the text that a node sends, without what passwords are checked
+/// against.
 fn spread_configuration(fields: &mut serde_yaml::Mapping) {
     fields.remove("password_sha256");
     if let Some(text) = fields.get_mut("config_in_use")

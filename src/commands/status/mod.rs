@@ -25,16 +25,18 @@ use crate::ui::{Format, Listing, numbers};
 
 /// Show the state of clusters, slaves and hosts, what is wrong and what to type
 ///
-/// First, for each cluster, whether it is served and how many more failures it tolerates, counting only servers that can take a write
-/// now. Then what is wrong, the worst first, each with the command or the task that mends it or leads on. -o json and -o yaml have the
-/// same in the field troubles.
+/// First, for each cluster, whether it is served and how many more failures it tolerates, counting only
+/// servers that can take a write now. Then what is wrong, the worst first, each with the command or the task
+/// that mends it or leads on. -o json and -o yaml have the same in the field troubles.
 ///
 /// States: running, merging, degraded, stopped, error, unknown (no answer before the timeout).
-/// With --drift, what a deploy would change on the nodes instead: each file that differs, with its diff, and whether somebody
-/// changed it by hand or the inventory is newer. Ends with status 10 if there is drift and --exit-code or --quiet is given.
+/// With --drift, what a deploy would change on the nodes instead: each file that differs, with its diff, and
+/// whether somebody changed it by hand or the inventory is newer. Ends with status 10 if there is drift and
+/// --exit-code or --quiet is given.
 ///
-/// With --watch, one cluster on a terminal fills the screen, as with top: q or Ctrl-C ends it, ? shows all keys. Several clusters,
-/// hosts, single members and other forms (--short, --long, -o) are printed anew each time, as all is without a terminal.
+/// With --watch, one cluster on a terminal fills the screen, as with top: q or Ctrl-C ends it, ? shows all
+/// keys. Several clusters, hosts, single members and other forms (--short, --long, -o) are printed anew each
+/// time, as all is without a terminal.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "EXAMPLES\n  status\n  status cluster --short\n  status cluster -n c0 --long\n  status slave --id 0\n  status cluster -n c0 --watch=2s\n  status --short --watch=10s\n  status --drift\n  status cluster -n c0 --drift --exit-code"
@@ -142,8 +144,8 @@ pub async fn verdict(session: &mut Session, name: &ClusterName) -> Result<String
     Ok(format!("{name}: {}, {servers}; {}", report.status, report.words()))
 }
 
-/// Gives up early on hosts that are DOWN in the ring, unless the operator set a timeout. Does not ask which service manager could
-/// run a node, so that a refresh does not try sudo.
+/// Gives up early on hosts that are DOWN in the ring, unless the operator set a timeout. Does not ask which
+/// service manager could run a node, so that a refresh does not try sudo.
 fn scope(session: &Session, hosts: BTreeSet<HostAddress>) -> Scope {
     let down_limit = Some(session.settings.timeout.unwrap_or(DOWN_TIMEOUT));
     Scope { down_limit, ..Scope::of(hosts, session.timeout()) }

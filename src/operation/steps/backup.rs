@@ -1,5 +1,5 @@
-//! The steps that write and restore a backup. *Invariant:* memory stays bounded by one page or batch, whatever the size; a
-//! repetition ends in the same backup or the same records.
+//! The steps that write and restore a backup. *Invariant:* memory stays bounded by one page or batch,
+//! whatever the size; a repetition ends in the same backup or the same records.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -209,8 +209,8 @@ impl Servers<'_> {
         Ok(())
     }
 
-    /// Reads the whole backup, then stores it record by record, then counts. What has changed in between is refused piece by piece,
-    /// before it is stored.
+    /// Reads the whole backup, then stores it record by record, then counts. What has changed in between is
+    /// refused piece by piece, before it is stored.
     pub async fn restore(&self, from: &Restoration) -> Result<(), StepError> {
         let mut backup = Backup::open(&place(&from.directory)?)?;
         if backup.manifest.digest() != from.digest {
@@ -263,7 +263,8 @@ impl Servers<'_> {
         Ok(())
     }
 
-    /// Keys may have expired by now. A tablet that has just split counts anew, so a wrong number may become right.
+    /// Keys may have expired by now. A tablet that has just split counts anew, so a wrong number may become
+    /// right.
     async fn check_count(&self, namespace: &Namespace, wanted: Counted) -> Result<(), StepError> {
         let (least, most) = (wanted.keys - wanted.expiring, wanted.keys);
         let request = ControlRequest::Data(DataRequest::Count { namespace: namespace.clone() });

@@ -1,5 +1,6 @@
-//! The canary of a rolling change: a key of every tablet is written through the server that has just changed, read back and
-//! removed. Keys are in a namespace of their own and expire, so that a shell that is killed leaves nothing.
+//! The canary of a rolling change: a key of every tablet is written through the server that has just changed,
+//! read back and removed. Keys are in a namespace of their own and expire, so that a shell that is killed
+//! leaves nothing.
 
 use std::time::Duration;
 
@@ -29,8 +30,8 @@ const CANDIDATES_MAX: usize = 65_536;
 type IsGood = fn(&Reply, &str) -> bool;
 
 impl Servers<'_> {
-    /// Tries until the cluster takes the writes or the limit has passed. It never asks another server than the first: that one
-    /// has changed, and it must be of use.
+    /// Tries until the cluster takes the writes or the limit has passed. It never asks another server than
+    /// the first: that one has changed, and it must be of use.
     pub async fn canary(&self) -> Result<(), StepError> {
         let Some(endpoint) = self.endpoints.first() else { return Ok(()) };
         let deadline = tokio::time::Instant::now() + CANARY_LIMIT;

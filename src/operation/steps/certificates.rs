@@ -1,5 +1,6 @@
-//! Steps for certificates: an authority next to the inventory, and the files of a node in `tls/`. *Invariant:* each file of a node
-//! is replaced as a whole, and a daemon that reads them at any moment finds a consistent set.
+//! Steps for certificates: an authority next to the inventory, and the files of a node in `tls/`.
+//! *Invariant:* each file of a node is replaced as a whole, and a daemon that reads them at any moment finds
+//! a consistent set.
 
 use std::path::Path;
 

@@ -1,6 +1,6 @@
-//! Steps on the cluster as a whole, sent to any server that answers. *Invariants:* requests are idempotent, so a request whose
-//! endpoint fails is retried at the next one; refusals of the ring are reported verbatim. It never decides which members join
-//! or leave.
+//! Steps on the cluster as a whole, sent to any server that answers. *Invariants:* requests are idempotent,
+//! so a request whose endpoint fails is retried at the next one; refusals of the ring are reported verbatim.
+//! It never decides which members join or leave.
 
 use std::time::Duration;
 
@@ -61,7 +61,8 @@ impl Servers<'_> {
                 let (uuid, id, by) = (*uuid, *id, by.clone());
                 self.change(&ControlRequest::RevokeSlave { uuid, id, by }).await
             }
-            // Servers keep both in one list: what a certificate comes of is as good a name as who it belongs to.
+            // Servers keep both in one list: what a certificate comes of is as good a name as who it belongs
+            // to.
             ClusterAction::TakeBack { access, slave, by, .. } => {
                 let (uuid, id, by) = (*access, *slave, by.clone());
                 self.change(&ControlRequest::RevokeSlave { uuid, id, by }).await

@@ -1,5 +1,5 @@
-//! The holder of the ring's lock: it says at every server that it lives, for as long as the plan is carried out, so that others know when it has
-//! ended; and whoever comes after it takes the lock over.
+//! The holder of the ring's lock: it says at every server that it lives, for as long as the plan is carried
+//! out, so that others know when it has ended; and whoever comes after it takes the lock over.
 
 use std::time::Duration;
 
@@ -12,14 +12,16 @@ use super::servers::Servers;
 use super::{Execution, StepError};
 
 impl Servers<'_> {
-    /// Says at every server that the holder of this operation lives. One that does not answer, or is of an earlier release, does not matter.
+    /// Says at every server that the holder of this operation lives. One that does not answer, or is of an
+    /// earlier release, does not matter.
     pub async fn hold(&self, id: OperationId) {
         let request = ControlRequest::HoldOperation { id };
         let told = self.endpoints.iter().map(|endpoint| self.ask(endpoint, &request, ANSWER_LIMIT));
         futures::future::join_all(told).await;
     }
 
-    /// Ends an operation whose holder has ended. Time has passed since the plan was made: who was heard since keeps the lock.
+    /// Ends an operation whose holder has ended. Time has passed since the plan was made: who was heard since
+    /// keeps the lock.
     pub async fn take_over(&self, id: OperationId, holder: &str) -> Result<(), StepError> {
         let answers = self.look().await;
         let facts =

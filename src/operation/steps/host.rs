@@ -1,5 +1,5 @@
-//! One step on one host: each action is a fixed script or a request to a daemon. *Invariant:* actions are idempotent, and
-//! nothing is written or removed without the right marker.
+//! One step on one host: each action is a fixed script or a request to a daemon. *Invariant:* actions are
+//! idempotent, and nothing is written or removed without the right marker.
 
 use std::path::Path;
 use std::time::Duration;
@@ -23,7 +23,8 @@ use crate::world::{Host, Input, STEP_LIMIT, Script, WorldError};
 
 /// A node replays its log before it answers; after a power cut of a full cluster this takes longest.
 const READY_LIMIT: Duration = Duration::from_secs(120);
-/// What a node may wait for before its start, all together: two pauses of ten minutes, and five each for another service and a command.
+/// What a node may wait for before its start, all together: two pauses of ten minutes, and five each for
+/// another service and a command.
 const BEFORE_START_LIMIT: Duration = Duration::from_secs(30 * 60);
 /// Founding waits until every tablet has a leader.
 const FOUND_LIMIT: Duration = Duration::from_secs(60);
@@ -107,13 +108,14 @@ id -u "$1" >/dev/null 2>&1 ||
 sync"#
 );
 
-/// $1 directory, $2 uuid, $3 operation, $4 the system user that it belongs to or `-`. Created under another name and renamed: the
-/// directory appears with its marker or not at all, and belongs to its owner from the beginning. The login user's group may read
-/// it and use its control socket, but has no access to keys and data. An empty marker is ours too: a power cut left it, and no
-/// other program creates a file of that name.
+/// $1 directory, $2 uuid, $3 operation, $4 the system user that it belongs to or `-`. Created under another
+/// name and renamed: the directory appears with its marker or not at all, and belongs to its owner from the
+/// beginning. The login user's group may read it and use its control socket, but has no access to keys and
+/// data. An empty marker is ours too: a power cut left it, and no other program creates a file of that name.
 ///
-/// A shell that was killed leaves a script behind that goes on beside the one of `resume`. So each builds in a directory of its own, which is
-/// removed only under a third name: the other script can no longer rename it into place meanwhile.
+/// A shell that was killed leaves a script behind that goes on beside the one of `resume`. So each builds in
+/// a directory of its own, which is removed only under a third name: the other script can no longer rename it
+/// into place meanwhile.
 const MAKE_NODE: &str = with_root!(
     r#"set -eu
 umask 077
@@ -170,8 +172,8 @@ sync "$1" 2>/dev/null || sync"#;
 /// $1 directory, $2 digest. The program is asked where it will run, beside the one that runs.
 const CHECK_PROGRAM: &str = r#"exec "$1/../bin/$2/dkc" daemon check-directory --dir "$1""#;
 
-/// $1 root, $2 how many stay that no node uses. A node or a process that may not be looked into could use any of them. Those of a
-/// cluster's system user may be: it is there because this login may become root.
+/// $1 root, $2 how many stay that no node uses. A node or a process that may not be looked into could use any
+/// of them. Those of a cluster's system user may be: it is there because this login may become root.
 const PRUNE: &str = with_root!(
     r#"set -eu
 for node in "$1"/*/; do
@@ -243,8 +245,8 @@ rm -rf "$1/bin" "$1/receipts"
 rm -f "$1/.dkc-root"
 rmdir "$1" 2>/dev/null || true"#;
 
-/// $1 root, $2 name, $3 text. Keeps the newest 300 receipts. If the disk is full the receipt is skipped; the step counts
-/// as done all the same.
+/// $1 root, $2 name, $3 text. Keeps the newest 300 receipts. If the disk is full the receipt is skipped; the
+/// step counts as done all the same.
 const RECEIPT: &str = r#"set -eu
 [ -e "$1/.dkc-root" ] || exit 0
 umask 022
@@ -357,7 +359,8 @@ impl HostStep<'_> {
         Ok(())
     }
 
-    /// Runs a script about a node's directory, its first argument, as the directory's owner. It refuses to touch foreign files.
+    /// Runs a script about a node's directory, its first argument, as the directory's owner. It refuses to
+    /// touch foreign files.
     async fn in_node(&self, what: &'static str, text: &str, arguments: &[&str]) -> Result<(), StepError> {
         self.as_owner_of(arguments[0], what, text, arguments).await
     }
@@ -445,7 +448,8 @@ impl HostStep<'_> {
         })
     }
 
-    /// Polls until the daemon is ready; stops early if the process has ended. What precedes its start does not count.
+    /// Polls until the daemon is ready; stops early if the process has ended. What precedes its start does
+    /// not count.
     async fn wait_until(
         &self,
         dir: &str,
@@ -508,8 +512,8 @@ impl HostStep<'_> {
         accepted(control.ask(&ControlRequest::Found, FOUND_LIMIT).await?)
     }
 
-    /// Has the daemon read its files again. One that does not run reads them when it starts; one that runs and does not answer
-    /// goes on with the old ones.
+    /// Has the daemon read its files again. One that does not run reads them when it starts; one that runs
+    /// and does not answer goes on with the old ones.
     pub(super) async fn read_again(&self, dir: &str, request: &ControlRequest) -> Result<(), StepError> {
         let until = tokio::time::Instant::now() + ANSWER_LIMIT;
         loop {
@@ -533,7 +537,8 @@ impl HostStep<'_> {
         }
     }
 
-    /// A daemon that does not run, or hangs, has no leadership to transfer: the others have elected leaders. What stops it comes next.
+    /// A daemon that does not run, or hangs, has no leadership to transfer: the others have elected leaders.
+    /// What stops it comes next.
     async fn prepare_stop(&self, dir: &str) -> Result<(), StepError> {
         let Ok(mut control) = self.host.control(dir).await else { return Ok(()) };
         match control.ask(&ControlRequest::PrepareStop, PREPARE_LIMIT).await {

@@ -1,6 +1,6 @@
-//! Carries out a plan: phases are barriers, hosts run concurrently, steps of one host in order. *Invariants:* the
-//! journal is on disk before the first step and after every step; after the first failure no host begins another
-//! step; every step is idempotent. It never decides which steps there are.
+//! Carries out a plan: phases are barriers, hosts run concurrently, steps of one host in order. *Invariants:*
+//! the journal is on disk before the first step and after every step; after the first failure no host begins
+//! another step; every step is idempotent. It never decides which steps there are.
 
 mod backup;
 mod canary;

@@ -1,5 +1,5 @@
-//! The steps of a recovery: the backup of what stopped servers have, and its restore. *Invariant:* what is read is what the plan
-//! was made of: a log that ends elsewhere by now stops it.
+//! The steps of a recovery: the backup of what stopped servers have, and its restore. *Invariant:* what is
+//! read is what the plan was made of: a log that ends elsewhere by now stops it.
 
 use dkc_core::control::{ControlReply, ControlRequest, CutPart};
 use dkc_core::ids::{ClusterId, ClusterName, RingVersion};

@@ -1,6 +1,7 @@
 //! Service managers: systemd (of the system or of the user) or dkcd's own supervisor, behind the same five
-//! operations. *Invariants:* a node that was started returns after a reboot if the host has systemd or cron; a
-//! stopped one does not. What was asked of a manager counts as done when it is seen, since `sudo` may refuse any part of it.
+//! operations. *Invariants:* a node that was started returns after a reboot if the host has systemd or cron;
+//! a stopped one does not. What was asked of a manager counts as done when it is seen, since `sudo` may
+//! refuse any part of it.
 
 use std::time::Duration;
 
@@ -85,7 +86,8 @@ manage daemon-reload
 sync"#
 );
 
-/// $2 directory, $3 unit. A node that can be started, but not for the time after a reboot, is started and said to be so.
+/// $2 directory, $3 unit. A node that can be started, but not for the time after a reboot, is started and
+/// said to be so.
 const START: &str = with_systemd!(
     r#"refused=
 case $manager in
@@ -151,7 +153,8 @@ if [ "$manager" = system ]; then as_root rm -f "$file"; else rm -f "$file"; fi |
 manage daemon-reload"#
 );
 
-/// $1 directory, $2 unit: `running`, `waiting for …` before its start, or why not. Finds this node's service manager itself.
+/// $1 directory, $2 unit: `running`, `waiting for …` before its start, or why not. Finds this node's service
+/// manager itself.
 const STATE: &str = concat!(
     include_str!("../../world/alive.sh"),
     r#"XDG_RUNTIME_DIR=${XDG_RUNTIME_DIR:-/run/user/$(id -u)}; export XDG_RUNTIME_DIR
@@ -269,8 +272,8 @@ pub async fn state(host: &Host, dir: &str) -> Result<NodeState, WorldError> {
     })
 }
 
-/// The last lines of a node's log and where the log is. An unreadable log is empty: it is only read after another
-/// failure.
+/// The last lines of a node's log and where the log is. An unreadable log is empty: it is only read after
+/// another failure.
 pub async fn log(host: &Host, manager: ServiceManager, dir: &str, lines: u32) -> (Vec<String>, String) {
     let (tail, place) = log_anywhere(host, dir, lines).await;
     match (manager, tail.is_empty()) {

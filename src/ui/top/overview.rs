@@ -117,7 +117,8 @@ fn rates_words(rates: Option<&Rates>) -> String {
     )
 }
 
-/// The slots from left to right: where tablets begin, and the number of the server that leads them; `0>3` while it sends them to another.
+/// The slots from left to right: where tablets begin, and the number of the server that leads them; `0>3`
+/// while it sends them to another.
 fn ring_lines(picture: &Picture, width: u16, palette: Palette) -> Vec<Line<'static>> {
     let width = u32::from(width);
     let of_column = |column: u32| {

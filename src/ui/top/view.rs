@@ -1,4 +1,5 @@
-//! What the operator looks at: the pane, the chosen row, what is open. Changed by keys; knows nothing of a terminal.
+//! What the operator looks at: the pane, the chosen row, what is open. Changed by keys; knows nothing of a
+//! terminal.
 
 use std::time::Duration;
 

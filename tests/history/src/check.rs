@@ -1,4 +1,5 @@
-//! The check of a whole history: keys are independent, so each is checked by itself, with the checker for its use.
+//! The check of a whole history: keys are independent, so each is checked by itself, with the checker for its
+//! use.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,6 +1,7 @@
-//! The exact check of a short history, straight from the definition: is there an order of the operations that keeps
-//! real time and in which every reply is what a store without faults would answer? Wing and Gong's search with
-//! Lowe's memory of what was tried. Exponential, and therefore only the judge of the fast checkers.
+//! The exact check of a short history, straight from the definition: is there an order of the operations that
+//! keeps real time and in which every reply is what a store without faults would answer? Wing and Gong's
+//! search with Lowe's memory of what was tried. Exponential, and therefore only the judge of the fast
+//! checkers.
 
 use std::collections::{BTreeMap, HashSet};
 

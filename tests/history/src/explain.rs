@@ -1,5 +1,5 @@
-//! Gives a contradiction its name. That there is one is certain by now; which of its operations is to blame is read
-//! from the times, and where no pair of them shows it the answer is `NoOrder`.
+//! Gives a contradiction its name. That there is one is certain by now; which of its operations is to blame
+//! is read from the times, and where no pair of them shows it the answer is `NoOrder`.
 
 use crate::operation::{Call, Operation, Reply};
 use crate::register::Facts;

@@ -1,10 +1,12 @@
-//! Histories of operations on independent keys, and whether one order of events explains what applications were told.
-//! A test that runs a store under faults records what was called, when, and what came back; `check` answers which keys
-//! contradict linearizability (L1–L4 of the invariants), and how: lost, stale, double, resurrected, …
+//! Histories of operations on independent keys, and whether one order of events explains what applications
+//! were told. A test that runs a store under faults records what was called, when, and what came back;
+//! `check` answers which keys contradict linearizability (L1–L4 of the invariants), and how: lost, stale,
+//! double, resurrected, …
 //!
 //! *Invariant:* every value written to a key is unique in that key, so that a read names the write it saw.
-//! *Invariant:* a violation is never reported for a history that is linearizable; registers are decided exactly.
-//! No clock, file or randomness is here: times are arguments, in any unit, as long as all come from one clock.
+//! *Invariant:* a violation is never reported for a history that is linearizable; registers are decided
+//! exactly. No clock, file or randomness is here: times are arguments, in any unit, as long as all come from
+//! one clock.
 
 mod check;
 mod exact;

@@ -57,7 +57,8 @@ pub enum Outcome {
     Unknown,
 }
 
-/// One operation. For an unknown outcome `end` is when the client gave up, and says nothing about when it happens.
+/// One operation. For an unknown outcome `end` is when the client gave up, and says nothing about when it
+/// happens.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operation {
     pub key: u32,

@@ -1,14 +1,15 @@
-//! Registers: get, set, add, cas and delete on one key, decided exactly in one sweep over time. What is carried along
-//! are the states the key may be in, each with the calls under way that took effect already (just-in-time
-//! linearization: Lowe, "Testing for linearizability", 2017). Few clients share a key, so there are few such states,
-//! and a million operations take a million small steps.
+//! Registers: get, set, add, cas and delete on one key, decided exactly in one sweep over time. What is
+//! carried along are the states the key may be in, each with the calls under way that took effect already
+//! (just-in-time linearization: Lowe, "Testing for linearizability", 2017). Few clients share a key, so there
+//! are few such states, and a million operations take a million small steps.
 //!
-//! What keeps unknown writes from multiplying the states: one that was read took effect before the first read of it
-//! ended; of those never read only their number matters, because each leaves the key with a value nobody knows.
+//! What keeps unknown writes from multiplying the states: one that was read took effect before the first read
+//! of it ended; of those never read only their number matters, because each leaves the key with a value
+//! nobody knows.
 //!
-//! What keeps calls that piled up during an outage from doing so: writes under way that need and leave the same (deletes,
-//! or sets of values that nobody read) can be exchanged with each other in any order that explains the answers, so only
-//! the one that ends first is tried.
+//! What keeps calls that piled up during an outage from doing so: writes under way that need and leave the
+//! same (deletes, or sets of values that nobody read) can be exchanged with each other in any order that
+//! explains the answers, so only the one that ends first is tried.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -18,7 +19,8 @@ use crate::violation::{Kind, Verdict, Violation};
 
 /// Calls under way at one time that are told apart; a bit for each.
 const UNDER_WAY_MAX: usize = 64;
-/// States looked at for one key before the check gives up: far more than any run with a dozen clients to a key needs.
+/// States looked at for one key before the check gives up: far more than any run with a dozen clients to a
+/// key needs.
 const STATES_MAX: usize = 2_000_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -322,7 +324,8 @@ struct Sweep<'a> {
     states: States,
     /// Which step holds which bit.
     places: [Option<usize>; UNDER_WAY_MAX],
-    /// For each place, the places of steps that need and leave the same and end earlier: those are taken first.
+    /// For each place, the places of steps that need and leave the same and end earlier: those are taken
+    /// first.
     before: [u64; UNDER_WAY_MAX],
     /// Spare writes whose call has begun.
     spare: Used,
@@ -387,8 +390,8 @@ impl Sweep<'_> {
         Ok(())
     }
 
-    /// The step must have taken effect by now: states in which it has not are led there, by letting other calls under
-    /// way take effect before it, or dropped.
+    /// The step must have taken effect by now: states in which it has not are led there, by letting other
+    /// calls under way take effect before it, or dropped.
     fn end(&mut self, step: usize) -> Result<(), Stuck> {
         let place = self.places.iter().position(|held| *held == Some(step));
         let bit = 1u64 << place.expect("a step ends after it began");

@@ -1,7 +1,8 @@
-//! Counters and lists: keys of which every answer tells where in a single sequence of steps the operation stood. An
-//! increment that answered 7 took the counter from 6 to 7; an append that is third in the list took it from two pieces
-//! to three. So each operation has a place `low..high`, places must not overlap, must follow real time, and what is
-//! between them must be the work of unknown calls. No order has to be searched: sorting suffices.
+//! Counters and lists: keys of which every answer tells where in a single sequence of steps the operation
+//! stood. An increment that answered 7 took the counter from 6 to 7; an append that is third in the list took
+//! it from two pieces to three. So each operation has a place `low..high`, places must not overlap, must
+//! follow real time, and what is between them must be the work of unknown calls. No order has to be searched:
+//! sorting suffices.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -135,7 +136,8 @@ fn check_order(places: &mut [Place<'_>]) -> Found<()> {
     Ok(())
 }
 
-/// A read that goes back is stale; a write that starts from what was before an acknowledged one has undone it.
+/// A read that goes back is stale; a write that starts from what was before an acknowledged one has undone
+/// it.
 fn out_of_order(place: &Place<'_>) -> Kind {
     if place.low == place.high { Kind::Stale } else { Kind::Lost }
 }
@@ -178,8 +180,8 @@ fn check_overlap(places: &mut [Place<'_>]) -> Found<()> {
     Ok(())
 }
 
-/// Nothing was added that nobody called for: below every number that was seen, what acknowledged increments leave
-/// over is the sum of unknown ones that had begun.
+/// Nothing was added that nobody called for: below every number that was seen, what acknowledged increments
+/// leave over is the sum of unknown ones that had begun.
 fn check_sums(operations: &[&Operation], places: &[Place<'_>]) -> Found<()> {
     let unknown = UnknownSums::of(operations);
     let mut acknowledged = 0;

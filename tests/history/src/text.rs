@@ -1,4 +1,5 @@
-//! A history as text, one operation a line, so that a failed run can be kept, read, cut down and checked again:
+//! A history as text, one operation a line, so that a failed run can be kept, read, cut down and checked
+//! again:
 //!
 //! ```text
 //! KEY CLIENT BEGIN END CALL OUTCOME

@@ -1,5 +1,5 @@
-//! One short history for each way to go wrong, and those that look wrong and are not. The text is the format of
-//! kept histories: KEY CLIENT BEGIN END CALL OUTCOME.
+//! One short history for each way to go wrong, and those that look wrong and are not. The text is the format
+//! of kept histories: KEY CLIENT BEGIN END CALL OUTCOME.
 
 use dkc_history::{Kind, Report, check, is_linearizable, parse, write_line};
 

@@ -1,5 +1,5 @@
-//! Histories of a simulated key that is linearizable by construction, with calls that overlap and outcomes that nobody
-//! learned, are accepted; what a mutation makes of them is judged as the exact search judges it.
+//! Histories of a simulated key that is linearizable by construction, with calls that overlap and outcomes
+//! that nobody learned, are accepted; what a mutation makes of them is judged as the exact search judges it.
 
 use dkc_history::{Call, Operation, Outcome, Reply, Verdict, check, check_key, is_linearizable};
 use proptest::prelude::*;
@@ -288,8 +288,8 @@ proptest! {
     }
 }
 
-/// Found by the property above in one run of many: the lost piece was acknowledged while the only read was under
-/// way, and a piece appended later is in the list.
+/// Found by the property above in one run of many: the lost piece was acknowledged while the only read was
+/// under way, and a piece appended later is in the list.
 #[test]
 fn a_lost_piece_is_found_by_the_pieces_after_it() {
     let seed = 5_045_533_455_522_446_332;

@@ -1,10 +1,12 @@
-//! A cluster `c0` of three servers on h1–h3 and a slave on h4, made with the same commands that a person types.
+//! A cluster `c0` of three servers on h1–h3 and a slave on h4, made with the same commands that a person
+//! types.
 
 use super::Ran;
 use super::lab::Lab;
 
-/// Heartbeats and elections for servers of a debug build, a dozen of which share a few processors: at the default pace half of their time
-/// goes into heartbeats. The chaos run and every test that registers its own cluster keep the defaults.
+/// Heartbeats and elections for servers of a debug build, a dozen of which share a few processors: at the
+/// default pace half of their time goes into heartbeats. The chaos run and every test that registers its own
+/// cluster keep the defaults.
 const PACE: &str =
     "--config heartbeat_ms=250 --config election_timeout_min_ms=900 --config election_timeout_max_ms=1500";
 

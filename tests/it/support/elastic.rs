@@ -25,8 +25,8 @@ pub fn is_running(lab: &Lab) {
     });
 }
 
-/// A fourth member that stands by as [SERVICE OUT] and is then cut off from the others, but not from the admin: a
-/// merge towards it begins and cannot end.
+/// A fourth member that stands by as [SERVICE OUT] and is then cut off from the others, but not from the
+/// admin: a merge towards it begins and cannot end.
 pub fn with_a_spare_that_is_cut_off() -> Lab {
     let lab = founded(5, &[]);
     lab.dkc("register host --accept-new 10.77.0.15").ok();

@@ -1,5 +1,5 @@
-//! Real hosts for a test: `tests/lab/lab` makes them, this is its handle. A lab is torn down when the handle is
-//! dropped, also when the test failed.
+//! Real hosts for a test: `tests/lab/lab` makes them, this is its handle. A lab is torn down when the handle
+//! is dropped, also when the test failed.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

@@ -1,4 +1,5 @@
-//! Applications with the usual clients of both protocols, which work beside a slave for as long as a test lasts and notice nothing.
+//! Applications with the usual clients of both protocols, which work beside a slave for as long as a test
+//! lasts and notice nothing.
 
 use std::time::Duration;
 
@@ -6,7 +7,8 @@ use super::lab::Lab;
 use super::wait_for;
 
 const PROGRAM: &str = include_str!("../../clients/load.py");
-/// Its process, and then how it ended, are in files beside it. The program is Debian's, which has the packages.
+/// Its process, and then how it ended, are in files beside it. The program is Debian's, which has the
+/// packages.
 const RUN: &str =
     "/usr/bin/python3 /tmp/load.py 11211 6379 & echo $! >/tmp/load.pid; wait $!; echo $? >/tmp/load.status";
 

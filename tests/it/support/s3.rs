@@ -1,4 +1,5 @@
-//! An S3 server of another project, with a bucket `backups`. Unit tests include this file as well, so it uses nothing of the other support.
+//! An S3 server of another project, with a bucket `backups`. Unit tests include this file as well, so it uses
+//! nothing of the other support.
 
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;

@@ -18,8 +18,8 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 const ROWS: u16 = 50;
 pub const COLUMNS: u16 = 140;
 
-/// What the line editor writes when it begins to ask for a line: it turns bracketed paste on. The prompt's own text is drawn
-/// again with every key.
+/// What the line editor writes when it begins to ask for a line: it turns bracketed paste on. The prompt's
+/// own text is drawn again with every key.
 const EDITOR_ASKS: &str = "\x1b[?2004h";
 const EDITOR_HAS_A_LINE: &str = "\x1b[?2004l";
 /// How a question ends; what is typed follows.
@@ -112,8 +112,8 @@ impl Terminal {
         })
     }
 
-    /// Types a line and answers what it asks; says what a person saw of it until the line editor asked for the next line or the
-    /// program ended.
+    /// Types a line and answers what it asks; says what a person saw of it until the line editor asked for
+    /// the next line or the program ended.
     #[track_caller]
     pub fn run(&mut self, line: &str, answer: impl FnMut() -> String) -> String {
         self.line(line).expect(EDITOR_HAS_A_LINE);
@@ -207,7 +207,8 @@ impl Terminal {
         let child = &mut self.child;
         let status =
             wait_for("the program at the terminal to end", TIMEOUT, || child.try_wait().expect("waiting"));
-        // What it wrote last may not be on the screen yet. A process that it left behind may keep the terminal open.
+        // What it wrote last may not be on the screen yet. A process that it left behind may keep the
+        // terminal open.
         let ended = std::time::Instant::now();
         while !self.reader.is_finished() && ended.elapsed() < Duration::from_secs(3) {
             std::thread::sleep(Duration::from_millis(5));

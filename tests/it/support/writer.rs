@@ -1,5 +1,5 @@
-//! An application that writes through a slave, numbers every write and notes each that was acknowledged; and the
-//! question afterwards whether all of them are there.
+//! An application that writes through a slave, numbers every write and notes each that was acknowledged; and
+//! the question afterwards whether all of them are there.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,9 +8,9 @@ use super::cluster::talk;
 use super::lab::Lab;
 use super::wait_for;
 
-/// A writer on the slave's host, in the shell's own words: numbers every write and notes each that was acknowledged.
-/// It ends when `/tmp/enough` appears. `$1` is its pause between two writes in seconds, which it spends in reading from a pipe that
-/// nobody writes to.
+/// A writer on the slave's host, in the shell's own words: numbers every write and notes each that was
+/// acknowledged. It ends when `/tmp/enough` appears. `$1` is its pause between two writes in seconds, which
+/// it spends in reading from a pipe that nobody writes to.
 const WRITER: &str = r#"
 n=0
 trap '' PIPE

@@ -85,8 +85,9 @@ fn versions_of(facts: &HostFacts, digest: &str) -> Option<ProgramVersions> {
     facts.program_versions.get(digest).cloned()
 }
 
-/// The program that each node had before; `None` for one that stays. After an upgrade that has paused, nodes that it did not reach
-/// remember an older change, which is not taken back: their program is what the others had before.
+/// The program that each node had before; `None` for one that stays. After an upgrade that has paused, nodes
+/// that it did not reach remember an older change, which is not taken back: their program is what the others
+/// had before.
 fn before(cluster: &ClusterName, places: &[ObservedNode<'_>]) -> Result<Vec<Option<String>>, Refused> {
     let changes: Vec<Option<(String, String)>> = places
         .iter()

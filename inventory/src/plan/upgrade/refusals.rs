@@ -1,5 +1,5 @@
-//! What speaks against a change of programs: a cluster that is not healthy, and a program that could not speak with those that run or
-//! not read what they wrote.
+//! What speaks against a change of programs: a cluster that is not healthy, and a program that could not
+//! speak with those that run or not read what they wrote.
 
 use dkc_core::versions::ProgramVersions;
 
@@ -27,7 +27,8 @@ pub(super) fn of(
     refusals
 }
 
-/// A program that says nothing may not be able to open the directory, and would be noticed only once the node is down.
+/// A program that says nothing may not be able to open the directory, and would be noticed only once the node
+/// is down.
 fn untold(turn: &Turn<'_>) -> Option<Refusal> {
     if turn.goal.versions.is_some() {
         return None;
@@ -83,7 +84,8 @@ fn quorum(
     is_refused.then(|| Refusal::Quorum { cluster: name.clone(), down, servers, tolerates })
 }
 
-/// An upgrade begins in a cluster that is whole and at rest. A program is taken back because something is wrong.
+/// An upgrade begins in a cluster that is whole and at rest. A program is taken back because something is
+/// wrong.
 fn unhealthy(inventory: &Inventory, observed: &Observed, request: &UpgradeRequest) -> Option<Refusal> {
     if request.to == UpgradeTo::Before {
         return None;

@@ -1,10 +1,10 @@
-//! Load on etcd over its own gRPC interface, with as many clients and as large values as `dkc bench` has, so that
-//! `runtime/benches/peers` can put the two side by side:
-//! `cargo run --release -- HOST:PORT CLIENTS PIPELINE READ% VALUE_BYTES KEYS SECONDS` in this folder.
+//! Load on etcd over its own gRPC interface, with as many clients and as large values as `dkc bench` has, so
+//! that `runtime/benches/peers` can put the two side by side: `cargo run --release -- HOST:PORT CLIENTS
+//! PIPELINE READ% VALUE_BYTES KEYS SECONDS` in this folder.
 //!
-//! Each client has an HTTP/2 connection of its own with PIPELINE calls under way. The two messages that it needs are
-//! written by hand: field numbers are those of etcd's `rpc.proto` (PutRequest and RangeRequest, v3). Prints one line of
-//! JSON with the names that `dkc bench` uses.
+//! Each client has an HTTP/2 connection of its own with PIPELINE calls under way. The two messages that it
+//! needs are written by hand: field numbers are those of etcd's `rpc.proto` (PutRequest and RangeRequest,
+//! v3). Prints one line of JSON with the names that `dkc bench` uses.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,5 @@
-//! What has to happen before a node goes by another configuration: nothing, a reload, or a restart. The daemon and the
-//! plan of a deploy both ask this.
+//! What has to happen before a node goes by another configuration: nothing, a reload, or a restart. The
+//! daemon and the plan of a deploy both ask this.
 
 use std::net::SocketAddr;
 
@@ -96,7 +96,8 @@ fn is_same_but_for_pairs(now: &Role, wanted: &Role) -> bool {
     }
 }
 
-/// Whether the addresses that are new can be bound by a process that was started for the others and still has them open.
+/// Whether the addresses that are new can be bound by a process that was started for the others and still has
+/// them open.
 fn can_open(wanted: &[Pair], open: &[Pair]) -> bool {
     let is_open = |pair: &&Pair| open.iter().any(|other| other.listen == pair.listen);
     let mut new = wanted.iter().filter(|pair| !is_open(pair));

@@ -1,5 +1,5 @@
-//! The configuration file of one node, `node.yaml`: rendered by the shell from the inventory, read by the daemon.
-//! It is complete (every parameter with its value) and holds no secret.
+//! The configuration file of one node, `node.yaml`: rendered by the shell from the inventory, read by the
+//! daemon. It is complete (every parameter with its value) and holds no secret.
 
 use std::collections::BTreeMap;
 
@@ -51,7 +51,8 @@ pub struct NodeConfig {
     pub role: Role,
     /// The servers of the cluster: for a server the founding members, for a slave where to begin.
     pub servers: Vec<ServerEntry>,
-    /// Where servers are whose address was changed. They are looked for there as well as where the ring map says.
+    /// Where servers are whose address was changed. They are looked for there as well as where the ring map
+    /// says.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub moved: Moved,
     /// Every parameter; those that the file leaves out have their defaults.
@@ -143,7 +144,8 @@ impl From<&Node> for ServerEntry {
 }
 
 /// Where things of a node lie, relative to its directory `<root>/<cluster>-<no>` (`-slave<id>` for a slave).
-/// `<root>/bin/<first 16 hex digits of sha256>/dkc` are the programs; `<node dir>/dkcd` links to the one in use.
+/// `<root>/bin/<first 16 hex digits of sha256>/dkc` are the programs; `<node dir>/dkcd` links to the one in
+/// use.
 pub mod layout {
     /// In the root: says that the directory is ours. Nothing without a marker is ever removed.
     pub const ROOT_MARKER: &str = ".dkc-root";
@@ -161,14 +163,16 @@ pub mod layout {
     pub const TLS_DIR: &str = "tls";
     /// Trust anchors of the cluster (PEM, one or two).
     pub const TLS_CA: &str = "tls/ca.pem";
-    /// The node's key and its certificate with the issuer that signed it, in one file: it is replaced as a whole, so that a key
-    /// never precedes its certificate.
+    /// The node's key and its certificate with the issuer that signed it, in one file: it is replaced as a
+    /// whole, so that a key never precedes its certificate.
     pub const TLS_CERT: &str = "tls/node.pem";
     /// Where earlier releases kept the key; read only where `TLS_CERT` has none.
     pub const TLS_KEY: &str = "tls/node.key";
-    /// A server's issuer: key and certificate. With it the server renews its own certificate and those of slaves.
+    /// A server's issuer: key and certificate. With it the server renews its own certificate and those of
+    /// slaves.
     pub const TLS_ISSUER: &str = "tls/issuer.pem";
-    /// The certificates of `TLS_CERT` without the key, for those who look and may not read keys. Nothing depends on it.
+    /// The certificates of `TLS_CERT` without the key, for those who look and may not read keys. Nothing
+    /// depends on it.
     pub const TLS_CERT_SHOWN: &str = "tls/node.crt";
     /// The same of `TLS_ISSUER`.
     pub const TLS_ISSUER_SHOWN: &str = "tls/issuer.crt";
@@ -182,13 +186,15 @@ pub mod layout {
     pub const STATE_DIR: &str = "data/state";
     /// The runs of a server and what it remembers of others (`lineage`).
     pub const LINEAGE: &str = "data/lineage";
-    /// Says that the data was put back from an older copy, and who remembers more: a daemon that finds it does not start.
+    /// Says that the data was put back from an older copy, and who remembers more: a daemon that finds it
+    /// does not start.
     pub const PUT_BACK: &str = "data/PUT_BACK";
     /// Says that the cluster has removed this node, and who said so: a daemon that finds it does not start.
     pub const REMOVED: &str = "REMOVED";
     /// Recreated at each start.
     pub const RUN_DIR: &str = "run";
-    /// Unix socket for `ControlRequest`s and CHMPX's words; mode 0600, or 0660 where the directory is open to its group.
+    /// Unix socket for `ControlRequest`s and CHMPX's words; mode 0600, or 0660 where the directory is open to
+    /// its group.
     pub const CONTROL_SOCKET: &str = "run/control.sock";
     /// Of the supervisor, where there is no systemd.
     pub const PID_FILE: &str = "run/dkcd.pid";
@@ -198,7 +204,8 @@ pub mod layout {
     pub const GAVE_UP: &str = "run/gave-up";
     /// Why the data could not be read at the last start; gone once it was.
     pub const DAMAGED: &str = "run/damaged";
-    /// How often the supervisor has started the daemon again since it runs, and why the last time: `3 signal: 9 …`.
+    /// How often the supervisor has started the daemon again since it runs, and why the last time:
+    /// `3 signal: 9 …`.
     pub const RESTARTS: &str = "run/restarts";
     /// Says what a node waits for before its start; not there once it has started.
     pub const WAITING: &str = "run/waiting";

@@ -21,7 +21,8 @@ pub struct Pair {
     /// How that is reached, if it takes more than its address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upstream_access: Option<Box<UpstreamAccess>>,
-    /// Any replica answers reads, with all that was acknowledged longer ago than this. Without it the leader does, with everything.
+    /// Any replica answers reads, with all that was acknowledged longer ago than this. Without it the leader
+    /// does, with everything.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub staleness_max_ms: Option<u32>,
     /// What was read is answered again from memory.
@@ -103,7 +104,8 @@ impl Pair {
     }
 }
 
-/// An existing memcached or Redis, which speaks the protocol of its pair. Keys that the cluster does not have are looked up there.
+/// An existing memcached or Redis, which speaks the protocol of its pair. Keys that the cluster does not have
+/// are looked up there.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Upstream {

@@ -1,6 +1,6 @@
-//! The one table of parameters: name, type, default, unit, range, whether a change needs a restart, and words. The
-//! type `Parameters`, its defaults, `show config`, the checks of what is typed and of `node.yaml`, and what a running
-//! node takes over all come from it.
+//! The one table of parameters: name, type, default, unit, range, whether a change needs a restart, and
+//! words. The type `Parameters`, its defaults, `show config`, the checks of what is typed and of `node.yaml`,
+//! and what a running node takes over all come from it.
 
 use std::collections::BTreeMap;
 
@@ -126,8 +126,9 @@ macro_rules! parameters {
         #[serde(deny_unknown_fields, default)]
         pub struct Parameters {
             $(#[doc = $explanation] pub $name: $type,)+
-            /// What a file of the release before may still say, so that a node starts when only its program is upgraded.
-            /// It has no effect, and is never written. It goes with the next release, and so does `RETIRED`.
+            /// What a file of the release before may still say, so that a node starts when only its program
+            /// is upgraded. It has no effect, and is never written. It goes with the next release, and so
+            /// does `RETIRED`.
             #[serde(rename = "cache_bytes", skip_serializing)]
             pub retired_cache_bytes: Option<u64>,
         }
@@ -307,7 +308,8 @@ impl std::fmt::Display for Change {
 }
 
 impl Parameters {
-    /// The defaults with some values replaced. Every name and value is checked, and that the whole fits together.
+    /// The defaults with some values replaced. Every name and value is checked, and that the whole fits
+    /// together.
     pub fn with_overrides(overrides: &BTreeMap<String, Setting>) -> Result<Parameters, String> {
         let mut parameters = Parameters::default();
         for (name, value) in overrides {
@@ -317,7 +319,8 @@ impl Parameters {
         Ok(parameters)
     }
 
-    /// Checks values that somebody sets, more strictly than values that are read: earlier releases took these.
+    /// Checks values that somebody sets, more strictly than values that are read: earlier releases took
+    /// these.
     pub fn check_new(overrides: &BTreeMap<String, Setting>) -> Result<(), String> {
         match overrides.get("log_level") {
             Some(Setting::Text(level)) => check_log_level(level),
@@ -367,27 +370,28 @@ impl Parameters {
         some_text(&self.before_start_units)
     }
 
-    /// The silence of a leader after which followers campaign, from the shortest to the longest. A change from no round trip to one of 200 ms, or
-    /// back, passes `check_beside`.
+    /// The silence of a leader after which followers campaign, from the shortest to the longest. A change
+    /// from no round trip to one of 200 ms, or back, passes `check_beside`.
     pub fn election_ms(&self) -> std::ops::Range<u64> {
         let round_trip_ms = self.round_trip_ms;
         self.election_timeout_min_ms + round_trip_ms * 5 / 4..self.election_timeout_max_ms + round_trip_ms * 2
     }
 
-    /// How old the last confirmation by a majority may be for a read by lease. A follower that has confirmed grants no vote
-    /// else for the longest silence of its own configuration: by default this is half of that, so that clocks may run at
-    /// different rates.
+    /// How old the last confirmation by a majority may be for a read by lease. A follower that has confirmed
+    /// grants no vote else for the longest silence of its own configuration: by default this is half of that,
+    /// so that clocks may run at different rates.
     pub fn read_lease_ms(&self) -> u64 {
         self.election_ms().start * 9 / 10
     }
 
-    /// Whether a leader always has a lease over this distance: heartbeats follow each other by a round trip, and count from when they were sent.
+    /// Whether a leader always has a lease over this distance: heartbeats follow each other by a round trip,
+    /// and count from when they were sent.
     pub fn has_lease_over(&self, round_trip_ms: u64) -> bool {
         2 * round_trip_ms + LEASE_MARGIN_MS <= self.read_lease_ms()
     }
 
-    /// Whether servers with these parameters and servers with `other` may be in one cluster: no lease outlives the time in which
-    /// followers grant no vote.
+    /// Whether servers with these parameters and servers with `other` may be in one cluster: no lease
+    /// outlives the time in which followers grant no vote.
     pub fn check_beside(&self, other: &Parameters) -> Result<(), String> {
         for (leader, follower) in [(self, other), (other, self)] {
             if leader.read_lease_ms() > follower.election_ms().end {

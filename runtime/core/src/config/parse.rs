@@ -1,5 +1,5 @@
-//! Reading `node.yaml`: first the shape, then the sense. Each complaint names file, line and column, because a
-//! person may have edited the file.
+//! Reading `node.yaml`: first the shape, then the sense. Each complaint names file, line and column, because
+//! a person may have edited the file.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -212,8 +212,8 @@ fn shape_error(error: &serde_yaml::Error, file_name: &str) -> BadConfig {
     BadConfig { file: file_name.to_owned(), line, column, what: what.to_owned() }
 }
 
-/// The line and column (from 1) of a value in a file of block style, as `to_yaml` writes it. Where the path leaves
-/// what can be followed (a hand-written flow list, a key left out), the last place that was found.
+/// The line and column (from 1) of a value in a file of block style, as `to_yaml` writes it. Where the path
+/// leaves what can be followed (a hand-written flow list, a key left out), the last place that was found.
 fn locate(text: &str, path: &[PathSegment]) -> (usize, usize) {
     let lines: Vec<Line> = text.lines().enumerate().filter_map(|(n, raw)| Line::of(n + 1, raw)).collect();
     let mut found = (1, 1);

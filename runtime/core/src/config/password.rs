@@ -7,7 +7,8 @@ use sha2::{Digest, Sha256};
 
 use crate::token::{Secret, SecretHash};
 
-/// The SHA-256 of a password, in files as hex. 256 random bits cannot be guessed, so it needs neither salt nor a slow hash.
+/// The SHA-256 of a password, in files as hex. 256 random bits cannot be guessed, so it needs neither salt
+/// nor a slow hash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct PasswordHash(SecretHash);

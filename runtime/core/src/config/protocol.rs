@@ -1,5 +1,5 @@
-//! The protocols that applications speak with a slave, in one table. *Invariant:* nothing else lists protocols, except for the line
-//! in the daemon's `slave/endpoints.rs` that names each one's implementation.
+//! The protocols that applications speak with a slave, in one table. *Invariant:* nothing else lists
+//! protocols, except for the line in the daemon's `slave/endpoints.rs` that names each one's implementation.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,5 +1,5 @@
-//! The value of a parameter as people type it and files hold it, and the types it becomes. *Invariant:* a setting that
-//! became a typed value and was turned back is the same setting.
+//! The value of a parameter as people type it and files hold it, and the types it becomes. *Invariant:* a
+//! setting that became a typed value and was turned back is the same setting.
 
 use std::convert::Infallible;
 use std::fmt;

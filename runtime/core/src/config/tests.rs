@@ -417,7 +417,8 @@ fn a_changed_configuration_says_what_a_reload_takes_over_and_what_needs_a_restar
     check("heartbeat_ms: 75", "heartbeat_ms: 75\n  cache_bytes: 16777216", &[], &["cache_bytes"]);
 }
 
-/// Its list of servers is where a slave begins; while it runs it follows the ring, which other servers may have joined.
+/// Its list of servers is where a slave begins; while it runs it follows the ring, which other servers may
+/// have joined.
 #[test]
 fn a_slave_reloads_although_its_cluster_has_other_servers_now() {
     let slave = parse(SLAVE).unwrap();

@@ -1,7 +1,9 @@
-//! What the programs of each release read of a node's configuration. A program refuses a file with a word that it does not know, and its
-//! node does not start: so whoever writes a file for a program of an earlier release leaves out what that one cannot read.
+//! What the programs of each release read of a node's configuration. A program refuses a file with a word
+//! that it does not know, and its node does not start: so whoever writes a file for a program of an earlier
+//! release leaves out what that one cannot read.
 //!
-//! *Invariant:* the words of a release that is out never change. What a later one adds is in no list, and belongs to the newest.
+//! *Invariant:* the words of a release that is out never change. What a later one adds is in no list, and
+//! belongs to the newest.
 
 use serde::{Deserialize, Serialize};
 use serde_yaml::Value;
@@ -101,8 +103,9 @@ impl Vocabulary {
 }
 
 impl NodeConfig {
-    /// The content of a file for a program that knows these words only. Parameters that it does not know are left out: it could not go by
-    /// them. What a pair has beyond its words cannot be left out, and is named: without its password a pair would be open to everybody.
+    /// The content of a file for a program that knows these words only. Parameters that it does not know are
+    /// left out: it could not go by them. What a pair has beyond its words cannot be left out, and is named:
+    /// without its password a pair would be open to everybody.
     pub fn in_words_of(&self, vocabulary: Vocabulary) -> Result<Value, String> {
         if vocabulary < Vocabulary::NEWEST && !self.moved.is_empty() {
             return Err("changed addresses of servers".into());

@@ -1,5 +1,5 @@
-//! Answers of RESP's commands in the control socket's JSON. *Invariant:* every value comes back as it was; a fault is written in
-//! Redis's words and read by them.
+//! Answers of RESP's commands in the control socket's JSON. *Invariant:* every value comes back as it was; a
+//! fault is written in Redis's words and read by them.
 
 use serde::{Deserialize, Serialize};
 

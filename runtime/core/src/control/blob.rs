@@ -1,5 +1,5 @@
-//! Bytes inside JSON: text where they are UTF-8, so that a person can read them, else base64 (RFC 4648, standard
-//! alphabet, padded).
+//! Bytes inside JSON: text where they are UTF-8, so that a person can read them, else base64 (RFC 4648,
+//! standard alphabet, padded).
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

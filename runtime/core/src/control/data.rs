@@ -1,5 +1,5 @@
-//! Key-value requests in the control socket's JSON. The vocabulary is that of `kv`; this is only how its commands
-//! and replies are spelt, which never changes. What the spelling has no words for cannot be sent.
+//! Key-value requests in the control socket's JSON. The vocabulary is that of `kv`; this is only how its
+//! commands and replies are spelt, which never changes. What the spelling has no words for cannot be sent.
 
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
@@ -36,7 +36,8 @@ pub enum DataRequest {
         namespace: Namespace,
         /// Each with its name first. Several need `watched`.
         commands: Vec<Vec<Bytes>>,
-        /// A transaction, which answers with an array: carried out only if these keys have these versions (0: there is none).
+        /// A transaction, which answers with an array: carried out only if these keys have these versions (0:
+        /// there is none).
         watched: Option<Vec<(Bytes, u64)>>,
     },
 }

@@ -1,5 +1,5 @@
-//! Keys with all that they hold, as lines of JSON: what an export writes and an import reads. The spelling never changes; a
-//! later release only adds to it.
+//! Keys with all that they hold, as lines of JSON: what an export writes and an import reads. The spelling
+//! never changes; a later release only adds to it.
 
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +21,8 @@ pub struct ExportedRecord {
     /// Milliseconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at_ms: Option<u64>,
-    /// These elements come after those of the record before, which has the same key. A record without it replaces the key.
+    /// These elements come after those of the record before, which has the same key. A record without it
+    /// replaces the key.
     #[serde(default, skip_serializing_if = "is_false")]
     pub continues: bool,
     /// Of memcached's meta commands; of strings only.

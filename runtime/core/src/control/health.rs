@@ -1,4 +1,5 @@
-//! What a server measures of its own disk and clock and of its connections to the others: slow is a fault, too.
+//! What a server measures of its own disk and clock and of its connections to the others: slow is a fault,
+//! too.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,8 +8,8 @@ use crate::ids::NodeId;
 /// Of the last half minute, unless it says otherwise.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Health {
-    /// How long the log's disk takes until what was written is durable: the fastest of a second, the median over the seconds. `None` if
-    /// nothing was measured.
+    /// How long the log's disk takes until what was written is durable: the fastest of a second, the median
+    /// over the seconds. `None` if nothing was measured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_sync_us: Option<u64>,
     /// The longest of them, or one that has not ended yet.
@@ -17,7 +18,8 @@ pub struct Health {
     /// For how long the log has been waiting for its disk, if it does now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_waits_ms: Option<u64>,
-    /// How far this host's clock is ahead of the one that the servers agree on; negative for one that is behind.
+    /// How far this host's clock is ahead of the one that the servers agree on; negative for one that is
+    /// behind.
     #[serde(default)]
     pub clock_ahead_ms: i64,
     /// Each other server, as this one reaches it.
@@ -33,7 +35,8 @@ pub struct PeerHealth {
     /// The fastest answer of a second, the median over the seconds; `None` if nothing was answered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub round_trip_us: Option<u64>,
-    /// Of the packets that this server has sent there, how many got lost and were sent again, in per mille. 0 while there are too few to tell.
+    /// Of the packets that this server has sent there, how many got lost and were sent again, in per mille. 0
+    /// while there are too few to tell.
     #[serde(default)]
     pub sent_again_permille: u32,
     /// For how long it has said nothing, once that is longer than a living server is silent.

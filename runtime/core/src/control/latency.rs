@@ -1,4 +1,5 @@
-//! How long operations took, counted in buckets since the start of a process. What an operator sees is the difference of two counts.
+//! How long operations took, counted in buckets since the start of a process. What an operator sees is the
+//! difference of two counts.
 
 use serde::{Deserialize, Serialize};
 
@@ -43,8 +44,8 @@ impl Latency {
         self.counts.iter().fold(0, |sum, count| sum.saturating_add(*count))
     }
 
-    /// So many per mille took no longer than this: the upper end of the bucket in which that is decided. `None` if there were no
-    /// operations; twice the last bound for what took longer than that.
+    /// So many per mille took no longer than this: the upper end of the bucket in which that is decided.
+    /// `None` if there were no operations; twice the last bound for what took longer than that.
     pub fn per_mille_us(&self, per_mille: u64) -> Option<u64> {
         let total = self.total();
         let wanted = (total.checked_mul(per_mille)?.div_ceil(1000)).max(1);

@@ -1,5 +1,6 @@
-//! The control socket's words. A line that begins with `{` is a structured request and gets one JSON line; any
-//! other line is a CHMPX word (`VERSION`, `SELFSTATUS`, …) and gets text, after which the connection is closed.
+//! The control socket's words. A line that begins with `{` is a structured request and gets one JSON line;
+//! any other line is a CHMPX word (`VERSION`, `SELFSTATUS`, …) and gets text, after which the connection is
+//! closed.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +37,8 @@ pub use latency::{LATENCY_BOUNDS_US, Latency};
 
 /// Longest request line.
 pub const CONTROL_LINE_MAX_BYTES: usize = 96 * 1024 * 1024;
-/// Records of one `Import`, as the shell sends them; they are written at once, so that they share their rounds.
+/// Records of one `Import`, as the shell sends them; they are written at once, so that they share their
+/// rounds.
 pub const IMPORT_RECORDS: usize = 500;
 
 /// One line of JSON on the control socket; answered with one line, a `ControlReply`.
@@ -51,13 +53,14 @@ pub enum ControlRequest {
     Found,
     /// Hand all leadership away, because this node will stop.
     PrepareStop,
-    /// Read `node.yaml` again and take over the parameters that can change in a running node, and the pairs of a slave. Refused,
-    /// and nothing is changed, when the file is bad, when something else in it differs from what is in use, or when a pair
-    /// cannot listen where it should.
+    /// Read `node.yaml` again and take over the parameters that can change in a running node, and the pairs
+    /// of a slave. Refused, and nothing is changed, when the file is bad, when something else in it differs
+    /// from what is in use, or when a pair cannot listen where it should.
     Reload,
     /// Take over changed certificates now instead of within seconds. Refused when they cannot be used.
     ReloadCertificates,
-    /// One key-value operation, routed to its leader. Bytes are given as text where they are UTF-8, else as base64.
+    /// One key-value operation, routed to its leader. Bytes are given as text where they are UTF-8, else as
+    /// base64.
     Data(DataRequest),
     /// A page of keys with all that they hold.
     Export {
@@ -118,8 +121,8 @@ pub enum ControlRequest {
     },
     /// Members, merge and operation as this node knows them. Never asks another node.
     Meta,
-    /// Takes the lock for a membership operation, for the whole cluster. Idempotent for the same id; refused with
-    /// the name of who holds it.
+    /// Takes the lock for a membership operation, for the whole cluster. Idempotent for the same id; refused
+    /// with the name of who holds it.
     BeginOperation {
         /// Chosen by the caller, so that a retry is the same operation.
         id: OperationId,
@@ -128,7 +131,8 @@ pub enum ControlRequest {
         /// In the operator's words.
         what: String,
     },
-    /// The holder of a membership operation lives. Said at every server, every `HOLDER_SPEAKS_MS`, first before it takes the lock.
+    /// The holder of a membership operation lives. Said at every server, every `HOLDER_SPEAKS_MS`, first
+    /// before it takes the lock.
     HoldOperation {
         /// The id that it begins it with.
         id: OperationId,
@@ -159,7 +163,8 @@ pub enum ControlRequest {
         /// Who revokes it, as in `ann@admin1`.
         by: String,
     },
-    /// Tokens and the slaves that they enrolled, as this node knows them, and the slaves that are connected to it.
+    /// Tokens and the slaves that they enrolled, as this node knows them, and the slaves that are connected
+    /// to it.
     Tokens,
     /// The program that this node runs, which machines with a token may fetch at the node port.
     Program,
@@ -218,7 +223,8 @@ pub enum ControlReply {
         /// By the clock of the server that took it; milliseconds since the Unix epoch.
         taken_at_ms: u64,
     },
-    /// To `CutPage` and `SalvagePage`; `None` if this node does not keep that cut of that tablet, or no longer does.
+    /// To `CutPage` and `SalvagePage`; `None` if this node does not keep that cut of that tablet, or no
+    /// longer does.
     CutPage(Option<CutPage>),
     /// To `Salvage`.
     Salvaged(Box<SalvagedServer>),
@@ -274,7 +280,8 @@ pub struct TokensView {
     /// Where slaves of any origin are connected from, by identity.
     #[serde(default)]
     pub connected: BTreeMap<NodeUuid, String>,
-    /// When the certificates of these end, in seconds since the Unix epoch. Another server may have signed newer ones.
+    /// When the certificates of these end, in seconds since the Unix epoch. Another server may have signed
+    /// newer ones.
     #[serde(default)]
     pub certificates_until_s: BTreeMap<NodeUuid, i64>,
 }
@@ -351,8 +358,8 @@ pub struct NodeStatus {
     pub memory_max_bytes: u64,
     /// Open connections at the node port, or of applications to a slave.
     pub connections: u32,
-    /// The text of the configuration in use: that of the last start, with what was reloaded since. Text, so that another
-    /// release with other parameters can be asked for its status.
+    /// The text of the configuration in use: that of the last start, with what was reloaded since. Text, so
+    /// that another release with other parameters can be asked for its status.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub config_in_use: Option<String>,
     /// The certificate that new connections use.
@@ -366,7 +373,8 @@ pub struct NodeStatus {
 /// The program that a node runs, which is not what its link names after a deploy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunningProgram {
-    /// The first 16 hex digits of its SHA-256, by the directory that it lies in; `None` for one that was not deployed.
+    /// The first 16 hex digits of its SHA-256, by the directory that it lies in; `None` for one that was not
+    /// deployed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<String>,
     /// What it speaks and reads.
@@ -435,8 +443,8 @@ pub struct ServerStatus {
     /// The membership operation that runs: who does what.
     #[serde(default)]
     pub operation: Option<MembershipOperation>,
-    /// For how long this node has not heard the holder of that operation. `None` while it cannot tell: it has started a moment ago, or the
-    /// holder does not say that it lives.
+    /// For how long this node has not heard the holder of that operation. `None` while it cannot tell: it has
+    /// started a moment ago, or the holder does not say that it lives.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holder_silent_ms: Option<u64>,
     /// Replicas that this node is sending.
@@ -502,7 +510,8 @@ pub struct MemberView {
     pub node: Node,
     /// Answered within the last few heartbeats (itself: always).
     pub is_up: bool,
-    /// For how long this node has had no connection to it, at most since this node has started; `None` for one that is up.
+    /// For how long this node has had no connection to it, at most since this node has started; `None` for
+    /// one that is up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silent_ms: Option<u64>,
     /// Tablets that it leads, as far as this node can tell.
@@ -556,7 +565,8 @@ pub struct SlaveStatus {
     /// Where the pairs listen that have refused a command with `CROSSSLOT`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cross_slot: Vec<String>,
-    /// Its program takes over other pairs when it reloads. Earlier ones read them only when they start, and do not say this.
+    /// Its program takes over other pairs when it reloads. Earlier ones read them only when they start, and
+    /// do not say this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reloads_pairs: bool,
 }

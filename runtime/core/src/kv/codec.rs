@@ -8,8 +8,9 @@
 //! command  u8 tag | fields in the order in which `encode_command` writes them; replies likewise
 //! ```
 //!
-//! *Invariant:* decoding is bounds-checked, takes every byte or fails, copies no key and no value (they are slices
-//! of what came in; those of operations are copied), and never allocates more than a small multiple of what came in. Tags are never reused.
+//! *Invariant:* decoding is bounds-checked, takes every byte or fails, copies no key and no value (they are
+//! slices of what came in; those of operations are copied), and never allocates more than a small multiple of
+//! what came in. Tags are never reused.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -552,7 +553,8 @@ mod tests {
         bytes.iter().map(|b| format!("{b:02x}")).collect()
     }
 
-    /// The command has exactly these bytes, comes back from them, and from no shorter or longer piece of them.
+    /// The command has exactly these bytes, comes back from them, and from no shorter or longer piece of
+    /// them.
     fn check_command(command: Command, want: &str) {
         let mut out = BytesMut::new();
         encode_command(&command, &mut out);

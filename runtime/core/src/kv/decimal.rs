@@ -1,7 +1,8 @@
 //! Numbers with a point, as Redis counts in strings and hashes and prints scores.
 //!
-//! Redis counts with 80-bit numbers and prints 17 digits behind the point; 0.1 and 0.2 make 0.3. Here the numbers are
-//! decimal with 17 digits behind the point, which gives the same text; what does not fit is counted as `f64`.
+//! Redis counts with 80-bit numbers and prints 17 digits behind the point; 0.1 and 0.2 make 0.3. Here the
+//! numbers are decimal with 17 digits behind the point, which gives the same text; what does not fit is
+//! counted as `f64`.
 
 /// Digits behind the point.
 const DIGITS: u32 = 17;

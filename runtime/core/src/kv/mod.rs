@@ -49,8 +49,8 @@ pub struct Key {
     pub bytes: Bytes,
 }
 
-/// The number by which servers tell slaves that a key has changed. Two keys may share one, which costs a read. It is a part of
-/// the wire and never changes.
+/// The number by which servers tell slaves that a key has changed. Two keys may share one, which costs a
+/// read. It is a part of the wire and never changes.
 pub fn fingerprint(namespace: &str, key: &[u8]) -> u64 {
     xxh3_64_with_seed(key, xxh3_64(namespace.as_bytes()))
 }
@@ -89,7 +89,8 @@ pub enum StoreMode {
     SetAs(Recache),
     /// `Add`; the record is like this.
     AddAs(Recache),
-    /// `Cas`, but in the place of a later version, too: then the record is stale and keeps its expiry and its winner.
+    /// `Cas`, but in the place of a later version, too: then the record is stale and keeps its expiry and its
+    /// winner.
     CasOrStale(u64),
 }
 
@@ -171,8 +172,8 @@ pub enum Write {
         /// From now on.
         expiry: Expiry,
     },
-    /// Counts under conditions and by the rules of either protocol. Answered with the record that results; its value there
-    /// is the number alone, without what fills it up.
+    /// Counts under conditions and by the rules of either protocol. Answered with the record that results;
+    /// its value there is the number alone, without what fills it up.
     Adjust {
         /// Which record.
         key: Key,
@@ -204,8 +205,8 @@ pub enum Write {
         /// From now on; without it the record keeps its own.
         expiry: Option<Expiry>,
     },
-    /// A reader wins the right to make a record anew. Answered with `Stored` and the version that the record has and keeps, or `Exists`
-    /// if it has another one or somebody has won before.
+    /// A reader wins the right to make a record anew. Answered with `Stored` and the version that the record
+    /// has and keeps, or `Exists` if it has another one or somebody has won before.
     Win {
         /// Which record.
         key: Key,

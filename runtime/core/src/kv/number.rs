@@ -1,11 +1,11 @@
 //! Counting in the bytes of a value, by the rules of the protocol that asks for it.
 //!
-//! memcached's numbers (`do_add_delta`) are u64. A value is a number when it begins with one (see `parse`). The result
-//! keeps the value's length where it fits, filled up with spaces, because memcached writes it in place: `10` decremented
-//! is `9 `, and a client that reads it back sees that space.
+//! memcached's numbers (`do_add_delta`) are u64. A value is a number when it begins with one (see `parse`).
+//! The result keeps the value's length where it fits, filled up with spaces, because memcached writes it in
+//! place: `10` decremented is `9 `, and a client that reads it back sees that space.
 //!
-//! Redis's numbers are i64 (`string2ll`). The whole value is the number, written in the one way in which it would be
-//! printed, and what does not fit is refused.
+//! Redis's numbers are i64 (`string2ll`). The whole value is the number, written in the one way in which it
+//! would be printed, and what does not fit is refused.
 
 use serde::{Deserialize, Serialize};
 
@@ -89,8 +89,9 @@ pub fn increment(value: &[u8], by: u64, is_decrement: bool) -> Option<(u64, Vec<
     Some((new, bytes))
 }
 
-/// A u64 as memcached reads one (`safe_strtoull`): white space and a sign may precede the digits, white space or
-/// a NUL must follow if anything does. A negative number counts as what it wraps to, and is refused if that is large.
+/// A u64 as memcached reads one (`safe_strtoull`): white space and a sign may precede the digits, white space
+/// or a NUL must follow if anything does. A negative number counts as what it wraps to, and is refused if
+/// that is large.
 pub fn parse(text: &[u8]) -> Option<u64> {
     if text.len() > NUMBER_MAX_BYTES {
         return None;

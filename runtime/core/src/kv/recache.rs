@@ -1,8 +1,9 @@
-//! What memcached's meta commands know of a record beside its value: whether it is stale, and whether a reader has won the right to make
-//! it anew.
+//! What memcached's meta commands know of a record beside its value: whether it is stale, and whether a
+//! reader has won the right to make it anew.
 //!
-//! *Invariant:* both lie in the two highest bits of the time at which a record was modified, in rows and in replies: a record of which
-//! there is nothing to say has the bytes that it always had, and a release that does not know the bits reads a time far ahead.
+//! *Invariant:* both lie in the two highest bits of the time at which a record was modified, in rows and in
+//! replies: a record of which there is nothing to say has the bytes that it always had, and a release that
+//! does not know the bits reads a time far ahead.
 
 use serde::{Deserialize, Serialize};
 

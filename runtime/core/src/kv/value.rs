@@ -1,4 +1,5 @@
-//! What an operation answers: a value as RESP3 has them, and the reasons why an operation cannot be carried out.
+//! What an operation answers: a value as RESP3 has them, and the reasons why an operation cannot be carried
+//! out.
 //!
 //! ```text
 //! value  u8 tag | u64, f64 bits, bytes, or u32 count and as many values

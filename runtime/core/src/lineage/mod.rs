@@ -1,9 +1,12 @@
-//! How a server whose directory was put back from an older copy is noticed. Each start is a *run* with a number, a random id and
-//! the end of the log when it began. A server tells the others its runs and how far its log is synced; they remember the last they
-//! heard, and tell it when it comes back. It compares that with its own runs: a copy lacks what was told after it was made.
+//! How a server whose directory was put back from an older copy is noticed. Each start is a *run* with a
+//! number, a random id and the end of the log when it began. A server tells the others its runs and how far
+//! its log is synced; they remember the last they heard, and tell it when it comes back. It compares that
+//! with its own runs: a copy lacks what was told after it was made.
 //!
-//! *Invariant:* a server tells only what is synced, so no crash makes it fall behind what others remember of it.
-//! *Invariant:* what does not follow from the remembered never replaces it, so nobody forgets what a copy lacks.
+//! *Invariant:* a server tells only what is synced, so no crash makes it fall behind what others remember of
+//! it.
+//! *Invariant:* what does not follow from the remembered never replaces it, so nobody forgets what a copy
+//! lacks.
 //!
 //! Not noticed: a copy that is younger than the last message (250 ms, and up to 5 s if the others lose their
 //! power too), an old copy of a server that is alone, and one whose only witness is down. Waiting for all

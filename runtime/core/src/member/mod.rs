@@ -1,5 +1,5 @@
-//! Members as CHMPX shows them: the state notation, its hexadecimal code, the text blocks of the control socket and
-//! the control words themselves.
+//! Members as CHMPX shows them: the state notation, its hexadecimal code, the text blocks of the control
+//! socket and the control words themselves.
 //!
 //! *Invariant:* text for people only; nothing in the cluster decides by it.
 
@@ -57,9 +57,9 @@ impl MemberState {
         u32::from(self.is_up) | ring | action | operate | if self.is_suspended { 0x1_0000 } else { 0 }
     }
 
-    /// Whether CHMPX's table allows the combination. DOWN while being added, or while data is copied away, is not
-    /// in that table, because CHMPX throws such a member out; here it stays (a crash is not a service-out), and
-    /// NOT SAFE tells the reader that a merge waits for it.
+    /// Whether CHMPX's table allows the combination. DOWN while being added, or while data is copied away, is
+    /// not in that table, because CHMPX throws such a member out; here it stays (a crash is not a
+    /// service-out), and NOT SAFE tells the reader that a merge waits for it.
     pub fn is_safe(&self) -> bool {
         use {ActionProgress as O, MemberAction as A};
         match (self.in_ring, self.is_up, self.action, self.operate) {

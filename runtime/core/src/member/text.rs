@@ -1,9 +1,10 @@
 //! The text blocks of VERSION, SELFSTATUS, ALLSTATUS and DUMP, in the shape that CHMPX's users know.
 //!
-//! Fields of CHMPX that have no fact here are left out: control port, CUK, custom id seed, endpoints, forward and
-//! reverse peers (a node is its UUID, and has one port); message queues (there are none); hash and pending hash (a
-//! node has tablets, not a place in a hash ring; replicas and leaders stand there instead); last update (states are
-//! entries of a replicated log: the ring version says how new they are); bytes and times of links (see metrics).
+//! Fields of CHMPX that have no fact here are left out: control port, CUK, custom id seed, endpoints, forward
+//! and reverse peers (a node is its UUID, and has one port); message queues (there are none); hash and
+//! pending hash (a node has tablets, not a place in a hash ring; replicas and leaders stand there instead);
+//! last update (states are entries of a replicated log: the ring version says how new they are); bytes and
+//! times of links (see metrics).
 
 use std::fmt::Write;
 

@@ -1,5 +1,5 @@
-//! Words by which operators watch and tune a memcached. What tunes the memory of a cache has nothing to tune here, and is answered as
-//! memcached 1.6.18 answers where that is switched off (`-o no_modern -L -W`).
+//! Words by which operators watch and tune a memcached. What tunes the memory of a cache has nothing to tune
+//! here, and is answered as memcached 1.6.18 answers where that is switched off (`-o no_modern -L -W`).
 
 use std::ops::RangeInclusive;
 
@@ -9,7 +9,8 @@ use super::line::Line;
 use super::{BAD_FORMAT, Detail, ERROR, Listing, Parsed, RequestKind, request};
 use crate::kv::number;
 
-/// Classes of sizes in memcached. All keys are in the first one here, because clients ask for keys class by class.
+/// Classes of sizes in memcached. All keys are in the first one here, because clients ask for keys class by
+/// class.
 const CLASSES: RangeInclusive<u64> = 1..=63;
 /// memcached's bounds of `cache_memlimit`.
 const MEMLIMIT_MIB: RangeInclusive<u64> = 8..=1_000_000_000;

@@ -1,5 +1,5 @@
-//! Those who connect and do not speak memcached's protocols. What they send must not be read as commands: a page
-//! in a browser can make it send an HTTP request whose body is `flush_all`.
+//! Those who connect and do not speak memcached's protocols. What they send must not be read as commands: a
+//! page in a browser can make it send an HTTP request whose body is `flush_all`.
 
 use super::line::Line;
 

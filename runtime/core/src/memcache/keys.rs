@@ -1,4 +1,5 @@
-//! The keys of one get, made one at a time, so that a line of a hundred thousand keys costs the memory of the line.
+//! The keys of one get, made one at a time, so that a line of a hundred thousand keys costs the memory of the
+//! line.
 
 use bytes::{Buf, Bytes};
 

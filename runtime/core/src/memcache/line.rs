@@ -1,4 +1,5 @@
-//! One line of the text protocol, cut into words. memcached separates words by spaces only, and they end at a NUL.
+//! One line of the text protocol, cut into words. memcached separates words by spaces only, and they end at a
+//! NUL.
 
 use std::ops::Range;
 

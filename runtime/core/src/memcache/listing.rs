@@ -31,7 +31,8 @@ pub struct Listed<'a> {
 pub fn write_listed(out: &mut BytesMut, listing: Listing, listed: &Listed<'_>) -> bool {
     let Listed { key, expires_at_s, version, value_bytes } = *listed;
     match listing {
-        // memcached also says when it was used (`la`), whether ever (`fetch`), and in which class of sizes it is (`cls`).
+        // memcached also says when it was used (`la`), whether ever (`fetch`), and in which class of sizes it
+        // is (`cls`).
         Listing::Metadump => {
             out.put_slice(b"key=");
             key.iter().for_each(|byte| put_in_url(out, *byte));

@@ -1,5 +1,5 @@
-//! How an application logs in over memcached's text protocol (`memcached -Y`): a `set` of any key has `USER PASSWORD` for its value. Until
-//! one is right, every other line is refused.
+//! How an application logs in over memcached's text protocol (`memcached -Y`): a `set` of any key has
+//! `USER PASSWORD` for its value. Until one is right, every other line is refused.
 //!
 //! *Invariant:* a line and a value are waited for up to `LOGIN_MAX_BYTES` each, whatever length is announced.
 
@@ -19,8 +19,8 @@ const NO_LOGIN: &[u8] = b"CLIENT_ERROR unauthenticated\r\n";
 const BAD_END: &[u8] = b"CLIENT_ERROR bad command line termination\r\n";
 const BAD_LOGIN: &[u8] = b"CLIENT_ERROR bad authentication token format\r\n";
 
-/// What `LoginParser::next` found at the beginning of the buffer. Everything but `NeedMore` has been taken out of it. Without `Debug`: nothing
-/// logs a password.
+/// What `LoginParser::next` found at the beginning of the buffer. Everything but `NeedMore` has been taken
+/// out of it. Without `Debug`: nothing logs a password.
 pub enum Login {
     /// At least so many bytes are missing.
     NeedMore {

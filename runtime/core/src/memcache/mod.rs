@@ -1,22 +1,26 @@
-//! The text protocol of memcached 1.6, the server's side: bytes of an application become requests (`Parser`), and
-//! replies become bytes (`answer`). Words, limits and odd cases are memcached's own, taken from a running 1.6.18 by
-//! comparing answers byte for byte (the tables in the tests).
+//! The text protocol of memcached 1.6, the server's side: bytes of an application become requests (`Parser`),
+//! and replies become bytes (`answer`). Words, limits and odd cases are memcached's own, taken from a running
+//! 1.6.18 by comparing answers byte for byte (the tables in the tests).
 //!
 //! Where we differ on purpose:
-//! - Numbers that do not fit their type (flags above 32 bits, lengths and times above the ranges) are refused or
-//!   taken as they are; memcached cuts off their upper bits.
-//! - A multi-get line is bounded by `MULTIGET_LINE_MAX_BYTES`, for `gat` and `gats` too; memcached has no bound for
-//!   `get` and closes on a long `gat`.
-//! - A connection that begins with TLS, and a request line of HTTP, end the connection (`Foreign`). memcached answers an HTTP request line without `HTTP/` with `ERROR`.
+//! - Numbers that do not fit their type (flags above 32 bits, lengths and times above the ranges) are refused
+//!   or taken as they are; memcached cuts off their upper bits.
+//! - A multi-get line is bounded by `MULTIGET_LINE_MAX_BYTES`, for `gat` and `gats` too; memcached has no
+//!   bound for `get` and closes on a long `gat`.
+//! - A connection that begins with TLS, and a request line of HTTP, end the connection (`Foreign`). memcached
+//!   answers an HTTP request line without `HTTP/` with `ERROR`.
 //! - `h` and `l` of `mg`, and `me`, go by the uses that one pair of a slave has seen (`uses`).
-//! - `T` and `N` of `mg` take effect before `t` and `R`, wherever they stand, and `T` of `ma` also where the number gets longer.
+//! - `T` and `N` of `mg` take effect before `t` and `R`, wherever they stand, and `T` of `ma` also where the
+//!   number gets longer.
 //! - Whether a key was sent as base64 is not stored with it: it comes back as it was sent this time.
-//! - A `ms` whose length cannot be read ends the connection, and one that is refused swallows its data block always.
-//! - An unknown command that looks as if a data block followed ends the connection, because the block would be
-//!   read as commands.
-//! - What tunes a cache is answered as by a memcached where it is switched off (`admin`), and a list of keys leaves out when they were
-//!   used (`listing`).
-//! - A refused get answers its error only; memcached also drops the answer before it when both came in one piece.
+//! - A `ms` whose length cannot be read ends the connection, and one that is refused swallows its data block
+//!   always.
+//! - An unknown command that looks as if a data block followed ends the connection, because the block would
+//!   be read as commands.
+//! - What tunes a cache is answered as by a memcached where it is switched off (`admin`), and a list of keys
+//!   leaves out when they were used (`listing`).
+//! - A refused get answers its error only; memcached also drops the answer before it when both came in one
+//!   piece.
 
 mod admin;
 mod answer;
@@ -83,8 +87,8 @@ fn request(kind: RequestKind, noreply: bool) -> Parsed {
 /// What a request asks for, and how it is answered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RequestKind {
-    /// Answered with `write_value_head`, the value and a line's end for each record found, in the order of the keys,
-    /// then `write_end`.
+    /// Answered with `write_value_head`, the value and a line's end for each record found, in the order of
+    /// the keys, then `write_end`.
     Get {
         /// At least one, in the order of the answers.
         keys: Keys,
@@ -102,7 +106,8 @@ pub enum RequestKind {
     },
     /// Answered with `write_reply`.
     Write(Write),
-    /// A value that there is no room for. As in memcached, what the key held is removed, so that nobody reads what is out of date.
+    /// A value that there is no room for. As in memcached, what the key held is removed, so that nobody reads
+    /// what is out of date.
     Unstored {
         /// To be deleted, whether or not it exists.
         key: Key,
@@ -123,8 +128,8 @@ pub enum RequestKind {
     },
     /// Answered with `write_version`.
     Version,
-    /// Empty for the general statistics: `write_stat` for each, then `write_end`. The listener knows what it has and
-    /// answers `ERROR` for words that it does not.
+    /// Empty for the general statistics: `write_stat` for each, then `write_end`. The listener knows what it
+    /// has and answers `ERROR` for words that it does not.
     Stats {
         /// The word behind `stats`.
         word: Bytes,

@@ -1,8 +1,9 @@
-//! Bytes of an application to requests, one at a time and as they come: a request is taken out of the buffer when it
-//! is whole, and its keys and value are slices of what was read.
+//! Bytes of an application to requests, one at a time and as they come: a request is taken out of the buffer
+//! when it is whole, and its keys and value are slices of what was read.
 //!
-//! *Invariant:* each call takes bytes out of the buffer or says that it needs more; no byte sequence makes it fail,
-//! and an unfinished line cannot grow without bound. Where the bytes are cut in arriving makes no difference.
+//! *Invariant:* each call takes bytes out of the buffer or says that it needs more; no byte sequence makes it
+//! fail, and an unfinished line cannot grow without bound. Where the bytes are cut in arriving makes no
+//! difference.
 
 use std::ops::RangeInclusive;
 
@@ -100,8 +101,8 @@ impl Parser {
         }
     }
 
-    /// Refuses a value that has been announced and is still on its way, for want of memory. `None` when what is unfinished is no
-    /// value.
+    /// Refuses a value that has been announced and is still on its way, for want of memory. `None` when what
+    /// is unfinished is no value.
     pub fn refuse_value(&mut self, buffer: &mut BytesMut) -> Option<Parsed> {
         let end = memchr(b'\n', buffer)? + 1;
         let line = Line::split(buffer, end);
@@ -118,8 +119,8 @@ impl Parser {
         })
     }
 
-    /// Takes the line of a value that will not be stored; the value is swallowed as it comes. `mode`: none for `ms`. Of the text commands
-    /// only `set` removes what the key held, of `ms` every mode.
+    /// Takes the line of a value that will not be stored; the value is swallowed as it comes. `mode`: none
+    /// for `ms`. Of the text commands only `set` removes what the key held, of `ms` every mode.
     fn unstored(
         &mut self,
         buffer: &mut BytesMut,

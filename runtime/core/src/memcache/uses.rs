@@ -1,5 +1,6 @@
-//! When records were last used, as far as one pair of a slave knows: what `h` and `l` of `mg` ask for, and what `me` tells. No use is
-//! written to the servers. It is a table in memory in which a key may take the place of another one, which then counts as unused.
+//! When records were last used, as far as one pair of a slave knows: what `h` and `l` of `mg` ask for, and
+//! what `me` tells. No use is written to the servers. It is a table in memory in which a key may take the
+//! place of another one, which then counts as unused.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -8,10 +9,12 @@ use crate::kv::{Record, Reply, fingerprint};
 
 /// Keys that share a place displace each other; 128 KiB.
 const PLACES: usize = 16 * 1024;
-/// The low bits of a place are the time in milliseconds since the Unix epoch; the high ones tell its keys apart.
+/// The low bits of a place are the time in milliseconds since the Unix epoch; the high ones tell its keys
+/// apart.
 const TIME_BITS: u32 = 44;
 const TIME: u64 = (1 << TIME_BITS) - 1;
-/// A record that was modified later than this after its last use was replaced by another slave. The clocks of slave and servers differ.
+/// A record that was modified later than this after its last use was replaced by another slave. The clocks of
+/// slave and servers differ.
 const CLOCKS_DIFFER_MAX_MS: u64 = 1_000;
 
 /// How a record was used before a command.
@@ -44,7 +47,8 @@ impl Uses {
         }
     }
 
-    /// The same of a meta command. Returns how the record was used before, which `write_meta` may have to tell.
+    /// The same of a meta command. Returns how the record was used before, which `write_meta` may have to
+    /// tell.
     pub fn note_meta(&self, meta: &Meta, key: &[u8], reply: &Reply, now_ms: u64) -> Usage {
         let usage = match reply {
             Reply::Record(record) => self.of(key, record, now_ms),

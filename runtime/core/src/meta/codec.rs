@@ -1,5 +1,5 @@
-//! Bytes of the meta group: one version byte, then postcard. Snapshots, log entries and answers all begin with the
-//! version, so that a later release can read what an older one wrote.
+//! Bytes of the meta group: one version byte, then postcard. Snapshots, log entries and answers all begin
+//! with the version, so that a later release can read what an older one wrote.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -67,7 +67,8 @@ pub(crate) fn decode_versioned<T: DeserializeOwned>(what: &'static str, bytes: &
 }
 
 impl MetaState {
-    /// The lowest version that holds all there is: what follows the state stands in the order of the versions.
+    /// The lowest version that holds all there is: what follows the state stands in the order of the
+    /// versions.
     pub fn format_version(&self) -> u8 {
         if self.tokens != Tokens::default() {
             STATE_WITH_TOKENS

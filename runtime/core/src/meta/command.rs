@@ -1,5 +1,5 @@
-//! What may be asked of the meta group and what it answers. The order of the variants is the format of the log:
-//! new ones go to the end.
+//! What may be asked of the meta group and what it answers. The order of the variants is the format of the
+//! log: new ones go to the end.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -19,14 +19,15 @@ pub struct OperationId(pub Uuid);
 
 /// How often the holder of a membership operation says at every server that it lives.
 pub const HOLDER_SPEAKS_MS: u64 = 5_000;
-/// A holder that no server has heard for so long has ended: others may go on with its operation, or take it back.
+/// A holder that no server has heard for so long has ended: others may go on with its operation, or take it
+/// back.
 pub const HOLDER_SILENT_MS: u64 = 30_000;
 /// The version of a UUID that is made as its maker likes (RFC 9562).
 const CUSTOM_UUID: usize = 8;
 
 impl OperationId {
-    /// Of a holder that says that it lives (`HOLDER_SPEAKS_MS`). The id tells it, because shells of earlier releases do not: their silence
-    /// means nothing.
+    /// Of a holder that says that it lives (`HOLDER_SPEAKS_MS`). The id tells it, because shells of earlier
+    /// releases do not: their silence means nothing.
     pub fn of_speaking_holder(random: Uuid) -> OperationId {
         OperationId(uuid::Builder::from_custom_bytes(random.into_bytes()).into_uuid())
     }
@@ -63,8 +64,8 @@ impl From<&ServerEntry> for Founder {
     }
 }
 
-/// One entry of the meta group's log. Reports of the merge driver name the merge, so that a late one about an aborted
-/// merge cannot count for the next.
+/// One entry of the meta group's log. Reports of the merge driver name the merge, so that a late one about an
+/// aborted merge cannot count for the next.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MetaCommand {
     /// Makes the ring map. Idempotent for the same cluster and the same founders, in any order.
@@ -130,16 +131,16 @@ pub enum MetaCommand {
         /// The new setting, cluster-wide.
         is_on: bool,
     },
-    /// Driver, before it touches a group's membership: changes nothing, and is refused when that move is no longer
-    /// wanted. A node whose view of the meta group is behind learns it here.
+    /// Driver, before it touches a group's membership: changes nothing, and is refused when that move is no
+    /// longer wanted. A node whose view of the meta group is behind learns it here.
     ConfirmMove {
         /// `Merge::id` of the merge that the driver carries out.
         merge: RingVersion,
         /// The tablet that moves.
         tablet: TabletId,
     },
-    /// A node is about to drop a replica that its ring map does not give it: refused when it is wanted after all.
-    /// From then on the replica is not given back before `ReplicaDropped`.
+    /// A node is about to drop a replica that its ring map does not give it: refused when it is wanted after
+    /// all. From then on the replica is not given back before `ReplicaDropped`.
     LeaveReplica {
         /// The tablet of the replica.
         tablet: TabletId,
@@ -199,7 +200,8 @@ pub enum MetaCommand {
         /// The clock of the server that was asked.
         now_ms: u64,
     },
-    /// A server listens at another address. Two may have the same one while they swap theirs. Idempotent; from `WIRE_VERSION_MOVED` on.
+    /// A server listens at another address. Two may have the same one while they swap theirs. Idempotent;
+    /// from `WIRE_VERSION_MOVED` on.
     Moved {
         /// The server that says so.
         node: NodeId,
@@ -211,7 +213,8 @@ pub enum MetaCommand {
 /// What changes members: CHMPX's control words, registration and removal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberChange {
-    /// A new node joins as `[SERVICE OUT]`, under an id that was never given out. Idempotent for the same UUID.
+    /// A new node joins as `[SERVICE OUT]`, under an id that was never given out. Idempotent for the same
+    /// UUID.
     RegisterNode {
         /// At least the next free one.
         node_id: NodeId,

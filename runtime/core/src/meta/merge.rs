@@ -1,11 +1,11 @@
-//! The merge: MERGE computes where every tablet should live and lists the moves; the driver of the runtime adds
-//! learners (`MoveStarted`), waits until they have caught up (`CaughtUp`); COMPMERGE lets it change the voters
-//! (`MoveDone`); ABORTMERGE drops the learners.
+//! The merge: MERGE computes where every tablet should live and lists the moves; the driver of the runtime
+//! adds learners (`MoveStarted`), waits until they have caught up (`CaughtUp`); COMPMERGE lets it change the
+//! voters (`MoveDone`); ABORTMERGE drops the learners.
 //!
-//! *Invariant (M6):* nothing is taken from the ring before every replacement has caught up; voters change only
-//! after COMPMERGE.
-//! *Invariant:* the driver needs no memory of its own: `steps` says from the state alone what is to be done, so a
-//! new meta leader continues where the old one stopped.
+//! *Invariant (M6):* nothing is taken from the ring before every replacement has caught up; voters change
+//! only after COMPMERGE.
+//! *Invariant:* the driver needs no memory of its own: `steps` says from the state alone what is to be done,
+//! so a new meta leader continues where the old one stopped.
 
 use serde::{Deserialize, Serialize};
 
@@ -244,7 +244,8 @@ impl MetaState {
         Ok(MetaReply::Done)
     }
 
-    /// Where the merge that runs puts a tablet. Its target is in the order of the ring map, which does not change meanwhile.
+    /// Where the merge that runs puts a tablet. Its target is in the order of the ring map, which does not
+    /// change meanwhile.
     fn assigned(&self, tablet: TabletId) -> Option<&Assigned> {
         let at = self.ring.as_ref()?.tablets.iter().position(|place| place.tablet == tablet)?;
         self.merge.as_ref()?.target.tablets.get(at)
@@ -329,8 +330,8 @@ impl MetaState {
         }
     }
 
-    /// What the driver on the meta leader should do now. `incoming_max` bounds how many tablets catch up at once
-    /// on any one node, so that snapshots do not drown the foreground.
+    /// What the driver on the meta leader should do now. `incoming_max` bounds how many tablets catch up at
+    /// once on any one node, so that snapshots do not drown the foreground.
     pub fn steps(&self, incoming_max: usize) -> Vec<MergeStep> {
         let Some(merge) = &self.merge else { return self.automerge_step().into_iter().collect() };
         if merge.is_completing {

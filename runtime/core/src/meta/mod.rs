@@ -4,8 +4,9 @@
 //!
 //! *Invariant (M2):* one membership operation at a time; a change that names another operation is refused.
 //! *Invariant (M3):* a removed UUID stays in `removed` forever and can never register again.
-//! *Invariant:* `apply` is a pure function of state and command. It reads no clock and never fails: a refusal is
-//! an answer. Raft memberships are changed by the driver of the runtime; this state holds what is wanted and what is done.
+//! *Invariant:* `apply` is a pure function of state and command. It reads no clock and never fails: a refusal
+//! is an answer. Raft memberships are changed by the driver of the runtime; this state holds what is wanted
+//! and what is done.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,8 +58,8 @@ pub struct MetaState {
     /// Every removed node. Never shrinks.
     removed: BTreeMap<NodeUuid, RemovedNode>,
     merge: Option<Merge>,
-    /// Replicas that were given up and that their nodes have not dropped yet. Until then none of them comes back:
-    /// what a node acknowledged for an old replica must not count for a new one.
+    /// Replicas that were given up and that their nodes have not dropped yet. Until then none of them comes
+    /// back: what a node acknowledged for an old replica must not count for a new one.
     leaving: Vec<Leaving>,
     operation: Option<MembershipOperation>,
     /// Merging and completing follow automatically after SERVICEIN and SERVICEOUT.
@@ -68,8 +69,8 @@ pub struct MetaState {
     /// Set by ABORTMERGE, so that automerge does not begin again what was just aborted. The next SERVICEIN,
     /// SERVICEOUT, MERGE or NOSUSPENDMERGE clears it.
     is_automerge_held: bool,
-    /// Slaves whose certificates are of no use any more. Written behind everything else, and only where there is one, so that
-    /// servers of an earlier release read what they know (`codec`).
+    /// Slaves whose certificates are of no use any more. Written behind everything else, and only where there
+    /// is one, so that servers of an earlier release read what they know (`codec`).
     #[serde(skip)]
     revoked: BTreeMap<NodeUuid, RevokedSlave>,
     /// Written like `revoked`, from the first split on.

@@ -1,6 +1,6 @@
-//! Which silent member SERVICEOUT is given to without an operator (`serviceout_after_ms`). *Invariant:* never while anything else
-//! changes, never when more than one member is silent, and only where the others can hold every replica: with fewer servers than
-//! replicas nothing would be gained.
+//! Which silent member SERVICEOUT is given to without an operator (`serviceout_after_ms`). *Invariant:* never
+//! while anything else changes, never when more than one member is silent, and only where the others can hold
+//! every replica: with fewer servers than replicas nothing would be gained.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! An identity that is taken back. The ring version rises with it, because that is what every server looks at its connections for.
+//! An identity that is taken back. The ring version rises with it, because that is what every server looks at
+//! its connections for.
 
 use super::apply::Outcome;
 use super::{MetaReply, MetaState, Refused, RevokedSlave};

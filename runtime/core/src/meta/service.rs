@@ -1,5 +1,5 @@
-//! Members come and go: registration, SERVICEIN, SERVICEOUT, removal. These only say what is wanted; data moves
-//! with MERGE (`merge`).
+//! Members come and go: registration, SERVICEIN, SERVICEOUT, removal. These only say what is wanted; data
+//! moves with MERGE (`merge`).
 
 use super::apply::Outcome;
 use super::{MetaReply, MetaState, Refused, RemovedNode};

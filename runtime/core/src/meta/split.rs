@@ -1,9 +1,11 @@
-//! Splitting a tablet: the meta group records the split; the tablet's leader writes it into the tablet's own log; where that entry
-//! is applied, the upper part of the slots becomes a tablet of its own on the same nodes (`tablet::split`); the new tablet's first
-//! leader reports it, and only then the ring map names it.
+//! Splitting a tablet: the meta group records the split; the tablet's leader writes it into the tablet's own
+//! log; where that entry is applied, the upper part of the slots becomes a tablet of its own on the same
+//! nodes (`tablet::split`); the new tablet's first leader reports it, and only then the ring map names it.
 //!
-//! *Invariant:* no tablet is moved while it is split, and none is split while anything moves: both tablets begin with the same voters.
-//! *Invariant:* a tablet's id is given once. Tablets are never joined, so the ids are 0 to the number of tablets.
+//! *Invariant:* no tablet is moved while it is split, and none is split while anything moves: both tablets
+//! begin with the same voters.
+//! *Invariant:* a tablet's id is given once. Tablets are never joined, so the ids are 0 to the number of
+//! tablets.
 
 use serde::{Deserialize, Serialize};
 
@@ -27,7 +29,8 @@ pub struct Split {
 /// What the meta group remembers of splits.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Splits {
-    /// Tablets that the cluster was founded with; 0 until the first split, when the ring map still has exactly those.
+    /// Tablets that the cluster was founded with; 0 until the first split, when the ring map still has
+    /// exactly those.
     pub founding_tablets: u16,
     /// Recorded, and not reported by the child yet.
     pub pending: Vec<Split>,

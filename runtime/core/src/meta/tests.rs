@@ -623,7 +623,8 @@ mod random {
 }
 
 proptest::proptest! {
-    /// What a plan shows before anybody says yes is what the meta group then does, whatever came and left before.
+    /// What a plan shows before anybody says yes is what the meta group then does, whatever came and left
+    /// before.
     #[test]
     fn the_placement_that_is_shown_is_the_one_that_is_merged(
         members in 1u64..6,

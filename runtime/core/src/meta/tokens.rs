@@ -1,8 +1,10 @@
-//! Tokens: whoever holds one may have a slave enrolled without SSH. What is here decides; the door only hashes and asks.
+//! Tokens: whoever holds one may have a slave enrolled without SSH. What is here decides; the door only
+//! hashes and asks.
 //!
-//! *Invariant (A1):* an expired, revoked, used-up or unknown token enrols nobody, and a token with n uses left enrols n slaves at most,
-//! however many ask at once: it is checked where the entry is applied.
-//! *Invariant:* time comes with the entry. A token that one entry saw expire stays expired, whatever the clock of the next one says.
+//! *Invariant (A1):* an expired, revoked, used-up or unknown token enrols nobody, and a token with n uses
+//! left enrols n slaves at most, however many ask at once: it is checked where the entry is applied.
+//! *Invariant:* time comes with the entry. A token that one entry saw expire stays expired, whatever the
+//! clock of the next one says.
 //! *Invariant:* no secret is here, only its SHA-256.
 
 use std::collections::BTreeMap;
@@ -199,7 +201,8 @@ impl MetaState {
         self.tokens.tokens.values().any(|token| token.end.is_none() && token.expires_at_ms() <= now_ms)
     }
 
-    /// Whether there is such a token and it still enrols by this clock. Its id is no secret, so this opens nothing that is one.
+    /// Whether there is such a token and it still enrols by this clock. Its id is no secret, so this opens
+    /// nothing that is one.
     pub fn is_token_alive(&self, id: TokenId, now_ms: u64) -> bool {
         let token = self.tokens.tokens.get(&id);
         token.is_some_and(|token| token.end.is_none() && now_ms < token.expires_at_ms())
@@ -248,8 +251,8 @@ impl MetaState {
         Ok(MetaReply::Done)
     }
 
-    /// Takes one use of a token for a slave. Idempotent for the same slave, whose identity comes of its key: a retry takes no second
-    /// use, also after the token has ended, unless it was revoked.
+    /// Takes one use of a token for a slave. Idempotent for the same slave, whose identity comes of its key:
+    /// a retry takes no second use, also after the token has ended, unless it was revoked.
     pub(super) fn redeem_token(
         &mut self,
         id: TokenId,

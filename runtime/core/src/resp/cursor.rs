@@ -1,5 +1,5 @@
-//! Cursors of `SCAN`: a number, as clients want it, from the slot where the scan continues and the hash of the last key
-//! returned.
+//! Cursors of `SCAN`: a number, as clients want it, from the slot where the scan continues and the hash of
+//! the last key returned.
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;

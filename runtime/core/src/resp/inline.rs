@@ -1,4 +1,5 @@
-//! A command as a person types it: words with blanks between, in quotes where needed (Redis's `sdssplitargs`).
+//! A command as a person types it: words with blanks between, in quotes where needed (Redis's
+//! `sdssplitargs`).
 
 use bytes::Bytes;
 

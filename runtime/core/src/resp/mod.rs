@@ -1,17 +1,19 @@
-//! RESP2 and RESP3, the protocol of Redis: bytes to commands (`parse`), commands to operations (`command`), and values to
-//! bytes (`encode`). The texts of errors are those of Redis 7.0.
+//! RESP2 and RESP3, the protocol of Redis: bytes to commands (`parse`), commands to operations (`command`),
+//! and values to bytes (`encode`). The texts of errors are those of Redis 7.0.
 //!
 //! What differs from Redis on purpose:
-//! - `SELECT n` chooses the namespace `NAME-n` beside the pair's own, which is number 0, if the slave's certificate is for it.
-//!   A pair of that namespace with a password of its own opens it by `AUTH` with that password only.
-//! - Keys of one command that lie in different slots: `MGET`, `MSET`, `DEL`, `UNLINK`, `EXISTS` and `TOUCH` are carried out key by
-//!   key and side by side, as a proxy does, and are not atomic then; every other command is refused with `CROSSSLOT`, and so is a
-//!   transaction. With a `{tag}` all of them are atomic.
+//! - `SELECT n` chooses the namespace `NAME-n` beside the pair's own, which is number 0, if the slave's
+//!   certificate is for it. A pair of that namespace with a password of its own opens it by `AUTH` with that
+//!   password only.
+//! - Keys of one command that lie in different slots: `MGET`, `MSET`, `DEL`, `UNLINK`, `EXISTS` and `TOUCH`
+//!   are carried out key by key and side by side, as a proxy does, and are not atomic then; every other
+//!   command is refused with `CROSSSLOT`, and so is a transaction. With a `{tag}` all of them are atomic.
 //! - Sets and large hashes are returned in byte order. A scan's `COUNT` is a lower bound.
 //! - Modules are unknown. The book says what differs about scripts, channels, streams, users and clients.
-//! - `OBJECT ENCODING` answers what Redis would of a value that was written at once, `REFCOUNT` always 1, `IDLETIME` the time since the key
-//!   was written: reads leave no trace.
-//! - `HELP` of a command lists the subcommands that are known here. `COMMAND GETKEYS` wants a command without mistakes.
+//! - `OBJECT ENCODING` answers what Redis would of a value that was written at once, `REFCOUNT` always 1,
+//!   `IDLETIME` the time since the key was written: reads leave no trace.
+//! - `HELP` of a command lists the subcommands that are known here. `COMMAND GETKEYS` wants a command without
+//!   mistakes.
 //! - `INFO` counts keys of the selected database alone, and not which of them expire.
 //! - A connection that begins with a request line of HTTP, of any method and version, is closed.
 //! - `CONFIG SET` accepts the values that are in use; others are parameters of the cluster.

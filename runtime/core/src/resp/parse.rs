@@ -1,9 +1,10 @@
-//! Commands out of what has been read: arrays of strings, and lines that people type. What has been found of a command is
-//! remembered, so that one that comes in many pieces is looked at once.
+//! Commands out of what has been read: arrays of strings, and lines that people type. What has been found of
+//! a command is remembered, so that one that comes in many pieces is looked at once.
 //!
-//! *Invariant:* a length alone costs no memory, and no more than the limits is ever kept. A string that is too long is
-//! swallowed as it comes, and its command is refused.
-//! *Invariant:* nothing of an HTTP request is a command: a browser can be made to send one whose body is commands.
+//! *Invariant:* a length alone costs no memory, and no more than the limits is ever kept. A string that is
+//! too long is swallowed as it comes, and its command is refused.
+//! *Invariant:* nothing of an HTTP request is a command: a browser can be made to send one whose body is
+//! commands.
 
 use std::ops::Range;
 
@@ -18,7 +19,8 @@ const LINE_MAX_BYTES: usize = 64 * 1024;
 /// A command in all: less than what fits into a frame to a server.
 pub const COMMAND_MAX_BYTES: usize = 64 * 1024 * 1024;
 
-/// What `Parser::next` found at the beginning of the input. Everything but `NeedMore` has been taken out of it.
+/// What `Parser::next` found at the beginning of the input. Everything but `NeedMore` has been taken out of
+/// it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Parsed {
     /// At least so many bytes are missing.
@@ -95,8 +97,8 @@ impl Parser {
         }
     }
 
-    /// There is no room for the rest of the command that has begun: it is swallowed. False if there is no telling where it
-    /// ends.
+    /// There is no room for the rest of the command that has begun: it is swallowed. False if there is no
+    /// telling where it ends.
     pub fn refuse(&mut self, input: &mut BytesMut) -> bool {
         let State::Strings { missing, at, .. } = &self.state else { return false };
         let (missing, at) = (*missing, *at);

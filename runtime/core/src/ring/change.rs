@@ -1,5 +1,5 @@
-//! What a change of members comes to: who holds replicas afterwards, and where. The meta group, the plans of the shell and what
-//! it shows before confirmation all call this.
+//! What a change of members comes to: who holds replicas afterwards, and where. The meta group, the plans of
+//! the shell and what it shows before confirmation all call this.
 
 use super::{Assignment, InRing, MemberAction, Node, PlaceNode, RingMap, place};
 use crate::ids::NodeId;
@@ -9,8 +9,8 @@ const FEW_SERVERS: usize = 3;
 /// Tablets for each of many servers, so that leaders stay even when one server leaves.
 const TABLETS_PER_SERVER: usize = 2;
 
-/// Tablets that a cluster of so many servers should have at least. Each has one leader, so fewer than servers leave some with
-/// copies only; each is a Raft group with rounds of its own, so many are dear.
+/// Tablets that a cluster of so many servers should have at least. Each has one leader, so fewer than servers
+/// leave some with copies only; each is a Raft group with rounds of its own, so many are dear.
 pub const fn tablets_wanted(servers: usize) -> usize {
     if servers <= FEW_SERVERS { FEW_SERVERS } else { servers * TABLETS_PER_SERVER }
 }

@@ -1,5 +1,6 @@
-//! Whether a tablet is worth a split for its load. A split only helps if its halves can then be led by two servers, so it must carry
-//! more than a server's share, and both halves must take part: one key that everybody wants stays where it is.
+//! Whether a tablet is worth a split for its load. A split only helps if its halves can then be led by two
+//! servers, so it must carry more than a server's share, and both halves must take part: one key that
+//! everybody wants stays where it is.
 
 /// More than so many hundredths of the load of an average server.
 const SHARE_MIN_PERCENT: u64 = 150;

@@ -1,7 +1,8 @@
 //! The ring: which slot a key falls into, which tablet holds the slot, which nodes hold the tablet.
 //!
-//! *Invariant:* a key's slot never changes; a tablet's range of slots only changes when the tablet is split (`meta::split`); and
-//! `place` is a pure function of its arguments, so that every node and the shell compute the same placement.
+//! *Invariant:* a key's slot never changes; a tablet's range of slots only changes when the tablet is split
+//! (`meta::split`); and `place` is a pure function of its arguments, so that every node and the shell compute
+//! the same placement.
 
 use serde::{Deserialize, Serialize};
 

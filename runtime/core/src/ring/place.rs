@@ -1,10 +1,11 @@
 //! Which node holds which tablet. `place` starts from the previous assignment, fills what is missing with the
-//! least loaded nodes, then moves single replicas (along the shortest chain that the rules allow) until no node
-//! holds two more than another.
+//! least loaded nodes, then moves single replicas (along the shortest chain that the rules allow) until no
+//! node holds two more than another.
 //!
-//! *Invariant:* deterministic: the order of the nodes in the input does not matter, nothing is drawn at random.
-//! *Invariant:* never two replicas of a tablet on one node; on one host or in one zone no more than the number
-//! of hosts and zones forces.
+//! *Invariant:* deterministic: the order of the nodes in the input does not matter, nothing is drawn at
+//! random.
+//! *Invariant:* never two replicas of a tablet on one node; on one host or in one zone no more than the
+//! number of hosts and zones forces.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

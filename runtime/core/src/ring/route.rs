@@ -29,7 +29,8 @@ impl RingMap {
 
     /// `None` for a tablet that the map does not have.
     pub fn place_of(&self, tablet: TabletId) -> Option<&TabletPlace> {
-        // Tablet `t` is the t-th range as long as no tablet was ever split; after a split the search finds it.
+        // Tablet `t` is the t-th range as long as no tablet was ever split; after a split the search finds
+        // it.
         let direct = self.tablets.get(usize::from(tablet.0)).filter(|place| place.tablet == tablet);
         direct.or_else(|| self.tablets.iter().find(|place| place.tablet == tablet))
     }

@@ -1,4 +1,5 @@
-//! From a key to its slot, and from slots to tablets. Both are permanent: the test vectors below guarantee it.
+//! From a key to its slot, and from slots to tablets. Both are permanent: the test vectors below guarantee
+//! it.
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
@@ -11,8 +12,8 @@ const SLOT_BITS: u32 = SLOTS.trailing_zeros();
 /// Namespace, separator and most keys fit here, so that hashing them needs no allocation.
 const HASH_BUFFER_BYTES: usize = 320;
 
-/// The slot of a key: the top 14 bits of xxh3-64 (seed 0) over namespace, a zero byte and the routing part. Of a namespace with a tag, only
-/// the tag counts.
+/// The slot of a key: the top 14 bits of xxh3-64 (seed 0) over namespace, a zero byte and the routing part.
+/// Of a namespace with a tag, only the tag counts.
 pub fn slot_of(namespace: &Namespace, key: &[u8]) -> SlotId {
     let (name, routing) = match namespace.tag() {
         None => (namespace.as_str().as_bytes(), routing_part(key)),
@@ -32,7 +33,8 @@ fn slot_of_hash(hash: u64) -> SlotId {
     SlotId((hash >> (u64::BITS - SLOT_BITS)) as u16)
 }
 
-/// Redis's rule: the bytes between the first `{` and the first `}` after it, unless empty; else the whole key.
+/// Redis's rule: the bytes between the first `{` and the first `}` after it, unless empty; else the whole
+/// key.
 pub fn routing_part(key: &[u8]) -> &[u8] {
     let Some(open) = memchr::memchr(b'{', key) else { return key };
     match memchr::memchr(b'}', &key[open + 1..]) {
@@ -41,8 +43,8 @@ pub fn routing_part(key: &[u8]) -> &[u8] {
     }
 }
 
-/// The name of a key that belongs to another one and lies in its slot, so that both change in one log entry. No two keys share one.
-/// `None` for a key with a `}` but no tag, which can have none.
+/// The name of a key that belongs to another one and lies in its slot, so that both change in one log entry.
+/// No two keys share one. `None` for a key with a `}` but no tag, which can have none.
 pub fn companion(key: &[u8], what: &str) -> Option<Bytes> {
     let has_tag = routing_part(key).len() < key.len();
     let (before, after): (&[u8], &[u8]) = match has_tag {
@@ -61,7 +63,8 @@ pub fn tablet_range(tablet: TabletId, tablets: u16) -> (SlotId, SlotId) {
     (SlotId(start_of(n) as u16), SlotId((start_of(n + 1) - 1) as u16))
 }
 
-/// The slots of a tablet of a cluster that was founded with so many; one that came of a split says itself which it has.
+/// The slots of a tablet of a cluster that was founded with so many; one that came of a split says itself
+/// which it has.
 pub fn founding_slots(tablet: TabletId, founding: u16) -> std::ops::RangeInclusive<SlotId> {
     if tablet.0 >= founding {
         return super::ALL_SLOTS;

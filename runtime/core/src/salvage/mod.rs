@@ -1,9 +1,9 @@
-//! What is left of a cluster that lost its quorum: stopped servers say what they have of each tablet, and this chooses what a recovery
-//! reads, and says what may be missing.
+//! What is left of a cluster that lost its quorum: stopped servers say what they have of each tablet, and
+//! this chooses what a recovery reads, and says what may be missing.
 //!
-//! *Invariant:* the replica whose log ends last, in Raft's order, is chosen. By the completeness of leaders it has every committed entry
-//! that any survivor has. It may have more: the tail of a log that nobody acknowledged is kept, because nobody can tell it from
-//! an acknowledged one.
+//! *Invariant:* the replica whose log ends last, in Raft's order, is chosen. By the completeness of leaders
+//! it has every committed entry that any survivor has. It may have more: the tail of a log that nobody
+//! acknowledged is kept, because nobody can tell it from an acknowledged one.
 //! *Invariant:* a tablet is called complete only if the survivors are in every majority of its voters.
 
 #[cfg(test)]
@@ -75,7 +75,8 @@ pub struct SalvagedTablet {
     pub clock_ms: u64,
     /// In all namespaces.
     pub records: u64,
-    /// Not a replica of its own: this server's log of that tablet has the split that begins it, and that is all it has.
+    /// Not a replica of its own: this server's log of that tablet has the split that begins it, and that is
+    /// all it has.
     pub split_from: Option<TabletId>,
 }
 

@@ -1,5 +1,5 @@
-//! Carrying out a batch. Reads inside the batch see what the items before them did, because the changes so far lie
-//! over the rows.
+//! Carrying out a batch. Reads inside the batch see what the items before them did, because the changes so
+//! far lie over the rows.
 
 use bytes::Bytes;
 
@@ -267,8 +267,8 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(Reply::Record(Record { value, flags, version, expires_at_ms, modified_at_ms, recache }))
     }
 
-    /// Gives the record another expiry. Neither version nor modification time change, as in memcached, so that
-    /// a cas that began before the touch still succeeds.
+    /// Gives the record another expiry. Neither version nor modification time change, as in memcached, so
+    /// that a cas that began before the touch still succeeds.
     fn touch(&mut self, key: &Key, expiry: Expiry) -> Result<Option<Record>, R::Error> {
         let key_row = self.find_row(key)?;
         let Some(record) = key_row.live() else { return Ok(None) };
@@ -500,7 +500,8 @@ fn refusal(mode: StoreMode, key_row: &KeyRow) -> Option<Reply> {
     }
 }
 
-/// A record that is counted in its place stays as due as it was. One that has become longer is a new one, as in memcached.
+/// A record that is counted in its place stays as due as it was. One that has become longer is a new one, as
+/// in memcached.
 fn after_counting(before: Option<&Record>, value: &[u8]) -> Recache {
     let in_place = before.filter(|before| before.value.len() == value.len());
     in_place.map(|before| before.recache).unwrap_or_default()

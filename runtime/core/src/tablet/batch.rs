@@ -6,9 +6,10 @@
 //! outcome  u8 0 = unknown, 1 = reply | reply, 2 = not here
 //! ```
 //!
-//! The last item may name the leader's `value_max_bytes`, so that replicas refuse the same whatever their own files say
-//! (R1). It deletes a key only if that has a version that none ever gets, `LIMIT_MARK` and the limit: releases that do
-//! not know it apply it without effect, so that it hinders neither an upgrade nor its way back.
+//! The last item may name the leader's `value_max_bytes`, so that replicas refuse the same whatever their own
+//! files say (R1). It deletes a key only if that has a version that none ever gets, `LIMIT_MARK` and the
+//! limit: releases that do not know it apply it without effect, so that it hinders neither an upgrade nor its
+//! way back.
 //!
 //! *Invariant:* as in `kv::codec`: bounds-checked, no copy of keys and values, no large allocation for a lie.
 

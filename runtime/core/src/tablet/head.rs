@@ -15,11 +15,12 @@
 //! garbage  6 u16 slot, u64 incarnation            → nothing: its elements have no head any more
 //! ```
 //!
-//! The incarnation is the version under which the collection was made. A collection that is deleted, overwritten, expired or
-//! flushed loses its head in one row; its elements become garbage and are removed later, a bounded number with each empty
-//! batch. A rename moves the head alone.
+//! The incarnation is the version under which the collection was made. A collection that is deleted,
+//! overwritten, expired or flushed loses its head in one row; its elements become garbage and are removed
+//! later, a bounded number with each empty batch. A rename moves the head alone.
 //!
-//! *Invariant:* every element row belongs to a head or to a garbage row, never to both; `elements` counts the rows `e`.
+//! *Invariant:* every element row belongs to a head or to a garbage row, never to both; `elements` counts the
+//! rows `e`.
 
 use bytes::{BufMut, Bytes, BytesMut};
 

@@ -2,17 +2,18 @@
 //!
 //! *Invariant (D5):* data, session table, version counter and replicated clock leave here as ONE list of
 //! changes; the storage writes them in one atomic batch together with the applied log index.
-//! *Invariant (T1):* the clock of a tablet only moves by `Batch::now_ms`, and never backwards; expiry is decided
-//! by it alone.
+//! *Invariant (T1):* the clock of a tablet only moves by `Batch::now_ms`, and never backwards; expiry is
+//! decided by it alone.
 //! *Invariant (X1):* a (session, sequence) that was applied is answered again, never applied again.
 //! *Invariant (R1):* the same batches give bit-identical rows on every replica, whenever it was opened.
 //!
-//! *Invariant (M5):* a write is applied only to a slot of this tablet, and only if it was admitted under an epoch of the
-//! ring map that is not older than any before it.
+//! *Invariant (M5):* a write is applied only to a slot of this tablet, and only if it was admitted under an
+//! epoch of the ring map that is not older than any before it.
 //!
 //! A flush costs one row: the namespace remembers the version that was last given out, and records with that
-//! version or a smaller one are dead from then on. A flush with a delay waits in the same row for the first batch
-//! whose clock has reached it. The dead rows are removed later, some with every empty batch (`removal`).
+//! version or a smaller one are dead from then on. A flush with a delay waits in the same row for the first
+//! batch whose clock has reached it. The dead rows are removed later, some with every empty batch
+//! (`removal`).
 
 mod apply;
 pub mod batch;
@@ -60,7 +61,8 @@ pub use split::{Birth, Split};
 /// One write of one session, as a log entry holds it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Item {
-    /// Chosen at random by a slave (one per slave process and tablet); 0 = no session, applied as often as sent.
+    /// Chosen at random by a slave (one per slave process and tablet); 0 = no session, applied as often as
+    /// sent.
     pub session: u64,
     /// Counts from 1 inside the session, in the order of sending.
     pub sequence: u64,
@@ -88,8 +90,9 @@ pub struct Batch {
 pub enum Outcome {
     /// It was applied, now or before, with this result.
     Reply(Reply),
-    /// Whether it was applied before cannot be said any more, and it was not applied now: a retry whose session
-    /// has been forgotten, a sequence below `answered_below`, or a new session where there is no room for one.
+    /// Whether it was applied before cannot be said any more, and it was not applied now: a retry whose
+    /// session has been forgotten, a sequence below `answered_below`, or a new session where there is no room
+    /// for one.
     Unknown,
     /// Not applied, because the key's slot or the epoch is not this tablet's (M5): the sender's ring map is
     /// too old. Or the entry was void (S1).
@@ -109,8 +112,9 @@ pub trait Rows {
 /// Rows to write; `None` removes. In order, no row twice.
 pub type Changes = BTreeMap<Vec<u8>, Option<Bytes>>;
 
-/// The part of a tablet's state that is kept in memory beside the rows: clock, version counter, sessions, counts.
-/// Rebuilt from the rows by `open`, changed only by `apply`. After an error of `apply` it must be opened again.
+/// The part of a tablet's state that is kept in memory beside the rows: clock, version counter, sessions,
+/// counts. Rebuilt from the rows by `open`, changed only by `apply`. After an error of `apply` it must be
+/// opened again.
 #[derive(Debug)]
 pub struct Tablet {
     value_max_bytes: usize,
@@ -138,9 +142,9 @@ pub struct Tablet {
 }
 
 impl Tablet {
-    /// Reads clock, version counter, counts and sessions from the rows. `value_max_bytes` must be the same on all
-    /// replicas for a batch, or they would differ in what they refuse; so must `slots`, the range that the tablet was founded with: a split
-    /// leaves a row with another one.
+    /// Reads clock, version counter, counts and sessions from the rows. `value_max_bytes` must be the same on
+    /// all replicas for a batch, or they would differ in what they refuse; so must `slots`, the range that
+    /// the tablet was founded with: a split leaves a row with another one.
     pub fn open<R: Rows>(
         rows: &R,
         value_max_bytes: usize,
@@ -207,8 +211,8 @@ impl Tablet {
         Ok(())
     }
 
-    /// Carries out a batch: outcomes in the order of the items, and the rows to write. An empty batch moves the
-    /// clock and removes a bounded number of expired and flushed rows.
+    /// Carries out a batch: outcomes in the order of the items, and the rows to write. An empty batch moves
+    /// the clock and removes a bounded number of expired and flushed rows.
     pub fn apply<R: Rows>(&mut self, rows: &R, batch: &Batch) -> Result<(Vec<Outcome>, Changes), R::Error> {
         let before = self.state;
         self.published.clear();
@@ -249,8 +253,8 @@ impl Tablet {
         Ok((outcomes, context.changes))
     }
 
-    /// Answers a read from the rows by the replicated clock. The caller has made sure that it may, and by which epoch of the
-    /// ring map it was sent here. `None`: not here (M5).
+    /// Answers a read from the rows by the replicated clock. The caller has made sure that it may, and by
+    /// which epoch of the ring map it was sent here. `None`: not here (M5).
     pub fn read<R: Rows>(&self, rows: &R, read: &Read, epoch: u32) -> Result<Option<Reply>, R::Error> {
         let is_here = match read.key() {
             Some(key) => self.slots.contains(&slot_of(&key.namespace, &key.bytes)),
@@ -259,8 +263,8 @@ impl Tablet {
         is_here.then(|| read::read(self, &self.own(rows), read)).transpose()
     }
 
-    /// Whether a read of now found what has expired by this clock and not yet by that of the log. The read then waits until an entry has
-    /// moved the latter.
+    /// Whether a read of now found what has expired by this clock and not yet by that of the log. The read
+    /// then waits until an entry has moved the latter.
     pub fn is_overdue<R: Rows>(
         &self,
         rows: &R,
@@ -289,9 +293,9 @@ impl Tablet {
         }
     }
 
-    /// The earliest time at which there may be something to remove: when the leader's clock has passed it, the
-    /// leader proposes an empty batch, which moves the clock and removes. Cheap, and in the past while more is left
-    /// to remove than one batch may.
+    /// The earliest time at which there may be something to remove: when the leader's clock has passed it,
+    /// the leader proposes an empty batch, which moves the clock and removes. Cheap, and in the past while
+    /// more is left to remove than one batch may.
     pub fn next_expiry_ms(&self) -> Option<u64> {
         let is_more = self.sweep_from.is_some() || self.has_garbage || self.recount.is_some();
         let sweep = is_more.then_some(self.state.clock_ms);

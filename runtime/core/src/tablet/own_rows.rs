@@ -1,6 +1,7 @@
-//! The rows of a tablet among those of its siblings. A split moves no row: the two tablets go on in the same place, each with the rows of
-//! its slots, until compaction or a snapshot parts them. What a replica finds in its place beside its own rows depends on its history,
-//! so nothing may depend on it (R1): all of the tablet's scans go through here.
+//! The rows of a tablet among those of its siblings. A split moves no row: the two tablets go on in the same
+//! place, each with the rows of its slots, until compaction or a snapshot parts them. What a replica finds in
+//! its place beside its own rows depends on its history, so nothing may depend on it (R1): all of the
+//! tablet's scans go through here.
 
 use std::ops::RangeInclusive;
 

@@ -54,8 +54,8 @@ pub fn is_key_overdue<R: Rows>(tablet: &Tablet, rows: &R, key: &Key, now_ms: u64
     Ok(due_ms(&value)?.is_some_and(|at| at <= now_ms) && tablet.is_live(state, version, expires_at_ms))
 }
 
-/// The cursor is the last data row that was looked at, without its kind byte. An answer may be empty and still have
-/// a cursor to go on from.
+/// The cursor is the last data row that was looked at, without its kind byte. An answer may be empty and
+/// still have a cursor to go on from.
 fn scan<R: Rows>(
     tablet: &Tablet,
     rows: &R,

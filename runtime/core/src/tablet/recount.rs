@@ -1,8 +1,9 @@
-//! Counting the records of a tablet anew after a split: the split itself divides the counts by the number of slots, because it looks at
-//! no row, and the empty batches that follow count what is there, some rows with each.
+//! Counting the records of a tablet anew after a split: the split itself divides the counts by the number of
+//! slots, because it looks at no row, and the empty batches that follow count what is there, some rows with
+//! each.
 //!
-//! *Invariant:* rows before `at` are counted in `counted`, those from `at` on are not; whatever changes a row of the first kind
-//! changes `counted`, too.
+//! *Invariant:* rows before `at` are counted in `counted`, those from `at` on are not; whatever changes a row
+//! of the first kind changes `counted`, too.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +15,9 @@ use super::{Rows, Tablet};
 use crate::ids::Namespace;
 use crate::kv::codec::{BadBytes, Reader};
 
-/// Data rows that one empty batch counts, and how many bytes of them it reads at most: no other entry of the tablet is applied meanwhile. Releases
-/// may differ in it, because the invariant holds for each replica by itself.
+/// Data rows that one empty batch counts, and how many bytes of them it reads at most: no other entry of the
+/// tablet is applied meanwhile. Releases may differ in it, because the invariant holds for each replica by
+/// itself.
 pub const RECOUNT_PER_BATCH_MAX: usize = 2_048;
 const RECOUNT_BYTES_MAX: usize = 4 << 20;
 
@@ -134,7 +136,8 @@ pub fn ahead<R: Rows>(tablet: &Tablet, rows: &R, namespace: &Namespace) -> Resul
     Ok(next.is_none().then(|| recount.counted.remove(namespace).unwrap_or_default()))
 }
 
-/// Counts some more rows, before this batch removes any. At the end the counts take the place of the estimates.
+/// Counts some more rows, before this batch removes any. At the end the counts take the place of the
+/// estimates.
 pub fn go_on<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), R::Error> {
     let Some(mut recount) = context.tablet.recount.take() else { return Ok(()) };
     match count_some(&mut recount, context.tablet, context.rows)? {

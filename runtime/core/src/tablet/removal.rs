@@ -1,5 +1,6 @@
-//! What an empty batch removes: expired records, found through the expiry rows, and records killed by a flush, found
-//! by a sweep over all data rows. Both are bounded, so that no batch holds up its tablet for long.
+//! What an empty batch removes: expired records, found through the expiry rows, and records killed by a
+//! flush, found by a sweep over all data rows. Both are bounded, so that no batch holds up its tablet for
+//! long.
 
 use bytes::Bytes;
 
@@ -89,7 +90,8 @@ fn remove_one<R: Rows>(
         abandon_elements(context, &data_row, &value)?;
         let (namespace, key) = split_data_row(&data_row)?;
         let record_bytes = (key.len() + value_bytes) as u64;
-        // A tablet knows a handful of namespaces, and this path is not hot: no allocation of a name to look it up.
+        // A tablet knows a handful of namespaces, and this path is not hot: no allocation of a name to look
+        // it up.
         let recount = &mut context.tablet.recount;
         let found = context.tablet.namespaces.iter_mut().find(|(name, _)| name.as_str() == namespace);
         if let Some((name, state)) = found

@@ -1,5 +1,5 @@
-//! What the rows of a tablet look like. The first byte is the kind; all other kinds are left to the storage for its
-//! own rows (applied index, membership), which are no part of the tablet's state.
+//! What the rows of a tablet look like. The first byte is the kind; all other kinds are left to the storage
+//! for its own rows (applied index, membership), which are no part of the tablet's state.
 //!
 //! ```text
 //! system   1 's'                                       → format, u64 clock_ms, u64 session_clock_ms, u64 version,
@@ -17,7 +17,8 @@
 //!          of a list, hash, set or sorted set          → its head; see `head`, also for the kinds 5 and 6
 //! ```
 //!
-//! *Invariant:* every data row that expires has exactly one expiry row, and no expiry row is without its data row.
+//! *Invariant:* every data row that expires has exactly one expiry row, and no expiry row is without its data
+//! row.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -176,7 +177,8 @@ pub fn decode_record(bytes: &Bytes) -> Result<Record, BadBytes> {
     Ok(Record { flags, version, expires_at_ms, modified_at_ms, recache, value: reader.rest() })
 }
 
-/// Version, expiry and length of the value, without touching the value. Of a collection: the bytes of all elements.
+/// Version, expiry and length of the value, without touching the value. Of a collection: the bytes of all
+/// elements.
 pub fn peek_record(bytes: &[u8]) -> Result<(u64, Option<u64>, usize), BadBytes> {
     let bad = BadBytes { what: "record", at: 0, rule: "a known format and a whole header" };
     let is_head = bytes.first() == Some(&FORMAT_HEAD) && bytes.len() == RECORD_HEADER_BYTES + HEAD_BYTES;
@@ -205,7 +207,8 @@ pub struct State {
     pub session_clock_ms: u64,
     /// The version that was given out last.
     pub version: u64,
-    /// The largest epoch of the ring map under which a write was admitted; writes of older ones are refused (M5).
+    /// The largest epoch of the ring map under which a write was admitted; writes of older ones are refused
+    /// (M5).
     pub epoch: u32,
 }
 

@@ -1,18 +1,19 @@
-//! The sessions of a tablet: which (session, sequence) was applied and what it was answered, so that a retry is
-//! answered again instead of applied again (X1).
+//! The sessions of a tablet: which (session, sequence) was applied and what it was answered, so that a retry
+//! is answered again instead of applied again (X1).
 //!
 //! A session keeps the answers from `answered_below` on; the sender moves that up as the application gets its
-//! answers. Inside this window sequences may arrive in any order, because a sender pipelines and retries. A session
-//! is one row, written at most once a batch:
+//! answers. Inside this window sequences may arrive in any order, because a sender pipelines and retries. A
+//! session is one row, written at most once a batch:
 //!
 //! ```text
 //! format | u64 last_used_ms | u64 answered_below | u32 answers | (u64 sequence, outcome)…
 //! ```
 //!
-//! Sessions are forgotten by a clock of their own, which moves at most `CLOCK_STEP_MAX_MS` a batch: were it the
-//! replicated clock, one leader with a wrong clock could make a tablet forget all sessions while retries are on
-//! their way, and a forgotten session that starts over would apply such a retry twice.
-//! *Invariant:* no session is forgotten within `KEEP_MIN_MS` of its last use; every sender gives up long before.
+//! Sessions are forgotten by a clock of their own, which moves at most `CLOCK_STEP_MAX_MS` a batch: were it
+//! the replicated clock, one leader with a wrong clock could make a tablet forget all sessions while retries
+//! are on their way, and a forgotten session that starts over would apply such a retry twice.
+//! *Invariant:* no session is forgotten within `KEEP_MIN_MS` of its last use; every sender gives up long
+//! before.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -1,12 +1,13 @@
-//! A tablet becomes two, in one log entry of the first. The parent keeps the lower slots. The child begins with the parent's clock,
-//! version counter and sessions, so that cas tokens, expiry and retries go on as if nothing had happened; its records are where they were.
+//! A tablet becomes two, in one log entry of the first. The parent keeps the lower slots. The child begins
+//! with the parent's clock, version counter and sessions, so that cas tokens, expiry and retries go on as if
+//! nothing had happened; its records are where they were.
 //!
 //! ```text
 //! entry  u8 format 3 | u16 child | u16 first slot | u32 epoch | u8 voters | u64 voter…
 //! ```
 //!
-//! *Invariant (M5):* from the entry on, the parent answers "not here" for the child's slots, and, for what concerns a whole tablet, to
-//! everybody whose ring map is from before the split.
+//! *Invariant (M5):* from the entry on, the parent answers "not here" for the child's slots, and, for what
+//! concerns a whole tablet, to everybody whose ring map is from before the split.
 //! *Invariant (X1):* a write that the parent applied is answered by the child from its copy of the sessions.
 
 use std::ops::RangeInclusive;
@@ -109,7 +110,8 @@ impl Range {
 }
 
 impl Tablet {
-    /// Carries out a split: the rows of the parent to write, and the child. `None` if the tablet has been split there before.
+    /// Carries out a split: the rows of the parent to write, and the child. `None` if the tablet has been
+    /// split there before.
     pub fn split(&mut self, split: &Split) -> Option<(Changes, Birth)> {
         let (first, last) = (*self.slots.start(), *self.slots.end());
         if split.first_slot <= first || split.first_slot > last {

@@ -1,7 +1,7 @@
 //! Frames in and out of a connection's buffers.
 //!
-//! *Invariant:* a length is checked against the limit before anything is allocated for it, and the body is a slice
-//! of the buffer it came in, never a copy.
+//! *Invariant:* a length is checked against the limit before anything is allocated for it, and the body is a
+//! slice of the buffer it came in, never a copy.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -152,7 +152,8 @@ impl FrameDecoder {
         self.frame_max_bytes = frame_max_bytes;
     }
 
-    /// Takes the next whole frame out of `input`; `None` = more bytes are needed (and room for them was made).
+    /// Takes the next whole frame out of `input`; `None` = more bytes are needed (and room for them was
+    /// made).
     pub fn decode(&self, input: &mut BytesMut) -> Result<Option<Frame>, BadFrame> {
         let Some(length) = input.first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
         let length = u32::from_be_bytes(*length) as usize;

@@ -4,8 +4,8 @@
 //! u32 length of the rest (big endian) | u8 version | u8 kind | u64 request id | u16 group | body
 //! ```
 //!
-//! Hot bodies (client requests and answers) have a raw layout of their own; the rest is postcard. All numbers of
-//! raw layouts are big endian. Golden-bytes tests pin every layout.
+//! Hot bodies (client requests and answers) have a raw layout of their own; the rest is postcard. All numbers
+//! of raw layouts are big endian. Golden-bytes tests pin every layout.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -28,7 +28,8 @@ pub use frame::{BadFrame, FrameDecoder, encode_with, header};
 
 /// The newest version of what nodes say to each other: frames, bodies, and what a kind means.
 pub const WIRE_VERSION: u8 = 6;
-/// The oldest version that is still spoken: that of the release before, so that a cluster changes its program node by node.
+/// The oldest version that is still spoken: that of the release before, so that a cluster changes its program
+/// node by node.
 pub const WIRE_VERSION_OLDEST: u8 = 1;
 /// The first version with `Kind::Relay`.
 pub const WIRE_VERSION_RELAY: u8 = 2;
@@ -36,8 +37,8 @@ pub const WIRE_VERSION_RELAY: u8 = 2;
 pub const WIRE_VERSION_READ_ANY: u8 = 3;
 /// The first version with `Kind::Reads`.
 pub const WIRE_VERSION_READS: u8 = 4;
-/// The first version whose programs carry out what is about `kv::Recache`, and know namespaces with a tag. Such a write is refused while
-/// a server speaks an older one, which would find it in its log.
+/// The first version whose programs carry out what is about `kv::Recache`, and know namespaces with a tag.
+/// Such a write is refused while a server speaks an older one, which would find it in its log.
 pub const WIRE_VERSION_RECACHE: u8 = 4;
 /// The first version with `Kind::Invalidate` and `Request::is_tracked`.
 pub const WIRE_VERSION_TRACKING: u8 = 4;
@@ -51,10 +52,11 @@ pub const WIRE_VERSION_MOVED: u8 = 6;
 pub const READS_MAX: usize = 32;
 /// Bytes before the body: length, version, kind, id, group.
 pub const HEADER_BYTES: usize = 4 + 1 + 1 + 8 + 2;
-/// Largest frame on a connection that has said Hello. Above the largest value plus headers; snapshot chunks and
-/// append batches are cut to stay below.
+/// Largest frame on a connection that has said Hello. Above the largest value plus headers; snapshot chunks
+/// and append batches are cut to stay below.
 pub const FRAME_MAX_BYTES: usize = 80 * 1024 * 1024;
-/// The largest value in a reply to a request that wants it bounded; of a larger one only the size is returned.
+/// The largest value in a reply to a request that wants it bounded; of a larger one only the size is
+/// returned.
 pub const REPLY_BOUNDED_MAX_BYTES: usize = 64 * 1024;
 /// Largest frame before Hello has been accepted, so that an unauthenticated peer costs little memory.
 pub const FRAME_MAX_BYTES_BEFORE_HELLO: usize = 4 * 1024;
@@ -91,7 +93,8 @@ pub enum Kind {
     Certify = 14,
     /// The body is a `Certified`.
     CertifyAnswer = 15,
-    /// First frame to a peer without a certificate: the CAs of the cluster (PEM), which it compares with its token.
+    /// First frame to a peer without a certificate: the CAs of the cluster (PEM), which it compares with its
+    /// token.
     AnchorsAre = 16,
     /// All that a peer without a certificate may send: an `Enrol`.
     Enrol = 17,
@@ -115,17 +118,19 @@ pub enum Kind {
     PeerControl = 26,
     /// A `ReadAny` of a slave to any replica, answered with an `Answer`. Since wire version 3.
     ReadAny = 27,
-    /// A replica asks its leader up to which entry it has to have applied to know all that was acknowledged before. The answer is a
-    /// `PeerAnswer`: u64 index, or nothing from who does not lead. Since wire version 3.
+    /// A replica asks its leader up to which entry it has to have applied to know all that was acknowledged
+    /// before. The answer is a `PeerAnswer`: u64 index, or nothing from who does not lead. Since wire
+    /// version 3.
     ReadIndex = 28,
-    /// `Reads` of a slave on one tablet, answered with an `Answer` that holds one for each of them. Since wire version 4.
+    /// `Reads` of a slave on one tablet, answered with an `Answer` that holds one for each of them. Since
+    /// wire version 4.
     Reads = 29,
     /// Sent on a connection from which nothing was received for a while; without an answer it is closed.
     Ping = 30,
     /// The answer to `Ping`, with its id.
     Pong = 31,
-    /// Records have changed that were read on this connection with `is_tracked`: the fingerprints of their keys, or nothing for all
-    /// that was read. Answers no request, and is not answered. Since wire version 4.
+    /// Records have changed that were read on this connection with `is_tracked`: the fingerprints of their
+    /// keys, or nothing for all that was read. Answers no request, and is not answered. Since wire version 4.
     Invalidate = 32,
 }
 
@@ -247,10 +252,12 @@ pub struct Request {
     pub answered_below: u64,
     /// As in `tablet::Item`.
     pub is_retry: bool,
-    /// A reply larger than `REPLY_BOUNDED_MAX_BYTES` is answered with its size only. Also of a write that answers with a record, which
-    /// the sender can read afterwards; servers of earlier releases send that whole.
+    /// A reply larger than `REPLY_BOUNDED_MAX_BYTES` is answered with its size only. Also of a write that
+    /// answers with a record, which the sender can read afterwards; servers of earlier releases send that
+    /// whole.
     pub reply_is_bounded: bool,
-    /// The sender keeps the record that it reads, and is to be told once when that changes. Since wire version 4.
+    /// The sender keeps the record that it reads, and is to be told once when that changes. Since wire
+    /// version 4.
     pub is_tracked: bool,
     /// How long the sender waits, so that work without a waiting caller is not started.
     pub timeout_ms: u32,
@@ -258,8 +265,8 @@ pub struct Request {
     pub command: Command,
 }
 
-/// A request to a server that its sender does not reach, for another server to pass on. Nothing of the request changes on the way, so that
-/// session and sequence apply it once.
+/// A request to a server that its sender does not reach, for another server to pass on. Nothing of the
+/// request changes on the way, so that session and sequence apply it once.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Relay {
     /// Whom the sender takes for the leader.
@@ -277,8 +284,8 @@ pub struct ReadAny {
     pub request: Request,
 }
 
-/// Reads on one tablet that were begun together. Large replies are never wanted. Answered with as many answers
-/// (`encode_answers`).
+/// Reads on one tablet that were begun together. Large replies are never wanted. Answered with as many
+/// answers (`encode_answers`).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reads {
     /// As in `Request`.

@@ -1,4 +1,5 @@
-//! What a client of memcached sends: the same answers in whatever pieces it comes, from two replicas that stay the same.
+//! What a client of memcached sends: the same answers in whatever pieces it comes, from two replicas that
+//! stay the same.
 
 #![no_main]
 

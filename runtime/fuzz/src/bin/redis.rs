@@ -1,4 +1,5 @@
-//! What a client of Redis sends: the same commands in whatever pieces it comes, carried out by a tablet and answered.
+//! What a client of Redis sends: the same commands in whatever pieces it comes, carried out by a tablet and
+//! answered.
 
 #![no_main]
 

@@ -1,4 +1,5 @@
-//! A backup's requests: take a cut of all tablets, read pages of the tablets that this node keeps of it, end it.
+//! A backup's requests: take a cut of all tablets, read pages of the tablets that this node keeps of it, end
+//! it.
 
 use dkc_core::control::{ControlReply, CutPage, ExportedRecord};
 use dkc_core::ids::{Namespace, TabletId};

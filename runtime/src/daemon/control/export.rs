@@ -1,5 +1,6 @@
-//! Pages of an export: keys with all that they hold, tablet by tablet. Each key is as of one moment, also a collection that takes
-//! several pages: when it changes meanwhile it is sent again from its beginning. Different keys are of different moments.
+//! Pages of an export: keys with all that they hold, tablet by tablet. Each key is as of one moment, also a
+//! collection that takes several pages: when it changes meanwhile it is sent again from its beginning.
+//! Different keys are of different moments.
 
 use bytes::Bytes;
 use dkc_core::control::{Blob, ControlReply, ExportedContent, ExportedRecord};
@@ -125,8 +126,8 @@ impl Keys<'_> {
         Ok((record.into_iter().collect(), Some(Place { at, within: within.flatten() })))
     }
 
-    /// The records of these keys in their order, until a page is full or a collection needs more than one: then also where to
-    /// go on.
+    /// The records of these keys in their order, until a page is full or a collection needs more than one:
+    /// then also where to go on.
     pub async fn read_all(
         &self,
         tablet: TabletId,
@@ -172,7 +173,8 @@ impl Keys<'_> {
         }
     }
 
-    /// Elements of a collection from its beginning, or from where an earlier part ended if it is the same since.
+    /// Elements of a collection from its beginning, or from where an earlier part ended if it is the same
+    /// since.
     async fn part(&self, key: &Key, mut from: Option<Within>) -> Result<Found, Failed> {
         let attempts = from.as_ref().map_or(0, |within| within.attempts);
         for attempt in attempts..ATTEMPTS_MAX {

@@ -1,8 +1,9 @@
-//! The runs of this server and what it remembers of others, in memory and in a file of the data directory, which a copy of that
-//! directory takes along.
+//! The runs of this server and what it remembers of others, in memory and in a file of the data directory,
+//! which a copy of that directory takes along.
 //!
-//! *Invariant:* a run is in the file before it is told to anybody, and another server's run before that is answered.
-//! How far another server's log has come is written later: a power cut here forgets the last seconds of it.
+//! *Invariant:* a run is in the file before it is told to anybody, and another server's run before that is
+//! answered. How far another server's log has come is written later: a power cut here forgets the last
+//! seconds of it.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};

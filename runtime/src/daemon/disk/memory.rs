@@ -1,5 +1,5 @@
-//! How a server's budget, `memory_bytes`, is divided. The remainder is for the program itself, its connections, running snapshots and
-//! compactions, and the allocator's overhead.
+//! How a server's budget, `memory_bytes`, is divided. The remainder is for the program itself, its
+//! connections, running snapshots and compactions, and the allocator's overhead.
 
 use dkc_core::config::{Parameters, ServerRole};
 

@@ -1,6 +1,7 @@
 //! This server's shared log, state store and lineage, and whether the disk has room for them.
 //!
-//! A node stops acknowledging before the disk is full: after a full disk the state store takes no more writes until a restart.
+//! A node stops acknowledging before the disk is full: after a full disk the state store takes no more writes
+//! until a restart.
 
 #[cfg(not(feature = "simulation"))]
 mod lineage_file;

@@ -1,5 +1,5 @@
-//! A server whose address the operator has changed puts the new one into the ring map. Until then the leader of the
-//! meta group may not reach it, so that it does not know who leads: it asks every server.
+//! A server whose address the operator has changed puts the new one into the ring map. Until then the leader
+//! of the meta group may not reach it, so that it does not know who leads: it asks every server.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,8 @@ use crate::raft::Transport;
 const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 const PROPOSE_MAX: Duration = Duration::from_secs(2);
 
-/// Ends once the meta group has agreed. At every start, because this server's own copy of the map may be behind.
+/// Ends once the meta group has agreed. At every start, because this server's own copy of the map may be
+/// behind.
 pub async fn announce_address(address: NodeAddress, meta: Arc<MetaGroup>, transport: Arc<Transport>) {
     let command = MetaCommand::Moved { node: meta.node(), address };
     loop {

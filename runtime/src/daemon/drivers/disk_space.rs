@@ -50,8 +50,8 @@ pub async fn watch_disk(
     }
 }
 
-/// Announces before it offers: each offer triggers elections, so nodes that are all short of space must not pass
-/// leadership back and forth. Returns the time of the last announcement.
+/// Announces before it offers: each offer triggers elections, so nodes that are all short of space must not
+/// pass leadership back and forth. Returns the time of the last announcement.
 async fn decline_leadership(leadership: &Leadership, declined_at: Option<Instant>) -> Instant {
     let declined_at = match declined_at.filter(|at| at.elapsed() < DECLINE_AGAIN) {
         Some(at) => at,

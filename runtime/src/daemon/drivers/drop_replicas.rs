@@ -1,8 +1,9 @@
-//! Drops replicas: once the ring map no longer lists this node for a tablet, closes its group, drops its state and its
-//! log, and notifies the meta group. After a crash between two of these steps the next round repeats them.
+//! Drops replicas: once the ring map no longer lists this node for a tablet, closes its group, drops its
+//! state and its log, and notifies the meta group. After a crash between two of these steps the next round
+//! repeats them.
 //!
-//! *Invariant (M6):* nothing is dropped before the meta group has confirmed that the replica is no longer needed, and
-//! this node gets none again before the meta group has recorded that the old one is dropped.
+//! *Invariant (M6):* nothing is dropped before the meta group has confirmed that the replica is no longer
+//! needed, and this node gets none again before the meta group has recorded that the old one is dropped.
 
 use std::time::Duration;
 
@@ -22,7 +23,8 @@ pub async fn drop_replicas(replicas: &Replicas, meta: &MetaGroup, state: &MetaSt
         if place.replicas().any(|node| node == meta.node()) || !held.contains(&place.tablet) {
             continue;
         }
-        // A leader that lost its vote transfers its leadership by itself, or hears of a later one: not while it hibernates.
+        // A leader that lost its vote transfers its leadership by itself, or hears of a later one: not while
+        // it hibernates.
         if let Some(group) = replicas.get(place.tablet.group()).filter(|group| group.is_leader()) {
             group.hibernation.touch();
             continue;

@@ -111,7 +111,8 @@ impl MetaFollower {
         }
     }
 
-    /// Opens those that this node has on its disk, all at once: each applies the rest of its log, and so they share the processors.
+    /// Opens those that this node has on its disk, all at once: each applies the rest of its log, and so they
+    /// share the processors.
     async fn open_kept(&self, state: &MetaState, tablets: impl Iterator<Item = TabletId>) {
         let is_kept = |tablet: &TabletId| {
             self.replicas.get(tablet.group()).is_none() && self.replicas.is_on_disk(*tablet)

@@ -1,5 +1,5 @@
-//! Founding: the configured founders become a cluster. Any founder can run it, any number of times; it completes once every
-//! tablet has had a leader.
+//! Founding: the configured founders become a cluster. Any founder can run it, any number of times; it
+//! completes once every tablet has had a leader.
 
 use std::sync::Arc;
 use std::time::Duration;

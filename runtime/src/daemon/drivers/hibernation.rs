@@ -1,10 +1,12 @@
-//! Which groups of this node hibernate (`raft::hibernate`): the leader hibernates those that have been idle for a
-//! while, with the consent of every member; one beat to each peer replaces the heartbeats of all of them.
+//! Which groups of this node hibernate (`raft::hibernate`): the leader hibernates those that have been idle
+//! for a while, with the consent of every member; one beat to each peer replaces the heartbeats of all of
+//! them.
 //!
-//! *Invariant:* a group hibernates only when every member has agreed, so none is left whose election timer runs while the
-//! leader is silent. A follower that is unreachable, misses beats, or gets them from another process than the one that asked wakes up.
-//! *Invariant:* a leader's group hibernates with one process of each follower: when a server reconnects, the groups that it is a
-//! member of wake up (`node_port`).
+//! *Invariant:* a group hibernates only when every member has agreed, so none is left whose election timer
+//! runs while the leader is silent. A follower that is unreachable, misses beats, or gets them from another
+//! process than the one that asked wakes up.
+//! *Invariant:* a leader's group hibernates with one process of each follower: when a server reconnects, the
+//! groups that it is a member of wake up (`node_port`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -177,8 +179,8 @@ impl Hibernator {
             && group.settled().is_some()
     }
 
-    /// Stops heartbeats first, so that none is in flight when the followers are asked. Both together take less than an
-    /// election timeout.
+    /// Stops heartbeats first, so that none is in flight when the followers are asked. Both together take
+    /// less than an election timeout.
     async fn put_to_rest(&self, group: &Group) {
         let heartbeat = Duration::from_millis(self.local.parameters().heartbeat_ms);
         let Some((term, last)) = group.settled() else { return };

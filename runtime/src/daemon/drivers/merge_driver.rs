@@ -1,11 +1,11 @@
-//! The driver of a merge. The meta state determines the steps (`MetaState::steps`); each server performs those of the
-//! tablets that it leads, and the leader of the meta group advances automerge. The driver is stateless: after
-//! a crash or a change of leaders the new leader repeats the current step.
+//! The driver of a merge. The meta state determines the steps (`MetaState::steps`); each server performs
+//! those of the tablets that it leads, and the leader of the meta group advances automerge. The driver is
+//! stateless: after a crash or a change of leaders the new leader repeats the current step.
 //!
-//! *Invariant (M6):* voters change only when all new ones have caught up at that moment, or when one of them has
-//! been silent for long and a majority of the new voters has caught up.
-//! *Invariant:* a group's members are changed only after the meta group has confirmed the move, and only if they have
-//! not changed since this node read them: a node with a stale view does no harm.
+//! *Invariant (M6):* voters change only when all new ones have caught up at that moment, or when one of them
+//! has been silent for long and a majority of the new voters has caught up.
+//! *Invariant:* a group's members are changed only after the meta group has confirmed the move, and only if
+//! they have not changed since this node read them: a node with a stale view does no harm.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -139,8 +139,8 @@ impl MergeDriver {
         }
     }
 
-    /// The tablet's group, if this node leads it. A leader that has lost its vote is about to step down; until then
-    /// the consensus library forbids it to change the members.
+    /// The tablet's group, if this node leads it. A leader that has lost its vote is about to step down;
+    /// until then the consensus library forbids it to change the members.
     fn led(&self, tablet: TabletId) -> Option<Arc<Group>> {
         self.replicas
             .get(tablet.group())
@@ -231,7 +231,8 @@ impl MergeDriver {
                 .copied()
                 .filter(|node| !members.voters.contains(node) || members.is_joint)
                 .collect();
-            // Even without new voters: a change that a majority of the new voters cannot confirm would stop the tablet.
+            // Even without new voters: a change that a majority of the new voters cannot confirm would stop
+            // the tablet.
             let is_away = |node: &&NodeId| !self.liveness.is_up(**node);
             let mut silent: Vec<NodeId> = voters.iter().filter(is_away).copied().collect();
             silent.extend(behind(&group, voters).into_iter().filter(|node| self.liveness.is_up(*node)));
@@ -252,8 +253,8 @@ impl MergeDriver {
         self.report(&MetaCommand::MoveDone { merge, tablet }).await
     }
 
-    /// Removes learners that neither the ring map nor a move needs from the groups that this node leads: leftovers of an
-    /// aborted merge.
+    /// Removes learners that neither the ring map nor a move needs from the groups that this node leads:
+    /// leftovers of an aborted merge.
     async fn remove_leftover_learners(&self, state: &MetaState) {
         let Some(ring) = state.ring() else { return };
         for place in &ring.tablets {

@@ -1,5 +1,5 @@
-//! The members of the meta group: every registered server follows it, three of those in service vote in it, and
-//! removed servers leave it. The leader of the meta group makes these changes.
+//! The members of the meta group: every registered server follows it, three of those in service vote in it,
+//! and removed servers leave it. The leader of the meta group makes these changes.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,6 @@
-//! Makes the applied state durable, when its memory is full and periodically, then purges the log. Between ingestions acknowledged
-//! writes are durable only in the log, so only what an ingestion has covered is purged.
+//! Makes the applied state durable, when its memory is full and periodically, then purges the log. Between
+//! ingestions acknowledged writes are durable only in the log, so only what an ingestion has covered is
+//! purged.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +15,8 @@ use crate::fatal;
 /// More than so many segments' worth in the log makes every group purge all it can, however few its entries:
 /// values may be large. What stays until then spares a follower that was away for a moment a snapshot.
 const LOG_PRESSED_SEGMENTS: u64 = 4;
-/// What followers lack is kept while the log takes less than this part of the space that is left beside it; the rest is for the state.
+/// What followers lack is kept while the log takes less than this part of the space that is left beside it;
+/// the rest is for the state.
 const WAITED_FREE_PART: u64 = 2;
 /// How often a changed interval is noticed.
 const INTERVAL_LOOK: Duration = Duration::from_secs(5);

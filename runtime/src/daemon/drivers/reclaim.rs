@@ -10,7 +10,8 @@ use crate::daemon::state::replicas::Replicas;
 use crate::fatal;
 use crate::storage::Reclaimed;
 
-/// How often it looks although nothing was ingested: somebody may have ended to read an older moment, or made room.
+/// How often it looks although nothing was ingested: somebody may have ended to read an older moment, or made
+/// room.
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
 
 pub async fn keep_reclaiming(disk: Arc<Disk>, replicas: Arc<Replicas>) {

@@ -1,5 +1,6 @@
-//! A server that has been silent for `serviceout_after_ms` is taken out of service by the leader of the meta group, so that the others
-//! get its replicas. Off by default: a crash is not a service-out. Which one, and when not, is pure (`dkc_core::meta`).
+//! A server that has been silent for `serviceout_after_ms` is taken out of service by the leader of the meta
+//! group, so that the others get its replicas. Off by default: a crash is not a service-out. Which one, and
+//! when not, is pure (`dkc_core::meta`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout of a proposal, which is repeated.
 const PROPOSE_MAX: Duration = Duration::from_secs(3);
 
-/// Looks for as long as it is polled. A leader counts silence from its own start, so that a new one waits the whole time again.
+/// Looks for as long as it is polled. A leader counts silence from its own start, so that a new one waits the
+/// whole time again.
 pub async fn take_out_the_overdue(local: Arc<LocalNode>, meta: Arc<MetaGroup>, liveness: Arc<Liveness>) {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;

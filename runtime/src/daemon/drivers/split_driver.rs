@@ -1,7 +1,7 @@
-//! The driver of splits. The meta state says which tablets are being split; the leader of such a tablet writes the split into the tablet's
-//! log, stands for the new tablet as soon as that has begun here, and the new tablet's leader reports it. Of splits the driver
-//! keeps no state: after a crash or a change of leaders the next one goes on where this one was. Only how long a tablet has been busy is
-//! counted anew.
+//! The driver of splits. The meta state says which tablets are being split; the leader of such a tablet
+//! writes the split into the tablet's log, stands for the new tablet as soon as that has begun here, and the
+//! new tablet's leader reports it. Of splits the driver keeps no state: after a crash or a change of leaders
+//! the next one goes on where this one was. Only how long a tablet has been busy is counted anew.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -81,8 +81,9 @@ impl SplitDriver {
         }
     }
 
-    /// The child opens once everything applied before the split is ingested, and takes no write until then. Every server ingests most of
-    /// it as soon as it learns of the split, while the parent still takes writes.
+    /// The child opens once everything applied before the split is ingested, and takes no write until then.
+    /// Every server ingests most of it as soon as it learns of the split, while the parent still takes
+    /// writes.
     async fn prepare(&self, splits: &[Split], prepared: &mut BTreeSet<TabletId>) {
         let children: BTreeSet<TabletId> = splits.iter().map(|split| split.child).collect();
         if !children.is_subset(prepared)
@@ -93,8 +94,8 @@ impl SplitDriver {
         *prepared = children;
     }
 
-    /// Asks for a split of the largest tablet that this node leads, if it is too large. Whatever forbids it at the moment (a merge, an
-    /// operation) passes.
+    /// Asks for a split of the largest tablet that this node leads, if it is too large. Whatever forbids it
+    /// at the moment (a merge, an operation) passes.
     async fn split_large(&self, state: &MetaState) {
         let Some(ring) = may_split(state) else { return };
         let led = self.replicas.tablets().into_iter().filter(|group| group.is_leader());
@@ -108,7 +109,8 @@ impl SplitDriver {
         }
     }
 
-    /// Looks at the load once in each window, and asks for a split of the busiest tablet that has been worth one for long enough.
+    /// Looks at the load once in each window, and asks for a split of the busiest tablet that has been worth
+    /// one for long enough.
     async fn split_busy(&self, state: &MetaState, busy: &mut Busy) {
         let parameters = self.local.parameters();
         let window = Duration::from_millis(parameters.split_after_ms) / LOAD_WINDOWS;

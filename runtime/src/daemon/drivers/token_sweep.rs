@@ -1,5 +1,6 @@
-//! Tokens whose time has come are marked in the meta group's log, by its leader. Without this a token that nobody shows would count as
-//! alive until the next entry about tokens, and a server with a late clock could still redeem it.
+//! Tokens whose time has come are marked in the meta group's log, by its leader. Without this a token that
+//! nobody shows would count as alive until the next entry about tokens, and a server with a late clock could
+//! still redeem it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +14,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Timeout of a proposal, which is repeated.
 const PROPOSE_MAX: Duration = Duration::from_secs(2);
 
-/// Marks expired tokens, for as long as it is polled. A token that is marked is not looked at again: no entry without an effect.
+/// Marks expired tokens, for as long as it is polled. A token that is marked is not looked at again: no entry
+/// without an effect.
 pub async fn keep_tokens_swept(meta: Arc<MetaGroup>) {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -1,5 +1,5 @@
-//! Admission at the node port: slaves of the cluster, and servers in the ring map or the configuration, unless removed or
-//! revoked.
+//! Admission at the node port: slaves of the cluster, and servers in the ring map or the configuration,
+//! unless removed or revoked.
 
 use std::sync::Arc;
 
@@ -85,7 +85,8 @@ impl Admit for Admission {
             (NodeRole::Server, None) => false,
         };
         let is_configured = self.local.config().servers.iter().any(|server| server.node_uuid == peer.node);
-        // Members that joined while this node was down are admitted: it may learn of them only from these very members, as leaders.
+        // Members that joined while this node was down are admitted: it may learn of them only from these
+        // very members, as leaders.
         let may_be_new = peer.role == NodeRole::Server && hello.ring_version > self.ring.version();
         if is_known || is_configured || may_be_new { Ok(self.hello()) } else { Err(Refusal::UnknownNode) }
     }

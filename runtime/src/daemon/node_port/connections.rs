@@ -1,4 +1,5 @@
-//! The connections at the node port: how many, their limit, and which slaves have some. Shared with the listener.
+//! The connections at the node port: how many, their limit, and which slaves have some. Shared with the
+//! listener.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Enrols a slave that shows a token. What can be refused without the meta group is refused first, so that strangers cause no log
-//! entries; whether the token is good is decided where the entry is applied.
+//! Enrols a slave that shows a token. What can be refused without the meta group is refused first, so that
+//! strangers cause no log entries; whether the token is good is decided where the entry is applied.
 //!
 //! *Invariant:* a use is taken only by a server that is able to sign.
 
@@ -77,7 +77,8 @@ impl Enroller {
             slave: newcomer.node,
             now_ms: self.meta.now_ms(),
         };
-        // The same rule on what this server knows: a dead token causes no log entry, however often it is shown.
+        // The same rule on what this server knows: a dead token causes no log entry, however often it is
+        // shown.
         if let MetaReply::Refused(why) = MetaState::clone(&state).apply(&command) {
             return Err(NotEnrolled::Refused(why.to_string()));
         }

@@ -1,5 +1,5 @@
-//! Raft's messages that arrive before this server may take part (`daemon::rollback_check`): they wait, in their order, for about as long
-//! as a slow disk would make them wait.
+//! Raft's messages that arrive before this server may take part (`daemon::rollback_check`): they wait, in
+//! their order, for about as long as a slow disk would make them wait.
 
 use dkc_core::wire::Frame;
 

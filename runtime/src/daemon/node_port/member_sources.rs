@@ -1,5 +1,6 @@
-//! Gives the node port the source addresses of members, so that it reserves slots for them from the start: a member that has not
-//! connected yet since this node started is known by its name in the ring map and the configuration.
+//! Gives the node port the source addresses of members, so that it reserves slots for them from the start: a
+//! member that has not connected yet since this node started is known by its name in the ring map and the
+//! configuration.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

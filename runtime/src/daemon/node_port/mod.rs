@@ -1,7 +1,8 @@
 //! Serves the connections at the node port. One task per connection reads frames, passes them on
 //! and sends replies as they become ready.
 //!
-//! *Invariant:* messages for a Raft group are passed to it in the order in which they arrived on the connection.
+//! *Invariant:* messages for a Raft group are passed to it in the order in which they arrived on the
+//! connection.
 
 mod admission;
 mod connections;
@@ -126,8 +127,9 @@ async fn take_frames(port: Arc<NodePort>, mut connection: Connection) {
     }
 }
 
-/// Another server has connected, so it is up: replication to it continues at once. It may have been restarted, and then it does
-/// not know what was committed last; a learner has no election timer, so only the leader can wake the group.
+/// Another server has connected, so it is up: replication to it continues at once. It may have been
+/// restarted, and then it does not know what was committed last; a learner has no election timer, so only the
+/// leader can wake the group.
 async fn has_come_back(port: Arc<NodePort>, node: NodeId) {
     let has_it = |group: &Arc<Group>| group.is_leader() && group.membership().nodes.contains(&node);
     let led = || port.replicas.all().into_iter().filter(has_it);
@@ -190,8 +192,9 @@ fn take_batch(
     }
 }
 
-/// Polls the work once before later frames are handled, so that queue order is frame order. Runs outside the cooperative
-/// budget: once that is used up, a queue with room returns "pending", and a later frame would pass an earlier one.
+/// Polls the work once before later frames are handled, so that queue order is frame order. Runs outside the
+/// cooperative budget: once that is used up, a queue with room returns "pending", and a later frame would
+/// pass an earlier one.
 fn begin(work: &mut FuturesUnordered<Work>, future: impl Future<Output = ()> + Send + 'static) {
     let mut future: Work = Box::pin(future);
     let mut context = std::task::Context::from_waker(std::task::Waker::noop());
@@ -235,9 +238,9 @@ async fn raft(port: Arc<NodePort>, frame: Frame, sender: Sender) {
     }
 }
 
-/// A leader replicates to a new member before that has opened its replica. Without a word it would wait until the append's timeout, which is
-/// made for slow disks; an empty reply, which no release takes for an answer, makes it repeat the append. Other messages get no reply, as if
-/// this node were down.
+/// A leader replicates to a new member before that has opened its replica. Without a word it would wait until
+/// the append's timeout, which is made for slow disks; an empty reply, which no release takes for an answer,
+/// makes it repeat the append. Other messages get no reply, as if this node were down.
 async fn not_open(port: &NodePort, frame: &Frame, sender: &Sender) {
     if frame.kind != Kind::RaftAppend {
         return;

@@ -1,7 +1,7 @@
 //! The program of this node, for machines that will be slaves: they have a token and no program yet.
 //!
-//! *Invariant:* it is sent only to who names a token that is alive and the program's digest; neither can be guessed, so strangers
-//! cannot make a server send megabytes.
+//! *Invariant:* it is sent only to who names a token that is alive and the program's digest; neither can be
+//! guessed, so strangers cannot make a server send megabytes.
 
 use std::fs::File;
 use std::io::Read;

@@ -1,6 +1,7 @@
 //! Requests of slaves that do not reach the leader of a tablet: passed on to it, and its answer passed back.
 //!
-//! *Invariant:* a request is passed on as it came, with its session and sequence, and once: what is passed on is no relay any more.
+//! *Invariant:* a request is passed on as it came, with its session and sequence, and once: what is passed on
+//! is no relay any more.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -58,7 +59,8 @@ impl Relays {
         }
     }
 
-    /// `NotLeader` without a leader: this server does not reach it either, and the request was not carried out.
+    /// `NotLeader` without a leader: this server does not reach it either, and the request was not carried
+    /// out.
     async fn pass_on(&self, group: GroupId, relay: Relay) -> Answer {
         let ring_version = self.ring.version();
         let nobody = Answer::NotLeader { leader: None, ring_version };

@@ -1,6 +1,6 @@
-//! Key-value requests at the node port: each is checked against the ring map, passed to its tablet and answered on
-//! the connection it arrived on. Reads that arrived in one network read are answered together, so that they share one
-//! leadership check.
+//! Key-value requests at the node port: each is checked against the ring map, passed to its tablet and
+//! answered on the connection it arrived on. Reads that arrived in one network read are answered together, so
+//! that they share one leadership check.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -126,7 +126,8 @@ impl Requests {
         reads.entry(id).or_insert_with(|| (group, Vec::new())).1.extend(taken);
     }
 
-    /// Takes a read that this replica may answer itself, with its bound of staleness. `None` if it is answered already.
+    /// Takes a read that this replica may answer itself, with its bound of staleness. `None` if it is
+    /// answered already.
     pub fn take_any(
         &self,
         frame: Frame,
@@ -231,7 +232,8 @@ impl Requests {
             .ok_or(Answer::NotLeader { leader: Some(place.preferred_leader), ring_version });
         let middle = middle_of(place);
         for command in commands {
-            // Limits are checked before queueing: an oversized request costs no log write, and an entry always fits into an append.
+            // Limits are checked before queueing: an oversized request costs no log write, and an entry
+            // always fits into an append.
             command
                 .check_limits(self.local.config().parameters.value_max_bytes as usize)
                 .map_err(|over| Answer::Refused(over.to_string()))?;

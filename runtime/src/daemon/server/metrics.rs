@@ -1,5 +1,5 @@
-//! Figures of a server as Prometheus text: operations, connections, memory, the log, and the Raft state of each
-//! group. Their names stand in `dkc_core::metrics`.
+//! Figures of a server as Prometheus text: operations, connections, memory, the log, and the Raft state of
+//! each group. Their names stand in `dkc_core::metrics`.
 
 use dkc_core::control::{PeerHealth, QuotaStatus};
 use dkc_core::ids::NodeId;

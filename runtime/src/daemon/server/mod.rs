@@ -1,5 +1,5 @@
-//! The server role of a node: creates its parts and starts their loops. Each part owns its state and knows only the parts that it
-//! needs. All of them follow the meta group; nothing here decides where data belongs.
+//! The server role of a node: creates its parts and starts their loops. Each part owns its state and knows
+//! only the parts that it needs. All of them follow the meta group; nothing here decides where data belongs.
 
 mod metrics;
 mod status;

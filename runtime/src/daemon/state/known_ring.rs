@@ -1,4 +1,5 @@
-//! The newest ring map that this node has received, for routing and for ring watches. Safety does not depend on it.
+//! The newest ring map that this node has received, for routing and for ring watches. Safety does not depend
+//! on it.
 
 use std::sync::Arc;
 

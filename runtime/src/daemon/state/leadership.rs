@@ -1,5 +1,5 @@
-//! Leadership: returns each tablet's leadership to its preferred leader once that node is up and has caught up, one tablet at a
-//! time, and transfers all of it away before this node stops.
+//! Leadership: returns each tablet's leadership to its preferred leader once that node is up and has caught
+//! up, one tablet at a time, and transfers all of it away before this node stops.
 //!
 //! A server that stops announces that it declines leadership, and exits only once other servers lead. The
 //! announcement ends when it reconnects, not after a fixed time: the last server of a rolling restart would
@@ -99,7 +99,8 @@ impl Leadership {
         }
     }
 
-    /// Of a tablet that this node leads: a voter in `leader_zone`, else its preferred leader, if that could lead right now.
+    /// Of a tablet that this node leads: a voter in `leader_zone`, else its preferred leader, if that could
+    /// lead right now.
     pub fn better_leader(&self, group: &Group) -> Option<NodeId> {
         if !group.is_leader() {
             return None;
@@ -138,7 +139,8 @@ impl Leadership {
         });
     }
 
-    /// Transfers all leadership. Returns when other nodes are observed to lead, or when no node can take the rest.
+    /// Transfers all leadership. Returns when other nodes are observed to lead, or when no node can take the
+    /// rest.
     pub async fn transfer_all(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
         self.decline().await;

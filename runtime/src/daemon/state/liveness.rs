@@ -1,5 +1,5 @@
-//! Which other servers are up (a connection to them is open), and which are draining: about to stop, or unable to
-//! lead for another reason.
+//! Which other servers are up (a connection to them is open), and which are draining: about to stop, or
+//! unable to lead for another reason.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,8 @@ const FULL: &[u8] = b"\x01full";
 const ROOMY: &[u8] = b"\x01roomy";
 /// How long a draining peer gets no leadership. Reconnecting ends it: the peer has restarted.
 const DRAINING_MAX: Duration = Duration::from_secs(30);
-/// An announcement that is older does not hold any more where the reason lasts: a server without disk space makes it every two seconds.
+/// An announcement that is older does not hold any more where the reason lasts: a server without disk space
+/// makes it every two seconds.
 const DECLINING_MAX: Duration = Duration::from_secs(5);
 /// Interval of reconnecting lost connections.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -49,7 +50,8 @@ impl Liveness {
         node == self.node || self.transport.link(node).is_some_and(|link| link.state().is_connected)
     }
 
-    /// For how long there has been no connection to the node, at most since this node has started; `None` for one that is up.
+    /// For how long there has been no connection to the node, at most since this node has started; `None` for
+    /// one that is up.
     pub fn silent_for(&self, node: NodeId) -> Option<Duration> {
         let last = self.seen.lock().get(&node).copied().unwrap_or(self.since);
         (!self.is_up(node)).then(|| last.elapsed())
@@ -60,14 +62,15 @@ impl Liveness {
         draining.get(&node).is_some_and(|until| Instant::now() < *until)
     }
 
-    /// Whether the node has said within the last seconds that it cannot lead: it is about to stop, or takes no writes.
+    /// Whether the node has said within the last seconds that it cannot lead: it is about to stop, or takes
+    /// no writes.
     pub fn is_declining(&self, node: NodeId) -> bool {
         let draining = self.draining.lock();
         draining.get(&node).is_some_and(|until| Instant::now() + (DRAINING_MAX - DECLINING_MAX) < *until)
     }
 
-    /// A server has connected: clears its earlier announcement and the backoff after failed attempts to connect to it.
-    /// True if this node is connected to it.
+    /// A server has connected: clears its earlier announcement and the backoff after failed attempts to
+    /// connect to it. True if this node is connected to it.
     pub async fn has_come_back(&self, node: NodeId) -> bool {
         self.draining.lock().remove(&node);
         let Some(link) = self.transport.link(node) else { return false };

@@ -1,5 +1,6 @@
-//! How much the tablets that this node leads have to do, and how much the other servers do: what splits for load are decided by.
-//! A server with something to do tells the others once in each window; of one that says nothing the load is taken for none.
+//! How much the tablets that this node leads have to do, and how much the other servers do: what splits for
+//! load are decided by. A server with something to do tells the others once in each window; of one that says
+//! nothing the load is taken for none.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -69,8 +70,8 @@ impl LoadWindows {
         LoadWindows { since: now, counted: BTreeMap::new() }
     }
 
-    /// Once a window is over: the load of each tablet that was led through all of it. `counted` are operations since the
-    /// start, by half.
+    /// Once a window is over: the load of each tablet that was led through all of it. `counted` are
+    /// operations since the start, by half.
     pub fn end(
         &mut self,
         now: Instant,

@@ -95,8 +95,9 @@ impl MetaGroup {
         }
     }
 
-    /// Waits until this server has applied a change that another node carried out, so that the caller reads its own write here. A
-    /// server that is partitioned, or has just left, answers after a moment all the same.
+    /// Waits until this server has applied a change that another node carried out, so that the caller reads
+    /// its own write here. A server that is partitioned, or has just left, answers after a moment all the
+    /// same.
     async fn wait_until_known_here(&self, applied: u64) {
         let is_known = || self.applied_index() >= applied;
         let until = Instant::now() + KNOWN_HERE_MAX;

@@ -6,8 +6,8 @@ use dkc_core::meta::MetaReply;
 
 use crate::raft::NotProposed;
 
-/// The answer to a forwarded meta command: `0`, an index by which it was applied, and the reply; `1` and the leader (0 =
-/// unknown); or `2`, unknown.
+/// The answer to a forwarded meta command: `0`, an index by which it was applied, and the reply; `1` and the
+/// leader (0 = unknown); or `2`, unknown.
 pub fn encode_proposed(result: &Result<(MetaReply, u64), NotProposed>) -> Bytes {
     let mut out = Vec::new();
     match result {

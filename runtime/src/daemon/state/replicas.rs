@@ -88,9 +88,10 @@ impl Replicas {
         self.store.births()
     }
 
-    /// Whether this node will hold the slot's tablet by a split of one that it holds now: it must not begin that tablet empty. A replica that
-    /// waits for its first snapshot splits nothing: no merge runs while a tablet is being split, so the snapshot is of a state behind it, or
-    /// the split names voters without this node.
+    /// Whether this node will hold the slot's tablet by a split of one that it holds now: it must not begin
+    /// that tablet empty. A replica that waits for its first snapshot splits nothing: no merge runs while a
+    /// tablet is being split, so the snapshot is of a state behind it, or the split names voters without this
+    /// node.
     pub fn awaits_split(&self, tablet: TabletId, first_slot: SlotId) -> bool {
         let covers = |group: &Arc<Group>| {
             group.id != tablet.group()
@@ -101,8 +102,9 @@ impl Replicas {
         is_covered || self.store.is_being_born(tablet)
     }
 
-    /// Whether the parent's state here is one after the split. A replica that came by it in a snapshot never applies the split itself;
-    /// it takes part in the new tablet empty, or the tablet may lack the vote that it needs for its first leader.
+    /// Whether the parent's state here is one after the split. A replica that came by it in a snapshot never
+    /// applies the split itself; it takes part in the new tablet empty, or the tablet may lack the vote that
+    /// it needs for its first leader.
     pub fn is_past_split(&self, parent: TabletId, first_slot: SlotId) -> bool {
         let slots = self.get(parent.group()).and_then(|parent| parent.machine.slots());
         slots.is_some_and(|slots| !slots.contains(&first_slot))

@@ -1,6 +1,6 @@
-//! Answers a batch with missing values: ones too large to be sent unrequested, or without memory for them. Everything
-//! received after the first of them is released, and the values are read again in order, as many at a time as may be in
-//! flight, once there is memory for them and the replies before have been sent.
+//! Answers a batch with missing values: ones too large to be sent unrequested, or without memory for them.
+//! Everything received after the first of them is released, and the values are read again in order, as many
+//! at a time as may be in flight, once there is memory for them and the replies before have been sent.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -60,7 +60,8 @@ pub(super) async fn answer<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
                 connection.write().await?;
                 read_again(connection, batch, &mut outcomes, place).await;
             }
-            // Only now: whatever is let go above is read once more, and would no longer say what has followed from it.
+            // Only now: whatever is let go above is read once more, and would no longer say what has followed
+            // from it.
             recache::carry_out(connection, batch, place..place + 1, &mut outcomes).await;
             let part = batch.part(pending, place..place + 1, &mut outcomes);
             of_this = connection.protocol.answer(&pending.answer, part, &mut connection.output);
@@ -133,8 +134,8 @@ async fn read_again<P: Protocol, S>(
     }
 }
 
-/// Reads the missing values from `place` on that may be in flight together. A get-and-touch has touched its record already, which
-/// is then read like any other. `Break` if another attempt is pointless.
+/// Reads the missing values from `place` on that may be in flight together. A get-and-touch has touched its
+/// record already, which is then read like any other. `Break` if another attempt is pointless.
 async fn read_from<P: Protocol, S>(
     connection: &Connection<'_, P, S>,
     batch: &PipelineBatch<P>,
@@ -158,8 +159,8 @@ async fn read_from<P: Protocol, S>(
     ControlFlow::Continue(())
 }
 
-/// Missing values from `place` on and their size: as many as may be in flight together, at least one. None if the one at
-/// `place` cannot be read again.
+/// Missing values from `place` on and their size: as many as may be in flight together, at least one. None if
+/// the one at `place` cannot be read again.
 fn group<P: Protocol>(batch: &PipelineBatch<P>, outcomes: &[Outcome], place: usize) -> (Vec<usize>, usize) {
     let (mut places, mut sum_bytes) = (Vec::new(), 0);
     for at in (place..outcomes.len()).filter(|at| is_missing(&outcomes[*at])) {

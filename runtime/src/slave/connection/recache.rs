@@ -1,5 +1,5 @@
-//! Commands that follow from what the first ones of a batch were answered: a reader of memcached's `mg` may have to make a record that is
-//! missing or stale. Those of a batch go together.
+//! Commands that follow from what the first ones of a batch were answered: a reader of memcached's `mg` may
+//! have to make a record that is missing or stale. Those of a batch go together.
 
 use std::ops::Range;
 

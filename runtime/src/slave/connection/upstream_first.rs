@@ -1,5 +1,6 @@
-//! A batch of a pair with an upstream. Plain reads go to the cluster first, and to the upstream only for what is missing there; for
-//! everything else the upstream is looked at before. What needs a value that cannot be had is refused, and the rest is carried out.
+//! A batch of a pair with an upstream. Plain reads go to the cluster first, and to the upstream only for what
+//! is missing there; for everything else the upstream is looked at before. What needs a value that cannot be
+//! had is refused, and the rest is carried out.
 
 use std::ops::Range;
 

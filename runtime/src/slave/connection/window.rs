@@ -1,7 +1,7 @@
 //! The number of commands of one connection in flight: fewer if their replies are large.
 //!
-//! *Invariant:* the bytes that servers send for one connection before it has reserved memory are bounded by `IN_FLIGHT_MAX_BYTES`:
-//! for a large value only the size is returned.
+//! *Invariant:* the bytes that servers send for one connection before it has reserved memory are bounded by
+//! `IN_FLIGHT_MAX_BYTES`: for a large value only the size is returned.
 
 use dkc_core::wire::REPLY_BOUNDED_MAX_BYTES;
 

@@ -1,4 +1,5 @@
-//! `stats detail`: how often keys of each prefix are used, counted while it is switched on. A prefix ends before the first colon.
+//! `stats detail`: how often keys of each prefix are used, counted while it is switched on. A prefix ends
+//! before the first colon.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

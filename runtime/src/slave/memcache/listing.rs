@@ -1,5 +1,6 @@
-//! `lru_crawler metadump` and `stats cachedump`: the keys of all tablets, one after the other. Each step writes a page, and the
-//! connection sends it before the next, so that a list of any length takes little memory.
+//! `lru_crawler metadump` and `stats cachedump`: the keys of all tablets, one after the other. Each step
+//! writes a page, and the connection sends it before the next, so that a list of any length takes little
+//! memory.
 
 use bytes::Bytes;
 use dkc_core::kv::operation::{Act, KeyAct, StringAct};

@@ -1,5 +1,5 @@
-//! memcached's protocols on a pair: maps requests parsed by `dkc_core::memcache` to commands, and outcomes to memcached's replies. The first
-//! byte of a connection tells the binary protocol from text.
+//! memcached's protocols on a pair: maps requests parsed by `dkc_core::memcache` to commands, and outcomes to
+//! memcached's replies. The first byte of a connection tells the binary protocol from text.
 
 mod alone;
 mod answer;
@@ -29,8 +29,8 @@ use crate::clock;
 use listing::Walk;
 use statistics::{Statistics, WriteKind};
 
-/// The reply to `version`: the compatible release of memcached, because clients check its digits for supported
-/// commands, then our own.
+/// The reply to `version`: the compatible release of memcached, because clients check its digits for
+/// supported commands, then our own.
 pub(super) const VERSION: &str = concat!("1.6.18-dkcd.", env!("CARGO_PKG_VERSION"));
 
 /// One connection.

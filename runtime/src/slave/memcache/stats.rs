@@ -1,5 +1,6 @@
-//! `stats` and what it can be asked for, under the names that monitoring reads. What a cache counts and a slave never does is 0; what
-//! only the servers would know, such as how many reads found a record that had expired, is left out.
+//! `stats` and what it can be asked for, under the names that monitoring reads. What a cache counts and a
+//! slave never does is 0; what only the servers would know, such as how many reads found a record that had
+//! expired, is left out.
 
 use std::fmt::Display;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,5 @@
-//! An existing memcached as the upstream of a pair. Meta commands tell how long an item has left; memcached knows them since 1.6.
+//! An existing memcached as the upstream of a pair. Meta commands tell how long an item has left; memcached
+//! knows them since 1.6.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -83,8 +83,8 @@ impl Resp {
         value_of(self.carry_out_bounded(as_command(operations), share).await)
     }
 
-    /// What changes something answers with what it took away or with few bytes: that is kept even where memory is short, for
-    /// it cannot be had once more.
+    /// What changes something answers with what it took away or with few bytes: that is kept even where
+    /// memory is short, for it cannot be had once more.
     pub(super) async fn carry_out_bounded(&self, command: Command, share: &Arc<Share>) -> Outcome {
         if let Some(upstream) = &self.service.upstream {
             upstream.prepare(&[&command]).await.into_iter().collect::<Result<(), RouteError>>()?;

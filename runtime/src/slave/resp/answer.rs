@@ -40,8 +40,8 @@ impl Resp {
         Flow::GoOn
     }
 
-    /// Writes elements of an array as they arrive, so that none is collected. Once its head is sent, a failure is an error in
-    /// place of its element.
+    /// Writes elements of an array as they arrive, so that none is collected. Once its head is sent, a
+    /// failure is an error in place of its element.
     fn each(&mut self, count: usize, part: Part<'_>, output: &mut Output) -> Flow {
         for outcome in part.outcomes.iter_mut().map(take) {
             if self.elements_left == 0 {

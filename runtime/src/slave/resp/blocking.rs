@@ -115,8 +115,8 @@ impl Resp {
         Ok(())
     }
 
-    /// A read, which costs no log entry. Its answer is never told: an element may come right after it. What it cannot say the
-    /// pop says.
+    /// A read, which costs no log entry. Its answer is never told: an element may come right after it. What
+    /// it cannot say the pop says.
     async fn may_have_element(&self, pop: &Operation, looks: &[Operation]) -> bool {
         match &pop.act {
             Act::Stream(StreamAct::ReadGroup { after, .. }) if after.iter().all(Option::is_none) => {}

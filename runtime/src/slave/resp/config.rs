@@ -1,5 +1,5 @@
-//! `CONFIG GET` and `SET`. Parameters are the operator's: a client may set the value that is in use, and choose
-//! the key events of its database.
+//! `CONFIG GET` and `SET`. Parameters are the operator's: a client may set the value that is in use, and
+//! choose the key events of its database.
 
 use std::sync::atomic::Ordering;
 

@@ -179,8 +179,8 @@ impl Resp {
         Ok(Value::OKAY)
     }
 
-    /// Asks a server, which goes by the certificate that it has seen, with a read that it refuses for this reason alone. Whether a
-    /// server answers at all the next command tells.
+    /// Asks a server, which goes by the certificate that it has seen, with a read that it refuses for this
+    /// reason alone. Whether a server answers at all the next command tells.
     async fn check_allowed(&mut self, namespace: &Namespace, number: u32) -> Result<(), String> {
         let look = Operation { key: Bytes::new(), act: Act::Key(KeyAct::Exists { others: Vec::new() }) };
         let look = as_command(Operations::one(namespace.clone(), look));

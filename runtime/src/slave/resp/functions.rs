@@ -1,4 +1,5 @@
-//! `FUNCTION` and `FCALL`. The cluster keeps the libraries; a call carries the code of its own, as a script does.
+//! `FUNCTION` and `FCALL`. The cluster keeps the libraries; a call carries the code of its own, as a script
+//! does.
 
 use std::collections::HashSet;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! `INFO`, under the names that clients and monitoring read. Memory, clients and traffic are the slave's; keys
-//! and the quota are those of the selected database.
+//! `INFO`, under the names that clients and monitoring read. Memory, clients and traffic are the slave's;
+//! keys and the quota are those of the selected database.
 
 use std::sync::atomic::Ordering;
 
@@ -135,8 +135,8 @@ impl Resp {
                 })
                 .unwrap_or_default(),
             ("Cluster", _) => "cluster_enabled:0".into(),
-            // Which keys expire is not counted, but monitoring looks for all three numbers, and takes a fourth for
-            // another one.
+            // Which keys expire is not counted, but monitoring looks for all three numbers, and takes a
+            // fourth for another one.
             ("Keyspace", Some((records @ 1.., bytes))) => {
                 format!("db{}:keys={records},expires=0,avg_ttl=0 keyspace_bytes:{bytes}", self.database)
             }

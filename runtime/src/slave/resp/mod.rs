@@ -1,8 +1,8 @@
 //! RESP2 and RESP3 on a pair: maps commands parsed by `dkc_core::resp` to operations, and their outcomes to
 //! Redis's replies.
 //!
-//! *Invariant:* a command on keys of one slot is one log entry. `dkc_core::resp` defines which commands may span
-//! several slots.
+//! *Invariant:* a command on keys of one slot is one log entry. `dkc_core::resp` defines which commands may
+//! span several slots.
 
 mod alone;
 mod answer;

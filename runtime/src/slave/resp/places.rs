@@ -1,5 +1,6 @@
-//! Where scans go on. A cursor is a number, as clients expect it, and has no room for a key: it holds the slot and a hash of the last key
-//! returned. The slave that gave it out remembers the place; another one, or the same later, finds that key again (`scan`).
+//! Where scans go on. A cursor is a number, as clients expect it, and has no room for a key: it holds the
+//! slot and a hash of the last key returned. The slave that gave it out remembers the place; another one, or
+//! the same later, finds that key again (`scan`).
 
 use std::collections::{HashMap, VecDeque};
 

@@ -1,7 +1,7 @@
 //! `SCAN`, `KEYS` and `RANDOMKEY`: all tablets are scanned, one after the other.
 //!
-//! *Invariant:* a key that is there from the first to the last step of a scan is returned, whoever else writes and whichever slaves are
-//! asked; a scan ends however many keys a slot has.
+//! *Invariant:* a key that is there from the first to the last step of a scan is returned, whoever else
+//! writes and whichever slaves are asked; a scan ends however many keys a slot has.
 
 use bytes::Bytes;
 use dkc_core::kv::operation::{Act, KeyAct};
@@ -17,7 +17,8 @@ use crate::slave::keys::slot_of_row;
 
 /// Tablet replies per step. A step may return nothing and still have a next one.
 const LOOKS_MAX: usize = 64;
-/// Most keys returned by one step, and keys per reply while the place of a cursor is sought: as many as a tablet returns at once.
+/// Most keys returned by one step, and keys per reply while the place of a cursor is sought: as many as a
+/// tablet returns at once.
 const COUNT_MAX: u32 = 10_000;
 /// Keys among which one is drawn.
 const DRAWN_KEYS: u32 = 1000;
@@ -119,7 +120,8 @@ impl Resp {
         cursor
     }
 
-    /// The row behind which a cursor goes on. `None`: it is not found yet, and the next step with the same cursor seeks on.
+    /// The row behind which a cursor goes on. `None`: it is not found yet, and the next step with the same
+    /// cursor seeks on.
     async fn place_of(&self, cursor: Cursor, looks: &mut usize) -> Result<Option<Bytes>, RouteError> {
         let places = &self.service.common.places;
         let mut after = match places.of(&self.namespace, cursor) {

@@ -1,5 +1,5 @@
-//! `MULTI`, `EXEC`, `DISCARD` and `WATCH`: commands are queued here and go to their tablet as one log entry. All keys of a
-//! transaction, watched ones too, lie in one slot.
+//! `MULTI`, `EXEC`, `DISCARD` and `WATCH`: commands are queued here and go to their tablet as one log entry.
+//! All keys of a transaction, watched ones too, lie in one slot.
 //!
 //! Commands of the server are carried out before that entry or after it, as they stand. In a namespace with a
 //! tag, those on all keys are a part of it.

@@ -1,5 +1,5 @@
-//! An existing Redis as the upstream of a pair. Strings are asked for as they are, so that any release of Redis will do; the other
-//! types travel as `DUMP` makes them.
+//! An existing Redis as the upstream of a pair. Strings are asked for as they are, so that any release of
+//! Redis will do; the other types travel as `DUMP` makes them.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use dkc_core::ids::{HostAddress, NodeAddress};

@@ -1,7 +1,7 @@
 //! `ACL`, and the rights of a connection that has logged in under a name.
 //!
-//! *Invariant:* such a connection does and gets nothing by rights that are older than `settings` allows. It is
-//! closed when its user is gone, or cannot be read.
+//! *Invariant:* such a connection does and gets nothing by rights that are older than `settings` allows. It
+//! is closed when its user is gone, or cannot be read.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! memcached's binary protocol: random packets are answered as the real server answers them, byte for byte; and a login.
+//! memcached's binary protocol: random packets are answered as the real server answers them, byte for byte;
+//! and a login.
 
 use dkc_core::config::PasswordHash;
 

@@ -1,6 +1,6 @@
-//! Random commands over few keys, sent to a slave and to the real memcached beside it: every answer is the same, byte for
-//! byte. Left out is only what differs on purpose (`dkc_core::memcache` lists it) and what depends on the second in which
-//! it happens.
+//! Random commands over few keys, sent to a slave and to the real memcached beside it: every answer is the
+//! same, byte for byte. Left out is only what differs on purpose (`dkc_core::memcache` lists it) and what
+//! depends on the second in which it happens.
 
 use std::process::{Child, Command};
 
@@ -143,7 +143,8 @@ impl Random {
         }
     }
 
-    /// Whether a record was used before. The key is never counted: where memcached counts in place the record stays a used one.
+    /// Whether a record was used before. The key is never counted: where memcached counts in place the record
+    /// stays a used one.
     fn use_of(&mut self, key: &str) -> String {
         match self.below(4) {
             0 => format!("{} {key} 0 0 1\r\nx\r\n", self.of(&["set", "add", "replace", "append"])),
@@ -217,9 +218,11 @@ async fn random_commands_are_answered_as_memcached_answers_them() {
                 let command = random.command(sent);
                 sent += 1;
                 count -= 1;
-                // memcached counts in place only when no answer before still refers to the value: not behind a get.
+                // memcached counts in place only when no answer before still refers to the value: not behind
+                // a get.
                 let counts = ["incr ", "decr ", "ma "].iter().any(|verb| command.starts_with(verb));
-                // Ours writes for these after the first writes of what came in one piece, and its version is counted then.
+                // Ours writes for these after the first writes of what came in one piece, and its version is
+                // counted then.
                 let is_last =
                     command.starts_with("mg ") && [" N", " R"].iter().any(|flag| command.contains(flag));
                 if counts && !pipeline.is_empty() {

@@ -1,5 +1,5 @@
-//! A whole slave, from its directory to its sockets, against scripted servers that carry commands out with the real
-//! state machine; the application's side is bytes, as they would be typed.
+//! A whole slave, from its directory to its sockets, against scripted servers that carry commands out with
+//! the real state machine; the application's side is bytes, as they would be typed.
 
 mod binary;
 mod differential;
@@ -395,7 +395,8 @@ async fn values_that_do_not_fit_together_are_answered_one_by_one_and_in_order() 
 async fn who_asks_for_large_values_waits_its_turn(sent: &str, is_redis: bool) {
     const VALUE_BYTES: usize = 1 << 20;
     const PART_BYTES: usize = VALUE_BYTES / 16;
-    /// Of 1 MiB each, as many as may be on their way at once; each is asked for again when it is not answered.
+    /// Of 1 MiB each, as many as may be on their way at once; each is asked for again when it is not
+    /// answered.
     const AT_ONCE_MAX: usize = 16;
     const ATTEMPTS_MAX: usize = 7;
     const CONNECTIONS: usize = 2 * AT_ONCE_MAX * ATTEMPTS_MAX;
@@ -454,7 +455,8 @@ async fn who_asks_for_large_values_waits_its_turn(sent: &str, is_redis: bool) {
     assert!(asked <= AT_ONCE_MAX * ATTEMPTS_MAX, "{asked} large values were asked for");
 }
 
-/// All answers of a server come on one connection: those who ask for much take turns, and others do not wait behind them.
+/// All answers of a server come on one connection: those who ask for much take turns, and others do not wait
+/// behind them.
 #[tokio::test]
 async fn many_who_ask_for_large_values_take_turns_and_the_others_are_served() {
     who_asks_for_large_values_waits_its_turn("get large0", false).await;
@@ -476,7 +478,8 @@ async fn transactions_and_scans_that_read_large_collections_take_turns_and_the_o
     who_asks_for_large_values_waits_its_turn(sent, true).await;
 }
 
-/// No client could ask for it again: an element that is taken is answered, also where there is no room for it.
+/// No client could ask for it again: an element that is taken is answered, also where there is no room for
+/// it.
 #[tokio::test]
 async fn what_a_write_takes_away_is_answered_even_without_room() {
     const COUNT: usize = 12;

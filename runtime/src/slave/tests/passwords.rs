@@ -1,5 +1,5 @@
-//! Pairs with a password, as applications on other hosts use them: over TLS, without a certificate of their own. What is answered
-//! before the password is what the real servers answer.
+//! Pairs with a password, as applications on other hosts use them: over TLS, without a certificate of their
+//! own. What is answered before the password is what the real servers answer.
 
 use dkc_core::config::PasswordHash;
 use rustls::{ClientConfig, RootCertStore};

@@ -1,6 +1,6 @@
-//! Random commands over few keys, sent to a slave and to the real redis-server beside it: every answer is the same. Left out is
-//! what differs on purpose (`dkc_core::resp` lists it); hashes and sets are compared without their order, times of life with
-//! room for the time between the two.
+//! Random commands over few keys, sent to a slave and to the real redis-server beside it: every answer is the
+//! same. Left out is what differs on purpose (`dkc_core::resp` lists it); hashes and sets are compared
+//! without their order, times of life with room for the time between the two.
 
 use std::process::{Child, Command};
 
@@ -182,7 +182,8 @@ fn is_before_the_words(told: &Told) -> bool {
     }
 }
 
-/// Commands whose words we look at before their key; Redis looks at the key first and does not get to a mistake in the words.
+/// Commands whose words we look at before their key; Redis looks at the key first and does not get to a
+/// mistake in the words.
 const WORDS_FIRST: [&str; 11] = [
     "bitcount",
     "lcs",
@@ -197,8 +198,8 @@ const WORDS_FIRST: [&str; 11] = [
     "setrange",
 ];
 
-/// Redis counts with 80 bits, so that more than 19 digits are rounded there and not here: the two are compared as `f64`, and
-/// such a command is the last of its pipeline.
+/// Redis counts with 80 bits, so that more than 19 digits are rounded there and not here: the two are
+/// compared as `f64`, and such a command is the last of its pipeline.
 fn is_float(command: &[String]) -> bool {
     matches!(command[0].as_str(), "incrbyfloat" | "hincrbyfloat")
 }
@@ -789,7 +790,8 @@ fn sorted_sets(random: &mut Random) -> (&'static str, Vec<String>) {
         "zscan" => rest.extend(random.maybe(&["0", "0 match a*"])),
         _ => {}
     }
-    // Ranges of members mean something only where all scores are the same; elsewhere Redis answers as its skip list lies.
+    // Ranges of members mean something only where all scores are the same; elsewhere Redis answers as its
+    // skip list lies.
     if rest.iter().any(|word| word == "bylex") || name.contains("lex") {
         rest[0] = LEX_KEY.to_owned();
         if random.below(2) == 0 {

@@ -1,6 +1,6 @@
-//! Commands whose answers depend on how Redis stores a value, or on its configuration, in an order in which both must say the same. What
-//! is not compared: `OBJECT REFCOUNT` of small numbers, which Redis shares, `OBJECT IDLETIME` of a key that was read, and the encoding
-//! of a value that was another one before.
+//! Commands whose answers depend on how Redis stores a value, or on its configuration, in an order in which
+//! both must say the same. What is not compared: `OBJECT REFCOUNT` of small numbers, which Redis shares,
+//! `OBJECT IDLETIME` of a key that was read, and the encoding of a value that was another one before.
 
 use std::collections::BTreeSet;
 

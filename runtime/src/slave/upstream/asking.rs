@@ -1,5 +1,5 @@
-//! Questions to an upstream: what it holds of a key, or why that is not known. The two are never taken for each other: a key that the
-//! upstream lacks may be settled, and one that it did not answer for may not.
+//! Questions to an upstream: what it holds of a key, or why that is not known. The two are never taken for
+//! each other: a key that the upstream lacks may be settled, and one that it did not answer for may not.
 
 use std::sync::atomic::Ordering;
 

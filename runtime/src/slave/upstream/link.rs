@@ -1,5 +1,5 @@
-//! The connections to an upstream. *Invariant:* no caller waits for it longer than `ANSWER_MAX`, nor for its turn, and nobody at all while it
-//! keeps failing: then one exchange in each pause tries whether it is back.
+//! The connections to an upstream. *Invariant:* no caller waits for it longer than `ANSWER_MAX`, nor for its
+//! turn, and nobody at all while it keeps failing: then one exchange in each pause tries whether it is back.
 
 use std::time::Duration;
 
@@ -132,7 +132,8 @@ impl Link {
             self.idle.lock().push(stream);
             return Ok(answers);
         }
-        // An idle connection may have been closed meanwhile. What was sent may be sent again: it says what is, not what changes.
+        // An idle connection may have been closed meanwhile. What was sent may be sent again: it says what
+        // is, not what changes.
         let mut stream = open(&self.address, &self.access).await?;
         let answers = exchange_on(&mut stream, sent, count, &read).await?;
         self.idle.lock().push(stream);

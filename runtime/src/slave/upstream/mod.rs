@@ -1,16 +1,19 @@
-//! The store that applications move away from: an existing memcached or Redis behind a pair. A key that the cluster does not have is
-//! taken from there before a command is carried out, which then runs as it does without an upstream.
+//! The store that applications move away from: an existing memcached or Redis behind a pair. A key that the
+//! cluster does not have is taken from there before a command is carried out, which then runs as it does
+//! without an upstream.
 //!
-//! A key is *settled* once it was written or deleted through a pair with an upstream: a mark in its slot says so, and the upstream is
-//! never asked for it again.
+//! A key is *settled* once it was written or deleted through a pair with an upstream: a mark in its slot says
+//! so, and the upstream is never asked for it again.
 //!
-//! *Invariant:* the mark of a key is written before the command that writes or deletes it, and a value of the upstream is stored only
-//! while there is neither the key nor its mark, both checked by the log entry that stores it. So an old value never takes the place
-//! of a later one, and does not come back after a deletion, whichever slave did either. What overwrites a key to stay is marked
-//! after it, and answered then: meanwhile the key itself keeps the old value out, and if it is not carried out the old value is still there.
+//! *Invariant:* the mark of a key is written before the command that writes or deletes it, and a value of the
+//! upstream is stored only while there is neither the key nor its mark, both checked by the log entry that
+//! stores it. So an old value never takes the place of a later one, and does not come back after a deletion,
+//! whichever slave did either. What overwrites a key to stay is marked after it, and answered then: meanwhile
+//! the key itself keeps the old value out, and if it is not carried out the old value is still there.
 //!
-//! *Invariant:* an upstream that does not answer costs `link::ANSWER_MAX` at most. A plain read then misses what only the upstream may
-//! have; a command that needs it is refused, and no key is settled whose value is not known.
+//! *Invariant:* an upstream that does not answer costs `link::ANSWER_MAX` at most. A plain read then misses
+//! what only the upstream may have; a command that needs it is refused, and no key is settled whose value is
+//! not known.
 //!
 //! Rejected: to delete at the upstream instead of marking, which takes away the way back; and an `add` alone,
 //! which brings back what was deleted meanwhile.
@@ -66,8 +69,8 @@ const TELLS_MAX: usize = 3;
 const ROUNDS_MAX: usize = 8;
 
 counters!(
-    /// Of one upstream: keys that it was asked for, those that it had, those that were stored in the cluster, and those that it did
-    /// not answer for; writes that it was told of, and those that did not reach it.
+    /// Of one upstream: keys that it was asked for, those that it had, those that were stored in the cluster,
+    /// and those that it did not answer for; writes that it was told of, and those that did not reach it.
     UpstreamCounters:
     upstream_asked,
     upstream_found,
@@ -171,8 +174,8 @@ impl Upstream {
         })
     }
 
-    /// Brings what these commands need from the upstream, and settles what they write. An error means that this command may not be
-    /// carried out.
+    /// Brings what these commands need from the upstream, and settles what they write. An error means that
+    /// this command may not be carried out.
     pub async fn prepare(&self, commands: &[&Command]) -> Vec<Result<(), RouteError>> {
         let uses = all_uses_of(commands.iter().copied().filter(|command| overwritten(command).is_none()));
         let failed = self.bring(uses).await.failed;
@@ -202,15 +205,16 @@ impl Upstream {
         }
     }
 
-    /// Takes these keys, which the cluster does not have, from the upstream. Tells which of them may be there now.
+    /// Takes these keys, which the cluster does not have, from the upstream. Tells which of them may be there
+    /// now.
     pub async fn look_up(&self, keys: impl Iterator<Item = Key>) -> HashSet<Key> {
         let uses = keys.map(|key| (key, Use { reads: true, writes: false })).collect();
         // Without the cluster there is no more to say than that the key was not found.
         self.bring(uses).await.there
     }
 
-    /// Tells the upstream what these commands have written, if it is to know. What was not carried out it does not hear of: it may be
-    /// the only one that has the key.
+    /// Tells the upstream what these commands have written, if it is to know. What was not carried out it
+    /// does not hear of: it may be the only one that has the key.
     pub async fn tell_written<'c>(&self, done: impl Iterator<Item = (&'c Command, &'c Outcome)>) {
         let is_done = |outcome: &Outcome| !outcome.as_ref().is_err_and(RouteError::is_not_carried_out);
         let keys: HashSet<Key> = match self.configured.writes {
@@ -356,8 +360,8 @@ impl Upstream {
         }
     }
 
-    /// Tells the upstream what these keys hold now. Who writes at the same time does so, too: the last one to look sees the last
-    /// state. False if it was not reached.
+    /// Tells the upstream what these keys hold now. Who writes at the same time does so, too: the last one to
+    /// look sees the last state. False if it was not reached.
     async fn tell(&self, keys: &[Key]) -> bool {
         let mut keys = keys.to_vec();
         for key in &keys {

@@ -1,5 +1,6 @@
-//! Which server of an upstream has a key: the only one, the master that a Sentinel names, or the master of its
-//! slot in a Redis Cluster. A server that no longer has it answers with an error, never with "no such key".
+//! Which server of an upstream has a key: the only one, the master that a Sentinel names, or the master of
+//! its slot in a Redis Cluster. A server that no longer has it answers with an error, never with "no such
+//! key".
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

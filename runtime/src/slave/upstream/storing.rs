@@ -21,8 +21,8 @@ struct Staged {
 }
 
 impl Upstream {
-    /// Stores what was found unless the cluster has the key, or settled it, by now. Returns what somebody else has begun to store: only
-    /// another look tells whether it is there.
+    /// Stores what was found unless the cluster has the key, or settled it, by now. Returns what somebody
+    /// else has begun to store: only another look tells whether it is there.
     pub(super) async fn store(
         &self,
         found: Vec<(UnsettledKey, Held)>,
@@ -92,8 +92,8 @@ impl Upstream {
         unknown
     }
 
-    /// Only a store of memcached's writes flags, and it cannot be part of a transaction: such an item is written under another name
-    /// first, in its slot, and renamed by the transaction.
+    /// Only a store of memcached's writes flags, and it cannot be part of a transaction: such an item is
+    /// written under another name first, in its slot, and renamed by the transaction.
     async fn stage(&self, found: &[(UnsettledKey, Held)]) -> Vec<Result<Option<Staged>, RouteError>> {
         let mut staged: Vec<_> = found.iter().map(|_| Ok(None)).collect();
         let (mut places, mut calls) = (Vec::new(), Vec::new());

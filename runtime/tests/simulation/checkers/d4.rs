@@ -1,5 +1,5 @@
-//! D4: a server whose disk was put back from an older copy neither votes nor acknowledges while somebody who remembers more is
-//! there; and one that lacks nothing is not refused.
+//! D4: a server whose disk was put back from an older copy neither votes nor acknowledges while somebody who
+//! remembers more is there; and one that lacks nothing is not refused.
 
 use dkc_history::Report;
 

@@ -1,5 +1,5 @@
-//! D5: rows, applied index, sessions and clock advance together. Replicas that applied the same are the same, bit by
-//! bit, whatever power cuts each of them saw.
+//! D5: rows, applied index, sessions and clock advance together. Replicas that applied the same are the same,
+//! bit by bit, whatever power cuts each of them saw.
 
 use std::collections::BTreeMap;
 

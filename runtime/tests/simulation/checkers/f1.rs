@@ -1,5 +1,5 @@
-//! F1: a flush that was answered has removed what was stored before it, and nothing else has; a listing names every key that was
-//! there all the time.
+//! F1: a flush that was answered has removed what was stored before it, and nothing else has; a listing names
+//! every key that was there all the time.
 
 use std::collections::BTreeSet;
 
@@ -41,7 +41,8 @@ fn stored(calls: &[Flushable]) -> impl Iterator<Item = (u64, u64, &Flushable)> {
     })
 }
 
-/// A value of the key that was stored before the call began, and that no flush can have removed before the call ended.
+/// A value of the key that was stored before the call began, and that no flush can have removed before the
+/// call ended.
 fn surely_there(number: u64, at: &Flushable, calls: &[Flushable]) -> Option<u64> {
     let may_remove = |store: &Flushable| {
         calls.iter().any(|flush| match flush.what {

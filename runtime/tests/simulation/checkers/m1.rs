@@ -1,5 +1,5 @@
-//! M1: whatever membership operations and faults there were, once they end every tablet has its full replica count,
-//! all replicas are alike, and nobody else holds one.
+//! M1: whatever membership operations and faults there were, once they end every tablet has its full replica
+//! count, all replicas are alike, and nobody else holds one.
 
 use dkc_history::Report;
 

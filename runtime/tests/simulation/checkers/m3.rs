@@ -1,4 +1,5 @@
-//! M3: no zombies. A removed node is refused for ever, by whichever name it comes, and its id is never given away.
+//! M3: no zombies. A removed node is refused for ever, by whichever name it comes, and its id is never given
+//! away.
 
 use dkc_history::Report;
 

@@ -1,5 +1,5 @@
-//! M5: the ring version is checked where a write is applied. After a batch of one epoch has been carried out, none of
-//! an older epoch is.
+//! M5: the ring version is checked where a write is applied. After a batch of one epoch has been carried out,
+//! none of an older epoch is.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Q1: of a list that grows at its right and shrinks at its left, every value is popped once at most, none is lost, and they come in
-//! the order in which they were pushed.
+//! Q1: of a list that grows at its right and shrinks at its left, every value is popped once at most, none is
+//! lost, and they come in the order in which they were pushed.
 
 use std::collections::BTreeSet;
 
@@ -81,7 +81,8 @@ fn out_of_order(calls: &[Queued]) -> Vec<String> {
     found
 }
 
-/// What was pushed and is not there must have been popped; each pop of unknown outcome has popped one at most.
+/// What was pushed and is not there must have been popped; each pop of unknown outcome has popped one at
+/// most.
 fn lost(calls: &[Queued]) -> Vec<String> {
     let check = |values: &Vec<u64>, at: &Queued| {
         let begun: Vec<&Queued> = calls.iter().filter(|call| call.begin < at.end).collect();

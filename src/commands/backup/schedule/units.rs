@@ -1,4 +1,5 @@
-//! The systemd units of a schedule, as text. What a schedule is can be read back from them: they are the only place where it is kept.
+//! The systemd units of a schedule, as text. What a schedule is can be read back from them: they are the only
+//! place where it is kept.
 
 use std::fmt::Write as _;
 

@@ -1,4 +1,5 @@
-//! Operations on hashes, and which of them write. *Invariant:* variants and fields are only ever added at the end of their lists.
+//! Operations on hashes, and which of them write. *Invariant:* variants and fields are only ever added at the
+//! end of their lists.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -1,5 +1,5 @@
-//! Operations on keys of any type, and which of them write. *Invariant:* variants and fields are only ever added at the end of
-//! their lists.
+//! Operations on keys of any type, and which of them write. *Invariant:* variants and fields are only ever
+//! added at the end of their lists.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,5 @@
-//! Operations on lists, and which of them write. *Invariant:* variants and fields are only ever added at the end of their lists.
+//! Operations on lists, and which of them write. *Invariant:* variants and fields are only ever added at the
+//! end of their lists.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -43,7 +43,8 @@ pub const OPERATIONS_MAX: usize = 65_536;
 pub struct Operations {
     /// Decides the slot. All other keys are of the same slot.
     pub key: Key,
-    /// A transaction is carried out only if these keys have these versions (0: there is none), and answers with an array.
+    /// A transaction is carried out only if these keys have these versions (0: there is none), and answers
+    /// with an array.
     pub watched: Option<Vec<(Bytes, u64)>>,
     /// In the order of the command or transaction, at most `OPERATIONS_MAX`.
     pub all: Vec<Operation>,

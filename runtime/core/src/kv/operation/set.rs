@@ -1,4 +1,5 @@
-//! Operations on sets, and which of them write. *Invariant:* variants and fields are only ever added at the end of their lists.
+//! Operations on sets, and which of them write. *Invariant:* variants and fields are only ever added at the
+//! end of their lists.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -1,12 +1,14 @@
-//! The payload of `DUMP` and `RESTORE`: a value as Redis's database file holds it, with a version and a checksum behind it. What we
-//! write has the plainest form that every Redis reads; what Redis writes is read in all forms of its releases up to 7.0, and of later ones
-//! where it is known to come from a server (`decode_any`).
+//! The payload of `DUMP` and `RESTORE`: a value as Redis's database file holds it, with a version and a
+//! checksum behind it. What we write has the plainest form that every Redis reads; what Redis writes is read
+//! in all forms of its releases up to 7.0, and of later ones where it is known to come from a server
+//! (`decode_any`).
 //!
 //! ```text
 //! payload  u8 type, the value, u16 version, u64 CRC of all before it; both little endian
 //! ```
 //!
-//! *Invariant:* no bytes make reading panic, and what is made of them is at most `EXPANSION_MAX` times as large.
+//! *Invariant:* no bytes make reading panic, and what is made of them is at most `EXPANSION_MAX` times as
+//! large.
 
 pub mod file;
 mod packed;
@@ -90,7 +92,8 @@ mod tests {
         assert_eq!(crc64(0, b"123456789"), 0xe9c6_d914_c4b8_d9ca);
     }
 
-    /// As Redis 7.2, Redis 8.8 and Valkey 9 write them; the last one has a field that expires, which is not known here.
+    /// As Redis 7.2, Redis 8.8 and Valkey 9 write them; the last one has a field that expires, which is not
+    /// known here.
     #[test]
     fn what_later_releases_write_is_read_where_it_is_asked_for() {
         let check = |payload: &str, want: Read<Content>| {

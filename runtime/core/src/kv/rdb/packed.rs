@@ -104,7 +104,8 @@ fn length_of_length(length: usize) -> usize {
     }
 }
 
-/// u32 bytes, u32 place of the last entry, u16 count, entries, 0xff. Before each entry stands the length of the one before.
+/// u32 bytes, u32 place of the last entry, u16 count, entries, 0xff. Before each entry stands the length of
+/// the one before.
 pub fn ziplist(bytes: &Bytes) -> Read<Vec<Bytes>> {
     if unsigned(bytes, 0, 4)? != bytes.len() {
         return Err(BadDump::Content);

@@ -1,5 +1,5 @@
-//! memcached's binary protocol, as 1.6 speaks it beside text and meta commands: PHP's sessions, dalli and memjs know no other. The first byte of a
-//! connection tells it from text.
+//! memcached's binary protocol, as 1.6 speaks it beside text and meta commands: PHP's sessions, dalli and
+//! memjs know no other. The first byte of a connection tells it from text.
 //!
 //! ```text
 //! request  0x80 | u8 opcode | u16 key's length | u8 extras' length | u8 0 | u16 0 | u32 body's length | u32 opaque | u64 cas
@@ -155,8 +155,8 @@ impl Status {
     }
 }
 
-/// What the parser found at the beginning of the buffer. Everything but `NeedMore` has been taken out of it. Without `Debug`: nothing logs a
-/// password.
+/// What the parser found at the beginning of the buffer. Everything but `NeedMore` has been taken out of it.
+/// Without `Debug`: nothing logs a password.
 pub enum Packet {
     /// Nothing whole yet; at least so many bytes are missing.
     NeedMore {

@@ -1,5 +1,5 @@
-//! Bytes to requests. *Invariant:* as in the text protocol: each call takes bytes out of the buffer or says that it needs more, no bytes make it fail,
-//! and what is announced costs no memory before it has come.
+//! Bytes to requests. *Invariant:* as in the text protocol: each call takes bytes out of the buffer or says
+//! that it needs more, no bytes make it fail, and what is announced costs no memory before it has come.
 
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -132,8 +132,8 @@ impl BinaryParser {
         Packet::Request(announced.head, request)
     }
 
-    /// Refuses a value that has been announced and is still on its way, for want of memory. `None` when what is unfinished is no
-    /// value.
+    /// Refuses a value that has been announced and is still on its way, for want of memory. `None` when what
+    /// is unfinished is no value.
     pub fn refuse_value(&mut self, buffer: &mut BytesMut) -> Option<Packet> {
         let announced = Announced::read(buffer.get(..HEAD_BYTES)?)?;
         let (opcode, _) = Opcode::of(announced.head.opcode)?;
@@ -161,7 +161,8 @@ impl BinaryParser {
         Packet::Request(announced.head, BinaryRequest::Unstored { key, status })
     }
 
-    /// Takes the request out of the buffer, of which so many bytes are there, and swallows the rest as it comes.
+    /// Takes the request out of the buffer, of which so many bytes are there, and swallows the rest as it
+    /// comes.
     fn leave_out(
         &mut self,
         buffer: &mut BytesMut,

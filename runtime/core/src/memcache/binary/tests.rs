@@ -1,4 +1,5 @@
-//! Packets in front of a real tablet, as memcached 1.6.18 answers them; what it answers to random ones is compared by the slave's tests.
+//! Packets in front of a real tablet, as memcached 1.6.18 answers them; what it answers to random ones is
+//! compared by the slave's tests.
 
 use super::BINARY_REQUEST;
 use crate::memcache::testing::Server;

@@ -9,8 +9,9 @@ use crate::memcache::Usage;
 use crate::memcache::answer::{put_decimal, write_reply};
 use crate::memcache::line::next_word;
 
-/// Appends the line of an answer, or nothing where `q` suppresses it. When it returns true, the record's value
-/// and a line's end have to follow. `usage` is that of the record before; `now_ms` is the time of day, for the remaining time to live.
+/// Appends the line of an answer, or nothing where `q` suppresses it. When it returns true, the record's
+/// value and a line's end have to follow. `usage` is that of the record before; `now_ms` is the time of day,
+/// for the remaining time to live.
 pub fn write_meta(out: &mut BytesMut, meta: &Meta, reply: &Reply, usage: Usage, now_ms: u64) -> bool {
     match (meta.verb, reply) {
         (Verb::Debug, Reply::Record(record)) => write_debug(out, meta, record, usage, now_ms),

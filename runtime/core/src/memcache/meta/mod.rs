@@ -1,5 +1,5 @@
-//! The meta commands `mg`, `ms`, `md`, `ma` and `me` as memcached 1.6.18 carries them out. A meta command is a key-value
-//! command with flags; which of them come back in the answer, and with what, is `answer`'s.
+//! The meta commands `mg`, `ms`, `md`, `ma` and `me` as memcached 1.6.18 carries them out. A meta command is
+//! a key-value command with flags; which of them come back in the answer, and with what, is `answer`'s.
 
 mod answer;
 mod parse;

@@ -119,8 +119,8 @@ impl MetaLine {
 }
 
 impl Flags {
-    /// An unknown or duplicate flag is reported at once; of other errors memcached reports the last. A key in base64
-    /// is decoded.
+    /// An unknown or duplicate flag is reported at once; of other errors memcached reports the last. A key in
+    /// base64 is decoded.
     fn read(words: &[u8], key: &mut Key) -> Result<Flags, &'static [u8]> {
         let (mut flags, mut seen, mut at) = (Flags::default(), 0u128, 0);
         let mut error = None;

@@ -1,6 +1,6 @@
-//! What follows from the record that a `mg` has found, or from finding none: this reader may have to make it, and is told so (`W`), or that
-//! another one does (`Z`). The read comes first, so that only what changes something costs a write; whether it does the tablet decides,
-//! by the version that was read.
+//! What follows from the record that a `mg` has found, or from finding none: this reader may have to make it,
+//! and is told so (`W`), or that another one does (`Z`). The read comes first, so that only what changes
+//! something costs a write; whether it does the tablet decides, by the version that was read.
 
 use bytes::Bytes;
 

@@ -1,4 +1,5 @@
-//! Commands about the connection, the server and transactions. What they answer depends on what the slave knows.
+//! Commands about the connection, the server and transactions. What they answer depends on what the slave
+//! knows.
 
 use bytes::Bytes;
 

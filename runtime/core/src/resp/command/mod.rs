@@ -1,4 +1,5 @@
-//! Words to operations. A command that cannot be understood is refused here, in Redis's words, before it goes anywhere.
+//! Words to operations. A command that cannot be understood is refused here, in Redis's words, before it goes
+//! anywhere.
 
 mod channels;
 mod connection;

@@ -1,4 +1,5 @@
-//! Commands on several keys that need not lie in one slot: carried out key by key, and what comes of each is put together.
+//! Commands on several keys that need not lie in one slot: carried out key by key, and what comes of each is
+//! put together.
 
 use bytes::Bytes;
 
@@ -54,7 +55,8 @@ fn set(value: &Bytes) -> Act {
     })
 }
 
-/// The answers of all keys as one. A fault of one is that of all, but for `MGET`, where it is an absent value.
+/// The answers of all keys as one. A fault of one is that of all, but for `MGET`, where it is an absent
+/// value.
 pub fn gathered(gather: Gather, answers: Vec<Value>) -> Value {
     let fault = answers.iter().find(|answer| matches!(answer, Value::Fault(_)));
     match (gather, fault) {

@@ -1,5 +1,5 @@
-//! Numbers of any number of bits inside a string, as `BITFIELD` reads and writes them. *Invariant:* a number that does not fit is
-//! wrapped, saturated or left out as was asked; nothing else of the string changes.
+//! Numbers of any number of bits inside a string, as `BITFIELD` reads and writes them. *Invariant:* a number
+//! that does not fit is wrapped, saturated or left out as was asked; nothing else of the string changes.
 
 use super::bits;
 use crate::kv::Value;

@@ -10,7 +10,8 @@ pub fn get(text: &[u8], offset: u64) -> bool {
     byte.is_some_and(|byte| byte & mask(offset) != 0)
 }
 
-/// The bit before, and the new value. The caller has seen to it that the offset is within the limit of a value.
+/// The bit before, and the new value. The caller has seen to it that the offset is within the limit of a
+/// value.
 pub fn set(text: &[u8], offset: u64, bit: bool) -> (bool, Vec<u8>) {
     let at = (offset / 8) as usize;
     let mut new = text.to_vec();

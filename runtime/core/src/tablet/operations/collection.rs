@@ -1,5 +1,5 @@
-//! What lists, hashes, sets and sorted sets have in common: a head that is opened, elements in rows of their own, and a head
-//! that is written back. See `tablet::head` for the rows.
+//! What lists, hashes, sets and sorted sets have in common: a head that is opened, elements in rows of their
+//! own, and a head that is written back. See `tablet::head` for the rows.
 
 use bytes::Bytes;
 
@@ -96,9 +96,9 @@ impl<R: Rows> View<'_, R> {
         Ok(all)
     }
 
-    /// A part of the elements behind a cursor, and the cursor to go on from, 0 at the end. A cursor is the hash of the element
-    /// returned last, so that it is a number, as clients expect. Where it is not remembered
-    /// (`Cursors`) the element is sought, and if that was deleted the scan starts over.
+    /// A part of the elements behind a cursor, and the cursor to go on from, 0 at the end. A cursor is the
+    /// hash of the element returned last, so that it is a number, as clients expect. Where it is not
+    /// remembered (`Cursors`) the element is sought, and if that was deleted the scan starts over.
     pub fn scan_elements(&self, open: &Open, after: u64, count: u32) -> Ran<Page, R> {
         let found = self.elements_behind(open, after, count)?;
         match found {
@@ -233,7 +233,8 @@ impl Draw {
         (self.0 % bound.max(1) as u64) as usize
     }
 
-    /// Some of them: as many as there are at most, or with a negative count as many as wanted, with repetitions.
+    /// Some of them: as many as there are at most, or with a negative count as many as wanted, with
+    /// repetitions.
     pub fn some<T: Clone>(&mut self, mut all: Vec<T>, count: i64) -> Vec<T> {
         let wanted = (count.unsigned_abs() as usize).min(ELEMENTS_MAX);
         if all.is_empty() {

@@ -1,5 +1,5 @@
-//! `OBJECT ENCODING`: what Redis 7.0 with its defaults would say of a value that was written at once. Ours are stored otherwise; Redis
-//! also remembers what a value was before.
+//! `OBJECT ENCODING`: what Redis 7.0 with its defaults would say of a value that was written at once. Ours
+//! are stored otherwise; Redis also remembers what a value was before.
 
 use bytes::Bytes;
 

@@ -1,6 +1,7 @@
 //! Carrying out operations (`kv::operation`): one file for each type of value.
 //!
-//! *Invariant:* an operation that ends in a fault has changed nothing: everything is checked before the first change.
+//! *Invariant:* an operation that ends in a fault has changed nothing: everything is checked before the first
+//! change.
 
 mod bit_fields;
 mod bits;

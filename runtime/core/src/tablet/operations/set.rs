@@ -15,7 +15,8 @@ use crate::tablet::view::View;
 
 impl<R: Rows> View<'_, R> {
     pub(super) fn set(&self, key: &Key, act: &SetAct) -> Ran<Value, R> {
-        // All of them are looked at before anything else: one of another type is an error whatever the others are.
+        // All of them are looked at before anything else: one of another type is an error whatever the others
+        // are.
         match act {
             SetAct::Combine { combination, others } => {
                 let keys = std::iter::once(&key.bytes).chain(others);

@@ -1,4 +1,5 @@
-//! Sorted sets from several: union, intersection and difference, with weights. A set counts as one whose scores are all 1.
+//! Sorted sets from several: union, intersection and difference, with weights. A set counts as one whose
+//! scores are all 1.
 
 use std::collections::BTreeMap;
 

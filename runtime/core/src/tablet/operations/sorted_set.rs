@@ -1,5 +1,6 @@
-//! Sorted sets: each member in a row with its score, and once more in a row whose name begins with the score, so that
-//! scores and ranks are read in order. Counted from the highest, ranks are found from the lowest all the same.
+//! Sorted sets: each member in a row with its score, and once more in a row whose name begins with the score,
+//! so that scores and ranks are read in order. Counted from the highest, ranks are found from the lowest all
+//! the same.
 
 use bytes::Bytes;
 

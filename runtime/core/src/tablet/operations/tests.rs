@@ -1,5 +1,5 @@
-//! Lists, hashes, sets and sorted sets beside a model of plain collections: the same answers, identical replicas, and rows
-//! that fit together after every batch.
+//! Lists, hashes, sets and sorted sets beside a model of plain collections: the same answers, identical
+//! replicas, and rows that fit together after every batch.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -67,7 +67,8 @@ impl Replica {
         self.rows.iter().filter(move |(row, _)| row[0] == kind)
     }
 
-    /// Every element has a head or is garbage, heads count their elements, and the namespace counts the heads.
+    /// Every element has a head or is garbage, heads count their elements, and the namespace counts the
+    /// heads.
     fn check_rows(&self) {
         let mut wanted: BTreeMap<Vec<u8>, (u64, u64)> = BTreeMap::new();
         let (mut records, mut bytes) = (0, 0);

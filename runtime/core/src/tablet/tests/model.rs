@@ -1,5 +1,6 @@
-//! The tablet against a model that is as plain as can be, and two replicas against each other, by random batches
-//! with retries, late and repeated sequences, moving clocks, and one replica reopened from its rows in between.
+//! The tablet against a model that is as plain as can be, and two replicas against each other, by random
+//! batches with retries, late and repeated sequences, moving clocks, and one replica reopened from its rows
+//! in between.
 
 use std::collections::BTreeMap;
 
@@ -339,8 +340,8 @@ fn any_batches() -> impl Strategy<Value = Vec<(Batch, bool)>> {
     prop::collection::vec((batch, any::<bool>()), 1..24)
 }
 
-/// Every record that expires has its expiry row and the other way round, and nothing live is expired before the
-/// bound that `next_expiry_ms` gives.
+/// Every record that expires has its expiry row and the other way round, and nothing live is expired before
+/// the bound that `next_expiry_ms` gives.
 fn check_expiry_rows(replica: &Replica) {
     let mut want = Vec::new();
     for (row, value) in replica.rows.iter().filter(|(row, _)| row[0] == KIND_DATA) {
@@ -367,7 +368,8 @@ fn check_reads(replica: &Replica, model: &Model) {
     }
 }
 
-/// Who keeps a record knows that it is gone or another one: by its own time, by a flush, or because its key is among the changed ones.
+/// Who keeps a record knows that it is gone or another one: by its own time, by a flush, or because its key
+/// is among the changed ones.
 fn check_changed(replica: &Replica, before: &BTreeMap<Key, Record>, model: &Model) {
     let Some(changed) = &replica.changed else { return };
     for (key, record) in before {
