@@ -203,7 +203,7 @@ async fn run_text(session: &mut Session, text: &str) -> std::ops::ControlFlow<()
     Continue(())
 }
 
-/// A mistake is found before another command runs or a file is emptied: `data set k a;b` stores nothing.
+/// A mistake is found before another command runs or a file is made: `data set k a;b` stores nothing.
 fn checked(
     session: &Session,
     found: Vec<Statement>,

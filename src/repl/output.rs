@@ -41,6 +41,6 @@ impl OutputFile {
         }
         let redirection = session.ui.redirect(&self.path, self.appends)?;
         let exit = run_words(session, words).await;
-        redirection.end().map(|()| exit)
+        redirection.end(exit == Some(Exit::Done)).map(|()| exit)
     }
 }

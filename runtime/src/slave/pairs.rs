@@ -174,7 +174,7 @@ impl Pairs {
 }
 
 /// Without Unix sockets whose directory is missing, as those below `/run` are after a reboot. If that leaves
-/// none, all: the start fails then, and is tried again.
+/// none, all: the start fails then, and is retried.
 pub(super) fn possible(wanted: &[Pair]) -> Vec<Pair> {
     let (missing, possible): (Vec<Pair>, Vec<Pair>) = wanted.iter().cloned().partition(lacks_directory);
     if possible.is_empty() {

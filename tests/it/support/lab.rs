@@ -169,7 +169,8 @@ impl Lab {
 
     pub fn terminal_wide(&self, columns: u16, words: &[&str]) -> Terminal {
         let program = self.home.join("tests/lab/lab");
-        let mut all = vec![program.to_str().unwrap()];
+        // Ctrl-C is for dkc, not for the programs that lead to it.
+let mut all = vec!["sh", "-c", r#"trap "" INT; exec "$0" "$@""#, program.to_str().unwrap()];
         all.extend(self.dkc_words(words));
         Terminal::start_wide(columns, &all, &[("LAB_NAME", &self.name)])
     }
