@@ -156,7 +156,10 @@ fn with_values(keys: fn() -> Vec<CompletionCandidate>) -> ArgValueCompleter {
             let values = match parameter.range {
                 Range::Words(words) => words.iter().map(ToString::to_string).collect(),
                 // A filter, of which these are the usual ones.
-_ if parameter.name == "log_level" => ["error", "warn", "info", "debug"].map(String::from).into(),_ => vec![parameter.default_value().to_string()],
+                _ if parameter.name == "log_level" => {
+                    ["error", "warn", "info", "debug"].map(String::from).into()
+                }
+                _ => vec![parameter.default_value().to_string()],
             };
             values
                 .iter()

@@ -22,7 +22,8 @@ libc=${libc%%'
 say libc "${libc:-unknown}"
 say_first machine /etc/machine-id
 say user "$user"
-say_first first_port /proc/sys/net/ipv4/ip_unprivileged_port_start
+# `read` would get its first digit only.
+[ "$wanted" = kept ] || say first_port "$(cat /proc/sys/net/ipv4/ip_unprivileged_port_start 2>/dev/null)"
 
 user_dir=${XDG_RUNTIME_DIR:-/run/user/$uid}
 may_linger() {
@@ -240,6 +241,9 @@ reach() {
     said=$(timeout 3 bash -c 'exec 3<>"/dev/tcp/$0/$1"' "$host" "$port" 2>&1) && { say reach "$1 yes"; return; }
   elif command -v nc >/dev/null 2>&1; then
     said=$(nc -v -z -w 3 "$host" "$port" 2>&1) && { say reach "$1 yes"; return; }
+    # Some builds of BusyBox have neither -v nor -z.
+    case $said in *option*) said=$(timeout 4 nc -w 3 "$host" "$port" 2>&1 </dev/null) && { say reach "$1 yes"; return; } ;; esac
+    case $said in *option*) return ;; esac
   else return; fi
   case $said in *[Rr]efused*) say reach "$1 yes";; *) say reach "$1 no";; esac
 }

@@ -1,6 +1,7 @@
 //! `> FILE` at the prompt: standard output is that file for one command.
 
-use std::fs::{File,OpenOptions}; use std::io::{self,Seek};
+use std::fs::{File, OpenOptions};
+use std::io::{self, Seek};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
@@ -15,17 +16,17 @@ const MODE: u32 = 0o600;
 pub struct Redirection {
     ui: Ui,
     before: OwnedFd,
-/// A regular file whose old content is to go.
-replaced: Option<File>,
+    /// A regular file whose old content is to go.
+    replaced: Option<File>,
     was_terminal: bool,
 }
 
 impl Ui {
     pub fn redirect(&self, path: &Path, appends: bool) -> io::Result<Redirection> {
         let mut options = OpenOptions::new();
-        let file =
-            options.create(true).write(true).append(appends).truncate(false).mode(MODE).open(path)?;
-        let is_replaced = !appends && file.metadata()?.is_file();let before = io::stdout().as_fd().try_clone_to_owned()?;
+        let file = options.create(true).write(true).append(appends).truncate(false).mode(MODE).open(path)?;
+        let is_replaced = !appends && file.metadata()?.is_file();
+        let before = io::stdout().as_fd().try_clone_to_owned()?;
         nix::unistd::dup2_stdout(&file)?;
         let was_terminal = self.inner.is_stdout_terminal.swap(false, Relaxed);
         Ok(Redirection { ui: self.clone(), before, was_terminal, replaced: is_replaced.then_some(file) })
@@ -34,12 +35,15 @@ impl Ui {
 
 impl Redirection {
     /// Fails if the file lacks some of the output. A command that failed without output leaves it as it was.
-pub fn end(mut self, has_succeeded: bool) -> io::Result<()> {
+    pub fn end(mut self, has_succeeded: bool) -> io::Result<()> {
         let failure = self.ui.inner.stdout_failure.lock().take();
         if let Some(mut file) = self.replaced.take() {
-let written = file.stream_position()?;
-if has_succeeded || written > 0 { file.set_len(written)?; }
-}failure.map_or(Ok(()), Err)
+            let written = file.stream_position()?;
+            if has_succeeded || written > 0 {
+                file.set_len(written)?;
+            }
+        }
+        failure.map_or(Ok(()), Err)
     }
 }
 

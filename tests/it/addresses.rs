@@ -46,6 +46,7 @@ fn one_host_or_all_change_their_addresses_while_the_cluster_runs_or_is_stopped()
             lab.dkc("status cluster -n c0 --short").stdout.contains(words).then_some(())
         })
     };
+    lab.dkc("check host 10.77.0.14").ok().says("can reach all 3 servers");
     start_writer(&lab);
     wait_until_acknowledged(&lab, 10);
 

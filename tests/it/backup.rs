@@ -153,7 +153,7 @@ fn a_restored_cluster_has_the_same_records_and_what_is_damaged_or_taken_changes_
     let recipients = here.stage.inventory().join("backup-recipients.txt");
     fs::write(&recipients, format!("# team\n{team}\n")).unwrap();
     let seal = |words: &str| format!("backup create -n c0 --backup sealed {to} {words}");
-    assert!(here.ok(&seal("--dry-run")).contains(&format!("of these reads the records: {team}")));
+    assert!(here.ok(&seal("--dry-run")).contains(&format!("one of these keys: {team}")));
     assert!(here.ok(&seal("--dry-run --unencrypted")).contains("the backup is not encrypted"));
     here.exits(&seal("--encrypt-to age1short"), 2);
     assert!(here.exits(&seal("--encrypt-to /nonexistent"), 1).contains("DKC-E0108"));

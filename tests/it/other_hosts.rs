@@ -166,7 +166,8 @@ fn a_cluster_lives_its_life_on_busybox_under_a_name_as_zone_files_have_it() {
     let plan = lab.dkc("destroy cluster -n c0 --dry-run").ok().stdout;
     lab.dkc(&format!("destroy cluster -n c0 --confirm {}", word_after(&plan, "to confirm: "))).ok();
     lab.sh("h1", "ls -A /var/lib/dkc").ok().never_says("c0");
-    lab.dkc("unregister cluster -n c0").ok(); lab.dkc("launch cluster -n c1 --tablets 1 --servers 1 --from db_1.example --yes").ok();
+    lab.dkc("unregister cluster -n c0").ok();
+    lab.dkc("launch cluster -n c1 --tablets 1 --servers 1 --from db_1.example --yes").ok();
     lab.dkc("list host --group c1").prints("db_1.example");
     lab.dkc("register cluster -n c2 db_1.example:802").ok();
     lab.dkc("check").says("802: privileged");

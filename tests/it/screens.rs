@@ -75,7 +75,10 @@ fn a_line_has_several_commands_and_files_and_none_of_it_runs_with_a_mistake() {
     let stage = Stage::empty();
     let mut shell = open(&stage, &[], "");
     let file = stage.state().join("the hosts").display().to_string();
-    seen(&mut shell, &format!("register host h1; help > '{file}'; list host > '{file}'; list host >> '{file}' # twice"));
+    seen(
+        &mut shell,
+        &format!("register host h1; help > '{file}'; list host > '{file}'; list host >> '{file}' # twice"),
+    );
     for mistake in [
         format!("list hots > '{file}'"),
         "register host h2;h3".into(),

@@ -111,7 +111,8 @@ fn comments_keep_to_the_width_of_the_code_and_name_their_actors() {
     for file in files {
         let text = std::fs::read_to_string(&file).expect("a text file");
         // Layouts of bytes and tables keep their lines.
-let text: String = text.split("```").step_by(2).collect();let is_prose = |line: &&str| line.trim_start().starts_with("//") && !line.ends_with('|');
+        let text: String = text.split("```").step_by(2).collect();
+        let is_prose = |line: &&str| line.trim_start().starts_with("//") && !line.ends_with('|');
         let is_bad =
             |line: &&str| line.chars().count() > 110 || line.contains(" Whoever") || line.contains(" Nobody");
         found.extend(

@@ -35,6 +35,13 @@ pub(super) fn revive_steps(
                 steps.node(phase, place, HostAction::WaitReady { dir: place.dir() });
             }
         } else if listens_elsewhere(inventory, place, &view) && !serves(inventory, observed, place) {
+            let NodeName::Server(name, number) = &place.node else { continue };
+            if inventory.server(name, *number).is_some_and(|server| !server.has_moved) {
+                restart_steps(steps, Phase::Turn(0), place);
+                continue;
+            }
+            // It may have no quorum before the others have moved, too.
+
             steps.node(Phase::Stop, place, stop_action(place));
             steps.node(Phase::Turn(0), place, start_action(place));
         } else if has_no_use_for_its_certificate(&view) && steps.issues_certificate(&place.node) {

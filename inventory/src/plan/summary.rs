@@ -67,14 +67,19 @@ impl Plan {
         let foot = self.foot();
         let room = screen.rows.saturating_sub(screen.rows_of(&head) + screen.rows_of(&foot) + ROWS_AROUND);
         let room = room.max(STEP_ROWS_MIN);
-        let mut lines = Vec::new();
-        for Kind { words, count, changes, .. } in self.kinds() {
+        let (kinds, mut lines) = (self.kinds(), Vec::new());
+        // Steps come before the changes of files.
+        let mut spare = room.saturating_sub(kinds.len());
+        for Kind { words, count, changes, .. } in kinds {
             lines.push(if count == 1 {
                 format!("    {words}")
             } else {
                 format!("    {count} like: {words}")
             });
-            lines.extend(changes.iter().map(|change| format!("        {change}")));
+            if let Some(left) = spare.checked_sub(changes.len()) {
+                spare = left;
+                lines.extend(changes.iter().map(|change| format!("        {change}")));
+            }
         }
         if lines.len() > room {
             // What a plan ends with is what it is for.

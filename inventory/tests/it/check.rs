@@ -73,7 +73,7 @@ fn whatever_hinders_is_told_with_what_to_do() {
   warn host key     not pinned
                     → trust update 10.77.0.21
   FAIL architecture 10.77.0.21 is riscv64, but this program was built for x86_64
-                    → deploy with a dkc built for riscv64
+                    → put the same release for riscv64 beside the program, as dkc-riscv64
   warn clock        +900 ms from ours
                     → synchronise the clock of 10.77.0.21 (chrony or systemd-timesyncd)
   FAIL directory    dkc cannot write to /var/lib/dkc

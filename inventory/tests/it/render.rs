@@ -56,7 +56,7 @@ parameters:
   election_timeout_min_ms: 250
   election_timeout_max_ms: 450
   round_trip_ms: 0
-  leader_zone: none
+  leader_zone: \"none\"
   read: lease
   request_deadline_ms: 10000
   value_max_bytes: 1048576

@@ -5,11 +5,13 @@ mod drift;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use dkc_core::ids::{ClusterName, HostAddress, MemberNo, SlaveId};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{HostView, Observed};
 use dkc_inventory::plan::Target;
+use dkc_inventory::ring_facts::RingFacts;
 
 use dkc_inventory::enrolled::{UnknownSlave, unknown_slaves};
 use dkc_inventory::status::{ClusterReport, JoinedSlave, SlaveReport, State, joined_slaves};
@@ -22,6 +24,9 @@ use crate::operation;
 use crate::selector::Selected;
 use crate::session::Session;
 use crate::ui::{Format, Listing, numbers};
+
+/// Several elections.
+const LEADERS_SPREAD_MAX: Duration = Duration::from_secs(20);
 
 /// Show the state of clusters, slaves and hosts, what is wrong and what to type
 ///
@@ -71,7 +76,7 @@ pub struct Args {
     /// Refresh every TIME (default: 2s) until Ctrl-C; a cluster on a terminal in full screen, as top
     #[arg(long, value_name = "TIME", value_parser = crate::arguments::parse_duration, num_args = 0..=1,
         default_missing_value = "2s", require_equals = true)]
-    pub watch: Option<std::time::Duration>,
+    pub watch: Option<Duration>,
 }
 
 /// The targets, after name lookup.
@@ -136,8 +141,15 @@ fn in_full_screen(session: &Session, args: &Args) -> Result<Option<ClusterName>,
 pub async fn verdict(session: &mut Session, name: &ClusterName) -> Result<String, CommandError> {
     let target = Target::Servers { cluster: name.clone(), numbers: Vec::new() };
     let hosts = target.hosts(&session.inventory()?).map_err(operation::refused("status"))?;
-    let scope = scope(session, hosts);
-    let (inventory, observed) = operation::observe_scope(session, scope).await?;
+    // Leaders are still being spread over the new members.
+    let until = Instant::now() + LEADERS_SPREAD_MAX;
+    let (inventory, observed) = loop {
+        let (inventory, observed) = operation::observe_scope(session, scope(session, hosts.clone())).await?;
+        let lacks_leader = RingFacts::of(&inventory, &observed, name).is_some_and(|ring| ring.lacks_leader());
+        if !lacks_leader || Instant::now() >= until {
+            break (inventory, observed);
+        }
+    };
     let Some(report) = ClusterReport::of(&inventory, &observed, name) else { return Ok(String::new()) };
     let servers = report.server.len();
     let servers = if servers == 1 { "1 server".into() } else { format!("{servers} servers") };

@@ -170,7 +170,7 @@ impl Lab {
     pub fn terminal_wide(&self, columns: u16, words: &[&str]) -> Terminal {
         let program = self.home.join("tests/lab/lab");
         // Ctrl-C is for dkc, not for the programs that lead to it.
-let mut all = vec!["sh", "-c", r#"trap "" INT; exec "$0" "$@""#, program.to_str().unwrap()];
+        let mut all = vec!["sh", "-c", r#"trap "" INT; exec "$0" "$@""#, program.to_str().unwrap()];
         all.extend(self.dkc_words(words));
         Terminal::start_wide(columns, &all, &[("LAB_NAME", &self.name)])
     }

@@ -142,7 +142,7 @@ fn a_file_of_another_shape_is_refused_with_its_place() {
         SERVER,
         "read: lease",
         "read: guess",
-        "node.yaml:33:9: parameters.read: unknown variant `guess`, expected `lease` or `index`",
+        "node.yaml:34:9: parameters.read: unknown variant `guess`, expected `lease` or `index`",
     );
     refused(
         SERVER,
@@ -208,7 +208,7 @@ fn a_file_without_sense_is_refused_with_its_place() {
         SERVER,
         "value_max_bytes: 1048576",
         "value_max_bytes: 99999999",
-        "node.yaml:35:3: value_max_bytes is a number from 1024 to 67108864, not 99999999",
+        "node.yaml:36:3: value_max_bytes is a number from 1024 to 67108864, not 99999999",
     );
 }
 
