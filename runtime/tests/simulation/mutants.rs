@@ -21,8 +21,9 @@ const NOT_NOTICED_YET: [Mutant; 3] =
     [Mutant::DropWithoutVoteFloor, Mutant::ReadWhileSplitting, Mutant::ValuesMovedOutOfTurn];
 
 /// Each has a test of its own, which plays the one case that it takes: `leases`, `clocks`, `catching_up`,
-/// `stalls`.
-const PLAYED: [Mutant; 8] = [
+/// `stalls`, `put_back`.
+const PLAYED: [Mutant; 9] = [
+    Mutant::OthersForgotten,
     Mutant::SkippedSplitIgnored,
     Mutant::HibernatesInTransfer,
     Mutant::RestartWakesNoGroup,

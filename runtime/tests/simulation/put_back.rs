@@ -11,10 +11,11 @@ use bytes::Bytes;
 use dkc_core::ids::GroupId;
 use dkcd::simulation::disk::{GroupImage, LogDisk};
 use dkcd::simulation::process::{CrashKind, Process};
-use dkcd::simulation::world;
+use dkcd::simulation::{Mutant, world};
 use tokio::time::Instant;
 
 use crate::cluster::{Cluster, Fate, Member, pick};
+use crate::leases::{founded, seeds_with, write_surely};
 use crate::operators::can_spare_one;
 use crate::record::{PutBack, Record};
 
@@ -158,4 +159,24 @@ async fn ends(member: &Member) -> bool {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     member.process().is_none()
+}
+
+#[test]
+fn a_witness_that_lost_its_power_still_refuses_an_older_copy() {
+    let is_admitted = || async {
+        let cluster = founded().await;
+        let cast = cast(&cluster).expect("three servers");
+        tokio::time::sleep(CALM_MAX).await;
+        let copy = world().disk(cast.old.host()).copy();
+        write_surely(&cluster.all(), "v").await;
+        tokio::time::sleep(CALM_MAX).await;
+        cluster.all().iter().for_each(|member| member.end(CrashKind::PowerCut));
+        world().disk(cast.old.host()).put_back(copy);
+        cast.witness.start().await;
+        cast.old.start().await;
+        !ends(&cast.old).await
+    };
+    let [sound, mutated] =
+        [None, Some(Mutant::OthersForgotten)].map(|mutant| seeds_with(mutant, is_admitted));
+    assert!(sound.is_empty() && !mutated.is_empty(), "seeds {sound:?}; without a memory {mutated:?}");
 }
