@@ -279,7 +279,8 @@ fn run_config(directory: &Path, config: NodeConfig) -> Result<(), Failure> {
     raise_open_files();
     // What was deployed meanwhile counts on being read.
     let config = config::read(directory)?;
-    let threads = worker_threads(std::thread::available_parallelism().map_or(1, usize::from));
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let threads = worker_threads(cores, &config.role);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(threads)
         .thread_stack_size(dkc_script::STACK_BYTES)
@@ -306,9 +307,12 @@ fn raise_open_files() {
 /// Worker threads. The log's writer and the store's compaction have threads of their own, and a request
 /// passes through several short tasks: on one thread they run back to back, on two each hand-over wakes the
 /// other thread, which costs more than the work (measured on two cores: a read 11 µs instead of 28 µs over
-/// three servers).
-fn worker_threads(cores: usize) -> usize {
-    (cores / 2).max(1)
+/// three servers). A slave leaves half of the processors to its applications.
+fn worker_threads(cores: usize, role: &Role) -> usize {
+    match role {
+        Role::Server(_) if cores > 3 => cores - 1,
+        _ => (cores / 2).max(1),
+    }
 }
 
 /// `-` reads the line from standard input, which keeps the request out of the process list.

@@ -28,7 +28,7 @@ impl WrittenKeys {
 
     pub async fn remove(&self, target: &str, protocol: Protocol, patience: Duration) -> io::Result<()> {
         let mut stream = BufReader::new(TcpStream::connect(target).await?);
-        let verb = if protocol == Protocol::Redis { "DEL" } else { "delete" };
+        let verb = if protocol == Protocol::Memcache { "delete" } else { "DEL" };
         let (mut requests, mut count) = (Vec::new(), 0);
         for (at, bits) in self.0.iter().enumerate() {
             let mut bits = bits.load(Relaxed);

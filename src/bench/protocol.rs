@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 pub enum Protocol {
     Memcache,
     Redis,
+    /// `WAITAOF 1 1` behind each write: on two disks before the answer, as here.
+    RedisDurable,
 }
 
 /// The kind of a reply, as far as a loader cares.
@@ -35,7 +37,7 @@ pub fn write_get(protocol: Protocol, out: &mut Vec<u8>, keys: &[String]) {
             keys.iter().for_each(|key| push(out, &[" ", key]));
             out.extend_from_slice(b"\r\n");
         }
-        Protocol::Redis => {
+        Protocol::Redis | Protocol::RedisDurable => {
             let word = if keys.len() == 1 { "GET" } else { "MGET" };
             let mut head = String::new();
             let _ = write!(head, "*{}\r\n${}\r\n{word}\r\n", keys.len() + 1, word.len());
@@ -55,13 +57,16 @@ pub fn write_set(protocol: Protocol, out: &mut Vec<u8>, key: &str, value: &[u8])
         Protocol::Memcache => {
             let _ = write!(head, "set {key} 0 0 {}\r\n", value.len());
         }
-        Protocol::Redis => {
+        Protocol::Redis | Protocol::RedisDurable => {
             let _ = write!(head, "*3\r\n$3\r\nSET\r\n${}\r\n{key}\r\n${}\r\n", key.len(), value.len());
         }
     }
     out.extend_from_slice(head.as_bytes());
     out.extend_from_slice(value);
     out.extend_from_slice(b"\r\n");
+    if protocol == Protocol::RedisDurable {
+        out.extend_from_slice(b"WAITAOF 1 1 0\r\n");
+    }
 }
 
 fn push(out: &mut Vec<u8>, parts: &[&str]) {
@@ -73,6 +78,7 @@ pub fn next_answer(protocol: Protocol, bytes: &[u8]) -> Option<ReplyKind> {
     match protocol {
         Protocol::Memcache => next_of_memcache(bytes),
         Protocol::Redis => next_of_redis(bytes),
+        Protocol::RedisDurable => next_of_durable(bytes),
     }
 }
 
@@ -118,6 +124,19 @@ fn next_of_redis(bytes: &[u8]) -> Option<ReplyKind> {
     }
 }
 
+fn next_of_durable(bytes: &[u8]) -> Option<ReplyKind> {
+    let mut reply = next_of_redis(bytes)?;
+    if reply.is_read {
+        return Some(reply);
+    }
+    // Two numbers, or an error.
+    let is_synced = *bytes.get(reply.length)? == b'*';
+    for _ in 0..if is_synced { 3 } else { 1 } {
+        reply.length += line(&bytes[reply.length..])?;
+    }
+    Some(ReplyKind { seen: if is_synced { reply.seen } else { Seen::Error }, ..reply })
+}
+
 /// A RESP bulk string: its length including framing, and whether it is a value (1) or nil (0).
 fn bulk(bytes: &[u8]) -> Option<(usize, u64)> {
     let line_end = line(bytes)?;
@@ -143,6 +162,14 @@ fn line(bytes: &[u8]) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_durable_write_is_answered_with_its_second_reply() {
+        let seen = |bytes: &[u8]| next_of_durable(bytes).map(|reply| (reply.length, reply.seen));
+        assert_eq!(seen(b"+OK\r\n*2\r\n:1\r\n"), None);
+        assert_eq!(seen(b"+OK\r\n*2\r\n:1\r\n:2\r\n+"), Some((17, Seen::Answered)));
+        assert_eq!(seen(b"+OK\r\n-ERR\r\n"), Some((11, Seen::Error)));
+    }
 
     #[test]
     fn answers_are_cut_where_they_end() {

@@ -34,7 +34,7 @@ use std::thread::JoinHandle;
 use bytes::Bytes;
 use dkc_core::ids::GroupId;
 use dkc_core::lineage::LogEnd;
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 pub use error::LogError;
 use group::{RecordIndex, Tail};
@@ -242,7 +242,7 @@ impl GroupLog {
         match accepted {
             Ok(()) => {
                 let truncations = tail.truncations;
-                self.enqueue(Submission::Append { entries, truncations }, done);
+                self.enqueue(tail, Submission::Append { entries, truncations }, done);
             }
             Err(why) => {
                 drop(tail);
@@ -257,7 +257,7 @@ impl GroupLog {
     pub fn save_vote(&self, vote: Bytes, done: Done) {
         let mut tail = self.tail.lock();
         tail.vote = Some(vote.clone());
-        self.enqueue(Submission::Vote(vote), done);
+        self.enqueue(tail, Submission::Vote(vote), done);
     }
 
     /// Kept in memory, written with the next round, never synced on its own.
@@ -271,14 +271,14 @@ impl GroupLog {
     pub fn truncate_from(&self, index: u64, done: Done) {
         let mut tail = self.tail.lock();
         tail.truncate_from(index);
-        self.enqueue(Submission::Truncate(index), done);
+        self.enqueue(tail, Submission::Truncate(index), done);
     }
 
     /// Removes the entries up to `index`, which may be after the last one: then the log continues after it.
     pub fn purge_to(&self, index: u64, marker: Bytes, done: Done) {
         let mut tail = self.tail.lock();
         tail.purge_to(index, marker.clone());
-        self.enqueue(Submission::Purge(index, marker), done);
+        self.enqueue(tail, Submission::Purge(index, marker), done);
     }
 
     /// Drops the group: its replica has moved away. The handle may be reused for a new incarnation of it.
@@ -286,7 +286,7 @@ impl GroupLog {
         let mut tail = self.tail.lock();
         tail.forget();
         self.open.shared.queue.lock().committed.remove(&self.group);
-        self.enqueue(Submission::Drop, done);
+        self.enqueue(tail, Submission::Drop, done);
     }
 
     /// The entries of the range that exist.
@@ -333,7 +333,7 @@ impl GroupLog {
 
     /// The caller holds the lock of `tail`, so that the queue has a group's requests in the order of its
     /// state.
-    fn enqueue(&self, operation: Submission, done: Done) {
+    fn enqueue(&self, tail: MutexGuard<'_, Tail>, operation: Submission, done: Done) {
         let mut queue = self.open.shared.queue.lock();
         if queue.is_closing {
             drop(queue);
@@ -341,6 +341,8 @@ impl GroupLog {
         }
         queue.bytes += operation.bytes();
         queue.requests.push(Request { group: self.group, tail: Arc::clone(&self.tail), operation, done });
+        // The writer may run at once, and needs both.
+        drop((queue, tail));
         self.open.shared.has_work.notify_one();
     }
 }

@@ -24,6 +24,9 @@ const SPARES_MAX: usize = 2;
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// Chunk size when writing zeros.
 const ZERO_BYTES: usize = 1024 * 1024;
+/// Linux caches a file in pieces as large as its writes, and goes through the whole piece at every later
+/// sync.
+const ZERO_WRITE_BYTES: usize = 32 * 1024;
 /// Smaller segments could not hold the state of the groups; larger ones no longer fit 32-bit offsets.
 const SEGMENT_BYTES: std::ops::RangeInclusive<u64> = 16 << 10..=1 << 30;
 /// No segment is larger than this part of its disk.
@@ -409,8 +412,10 @@ fn fill_with_zeros(
     let mut at = from;
     while at < to {
         let piece = &zeros[..zeros.len().min((to - at) as usize)];
-        file.write_all_at(piece, at)?;
-        at += piece.len() as u64;
+        for part in piece.chunks(ZERO_WRITE_BYTES) {
+            file.write_all_at(part, at)?;
+            at += part.len() as u64;
+        }
         after_each()?;
     }
     Ok(())

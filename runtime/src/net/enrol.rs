@@ -68,7 +68,8 @@ async fn enrol_at(token: &JoinToken, address: &NodeAddress, request: &[u8]) -> R
     let stream = names::connect(address.host.as_str(), address.port).await;
     let stream = stream.map_err(|error| broken(error.to_string()))?;
     let config = client_config().map_err(|error| broken(error.to_string()))?;
-    let connecting = TlsConnector::from(config).connect(tls::server_name(), stream);
+    let connecting =
+        TlsConnector::from(config).connect(tls::server_name(), tokio::io::BufReader::new(stream));
     let stream = connecting.await.map_err(|error| broken(explain(&error)))?;
     let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
     let (mut frames, sender) = connection::open(stream.into(), WIRE_VERSION_OLDEST);

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use dkc_core::ids::NodeAddress;
 use rustls::server::Acceptor;
+use tokio::io::BufReader;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::{LazyConfigAcceptor, TlsStream};
 
@@ -16,7 +17,9 @@ use super::tls::{Alpn, Caller, DOWNLOAD_ALPN, ENROL_ALPN, Opener, Tls, TlsError,
 use crate::names;
 
 /// A stream after the handshake.
-pub(crate) type Stream = TlsStream<TcpStream>;
+pub(crate) type Stream = TlsStream<BufReader<TcpStream>>;
+/// rustls asks for 4 KiB at a time.
+const READ_BYTES: usize = 32 * 1024;
 /// A stream before the handshake.
 pub(super) type Incoming = TcpStream;
 
@@ -33,13 +36,14 @@ pub(super) async fn open(
     is_taken.store(true, Ordering::Relaxed);
     stream.set_nodelay(true).map_err(|error| error.to_string())?;
     let address = stream.peer_addr().map_err(|error| error.to_string())?;
+    let stream = BufReader::with_capacity(READ_BYTES, stream);
     let stream = tls.connector(alpn).connect(server_name(), stream).await.map_err(|error| explain(&error))?;
     let (peer, wire) = tls.check_opened(stream.get_ref().1, alpn).map_err(|error| error.to_string())?;
     Ok((stream.into(), wire, peer, address))
 }
 
 pub(super) fn packet_counts(stream: &Stream) -> PacketCounts {
-    PacketCounts::of(stream.get_ref().0)
+    PacketCounts::of(stream.get_ref().0.get_ref())
 }
 
 /// A listening socket.
@@ -78,6 +82,7 @@ pub(super) async fn shake_hands(
 ) -> Result<(Stream, u8, Result<Caller, TlsError>), TlsError> {
     let failed = |error: std::io::Error| TlsError::Handshake(explain(&error));
     stream.set_nodelay(true).map_err(failed)?;
+    let stream = BufReader::with_capacity(READ_BYTES, stream);
     let hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await.map_err(failed)?;
     let names: Vec<&[u8]> = hello.client_hello().alpn().map(Iterator::collect).unwrap_or_default();
     let opener = opener(&names);

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 /// Entries in flight: one on the disks, one close behind it.
 const ENTRIES_MAX: usize = 2;
 /// With this many writes the cost of a round is amortised: no reason to wait.
-const ENOUGH: usize = 64;
+const ENOUGH: usize = 256;
 /// With fewer writes than this nothing is held back: the processors are idle, and waiting would only add
 /// latency.
 const WORTH_HOLDING: usize = 8;

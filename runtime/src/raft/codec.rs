@@ -205,8 +205,7 @@ pub fn decode_stored_membership(bytes: Bytes) -> Decoded<StoredMembership> {
 
 /// An entry as stored in the log and sent; its index is kept outside.
 pub fn encode_entry(entry: &Entry) -> Bytes {
-    let body_bytes = if let Payload::Normal(Proposal(body)) = &entry.payload { body.len() } else { 64 };
-    let mut out = versioned(9 + body_bytes);
+    let mut out = versioned(9 + payload_bytes(entry));
     put_entry(&mut out, entry);
     out.freeze()
 }
@@ -240,30 +239,32 @@ pub fn decode_entry(index: u64, bytes: Bytes) -> Decoded<Entry> {
     Ok(Entry { log_id: log_id(term, index), payload })
 }
 
+/// About; exactly for a proposal.
+pub fn payload_bytes(entry: &Entry) -> usize {
+    if let Payload::Normal(Proposal(body)) = &entry.payload { body.len() } else { 64 }
+}
+
 pub fn encode_append(request: &AppendEntriesRequest<Types>) -> Bytes {
-    let body_bytes: usize = request
-        .entries
-        .iter()
-        .map(|entry| match &entry.payload {
-            Payload::Normal(Proposal(body)) => body.len() + ENTRY_MIN_BYTES,
-            _ => 128,
-        })
-        .sum();
-    let mut out = versioned(17 + 34 + 4 + body_bytes);
-    put_vote(&mut out, &request.vote);
-    put_log_id(&mut out, request.prev_log_id.as_ref());
-    put_log_id(&mut out, request.leader_commit.as_ref());
+    let mut out = BytesMut::new();
+    put_append(&mut out, request);
+    out.freeze()
+}
+
+pub fn put_append(out: &mut BytesMut, request: &AppendEntriesRequest<Types>) {
+    out.put_u8(VERSION);
+    put_vote(out, &request.vote);
+    put_log_id(out, request.prev_log_id.as_ref());
+    put_log_id(out, request.leader_commit.as_ref());
     out.put_u32(request.entries.len() as u32);
     for entry in &request.entries {
         out.put_u64(entry.log_id.index);
         let length_at = out.len();
         out.put_u32(0);
         out.put_u8(VERSION);
-        put_entry(&mut out, entry);
+        put_entry(out, entry);
         let length = (out.len() - length_at - 4) as u32;
         out[length_at..length_at + 4].copy_from_slice(&length.to_be_bytes());
     }
-    out.freeze()
 }
 pub fn decode_append(bytes: Bytes) -> Decoded<AppendEntriesRequest<Types>> {
     let mut reader = Reader::versioned("append request", bytes)?;

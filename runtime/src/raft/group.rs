@@ -30,6 +30,7 @@ use super::entry_clock::EntryClock;
 use super::freshness::Freshness;
 use super::hibernate::Hibernation;
 use super::load::Operations;
+use super::log_ends::LogEnds;
 use super::log_store::LogStore;
 use super::machine::{Machine, Raft, StateMachine};
 use super::promise::Promise;
@@ -205,13 +206,18 @@ impl Group {
         let may_elect = floor.is_none() && promise.is_none() && *context.takes_part.borrow();
         let settings = Arc::new(settings(id, &context.parameters, may_elect)?);
         let rivals = Arc::<Rivals>::default();
-        let network =
-            NetworkOfGroup { rivals: rivals.clone(), transport: context.transport.clone(), group: id };
+        let ends = Arc::<LogEnds>::default();
+        let network = NetworkOfGroup {
+            ends: ends.clone(),
+            rivals: rivals.clone(),
+            transport: context.transport.clone(),
+            group: id,
+        };
         let raft = Raft::new(
             context.node.0,
             settings,
             network,
-            LogStore(log),
+            LogStore(log, ends),
             StateMachine(machine.clone(), context.tuning.outbox.clone()),
         )
         .await
@@ -535,7 +541,7 @@ async fn restore_vote(log: &GroupLog, promised: Vote) -> Result<(), std::io::Err
     if later(known, Some(promised)) == known {
         return Ok(());
     }
-    LogStore(log.clone()).save_vote(&promised).await
+    LogStore(log.clone(), Arc::default()).save_vote(&promised).await
 }
 
 /// Lets the group campaign once this node takes part, no promise binds it and its log reaches the vote floor,

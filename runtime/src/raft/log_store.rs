@@ -4,18 +4,20 @@
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
+use std::sync::Arc;
 
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use tokio::sync::oneshot;
 
 use super::codec::{self, CodecError};
 use super::limits::READ_BYTES_MAX;
+use super::log_ends::LogEnds;
 use super::types::{Entry, LogId, Types, Vote};
 use crate::log::GroupLog;
 
 /// One group's log, as storage and as reader.
 #[derive(Clone)]
-pub struct LogStore(pub GroupLog);
+pub struct LogStore(pub GroupLog, pub Arc<LogEnds>);
 
 fn damaged(error: CodecError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
@@ -87,7 +89,8 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        if committed.is_some() {
+        if let Some(last) = committed {
+            self.1.set_committed(last.index + 1);
             self.0.save_committed(codec::encode_log_id(committed.as_ref()));
         }
         Ok(())
@@ -105,10 +108,14 @@ impl RaftLogStorage<Types> for LogStore {
         I: IntoIterator<Item = Entry> + Send,
         I::IntoIter: Send,
     {
-        let entries =
+        let entries: Vec<_> =
             entries.into_iter().map(|entry| (entry.log_id.index, codec::encode_entry(&entry))).collect();
         self.0.room().await;
+        let end = entries.last().map(|(index, _)| index + 1);
         self.0.append(entries, Box::new(move |result| callback.io_completed(result)));
+        if let Some(end) = end {
+            self.1.set_appended(end);
+        }
         Ok(())
     }
 

@@ -253,7 +253,7 @@ fn not_written(error: &RaftError<Types, ClientWriteError<Types>>) -> Option<&For
 fn next_batch(waiting: &mut Vec<Queued>) -> (Batch, PendingReplies) {
     let now = Instant::now();
     let count = fitting(waiting);
-    let mut batch = Batch { now_ms: 0, epoch: waiting[0].write.epoch, items: Vec::with_capacity(count) };
+    let mut batch = Batch { now_ms: 0, epoch: waiting[0].write.epoch, items: Vec::with_capacity(count + 1) };
     let mut taken = PendingReplies::with_capacity(count);
     for Queued { write, room } in waiting.drain(..count) {
         if write.until <= now {

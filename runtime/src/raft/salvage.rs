@@ -67,7 +67,7 @@ fn replay(
     mut before: impl FnMut(&Entry) -> Result<(), SalvageError>,
 ) -> Result<(), SalvageError> {
     let group = log.group();
-    let log = LogStore(log);
+    let log = LogStore(log, Default::default());
     loop {
         let next = machine.applied().map_or(0, |applied| applied.index + 1);
         let read = log.read(next, u64::MAX, READ_BYTES_MAX);

@@ -14,7 +14,7 @@ use super::group::Group;
 /// The other followers may have heard the leader a little later.
 const MARGIN: Duration = Duration::from_millis(5);
 /// Between two candidates: more than an election takes in one region.
-const TURN: Duration = Duration::from_millis(30);
+const TURN: Duration = Duration::from_millis(15);
 
 impl Group {
     /// To be called when a connection from this server has ended.
@@ -34,7 +34,8 @@ impl Group {
         let turn = (place + usize::from(self.id.0)) % voters.len();
         let promise = Duration::from_millis(self.raft.config().election_timeout_max);
         tokio::time::sleep(promise + TURN * turn as u32).await;
-        if is_gone() && self.may_elect.load(Ordering::Relaxed) {
+        // Also if its supervisor has started it again meanwhile: then it leads nothing.
+        if self.leader() == Some(leader) && self.may_elect.load(Ordering::Relaxed) {
             // It fails only when the group has stopped.
             let _ = self.raft.trigger().elect(true).await;
         }

@@ -27,15 +27,15 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::codec;
+use super::log_ends::LogEnds;
 use super::patient::APPEND_MAX;
+use super::replication::{Append, AppendResult, Follower, replicate};
 use super::rivals::Rivals;
 use super::snapshot::{self, SnapshotData};
 use super::snapshot_sends::SnapshotSends;
 use super::types::{LogId, Types, Vote};
 use crate::net::{Client, Link, NetError, Peers, Target};
 
-/// Appends in flight to one follower of one group: openraft's own bound for its receiving side.
-const APPENDS_IN_FLIGHT_MAX: usize = 64;
 /// Slowest link that still carries the largest entry: an append's timeout grows with its size.
 const APPEND_BYTES_PER_S_MIN: usize = 2 * 1024 * 1024;
 /// Timeout of votes and transfers, which are answered after one sync of a small record. Much shorter fails on
@@ -148,6 +148,7 @@ impl Transport {
 
 /// Makes the connections of one group.
 pub struct NetworkOfGroup {
+    pub ends: Arc<LogEnds>,
     pub rivals: Arc<Rivals>,
     pub transport: Arc<Transport>,
     pub group: GroupId,
@@ -158,6 +159,7 @@ impl RaftNetworkFactory<Types> for NetworkOfGroup {
     async fn new_client(&mut self, target: u64, _: &openraft::impls::EmptyNode) -> Network {
         Network {
             rivals: self.rivals.clone(),
+            ends: self.ends.clone(),
             transport: self.transport.clone(),
             group: self.group,
             target: NodeId(target),
@@ -167,6 +169,7 @@ impl RaftNetworkFactory<Types> for NetworkOfGroup {
 
 /// One group's connection to one node.
 pub struct Network {
+    ends: Arc<LogEnds>,
     rivals: Arc<Rivals>,
     transport: Arc<Transport>,
     group: GroupId,
@@ -208,24 +211,28 @@ fn append_timeout(bytes: usize) -> Duration {
     APPEND_MAX + Duration::from_secs_f64(bytes as f64 / APPEND_BYTES_PER_S_MIN as f64)
 }
 
-/// Sends one append now; the future is its answer.
-fn submit_append(
-    client: &Client,
-    group: GroupId,
-    request: &AppendEntriesRequest<Types>,
-) -> impl Future<Output = Rpc<StreamAppendResult<Types>>> + Send + use<> {
-    let previous: Option<LogId> = request.prev_log_id;
-    let last = request.entries.last().map(|entry| entry.log_id).or(previous);
-    let (answer, answered) = oneshot::channel();
-    let body = codec::encode_append(request);
-    let deadline = Instant::now() + append_timeout(body.len());
-    client.submit(Kind::RaftAppend, group, deadline, Box::new(answer), |out| {
-        out.extend_from_slice(&body);
-    });
-    async move {
-        let frame = answered.await.unwrap_or_else(|_| Err(NetError::Lost("the connection has ended".into())));
-        let body = frame.map_err(rpc_error)?.body;
-        Ok(codec::decode_append_answer(body).map_err(bad_answer)?.into_stream_result(previous, last))
+impl Follower for (Client, GroupId) {
+    type Answer = BoxFuture<'static, AppendResult>;
+
+    async fn ready(&self) {
+        self.0.ready().await;
+    }
+
+    fn send(&self, request: &Append) -> Self::Answer {
+        let previous: Option<LogId> = request.prev_log_id;
+        let last = request.entries.last().map(|entry| entry.log_id).or(previous);
+        let (answer, answered) = oneshot::channel();
+        let deadline =
+            Instant::now() + append_timeout(request.entries.iter().map(codec::payload_bytes).sum());
+        self.0.submit(Kind::RaftAppend, self.1, deadline, Box::new(answer), |out| {
+            codec::put_append(out, request)
+        });
+        Box::pin(async move {
+            let frame =
+                answered.await.unwrap_or_else(|_| Err(NetError::Lost("the connection has ended".into())));
+            let body = frame.map_err(rpc_error)?.body;
+            Ok(codec::decode_append_answer(body).map_err(bad_answer)?.into_stream_result(previous, last))
+        })
     }
 }
 
@@ -256,22 +263,8 @@ impl RaftNetworkV2<Types> for Network {
                 return Ok(stream::empty().boxed());
             };
             let client = self.transport.client(self.target).await.map_err(rpc_error)?;
-            let group = self.group;
-            let requests = stream::once(async move { first }).chain(input);
-            #[expect(
-                clippy::async_yields_async,
-                reason = "what is submitted is awaited by buffered, several at a time"
-            )]
-            let answers = requests
-                .then(move |request| {
-                    let client = client.clone();
-                    async move {
-                        client.ready().await;
-                        submit_append(&client, group, &request)
-                    }
-                })
-                .buffered(APPENDS_IN_FLIGHT_MAX);
-            Ok(answers.boxed())
+            client.ready().await;
+            Ok(replicate(first, input, (client, self.group), self.ends.clone()).boxed())
         })
     }
 

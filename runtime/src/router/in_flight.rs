@@ -19,15 +19,15 @@ use crate::net::{Client, Link, NetError, Receive};
 
 /// Backoff before the second retry; it doubles up to the maximum.
 const BACKOFF_MIN: Duration = Duration::from_millis(2);
-/// The maximum. An election takes some hundred milliseconds; a retry every 40 ms notices its end soon and
+/// The maximum. An election takes some hundred milliseconds; a retry every 20 ms notices its end soon and
 /// costs little.
-const BACKOFF_MAX: Duration = Duration::from_millis(40);
+const BACKOFF_MAX: Duration = Duration::from_millis(20);
 /// Redirects followed at once; later ones with backoff, in case two servers name each other.
 const REDIRECTIONS_AT_ONCE_MAX: u32 = 2;
 
 /// Retries of "unknown". A leader that is stepping down returns it for a moment, and a retry resolves it; a
 /// tablet that has forgotten the session returns it on every attempt.
-const UNKNOWN_ANSWERS_MAX: u32 = 10;
+const UNKNOWN_ANSWERS_MAX: u32 = 16;
 /// Timeout of the first attempt, doubled for every further one: a leader that is partitioned from
 /// the other servers still answers pings but commits nothing, while another replica already leads. Longer
 /// than an election; a cluster that is only slow is not flooded with retries.

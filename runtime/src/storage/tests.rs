@@ -446,3 +446,23 @@ fn recovery_time_of_a_full_node_is_printed() {
     assert_eq!(open(directory.path()).tablets().len(), usize::from(TABLETS));
     println!("recovery of {TABLETS} tablets with 20000 rows took {:?}", begun.elapsed());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn work_on_a_million_rows_leaves_the_thread_of_the_runtime() {
+    let directory = tempfile::tempdir().unwrap();
+    let storage = open(directory.path());
+    let store = storage.tablet(GroupId(1)).unwrap();
+    commit(&store, 1);
+    let row = numbered(1).into_keys().next().unwrap();
+    let work = tokio::spawn(async move {
+        let reading = TimedRows::new(&store, WhenLong::GiveUp);
+        assert!(matches!((0..1_000_000).find_map(|_| reading.get(&row).err()), Some(StorageError::TooLong)));
+        let heartbeat = tokio::spawn(async {});
+        // Again, for a machine so busy that no thread took over in time.
+        (0..20).any(|_| {
+            let applying = TimedRows::new(&store, WhenLong::LeaveRuntime);
+            (0..1_000_000).any(|_| applying.get(&row).is_ok() && heartbeat.is_finished())
+        })
+    });
+    assert!(work.await.unwrap());
+}

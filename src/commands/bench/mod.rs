@@ -33,7 +33,8 @@ use place::{Place, run_on_host};
 pub struct Args {
     #[command(flatten)]
     pub of: OfCluster,
-    /// Use this memcached listener instead; prefix redis:// for a RESP server
+    /// Use this memcached listener instead; prefix redis:// for a RESP server, redis+waitaof:// to follow
+    /// each write by WAITAOF 1 1
     #[arg(short = 'a', long, value_name = "ADDRESS:PORT")]
     pub address: Option<String>,
     /// Start a slave on this machine for the run instead of using one of the cluster's
@@ -191,6 +192,7 @@ fn listing(args: &Args, target: &str, figures: &Figures) -> Listing {
 fn parse_target(address: &str) -> (String, Protocol) {
     match address.split_once("://") {
         Some(("redis", rest)) => (rest.to_owned(), Protocol::Redis),
+        Some(("redis+waitaof", rest)) => (rest.to_owned(), Protocol::RedisDurable),
         Some((_, rest)) => (rest.to_owned(), Protocol::Memcache),
         None => (address.to_owned(), Protocol::Memcache),
     }

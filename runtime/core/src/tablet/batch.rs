@@ -27,12 +27,13 @@ const MARK_SESSION: u8 = 2;
 /// Marks, and the smallest write: tag and a key of nothing.
 const ITEM_MIN_BYTES: usize = 4;
 /// Room for an item's fields beside its key and value.
-const ITEM_TYPICAL_BYTES: usize = 192;
+const ITEM_TYPICAL_BYTES: usize = 64;
 
 impl Batch {
     /// The bytes of a log entry; see the module.
     pub fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(16 + self.items.len() * ITEM_TYPICAL_BYTES);
+        let items_bytes = self.items.iter().map(|item| ITEM_TYPICAL_BYTES + item.write.payload_bytes());
+        let mut out = BytesMut::with_capacity(17 + items_bytes.sum::<usize>());
         out.put_u8(FORMAT);
         out.put_u64(self.now_ms);
         out.put_u32(self.epoch);
@@ -67,7 +68,7 @@ impl Batch {
         }
         let (now_ms, epoch) = (reader.u64()?, reader.u32()?);
         let count = reader.count(ITEM_MIN_BYTES)?;
-        let mut items = Vec::new();
+        let mut items = Vec::with_capacity(count.min(bytes.len() / ITEM_TYPICAL_BYTES));
         for _ in 0..count {
             items.push(decode_item(&mut reader)?);
         }

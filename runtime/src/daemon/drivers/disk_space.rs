@@ -24,7 +24,10 @@ pub async fn watch_disk(
     replicas: Arc<Replicas>,
 ) {
     let (mut declined_at, mut was_any_full) = (None, false);
+    let mut looks = tokio::time::interval(POLL_INTERVAL);
+    looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     loop {
+        looks.tick().await;
         disk.look();
         let mut full = liveness.full();
         full.extend(disk.is_full().then(|| replicas.node()));
@@ -46,7 +49,6 @@ pub async fn watch_disk(
         if declined_at != before {
             liveness.say_disk_is(disk.is_full()).await;
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -33,6 +33,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(if cfg!(feature = "simulat
 const IDLE_LOOKS: u32 = if cfg!(feature = "simulation") { 2 } else { 5 };
 /// Timeout of a beat, in heartbeats.
 const BEAT_TIMEOUT_HEARTBEATS: u32 = 4;
+/// Answers only measure the round trip.
+const BEATS_PER_ANSWER: u32 = 4;
 
 /// Bodies of a `PeerControl`. A release that does not know them replies differently, and nothing hibernates.
 const REST: &[u8] = b"\x01rest";
@@ -106,9 +108,13 @@ impl Hibernator {
     pub async fn keep_beating(self: Arc<Self>) {
         let heartbeat = Duration::from_millis(self.local.parameters().heartbeat_ms);
         let timeout = self.draw_beat_timeout();
-        loop {
-            tokio::time::sleep(heartbeat).await;
-            self.beat(heartbeat * BEAT_TIMEOUT_HEARTBEATS);
+        // Twice in the shortest election timeout, and by default with the look at the disk: one wake-up for
+        // both.
+        let mut beats = tokio::time::interval(heartbeat * 4 / 3);
+        beats.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
+        for count in (0..BEATS_PER_ANSWER).cycle() {
+            beats.tick().await;
+            self.beat((count == 0).then_some(heartbeat * BEAT_TIMEOUT_HEARTBEATS));
             self.wake_abandoned(timeout);
         }
     }
@@ -124,13 +130,19 @@ impl Hibernator {
         Keeper { leader: self.local.id(), run: self.beats.run }
     }
 
-    fn beat(&self, timeout: Duration) {
+    fn beat(&self, answer_within: Option<Duration>) {
         let is_kept_here =
             |group: &Arc<Group>| group.hibernation.keeper().is_some_and(|k| k.leader == self.local.id());
         let kept = self.replicas.all().into_iter().filter(is_kept_here);
         let followers: BTreeSet<NodeId> = kept.flat_map(|group| group.membership().nodes).collect();
         let body: Bytes = encode_beat(BEAT, self.own_keeper()).into();
         for node in followers.into_iter().filter(|node| *node != self.local.id()) {
+            let Some(timeout) = answer_within else {
+                if let Some(Ok(client)) = self.transport.link(node).map(|link| link.current()) {
+                    let _ = client.notify(Kind::PeerControl, GroupId::META, &body);
+                }
+                continue;
+            };
             let (transport, body) = (self.transport.clone(), body.clone());
             crate::task::spawn(async move {
                 // A peer that misses it wakes up; nothing to do here.

@@ -285,6 +285,10 @@ async fn meta_propose(port: Arc<NodePort>, frame: Frame, sender: Sender) {
 
 async fn peer_control(port: Arc<NodePort>, from: NodeUuid, frame: Frame, sender: Sender) {
     let answer = port.peer_control.answer(from, &frame.body).await;
+    // `Client::notify`
+    if frame.id == 0 {
+        return;
+    }
     send(&sender, Kind::PeerAnswer, frame.id, frame.group, &answer);
 }
 
