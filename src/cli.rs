@@ -89,6 +89,8 @@ pub enum Command {
     Destroy(destroy::Args),
     Status(status::Args),
     Top(top::Args),
+    #[command(visible_alias = "dashboard")]
+    Web(web::Args),
     Metrics(metrics::Args),
     Ring(ring::Args),
     Data(data::Args),

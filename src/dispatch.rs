@@ -59,7 +59,9 @@ impl Command {
             | Command::Exec(_)
             | Command::Push(_)
             | Command::Resume(_) => Effect::Remote,
-            Command::Playground(_) | Command::Data(data::Args { command: None, .. }) => Effect::Nested,
+            Command::Playground(_) | Command::Web(_) | Command::Data(data::Args { command: None, .. }) => {
+                Effect::Nested
+            }
             _ => Effect::Read,
         }
     }
@@ -80,6 +82,7 @@ impl Command {
             Command::Exec(_)
             | Command::Report(_)
             | Command::Bench(_)
+            | Command::Web(_)
             | Command::Generate(_)
             | Command::Trust(trust::Args::Update { .. })
             | Command::Lock(lock::Args::Break) => false,
@@ -119,6 +122,7 @@ pub async fn dispatch(session: &mut Session, command: Command) -> Result<(), Com
         Command::Plan(args) => plan::run(session, args).await,
         Command::Destroy(args) => destroy::run(session, args).await,
         Command::Status(args) => status::run(session, args).await,
+        Command::Web(args) => web::run(session, args).await,
         Command::Top(args) => top::run(session, args).await,
         Command::Metrics(args) => metrics::run(session, args).await,
         Command::Ring(args) => ring::run(session, args).await,

@@ -1,7 +1,6 @@
-//! The shell `dkc` as a library, used by the program (`main.rs` only calls `main` here), by tests, and later
-//! by a full screen.
+//! The shell `dkc` as a library, used by the program (`main.rs` only calls `main` here) and by tests.
 //! *Invariant:* modules import downwards only: `repl` and `batch`, `runner`, `dispatch`, `cli`, `commands`,
-//! `operation`, `session`, then `world`, `store` and `ui`; nothing below imports a command.
+//! `web`, `operation`, `session`, then `world`, `store` and `ui`; nothing below imports a command.
 
 mod ancestors;
 pub mod archive;
@@ -26,6 +25,7 @@ mod selector;
 pub mod session;
 pub mod store;
 pub mod ui;
+mod web;
 pub mod world;
 
 use std::ffi::OsString;
@@ -141,6 +141,9 @@ fn start(program: CommandLine, line: String, ui: Ui, interrupt: Interrupt) -> Re
 
 /// The prompt for a person, the commands on standard input for a script.
 fn command_loop(session: &mut Session) -> Pin<Box<dyn Future<Output = Exit> + '_>> {
+    if let Some(words) = session.only_command.take() {
+        return Box::pin(async { runner::run_words(session, words).await.unwrap_or(Exit::Done) });
+    }
     match session.is_interactive {
         true => Box::pin(repl::interact(session)),
         false => Box::pin(batch::run(session, batch::Source::Standard)),

@@ -44,7 +44,7 @@ pub struct Session {
     /// Lines are operations of `data` on this.
     pub data_prompt: Option<DataPrompt>,
     pub interrupt: Interrupt,
-    pub world: World,
+    pub world: Arc<World>,
     /// True if questions may be asked; false in a batch and without a terminal.
     pub is_interactive: bool,
     /// True inside a playground, whose prompt says so.
@@ -52,6 +52,8 @@ pub struct Session {
     /// False while a playground is created: its plans are always the same and shown only on failure.
     pub shows_plans: bool,
     pub command_loop: CommandLoop,
+    /// The one command that `command_loop` runs instead of reading any.
+    pub only_command: Option<Vec<String>>,
     /// The running line, redacted: for the lock, the audit log and the plan.
     pub line: String,
 }
@@ -67,7 +69,7 @@ impl Session {
     ) -> Session {
         Session {
             store,
-            world: World::new(Arc::new(ui.clone())),
+            world: Arc::new(World::new(Arc::new(ui.clone()))),
             ui,
             defaults: settings.clone(),
             settings,
@@ -78,6 +80,7 @@ impl Session {
             is_playground: false,
             shows_plans: true,
             command_loop,
+            only_command: None,
             line: String::new(),
         }
     }

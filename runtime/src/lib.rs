@@ -8,6 +8,7 @@
 #[cfg(all(feature = "simulation", not(debug_assertions)))]
 compile_error!("the feature `simulation` is for tests only and not allowed in a release build");
 
+mod activity;
 pub mod background;
 pub mod before_start;
 mod blocking;
@@ -24,6 +25,7 @@ pub mod daemon;
 pub mod durable_file;
 pub mod fatal;
 pub mod histogram;
+mod history;
 #[cfg(not(feature = "simulation"))]
 pub mod join;
 #[cfg(not(feature = "simulation"))]

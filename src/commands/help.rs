@@ -57,6 +57,7 @@ pub(super) const TASKS: &[(&str, &[(&str, &str)])] = &[
             ("upgrade", "upgrade -n c0 --dry-run"),
             ("status", "status cluster --short"),
             ("top", "top -n c0"),
+            ("web", "web"),
             ("metrics", "metrics -n c0 --no 1"),
             ("ring", "ring allstatus --name c0"),
             ("grow", "grow -n c0 10.0.0.13:8020"),

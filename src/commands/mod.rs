@@ -62,3 +62,4 @@ pub mod unregister;
 pub mod upgrade;
 pub mod r#use;
 pub mod userdata;
+pub mod web;

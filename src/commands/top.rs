@@ -14,12 +14,15 @@ use crate::operation;
 use crate::session::Session;
 use crate::ui::numbers::{latency, rate};
 use crate::ui::top::{Key, Screen, View};
-use crate::ui::{Format, Listing};
+use crate::ui::{Format, Listing, past};
+
+const DAY: Duration = Duration::from_hours(24);
 
 /// Watch a cluster: operations, latencies, ring, merges and events
 ///
 /// On a terminal, top fills the screen: Tab chooses the list (servers, tablets, slaves, events), Enter opens
-/// a row, ? shows all keys. Without a terminal it prints one line for each look, and one for each event.
+/// a row, d shows the last day, ? all keys. Without a terminal it prints one line for each look, and one for
+/// each event.
 ///
 /// Rates and latencies are those between two looks. The latency of a write is that of its tablet's leader,
 /// from the proposal to the answer; that of a slave is what applications see.
@@ -69,10 +72,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
 impl Place {
     async fn look(&self, session: &mut Session) -> Result<Look, CommandError> {
         let inventory = session.inventory()?;
-        let of_cluster = inventory.slaves.iter().filter(|(_, slave)| slave.cluster == self.name);
-        let slaves = of_cluster.filter_map(|(id, _)| inventory.slave_node(*id));
-        let nodes = inventory.servers_of(&self.name).into_iter().chain(slaves);
-        let hosts = nodes.filter_map(|node| inventory.host_of(&node));
+        let hosts = inventory.nodes_of(&self.name).into_iter().filter_map(|node| inventory.host_of(&node));
         let scope = Scope::of(hosts, session.timeout());
         let scope = Scope { down_limit: Some(DOWN_TIMEOUT.min(session.timeout())), ..scope };
         let (inventory, observed) = operation::observe_scope(session, scope).await?;
@@ -102,20 +102,32 @@ async fn watch(
             tokio::time::sleep(interval).await;
             place.look(session).await
         };
-        let mut look = std::pin::pin!(look);
+        let mut look = Box::pin(look);
         let looked = loop {
             screen.draw(&live, &view, has_color).map_err(failed)?;
             tokio::select! {
-                looked = &mut look, if !view.is_paused => break looked,
+                looked = &mut look, if !view.is_paused => break Some(looked?),
                 key = screen.keys.recv() => match key {
                     Some(Key::Interrupt) => return Err(CommandError::silent(Exit::Interrupted)),
                     None => return Ok(()),
                     Some(Key::Quit) if !view.is_help => return Ok(()),
+                    Some(Key::Day) if !view.is_help && !view.is_past => break None,
                     Some(key) => view.press(key, &live),
                 },
             }
         };
-        live.take(looked?);
+        drop(look);
+        match looked {
+            Some(looked) => live.take(looked),
+            None => {
+                let inventory = session.inventory()?;
+                let nodes = inventory.nodes_of(&place.name);
+                live.past = Some(
+                    operation::recall(session, &inventory, (&place.name, &nodes), DAY, past::STEPS).await,
+                );
+                view.press(Key::Day, &live);
+            }
+        }
     }
     Ok(())
 }

@@ -82,6 +82,9 @@ codes! {
     TERMINAL = 110, Failed,
         "dkc could not use the terminal as a full screen. With a pipe in place of the terminal the same command prints lines.",
         "端末を全画面で使用できませんでした。端末の代わりにパイプを使用すると、同じコマンドが行単位で出力します。";
+    WEB_PORT = 112, Failed,
+        "The page cannot listen on that port of 127.0.0.1. Without `--port` a free one is chosen.",
+        "127.0.0.1 の指定されたポートで待ち受けできません。`--port` を省略すると空いているポートが選ばれます。";
     NO_DRY_RUN = 111, Refused,
         "The command cannot show what it would do, so it refuses `--dry-run`. Nothing was done. Run it without `--dry-run` to do it.",
         "このコマンドは事前確認に対応していないため、`--dry-run` を付けると拒否されます。何も実行されていません。実行するには `--dry-run` を外してください。";

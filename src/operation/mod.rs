@@ -8,6 +8,7 @@ mod confirm;
 mod each_host;
 mod journal;
 mod observe;
+mod recall;
 mod record;
 mod report;
 mod steps;
@@ -19,6 +20,7 @@ pub use carry_out::{carry_out, resume};
 pub use each_host::{Answers, on_each_host};
 pub use journal::{Recorded, past};
 pub use observe::{observe, observe_planned, observe_provisional, observe_scope, pin_learned};
+pub use recall::recall;
 pub use record::InventoryChanges;
 pub use steps::{STAGED_ANCHORS, STAGED_NODE, log};
 

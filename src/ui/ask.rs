@@ -66,7 +66,7 @@ impl Ui {
     /// Asks a question whose answer is no unless it is `y` or `yes`.
     pub fn ask_yes(&self, question: &str) -> Answer {
         if !self.is_terminal() {
-            return Answer::NoTerminal;
+            return self.ask_remote(question, None);
         }
         match self.ask_line(&format!("{question} [y/N] ")) {
             Some(line) if matches!(line.trim().to_ascii_lowercase().as_str(), "y" | "yes") => Answer::Yes,
@@ -90,7 +90,7 @@ impl Ui {
     /// Asks to type a word, for operations that cannot be undone.
     pub fn ask_word(&self, question: &str, word: &str) -> Answer {
         if !self.is_terminal() {
-            return Answer::NoTerminal;
+            return self.ask_remote(question, Some(word));
         }
         match self.ask_line(&format!("{question} Type {word} to continue: ")) {
             Some(line) if line.trim() == word => Answer::Yes,
@@ -107,6 +107,12 @@ impl Ui {
         let line = self.read_line(prompt);
         self.talk("\n");
         line.map(Secret::new)
+    }
+
+    fn ask_remote(&self, question: &str, word: Option<&str>) -> Answer {
+        let Some(remote) = &self.inner.remote else { return Answer::NoTerminal };
+        let details = self.inner.questions.details.lock().clone();
+        if remote.ask(question, word, details, &self.inner.interrupt) { Answer::Yes } else { Answer::No }
     }
 
     fn ask_line(&self, prompt: &str) -> Option<String> {

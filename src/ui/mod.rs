@@ -11,8 +11,10 @@ mod host_replies;
 mod listing;
 pub mod numbers;
 mod pager;
+pub mod past;
 mod progress;
 mod redirect;
+pub mod remote;
 pub mod top;
 mod transfers;
 
@@ -39,6 +41,7 @@ pub struct Ui {
     inner: Arc<Inner>,
 }
 
+#[derive(Default)]
 struct Inner {
     interrupt: Interrupt,
     is_stdout_terminal: AtomicBool,
@@ -48,6 +51,8 @@ struct Inner {
     stdout_failure: Mutex<Option<std::io::Error>>,
     is_paging: AtomicBool,
     questions: ask::Questions,
+    /// In place of the standard streams.
+    remote: Option<Arc<remote::Remote>>,
 }
 
 impl Ui {
@@ -65,8 +70,13 @@ impl Ui {
                 stdout_failure: Mutex::default(),
                 is_paging: AtomicBool::new(false),
                 questions: ask::Questions::default(),
+                remote: None,
             }),
         }
+    }
+
+    pub fn remote(interrupt: Interrupt, remote: Arc<remote::Remote>) -> Ui {
+        Ui { inner: Arc::new(Inner { interrupt, remote: Some(remote), ..Inner::default() }) }
     }
 
     fn is_stdout_terminal(&self) -> bool {
@@ -132,6 +142,9 @@ impl Ui {
     }
 
     fn write(&self, bytes: &[u8]) {
+        if let Some(remote) = &self.inner.remote {
+            return remote.data(bytes);
+        }
         let mut failure = self.inner.stdout_failure.lock();
         if failure.is_some() {
             return;
@@ -193,6 +206,9 @@ impl Ui {
     }
 
     fn write_error(&self, text: &str) {
+        if let Some(remote) = &self.inner.remote {
+            return remote.say(text);
+        }
         // If standard error is closed, the message cannot be shown.
         let _ = std::io::stderr().lock().write_all(text.as_bytes());
     }

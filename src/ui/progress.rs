@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use parking_lot::Mutex;
 
+use super::remote::{Bar, Remote};
 use super::{Format, Ui, terminal_rows};
 
 /// Rows kept free around the bars for the plan and the prompt.
@@ -33,6 +34,9 @@ pub trait Progress: Send + Sync {
 impl Ui {
     /// The progress display for this standard error. `format` is the requested output format, if any.
     pub fn progress(&self, format: Option<Format>) -> Box<dyn Progress> {
+        if let Some(remote) = &self.inner.remote {
+            return Box::new((self.clone(), remote.clone()));
+        }
         match format {
             Some(Format::Jsonl) => Box::new(Events { ui: self.clone() }),
             _ if self.inner.is_stderr_terminal => Box::new(Bars::new(self.clone())),
@@ -166,6 +170,23 @@ impl Progress for Events {
 
     fn end(&self, host: &str, text: &str, is_good: bool) {
         self.event(serde_json::json!({ "event": "end", "host": host, "text": text, "is_good": is_good }));
+    }
+}
+
+impl Progress for (Ui, std::sync::Arc<Remote>) {
+    fn begin(&self, host: &str, total: u64) {
+        self.1.transcript().progress.insert(host.into(), Bar { total, ..Bar::default() });
+    }
+
+    fn advance(&self, host: &str, done: u64, text: &str) {
+        if let Some(bar) = self.1.transcript().progress.get_mut(host) {
+            (bar.done, bar.text) = (done, text.into());
+        }
+    }
+
+    fn end(&self, host: &str, text: &str, is_good: bool) {
+        self.1.transcript().progress.remove(host);
+        self.0.say(&end_line(&self.0, host, text, is_good));
     }
 }
 

@@ -67,4 +67,5 @@ mod transcripts;
 mod tutorial;
 mod upgrade;
 mod watch;
+mod web;
 mod words;

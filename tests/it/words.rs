@@ -69,6 +69,7 @@ fn files_below(dir: &Path, found: &mut Vec<PathBuf>) {
         let path = entry.expect("an entry").path();
         match path.is_dir() {
             true => files_below(&path, found),
+            false if path.extension().is_some_and(|kind| kind == "png") => {}
             false => found.push(path),
         }
     }

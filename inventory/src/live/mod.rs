@@ -5,12 +5,14 @@
 
 mod events;
 mod look;
+mod past;
 mod picture;
 
 use std::collections::VecDeque;
 
 pub use events::Event;
 pub use look::Look;
+pub use past::{NodePast, Past};
 pub use picture::{Picture, Rates, ServerLine, SlaveLine, TabletLine};
 
 /// Numbers that a curve keeps: more than the columns of a wide terminal.
@@ -24,6 +26,8 @@ pub struct Live {
     last: Option<Look>,
     /// What the last look showed.
     pub picture: Option<Picture>,
+    /// What the nodes remember, once that was asked for.
+    pub past: Option<Past>,
     /// Operations a second of all servers together, the newest last.
     pub operations: VecDeque<u64>,
     /// In how many microseconds 99 of 100 writes were answered, the newest last.

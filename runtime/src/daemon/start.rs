@@ -18,6 +18,7 @@ use super::directory_lock::{DirectoryLock, LockError};
 use super::disk::{Disk, DiskError};
 use super::drivers::eviction::keep_quotas;
 use super::drivers::key_events::publish_key_events;
+use super::drivers::merge_events::note_merges;
 use super::server::{Parts, Server};
 use super::state::replica_error::ReplicaError;
 use crate::certificates::Signer;
@@ -25,6 +26,7 @@ use crate::config::ConfigError;
 use crate::control::{self, ControlError};
 use crate::durable_file;
 use crate::fatal;
+use crate::history::History;
 use crate::log::LogError;
 use crate::metrics_port;
 use crate::net::{Alpn, Identity, Listener, NodeRole, Tls, TlsError};
@@ -227,14 +229,26 @@ async fn run_server(
     let control = control::open(&socket)?;
     let began = Instant::now();
     let disk = Disk::open(&directory, &config, &role).await?;
-    let parts = Parts { directory, config, role, tls, listener, disk, began, stopped: stopped.clone() };
+    let parts = Parts {
+        directory: directory.clone(),
+        config,
+        role,
+        tls,
+        listener,
+        disk,
+        began,
+        stopped: stopped.clone(),
+    };
     let damaged = parts.directory.join(layout::DAMAGED);
     let Running { server, router, mut tasks } = Running::start(parts).await?;
     // What it said of an earlier start: the data was put back from an image since.
     let _ = std::fs::remove_file(damaged);
     tasks.spawn(server.certificates().clone().keep(Signer::Own));
     let handler = Arc::new(super::control::ServerControl { server: server.clone(), router });
-    tasks.spawn(control::serve(control, handler.clone()));
+    let history = History::new(&directory, handler.clone());
+    tasks.spawn(history.clone().keep());
+    tasks.spawn(note_merges(server.meta().group().clone()));
+    tasks.spawn(control::serve(control, history.clone()));
     let in_use = server.local().in_use().subscribe();
     tasks.spawn(metrics_port::serve(in_use, |parameters| parameters.metrics_port, handler));
     tracing::info!(node = %server.local().id(), address = %server.local().role().listen, release = env!("CARGO_PKG_VERSION"), "serving");
@@ -243,6 +257,7 @@ async fn run_server(
     // An error only means that a stop can no longer be requested.
     let _ = stopped.wait_for(|stop| *stop).await;
     notify::notify(notify::STOPPING);
+    history.close().await;
     close(server, tasks, &socket).await
 }
 

@@ -289,7 +289,8 @@ impl FrameReader {
         }
         match poll_fn(|context| self.poll_read(context)).await {
             Ok(0) => Err(self.end("the peer closed the connection".into())),
-            Ok(_) => {
+            Ok(count) => {
+                crate::activity::transferred(count);
                 self.sender.shared.received_count.fetch_add(1, Ordering::Relaxed);
                 Ok(())
             }
@@ -380,5 +381,6 @@ async fn write_taken(write: &mut WriteHalf<Stream>, taken: &BytesMut) -> std::io
         return Ok(());
     }
     write.write_all(taken).await?;
+    crate::activity::transferred(taken.len());
     write.flush().await
 }

@@ -422,7 +422,8 @@ async fn frames_before_hello_are_small_and_are_hello() {
     let check = async |bytes: &[u8], want: &str| {
         let stream = TcpStream::connect(address).await.unwrap();
         let name = rustls::pki_types::ServerName::try_from("dkc").unwrap();
-        let stream = tls.connector(Alpn::Slave).connect(name, stream).await.unwrap();
+        let stream =
+            tls.connector(Alpn::Slave).connect(name, tokio::io::BufReader::new(stream)).await.unwrap();
         let (mut frames, _sender) = {
             let mut stream = stream;
             stream.write_all(bytes).await.unwrap();

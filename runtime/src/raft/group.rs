@@ -574,7 +574,15 @@ async fn elect_later(
 /// moment later.
 async fn follow_role(group: GroupId, raft: Raft, machine: Arc<Machine>) {
     let mut role = raft.server_metrics();
+    let mut led = false;
     while role.changed().await.is_ok() {
+        let leads = role.borrow_watched().state == ServerState::Leader;
+        if !std::mem::replace(&mut led, leads)
+            && leads
+            && let Some(tablet) = group.tablet()
+        {
+            crate::activity::elected(tablet);
+        }
         machine.tracking.changed_all();
     }
     let metrics = raft.metrics();

@@ -11,6 +11,7 @@ use dkc_core::wire::{Answer, Kind, REPLY_BOUNDED_MAX_BYTES, encode_answers};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use crate::activity::refused;
 use crate::net::{NetError, Sender, TurnOfBulk};
 
 enum Destination {
@@ -105,6 +106,14 @@ impl Respond {
     }
 
     fn deliver(&mut self, answer: Answer) {
+        match answer {
+            Answer::Reply(_) | Answer::TooLarge { .. } => {}
+            Answer::Refused(_) => refused("limit or right"),
+            Answer::NotLeader { .. } => refused("not the leader"),
+            Answer::NotHere { .. } => refused("tablet moved"),
+            Answer::Busy => refused("busy"),
+            Answer::Unknown => refused("outcome unknown"),
+        }
         match self.0.take() {
             Some(Destination::Connection { sender, id, group }) => {
                 let is_large = value_bytes(&answer) > REPLY_BOUNDED_MAX_BYTES;

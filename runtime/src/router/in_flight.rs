@@ -15,6 +15,7 @@ use super::batch::ReplyBatch;
 use super::routes::View;
 use super::session::{Session, TabletState};
 use super::{Call, RouteError, Shared, nearest_replica, relay};
+use crate::activity::refused;
 use crate::net::{Client, Link, NetError, Receive};
 
 /// Backoff before the second retry; it doubles up to the maximum.
@@ -387,6 +388,12 @@ impl InFlight {
     }
 
     fn finish(self: Box<Self>, outcome: Result<Reply, RouteError>) {
+        match outcome {
+            Ok(_) | Err(RouteError::NoRoom { .. }) => {}
+            Err(RouteError::Refused(_)) => refused("refused by a server"),
+            Err(RouteError::Unreachable { .. }) => refused("no server in time"),
+            Err(RouteError::Unknown { .. }) => refused("outcome unknown"),
+        }
         if let Some(session) = &self.session {
             session.finish(self.request.sequence);
         }

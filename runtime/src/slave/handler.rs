@@ -34,6 +34,9 @@ impl Handler for Slave {
                     self.router.try_again().await;
                     reply
                 }
+                ControlRequest::History { .. } => {
+                    ControlReply::refusal("only the control socket has the history")
+                }
                 ControlRequest::Metrics => ControlReply::Text(self.metrics()),
                 ControlRequest::Word { line } => self.word(&line),
                 ControlRequest::Found => {

@@ -47,6 +47,7 @@ use tokio::sync::watch;
 use crate::certificates::{Certificates, Signer};
 use crate::config::InUse;
 use crate::control::{self, ControlError};
+use crate::history::History;
 use crate::metrics_port;
 use crate::net::{Alpn, Identity, NodeRole, Target, Tls, TlsError};
 use crate::prometheus::Text;
@@ -201,13 +202,17 @@ pub async fn run(
     });
     // Nothing is in flight yet, and nothing has to be ready first.
     slave.pairs.replace(&possible, sockets, Duration::ZERO, &async {}.boxed().shared());
-    let mut tasks = serve(&slave, control);
+    let mut tasks = serve(&slave);
+    let history = History::new(&slave.directory, slave.clone());
+    tasks.spawn(history.clone().keep());
+    tasks.spawn(control::serve(control, history.clone()));
     tasks.spawn(async move { own.tracked.keep_young().await });
     tracing::info!(id = %slave.id, pairs = role.pairs.len(), "serving");
     started();
     // An error means that the sender is gone: stop.
     let _ = stop.wait_for(|stop| *stop).await;
     slave.pairs.close().await;
+    history.close().await;
     // A stopped node must not look like a crashed one. The file may not exist.
     let _ = unix_socket::remove(&socket);
     tracing::info!("stopped");
@@ -215,11 +220,10 @@ pub async fn run(
 }
 
 /// Starts the slave's loops; they end when the result is dropped.
-fn serve(slave: &Arc<Slave>, control: tokio::net::UnixListener) -> tokio::task::JoinSet<()> {
+fn serve(slave: &Arc<Slave>) -> tokio::task::JoinSet<()> {
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(slave.certificates.clone().keep(signer(slave.clone())));
     tasks.spawn(saved_ring::keep(slave.clone()));
-    tasks.spawn(control::serve(control, slave.clone()));
     let in_use = slave.in_use.subscribe();
     tasks.spawn(metrics_port::serve(in_use, |parameters| parameters.slave_metrics_port, slave.clone()));
     tasks.spawn(slave.timeouts.clone().run());

@@ -451,7 +451,7 @@ fn recovery_time_of_a_full_node_is_printed() {
 async fn work_on_a_million_rows_leaves_the_thread_of_the_runtime() {
     let directory = tempfile::tempdir().unwrap();
     let storage = open(directory.path());
-    let store = storage.tablet(GroupId(1)).unwrap();
+    let store = storage.tablet(TabletId(1)).unwrap();
     commit(&store, 1);
     let row = numbered(1).into_keys().next().unwrap();
     let work = tokio::spawn(async move {

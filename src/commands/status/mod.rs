@@ -2,6 +2,7 @@
 
 mod draw;
 mod drift;
+mod since;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -44,7 +45,7 @@ const LEADERS_SPREAD_MAX: Duration = Duration::from_secs(20);
 /// time, as all is without a terminal.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "EXAMPLES\n  status\n  status cluster --short\n  status cluster -n c0 --long\n  status slave --id 0\n  status cluster -n c0 --watch=2s\n  status --short --watch=10s\n  status --drift\n  status cluster -n c0 --drift --exit-code"
+    after_help = "EXAMPLES\n  status\n  status cluster --short\n  status cluster -n c0 --long\n  status slave --id 0\n  status cluster -n c0 --watch=2s\n  status --short --watch=10s\n  status --since 3h\n  status --drift\n  status cluster -n c0 --drift --exit-code"
 )]
 pub struct Args {
     /// host, cluster or slave (default: clusters and slaves)
@@ -73,6 +74,10 @@ pub struct Args {
     /// Show files of nodes that are not what a deploy would write
     #[arg(long, conflicts_with_all = ["short", "long", "watch"])]
     pub drift: bool,
+    /// Show the last TIME instead, minute by minute; nodes remember a day at least
+    #[arg(long, value_name = "TIME", value_parser = crate::arguments::parse_duration)]
+    #[arg(conflicts_with_all = ["short", "quiet", "drift", "watch"])]
+    pub since: Option<Duration>,
     /// Refresh every TIME (default: 2s) until Ctrl-C; a cluster on a terminal in full screen, as top
     #[arg(long, value_name = "TIME", value_parser = crate::arguments::parse_duration, num_args = 0..=1,
         default_missing_value = "2s", require_equals = true)]
@@ -102,6 +107,9 @@ struct Reports {
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     if args.drift {
         return drift::run(session, &args).await;
+    }
+    if let Some(since) = args.since {
+        return since::run(session, &args, since).await;
     }
     let Some(interval) = args.watch else { return once(session, &args).await };
     if let Some(name) = in_full_screen(session, &args)? {

@@ -74,6 +74,10 @@ impl Drop for Screen {
 fn draw(frame: &mut Frame<'_>, live: &Live, view: &View, has_color: bool) {
     let palette = overview::Palette { has_color };
     match live.picture.as_ref() {
+        _ if view.is_past => {
+            let lines = live.past.iter().flat_map(super::past::lines).skip(view.row);
+            frame.render_widget(ratatui::text::Text::from_iter(lines), frame.area());
+        }
         Some(picture) if view.is_open() => detail::draw(frame, picture, view, palette),
         Some(picture) => overview::draw(frame, live, picture, view, palette),
         None => {}
@@ -114,6 +118,7 @@ fn key_of(key: KeyEvent) -> Option<Key> {
         KeyCode::BackTab | KeyCode::Left | KeyCode::Char('h') => Key::PreviousPane,
         KeyCode::Enter => Key::Open,
         KeyCode::Esc | KeyCode::Backspace => Key::Back,
+        KeyCode::Char('d') => Key::Day,
         KeyCode::Char('q') => Key::Quit,
         KeyCode::Char('p') | KeyCode::Char(' ') => Key::Pause,
         KeyCode::Char('+') => Key::Slower,

@@ -22,10 +22,11 @@ const EVENTS_SHOWN: u16 = 4;
 const SERVER_COLORS: [Color; 6] =
     [Color::Cyan, Color::Yellow, Color::Green, Color::Magenta, Color::Blue, Color::Red];
 
-const HELP: [&str; 11] = [
+const HELP: [&str; 12] = [
     "Tab, arrows   next list; choose a row",
     "Enter         open the row",
     "Esc           back",
+    "d             the last day; arrows scroll",
     "p, Space      pause, go on",
     "+, -          look less often, more often",
     "q, Ctrl-C     end",
@@ -76,7 +77,7 @@ pub fn draw(frame: &mut Frame<'_>, live: &Live, picture: &Picture, view: &View, 
     ])
     .areas(frame.area());
     frame.render_widget(Paragraph::new(heading(picture, palette).to_vec()), head);
-    frame.render_widget(Paragraph::new(ring_lines(picture, ring.width, palette)), ring);
+    frame.render_widget(Paragraph::new(ring_lines(&picture.tablets, ring.width, palette)), ring);
     draw_curves(frame, live, curves, palette);
     draw_moves(frame, picture, moves, palette);
     frame.render_widget(Paragraph::new(tab_line(live, picture, view)), tabs);
@@ -102,7 +103,7 @@ fn heading(picture: &Picture, palette: Palette) -> [Line<'static>; 2] {
 
 fn key_line(view: &View) -> String {
     let pace = if view.is_paused { "paused".into() } else { format!("every {}", interval(view.interval)) };
-    format!("q end  Tab list  Enter open  p pause  +/- {pace}  ? help")
+    format!("q end  Tab list  Enter open  d day  p pause  +/- {pace}  ? help")
 }
 
 fn rates_words(rates: Option<&Rates>) -> String {
@@ -119,14 +120,11 @@ fn rates_words(rates: Option<&Rates>) -> String {
 
 /// The slots from left to right: where tablets begin, and the number of the server that leads them; `0>3`
 /// while it sends them to another.
-fn ring_lines(picture: &Picture, width: u16, palette: Palette) -> Vec<Line<'static>> {
+fn ring_lines(tablets: &[TabletLine], width: u16, palette: Palette) -> Vec<Line<'static>> {
     let width = u32::from(width);
     let of_column = |column: u32| {
         let slot = (u64::from(column) * u64::from(SLOTS) / u64::from(width.max(1))) as u32;
-        picture
-            .tablets
-            .iter()
-            .find(|tablet| (tablet.slots.0..tablet.slots.0 + tablet.slots.1).contains(&slot))
+        tablets.iter().find(|tablet| (tablet.slots.0..tablet.slots.0 + tablet.slots.1).contains(&slot))
     };
     let columns: Vec<Option<&TabletLine>> = (0..width).map(of_column).collect();
     let leaders =
@@ -371,6 +369,30 @@ pub fn draw_help(frame: &mut Frame<'_>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_tutorials_show_a_replica_on_its_way_as_it_is_drawn() {
+        let tablet = |(id, learners): (u16, &[u32])| TabletLine {
+            tablet: dkc_core::ids::TabletId(id),
+            slots: (u32::from(id) * 5461, 5461),
+            leader: Some(MemberNo(id.into())),
+            voters: Vec::new(),
+            learners: learners.iter().copied().map(MemberNo).collect(),
+            records: 0,
+            bytes: 0,
+            operations_per_s: None,
+            lag: 0,
+        };
+        let lines =
+            ring_lines(&[(0, &[3][..]), (1, &[]), (2, &[])].map(tablet), 48, Palette { has_color: false });
+        let drawn = format!("{}\n{}\n", lines[0].to_string().trim_end(), lines[1]);
+        for page in ["docs/src/tutorial.md", "docs/ja/src/tutorial.md"] {
+            assert!(
+                drawn.contains("0>3") && std::fs::read_to_string(page).unwrap().contains(&drawn),
+                "{drawn}"
+            );
+        }
+    }
 
     #[test]
     fn a_narrow_terminal_shows_whole_addresses_and_fewer_columns() {

@@ -22,6 +22,7 @@ pub enum Key {
     Slower,
     Faster,
     Help,
+    Day,
     /// The size of the terminal has changed.
     Redraw,
     Quit,
@@ -53,6 +54,8 @@ pub struct View {
     pub row: usize,
     is_open: bool,
     pub is_help: bool,
+    /// The last day fills the screen, from `row` on.
+    pub is_past: bool,
     pub is_paused: bool,
     pub interval: Duration,
 }
@@ -64,6 +67,7 @@ impl View {
             row: 0,
             is_open: false,
             is_help: false,
+            is_past: false,
             is_paused: false,
             interval: interval.clamp(INTERVAL_MIN, INTERVAL_MAX),
         }
@@ -85,6 +89,8 @@ impl View {
             Key::NextPane => self.turn(1),
             Key::PreviousPane => self.turn(PANES.len() - 1),
             Key::Open => self.is_open = self.pane != Pane::Events && self.rows(live) > 0,
+            Key::Day => (self.is_past, self.row) = (!self.is_past, 0),
+            Key::Back if self.is_past => (self.is_past, self.row) = (false, 0),
             Key::Back => self.is_open = false,
             Key::Pause => self.is_paused = !self.is_paused,
             Key::Slower => self.interval = (self.interval * 2).min(INTERVAL_MAX),
@@ -101,6 +107,9 @@ impl View {
     }
 
     fn rows(&self, live: &Live) -> usize {
+        if let Some(past) = live.past.as_ref().filter(|_| self.is_past) {
+            return crate::ui::past::lines(past).len();
+        }
         let count = |picture: &Picture| match self.pane {
             Pane::Servers => picture.servers.len(),
             Pane::Tablets => picture.tablets.len(),

@@ -1,5 +1,6 @@
 //! What the whole-program tests stand on: the lab of real hosts, and a terminal that a test can type into.
 
+pub mod browser;
 pub mod cluster;
 pub mod elastic;
 pub mod lab;

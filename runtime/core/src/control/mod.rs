@@ -24,6 +24,7 @@ mod blob;
 mod data;
 mod exported;
 mod health;
+mod history;
 mod latency;
 #[cfg(test)]
 mod tests;
@@ -33,6 +34,7 @@ pub use blob::BadBase64;
 pub use data::DataRequest;
 pub use exported::{ExportedContent, ExportedRecord};
 pub use health::{Health, PeerHealth};
+pub use history::{HEAT_RANGES, HotSlot, PastEvent, SAMPLE_S, Sample};
 pub use latency::{LATENCY_BOUNDS_US, Latency};
 
 /// Longest request line.
@@ -114,6 +116,13 @@ pub enum ControlRequest {
     EndSalvage,
     /// Prometheus text.
     Metrics,
+    /// What the node did, up to this moment.
+    History {
+        /// Seconds since the Unix epoch.
+        from_s: u64,
+        /// What one sample of the answer covers.
+        step_s: u64,
+    },
     /// A CHMPX word with its parameters; answers `ControlReply::Text`.
     Word {
         /// As it was typed; case does not matter.
@@ -237,6 +246,8 @@ pub enum ControlReply {
     Text(String),
     /// `None` until the cluster is founded as far as this node knows.
     Meta(Option<Box<MetaView>>),
+    /// To `History`.
+    History(Vec<Sample>),
     /// To `Tokens`.
     Tokens(Box<TokensView>),
     /// To `Program`.

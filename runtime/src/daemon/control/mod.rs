@@ -55,6 +55,9 @@ impl Handler for ServerControl {
                 ControlRequest::Salvage | ControlRequest::SalvagePage { .. } | ControlRequest::EndSalvage => {
                     ControlReply::refusal("this server runs: only a stopped one is read for a recovery")
                 }
+                ControlRequest::History { .. } => {
+                    ControlReply::refusal("only the control socket has the history")
+                }
                 ControlRequest::Metrics => ControlReply::Text(self.server.metrics_text()),
                 ControlRequest::Word { line } => self.word(&line).await,
                 ControlRequest::Meta => self.server.meta().view(),

@@ -10,6 +10,7 @@ pub mod founding;
 pub mod hibernation;
 pub mod key_events;
 pub mod merge_driver;
+pub mod merge_events;
 pub mod meta_voters;
 pub mod persist;
 pub mod reclaim;

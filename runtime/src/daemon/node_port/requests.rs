@@ -243,6 +243,7 @@ impl Requests {
                 return Err(not_here);
             }
             if let Ok(group) = &group {
+                crate::activity::used(slot);
                 group.operations.count(middle.is_some_and(|middle| slot >= middle));
             }
         }

@@ -1,0 +1,46 @@
+//! `status --since`: what the nodes remember.
+
+use std::time::Duration;
+
+use dkc_inventory::model::NodeName;
+
+use super::{Args, wanted};
+use crate::error::CommandError;
+use crate::operation;
+use crate::session::Session;
+use crate::ui::{Format, Listing, past};
+
+/// Programs get every minute of a day.
+const STEPS_OF_DATA: u64 = 24 * 60;
+
+pub async fn run(session: &Session, args: &Args, since: Duration) -> Result<(), CommandError> {
+    let inventory = session.inventory()?;
+    let wanted = wanted(&inventory, args)?;
+    let format = session.settings.output.filter(|format| *format != Format::Table);
+    let (mut listing, mut text) = (Listing::default(), String::new());
+    for name in inventory.clusters.keys() {
+        let mut nodes = inventory.nodes_of(name);
+        nodes.retain(|node| match node {
+            NodeName::Server(_, number) => {
+                wanted.clusters.contains(name)
+                    && (wanted.numbers.is_empty() || wanted.numbers.contains(number))
+            }
+            NodeName::Slave(_, id) => wanted.slaves.contains(id),
+        });
+        if nodes.is_empty() {
+            continue;
+        }
+        operation::meet(session, &inventory, &nodes).await;
+        let steps = if format.is_some() { STEPS_OF_DATA } else { past::STEPS };
+        let past = operation::recall(session, &inventory, (name, &nodes), since, steps).await;
+        text += &(past::lines(&past).join("\n") + "\n");
+        listing.push(Vec::new(), past);
+    }
+    operation::pin_learned(session)?;
+    session.ui.set_paging(session.is_interactive);
+    match format {
+        Some(format) => session.ui.show(format, &listing),
+        None => session.ui.data(&text),
+    }
+    Ok(())
+}

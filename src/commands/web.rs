@@ -1,0 +1,54 @@
+//! `web`: serves the page until Ctrl-C.
+
+use std::net::Ipv4Addr;
+
+use tokio::net::TcpListener;
+
+use crate::error::{CommandError, codes};
+use crate::observe::{DOWN_TIMEOUT, Scope};
+use crate::operation;
+use crate::session::Session;
+use crate::web::{Launcher, Site};
+
+/// Show and change clusters in a browser
+///
+/// Prints an address on 127.0.0.1 that works once, and opens it where there is a desktop. The page uses this
+/// shell's connections; passwords and new host keys are asked for here. From another machine, forward the
+/// port with ssh -L. Ctrl-C ends it, and stops its operations at their next safe point.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "EXAMPLES\n  web\n  web --port 8040 --no-open")]
+pub struct Args {
+    /// Port on 127.0.0.1 (default: a free one)
+    #[arg(long, value_name = "PORT")]
+    pub port: Option<u16>,
+    /// Only print the address
+    #[arg(long)]
+    pub no_open: bool,
+}
+
+pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+    let failed = |error: std::io::Error| {
+        CommandError::new(&codes::WEB_PORT, format!("web: cannot listen: {error}"))
+            .next("web, without --port")
+    };
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, args.port.unwrap_or(0))).await.map_err(failed)?;
+    let interrupt = session.interrupt.clone();
+    tokio::select! {
+        logins = log_in(session) => logins?,
+        () = interrupt.pressed(1) => return Ok(()),
+    }
+    let site = Site::new(session, listener.local_addr().map_err(failed)?.port());
+    session.ui.say("web: open this address, which works once; Ctrl-C ends the page");
+    session.ui.data_line(&site.address());
+    let _launcher = (session.is_interactive && !args.no_open).then(|| Launcher::open(&site.address()));
+    site.serve(listener).await;
+    Ok(())
+}
+
+/// While the operator still looks at the terminal.
+async fn log_in(session: &mut Session) -> Result<(), CommandError> {
+    let inventory = session.inventory()?;
+    let hosts = inventory.node_names().into_iter().filter_map(|node| inventory.host_of(&node));
+    let scope = Scope { down_limit: Some(DOWN_TIMEOUT), ..Scope::of(hosts, session.timeout()) };
+    operation::observe_scope(session, scope).await.map(drop)
+}

@@ -1,0 +1,59 @@
+//! Asks the nodes of a cluster what they remember, and the audit log what operators did meanwhile.
+
+use std::time::Duration;
+
+use dkc_core::control::{ControlReply, ControlRequest, PastEvent};
+use dkc_core::ids::ClusterName;
+use dkc_inventory::live::Past;
+use dkc_inventory::model::{Inventory, NodeName};
+use futures::StreamExt;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+use crate::observe::{WIDTH, home_of};
+use crate::session::Session;
+use crate::store::audit::AuditEntry;
+
+/// Of these nodes, which are the cluster's, in about so many steps.
+pub async fn recall(
+    session: &Session,
+    inventory: &Inventory,
+    (name, nodes): (&ClusterName, &[NodeName]),
+    since: Duration,
+    steps: u64,
+) -> Past {
+    let now_s = OffsetDateTime::now_utc().unix_timestamp().unsigned_abs();
+    let mut past = Past::new(name.to_string(), now_s, since.as_secs(), steps);
+    match session.store.audit() {
+        Ok(log) => {
+            let events = log.entries.iter().filter_map(|entry| event(entry, inventory, name));
+            past.events = events.filter(|event| event.at_s >= past.from_s).collect();
+        }
+        Err(error) => past.missing.push(error.what),
+    }
+    let request = ControlRequest::History { from_s: past.from_s, step_s: past.step_s };
+    let ask = async |node| {
+        let (host, dir) = home_of(&session.world, inventory, node).await?;
+        host.control(&dir).await?.ask(&request, session.timeout()).await
+    };
+    let answers: Vec<_> = futures::stream::iter(nodes).map(ask).buffered(WIDTH).collect().await;
+    for (node, answer) in nodes.iter().zip(answers) {
+        match answer {
+            Ok(ControlReply::History(samples)) => past.add(node.to_string(), samples),
+            Ok(_) => past.missing.push(format!("{node}: its program keeps no history: upgrade -n {name}")),
+            Err(error) => past.missing.push(format!("{node}: {error}")),
+        }
+    }
+    past
+}
+
+/// Not what names only other clusters, and nothing about keys.
+fn event(entry: &AuditEntry, inventory: &Inventory, name: &ClusterName) -> Option<PastEvent> {
+    let has = |word: &str| entry.command.split([' ', '=']).any(|typed| typed == word);
+    let is_other = !has(name.as_str()) && inventory.clusters.keys().any(|other| has(other.as_str()));
+    if is_other || has("data") || has("exec") {
+        return None;
+    }
+    let at_s = OffsetDateTime::parse(&entry.time, &Rfc3339).ok()?.unix_timestamp().unsigned_abs();
+    Some(PastEvent { at_s, what: format!("{}: {}: {}", entry.who, entry.command, entry.result) })
+}

@@ -1,0 +1,131 @@
+//! The past of a cluster in 80 columns: a line for each figure and node, the heat of the ring, and events.
+
+use std::collections::BTreeMap;
+
+use dkc_core::control::{HEAT_RANGES, Sample};
+use dkc_core::ring::SLOTS;
+use dkc_inventory::live::Past;
+use time::OffsetDateTime;
+use time::macros::format_description;
+
+use super::in_one_line;
+use super::numbers::{bytes, duration, latency, rate};
+
+/// What fits beside names and numbers.
+pub const STEPS: u64 = 48;
+const HEAT_ROWS: usize = 8;
+const EVENTS_SHOWN: usize = 30;
+const BARS: [char; 9] = ['.', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
+const SHADES: [char; 5] = [' ', '░', '▒', '▓', '█'];
+
+type Figure = (&'static str, fn(&Sample) -> u64, fn(u64) -> String);
+
+const FIGURES: [Figure; 7] = [
+    ("operations/s", |it| it.per_s(it.operations), count),
+    ("latency, 99 %", |it| it.p99_us, |us| latency(Some(us))),
+    ("refusals", |it| it.refusals.values().sum(), count),
+    ("leaders moved", |it| it.leaders_moved, count),
+    ("bytes/s", |it| it.per_s(it.bytes), bytes),
+    ("memory", |it| it.memory_bytes, bytes),
+    ("disk", |it| it.disk_bytes, bytes),
+];
+
+fn count(count: u64) -> String {
+    rate(Some(count))
+}
+
+fn clock(at_s: u64) -> String {
+    let at = OffsetDateTime::from_unix_timestamp(at_s.cast_signed()).ok();
+    at.and_then(|at| at.format(format_description!("[month]-[day] [hour]:[minute]:[second]")).ok())
+        .unwrap_or_default()
+}
+
+fn sign(signs: &[char], value: u64, most: u64) -> char {
+    signs[value.saturating_mul(signs.len() as u64 - 1).div_ceil(most.max(1)) as usize]
+}
+
+fn row(name: &str, signs: impl Iterator<Item = char>, end: &str) -> String {
+    format!("  {name:<16} |{}| {end}", String::from_iter(signs)).trim_end().to_owned()
+}
+
+pub fn lines(past: &Past) -> Vec<String> {
+    let mut lines = vec![format!(
+        "{} since {} UTC, {} a column; on the right the highest",
+        past.cluster,
+        clock(past.from_s),
+        duration(past.step_s)
+    )];
+    lines.extend(past.missing.iter().map(|why| format!("missing: {why}")));
+    lines.extend(FIGURES.iter().flat_map(|figure| curves(past, figure)));
+    lines.extend(reasons(past).into_iter().map(|(reason, times)| format!("refused {times} times: {reason}")));
+    lines.extend(heat(past));
+    lines.extend(events(past));
+    lines.iter().map(|line| in_one_line(line.as_bytes()).to_string()).collect()
+}
+
+/// All nodes on one scale; nothing of a figure that was always 0.
+fn curves(past: &Past, (title, value, unit): &Figure) -> Vec<String> {
+    let highest = |samples: &[Option<Sample>]| samples.iter().flatten().map(value).max().unwrap_or(0);
+    let Some(most @ 1..) = past.nodes.iter().map(|node| highest(&node.samples)).max() else {
+        return Vec::new();
+    };
+    let bar = |sample: &Option<Sample>| sample.as_ref().map_or(' ', |it| sign(&BARS, value(it), most));
+    let rows = past
+        .nodes
+        .iter()
+        .map(|node| row(&node.node, node.samples.iter().map(bar), &unit(highest(&node.samples))));
+    std::iter::once(title.to_string()).chain(rows).collect()
+}
+
+fn reasons(past: &Past) -> BTreeMap<&str, u64> {
+    let mut sums = BTreeMap::new();
+    for (reason, times) in
+        past.nodes.iter().flat_map(|node| node.samples.iter().flatten()).flat_map(|it| &it.refusals)
+    {
+        *sums.entry(reason.as_str()).or_default() += times;
+    }
+    sums
+}
+
+fn heat(past: &Past) -> Vec<String> {
+    let Some(hottest) = past.hottest else { return Vec::new() };
+    let most = past.heat.iter().flatten().copied().max().unwrap_or(0);
+    let (ranges, slots) = (HEAT_RANGES / HEAT_ROWS, SLOTS as usize / HEAT_ROWS);
+    let rows = (0..HEAT_ROWS).map(|at| {
+        let shade = |step: &Vec<u64>| {
+            sign(&SHADES, step[at * ranges..][..ranges].iter().copied().max().unwrap_or(0), most)
+        };
+        row(&format!("{}-{}", at * slots, (at + 1) * slots - 1), past.heat.iter().map(shade), "")
+    });
+    let title =
+        format!("slots; the hottest is {}, with {} operations in a minute", hottest.slot, hottest.operations);
+    std::iter::once(title).chain(rows).collect()
+}
+
+fn events(past: &Past) -> Vec<String> {
+    let mut marks = vec![' '; past.heat.len()];
+    past.events.iter().filter_map(|event| past.step_of(event.at_s)).for_each(|step| marks[step] = '^');
+    let mut lines = vec!["events".to_owned(), row("", marks.into_iter(), "")];
+    let earlier = past.events.len().saturating_sub(EVENTS_SHOWN);
+    lines.extend((earlier > 0).then(|| format!("  {earlier} earlier ones: status --since TIME -o json")));
+    lines.extend(
+        past.events[earlier..].iter().map(|event| format!("  {}  {}", clock(event.at_s), event.what)),
+    );
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_gap_differs_from_no_load_and_a_wrong_clock_is_off_the_axis() {
+        let minute = |at_s, operations| Sample { at_s, covered_ms: 60_000, operations, ..Sample::default() };
+        let mut past = Past::new("c0".into(), 810, 180, STEPS);
+        past.add(
+            "c0-0".into(),
+            vec![minute(0, 9), minute(600, 0), minute(720, 300), minute(780, 600), minute(u64::MAX, 9)],
+        );
+        assert_eq!(lines(&past)[1..4], ["operations/s", "  c0-0             |. ▄█| 10", "events"]);
+    }
+}

@@ -1,0 +1,115 @@
+//! Output, progress and questions of a command whose operator sits at a page instead of the terminal.
+//!
+//! *Invariant:* an answer counts only for the question whose number it names, and only the first one.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
+use serde::Serialize;
+
+use crate::interrupt::Interrupt;
+
+/// More than the plan for a thousand hosts; the beginning of a longer text is dropped.
+const TEXT_MAX_BYTES: usize = 4 << 20;
+const INTERRUPT_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Default)]
+pub struct Remote {
+    transcript: Mutex<Transcript>,
+    answered: Condvar,
+}
+
+/// What a page shows.
+#[derive(Clone, Default, Serialize)]
+pub struct Transcript {
+    pub text: String,
+    pub question: Option<Question>,
+    /// Of the hosts that are at work.
+    pub progress: BTreeMap<String, Bar>,
+    #[serde(skip)]
+    questions: u32,
+    #[serde(skip)]
+    answer: Option<String>,
+    /// Standard output, where that is a secret.
+    #[serde(skip)]
+    pub secret: Option<Vec<u8>>,
+}
+
+#[derive(Clone, Serialize)]
+pub struct Question {
+    number: u32,
+    text: String,
+    /// To be typed; without one the answer is yes or no.
+    word: Option<String>,
+    details: Option<String>,
+}
+
+#[derive(Clone, Default, Serialize)]
+pub struct Bar {
+    pub done: u64,
+    pub total: u64,
+    pub text: String,
+}
+
+impl Remote {
+    pub fn new(prints_secret: bool) -> Arc<Remote> {
+        let remote = Arc::<Remote>::default();
+        remote.transcript().secret = prints_secret.then(Vec::new);
+        remote
+    }
+
+    pub fn transcript(&self) -> parking_lot::MutexGuard<'_, Transcript> {
+        self.transcript.lock()
+    }
+
+    /// False if that question is not open.
+    pub fn answer(&self, number: u32, answer: String) -> bool {
+        let mut transcript = self.transcript();
+        if transcript.question.take_if(|question| question.number == number).is_none() {
+            return false;
+        }
+        transcript.answer = Some(answer);
+        self.answered.notify_one();
+        true
+    }
+
+    pub(super) fn say(&self, more: &str) {
+        let text = &mut self.transcript().text;
+        text.push_str(more);
+        if text.len() > TEXT_MAX_BYTES {
+            text.replace_range(..text.ceil_char_boundary(text.len() - TEXT_MAX_BYTES / 2), "…");
+        }
+    }
+
+    pub(super) fn data(&self, bytes: &[u8]) {
+        if let Some(secret) = &mut self.transcript().secret {
+            return secret.extend_from_slice(bytes);
+        }
+        self.say(&String::from_utf8_lossy(bytes));
+    }
+
+    /// Whether the operator agrees. Blocks until then, or until the command is interrupted.
+    pub(super) fn ask(
+        &self,
+        text: &str,
+        word: Option<&str>,
+        details: Option<String>,
+        interrupt: &Interrupt,
+    ) -> bool {
+        let mut transcript = self.transcript();
+        transcript.questions += 1;
+        transcript.question = Some(Question {
+            number: transcript.questions,
+            text: text.into(),
+            word: word.map(Into::into),
+            details,
+        });
+        while transcript.question.is_some() && !interrupt.is_requested() {
+            self.answered.wait_for(&mut transcript, INTERRUPT_INTERVAL);
+        }
+        transcript.question = None;
+        transcript.answer.take().is_some_and(|answer| answer.trim() == word.unwrap_or("yes"))
+    }
+}

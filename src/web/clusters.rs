@@ -1,0 +1,124 @@
+//! A cluster as the page shows it (`page/types.d.ts`). Hosts are asked only while a page asks, and windows
+//! share a look.
+//!
+//! *Invariant:* fields are chosen one by one: a node's configuration, which its status has, is not among
+//! them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use dkc_core::control::{RoleStatus, ServerStatus};
+use dkc_core::ids::ClusterName;
+use dkc_inventory::live::{Live, Look, ServerLine, SlaveLine, TabletLine};
+use dkc_inventory::model::{Inventory, NodeName};
+use dkc_inventory::status::{JoinedSlave, joined_slaves};
+use dkc_inventory::troubles::{Trouble, troubles_of};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+
+use crate::observe::{DOWN_TIMEOUT, Scope, observe};
+use crate::session::Session;
+
+const FRESH: Duration = Duration::from_millis(300);
+
+#[derive(Default)]
+pub struct Clusters(Mutex<BTreeMap<ClusterName, Arc<tokio::sync::Mutex<Watch>>>>);
+
+#[derive(Default)]
+struct Watch {
+    live: Live,
+    began: Option<Instant>,
+    last: Option<(Instant, Value)>,
+}
+
+impl Clusters {
+    pub async fn look(&self, session: &Session, inventory: &Inventory, name: &ClusterName) -> Option<Value> {
+        let watch = self.0.lock().entry(name.clone()).or_default().clone();
+        let mut watch = watch.lock().await;
+        if watch.last.as_ref().is_none_or(|(at, _)| at.elapsed() > FRESH) {
+            let shown = watch.look(session, inventory, name).await?;
+            watch.last = Some((Instant::now(), shown));
+        }
+        watch.last.as_ref().map(|(_, shown)| shown.clone())
+    }
+}
+
+impl Watch {
+    async fn look(&mut self, session: &Session, inventory: &Inventory, name: &ClusterName) -> Option<Value> {
+        let hosts = inventory.nodes_of(name).into_iter().filter_map(|node| inventory.host_of(&node));
+        let scope = Scope {
+            down_limit: Some(DOWN_TIMEOUT),
+            is_supervised: session.store.is_supervised(),
+            ..Scope::of(hosts, session.timeout())
+        };
+        // Pins no host keys: those that were learned meanwhile belong to a job's plan.
+        let observed = observe(&session.world, inventory, &scope).await;
+        let at_ms = self.began.get_or_insert_with(Instant::now).elapsed().as_millis() as u64;
+        let look = Look::of(inventory, &observed, name, at_ms)?;
+        let (verdict, tolerates) = (look.cluster.verdict(), look.cluster.tolerates);
+        self.live.take(look);
+        let picture = self.live.picture.as_ref()?;
+        let troubles = troubles_of(inventory, &observed, name);
+        let of_server = |line: &ServerLine| {
+            troubles.iter().find(|it| it.node(name) == Some(NodeName::Server(name.clone(), line.number)))
+        };
+        let servers: Value = picture.servers.iter().map(|line| server(line, of_server(line))).collect();
+        let slaves: Value = picture
+            .slaves
+            .iter()
+            .map(slave)
+            .chain(joined_slaves(inventory, &observed, name).iter().map(joined))
+            .collect();
+        let tablets: Value = picture.tablets.iter().map(tablet).collect();
+        Some(json!({
+            "name": name, "state": picture.state, "verdict": verdict, "tolerates": tolerates,
+            "troubles": troubles, "merge": picture.merge,
+            "servers": servers, "slaves": slaves, "tablets": tablets,
+        }))
+    }
+}
+
+fn server(line: &ServerLine, trouble: Option<&Trouble>) -> Value {
+    let said: Option<&ServerStatus> = line.said.as_ref().and_then(|said| match &said.role {
+        RoleStatus::Server(said) => Some(said),
+        RoleStatus::Slave(_) => None,
+    });
+    let peers = said.and_then(|said| said.health.as_ref()).into_iter().flat_map(|health| &health.peers);
+    let round_trips: BTreeMap<_, _> = peers.map(|peer| (peer.node.0, peer.round_trip_us)).collect();
+    let rates = line.rates.as_ref();
+    json!({
+        "number": line.number, "address": line.address, "state": line.state,
+        "severity": trouble.map(|trouble| trouble.severity),
+        "leads": line.leads, "replicas": line.replicas,
+        "reads_per_s": rates.map(|rates| rates.reads_per_s),
+        "writes_per_s": rates.map(|rates| rates.writes_per_s),
+        "p99_us": rates.and_then(|rates| rates.write_latency.per_mille_us(990)),
+        "memory_bytes": line.said.as_ref().map(|said| said.memory_bytes),
+        "disk_free_bytes": said.map(|said| said.disk_free_bytes),
+        "node": said.map(|said| said.node_id), "round_trips_us": round_trips,
+    })
+}
+
+fn slave(line: &SlaveLine) -> Value {
+    let pairs = match line.said.as_ref().map(|said| &said.role) {
+        Some(RoleStatus::Slave(said)) => &said.listeners[..],
+        _ => &[],
+    };
+    json!({
+        "id": line.id, "address": line.address, "state": line.state, "pairs": pairs,
+        "clients": line.connections, "operations_per_s": line.operations_per_s,
+        "p99_us": line.latency.as_ref().and_then(|latency| latency.per_mille_us(990)),
+    })
+}
+
+fn joined(slave: &JoinedSlave) -> Value {
+    json!({ "id": slave.id, "address": slave.address, "state": slave.status })
+}
+
+fn tablet(line: &TabletLine) -> Value {
+    json!({
+        "id": line.tablet, "slots": line.slots, "leader": line.leader, "voters": line.voters,
+        "learners": line.learners, "bytes": line.bytes, "operations_per_s": line.operations_per_s,
+    })
+}

@@ -1,0 +1,122 @@
+//! The commands that the page has begun. Each runs as a line of the prompt does, on a thread of its own, so
+//! that it goes on without the page and its question holds up nothing else. The inventory's lock and the
+//! freshness of plans keep them apart, as they do two shells.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+
+use crate::arguments::Settings;
+use crate::error::Exit;
+use crate::interrupt::Interrupt;
+use crate::session::Session;
+use crate::ui::Ui;
+use crate::ui::remote::Remote;
+
+const OPEN_MAX: usize = 16;
+const KEPT_MAX: usize = 100;
+/// As the main thread, which runs the prompt's commands.
+const STACK_BYTES: usize = 8 << 20;
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+pub struct Job {
+    id: u32,
+    line: String,
+    file: Option<String>,
+    pub remote: Arc<Remote>,
+    pub interrupt: Interrupt,
+    exit: OnceLock<Exit>,
+}
+
+#[derive(Default)]
+pub struct Jobs(Mutex<BTreeMap<u32, Arc<Job>>>);
+
+impl Job {
+    pub fn summary(&self) -> Value {
+        let transcript = self.remote.transcript();
+        let state = match self.exit.get() {
+            None if transcript.question.is_some() => "waits for you",
+            None => "at work",
+            Some(Exit::Done) => "done",
+            Some(Exit::NotConfirmed) => "not confirmed",
+            Some(_) => "failed",
+        };
+        let file = self.file.as_ref().filter(|_| state == "done" && transcript.secret.is_some());
+        json!({ "id": self.id, "line": self.line, "state": state, "file": file })
+    }
+
+    /// Once, after its end.
+    pub fn take_secret(&self) -> Option<Vec<u8>> {
+        self.exit.get()?;
+        self.remote.transcript().secret.take()
+    }
+
+    fn is_open(&self) -> bool {
+        self.exit.get().is_none()
+    }
+}
+
+impl Jobs {
+    pub fn begin(&self, outer: &Session, words: Vec<String>, file: Option<String>) -> Result<u32, String> {
+        let mut jobs = self.0.lock();
+        if jobs.values().filter(|job| job.is_open()).count() >= OPEN_MAX {
+            return Err(format!("{OPEN_MAX} operations are open: answer or stop some of them first"));
+        }
+        let job = Arc::new(Job {
+            id: jobs.last_key_value().map_or(1, |(id, _)| id + 1),
+            line: shlex::try_join(words.iter().map(String::as_str)).map_err(|error| error.to_string())?,
+            remote: Remote::new(file.is_some()),
+            file,
+            interrupt: Interrupt::default(),
+            exit: OnceLock::new(),
+        });
+        let mut session = session_of(&job, outer);
+        session.only_command = Some(words);
+        let (runtime, running) = (tokio::runtime::Handle::current(), job.clone());
+        let run = move || {
+            let run = std::panic::AssertUnwindSafe(|| runtime.block_on((session.command_loop)(&mut session)));
+            running.exit.set(std::panic::catch_unwind(run).unwrap_or(Exit::Bug))
+        };
+        std::thread::Builder::new().stack_size(STACK_BYTES).spawn(run).map_err(|error| error.to_string())?;
+        if jobs.len() >= KEPT_MAX {
+            jobs.extract_if(.., |_, job| !job.is_open()).next();
+        }
+        Ok(jobs.entry(job.id).or_insert(job).id)
+    }
+
+    pub fn get(&self, id: u32) -> Option<Arc<Job>> {
+        self.0.lock().get(&id).cloned()
+    }
+
+    /// The newest first.
+    pub fn summaries(&self) -> Vec<Value> {
+        self.0.lock().values().rev().map(|job| job.summary()).collect()
+    }
+
+    /// Passes Ctrl-C on to those that are open, and prints how they ended.
+    pub async fn stop(&self, outer: &Session) {
+        let open: Vec<_> = self.0.lock().values().filter(|job| job.is_open()).cloned().collect();
+        for job in &open {
+            outer.ui.say(&format!("stopping at the next safe point: {}", job.line));
+        }
+        while open.iter().any(|job| job.is_open()) {
+            open.iter()
+                .filter(|job| job.interrupt.count() < outer.interrupt.count())
+                .for_each(|job| job.interrupt.press());
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        open.iter().for_each(|job| outer.ui.say(&job.remote.transcript().text));
+    }
+}
+
+/// With the shell's connections, and without its `--yes`.
+fn session_of(job: &Job, outer: &Session) -> Session {
+    let ui = Ui::remote(job.interrupt.clone(), job.remote.clone());
+    let settings = Settings { timeout: outer.settings.timeout, ..Settings::default() };
+    let session =
+        Session::new(outer.store.clone(), ui, settings, job.interrupt.clone(), true, outer.command_loop);
+    Session { world: outer.world.clone(), is_playground: outer.is_playground, ..session }
+}

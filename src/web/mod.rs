@@ -1,0 +1,201 @@
+//! The page of `dkc web`: its connections, and which request gets what. The files in `page/` are served as
+//! they are.
+//!
+//! *Invariant:* without the cookie there are only those files. Nothing here changes anything but by a job,
+//! which is a command of the shell.
+
+mod access;
+mod clusters;
+mod forms;
+mod http;
+mod jobs;
+mod launcher;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dkc_core::config::PARAMETERS;
+use dkc_inventory::model::Inventory;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::timeout;
+
+use crate::operation;
+use crate::session::Session;
+use access::Access;
+use clusters::Clusters;
+use forms::Form;
+use http::{Request, Response};
+use jobs::{Job, Jobs};
+pub use launcher::Launcher;
+
+/// A browser opens six.
+const CONNECTIONS_MAX: usize = 128;
+/// For a request to arrive, and for its response to be taken.
+const TRANSFER_MAX: Duration = Duration::from_secs(30);
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// Of a chart.
+const STEPS: u64 = 180;
+
+const SCRIPT: &str = "text/javascript";
+const FILES: [(&str, &str, &str); 11] = [
+    ("", "text/html", include_str!("page/index.html")),
+    ("style.css", "text/css", include_str!("page/style.css")),
+    ("forms.json", "application/json", forms::FORMS),
+    ("main.js", SCRIPT, include_str!("page/main.js")),
+    ("api.js", SCRIPT, include_str!("page/api.js")),
+    ("dom.js", SCRIPT, include_str!("page/dom.js")),
+    ("words.js", SCRIPT, include_str!("page/words.js")),
+    ("cluster.js", SCRIPT, include_str!("page/cluster.js")),
+    ("ring.js", SCRIPT, include_str!("page/ring.js")),
+    ("past.js", SCRIPT, include_str!("page/past.js")),
+    ("operations.js", SCRIPT, include_str!("page/operations.js")),
+];
+
+pub struct Site<'s> {
+    session: &'s Session,
+    access: Access,
+    clusters: Clusters,
+    jobs: Jobs,
+}
+
+fn missing() -> Response {
+    Response::text(404, "There is no such cluster or operation.")
+}
+
+impl<'s> Site<'s> {
+    pub fn new(session: &'s Session, port: u16) -> Site<'s> {
+        Site { session, access: Access::new(port), clusters: Clusters::default(), jobs: Jobs::default() }
+    }
+
+    pub fn address(&self) -> String {
+        self.access.address()
+    }
+
+    /// Until Ctrl-C, and until the jobs have stopped.
+    pub async fn serve(&self, listener: TcpListener) {
+        let mut connections = FuturesUnordered::new();
+        loop {
+            tokio::select! {
+                () = self.session.interrupt.pressed(1) => break,
+                Some(_) = connections.next() => {}
+                accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
+                    Ok((stream, _)) => connections.push(self.connection(stream)),
+                    Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
+                },
+            }
+        }
+        drop((connections, listener));
+        self.jobs.stop(self.session).await;
+    }
+
+    async fn connection(&self, mut stream: TcpStream) -> Option<()> {
+        stream.set_nodelay(true).ok()?;
+        let mut input = Vec::with_capacity(4096);
+        loop {
+            let reading = async {
+                loop {
+                    if let Some(request) = Request::take(&mut input).transpose() {
+                        return Some(request);
+                    }
+                    stream.read_buf(&mut input).await.ok().filter(|count| *count > 0)?;
+                }
+            };
+            let request = timeout(TRANSFER_MAX, reading).await.ok()??;
+            let response = match &request {
+                Ok(request) => &self.answer(request).await.unwrap_or_else(|refusal| refusal),
+                Err(refusal) => refusal,
+            };
+            timeout(TRANSFER_MAX, stream.write_all(&response.encode())).await.ok()?.ok()?;
+            request.ok()?;
+        }
+    }
+
+    async fn answer(&self, request: &Request) -> Result<Response, Response> {
+        let (method, path) = (request.method.as_str(), self.access.path(request)?);
+        if let Some((_, kind, text)) = FILES.iter().find(|(name, ..)| (method, path) == ("GET", name)) {
+            return Ok(Response::ok(kind, *text));
+        }
+        if (method, path) == ("POST", "enter") {
+            let entered = self.access.enter(&request.json::<String>()?)?;
+            self.session.ui.say("web: a browser has come in; for another one:");
+            self.session.ui.data_line(&self.address());
+            return Ok(entered);
+        }
+        self.access.check_cookie(request)?;
+        match (method, &path.split('/').collect::<Vec<_>>()[..]) {
+            ("GET", ["inventory"]) => Ok(Response::json(self.names(&self.inventory()?))),
+            ("GET", ["cluster", name, rest @ ..]) => self.cluster(name, rest).await,
+            ("POST", ["job"]) => self.begin(request.json()?),
+            (_, ["job", id, rest @ ..]) => {
+                of_job(&*id.parse().ok().and_then(|id| self.jobs.get(id)).ok_or_else(missing)?, request, rest)
+            }
+            _ => Err(missing()),
+        }
+    }
+
+    fn inventory(&self) -> Result<Inventory, Response> {
+        self.session.inventory().map_err(|error| Response::text(500, error))
+    }
+
+    fn names(&self, inventory: &Inventory) -> Value {
+        json!({
+            "clusters": Vec::from_iter(inventory.clusters.keys()),
+            "hosts": Vec::from_iter(inventory.hosts.keys()),
+            "groups": Vec::from_iter(inventory.configs.keys()),
+            "parameters": Vec::from_iter(PARAMETERS.iter().map(|parameter| parameter.name)),
+            "jobs": self.jobs.summaries(),
+            "is_terminal_asking": self.session.world.is_somebody_asked(),
+        })
+    }
+
+    async fn cluster(&self, name: &str, rest: &[&str]) -> Result<Response, Response> {
+        let inventory = self.inventory()?;
+        let name = inventory.clusters.keys().find(|known| known.as_str() == name).ok_or_else(missing)?;
+        let ["past", seconds] = rest else {
+            return self
+                .clusters
+                .look(self.session, &inventory, name)
+                .await
+                .map(Response::json)
+                .ok_or_else(missing);
+        };
+        let since = Duration::from_secs(seconds.parse().map_err(|_| missing())?);
+        Ok(Response::json(
+            operation::recall(self.session, &inventory, (name, &inventory.nodes_of(name)), since, STEPS)
+                .await,
+        ))
+    }
+
+    fn begin(&self, (command, typed): (String, BTreeMap<String, String>)) -> Result<Response, Response> {
+        let form = Form::of(&command).ok_or_else(missing)?;
+        self.jobs
+            .begin(self.session, form.words(&typed), form.file)
+            .map(Response::json)
+            .map_err(|why| Response::text(409, why))
+    }
+}
+
+fn of_job(job: &Job, request: &Request, rest: &[&str]) -> Result<Response, Response> {
+    match (request.method.as_str(), rest) {
+        ("GET", []) => Ok(Response::json((job.summary(), &*job.remote.transcript()))),
+        ("POST", ["answer"]) => {
+            let (number, answer) = request.json()?;
+            job.remote
+                .answer(number, answer)
+                .then(|| Response::json(()))
+                .ok_or_else(|| Response::text(409, "That was answered already."))
+        }
+        ("POST", ["stop"]) => {
+            job.interrupt.press();
+            Ok(Response::json(()))
+        }
+        ("POST", ["file"]) => {
+            Ok(Response::json(String::from_utf8_lossy(&job.take_secret().ok_or_else(missing)?)))
+        }
+        _ => Err(missing()),
+    }
+}

@@ -1,0 +1,93 @@
+// Enters, and shows the view that the address names.
+
+import { ask, follow, notice, reason } from "./api.js";
+import { clusterView, overview } from "./cluster.js";
+import { html, link, show } from "./dom.js";
+import { formView, jobView, operationsView } from "./operations.js";
+import { pastView } from "./past.js";
+import { language, say } from "./words.js";
+
+const [main, nav] = ["main", "nav"].map((tag) => /** @type {HTMLElement} */ (document.querySelector(tag)));
+let view = new AbortController();
+
+/** @type {(name: string, choices: string[][], chosen: string) => HTMLElement} */
+const setting = (name, choices, chosen) => {
+  const options = choices.map(([value, text]) => html("option", { value, selected: value === chosen }, text));
+  const select = html("select", { name, "aria-label": say(name) }, options);
+  select.onchange = () => {
+    localStorage.setItem(name, select.value);
+    location.reload();
+  };
+  return select;
+};
+
+/** @type {(inventory: Inventory) => void} */
+const drawMenu = ({ jobs, is_terminal_asking }) => {
+  const open = jobs.filter((job) => ["waits for you", "at work"].includes(job.state));
+  show(
+    nav,
+    html("b", {}, "dkc"),
+    link("#/", say("Clusters")),
+    link("#/operations", say("Operations")),
+    open.map((job) => link(`#/job/${job.id}`, `${job.line.split(" ")[0]}: ${say(job.state)}`)),
+  );
+  notice(nav, is_terminal_asking ? "dkc web asks for a password or a host key at its terminal." : undefined);
+};
+
+/** @type {(signal: AbortSignal) => Promise<HTMLElement> | HTMLElement} */
+const build = (signal) => {
+  const [, kind, first, second] = location.hash.split("/").map(decodeURIComponent);
+  switch (kind) {
+    case "cluster":
+      return clusterView(first, signal);
+    case "past":
+      return pastView(first, Number(second), signal);
+    case "operations":
+      return operationsView(first, signal);
+    case "form":
+      return formView(first, second);
+    case "job":
+      return jobView(Number(first), signal);
+    default:
+      return overview(signal);
+  }
+};
+
+const route = async () => {
+  view.abort();
+  const { signal } = (view = new AbortController());
+  if (!location.hash.startsWith("#/")) {
+    const secret = location.hash.slice(1);
+    history.replaceState(null, "", "#/");
+    // This browser may have the cookie already; if not, the next request says what to do.
+    if (secret) await ask("enter", secret).catch(() => {});
+  }
+  follow("inventory", 1000, signal, drawMenu);
+  const built = await Promise.resolve(signal)
+    .then(build)
+    .catch((error) => html("p", {}, say(reason(error))));
+  if (signal.aborted) return;
+  main.replaceChildren(built);
+  scrollTo(0, 0);
+  /** @type {HTMLElement} */ (main.querySelector("input:invalid") ?? main).focus({ preventScroll: true });
+};
+
+const theme = localStorage.getItem("Colours") ?? "automatic";
+Object.assign(document.documentElement, { lang: language, className: theme });
+nav.after(
+  setting(
+    "Language",
+    [
+      ["en", "English"],
+      ["ja", "日本語"],
+    ],
+    language,
+  ),
+  setting(
+    "Colours",
+    ["automatic", "light", "dark"].map((name) => [name, say(name)]),
+    theme,
+  ),
+);
+addEventListener("hashchange", route);
+route();

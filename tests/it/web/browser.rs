@@ -1,0 +1,202 @@
+//! The page of a playground in a real browser. With `PICTURES=DIRECTORY` it takes those of the book.
+
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde_json::json;
+
+use super::address;
+use crate::here::Here;
+use crate::support::browser::{Browser, ENTER, TAB};
+use crate::support::terminal::Terminal;
+use crate::support::wait_for;
+
+const MARKUP: &str = "<img src=x onerror=alert(1)>";
+
+struct Playground {
+    page: Browser,
+    shell: Terminal,
+    here: Here,
+    directory: String,
+    /// The page's address without its secret.
+    root: String,
+}
+
+impl Playground {
+    fn start() -> Playground {
+        let here = Here::bare(0);
+        let mut shell = here.prompt();
+        let text = shell.line("playground").expect("quit removes it").prompt().text();
+        let directory = text.split_once(" runs in ").unwrap().1.lines().next().unwrap().trim().to_owned();
+        let address = address(shell.line("web --no-open --yes"));
+        let root = address.split_once('#').unwrap().0.to_owned();
+        let it = Playground { page: Browser::start(), shell, here, directory, root };
+        it.page.open(&address.replace("127.0.0.1", "site.test")).shows("127.0.0.1 and localhost only");
+        it.page.open(&it.root).shows("An address works once").open(&address).shows("c0 is served");
+        it
+    }
+
+    /// In another shell.
+    fn dkc(&self, commands: &str) -> String {
+        self.here.ok(&format!("--inventory {}/inventory -y -c '{commands}'", self.directory))
+    }
+
+    fn view(&self, view: &str) -> &Browser {
+        self.page.evaluate("document.querySelector('main').replaceChildren()");
+        self.page.open(&format!("{}#/{view}", self.root)).has("main section")
+    }
+
+    fn submit(&self, title: &str, fields: &[(&str, &str)]) -> &Browser {
+        self.view("operations/c0").click(title);
+        for (label, text) in fields {
+            self.page.fill(label, text);
+        }
+        self.page.click("Continue")
+    }
+
+    #[track_caller]
+    fn ends(&self, state: &str) -> &Browser {
+        self.page.has("[role=status] :is([data-state=done], [data-state=failed], [data-state^=not])");
+        assert_eq!(
+            self.page.evaluate("document.querySelector('[role=status]').innerText"),
+            state,
+            "{}",
+            self.page.text()
+        );
+        &self.page
+    }
+
+    fn picture(&self, name: &str) {
+        if let Ok(directory) = std::env::var("PICTURES") {
+            std::fs::write(format!("{directory}/{name}.png"), self.page.picture()).unwrap();
+        }
+    }
+
+    fn grows_while_a_shell_changes_another_cluster(&self) {
+        self.dkc("modify config -c c0 merge_bytes_per_s=1048576; apply config -c c0; bench --fill --keys 2000 --size 4000");
+        let server = format!("127.0.0.1:{}", self.here.free_port());
+        self.view("form/grow/c0").press(&format!("{server}{ENTER}"));
+        self.page.shows("Apply?").shows("impact:").shows("undo:").shows(&format!("grow --name c0 {server}"));
+        self.picture("plan");
+        self.dkc("register cluster -n other 127.0.0.1:1999");
+        self.page.click("Apply");
+        self.ends("failed").shows("DKC-E0601").call("/back", json!({}));
+        self.page.click("Continue").shows("Apply?").press(&format!("{TAB}{TAB}{TAB}{ENTER}")).has("progress");
+        self.view("cluster/c0").has(".replica.moves").shows("Data moves");
+        self.picture("ring");
+        self.view("operations").call("/refresh", json!({}));
+        self.page.click(&format!("grow --name c0 {server}"));
+        self.ends("done").shows("4 servers");
+        self.view("").shows("4 / 4").shows("other is not served");
+    }
+
+    fn keeps_secrets_and_markup_off_the_page(&self) {
+        self.submit("Issue a token", &[("Description", MARKUP)]).click("Apply");
+        self.ends("done")
+            .click("Save token.txt (once: it is a secret)")
+            .until("!document.querySelector('button')");
+        let saved = || std::fs::read_to_string(self.page.home.path().join("token.txt")).ok();
+        wait_for("the token", Duration::from_secs(60), || {
+            saved().filter(|text| text.starts_with("dkc-token-1."))
+        });
+        assert!(!self.page.text().contains("dkc-token"));
+        self.submit("List tokens", &[]).shows(MARKUP);
+        assert_eq!(self.page.evaluate("[document.images.length, document.cookie]"), json!([0, ""]));
+        let inline =
+            "(() => { try { document.createElement('script').text = '1' } catch { return true } })()";
+        assert_eq!(self.page.evaluate(inline), true);
+    }
+
+    fn changes_groups_and_backups(&self) {
+        self.submit("Create a group", &[("New name", "g"), ("Parameters", "log_level=warn\n")]);
+        self.ends("done");
+        self.submit("Show parameters", &[("Group", "g")]).shows("warn");
+        self.submit("Shrink", &[("Numbers", "3")]).click("Cancel");
+        self.ends("not confirmed");
+        let place = ("Place", &*format!("{}/backups", self.directory));
+        self.submit("Create a backup", &[("New name", "b1"), place]).click("Apply");
+        self.ends("done");
+        for (word, state) in [("yes", "not confirmed"), ("b1", "done")] {
+            self.submit("Delete a backup", &[("Backup", "b1"), place]).fill("Type b1", word).click("Apply");
+            self.ends(state);
+        }
+    }
+
+    fn shows_a_killed_server_and_the_past(&self) {
+        self.view("cluster/c0").shows("4 / 4").shows("(memcache)");
+        let found = Command::new("pgrep")
+            .args(["-f", &format!("dkcd .* {}/data/c0-1", self.directory)])
+            .output()
+            .unwrap();
+        let killed = Instant::now();
+        for pid in String::from_utf8_lossy(&found.stdout).lines() {
+            let _ = kill(Pid::from_raw(pid.parse().unwrap()), Signal::SIGKILL);
+        }
+        self.page.has(".ring g.lost");
+        eprintln!("a killed server was seen after {:?}", killed.elapsed());
+        self.view("").shows("start cluster -n c0 --no 1");
+        self.picture("clusters");
+        self.dkc("start cluster -n c0");
+        if std::env::var_os("PICTURES").is_some() {
+            for keys in [2000, 3, 2000, 1] {
+                self.dkc(&format!("bench -n c0 --seconds 2 --reads 80 --keys {keys}"));
+                std::thread::sleep(Duration::from_secs(58));
+            }
+        }
+        self.view("past/c0/900")
+            .has(".heat[d^=M]")
+            .shows("c0-slave0: started")
+            .shows("elected leader")
+            .shows("grow --name c0");
+        self.picture("past");
+    }
+
+    fn fits_a_telephone_far_away(&self) {
+        let far = json!({ "latency": 200, "throughput": 1_000_000 });
+        self.page.call("/chromium/network_conditions", json!({ "network_conditions": far }));
+        self.page.resize(360, 740);
+        self.page.click("dark").has("html.dark").click("日本語").has("html[lang=ja]");
+        for (view, text) in [
+            ("", "クラスタを作成"),
+            ("past/c0/86400", "リーダー移動"),
+            ("form/restore", "続行"),
+            ("cluster/c0", "往復時間"),
+        ] {
+            assert_eq!(
+                self.view(view).shows(text).evaluate("document.documentElement.scrollWidth <= 360"),
+                true,
+                "{view}"
+            );
+        }
+        self.picture("narrow");
+    }
+
+    fn draws_a_large_ring_with_few_elements(&self) {
+        let drawn = self.page.evaluate(include_str!("large_ring.js"));
+        eprintln!("30 servers, 1,024 tablets: {drawn}");
+        assert_eq!(drawn["paths"], 2 * 30 + 2);
+    }
+}
+
+impl Drop for Playground {
+    /// The shell removes its playground.
+    fn drop(&mut self) {
+        self.shell.terminate();
+        self.shell.ends();
+    }
+}
+
+#[test]
+fn an_operator_watches_and_changes_a_playground() {
+    let mut it = Playground::start();
+    it.grows_while_a_shell_changes_another_cluster();
+    it.keeps_secrets_and_markup_off_the_page();
+    it.changes_groups_and_backups();
+    it.shows_a_killed_server_and_the_past();
+    it.fits_a_telephone_far_away();
+    it.draws_a_large_ring_with_few_elements();
+    it.shell.type_text("\x03").prompt();
+    it.page.shows("dkc web が応答しません");
+}
