@@ -303,9 +303,8 @@ impl MergeProgress {
 fn unheard_ms(node: NodeId, all: &[&ServerStatus]) -> Option<u64> {
     let others = all.iter().filter(|status| status.node_id != node);
     let told = others.flat_map(|status| &status.members).filter(|member| member.node.node_id == node);
-    let told: Vec<_> = told.collect();
-    let is_unheard = !told.is_empty() && told.iter().all(|member| !member.is_up);
-    is_unheard.then(|| told.iter().filter_map(|member| member.silent_ms).min().unwrap_or(0))
+    let is_unheard = told.clone().all(|member| !member.is_up) && told.clone().next().is_some();
+    is_unheard.then(|| told.filter_map(|member| member.silent_ms).min().unwrap_or(0))
 }
 
 /// Another server hears this one, or none other has answered. One that is cut off from the others knows

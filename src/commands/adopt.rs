@@ -10,6 +10,7 @@ use dkc_inventory::model::{Inventory, NodeName, Slave, this_machine};
 use dkc_inventory::observed::{HostView, NodeView, Observed};
 use dkc_inventory::plan::Target;
 
+use super::joined;
 use super::token::tokens_of;
 use crate::arguments::OfCluster;
 use crate::error::{CommandError, codes};
@@ -33,11 +34,14 @@ pub enum Args {
         /// The host it runs on (default: this machine)
         #[arg(long, value_name = "HOST", add = crate::complete::hosts())]
         host: Option<HostAddress>,
+        /// The directory of a stopped slave that is not below the host's data directory; it is moved there
+        #[arg(long, value_name = "DIR")]
+        dir: Option<String>,
     },
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let Args::Slave { of, id, host } = args;
+    let Args::Slave { of, id, host, dir } = args;
     let cluster = session.cluster_name(of.name.as_ref())?;
     let inventory = session.inventory()?;
     let everyone = Target::Servers { cluster: cluster.clone(), numbers: Vec::new() };
@@ -47,9 +51,29 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let node = NodeName::Slave(cluster.clone(), id);
     // Hosts are asked about nodes of an inventory, so it stands in one that is not kept.
     let asked = provisional(&inventory, &node, host.clone());
-    let observed = observe::observe(&session.world, &asked, &Scope::of(hosts, session.timeout())).await;
+    let scope = Scope::of(hosts, session.timeout());
+    let mut observed = observe::observe(&session.world, &asked, &scope).await;
     operation::pin_learned(session)?;
     let node_uuid = identity(&asked, &observed, &node)?;
+    if let Some(facts) = observed.facts(&place).filter(|facts| !facts.node(&node).exists) {
+        let there = observe::open(&session.world, &asked, &place).await.map_err(operation::world_error)?;
+        if let Some(joined::Process { dir, .. }) = joined::process(&there, &node, node_uuid).await? {
+            return Err(refused(format!("slave {id} runs in {dir}, which is not below {}", facts.root))
+                .next(format!("stop slave --id {id}, then adopt it with --dir {dir}")));
+        }
+        if let Some(dir) = dir {
+            session.ui.say(&format!(
+                "{place}: move {dir} to {}/{node}; deploy and start it afterwards",
+                facts.root
+            ));
+            if session.settings.dry_run {
+                return Ok(());
+            }
+            session.confirm("Apply?")?;
+            joined::move_to_root(&there, &node, node_uuid, &dir, &facts.root).await?;
+            observed = observe::observe(&session.world, &asked, &scope).await;
+        }
+    }
     let view = view_of(&observed, &place, &node)?;
     let config = config_of(view, &asked, &node, node_uuid)?;
     let Role::Slave(role) = config.role else { return Err(refused(format!("{node} is not a slave"))) };
@@ -98,9 +122,8 @@ fn view_of<'a>(
         Some(HostView::Facts(facts)) => match facts.nodes.get(node).filter(|view| view.exists) {
             Some(view) => Ok(view),
             None => Err(refused(format!("{place} has no {}/{node}", facts.root))
-                .next("status shows where each slave that joined is connected from")
-                .next(format!("if it is in another directory: modify host {place} --data-dir DIRECTORY"))),
-        },
+                .next("status shows where each slave that joined is connected from\nif it is in another directory: add --dir DIR")),
+},
         Some(HostView::Silent { message, .. }) => {
             Err(CommandError::new(&codes::UNREACHABLE, format!("{place}: {message}")).now("nothing changed"))
         }

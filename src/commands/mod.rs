@@ -26,6 +26,7 @@ pub mod grow;
 pub mod help;
 pub mod history;
 pub mod join;
+mod joined;
 pub mod launch;
 pub mod list;
 pub mod lock;

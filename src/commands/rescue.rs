@@ -69,7 +69,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let needed_bytes = prepared.reshape.bytes;
     if let Some(address) = rescue.address.filter(|_| rescue.free_bytes < needed_bytes) {
         let (host, root, free_bytes) = (address.host, rescue.kept, rescue.free_bytes);
-        let refusal = Refusal::DiskSpace { host, root, free_bytes, needed_bytes };
+        let refusal = Refusal::disk_space(&host, &root, free_bytes, needed_bytes);
         return Err(operation::refused("rescue")(refusal.into()));
     }
     if !prepared.plan.is_empty() {

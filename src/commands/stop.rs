@@ -16,7 +16,7 @@ pub enum Args {
     /// Stop the servers of a cluster
     #[command(alias = "css")]
     Cluster(ClusterArgs),
-    /// Stop slaves
+    /// Stop slaves; one that joined with a token by its id alone
     #[command(alias = "memcache")]
     Slave(SlaveTarget),
 }
@@ -38,7 +38,14 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         Args::Cluster(args) => {
             (super::start::servers(session, &args.target)?, args.allow_silent, args.allow_no_quorum)
         }
-        Args::Slave(target) => (Target::Slaves { ids: target.id }, false, false),
+        Args::Slave(target) => {
+            if let [id] = target.id[..]
+                && let Some((node, slave)) = super::joined::find(session, id).await?
+            {
+                return super::joined::stop(session, &node, &slave).await;
+            }
+            (Target::Slaves { ids: target.id }, false, false)
+        }
     };
     let hosts = target.hosts(&session.inventory()?).map_err(operation::refused("stop"))?;
     let (inventory, observed) = operation::observe(session, hosts).await?;

@@ -22,7 +22,7 @@ pub use journal::{Recorded, past};
 pub use observe::{observe, observe_planned, observe_provisional, observe_scope, pin_learned};
 pub use recall::recall;
 pub use record::InventoryChanges;
-pub use steps::{STAGED_ANCHORS, STAGED_NODE, log};
+pub use steps::{STAGED_ANCHORS, STAGED_NODE, log, stop_service};
 
 use crate::error::{CommandError, codes};
 use crate::session::Session;

@@ -5,6 +5,8 @@ alive() {
   case $1 in *[!0-9]*|'') return 1;; esac
   { tr '\0' '\n' < "/proc/$1/cmdline"; } 2>/dev/null | {
     read -r _ && read -r verb || return 1
+    # An emulator stands before the program, which binfmt_misc names twice.
+    while :; do case $verb in */dkcd|dkcd) read -r verb || return 1;; *) break;; esac; done
     case $verb in run|supervise) while IFS= read -r word; do [ "$word" != "$2" ] || return 0; done; return 1;; *) return 1;; esac
   }
 }

@@ -69,10 +69,14 @@ fn a_bare_machine_becomes_a_slave_with_the_printed_script_and_is_adopted_and_rev
     let run = ["service", "dkc", "h6", "env", "HOME=/home/dkc", "PATH=/tmp/bin", "sh", "/tmp/join.sh"];
     lab.run(&run).ok().says("this machine is slave 1000001 of c0");
     serves(&lab, "h6");
+    lab.dkc("stop slave --id 1000001 --yes").exits(4).says("register host 10.77.0.16");
     lab.dkc("register host --accept-new 10.77.0.16").ok();
     lab.dkc("adopt slave -n c0 --id 1000001 --host 10.77.0.14").exits(4).says("has no");
     lab.dkc("adopt slave -n c0 --id 7 --host 10.77.0.16").exits(4).says("no slave 7 joined");
+    lab.dkc("stop slave --id 1000001 --yes").ok();
     lab.dkc("adopt slave -n c0 --id 1000001 --host 10.77.0.16").ok().says("adopted on host 10.77.0.16");
+    lab.dkc("status slave --id 1000001 --short").prints("slave 1000001: stopped");
+    lab.dkc("start slave --id 1000001 --yes").ok();
     lab.dkc("status slave --short").ok().says("slave 1000001: running");
     lab.dkc("deploy --yes").ok().says("nothing to do");
 
@@ -81,4 +85,39 @@ fn a_bare_machine_becomes_a_slave_with_the_printed_script_and_is_adopted_and_rev
     assert!(said.contains("SERVER_ERROR"), "{said}");
     lab.dkc("status --short").ok().never_says("slave 1000000");
     serves(&lab, "h6");
+}
+
+#[test]
+fn a_slave_that_was_started_by_hand_in_any_directory_is_stopped_and_adopted() {
+    let here = crate::here::Here::registered(1);
+    here.ok("-y -c 'deploy; start cluster'");
+    let (state, listen) = (here.stage.state(), format!("127.0.0.1:{}", here.free_port()));
+    std::fs::write(state.join("token"), here.run("token issue --yes").stdout).unwrap();
+    let dir = state.join("my proxy").display().to_string();
+    let mut slave = std::process::Command::new("timeout");
+    slave.args([
+        "300",
+        &format!("{}/c0-0/dkcd", here.data()),
+        "slave",
+        "--join",
+        "token",
+        "--dir",
+        &dir,
+        "--listen",
+        &listen,
+    ]);
+    let mut slave = slave.current_dir(&state).stderr(std::process::Stdio::null()).spawn().unwrap();
+    let runs = || here.ok("status --short").contains("slave 1000000: running").then_some(());
+    crate::support::wait_for("the slave", std::time::Duration::from_secs(90), runs);
+    let adopt = |dir: &str, status| {
+        here.exits(&format!("adopt slave --id 1000000 --host 127.0.0.1 --dir '{dir}' --yes"), status)
+    };
+    assert!(adopt(&dir, 4).contains(&format!("runs in {dir}")));
+    here.exits("stop slave --id 1000000", 5);
+    here.ok("stop slave --id 1000000 --yes");
+    assert!(slave.wait().unwrap().success());
+    assert!(adopt(&format!("{}/c0-0", here.data()), 7).contains("not that slave's directory"));
+    adopt(&dir, 0);
+    here.ok("-y -c 'deploy; start slave'");
+    std::net::TcpStream::connect(listen).unwrap();
 }

@@ -167,6 +167,8 @@ fn a_verb_with_a_plan_has_its_command_its_transcript_and_its_manual_page() {
         "fresh",
         "gate",
         "header",
+        "host_rules",
+        "ring_rules",
         "mod",
         "ownership",
         "refusal",

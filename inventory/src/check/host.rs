@@ -47,9 +47,7 @@ pub(super) fn architecture_of(address: &HostAddress, facts: &HostFacts, program:
 pub(super) fn clock(address: &HostAddress, facts: &HostFacts) -> Finding {
     let offset_ms = facts.clock_offset_ms;
     match offset_ms.abs() {
-        n if n > CLOCK_OFFSET_MAX_MS => {
-            Finding::of(address, "clock", &Refusal::Clock { host: address.clone(), offset_ms })
-        }
+        n if n > CLOCK_OFFSET_MAX_MS => Finding::of(address, "clock", &Refusal::clock(&address, offset_ms)),
         n if n > CLOCK_OFFSET_WARN_MS => {
             finding(address, Grade::Warn, "clock", format!("{offset_ms:+} ms from ours"))
                 .advise(format!("synchronise the clock of {address} (chrony or systemd-timesyncd)"))
@@ -61,11 +59,11 @@ pub(super) fn clock(address: &HostAddress, facts: &HostFacts) -> Finding {
 pub(super) fn directory(inventory: &Inventory, address: &HostAddress, facts: &HostFacts) -> Vec<Finding> {
     let (host, root) = (address.clone(), facts.root.clone());
     if facts.root_is_foreign {
-        return vec![Finding::of(address, "directory", &Refusal::ForeignRoot { host, root })];
+        return vec![Finding::of(address, "directory", &Refusal::foreign_root(&host, &root))];
     }
     if !facts.root_is_writable {
         let user = facts.user.clone();
-        return vec![Finding::of(address, "directory", &Refusal::RootNotWritable { host, root, user })];
+        return vec![Finding::of(address, "directory", &Refusal::root_not_writable(&host, &root, &user))];
     }
     let exposures = exposures(address, facts);
     let mut findings: Vec<Finding> =
@@ -78,7 +76,7 @@ pub(super) fn directory(inventory: &Inventory, address: &HostAddress, facts: &Ho
         let path = format!("{dir}/{}", dkc_core::config::layout::CONTROL_SOCKET);
         if path.len() > render::SOCKET_PATH_MAX_BYTES {
             let host = address.clone();
-            findings.push(Finding::of(address, "directory", &Refusal::SocketPath { host, path }));
+            findings.push(Finding::of(address, "directory", &Refusal::socket_path(&host, &path)));
         }
         let uuid = inventory.uuid_of(&node).expect("a node of this inventory");
         let refusal = crate::plan::ownership_refusal(address, &dir, &facts.node(&node), uuid);

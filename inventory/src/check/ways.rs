@@ -39,7 +39,7 @@ pub(super) fn ports(inventory: &Inventory, address: &HostAddress, facts: &HostFa
                 None => finding(address, Grade::Ok, "port", format!("{port}: free for {node}")),
                 Some(by) => {
                     let (host, by, node) = (address.clone(), by.to_owned(), node.clone());
-                    Finding::of(address, "port", &Refusal::PortTaken { host, node, port, by })
+                    Finding::of(address, "port", &Refusal::port_taken(&host, port, &by))
                 }
             });
         }

@@ -87,10 +87,8 @@ impl Rolling<'_> {
         plan: &mut Plan,
     ) -> Vec<Refusal> {
         if nodes.iter().all(|(_, way)| *way == Way::NotInstalled) {
-            let refusal = |(place, _): (ObservedNode<'_>, Way)| Refusal::NotInstalled {
-                host: place.host,
-                node: place.node,
-            };
+            let refusal =
+                |(place, _): (ObservedNode<'_>, Way)| Refusal::not_installed(&place.host, &place.node);
             return nodes.into_iter().map(refusal).collect();
         }
         plan.impact.extend(words(&nodes));

@@ -87,7 +87,7 @@ impl<'a> Authorities<'a> {
         };
         let hindered: BTreeSet<&ClusterName> =
             places.iter().filter(is_hindered).map(|place| place.node.cluster()).collect();
-        hindered.into_iter().map(|cluster| Refusal::AuthorityLost { cluster: cluster.clone() }).collect()
+        hindered.into_iter().map(|cluster| Refusal::authority_lost(&cluster)).collect()
     }
 
     /// Those that are missing are made, before the first certificate that they sign.
@@ -148,4 +148,20 @@ pub(super) fn issue_certificate(
 
 fn says_founded(status: &NodeStatus) -> bool {
     matches!(&status.role, RoleStatus::Server(server) if server.is_founded)
+}
+
+impl Refusal {
+    pub(crate) fn authority_lost(cluster: &ClusterName) -> Refusal {
+        Refusal::new(
+            "DKC-E0450",
+            format!(
+                "cannot issue certificates: the certificate authority of {cluster} is not on this machine"
+            ),
+        )
+        .because("the cluster was founded with it; its nodes trust no other authority")
+        .advise([
+            "authority import --from FILE, with the file that authority export wrote".into(),
+            format!("or restore authority/{cluster} next to the inventory; then run the command again"),
+        ])
+    }
 }

@@ -70,12 +70,12 @@ pub(super) fn serving<'a>(
     Target::Servers { cluster: cluster.clone(), numbers: Vec::new() }.nodes(inventory)?;
     let Some(facts) = RingFacts::of(inventory, observed, cluster) else {
         let why = "no server with a founded ring answers".to_owned();
-        return Err(Refusal::RingSilent { cluster: cluster.clone(), why }.into());
+        return Err(Refusal::ring_silent(&cluster, &why).into());
     };
     match facts.lacks_leader() {
         true => {
             let why = "a tablet has no leader".to_owned();
-            Err(Refusal::NotServing { cluster: cluster.clone(), why }.into())
+            Err(Refusal::not_serving(&cluster, &why).into())
         }
         false => Ok(facts),
     }

@@ -130,7 +130,7 @@ impl<'a> Membership<'a> {
         let leaving: Vec<&Server> = request.leave.iter().filter_map(server).collect();
         let Some(facts) = RingFacts::of(inventory, observed, name) else {
             let why = "no server with a founded ring answers".to_owned();
-            return Err(Refusal::RingSilent { cluster: name.clone(), why }.into());
+            return Err(Refusal::ring_silent(&name, &why).into());
         };
         let places: Vec<PlaceNode> = coming.iter().map(|server| place_node(inventory, server)).collect();
         let leave: Vec<NodeId> = leaving.iter().map(|server| server.node_id).collect();
@@ -188,19 +188,19 @@ impl<'a> Membership<'a> {
             return vec![take_over::refusal(&self.facts, &cluster(), running)];
         }
         if let Some(merge) = view.merge.as_ref().filter(|_| !self.is_continued) {
-            return vec![Refusal::Merging { cluster: cluster(), state: merge.describe() }];
+            return vec![Refusal::merging(&cluster(), &merge.describe())];
         }
         if self.in_service_after() == 0 {
-            return vec![Refusal::LastServer { cluster: cluster() }];
+            return vec![refuse_last_server(&cluster())];
         }
         if let Some(why) = self.facts.trouble() {
-            refusals.push(Refusal::NotServing { cluster: cluster(), why });
+            refusals.push(Refusal::not_serving(&cluster(), &why));
         }
         if !self.moves() {
             return refusals;
         }
         if self.reshape.weak_tablets > 0 {
-            refusals.push(Refusal::RingQuorum { cluster: cluster(), count: self.reshape.weak_tablets });
+            refusals.push(refuse_ring_quorum(&cluster(), self.reshape.weak_tablets));
         }
         let going: Vec<NodeId> = self.leaving.iter().map(|server| server.node_id).collect();
         let down: Vec<String> = self
@@ -212,7 +212,7 @@ impl<'a> Membership<'a> {
             .collect();
         let tolerates = self.worst_moment() as usize;
         if !down.is_empty() && tolerates == 0 && !self.request.allow_no_tolerance {
-            refusals.push(Refusal::Degraded { cluster: cluster(), down, tolerates });
+            refusals.push(refuse_degraded(&cluster(), &down, tolerates));
         }
         refusals
     }
@@ -520,4 +520,36 @@ fn place_node(inventory: &Inventory, server: &Server) -> PlaceNode {
 /// Whether the member is joining or leaving, so that MERGE would move data.
 pub(super) fn is_pending(node: &ring::Node) -> bool {
     node.operate == ActionProgress::Pending
+}
+
+fn refuse_last_server(cluster: &ClusterName) -> Refusal {
+    Refusal::new("DKC-E0444", format!("{cluster} would be left without a server"))
+        .advise([format!("destroy cluster -n {cluster}   (removes the whole cluster)")])
+}
+
+fn refuse_ring_quorum(cluster: &ClusterName, count: usize) -> Refusal {
+    Refusal::new(
+        "DKC-E0442",
+        format!(
+            "{cluster} would lose its quorum: {count} {} would have too few running replicas",
+            plural(count, "tablet")
+        ),
+    )
+    .advise([format!("start cluster -n {cluster}   (start the others first)")])
+}
+
+fn refuse_degraded(cluster: &ClusterName, down: &[String], tolerates: usize) -> Refusal {
+    Refusal::new(
+        "DKC-E0443",
+        format!(
+            "No.{} of {cluster} is down; {cluster} would tolerate {} while data moves",
+            down.join(", "),
+            failures(tolerates)
+        ),
+    )
+    .advise([
+        format!("start cluster -n {cluster} --no {}", down.join(" --no ")),
+        format!("or: replace -n {cluster} --no {} --address HOST:PORT", down[0]),
+        "or add --allow-no-tolerance".into(),
+    ])
 }

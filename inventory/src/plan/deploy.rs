@@ -93,7 +93,7 @@ pub(super) fn parameter_refusals(inventory: &Inventory, nodes: &[NodeName]) -> V
     let clusters: BTreeSet<&ClusterName> = nodes.iter().map(|node| node.cluster()).collect();
     let refusal = |name: &ClusterName| {
         let message = inventory.parameters_of(inventory.clusters.get(name)?).err()?;
-        Some(Refusal::Parameters { cluster: name.clone(), message })
+        Some(refuse_parameters(&name, &message))
     };
     clusters.into_iter().filter_map(refusal).collect()
 }
@@ -130,15 +130,10 @@ pub(super) fn host_refusals(
         refusals.extend(root_refusal(host, facts));
         refusals.extend(program.refusal(host, facts));
         if facts.disk_free_bytes < needed_bytes {
-            refusals.push(Refusal::DiskSpace {
-                host: host.clone(),
-                root: facts.root.clone(),
-                free_bytes: facts.disk_free_bytes,
-                needed_bytes,
-            });
+            refusals.push(Refusal::disk_space(&host, &facts.root, facts.disk_free_bytes, needed_bytes));
         }
         if facts.clock_offset_ms.abs() > CLOCK_OFFSET_MAX_MS {
-            refusals.push(Refusal::Clock { host: host.clone(), offset_ms: facts.clock_offset_ms });
+            refusals.push(Refusal::clock(&host, facts.clock_offset_ms));
         }
     }
     refusals
@@ -148,8 +143,8 @@ fn root_refusal(host: &HostAddress, facts: &HostFacts) -> Option<Refusal> {
     let exposed = exposures(host, facts).into_iter().next();
     let (host, root) = (host.clone(), facts.root.clone());
     match (facts.root_is_foreign, facts.root_is_writable) {
-        (true, _) => Some(Refusal::ForeignRoot { host, root }),
-        (false, false) => Some(Refusal::RootNotWritable { host, root, user: facts.user.clone() }),
+        (true, _) => Some(Refusal::foreign_root(&host, &root)),
+        (false, false) => Some(Refusal::root_not_writable(&host, &root, &facts.user)),
         (false, true) => exposed,
     }
 }
@@ -158,7 +153,7 @@ fn root_refusal(host: &HostAddress, facts: &HostFacts) -> Option<Refusal> {
 pub(crate) fn exposures(host: &HostAddress, facts: &HostFacts) -> Vec<Refusal> {
     let exposed = |(dir, why): (String, String)| {
         let user = facts.user.clone();
-        Refusal::Exposed { host: host.clone(), dir, why, user }
+        refuse_exposed(&host, &dir, &why, &user)
     };
     let root = facts.root_exposure.clone().map(|why| (facts.root.clone(), why));
     let runtime = facts.runtime_exposure.clone().map(|exposure| (exposure.dir, exposure.why));
@@ -196,11 +191,11 @@ pub(super) fn node_refusal(
     let uuid = inventory.uuid_of(&node)?;
     let path = format!("{dir}/{}", layout::CONTROL_SOCKET);
     if path.len() > render::SOCKET_PATH_MAX_BYTES {
-        return Some(Refusal::SocketPath { host, path });
+        return Some(Refusal::socket_path(&host, &path));
     }
     ownership_refusal(&host, &dir, &view, uuid).or_else(|| {
         if request.config_only && !view.exists {
-            return Some(Refusal::NotInstalled { host, node });
+            return Some(Refusal::not_installed(&host, &node));
         }
         // A program that goes on running has to follow the servers that move.
         let has_moved = inventory.clusters[node.cluster()].servers.iter().any(|server| server.has_moved);
@@ -210,7 +205,7 @@ pub(super) fn node_refusal(
             return Some(refusal);
         }
         (view.identity.is_none() && has_held_data(inventory, &node))
-            .then_some(Refusal::LostData { host, node })
+            .then_some(Refusal::lost_data(&host, &node))
     })
 }
 
@@ -316,7 +311,7 @@ pub(super) fn config_step(
 pub(super) fn unreadable(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<Refusal> {
     let (view, config) = (place.facts.node(&place.node), render::node_config(inventory, &place.node)?);
     let what = render::config_text_for(&config, view.vocabulary(), view.config_text.as_deref()).err()?;
-    Some(Refusal::ProgramTooOld { host: place.host.clone(), node: place.node.clone(), what })
+    Some(Refusal::program_too_old(&place.host, &place.node, &what))
 }
 
 /// What a running node would have to take over; `None` when it does not run or does not report its
@@ -465,4 +460,15 @@ fn undo(inventory: &Inventory, places: &[ObservedNode<'_>]) -> String {
         false => commands.into_iter().rev().collect::<Vec<_>>().join("; "),
         true => "undo the inventory change, then deploy".into(),
     }
+}
+
+fn refuse_parameters(cluster: &ClusterName, message: &str) -> Refusal {
+    Refusal::new("DKC-E0436", format!("invalid parameters of {cluster}: {message}"))
+        .advise([format!("modify cluster -n {cluster} …")])
+}
+
+fn refuse_exposed(host: &HostAddress, dir: &str, why: &str, user: &str) -> Refusal {
+    Refusal::new("DKC-E0448", format!("{host}: {dir} is not safe: {why}"))
+        .because("anyone who can write there could replace the program")
+        .advise([format!("on {host}: chown {user} {dir} && chmod go-w {dir}")])
 }

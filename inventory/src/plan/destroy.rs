@@ -55,7 +55,7 @@ impl DestroyTarget {
                 match with_slaves {
                     true => Ok(inventory.nodes_of(name)),
                     false if ids.is_empty() => Ok(servers),
-                    false => Err(Refusal::SlavesLeft { cluster: name.clone(), ids }.into()),
+                    false => Err(refuse_slaves_left(&name, &ids).into()),
                 }
             }
         }
@@ -167,4 +167,10 @@ fn root_steps(steps: &mut Steps, places: &[ObservedNode<'_>]) {
             steps.host(Phase::RemoveRoots, host, HostAction::RemoveRoot { root: facts.root.clone() });
         }
     }
+}
+
+fn refuse_slaves_left(cluster: &ClusterName, ids: &[String]) -> Refusal {
+    Refusal::new("DKC-E0438", format!("slave {} of {cluster} is still installed", ids.join(", "))).advise(
+        ids.iter().map(|id| format!("destroy slave --id {id}")).chain(["or add --with-slaves".into()]),
+    )
 }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{Plan, Refusal, Refused};
 use crate::generation::Generation;
 use crate::model::Inventory;
+use crate::problem::ProblemKind;
 use crate::render;
 
 /// What an inventory says, as a digest. Host keys are no part of it: one that was pinned meanwhile changes no
@@ -36,8 +37,8 @@ pub fn check_unchanged(read: &Inventory, now: &Inventory) -> Result<(), Refused>
 
 fn stale(planned: Generation, now: Generation) -> Refused {
     match planned == now {
-        true => Refusal::StaleContent { now }.into(),
-        false => Refusal::StaleGeneration { planned, now }.into(),
+        true => refuse_stale_content(now).into(),
+        false => Refusal::stale_generation(planned, now).into(),
     }
 }
 
@@ -49,7 +50,7 @@ impl Plan {
         }
         match (self.ring_version, ring_version) {
             (Some(RingVersion(planned)), Some(RingVersion(now))) if planned != now => {
-                Err(Refusal::StaleRing { planned, now }.into())
+                Err(refuse_stale_ring(planned, now).into())
             }
             _ => Ok(()),
         }
@@ -62,6 +63,34 @@ impl Plan {
             false => Err(stale(self.running, now.generation)),
         }
     }
+}
+
+impl Refusal {
+    pub(crate) fn stale_generation(planned: Generation, now: Generation) -> Refusal {
+        Refusal::new(
+            "DKC-E0601",
+            format!("the inventory is at generation {now}, the plan was made at {planned}"),
+        )
+        .of_kind(ProblemKind::Stale)
+        .advise(["run the command again to make a new plan".into()])
+    }
+}
+
+fn refuse_stale_content(now: Generation) -> Refusal {
+    Refusal::new(
+        "DKC-E0601",
+        format!(
+            "the inventory is still at generation {now}, but says something else than when the plan was made"
+        ),
+    )
+    .of_kind(ProblemKind::Stale)
+    .advise(["run the command again to make a new plan".into()])
+}
+
+fn refuse_stale_ring(planned: u64, now: u64) -> Refusal {
+    Refusal::new("DKC-E0602", format!("the ring is at version {now}, the plan was made at {planned}"))
+        .of_kind(ProblemKind::Stale)
+        .advise(["run the command again to make a new plan".into()])
 }
 
 #[cfg(test)]
@@ -83,7 +112,7 @@ mod tests {
         let by_hand = Inventory { generation: before.generation, ..with_host(&before, "h2") };
         plan.check_fresh(by_hand.generation, None).unwrap();
         let refused = plan.check_content(&by_hand).unwrap_err();
-        assert_eq!(refused.reasons, [Refusal::StaleContent { now: before.generation }]);
+        assert_eq!(refused.reasons, [refuse_stale_content(before.generation)]);
         assert!(check_unchanged(&before, &by_hand).is_err());
         assert!(check_unchanged(&before, &with_host(&before, "h2")).is_err());
 

@@ -1,6 +1,6 @@
 //! Whose a node's directory is, and whether an empty one may stand for a node that had data.
 
-use dkc_core::ids::HostAddress;
+use dkc_core::ids::{HostAddress, NodeUuid};
 
 use super::Refusal;
 use crate::model::{Inventory, NodeName};
@@ -17,12 +17,12 @@ pub(crate) fn ownership_refusal(
     match (view.exists, view.marker, view.identity) {
         // An empty one is what a deploy leaves that was killed right after it made the directory.
         (true, ..) if view.is_closed => {
-            Some(Refusal::ClosedNode { host, dir, owner: view.owner.clone().unwrap_or_default() })
+            Some(refuse_closed_node(&host, &dir, &view.owner.clone().unwrap_or_default()))
         }
         (true, None, _) if view.is_torn_directory_of(uuid) => None,
-        (true, None, _) if !view.looks_empty() => Some(Refusal::UnmarkedNode { host, dir }),
-        (true, Some(marker), _) if marker != uuid => Some(Refusal::ForeignNode { host, dir, marker }),
-        (_, _, Some(identity)) if identity != uuid => Some(Refusal::ForeignData { host, dir, identity }),
+        (true, None, _) if !view.looks_empty() => Some(refuse_unmarked_node(&host, &dir)),
+        (true, Some(marker), _) if marker != uuid => Some(refuse_foreign_node(&host, &dir, marker)),
+        (_, _, Some(identity)) if identity != uuid => Some(refuse_foreign_data(&host, &dir, identity)),
         _ => None,
     }
 }
@@ -33,4 +33,70 @@ pub(super) fn has_held_data(inventory: &Inventory, node: &NodeName) -> bool {
     let is_founded = inventory.clusters.get(cluster).is_some_and(|c| c.founded);
     let server = inventory.server(cluster, *number);
     is_founded && server.is_some_and(|server| server.is_founder || server.deployed.is_some())
+}
+
+impl Refusal {
+    pub(crate) fn lost_data(host: &HostAddress, node: &NodeName) -> Refusal {
+        Refusal::new("DKC-E0428", format!("{host}: {} has lost its data", node.spoken())).because("it has voted before; restarted empty, it could undo acknowledged writes").advise(match node {
+                NodeName::Server(cluster, number) => vec![
+                    format!("restore its newest data (is a disk not mounted on {host}?), then run the command again"),
+                    format!("or, if it is lost: rescue -n {cluster} --no {number}"),
+                ],
+                NodeName::Slave(..) => vec!["deploy".into()],
+            })
+    }
+
+    /// Of a server that its daemon found to be an older copy of itself.
+    pub(crate) fn put_back(host: &HostAddress, node: &NodeName, view: &NodeView) -> Option<Refusal> {
+        let (NodeName::Server(cluster, number), Some(words)) = (node, &view.put_back) else { return None };
+        Some(
+            Refusal::new("DKC-E0470", format!("{host}: {words}"))
+                .because("it could vote and acknowledge without what it acknowledged before")
+                .advise([
+                    format!("rescue -n {cluster} --no {number}"),
+                    format!("or, on another host: replace -n {cluster} --no {number} --address HOST:PORT"),
+                    "if every server was put back: explain DKC-E0470".into(),
+                ]),
+        )
+    }
+
+    /// Of a server whose daemon cannot read its data.
+    pub(crate) fn damaged(host: &HostAddress, node: &NodeName, view: &NodeView) -> Option<Refusal> {
+        let (NodeName::Server(cluster, number), Some(words)) = (node, &view.damaged) else { return None };
+        Some(Refusal::new("DKC-E0474", format!("{host}: {words}")).advise([
+            format!("rescue -n {cluster} --no {number}"),
+            format!("or, on another host: replace -n {cluster} --no {number} --address HOST:PORT"),
+        ]))
+    }
+}
+
+fn refuse_closed_node(host: &HostAddress, dir: &str, owner: &str) -> Refusal {
+    Refusal::new(
+        "DKC-E0449",
+        format!("{host}: the login user may not look into {dir}, which belongs to {owner}"),
+    )
+    .advise([
+        format!("modify host --user USER {host}, with the user who deployed it"),
+        format!("or, on {host}: add the user to the group that {dir} belongs to"),
+    ])
+}
+
+fn refuse_unmarked_node(host: &HostAddress, dir: &str) -> Refusal {
+    Refusal::new("DKC-E0426", format!("{host}: {dir} contains files but no dkc marker")).advise([format!(
+        "inspect {dir} on {host}; move it away if it is not needed, then run the command again"
+    )])
+}
+
+fn refuse_foreign_node(host: &HostAddress, dir: &str, marker: NodeUuid) -> Refusal {
+    Refusal::new("DKC-E0425", format!("{host}: {dir} belongs to another node ({marker})"))
+        .because("a data directory always belongs to the same node")
+        .advise([format!(
+            "inspect {dir} on {host}; move it away if it is not needed, then run the command again"
+        )])
+}
+
+fn refuse_foreign_data(host: &HostAddress, dir: &str, identity: NodeUuid) -> Refusal {
+    Refusal::new("DKC-E0427", format!("{host}: the data in {dir} belongs to another node ({identity})"))
+        .because("a data directory always belongs to the same node")
+        .advise([format!("inspect {dir}/data on {host}; dkc does not overwrite it")])
 }

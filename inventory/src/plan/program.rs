@@ -48,11 +48,7 @@ impl Program {
     pub(crate) fn refusal(&self, host: &HostAddress, facts: &HostFacts) -> Option<Refusal> {
         let (build, host) = (self.for_host(facts), host.clone());
         if build.architecture != facts.architecture {
-            return Some(Refusal::Architecture {
-                host,
-                is: facts.architecture.clone(),
-                wanted: build.architecture.clone(),
-            });
+            return Some(refuse_architecture(&host, &facts.architecture, &build.architecture));
         }
         let (why, next) = if facts.root_is_noexec {
             (
@@ -67,7 +63,7 @@ impl Program {
                     .into(),
             )
         };
-        Some(Refusal::CannotRun { host, why, next })
+        Some(refuse_cannot_run(&host, &why, &next))
     }
 }
 
@@ -75,4 +71,13 @@ impl Program {
 fn glibc_of(ldd: &str) -> Option<(u32, u32)> {
     let mut numbers = ldd.rsplit(' ').next()?.split('.').map(|number| number.parse().ok());
     Some((numbers.next()??, numbers.next()??))
+}
+
+fn refuse_architecture(host: &HostAddress, is: &str, wanted: &str) -> Refusal {
+    Refusal::new("DKC-E0422", format!("{host} is {is}, but this program was built for {wanted}"))
+        .advise([format!("put the same release for {is} beside the program, as dkc-{is}")])
+}
+
+fn refuse_cannot_run(host: &HostAddress, why: &str, next: &str) -> Refusal {
+    Refusal::new("DKC-E0422", format!("{host} cannot run the program: {why}")).advise([next.to_owned()])
 }

@@ -81,7 +81,7 @@ impl Found {
 }
 
 pub(super) fn not_recoverable(cluster: &ClusterName, why: String, next: String) -> Refusal {
-    Refusal::NotRecoverable { cluster: cluster.clone(), why, next }
+    refuse_not_recoverable(&cluster, &why, &next)
 }
 
 /// Refused where there is nothing to read, and where the cluster can serve.
@@ -366,4 +366,8 @@ fn left_words(inventory: &Inventory, observed: &Observed, request: &RecoverReque
     }
     words.push("slaves that a token enrolled, and are not registered here, need a new token".into());
     words
+}
+
+fn refuse_not_recoverable(cluster: &ClusterName, why: &str, next: &str) -> Refusal {
+    Refusal::new("DKC-E0471", format!("{cluster} does not need `recover`: {why}")).advise([next.to_owned()])
 }

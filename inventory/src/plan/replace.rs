@@ -13,9 +13,14 @@ pub fn check_replacement(
     address: &NodeAddress,
 ) -> Result<(), Refused> {
     match inventory.server(cluster, number) {
-        Some(server) if server.address == *address => {
-            Err(Refusal::OwnAddress { address: address.clone(), number }.into())
-        }
+        Some(server) if server.address == *address => Err(Refusal::own_address(&address, number).into()),
         _ => Ok(()),
+    }
+}
+
+impl Refusal {
+    pub(crate) fn own_address(address: &NodeAddress, number: MemberNo) -> Refusal {
+        Refusal::new("DKC-E0446", format!("{address} is the address of No.{number}, the server to replace"))
+            .advise(["use another host or port: a removed member can never return".into()])
     }
 }

@@ -58,11 +58,9 @@ pub fn rescue(
     let found = places(inventory, observed, &target.nodes(inventory)?, &mut refusals);
     Refused::unless_empty(refusals)?;
     let (Some(place), Some(server)) = (found.first(), inventory.server(cluster, *number)) else {
-        return Err(
-            Refusal::RingSilent { cluster: cluster.clone(), why: "its host is not known".into() }.into()
-        );
+        return Err(Refusal::ring_silent(&cluster, &"its host is not known").into());
     };
-    let unsafe_now = |why: String| Refusal::NotRescuable { cluster: cluster.clone(), number: *number, why };
+    let unsafe_now = |why: String| refuse_not_rescuable(&cluster, *number, &why);
     let Some(ring) = RingFacts::of(inventory, observed, cluster) else {
         return Err(unsafe_now("no other server answers that knows the ring".into()).into());
     };
@@ -78,7 +76,7 @@ pub fn rescue(
         .or_else(|| request.allow_undamaged.then(|| "it does not say that it is damaged".to_owned()));
     let Some(why) = why else {
         let (cluster, number, runs) = (cluster.clone(), *number, view.is_running());
-        return Err(Refusal::NotDamaged { cluster, number, runs }.into());
+        return Err(refuse_not_damaged(&cluster, number, runs).into());
     };
     if let Some(lacking) = missing_without(&ring, server.node_id) {
         return Err(unsafe_now(lacking).into());
@@ -161,14 +159,14 @@ fn free_address(
     let is_free = |port: &u16| !taken.contains(port) && listener(place.facts, &at(*port)).is_none();
     if let Some(port) = wanted {
         if port == old.port {
-            return Err(Refusal::OwnAddress { address: old.clone(), number: damaged.number }.into());
+            return Err(Refusal::own_address(&old, damaged.number).into());
         }
         return Ok(at(port));
     }
     let next = (1..=PORTS_TRIED).filter_map(|step| old.port.checked_add(step)).find(is_free);
     next.map(at).ok_or_else(|| {
         let why = format!("on {} no port after {} is free", place.host, old.port);
-        Refusal::NotRescuable { cluster: place.node.cluster().clone(), number: damaged.number, why }.into()
+        refuse_not_rescuable(&place.node.cluster(), damaged.number, &why).into()
     })
 }
 
@@ -179,4 +177,33 @@ fn ports_taken(inventory: &Inventory, place: &ObservedNode<'_>) -> Vec<u16> {
 
 fn listener<'a>(facts: &'a HostFacts, address: &NodeAddress) -> Option<&'a str> {
     facts.listener_on(address.host.as_str(), address.port)
+}
+
+fn refuse_not_rescuable(cluster: &ClusterName, number: MemberNo, why: &str) -> Refusal {
+    Refusal::new("DKC-E0472", format!("No.{number} of {cluster} cannot come back from the others: {why}"))
+        .advise([
+            format!("start cluster -n {cluster}   (if other servers are down)"),
+            format!("recover -n {cluster} --dry-run   (if they are lost: what can still be read)"),
+        ])
+}
+
+fn refuse_not_damaged(cluster: &ClusterName, number: MemberNo, runs: bool) -> Refusal {
+    Refusal::new(
+        "DKC-E0473",
+        format!(
+            "No.{number} of {cluster} {}",
+            if runs {
+                "runs, and does not say that its data is damaged"
+            } else {
+                "does not say that its data is damaged"
+            }
+        ),
+    )
+    .advise([
+        match runs {
+            true => format!("replace -n {cluster} --no {number} --address HOST:PORT   (moves it)"),
+            false => format!("start cluster -n {cluster} --no {number}   (tells whether it is)"),
+        },
+        "or add --allow-undamaged".into(),
+    ])
 }

@@ -79,7 +79,7 @@ pub(super) fn rolling_refusal(
     let down_now = servers - members_up(inventory, observed, name).len();
     let tolerates = tolerated(cluster.copies());
     if down_now > 0 && down_now < servers && down_now + 1 > tolerates && !allow_no_quorum {
-        return Some(Refusal::Quorum { cluster: name.clone(), down: down_now + 1, servers, tolerates });
+        return Some(Refusal::quorum(&name, down_now + 1, servers, tolerates));
     }
     plan.impact.extend(rolling_impact(inventory, name));
     None

@@ -47,7 +47,7 @@ pub fn restore(
     let earlier = Earlier::of(past, records, &endpoints(inventory, observed, cluster));
     let present = present_records(&facts);
     if present > 0 && earlier != Earlier::Begun {
-        return Err(Refusal::NotEmpty { cluster: cluster.clone(), records: present }.into());
+        return Err(refuse_not_empty(&cluster, present).into());
     }
     let mut plan = Plan::new(inventory, operation, Danger::Disruptive);
     plan.ring_version = Some(facts.view.ring.version);
@@ -76,11 +76,11 @@ pub(super) fn is_left(
         Earlier::Never => {
             let Some(facts) = RingFacts::of(inventory, observed, cluster) else {
                 let why = "it was founded before, and no server says whether it has records".to_owned();
-                return Err(Refusal::RingSilent { cluster: cluster.clone(), why });
+                return Err(Refusal::ring_silent(&cluster, &why));
             };
             match present_records(&facts) {
                 0 => Ok(true),
-                records => Err(Refusal::NotEmpty { cluster: cluster.clone(), records }),
+                records => Err(refuse_not_empty(&cluster, records)),
             }
         }
     }
@@ -129,4 +129,11 @@ fn present_records(facts: &RingFacts<'_>) -> u64 {
         replicas.filter(|replica| replica.tablet == tablet).map(|replica| replica.records).max().unwrap_or(0)
     };
     facts.view.ring.tablets.iter().map(|place| of_tablet(place.tablet)).sum()
+}
+
+fn refuse_not_empty(cluster: &ClusterName, records: u64) -> Refusal {
+    Refusal::new("DKC-E0451", format!("{cluster} is not empty: it has {records} records")).advise([
+                "restore into a new cluster: launch cluster --backup BACKUP, or restore -n NEW --backup BACKUP HOST:PORT…".into(),
+                format!("or remove its records first: data keys -n {cluster}, data rm"),
+            ])
 }

@@ -16,7 +16,7 @@ impl Plan {
         if now == self.running {
             return Ok(());
         }
-        Err(Refusal::StaleGeneration { planned: self.running, now }.into())
+        Err(Refusal::stale_generation(self.running, now).into())
     }
 
     /// The completed steps that need not be repeated.

@@ -4,7 +4,7 @@
 
 use dkc_core::ids::{ClusterName, MemberNo, TabletId};
 use dkc_core::meta::{MemberChange, MetaCommand, MetaReply, MetaState};
-use dkc_core::ring::{InRing, MemberAction, Node, TabletPlace};
+use dkc_core::ring::{MemberAction, Node, TabletPlace};
 
 use super::begun::gone;
 use super::change_members::is_pending;
@@ -67,7 +67,7 @@ pub fn ring(inventory: &Inventory, observed: &Observed, request: &RingRequest) -
     Target::Servers { cluster: name.clone(), numbers: request.numbers.clone() }.nodes(inventory)?;
     let Some(facts) = RingFacts::of(inventory, observed, name) else {
         let why = "no server with a founded ring answers".to_owned();
-        return Err(Refusal::RingSilent { cluster: name.clone(), why }.into());
+        return Err(Refusal::ring_silent(&name, &why).into());
     };
     let mut numbers = Vec::new();
     for number in &request.numbers {
@@ -141,7 +141,7 @@ fn check_legal(plan: &Plan, facts: &RingFacts<'_>, cluster: &ClusterName) -> Res
             _ => continue,
         };
         if let MetaReply::Refused(why) = state.apply(&command) {
-            return Err(Refusal::Illegal { cluster: cluster.clone(), why: why.to_string() }.into());
+            return Err(refuse_illegal(&cluster, &why.to_string()).into());
         }
     }
     Ok(())
@@ -149,7 +149,7 @@ fn check_legal(plan: &Plan, facts: &RingFacts<'_>, cluster: &ClusterName) -> Res
 
 fn not_in_ring(cluster: &ClusterName, number: MemberNo) -> Refused {
     let why = format!("No.{number} has not joined it");
-    Refusal::NotServing { cluster: cluster.clone(), why }.into()
+    Refusal::not_serving(&cluster, &why).into()
 }
 
 fn simple(word: RingWord, nodes: &[&Node], changes: &mut Changes<'_>) {
@@ -226,11 +226,7 @@ fn impact(word: RingWord, facts: &RingFacts<'_>) -> Vec<String> {
 }
 
 fn lost_redundancy(inventory: &Inventory, facts: &RingFacts<'_>, request: &RingRequest) -> Option<String> {
-    let stays = |node: &&Node| {
-        node.in_ring == InRing::ServiceIn
-            && node.action == MemberAction::None
-            && !request.numbers.contains(&node.number)
-    };
+    let stays = |node: &&Node| node.stays() && !request.numbers.contains(&node.number);
     let left = facts.view.ring.nodes.iter().filter(stays).count() as u32;
     let (name, wanted) = (&request.cluster, inventory.clusters.get(&request.cluster)?.copies());
     (left < wanted).then(|| {
@@ -252,4 +248,9 @@ fn undo(request: &RingRequest) -> String {
     };
     let members: String = request.numbers.iter().map(|number| format!(" --no {number}")).collect();
     format!("ring {next} -n {name}{members}")
+}
+
+fn refuse_illegal(cluster: &ClusterName, why: &str) -> Refusal {
+    Refusal::new("DKC-E0447", why.to_owned())
+        .advise([format!("status cluster -n {cluster}   (shows each member's state)")])
 }

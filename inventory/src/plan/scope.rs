@@ -6,6 +6,8 @@ use dkc_core::ids::{ClusterName, HostAddress, MemberNo, SlaveId};
 
 use super::{Refusal, Refused};
 use crate::model::{Inventory, NodeName};
+use crate::names::suggestion;
+use crate::problem::ProblemKind;
 
 /// The targets of a deploy: the union of these names, or all hosts if all are empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -60,10 +62,12 @@ impl Selection {
         let refusals: Vec<Refusal> = clusters
             .map(|name| unknown_cluster(inventory, name))
             .chain(hosts.map(|name| unknown_host(inventory, name)))
-            .chain(groups.map(|name| Refusal::UnknownName {
-                what: "group",
-                name: name.clone(),
-                known: all_groups.iter().map(|group| group.to_string()).collect(),
+            .chain(groups.map(|name| {
+                Refusal::unknown_name(
+                    "group",
+                    &name,
+                    &all_groups.iter().map(|group| group.to_string()).collect::<Vec<_>>(),
+                )
             }))
             .collect();
         Refused::unless_empty(refusals)
@@ -86,10 +90,9 @@ impl Target {
             Target::Slaves { ids } => {
                 let ids: BTreeSet<&SlaveId> = ids.iter().collect();
                 let unknown = ids.iter().filter(|id| !inventory.slaves.contains_key(id));
-                let known = || inventory.slaves.keys().map(|id| id.to_string()).collect();
-                let refusals = unknown
-                    .map(|id| Refusal::UnknownName { what: "slave", name: id.to_string(), known: known() })
-                    .collect();
+                let known = || inventory.slaves.keys().map(|id| id.to_string()).collect::<Vec<_>>();
+                let refusals =
+                    unknown.map(|id| Refusal::unknown_name("slave", &id.to_string(), &known())).collect();
                 Refused::unless_empty(refusals)?;
                 Ok(ids.into_iter().filter_map(|id| inventory.slave_node(*id)).collect())
             }
@@ -119,11 +122,11 @@ fn servers(
         return Ok(all);
     }
     let numbers: BTreeSet<&MemberNo> = numbers.iter().collect();
-    let known = || all.iter().map(number_word).collect();
+    let known = || all.iter().map(number_word).collect::<Vec<_>>();
     let refusals = numbers
         .iter()
         .filter(|n| inventory.server(cluster, ***n).is_none())
-        .map(|n| Refusal::UnknownName { what: "server No.", name: n.to_string(), known: known() });
+        .map(|n| Refusal::unknown_name("server No.", &n.to_string(), &known()));
     Refused::unless_empty(refusals.collect())?;
     Ok(numbers.into_iter().map(|n| NodeName::Server(cluster.clone(), *n)).collect())
 }
@@ -140,11 +143,23 @@ pub(super) fn hosts_of(inventory: &Inventory, nodes: &[NodeName]) -> BTreeSet<Ho
 }
 
 fn unknown_cluster(inventory: &Inventory, name: &ClusterName) -> Refusal {
-    let known = inventory.clusters.keys().map(|c| c.to_string()).collect();
-    Refusal::UnknownName { what: "cluster", name: name.to_string(), known }
+    let known = inventory.clusters.keys().map(|c| c.to_string()).collect::<Vec<_>>();
+    Refusal::unknown_name("cluster", &name.to_string(), &known)
 }
 
 fn unknown_host(inventory: &Inventory, name: &HostAddress) -> Refusal {
-    let known = inventory.hosts.keys().map(|h| h.to_string()).collect();
-    Refusal::UnknownName { what: "host", name: name.to_string(), known }
+    let known = inventory.hosts.keys().map(|h| h.to_string()).collect::<Vec<_>>();
+    Refusal::unknown_name("host", &name.to_string(), &known)
+}
+
+impl Refusal {
+    pub(crate) fn unknown_name(what: &'static str, name: &str, known: &[String]) -> Refusal {
+        Refusal::new("DKC-E0305", format!("{what} {name} is not registered"))
+            .of_kind(ProblemKind::UnknownName)
+            .advise(match what {
+                "token" => vec!["token list".to_owned()],
+                "cluster" | "host" | "slave" => suggestion(name, known.iter().cloned(), what),
+                _ => vec![format!("known: {}", known.join(", "))],
+            })
+    }
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use dkc_core::config::layout;
-use dkc_core::ids::{ClusterName, RingVersion};
+use dkc_core::ids::{ClusterName, HostAddress, RingVersion};
 
 use super::header::ring_version;
 use super::ownership::{has_held_data, ownership_refusal};
@@ -86,7 +86,7 @@ pub fn start(inventory: &Inventory, observed: &Observed, request: &StartRequest)
 
 /// If silent hosts are the only reasons, the same command for the members that answer.
 fn those_that_answer(refused: &Refused, places: &[ObservedNode<'_>]) -> Option<String> {
-    let is_silence = |reason: &Refusal| matches!(reason, Refusal::Silent { .. });
+    let is_silence = |reason: &Refusal| reason.silence.is_some();
     let members: Vec<String> = places
         .iter()
         .filter_map(|place| match &place.node {
@@ -150,17 +150,17 @@ pub(super) fn start_refusals(
         return vec![refusal];
     }
     if view.identity.is_none() && has_held_data(inventory, &node) {
-        return vec![Refusal::LostData { host, node }];
+        return vec![Refusal::lost_data(&host, &node)];
     }
     if let Some(refusal) = Refusal::put_back(&host, &node, &view) {
         return vec![refusal];
     }
     if !is_installed(&view) {
-        return vec![Refusal::NotInstalled { host, node }];
+        return vec![Refusal::not_installed(&host, &node)];
     }
     let mut refusals = port_refusals(inventory, place);
     if node.is_server() && differs(inventory, place) && !is_founded(inventory, observed, node.cluster()) {
-        refusals.push(Refusal::Drift { host, node });
+        refusals.push(refuse_drift(&host, &node));
     }
     refusals
 }
@@ -182,7 +182,7 @@ pub(super) fn port_refusals(inventory: &Inventory, place: &ObservedNode<'_>) -> 
     if let NodeName::Slave(_, id) = &place.node
         && inventory.slaves.get(id).is_some_and(|slave| slave.pairs.is_empty())
     {
-        return vec![Refusal::NoPair { id: id.to_string() }];
+        return vec![refuse_no_pair(&id.to_string())];
     }
     // Its own daemon, which lost its supervisor.
     if is_running(place) {
@@ -190,7 +190,7 @@ pub(super) fn port_refusals(inventory: &Inventory, place: &ObservedNode<'_>) -> 
     }
     let refusal = |(address, port): (String, u16)| {
         let by = place.facts.listener_on(&address, port)?.to_owned();
-        Some(Refusal::PortTaken { host: place.host.clone(), node: place.node.clone(), port, by })
+        Some(Refusal::port_taken(&place.host, port, &by))
     };
     listeners(inventory, &place.node).into_iter().filter_map(refusal).collect()
 }
@@ -207,7 +207,7 @@ fn founders_refusal(
     let is_missing =
         |node: &NodeName| !nodes.contains(node) && !observed.node(node).is_some_and(NodeView::is_running);
     let missing: Vec<String> = names.filter(is_missing).map(|node| node.to_string()).collect();
-    (!missing.is_empty()).then(|| Refusal::FoundersMissing { cluster: cluster.clone(), missing })
+    (!missing.is_empty()).then(|| refuse_founders_missing(&cluster, &missing))
 }
 
 pub(super) fn founding_words(inventory: &Inventory, name: &ClusterName) -> String {
@@ -267,4 +267,26 @@ pub(super) fn words_about<'a>(
         NodeName::Slave(_, id) => format!(" --id {id}"),
     });
     Some(if nodes.len() == all { object } else { object + &named.collect::<String>() })
+}
+
+fn refuse_drift(host: &HostAddress, node: &NodeName) -> Refusal {
+    Refusal::new(
+        "DKC-E0432",
+        format!("{host}: the configuration of {} differs from the inventory", node.spoken()),
+    )
+    .because("the ring is founded once, with the parameters in this file")
+    .advise(["deploy".into()])
+}
+
+fn refuse_no_pair(id: &str) -> Refusal {
+    Refusal::new("DKC-E0437", format!("slave {id} has no pair to listen on"))
+        .advise([format!("register pair --id {id} --listen 127.0.0.1:11211")])
+}
+
+fn refuse_founders_missing(cluster: &ClusterName, missing: &[String]) -> Refusal {
+    Refusal::new(
+        "DKC-E0435",
+        format!("founding {cluster} requires all its founders; not included: {}", missing.join(", ")),
+    )
+    .advise([format!("start cluster -n {cluster}")])
 }

@@ -102,7 +102,7 @@ pub fn drift(inventory: &Inventory, observed: &Observed, request: &DriftRequest)
 }
 
 fn unknown(silence: &Refusal) -> Option<FileDrift> {
-    let Refusal::Silent { host, message, .. } = silence else { return None };
+    let (host, message) = silence.silence.as_deref()?;
     Some(FileDrift {
         node: String::new(),
         host: host.clone(),

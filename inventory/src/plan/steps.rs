@@ -5,6 +5,7 @@ use dkc_core::ids::HostAddress;
 use super::{Action, ClusterAction, Endpoint, HostAction, Refusal, Step};
 use crate::model::{Inventory, NodeName};
 use crate::observed::{HostFacts, HostView, Observed};
+use crate::problem::ProblemKind;
 
 /// The phases in order; a phase starts when the previous one has completed on all hosts. A plan has only
 /// those it needs.
@@ -136,16 +137,20 @@ pub(super) fn places<'a>(
 
 /// Takes hosts that do not answer out of the reasons to refuse; one line about each.
 pub(super) fn leave_out_silent(refusals: &mut Vec<Refusal>) -> Vec<String> {
-    let silent = refusals.extract_if(.., |refusal| matches!(refusal, Refusal::Silent { .. }));
+    let silent = refusals.extract_if(.., |refusal| refusal.silence.is_some());
     silent.map(|refusal| format!("left out, run it again when it answers: {refusal}")).collect()
 }
 
 pub(super) fn facts<'a>(observed: &'a Observed, host: &HostAddress) -> Result<&'a HostFacts, Refusal> {
     match observed.hosts.get(host) {
         Some(HostView::Facts(facts)) => Ok(facts),
-        Some(HostView::Silent { kind, message }) => {
-            Err(Refusal::Silent { host: host.clone(), kind: *kind, message: message.clone() })
-        }
-        None => Err(Refusal::NotAsked { host: host.clone() }),
+        Some(HostView::Silent { kind, message }) => Err(Refusal::silent(&host, *kind, &message)),
+        None => Err(refuse_not_asked(&host)),
     }
+}
+
+fn refuse_not_asked(host: &HostAddress) -> Refusal {
+    Refusal::new("DKC-E0700", format!("{host} was not queried"))
+        .of_kind(ProblemKind::Unreachable)
+        .advise([format!("check host {host}")])
 }

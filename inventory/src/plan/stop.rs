@@ -29,7 +29,7 @@ pub fn stop(inventory: &Inventory, observed: &Observed, request: &StopRequest) -
     let mut refusals = Vec::new();
     let places = places(inventory, observed, &nodes, &mut refusals);
     if request.allow_silent {
-        refusals.retain(|refusal| !matches!(refusal, Refusal::Silent { .. }));
+        refusals.retain(|refusal| refusal.silence.is_none());
     }
     let mut plan = Plan::new(inventory, &request.operation, Danger::Disruptive);
     let running: Vec<&ObservedNode<'_>> =
@@ -100,7 +100,7 @@ fn slave_refusals(
         }
     }
     if !ids.is_empty() {
-        refusals.push(Refusal::SlavesUse { cluster: cluster.clone(), ids });
+        refusals.push(refuse_slaves_use(&cluster, &ids));
     }
     refusals
 }
@@ -140,7 +140,7 @@ fn quorum(
         return None;
     }
     if !request.allow_no_quorum {
-        return Some(Refusal::Quorum { cluster: name.clone(), down, servers, tolerates });
+        return Some(Refusal::quorum(&name, down, servers, tolerates));
     }
     plan.danger = Danger::LosesData;
     plan.confirm = Some(format!("{name}@g{}", inventory.generation));
@@ -156,4 +156,9 @@ fn impact(target: &Target, is_whole: bool) -> Vec<String> {
         Target::Servers { .. } => Vec::new(),
         Target::Slaves { .. } => vec!["applications on these hosts lose their listener".into()],
     }
+}
+
+fn refuse_slaves_use(cluster: &ClusterName, ids: &[String]) -> Refusal {
+    Refusal::new("DKC-E0433", format!("slave {} still uses {cluster}", ids.join(", ")))
+        .advise(ids.iter().map(|id| format!("stop slave --id {id}")))
 }

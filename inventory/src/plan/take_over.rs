@@ -3,10 +3,11 @@
 //! changed hands.
 
 use dkc_core::ids::ClusterName;
-use dkc_core::meta::{MembershipOperation, OperationId};
+use dkc_core::meta::{HOLDER_SILENT_MS, MembershipOperation, OperationId};
 
-use super::doing::HolderState;
+use super::doing::{HolderState, left_words, ways};
 use super::{ClusterAction, Lock, Refusal};
+use crate::problem::ProblemKind;
 use crate::ring_facts::RingFacts;
 
 /// The refusal of whoever wants something else meanwhile.
@@ -16,7 +17,7 @@ pub(super) fn refusal(
     running: &MembershipOperation,
 ) -> Refusal {
     let (holder, what) = (running.holder.clone(), running.what.clone());
-    Refusal::OperationRuns { cluster: cluster.clone(), holder, what, state: facts.holder_state() }
+    refuse_operation_runs(&cluster, &holder, &what, facts.holder_state())
 }
 
 /// The lock of an operation that was left half-way goes to who continues it or takes it back. It gets another
@@ -53,4 +54,31 @@ pub(super) enum GoesOn {
         /// For how long nobody has heard the holder.
         for_ms: u64,
     },
+}
+
+fn refuse_operation_runs(cluster: &ClusterName, holder: &str, what: &str, state: HolderState) -> Refusal {
+    Refusal::new(
+        "DKC-E0603",
+        match state {
+            HolderState::Silent { for_ms } => format!("not finished: {}", left_words(what, holder, for_ms)),
+            HolderState::Lives | HolderState::Unknown => format!("{holder} is running '{what}' on {cluster}"),
+        },
+    )
+    .of_kind(ProblemKind::Stale)
+    .advise(match state {
+        HolderState::Silent { .. } => ways(what, cluster).into(),
+        HolderState::Lives => vec![
+            "wait for it".into(),
+            format!(
+                "or, if its shell has ended: run the command again in {} s, which says how to go on",
+                HOLDER_SILENT_MS / 1000
+            ),
+            format!("or, if it was yours: resume, or ring abortmerge -n {cluster}"),
+        ],
+        HolderState::Unknown => vec![
+            "wait for it".into(),
+            format!("or, if it was yours: resume, or ring abortmerge -n {cluster}"),
+            format!("or, if its owner abandoned it: ring abortmerge -n {cluster} --take-over"),
+        ],
+    })
 }

@@ -18,7 +18,7 @@ pub(super) fn timeouts_refusal(
     let changes: Vec<(Parameters, Parameters)> = changes.collect();
     let pairs = changes.iter().flat_map(|(old, _)| changes.iter().map(move |(_, new)| (old, new)));
     let why = pairs.filter_map(|(old, new)| old.check_beside(new).err()).next()?;
-    Some(Refusal::Timeouts { cluster: name.clone(), why, is_written })
+    Some(refuse_timeouts(&name, &why, is_written))
 }
 
 /// What a server goes by, and what its file says.
@@ -26,4 +26,16 @@ pub(super) fn timeouts(place: &ObservedNode<'_>) -> Option<(Parameters, Paramete
     let view = place.facts.node(&place.node);
     let written = NodeConfig::parse(view.config_text.as_deref()?, layout::CONFIG).ok()?;
     Some((in_use(&view)?.parameters, written.parameters))
+}
+
+fn refuse_timeouts(cluster: &ClusterName, why: &str, is_written: bool) -> Refusal {
+    Refusal::new("DKC-E0460", format!("{cluster} cannot restart one server at a time with these timeouts: {why}")).because("a leader could answer a read by lease after another one was elected").advise([
+                "go there in two changes, each applied: to raise them, election_timeout_max_ms first; to lower them, \
+                 election_timeout_min_ms first"
+                    .into(),
+                match is_written {
+                    true => format!("or restart all servers at once: restart cluster -n {cluster}"),
+                    false => format!("or: stop cluster -n {cluster}, then deploy and start it"),
+                },
+            ])
 }

@@ -92,12 +92,12 @@ pub fn rotate(inventory: &Inventory, observed: &Observed, request: &RotateReques
     let (installed, others): (Vec<ObservedNode<'_>>, Vec<ObservedNode<'_>>) =
         places.into_iter().partition(|place| place.facts.node(&place.node).exists);
     if installed.is_empty() {
-        let refusal = |place: ObservedNode<'_>| Refusal::NotInstalled { host: place.host, node: place.node };
+        let refusal = |place: ObservedNode<'_>| Refusal::not_installed(&place.host, &place.node);
         Refused::unless_empty(others.into_iter().map(refusal).collect())?;
     }
     Refused::unless_empty(installed.iter().filter_map(cannot_read_key).collect())?;
     if !request.authorities.contains_key(name) {
-        return Err(Refusal::AuthorityLost { cluster: name.clone() }.into());
+        return Err(Refusal::authority_lost(&name).into());
     }
 
     let mut turns = Turns { inventory, places: &installed, steps: Steps::default(), turn: 0 };
@@ -126,7 +126,7 @@ pub fn rotate(inventory: &Inventory, observed: &Observed, request: &RotateReques
 fn cannot_read_key(place: &ObservedNode<'_>) -> Option<Refusal> {
     let what = "a key that lies in the file of its certificate".to_owned();
     let (host, node) = (place.host.clone(), place.node.clone());
-    (!place.facts.node(&node).takes_certificates()).then_some(Refusal::ProgramTooOld { host, node, what })
+    (!place.facts.node(&node).takes_certificates()).then_some(Refusal::program_too_old(&host, &node, &what))
 }
 
 fn impact(request: &RotateRequest, nodes: &[NodeName], installed: &[ObservedNode<'_>]) -> Vec<String> {
@@ -212,12 +212,12 @@ pub fn revoke(inventory: &Inventory, observed: &Observed, request: &RevokeReques
     Target::Servers { cluster: name.clone(), numbers: Vec::new() }.nodes(inventory)?;
     let Some((uuid, id)) = identity_of(inventory, observed, name, request.slave) else {
         let of_cluster = inventory.slaves.iter().filter(|(_, slave)| slave.cluster == *name);
-        let known = of_cluster.map(|(id, _)| id.to_string()).collect();
-        return Err(Refusal::UnknownName { what: "slave", name: request.slave.to_string(), known }.into());
+        let known = of_cluster.map(|(id, _)| id.to_string()).collect::<Vec<_>>();
+        return Err(Refusal::unknown_name("slave", &request.slave.to_string(), &known).into());
     };
     let Some(facts) = RingFacts::of(inventory, observed, name) else {
         let why = "no server with a founded ring answers".to_owned();
-        return Err(Refusal::RingSilent { cluster: name.clone(), why }.into());
+        return Err(Refusal::ring_silent(&name, &why).into());
     };
     let mut plan = Plan::new(inventory, &request.operation, Danger::Disruptive);
     plan.ring_version = Some(facts.view.ring.version);

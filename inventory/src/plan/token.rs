@@ -75,9 +75,7 @@ pub fn revoke_token(
     let known = tokens(inventory, observed, cluster).map(|view| view.tokens).unwrap_or_default();
     let Some(token) = known.iter().find(|token| token.id == id) else {
         let known = known.iter().filter(|token| token.end.is_none()).map(|token| token.id.to_string());
-        return Err(
-            Refusal::UnknownName { what: "token", name: id.to_string(), known: known.collect() }.into()
-        );
+        return Err(Refusal::unknown_name("token", &id.to_string(), &known.collect::<Vec<_>>()).into());
     };
     let mut plan = Plan::new(inventory, &request.operation, Danger::Reversible);
     plan.ring_version = Some(facts.view.ring.version);

@@ -24,7 +24,7 @@ pub(crate) fn silent_advice(host: &HostAddress, kind: Silence, message: &str) ->
         Silence::Unreachable | Silence::Timeout => format!("switch {host} on, or mend its network"),
         Silence::Other => format!("log in by hand: ssh {host}"),
         Silence::Login | Silence::HostKeyUnknown | Silence::HostKeyChanged => {
-            let refusal = Refusal::Silent { host: host.clone(), kind, message: message.into() };
+            let refusal = Refusal::silent(&host, kind, &message);
             refusal.advice().into_iter().next().unwrap_or_default()
         }
     }

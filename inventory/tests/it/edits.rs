@@ -354,6 +354,23 @@ fn what_is_in_use_stays() {
 }
 
 #[test]
+fn a_zone_asks_for_a_deploy_only_where_nodes_are() {
+    let request = ModifyHost {
+        hosts: lab::hosts("10.77.0.11"),
+        zone: Change::Set("a".into()),
+        ..ModifyHost::default()
+    };
+    let mut inventory = three_servers();
+    assert_eq!(
+        edit::modify_host(&inventory, &request).unwrap().lines,
+        ["host 10.77.0.11: run deploy to apply the new zone"]
+    );
+    inventory.clusters.clear();
+    inventory.slaves.clear();
+    assert!(edit::modify_host(&inventory, &request).unwrap().lines.is_empty());
+}
+
+#[test]
 fn words_are_checked_before_they_reach_a_unit_or_a_command_line() {
     let host = |change: fn(&mut ModifyHost)| {
         let mut request = ModifyHost { hosts: lab::hosts("10.77.0.11"), ..ModifyHost::default() };

@@ -122,7 +122,7 @@ impl Cuts {
 
     async fn try_take(&self, ring: &RingMap, id: u64) -> Result<Vec<CutPart>, Attempt> {
         let taken = self.round(ring, Step::Take, id).await;
-        let mut parts: Vec<(Taken, NodeId)> = Vec::new();
+        let mut parts: Vec<(CutRange, NodeId)> = Vec::new();
         let mut failures = Vec::new();
         for (node, answer) in taken {
             match answer {
@@ -131,7 +131,7 @@ impl Cuts {
                 Err(Attempt::Failed(why)) => failures.push(why),
             }
         }
-        let confirmed: Vec<(Taken, NodeId)> = self
+        let confirmed: Vec<(CutRange, NodeId)> = self
             .round(ring, Step::Confirm, id)
             .await
             .into_iter()
@@ -154,7 +154,12 @@ impl Cuts {
         }
     }
 
-    async fn round(&self, ring: &RingMap, step: Step, id: u64) -> Vec<(NodeId, Result<Vec<Taken>, Attempt>)> {
+    async fn round(
+        &self,
+        ring: &RingMap,
+        step: Step,
+        id: u64,
+    ) -> Vec<(NodeId, Result<Vec<CutRange>, Attempt>)> {
         let each = ring
             .nodes
             .iter()
@@ -162,7 +167,7 @@ impl Cuts {
         futures::future::join_all(each).await
     }
 
-    async fn ask(&self, node: NodeId, step: Step, id: u64) -> Result<Vec<Taken>, Attempt> {
+    async fn ask(&self, node: NodeId, step: Step, id: u64) -> Result<Vec<CutRange>, Attempt> {
         if node == self.local.id() {
             return self.carry_out(step, id).await;
         }
@@ -181,7 +186,7 @@ impl Cuts {
         Some(encode_answer(&self.carry_out(step, id).await))
     }
 
-    async fn carry_out(&self, step: Step, id: u64) -> Result<Vec<Taken>, Attempt> {
+    async fn carry_out(&self, step: Step, id: u64) -> Result<Vec<CutRange>, Attempt> {
         match step {
             Step::Take => self.take_here(id).await,
             Step::Confirm => Ok(self.confirm_here(id).await),
@@ -192,7 +197,7 @@ impl Cuts {
         }
     }
 
-    async fn take_here(&self, id: u64) -> Result<Vec<Taken>, Attempt> {
+    async fn take_here(&self, id: u64) -> Result<Vec<CutRange>, Attempt> {
         self.may_take(id)?;
         let led: Vec<_> = self.replicas.tablets().into_iter().filter(|group| group.is_leader()).collect();
         let cuts = led.iter().map(|group| async { (group.id, group.cut().await) });
@@ -204,7 +209,7 @@ impl Cuts {
                 (_, Err(error)) => return Err(Attempt::Failed(error.to_string())),
             }
         }
-        let taken = tablets.iter().map(|(tablet, cut)| Taken::of(*tablet, cut)).collect();
+        let taken = tablets.iter().map(|(tablet, cut)| CutRange::of(*tablet, cut)).collect();
         self.may_take(id)?;
         *self.kept.lock() = Some(Kept { id, tablets, open: None, used_at: Instant::now() });
         Ok(taken)
@@ -222,14 +227,14 @@ impl Cuts {
         }
     }
 
-    async fn confirm_here(&self, id: u64) -> Vec<Taken> {
+    async fn confirm_here(&self, id: u64) -> Vec<CutRange> {
         let tablets = match &*self.kept.lock() {
             Some(kept) if kept.id == id => kept.tablets.clone(),
             _ => return Vec::new(),
         };
         let each = tablets.into_iter().map(|(tablet, cut)| async move {
             let group = self.replicas.get(tablet.group())?;
-            group.is_still(&cut).await.then(|| Taken::of(tablet, &cut))
+            group.is_still(&cut).await.then(|| CutRange::of(tablet, &cut))
         });
         futures::future::join_all(each).await.into_iter().flatten().collect()
     }
@@ -268,22 +273,22 @@ fn is_of_one_request(a: u64, b: u64) -> bool {
 
 /// A tablet of a cut and the slots that it had.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Taken {
+struct CutRange {
     tablet: TabletId,
     first_slot: u16,
     last_slot: u16,
 }
 
-impl Taken {
-    fn of(tablet: TabletId, cut: &TabletCut) -> Taken {
+impl CutRange {
+    fn of(tablet: TabletId, cut: &TabletCut) -> CutRange {
         let slots = cut.slots();
-        Taken { tablet, first_slot: slots.start().0, last_slot: slots.end().0 }
+        CutRange { tablet, first_slot: slots.start().0, last_slot: slots.end().0 }
     }
 }
 
 /// The first slot that no tablet of a cut has, or that two have. It is the tablets themselves that say,
 /// because a ring map may not know yet that one was split.
-fn first_slot_amiss(parts: &[(Taken, NodeId)]) -> Option<u16> {
+fn first_slot_amiss(parts: &[(CutRange, NodeId)]) -> Option<u16> {
     let mut ranges: Vec<(u16, u16)> =
         parts.iter().map(|(taken, _)| (taken.first_slot, taken.last_slot)).collect();
     ranges.sort_unstable();
@@ -318,7 +323,7 @@ fn decode(body: &[u8]) -> Option<(Step, u64)> {
 }
 
 /// Tablets with their slots, six bytes each; or nothing but a mark for a cut that is in use, or a reason.
-fn encode_answer(answer: &Result<Vec<Taken>, Attempt>) -> Bytes {
+fn encode_answer(answer: &Result<Vec<CutRange>, Attempt>) -> Bytes {
     let mut body = BytesMut::from(CUT);
     match answer {
         Ok(tablets) => {
@@ -339,12 +344,12 @@ fn encode_answer(answer: &Result<Vec<Taken>, Attempt>) -> Bytes {
 }
 
 /// `None` for what an earlier release answers.
-fn decode_answer(body: &[u8]) -> Option<Result<Vec<Taken>, Attempt>> {
+fn decode_answer(body: &[u8]) -> Option<Result<Vec<CutRange>, Attempt>> {
     let (tag, rest) = body.strip_prefix(CUT)?.split_first()?;
     match tag {
         0 if rest.len() % 6 == 0 => {
             let number = |bytes: &[u8], at: usize| u16::from_be_bytes([bytes[at], bytes[at + 1]]);
-            let taken = |six: &[u8]| Taken {
+            let taken = |six: &[u8]| CutRange {
                 tablet: TabletId(number(six, 0)),
                 first_slot: number(six, 2),
                 last_slot: number(six, 4),
@@ -361,8 +366,8 @@ fn decode_answer(body: &[u8]) -> Option<Result<Vec<Taken>, Attempt>> {
 mod tests {
     use super::*;
 
-    fn taken(tablet: u16, first_slot: u16, last_slot: u16) -> Taken {
-        Taken { tablet: TabletId(tablet), first_slot, last_slot }
+    fn taken(tablet: u16, first_slot: u16, last_slot: u16) -> CutRange {
+        CutRange { tablet: TabletId(tablet), first_slot, last_slot }
     }
 
     #[test]

@@ -63,13 +63,13 @@ pub struct Salvager {
     cuts: BTreeMap<TabletId, TabletCut>,
     /// The tablet that is being read.
     open: Mutex<Option<(TabletId, Arc<OpenCut>)>>,
-    asked: watch::Sender<Asked>,
+    asked: watch::Sender<Demand>,
     _lock: DirectoryLock,
     _files: (SharedLog, Storage),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Asked {
+enum Demand {
     /// So often.
     Times(u64),
     ToEnd,
@@ -92,7 +92,7 @@ impl Salvager {
         let (log, store) = Disk::open_log_and_store(directory, &config, &role)?;
         let is_put_back = directory.join(layout::PUT_BACK).exists();
         let (found, cuts) = read(&config, &role, &log, &store, is_put_back)?;
-        let (open, asked) = (Mutex::default(), watch::channel(Asked::Times(0)).0);
+        let (open, asked) = (Mutex::default(), watch::channel(Demand::Times(0)).0);
         Ok(Salvager { found, cuts, open, asked, _lock: lock, _files: (log, store) })
     }
 
@@ -169,7 +169,7 @@ impl Handler for Salvager {
     fn handle(&self, request: ControlRequest) -> BoxFuture<'_, ControlReply> {
         Box::pin(async move {
             self.asked.send_modify(|asked| {
-                if let Asked::Times(times) = asked {
+                if let Demand::Times(times) = asked {
                     *times += 1;
                 }
             });
@@ -179,7 +179,7 @@ impl Handler for Salvager {
                     self.page(tablet, &slots, cursor.as_deref()).await
                 }
                 ControlRequest::EndSalvage => {
-                    self.asked.send_replace(Asked::ToEnd);
+                    self.asked.send_replace(Demand::ToEnd);
                     ControlReply::Ok
                 }
                 _ => ControlReply::refusal(
@@ -202,7 +202,7 @@ pub async fn run(directory: &Path, ready: impl FnOnce()) -> Result<(), SalvageFa
     let mut asked = salvager.asked.subscribe();
     let answering = crate::task::spawn(control::serve(listener, salvager.clone()));
     ready();
-    while *asked.borrow_and_update() != Asked::ToEnd {
+    while *asked.borrow_and_update() != Demand::ToEnd {
         match tokio::time::timeout(IDLE_MAX, asked.changed()).await {
             Ok(Ok(())) => {}
             _ => break,

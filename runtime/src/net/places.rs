@@ -112,7 +112,8 @@ impl Places {
         let connections_max = self.0.connections_max.load(Ordering::Relaxed);
         let slaves_max = Self::slaves_max(connections_max);
         let full = Refusal::Full { connections_max };
-        if self.0.count.load(Ordering::Relaxed) >= connections_max {
+        let uncounted = if peer.role == NodeRole::Slave { 0 } else { taken.slaves };
+        if self.0.count.load(Ordering::Relaxed) - uncounted >= connections_max {
             return Err(full);
         }
         if peer.role == NodeRole::Slave {

@@ -301,6 +301,10 @@ async fn slaves_leave_room_for_servers_and_who_opens_too_many_ends_its_own() {
     let refused = open(&other, Alpn::Slave, address).await.err().map(|error| error.to_string());
     assert!(refused.as_ref().is_some_and(|why| why.contains("the limit per host")), "{refused:?}");
     assert_eq!(outcome(&authority.tls(NodeRole::Server), Alpn::Peer, address).await, "welcome");
+    // More servers than the slaves have left places.
+    for _ in 0..25 {
+        clients.push(open(&authority.tls(NodeRole::Server), Alpn::Peer, address).await.unwrap());
+    }
 }
 
 #[tokio::test]

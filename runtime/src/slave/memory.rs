@@ -43,11 +43,11 @@ pub(crate) struct Memory {
 /// replies still in flight to it.
 pub(crate) struct Share {
     memory: Arc<Memory>,
-    held: Mutex<Held>,
+    held: Mutex<Holding>,
 }
 
 #[derive(Default)]
-struct Held {
+struct Holding {
     used_bytes: usize,
     common_units: usize,
     reserve_units: usize,
@@ -131,7 +131,7 @@ impl Memory {
 
     /// `None` if there is no memory for another connection.
     pub fn connection(self: &Arc<Memory>) -> Option<Arc<Share>> {
-        let mut held = Held::default();
+        let mut held = Holding::default();
         self.take(&mut held, CONNECTION_UNITS, true)
             .then(|| Arc::new(Share { memory: self.clone(), held: Mutex::new(held) }))
     }
@@ -148,7 +148,7 @@ impl Memory {
         Some(Turn { _permits: self.in_flight.try_acquire_many(turn_units(bytes)).ok()? })
     }
 
-    fn take(&self, held: &mut Held, units: usize, is_small: bool) -> bool {
+    fn take(&self, held: &mut Holding, units: usize, is_small: bool) -> bool {
         let count = u32::try_from(units).unwrap_or(u32::MAX);
         if let Ok(taken) = self.common.free.try_acquire_many(count) {
             taken.forget();
@@ -179,7 +179,7 @@ fn turn_units(bytes: usize) -> u32 {
     }
 }
 
-impl Held {
+impl Holding {
     /// Units missing if this many bytes are used.
     fn missing_units(&self, used_bytes: usize) -> usize {
         units_of(used_bytes).saturating_sub(self.common_units + self.reserve_units)
@@ -191,7 +191,7 @@ fn units_of(used_bytes: usize) -> usize {
 }
 
 impl Share {
-    fn held(&self) -> MutexGuard<'_, Held> {
+    fn held(&self) -> MutexGuard<'_, Holding> {
         self.held.lock()
     }
 

@@ -226,7 +226,7 @@ pub(crate) struct ReadCache {
 }
 
 /// What is to be remembered of calls on their way.
-pub(crate) struct Asked {
+pub(crate) struct PendingCalls {
     commands: Vec<Command>,
     at: Instant,
     at_ms: u64,
@@ -263,8 +263,8 @@ impl ReadCache {
 
     /// Lets any replica answer the reads among these calls, but for keys that this slave wrote lately. What
     /// the cache is to keep, servers track.
-    pub fn prepare(&self, calls: &mut [Call]) -> Asked {
-        let asked = Asked {
+    pub fn prepare(&self, calls: &mut [Call]) -> PendingCalls {
+        let asked = PendingCalls {
             commands: calls.iter().map(|call| call.command.clone()).collect(),
             at: Instant::now(),
             at_ms: self.own.now_ms(),
@@ -287,7 +287,7 @@ impl ReadCache {
     }
 
     /// Notes the writes that have ended, and keeps what was read.
-    pub fn learn(&self, asked: &Asked, outcomes: &[Result<Reply, RouteError>]) {
+    pub fn learn(&self, asked: &PendingCalls, outcomes: &[Result<Reply, RouteError>]) {
         for (command, outcome) in asked.commands.iter().zip(outcomes) {
             match (command, outcome) {
                 (Command::Write(_), _) => self.own.note(command),

@@ -13,7 +13,7 @@ use dkc_core::ids::ClusterName;
 use dkcd::durable_file;
 use serde::Serialize;
 
-use self::units::{Schedule, Written};
+use self::units::{Schedule, UnitFiles};
 use super::create::{EncryptTo, HowArgs};
 use super::prune::{self, KeepArgs};
 use super::{absolute_text, location, place_text, text_of};
@@ -138,7 +138,7 @@ impl Units {
     }
 
     /// `None` where there is no schedule of this cluster.
-    fn read(&self, cluster: &ClusterName) -> Result<Option<Written>, CommandError> {
+    fn read(&self, cluster: &ClusterName) -> Result<Option<UnitFiles>, CommandError> {
         let text = |name: String| {
             let path = self.path(&name);
             match fs::read_to_string(&path) {
@@ -317,7 +317,7 @@ fn list(session: &Session, units: &Units) -> Result<(), CommandError> {
     clusters.sort();
     let mut listing = Listing::new(&["cluster", "every", "commands"]);
     for cluster in clusters {
-        let Some(Written { every, environment, commands }) = units.read(&cluster)? else { continue };
+        let Some(UnitFiles { every, environment, commands }) = units.read(&cluster)? else { continue };
         let row = vec![cluster.to_string(), every.clone(), commands.join("; ")];
         let unit = units.path(&units::timer_name(&cluster)).display().to_string();
         listing.push(row, Listed { cluster: cluster.to_string(), every, commands, environment, unit });

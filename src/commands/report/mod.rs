@@ -52,7 +52,7 @@ pub struct Args {
 }
 
 #[derive(Serialize)]
-struct Written {
+struct ReportFile {
     file: String,
     bytes: u64,
     files: usize,
@@ -200,7 +200,7 @@ fn write(session: &Session, archive: Archive, path: &Path) -> Result<(), Command
     }
     let mut listing = Listing::new(&["file", "bytes", "files", "left out"]);
     let row = vec![file.clone(), bytes.to_string(), files.to_string(), left_out.join(", ")];
-    listing.push(row, Written { file, bytes, files, left_out });
+    listing.push(row, ReportFile { file, bytes, files, left_out });
     session.show(Format::Table, &listing);
     Ok(())
 }

@@ -25,6 +25,7 @@ use parking_lot::Mutex;
 pub use certificates::{STAGED_ANCHORS, STAGED_NODE};
 pub use host::StepError;
 pub use service::log_anywhere as log;
+pub use service::stop as stop_service;
 
 use super::journal::Journal;
 use crate::interrupt::Interrupt;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use dkc_core::ids::ClusterName;
+use dkc_core::ids::{ClusterName, HostAddress};
 use dkc_core::versions::ProgramVersions;
 
 use super::UpgradeTo;
@@ -73,11 +73,11 @@ fn collect(goals: impl Iterator<Item = Result<Goal, Refusal>>) -> Result<Vec<Goa
 fn kept(place: &ObservedNode<'_>, digest: &str) -> Result<Goal, Refusal> {
     match place.facts.programs.contains_key(digest) {
         true => Ok(Goal { digest: digest.to_owned(), versions: versions_of(place.facts, digest) }),
-        false => Err(Refusal::ProgramNotKept {
-            host: place.host.clone(),
-            digest: digest.to_owned(),
-            known: place.facts.programs.keys().cloned().collect(),
-        }),
+        false => Err(refuse_program_not_kept(
+            &place.host,
+            &digest,
+            &place.facts.programs.keys().cloned().collect::<Vec<_>>(),
+        )),
     }
 }
 
@@ -104,10 +104,38 @@ fn before(cluster: &ClusterName, places: &[ObservedNode<'_>]) -> Result<Vec<Opti
         .collect();
     match (goals.iter().any(Option::is_some), all_before.is_empty()) {
         (true, _) => Ok(goals),
-        (false, true) => Err(Refusal::NoProgramBefore { cluster: cluster.clone() }.into()),
+        (false, true) => Err(refuse_no_program_before(&cluster).into()),
         (false, false) => {
-            let programs = all_before.into_iter().cloned().collect();
-            Err(Refusal::ProgramBeforeUnclear { cluster: cluster.clone(), programs }.into())
+            let programs = all_before.into_iter().cloned().collect::<Vec<_>>();
+            Err(refuse_program_before_unclear(&cluster, &programs).into())
         }
     }
+}
+
+fn refuse_program_not_kept(host: &HostAddress, digest: &str, known: &[String]) -> Refusal {
+    Refusal::new("DKC-E0490", format!("{host} does not keep the program {digest}")).advise([
+        match known.is_empty() {
+            true => "it keeps none: deploy".to_owned(),
+            false => format!("it keeps {}", known.join(", ")),
+        },
+        "or bring the file: upgrade --to FILE".into(),
+    ])
+}
+
+fn refuse_no_program_before(cluster: &ClusterName) -> Refusal {
+    Refusal::new("DKC-E0494", format!("no node of {cluster} had another program before")).advise([
+        "show instance -o json   (shows the programs)".into(),
+        format!("upgrade -n {cluster} --to DIGEST"),
+    ])
+}
+
+fn refuse_program_before_unclear(cluster: &ClusterName, programs: &[String]) -> Refusal {
+    Refusal::new(
+        "DKC-E0495",
+        format!("it is not clear which program {cluster} had before: one of {}", programs.join(", ")),
+    )
+    .advise([
+        "show instance -o json   (shows the programs)".into(),
+        format!("upgrade -n {cluster} --to DIGEST"),
+    ])
 }

@@ -3,6 +3,8 @@
 
 use dkc_core::versions::ProgramVersions;
 
+use dkc_core::ids::{ClusterName, HostAddress};
+
 use super::{Turn, UpgradeRequest, UpgradeTo, of_node};
 use crate::model::{Inventory, NodeName, Server};
 use crate::observed::Observed;
@@ -17,7 +19,7 @@ pub(super) fn of(
     turns: &[Turn<'_>],
 ) -> Vec<Refusal> {
     let not_installed = |turn: &&Turn<'_>| turn.view().identity.is_none();
-    let refusal = |turn| of_node(turn, |host, node| Refusal::NotInstalled { host, node });
+    let refusal = |turn| of_node(turn, |host, node| Refusal::not_installed(&host, &node));
     let mut refusals: Vec<Refusal> = turns.iter().filter(not_installed).map(refusal).collect();
     refusals.extend(turns.iter().filter_map(untold));
     refusals.extend(turns.iter().filter_map(unreadable));
@@ -35,17 +37,17 @@ fn untold(turn: &Turn<'_>) -> Option<Refusal> {
     }
     let disk = turn.view().status.and_then(|status| status.program?.disk);
     if let Some(why) = disk.and_then(|disk| ProgramVersions::first().cannot_read(&disk)) {
-        return Some(of_node(turn, |host, node| Refusal::DiskFormat { host, node, why: why.clone() }));
+        return Some(of_node(turn, |host, node| refuse_disk_format(&host, &node, &why)));
     }
     let digest = turn.goal.digest.clone();
     let cluster = turn.place.node.cluster().clone();
-    Some(Refusal::ProgramSilent { cluster, digest })
+    Some(refuse_program_silent(&cluster, &digest))
 }
 
 fn unreadable(turn: &Turn<'_>) -> Option<Refusal> {
     let disk = turn.view().status.as_ref()?.program.as_ref()?.disk?;
     let why = turn.goal.versions.as_ref()?.cannot_read(&disk)?;
-    Some(of_node(turn, |host, node| Refusal::DiskFormat { host, node, why: why.clone() }))
+    Some(of_node(turn, |host, node| refuse_disk_format(&host, &node, &why)))
 }
 
 /// While the nodes change one by one, each program must understand each other one, of slaves too.
@@ -60,7 +62,7 @@ fn speechless(
     let why = running
         .flat_map(|program| turns.iter().map(move |turn| (program, turn)))
         .find_map(|(program, turn)| turn.goal.versions.as_ref()?.cannot_speak_with(&program.versions))?;
-    Some(Refusal::WireVersions { cluster: request.cluster.clone(), why })
+    Some(refuse_wire_versions(&request.cluster, &why))
 }
 
 /// Servers that are down where nothing can start them, and the one whose turn it is.
@@ -81,7 +83,7 @@ fn quorum(
     let (servers, tolerates) = (cluster.servers.len(), tolerated(cluster.copies()));
     let stops_one = turns.iter().any(|turn| turn.is_started && turn.place.node.is_server());
     let is_refused = down > 1 && down > tolerates && stops_one;
-    is_refused.then(|| Refusal::Quorum { cluster: name.clone(), down, servers, tolerates })
+    is_refused.then(|| Refusal::quorum(&name, down, servers, tolerates))
 }
 
 /// An upgrade begins in a cluster that is whole and at rest. A program is taken back because something is
@@ -93,8 +95,26 @@ fn unhealthy(inventory: &Inventory, observed: &Observed, request: &UpgradeReques
     let cluster = request.cluster.clone();
     let facts = RingFacts::of(inventory, observed, &cluster)?;
     if let Some(progress) = facts.progress() {
-        return Some(Refusal::Merging { cluster, state: progress.words() });
+        return Some(Refusal::merging(&cluster, &progress.words()));
     }
     // Without a leader nothing gets better by stopping a server, unless its own program is what is wrong.
-    facts.trouble().filter(|_| facts.down().is_empty()).map(|why| Refusal::NotServing { cluster, why })
+    facts.trouble().filter(|_| facts.down().is_empty()).map(|why| Refusal::not_serving(&cluster, &why))
+}
+
+fn refuse_disk_format(host: &HostAddress, node: &NodeName, why: &str) -> Refusal {
+    Refusal::new("DKC-E0492", format!("{host}: the program cannot open {}: {why}", node.spoken()))
+        .advise(["use a program that reads it: the one that runs, or a newer one".into()])
+}
+
+fn refuse_program_silent(cluster: &ClusterName, digest: &str) -> Refusal {
+    Refusal::new("DKC-E0491", format!("the program {digest} does not report its wire and disk versions"))
+        .because("it could stop nodes that it cannot start again")
+        .advise([format!(
+            "stay with the program that runs, or bring another one: upgrade -n {cluster} --to FILE"
+        )])
+}
+
+fn refuse_wire_versions(cluster: &ClusterName, why: &str) -> Refusal {
+    Refusal::new("DKC-E0493", format!("the programs of {cluster} could not speak with each other: {why}"))
+        .advise(["upgrade to a release in between first".into()])
 }

@@ -91,6 +91,12 @@ impl Merge {
         self.is_completing
     }
 
+    /// Its new replicas are catching up, or are about to vote.
+    pub fn is_at_work_on(&self, tablet: TabletId) -> bool {
+        let at_work = if self.is_completing { MoveState::CaughtUp } else { MoveState::CatchingUp };
+        self.moves.iter().any(|one| one.tablet == tablet && one.state == at_work)
+    }
+
     /// Every move has caught up: COMPMERGE may come.
     pub fn is_caught_up(&self) -> bool {
         self.moves.iter().all(|one| one.state >= MoveState::CaughtUp)

@@ -250,27 +250,40 @@ impl Placement {
         let mut by_load: Vec<usize> = (0..self.nodes.len()).collect();
         by_load.sort_by_key(|node| std::cmp::Reverse(self.load(*node)));
         let least = self.held.iter().map(BTreeSet::len).min().unwrap_or(0);
-        let from_any = |is_free_only: bool| {
-            let high = by_load.iter().take_while(|node| self.load(**node) >= least + 2);
-            high.copied().find_map(|node| self.shortest_chain(node, is_free_only))
-        };
+        let mut emptiest_first = by_load.clone();
+        emptiest_first.sort_by_key(|node| (self.load(*node), *node));
+        let high = || by_load.iter().copied().take_while(|node| self.load(*node) >= least + 2);
+        let mut free = vec![Vec::new(); self.nodes.len()];
+        for tablet in (0..self.holders.len()).filter(|tablet| self.holders[*tablet] != self.previous[*tablet])
+        {
+            self.holders[tablet].iter().for_each(|node| free[*node].push(tablet));
+        }
         // Chains of moves that cost no copy (of replicas that are moving anyway) come first.
-        from_any(true).or_else(|| from_any(false))
+        let from_any = |free| high().find_map(|node| self.shortest_chain(node, &emptiest_first, free));
+        from_any(Some(&free[..])).or_else(|| from_any(None))
     }
 
-    /// Breadth first from `start` to any node with at least two replicas fewer.
-    fn shortest_chain(&self, start: usize, is_free_only: bool) -> Option<Vec<(usize, usize, usize)>> {
+    /// Breadth first from `start` to any node with at least two replicas fewer. With `free`, the tablets of each
+    /// node that have changed already, only by moves that cost nothing.
+    fn shortest_chain(
+        &self,
+        start: usize,
+        emptiest_first: &[usize],
+        free: Option<&[Vec<usize>]>,
+    ) -> Option<Vec<(usize, usize, usize)>> {
         let mut came_by: Vec<Option<(usize, usize)>> = vec![None; self.nodes.len()];
         let mut waiting = VecDeque::from([start]);
         while let Some(from) = waiting.pop_front() {
             let used = chain_tablets(&came_by, start, from);
-            let mut targets: Vec<usize> = (0..self.nodes.len()).collect();
-            targets.sort_by_key(|node| (self.load(*node), *node));
-            for to in targets {
+            let mut tablets =
+                free.map_or_else(|| self.held[from].iter().copied().collect(), |free| free[from].clone());
+            tablets.retain(|tablet| !used.contains(tablet));
+            let few = free.and_then(|_| self.former_holders(from, &tablets));
+            for &to in few.as_deref().unwrap_or(emptiest_first) {
                 if to == start || came_by[to].is_some() {
                     continue;
                 }
-                let Some(tablet) = self.cheapest_move(from, to, is_free_only, &used) else { continue };
+                let Some(tablet) = self.cheapest_move(from, to, free.is_some(), &tablets) else { continue };
                 came_by[to] = Some((tablet, from));
                 if self.load(to) + 2 <= self.load(start) {
                     return Some(chain(&came_by, start, to));
@@ -281,15 +294,28 @@ impl Placement {
         None
     }
 
+    /// Where `from` can move these at no cost, the emptiest first; `None` if one is new there, and can go anywhere.
+    fn former_holders(&self, from: usize, tablets: &[usize]) -> Option<Vec<usize>> {
+        let mut nodes: Vec<usize> = Vec::new();
+        for &tablet in tablets {
+            self.previous[tablet].get(&from)?;
+            nodes.extend(self.previous[tablet].difference(&self.holders[tablet]));
+        }
+        nodes.sort_by_key(|node| (self.load(*node), *node));
+        nodes.dedup();
+        Some(nodes)
+    }
+
     /// The tablet whose replica goes from `from` to `to` at the least cost. A tablet stands at most once in a
     /// chain, because what is allowed was judged by its present holders.
-    fn cheapest_move(&self, from: usize, to: usize, is_free_only: bool, used: &[usize]) -> Option<usize> {
+    fn cheapest_move(&self, from: usize, to: usize, is_free_only: bool, tablets: &[usize]) -> Option<usize> {
         let cost = |tablet: usize| {
             i32::from(!self.previous[tablet].contains(&to))
                 - i32::from(!self.previous[tablet].contains(&from))
         };
-        let candidates = self.held[from].iter().copied().filter(|tablet| !used.contains(tablet));
-        candidates
+        tablets
+            .iter()
+            .copied()
             .filter(|tablet| !self.holders[*tablet].contains(&to))
             .filter(|tablet| !is_free_only || cost(*tablet) <= 0)
             .filter(|tablet| self.is_allowed(*tablet, to, Some(from)))
@@ -353,11 +379,13 @@ fn improving_leader_chain(
     let least = load.iter().min().copied()?;
     let mut starts: Vec<usize> = (0..load.len()).filter(|node| load[*node] >= least + 2).collect();
     starts.sort_by_key(|node| std::cmp::Reverse(load[*node]));
+    let mut led = vec![Vec::new(); load.len()];
+    leaders.iter().enumerate().for_each(|(tablet, leader)| led[*leader].push(tablet));
     starts.into_iter().find_map(|start| {
         let mut came_by: Vec<Option<(usize, usize)>> = vec![None; load.len()];
         let mut waiting = VecDeque::from([start]);
         while let Some(from) = waiting.pop_front() {
-            for tablet in (0..leaders.len()).filter(|tablet| leaders[*tablet] == from) {
+            for &tablet in &led[from] {
                 for &to in &holders[tablet] {
                     if to == start || came_by[to].is_some() {
                         continue;

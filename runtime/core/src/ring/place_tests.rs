@@ -209,3 +209,47 @@ proptest! {
         check_balanced(&second, &after);
     }
 }
+
+/// Every server computes the placement of a MERGE in its log, whatever its release.
+#[test]
+fn placements_are_those_of_earlier_releases() {
+    let hash = |text: String| xxhash_rust::xxh3::xxh3_64(text.as_bytes());
+    let mut all = 0;
+    for seed in 0..300 {
+        let draw = |what: u64, below: u64| hash(format!("{seed} {what}")) % below;
+        let mut previous = None;
+        for step in 0..4 {
+            let present = (1..3 + draw(0, 20)).filter(|id| draw(100 * id + step, 4) > 0);
+            let places = present.map(|id| {
+                let host = draw(id + 10, 16) as usize;
+                (id, host, (seed % 2 == 0).then_some(host % 4))
+            });
+            let next = place(
+                &nodes(&Vec::from_iter(places)),
+                1 + draw(1, 70) as u16,
+                1 + draw(2 + step / 3, 5) as u32,
+                previous.as_ref(),
+            );
+            all = hash(format!("{all} {next:?}"));
+            previous = Some(next);
+        }
+    }
+    assert_eq!(all, 0);
+}
+
+#[test]
+fn one_more_of_many_servers_gets_its_share_and_no_more() {
+    for (servers, tablets) in [(100, 4096), (1000, 10_000)] {
+        let ids = |tablet: u64| {
+            [0, 1 + tablet / servers, 50 + tablet / servers]
+                .map(|apart| NodeId(1 + (tablet + apart) % servers))
+        };
+        let assigned = |tablet| Assigned {
+            voters: Vec::from_iter(BTreeSet::from(ids(tablet))),
+            preferred_leader: ids(tablet)[0],
+        };
+        let before = Assignment { tablets: (0..u64::from(tablets)).map(assigned).collect() };
+        let after = place(&plain(servers + 1), tablets, 3, Some(&before));
+        assert_eq!(after.moved_from(&before) as u64, 3 * u64::from(tablets) / (servers + 1));
+    }
+}

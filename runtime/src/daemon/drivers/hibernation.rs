@@ -31,6 +31,8 @@ use crate::raft::{Group, Transport};
 const POLL_INTERVAL: Duration = Duration::from_millis(if cfg!(feature = "simulation") { 40 } else { 1_000 });
 /// A group hibernates after so many idle intervals.
 const IDLE_LOOKS: u32 = if cfg!(feature = "simulation") { 2 } else { 5 };
+/// Their followers have one heartbeat to answer.
+const RESTS_AT_ONCE: usize = 32;
 /// Timeout of a beat, in heartbeats.
 const BEAT_TIMEOUT_HEARTBEATS: u32 = 4;
 /// Answers only measure the round trip.
@@ -169,20 +171,31 @@ impl Hibernator {
         let mut idle_looks: BTreeMap<GroupId, u32> = BTreeMap::new();
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
+            let mut idle = Vec::new();
             for group in self.replicas.all() {
                 let is_idle = group.hibernation.take_idle() && group.is_leader();
                 let looks = idle_looks.entry(group.id).or_default();
                 *looks = if is_idle { looks.saturating_add(1) } else { 0 };
                 if *looks >= IDLE_LOOKS && group.hibernation.keeper().is_none() && self.may_rest(&group) {
-                    self.put_to_rest(&group).await;
+                    idle.push(group);
                 }
+            }
+            for some in idle.chunks(RESTS_AT_ONCE) {
+                futures::future::join_all(some.iter().map(|group| self.put_to_rest(group))).await;
             }
         }
     }
 
     fn may_rest(&self, group: &Group) -> bool {
         let meta = self.meta.state();
-        let is_calm = meta.is_founded() && meta.merge().is_none() && meta.leaving().is_empty();
+        let is_calm = meta.is_founded()
+            && match group.id.tablet() {
+                None => meta.merge().is_none() && meta.leaving().is_empty(),
+                Some(tablet) => {
+                    !meta.merge().is_some_and(|merge| merge.is_at_work_on(tablet))
+                        && meta.leaving().iter().all(|leaving| leaving.tablet != tablet)
+                }
+            };
         let is_there = |node: &NodeId| self.liveness.is_up(*node) && !self.liveness.is_draining(*node);
         is_calm
             && self.leadership.is_willing()

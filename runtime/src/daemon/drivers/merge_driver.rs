@@ -16,6 +16,7 @@ use dkc_core::ids::{NodeId, RingVersion, TabletId};
 use dkc_core::meta::{MergeStep, MetaCommand, MetaReply, MetaState};
 use dkc_core::mutant::{self, Mutant};
 
+use futures::StreamExt;
 use tokio::time::Instant;
 
 use crate::daemon::state::leadership::Leadership;
@@ -31,6 +32,8 @@ const POLL_DOING: Duration = Duration::from_millis(100);
 const POLL_IDLE: Duration = Duration::from_millis(500);
 /// Timeout of one step, after which it is retried.
 const STEP_MAX: Duration = Duration::from_secs(10);
+/// Of one server. All servers apply what each step reports, and hundreds at once would delay their heartbeats.
+const STEPS_AT_ONCE: usize = 2;
 /// Timeout of a report to the meta group.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A learner that lags its leader by at most this many entries has caught up.
@@ -115,7 +118,7 @@ impl MergeDriver {
             };
             doing.push(self.do_step(merge, step, since));
         }
-        futures::future::join_all(doing).await;
+        futures::stream::iter(doing).for_each_concurrent(STEPS_AT_ONCE, |step| step).await;
     }
 
     async fn do_step(&self, merge: RingVersion, step: MergeStep, since: Instant) {
@@ -258,9 +261,10 @@ impl MergeDriver {
     async fn remove_leftover_learners(&self, state: &MetaState) {
         let Some(ring) = state.ring() else { return };
         for place in &ring.tablets {
-            let is_moving =
-                state.merge().is_some_and(|merge| merge.moves.iter().any(|one| one.tablet == place.tablet));
-            let Some(group) = self.led(place.tablet).filter(|_| !is_moving) else { continue };
+            let is_moving = || {
+                state.merge().is_some_and(|merge| merge.moves.iter().any(|one| one.tablet == place.tablet))
+            };
+            let Some(group) = self.led(place.tablet).filter(|_| !is_moving()) else { continue };
             let members = group.membership();
             let leftover: Vec<NodeId> = members
                 .nodes

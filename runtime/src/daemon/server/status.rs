@@ -1,5 +1,7 @@
 //! This node's status report: its own state and its view of the cluster, without asking other nodes.
 
+use std::collections::BTreeMap;
+
 use dkc_core::control::{
     MemberView, NodeStatus, QuotaStatus, RoleStatus, Served, ServerStatus, StateSize, TabletStatus,
 };
@@ -96,31 +98,26 @@ impl Server {
 
     /// Every server of the ring map as this node sees it.
     fn members(&self, ring: &RingMap) -> Vec<MemberView> {
-        let count = |is_counted: &dyn Fn(TabletId, NodeId) -> bool, node: NodeId| {
-            ring.tablets.iter().filter(|place| is_counted(place.tablet, node)).count() as u32
-        };
-        let leads = |tablet: TabletId, node: NodeId| self.leader_of(ring, tablet) == Some(node);
-        let holds = |tablet: TabletId, node: NodeId| {
-            ring.place_of(tablet).is_some_and(|place| place.replicas().any(|replica| replica == node))
-        };
+        let (mut leaders, mut replicas) = (BTreeMap::new(), BTreeMap::new());
+        for place in &ring.tablets {
+            *leaders.entry(self.leader_of(place)).or_default() += 1;
+            place.replicas().for_each(|node| *replicas.entry(node).or_default() += 1);
+        }
         let view = |node: &Node| MemberView {
             node: node.clone(),
             is_up: self.liveness.is_up(node.node_id),
             silent_ms: self.liveness.silent_for(node.node_id).map(|silent| silent.as_millis() as u64),
-            leaders: count(&leads, node.node_id),
-            replicas: count(&holds, node.node_id),
+            leaders: leaders.get(&Some(node.node_id)).copied().unwrap_or(0),
+            replicas: replicas.get(&node.node_id).copied().unwrap_or(0),
         };
         ring.nodes.iter().map(view).collect()
     }
 
     /// The leader of a tablet held here; for others the preferred leader is the best guess.
-    fn leader_of(&self, ring: &RingMap, tablet: TabletId) -> Option<NodeId> {
-        match self.replicas.get(tablet.group()) {
+    fn leader_of(&self, place: &TabletPlace) -> Option<NodeId> {
+        match self.replicas.get(place.tablet.group()) {
             Some(group) => group.leader(),
-            None => ring
-                .place_of(tablet)
-                .map(|place| place.preferred_leader)
-                .filter(|node| self.liveness.is_up(*node)),
+            None => Some(place.preferred_leader).filter(|node| self.liveness.is_up(*node)),
         }
     }
 

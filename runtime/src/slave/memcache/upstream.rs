@@ -7,7 +7,7 @@ use bytes::{BufMut, BytesMut};
 use dkc_core::kv::operation::Content;
 
 use crate::slave::upstream::{
-    Acknowledgement, Asked, Dialect, Held, UpstreamKey, block, line, spoken, taken,
+    Acknowledgement, Dialect, Lookup, UpstreamKey, UpstreamRecord, block, line, spoken, taken,
 };
 
 /// A longer time is taken for a time of day.
@@ -31,11 +31,11 @@ impl Dialect for MemcacheDialect {
         out.put_slice(format!(" v f t{binary}\r\n").as_bytes());
     }
 
-    fn asked(&self, input: &mut BytesMut) -> Result<Option<Asked>, String> {
+    fn asked(&self, input: &mut BytesMut) -> Result<Option<Lookup>, String> {
         let Some((head, after)) = line(input, 0) else { return Ok(None) };
         let words: Vec<&str> = std::str::from_utf8(head).unwrap_or_default().split(' ').collect();
         let read = match words[..] {
-            ["EN"] => Some((Asked::Nothing, after)),
+            ["EN"] => Some((Lookup::Nothing, after)),
             ["VA", length, ref flags @ ..] => {
                 let length = length.parse().map_err(|_| unexpected(head))?;
                 let flag = |name: char| flags.iter().find_map(|flag| flag.strip_prefix(name));
@@ -45,9 +45,9 @@ impl Dialect for MemcacheDialect {
                     flag('t').and_then(|left| left.parse().ok()).ok_or_else(|| unexpected(head))?;
                 block(input, after, length).map(|(value, end)| {
                     let left_ms = u64::try_from(left_s).ok().map(|left_s| left_s * 1000);
-                    let found = Asked::Found { content: Content::String(value), flags: item_flags, left_ms };
+                    let found = Lookup::Found { content: Content::String(value), flags: item_flags, left_ms };
                     // It ends within this second.
-                    (if left_ms == Some(0) { Asked::Nothing } else { found }, end)
+                    (if left_ms == Some(0) { Lookup::Nothing } else { found }, end)
                 })
             }
             ["ERROR"] => return Err("it does not know mg: memcached 1.6 or later is needed".into()),
@@ -56,11 +56,11 @@ impl Dialect for MemcacheDialect {
         Ok(taken(input, read))
     }
 
-    fn tell(&self, key: &UpstreamKey, held: Option<&Held>, now_ms: u64, out: &mut BytesMut) {
+    fn tell(&self, key: &UpstreamKey, held: Option<&UpstreamRecord>, now_ms: u64, out: &mut BytesMut) {
         let (key, binary) = spelled(key);
         let left_s = |until_ms: u64| until_ms.saturating_sub(now_ms).div_ceil(1000);
         match held {
-            Some(Held { content: Content::String(value), flags, expires_at_ms })
+            Some(UpstreamRecord { content: Content::String(value), flags, expires_at_ms })
                 if expires_at_ms.is_none_or(|until_ms| until_ms > now_ms) =>
             {
                 let exptime = match expires_at_ms.map(left_s) {
@@ -107,19 +107,19 @@ fn unexpected(head: &[u8]) -> String {
 mod tests {
     use super::*;
 
-    fn asked(input: &str) -> Result<Option<Asked>, String> {
+    fn asked(input: &str) -> Result<Option<Lookup>, String> {
         MemcacheDialect.asked(&mut BytesMut::from(input))
     }
 
     #[test]
     fn answers_are_read_when_they_are_complete() {
-        let found = |left_ms| Asked::Found { content: Content::String("hello".into()), flags: 7, left_ms };
+        let found = |left_ms| Lookup::Found { content: Content::String("hello".into()), flags: 7, left_ms };
         let whole = "VA 5 f7 t-1\r\nhello\r\n";
         (0..whole.len()).for_each(|end| assert_eq!(asked(&whole[..end]), Ok(None), "{end} bytes"));
         assert_eq!(asked(whole), Ok(Some(found(None))));
         assert_eq!(asked("VA 5 f7 t90\r\nhello\r\nEN\r\n"), Ok(Some(found(Some(90_000)))));
-        assert_eq!(asked("VA 5 f7 t0\r\nhello\r\n"), Ok(Some(Asked::Nothing)));
-        assert_eq!(asked("EN\r\n"), Ok(Some(Asked::Nothing)));
+        assert_eq!(asked("VA 5 f7 t0\r\nhello\r\n"), Ok(Some(Lookup::Nothing)));
+        assert_eq!(asked("EN\r\n"), Ok(Some(Lookup::Nothing)));
         assert!(asked("ERROR\r\n").unwrap_err().contains("1.6 or later"));
         assert_eq!(asked("SERVER_ERROR busy\r\n").unwrap_err(), "it answered \"SERVER_ERROR busy\"");
     }
@@ -129,7 +129,7 @@ mod tests {
         let now_ms = 1_700_000_000_000;
         let tell = |key: &'static [u8], expires_at_ms| {
             let key = UpstreamKey { database: 0, bytes: key.into() };
-            let held = Held { content: Content::String("v".into()), flags: 3, expires_at_ms };
+            let held = UpstreamRecord { content: Content::String("v".into()), flags: 3, expires_at_ms };
             let mut out = BytesMut::new();
             MemcacheDialect.tell(&key, Some(&held), now_ms, &mut out);
             String::from_utf8(out.to_vec()).unwrap()

@@ -16,7 +16,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use super::inbox::{Inbox, Letter};
-use super::{NO_ROOM, Resp, SYNTAX, Told};
+use super::{CommandResult, NO_ROOM, Resp, SYNTAX};
 use crate::clock;
 
 /// Of a command that a monitor is shown.
@@ -118,7 +118,7 @@ impl Clients {
         }
     }
 
-    pub fn pause(&self, words: &[Bytes]) -> Told {
+    pub fn pause(&self, words: &[Bytes]) -> CommandResult {
         let ms = parse_exact(&words[0])
             .and_then(|ms| i32::try_from(ms).ok())
             .ok_or("ERR timeout is not an integer or out of range")?;
@@ -139,7 +139,7 @@ impl Clients {
         Value::OKAY
     }
 
-    pub fn unblock(&self, words: &[Bytes]) -> Told {
+    pub fn unblock(&self, words: &[Bytes]) -> CommandResult {
         let is_error = is_second_of(words, ["timeout", "error"])
             .ok_or("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")?;
         let unblock = self.get(&words[0])?.and_then(|client| client.shown.lock().unblock.take());
@@ -225,7 +225,7 @@ impl Resp {
         Ok(all)
     }
 
-    pub(super) fn list_clients(&self, words: &[Bytes]) -> Told {
+    pub(super) fn list_clients(&self, words: &[Bytes]) -> CommandResult {
         let all = match words {
             [first, ids @ ..] if first.eq_ignore_ascii_case(b"id") => ids
                 .iter()
@@ -236,7 +236,7 @@ impl Resp {
         Ok(Value::Text(all.iter().map(|client| self.client_line(client)).collect::<String>().into()))
     }
 
-    pub(super) fn kill_clients(&mut self, words: &[Bytes]) -> Told {
+    pub(super) fn kill_clients(&mut self, words: &[Bytes]) -> CommandResult {
         let all = match words {
             [address] => self.chosen(&["addr".into(), address.clone()], false)?,
             _ => self.chosen(words, true)?,
@@ -252,7 +252,7 @@ impl Resp {
         }
     }
 
-    pub(super) fn monitor(&self) -> Told {
+    pub(super) fn monitor(&self) -> CommandResult {
         let clients = &self.service.common.clients;
         clients.monitors.lock().insert(self.client.id, (self.open_databases(), self.inbox_of(&self.client)?));
         clients.is_attended.store(true, Ordering::Relaxed);

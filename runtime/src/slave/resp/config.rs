@@ -11,7 +11,7 @@ use dkc_core::kv::{Command, Operation, Operations, Reply, Value, Write};
 use dkc_core::resp::matches;
 
 use super::answer::words_of;
-use super::{Resp, SYNTAX, Told, as_command, text};
+use super::{CommandResult, Resp, SYNTAX, as_command, text};
 use crate::router::RouteError;
 use crate::slave::databases::DATABASES;
 
@@ -54,7 +54,7 @@ impl Resp {
         }
     }
 
-    pub(super) async fn config_get(&self, patterns: &[Bytes]) -> Told {
+    pub(super) async fn config_get(&self, patterns: &[Bytes]) -> CommandResult {
         let found = self
             .settings(|name| {
                 patterns.iter().any(|pattern| matches(&pattern.to_ascii_lowercase(), name.as_bytes()))
@@ -63,7 +63,7 @@ impl Resp {
         Ok(Value::fields(found.into_iter().map(|(name, value)| (name, text(value)))))
     }
 
-    pub(super) async fn config_set(&self, words: &[Bytes]) -> Told {
+    pub(super) async fn config_set(&self, words: &[Bytes]) -> CommandResult {
         let (pairs, []) = words.as_chunks() else { return Err(SYNTAX.into()) };
         let mut events = None;
         for [name, wanted] in pairs {

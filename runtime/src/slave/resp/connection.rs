@@ -10,7 +10,7 @@ use dkc_core::kv::{Operation, Operations, Value};
 use dkc_core::resp::{COMMANDS, CommandInfo, ConnectionCommand, Version, named, time};
 
 use super::answer::words_of;
-use super::{REDIS_VERSION, Resp, Told, as_command, text};
+use super::{CommandResult, REDIS_VERSION, Resp, as_command, text};
 use crate::clock;
 
 use crate::router::RouteError;
@@ -27,7 +27,11 @@ fn word(word: &'static str) -> Value {
 }
 
 impl Resp {
-    pub(super) async fn connection(&mut self, command: ConnectionCommand, share: &Arc<Share>) -> Told {
+    pub(super) async fn connection(
+        &mut self,
+        command: ConnectionCommand,
+        share: &Arc<Share>,
+    ) -> CommandResult {
         let words = &command.words;
         match command.name {
             "hello" => self.hello(words).await,
@@ -208,7 +212,7 @@ impl Resp {
     }
 
     /// `WAIT` and `WAITAOF`: a write was on the disks of a majority before it was answered.
-    async fn wait(&self, words: &[Bytes]) -> Told {
+    async fn wait(&self, words: &[Bytes]) -> CommandResult {
         if !words.iter().all(|word| parse_exact(word).is_some_and(|number| number >= 0)) {
             return Err("ERR value is not an integer or out of range".into());
         }

@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 
 use super::answer::words_of;
 use super::settings::{Named, Setting};
-use super::{Resp, Told, text};
+use super::{CommandResult, Resp, text};
 use crate::slave::memory::Share;
 
 /// Threads of a slave that run the code of libraries, which may be stuck in a pattern for good.
@@ -68,7 +68,7 @@ fn described(name: &str, library: &Library, with_code: bool) -> Value {
     Value::fields(fields.into_iter().chain(with_code.then(|| ("library_code", text(&library.source)))))
 }
 
-fn listed(all: &Named<Library>, words: &[Bytes]) -> Told {
+fn listed(all: &Named<Library>, words: &[Bytes]) -> CommandResult {
     let (mut words, mut with_code, mut pattern) = (words.iter(), false, None);
     while let Some(word) = words.next() {
         match &word.to_ascii_lowercase()[..] {
@@ -102,7 +102,7 @@ impl Resp {
         &self,
         ConnectionCommand { name, words }: &ConnectionCommand,
         share: &Arc<Share>,
-    ) -> Told {
+    ) -> CommandResult {
         let (service, libraries) = (&*self.service, &self.service.common.libraries);
         match (*name, &words[..]) {
             ("function|load", [source]) => self.load(vec![source.clone()], b"append", share).await,
@@ -159,7 +159,7 @@ impl Resp {
     }
 
     /// Answers with the name of the first one.
-    async fn load(&self, sources: Vec<Bytes>, how: &[u8], share: &Arc<Share>) -> Told {
+    async fn load(&self, sources: Vec<Bytes>, how: &[u8], share: &Arc<Share>) -> CommandResult {
         // Where the servers run no scripts, the slave runs none either.
         let nothing =
             self.script_operation(Box::new(Script { is_read_only: true, ..Script::default() }), false)?;

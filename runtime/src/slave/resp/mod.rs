@@ -80,7 +80,7 @@ pub(super) struct Common {
 }
 
 /// An answer, or the words of an error.
-type Told = Result<Value, String>;
+type CommandResult = Result<Value, String>;
 
 /// One connection.
 pub(super) struct Resp {

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::answer::{value_of, words_of};
-use super::{Resp, Told, as_command};
+use super::{CommandResult, Resp, as_command};
 use crate::slave::protocol::Service;
 
 const FRESH: Duration = Duration::from_secs(1);
@@ -111,7 +111,11 @@ impl<T: Setting> Settings<T> {
     }
 
     /// All of it or nothing.
-    pub async fn change(&self, service: &Service<Resp>, change: impl Fn(&mut Named<T>) -> Told) -> Told {
+    pub async fn change(
+        &self,
+        service: &Service<Resp>,
+        change: impl Fn(&mut Named<T>) -> CommandResult,
+    ) -> CommandResult {
         for _ in 0..ATTEMPTS_MAX {
             let (version, before) = self.read(service).await?;
             let mut after = Named::clone(&before);

@@ -8,7 +8,7 @@ use dkc_core::kv::{Command, Key, Read, Value};
 use dkc_core::resp::Request;
 
 use super::inbox::{Inbox, Letter};
-use super::{Resp, SYNTAX, Told};
+use super::{CommandResult, Resp, SYNTAX};
 use crate::router::{Call, RouteError};
 use crate::slave::batch::BATCH_MAX;
 use crate::slave::tracked::Keeper;
@@ -30,7 +30,7 @@ impl Keeper for Receiver {
 }
 
 impl Resp {
-    pub(super) fn set_tracking(&mut self, words: &[Bytes]) -> Told {
+    pub(super) fn set_tracking(&mut self, words: &[Bytes]) -> CommandResult {
         let (mut options, mut opts_in, mut redirect) = (words[1..].iter(), None, None);
         while let Some(option) = options.next() {
             match &option.to_ascii_lowercase()[..] {
@@ -83,7 +83,7 @@ impl Resp {
         Ok(Value::OKAY)
     }
 
-    pub(super) fn opt(&mut self, word: &[u8]) -> Told {
+    pub(super) fn opt(&mut self, word: &[u8]) -> CommandResult {
         match (&mut self.tracking, &word.to_ascii_lowercase()[..]) {
             (Some(Tracking { opts_in: Some(true), has_opted, .. }), b"yes")
             | (Some(Tracking { opts_in: Some(false), has_opted, .. }), b"no") => *has_opted = true,

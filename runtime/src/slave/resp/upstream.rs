@@ -7,7 +7,7 @@ use dkc_core::kv::operation::Content;
 use dkc_core::kv::rdb;
 
 use crate::slave::upstream::{
-    Acknowledgement, Asked, Dialect, Held, UpstreamKey, block, line, spoken, taken,
+    Acknowledgement, Dialect, Lookup, UpstreamKey, UpstreamRecord, block, line, spoken, taken,
 };
 
 pub(crate) struct RedisDialect;
@@ -155,25 +155,25 @@ impl Dialect for RedisDialect {
         ask(key, b"DUMP", out);
     }
 
-    fn asked(&self, input: &mut BytesMut) -> Result<Option<Asked>, String> {
+    fn asked(&self, input: &mut BytesMut) -> Result<Option<Lookup>, String> {
         let read = answers(input, 0, ASKED_ANSWERS, 0)?;
         let Some(mut all) = taken(input, read) else { return Ok(None) };
         // What was asked then is what another database holds.
         if is_no_database(&all[0]) {
-            return Ok(Some(Asked::Nothing));
+            return Ok(Some(Lookup::Nothing));
         }
         check(&all)?;
         let Some(Answer::All(parts)) = all.pop() else {
             return Err("it has not carried out a transaction".into());
         };
         let found = match &parts[..] {
-            [_, Answer::Text(None)] | [Answer::Integer(-2 | 0), _] => Asked::Nothing,
-            [Answer::Integer(left_ms), Answer::Text(Some(text))] => Asked::Found {
+            [_, Answer::Text(None)] | [Answer::Integer(-2 | 0), _] => Lookup::Nothing,
+            [Answer::Integer(left_ms), Answer::Text(Some(text))] => Lookup::Found {
                 content: Content::String(text.clone()),
                 flags: 0,
                 left_ms: u64::try_from(*left_ms).ok(),
             },
-            [_, Answer::Error(why)] if why.starts_with("WRONGTYPE") => Asked::Collection,
+            [_, Answer::Error(why)] if why.starts_with("WRONGTYPE") => Lookup::Collection,
             _ => return Err("it answered a transaction with something else".into()),
         };
         Ok(Some(found))
@@ -194,7 +194,7 @@ impl Dialect for RedisDialect {
         rdb::decode_any(payload).map_err(|_| "it is of a type that is not known here".into())
     }
 
-    fn tell(&self, key: &UpstreamKey, held: Option<&Held>, now_ms: u64, out: &mut BytesMut) {
+    fn tell(&self, key: &UpstreamKey, held: Option<&UpstreamRecord>, now_ms: u64, out: &mut BytesMut) {
         select(key.database, out);
         let left_ms =
             held.and_then(|held| held.expires_at_ms).map(|until_ms| until_ms.saturating_sub(now_ms));

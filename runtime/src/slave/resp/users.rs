@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::settings::{Named, Setting};
-use super::{Resp, Told, text};
+use super::{CommandResult, Resp, text};
 use crate::net::tls::new_secret;
 
 /// Redis's `acllog-max-len`.
@@ -47,7 +47,7 @@ struct Denial {
 }
 
 impl Denials {
-    fn answer(&self, word: Option<&Bytes>) -> Told {
+    fn answer(&self, word: Option<&Bytes>) -> CommandResult {
         if word.is_some_and(|word| word.eq_ignore_ascii_case(b"reset")) {
             self.0.lock().clear();
             return Ok(Value::OKAY);
@@ -152,7 +152,7 @@ impl Resp {
         Ok(all)
     }
 
-    pub(super) async fn acl(&self, ConnectionCommand { name, words }: &ConnectionCommand) -> Told {
+    pub(super) async fn acl(&self, ConnectionCommand { name, words }: &ConnectionCommand) -> CommandResult {
         let (users, refused) = (&self.service.common.users, |why| format!("ERR {why}"));
         let first = words.first().map(|word| String::from_utf8_lossy(word)).unwrap_or_default();
         Ok(match *name {
@@ -216,7 +216,7 @@ impl Resp {
     }
 }
 
-fn new_password(bits: Option<&Bytes>) -> Told {
+fn new_password(bits: Option<&Bytes>) -> CommandResult {
     let bits = bits.map_or(Some(256), |bits| parse_exact(bits)).filter(|bits| (1..=4096).contains(bits));
     let bits = bits.ok_or(
         "ERR ACL GENPASS argument must be the number of bits for the output password, \

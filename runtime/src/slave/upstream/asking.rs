@@ -5,13 +5,13 @@ use std::sync::atomic::Ordering;
 
 use dkc_core::kv::operation::Content;
 
-use super::{Asked, Held, UnsettledKey, Upstream, UpstreamKey};
+use super::{Lookup, UnsettledKey, Upstream, UpstreamKey, UpstreamRecord};
 use crate::clock;
 use crate::slave::statistics::add;
 
 impl Upstream {
     /// What the upstream holds of each key, or why that is not known.
-    pub(super) async fn ask(&self, wanted: &[UnsettledKey]) -> Vec<Result<Option<Held>, String>> {
+    pub(super) async fn ask(&self, wanted: &[UnsettledKey]) -> Vec<Result<Option<UpstreamRecord>, String>> {
         add(&self.counters.upstream_asked, wanted.len() as u64);
         let keys: Vec<UpstreamKey> = wanted.iter().map(|wanted| self.key_of(&wanted.key)).collect();
         let answers = self
@@ -32,13 +32,13 @@ impl Upstream {
             }
         };
         let now_ms = clock::now_ms();
-        let held = |answer: Asked| match answer {
-            Asked::Found { content, flags, left_ms } => Some(Held {
+        let held = |answer: Lookup| match answer {
+            Lookup::Found { content, flags, left_ms } => Some(UpstreamRecord {
                 content,
                 flags,
                 expires_at_ms: left_ms.map(|left_ms| now_ms.saturating_add(left_ms)),
             }),
-            Asked::Nothing | Asked::Collection => None,
+            Lookup::Nothing | Lookup::Collection => None,
         };
         let answers = self.ask_collections(&keys, answers).await;
         let held: Vec<_> = answers.into_iter().map(|answer| answer.map(held)).collect();
@@ -51,9 +51,13 @@ impl Upstream {
     }
 
     /// Asks again for what is no string.
-    async fn ask_collections(&self, keys: &[UpstreamKey], answers: Vec<Asked>) -> Vec<Result<Asked, String>> {
-        let places: Vec<usize> = (0..keys.len()).filter(|at| answers[*at] == Asked::Collection).collect();
-        let mut answers: Vec<Result<Asked, String>> = answers.into_iter().map(Ok).collect();
+    async fn ask_collections(
+        &self,
+        keys: &[UpstreamKey],
+        answers: Vec<Lookup>,
+    ) -> Vec<Result<Lookup, String>> {
+        let places: Vec<usize> = (0..keys.len()).filter(|at| answers[*at] == Lookup::Collection).collect();
+        let mut answers: Vec<Result<Lookup, String>> = answers.into_iter().map(Ok).collect();
         if places.is_empty() {
             return answers;
         }
@@ -76,13 +80,13 @@ impl Upstream {
         answers
     }
 
-    fn unpacked(&self, dump: Asked) -> Result<Asked, String> {
-        let Asked::Found { content: Content::String(payload), flags, left_ms } = dump else {
+    fn unpacked(&self, dump: Lookup) -> Result<Lookup, String> {
+        let Lookup::Found { content: Content::String(payload), flags, left_ms } = dump else {
             // It is gone by now.
-            return Ok(Asked::Nothing);
+            return Ok(Lookup::Nothing);
         };
         match self.dialect.unpack(&payload) {
-            Ok(content) => Ok(Asked::Found { content, flags, left_ms }),
+            Ok(content) => Ok(Lookup::Found { content, flags, left_ms }),
             Err(why) => Err(self.not_taken(&why)),
         }
     }

@@ -18,7 +18,7 @@ pub(crate) trait Dialect: Send + Sync {
     }
 
     /// Takes the first answer out of the input; `None`: it is not complete yet. An error ends the connection.
-    fn asked(&self, input: &mut BytesMut) -> Result<Option<Asked>, String>;
+    fn asked(&self, input: &mut BytesMut) -> Result<Option<Lookup>, String>;
 
     /// Asks whether there is such a database, other than the first one.
     fn choose(&self, _database: u32, _out: &mut BytesMut) {}
@@ -43,7 +43,7 @@ pub(crate) trait Dialect: Send + Sync {
     }
 
     /// Makes a key hold this, or nothing.
-    fn tell(&self, key: &UpstreamKey, held: Option<&Held>, now_ms: u64, out: &mut BytesMut);
+    fn tell(&self, key: &UpstreamKey, held: Option<&UpstreamRecord>, now_ms: u64, out: &mut BytesMut);
 
     /// Removes everything.
     fn flush(&self, database: u32, out: &mut BytesMut);
@@ -65,7 +65,7 @@ pub(crate) struct UpstreamKey {
 
 /// All that a key holds.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Held {
+pub(crate) struct UpstreamRecord {
     pub content: Content,
     /// memcached's.
     pub flags: u32,
@@ -75,7 +75,7 @@ pub(crate) struct Held {
 
 /// The answer to a question.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Asked {
+pub(crate) enum Lookup {
     Nothing,
     /// With the milliseconds that are left to it; `None`: it stays.
     Found {

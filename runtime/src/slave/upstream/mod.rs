@@ -46,7 +46,9 @@ use super::key_access::{Use, all_uses_of, may_miss, uses_of};
 use super::statistics::{add, counters};
 use crate::clock;
 use crate::router::{Call, Outcome, RouteError, Router};
-pub(super) use dialect::{Acknowledgement, Asked, Dialect, Held, UpstreamKey, block, line, spoken, taken};
+pub(super) use dialect::{
+    Acknowledgement, Dialect, Lookup, UpstreamKey, UpstreamRecord, block, line, spoken, taken,
+};
 use nodes::Nodes;
 
 /// The companion that settles a key.
@@ -312,7 +314,7 @@ impl Upstream {
         absent: Vec<UnsettledKey>,
         to_mark: &mut Vec<UnsettledKey>,
         brought: &mut Brought,
-    ) -> Vec<(UnsettledKey, Held)> {
+    ) -> Vec<(UnsettledKey, UpstreamRecord)> {
         let asked = join_all(absent.chunks(EXCHANGE_KEYS_MAX).map(|wanted| self.ask(wanted))).await;
         let mut found = Vec::new();
         for (wanted, held) in absent.into_iter().zip(asked.into_iter().flatten()) {
@@ -411,7 +413,7 @@ impl Upstream {
     }
 
     /// The version and the content of each key; `None` if the cluster does not say.
-    async fn held(&self, keys: &[Key]) -> Option<Vec<(u64, Option<Held>)>> {
+    async fn held(&self, keys: &[Key]) -> Option<Vec<(u64, Option<UpstreamRecord>)>> {
         let gets = keys.iter().map(|key| Command::Read(Read::Get { key: key.clone() }).into());
         let mut all = Vec::new();
         for (key, outcome) in keys.iter().zip(self.router.execute_all(gets.collect()).await) {
@@ -420,7 +422,8 @@ impl Upstream {
                 Reply::Record(record) if record.recache != Recache::default() => (record.version, None),
                 Reply::Record(record) => {
                     let content = Content::String(record.value);
-                    let held = Held { content, flags: record.flags, expires_at_ms: record.expires_at_ms };
+                    let held =
+                        UpstreamRecord { content, flags: record.flags, expires_at_ms: record.expires_at_ms };
                     (record.version, Some(held))
                 }
                 Reply::WrongType => self.held_collection(key).await?,
@@ -430,7 +433,7 @@ impl Upstream {
         Some(all)
     }
 
-    async fn held_collection(&self, key: &Key) -> Option<(u64, Option<Held>)> {
+    async fn held_collection(&self, key: &Key) -> Option<(u64, Option<UpstreamRecord>)> {
         let acts = [KeyAct::Version, KeyAct::ExpiresAt { in_seconds: false }, KeyAct::Dump];
         let all =
             acts.into_iter().map(|act| Operation { key: key.bytes.clone(), act: Act::Key(act) }).collect();
@@ -441,7 +444,7 @@ impl Upstream {
             [Value::Integer(version), Value::Integer(until_ms), Value::Text(payload)] => {
                 let content = dkc_core::kv::rdb::decode(payload).ok()?;
                 let expires_at_ms = u64::try_from(*until_ms).ok();
-                Some((*version as u64, Some(Held { content, flags: 0, expires_at_ms })))
+                Some((*version as u64, Some(UpstreamRecord { content, flags: 0, expires_at_ms })))
             }
             // A hash whose fields expire has no dump: the upstream does without the key.
             [Value::Integer(version), _, Value::Error(_)] => Some((*version as u64, None)),

@@ -7,7 +7,7 @@ use dkc_core::kv::operation::{Act, Content, KeyAct};
 use dkc_core::kv::{Command, Expiry, Key, Operation, Operations, Reply, StoreMode, Value, Write};
 use dkc_core::ring::companion;
 
-use super::{Brought, Held, STAGED, UnsettledKey, Upstream, not_carried_out, write};
+use super::{Brought, STAGED, UnsettledKey, Upstream, UpstreamRecord, not_carried_out, write};
 use crate::clock;
 use crate::router::{Call, RouteError};
 use crate::slave::statistics::add;
@@ -25,7 +25,7 @@ impl Upstream {
     /// else has begun to store: only another look tells whether it is there.
     pub(super) async fn store(
         &self,
-        found: Vec<(UnsettledKey, Held)>,
+        found: Vec<(UnsettledKey, UpstreamRecord)>,
         to_mark: &mut Vec<UnsettledKey>,
         brought: &mut Brought,
     ) -> Vec<UnsettledKey> {
@@ -38,7 +38,7 @@ impl Upstream {
             }
         }
         let now_ms = clock::now_ms();
-        let call = |(wanted, held, staged): &(UnsettledKey, Held, Option<Staged>)| {
+        let call = |(wanted, held, staged): &(UnsettledKey, UpstreamRecord, Option<Staged>)| {
             let mut watched = vec![(wanted.key.bytes.clone(), 0), (wanted.mark.clone(), 0)];
             let expiry = match held.expires_at_ms {
                 None => Expiry::Never,
@@ -94,11 +94,14 @@ impl Upstream {
 
     /// Only a store of memcached's writes flags, and it cannot be part of a transaction: such an item is
     /// written under another name first, in its slot, and renamed by the transaction.
-    async fn stage(&self, found: &[(UnsettledKey, Held)]) -> Vec<Result<Option<Staged>, RouteError>> {
+    async fn stage(
+        &self,
+        found: &[(UnsettledKey, UpstreamRecord)],
+    ) -> Vec<Result<Option<Staged>, RouteError>> {
         let mut staged: Vec<_> = found.iter().map(|_| Ok(None)).collect();
         let (mut places, mut calls) = (Vec::new(), Vec::new());
         for (at, (wanted, held)) in found.iter().enumerate() {
-            let (Held { flags: flags @ 1.., content: Content::String(value), .. }, Some(name)) =
+            let (UpstreamRecord { flags: flags @ 1.., content: Content::String(value), .. }, Some(name)) =
                 (held, companion(&wanted.key.bytes, STAGED))
             else {
                 continue;

@@ -39,7 +39,7 @@ pub struct Schedule<'a> {
 impl Schedule<'_> {
     pub fn timer(&self) -> String {
         format!(
-            "# Written by dkc. To change it: backup schedule -n {0} --every …; to remove it: backup schedule remove -n {0}\n\
+            "# UnitFiles by dkc. To change it: backup schedule -n {0} --every …; to remove it: backup schedule remove -n {0}\n\
              [Unit]\n\
              Description=Backups of the dkc cluster {0}\n\
              \n\
@@ -59,7 +59,7 @@ impl Schedule<'_> {
         // systemd gives a service of the system a home only with a user.
         let user = if self.is_of_system { "User=root\n" } else { "" };
         let mut text = format!(
-            "# Written by dkc, for {}\n\
+            "# UnitFiles by dkc, for {}\n\
              [Unit]\n\
              Description=Backup of the dkc cluster {cluster}\n\
              After=network-online.target\n\
@@ -118,18 +118,18 @@ fn word(text: &str, is_of_command: bool) -> String {
 
 /// What a schedule's files say.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Written {
+pub struct UnitFiles {
     pub every: String,
     /// `DKC_INVENTORY=…`, as in the file.
     pub environment: String,
     pub commands: Vec<String>,
 }
 
-pub fn read(timer: &str, service: &str) -> Written {
+pub fn read(timer: &str, service: &str) -> UnitFiles {
     let all = |text: &str, key: &str| -> Vec<String> {
         text.lines().filter_map(|line| line.strip_prefix(key)).map(str::to_owned).collect()
     };
-    Written {
+    UnitFiles {
         every: all(timer, EVERY).join(", "),
         environment: all(service, ENVIRONMENT).join(" "),
         commands: all(service, COMMAND),
@@ -137,7 +137,7 @@ pub fn read(timer: &str, service: &str) -> Written {
 }
 
 /// Whether the service is one of this inventory.
-pub fn is_of(written: &Written, inventory: &str) -> bool {
+pub fn is_of(written: &UnitFiles, inventory: &str) -> bool {
     written.environment == environment(inventory)
 }
 

@@ -1,0 +1,75 @@
+//! What `check` and several plans refuse of a host, in the same words.
+
+use dkc_core::ids::HostAddress;
+
+use super::Refusal;
+use crate::model::NodeName;
+use crate::render::SOCKET_PATH_MAX_BYTES;
+
+impl Refusal {
+    pub(crate) fn clock(host: &HostAddress, offset_ms: i64) -> Refusal {
+        Refusal::new(
+            "DKC-E0424",
+            format!(
+                "{host}: clock is {} s {}",
+                offset_ms.unsigned_abs().div_ceil(1000),
+                if offset_ms > 0 { "ahead" } else { "behind" }
+            ),
+        )
+        .because("certificates and expiry times would be wrong")
+        .advise([format!(
+            "synchronise the clock of {host} (chrony or systemd-timesyncd), then run the command again"
+        )])
+    }
+
+    pub(crate) fn foreign_root(host: &HostAddress, root: &str) -> Refusal {
+        Refusal::new("DKC-E0420", format!("{host}: {root} contains files that are not dkc's"))
+            .because("dkc writes and removes only files under its own marker")
+            .advise([format!("modify host --data-dir /another/directory {host}")])
+    }
+
+    pub(crate) fn root_not_writable(host: &HostAddress, root: &str, user: &str) -> Refusal {
+        Refusal::new("DKC-E0421", format!("{host}: {user} cannot write to {root}")).advise([
+            format!("on {host}: mkdir -p {root} && chown {user} {root}"),
+            format!("or: modify host --data-dir DIR {host}"),
+        ])
+    }
+
+    pub(crate) fn socket_path(host: &HostAddress, path: &str) -> Refusal {
+        Refusal::new(
+            "DKC-E0429",
+            format!("{host}: control socket path {path} exceeds {SOCKET_PATH_MAX_BYTES} bytes"),
+        )
+        .advise([format!("modify host --data-dir /a/shorter/path {host}")])
+    }
+
+    pub(crate) fn port_taken(host: &HostAddress, port: u16, by: &str) -> Refusal {
+        Refusal::new(
+            "DKC-E0430",
+            format!("{host}: port {port} is in use by another program (listening on {by})"),
+        )
+        .advise([
+            format!("on {host}: ss -ltnp 'sport = :{port}' shows the program"),
+            "stop it, or register another port".into(),
+        ])
+    }
+
+    pub(crate) fn not_installed(host: &HostAddress, node: &NodeName) -> Refusal {
+        Refusal::new("DKC-E0431", format!("{host}: {} is not installed", node.spoken()))
+            .advise(["deploy".into()])
+    }
+
+    /// `needed_bytes`: of all nodes that would be installed.
+    pub fn disk_space(host: &HostAddress, root: &str, free_bytes: u64, needed_bytes: u64) -> Refusal {
+        Refusal::new(
+            "DKC-E0423",
+            format!("{host}: {root} has {} MiB free, but needs {} MiB", free_bytes >> 20, needed_bytes >> 20),
+        )
+        .advise([format!("free space below {root} on {host}, then run the command again")])
+    }
+
+    pub(crate) fn program_too_old(host: &HostAddress, node: &NodeName, what: &str) -> Refusal {
+        Refusal::new("DKC-E0499", format!("{host}: the program of {} does not know {what}", node.spoken()))
+            .advise([format!("upgrade -n {}", node.cluster())])
+    }
+}

@@ -1,0 +1,42 @@
+//! What several plans refuse of a ring, in the same words.
+
+use dkc_core::ids::ClusterName;
+
+use super::Refusal;
+
+impl Refusal {
+    pub(crate) fn ring_silent(cluster: &ClusterName, why: &str) -> Refusal {
+        Refusal::new("DKC-E0440", format!("the ring of {cluster} is unreachable: {why}")).advise([format!(
+            "start cluster -n {cluster}   (members change only while it runs), then run the command again"
+        )])
+    }
+
+    pub(crate) fn not_serving(cluster: &ClusterName, why: &str) -> Refusal {
+        Refusal::new("DKC-E0441", format!("{cluster} does not serve all data: {why}")).advise([
+            format!("status cluster -n {cluster}"),
+            format!("start cluster -n {cluster}"),
+            format!("or, if a majority of its servers is lost for good: recover -n {cluster} --dry-run"),
+        ])
+    }
+
+    pub(crate) fn merging(cluster: &ClusterName, state: &str) -> Refusal {
+        Refusal::new("DKC-E0445", format!("{cluster} is already merging: {state}")).advise([
+            format!("status cluster -n {cluster} --watch   (wait until it completes)"),
+            format!("or: ring abortmerge -n {cluster}"),
+        ])
+    }
+
+    pub(crate) fn quorum(cluster: &ClusterName, down: usize, servers: usize, tolerates: usize) -> Refusal {
+        Refusal::new(
+            "DKC-E0434",
+            format!(
+                "{cluster} would lose its quorum: {down} of {servers} servers down, it tolerates {tolerates}"
+            ),
+        )
+        .advise([
+            format!("start cluster -n {cluster}   (start the others first)"),
+            format!("stop cluster -n {cluster}   (stops the whole cluster)"),
+            "or add --allow-no-quorum".into(),
+        ])
+    }
+}

@@ -1,0 +1,135 @@
+//! Slaves that joined with a token and are in no inventory, on hosts where the operator can log in: their
+//! directories may be anywhere.
+
+use dkc_core::ids::{HostAddress, NodeUuid, SlaveId};
+use dkc_inventory::model::{NodeName, node_dir};
+use dkc_inventory::observed::ServiceManager;
+use dkc_inventory::status::{JoinedSlave, joined_slaves};
+
+use crate::error::{CommandError, Exit, codes};
+use crate::observe;
+use crate::operation::{self, world_error};
+use crate::session::Session;
+use crate::world::{Host, Input, STEP_LIMIT, Script};
+
+const END: &str =
+    r#"kill "$1" && while [ -n "$(head -c 1 "/proc/$1/cmdline" 2>/dev/null)" ]; do sleep 1; done"#;
+/// $1 its directory, $2 its identity, $3 the host's root, $4 its directory there.
+const MOVE: &str = r#"set -e
+refuse() { echo "$1" >&2; exit 1; }
+[ "$(cat "$1/.dkc-node")" = "$2" ] || refuse "$1 is not that slave's directory"
+[ ! -e "$4" ] || refuse "$4 exists"
+mkdir -p "$3"
+if [ ! -e "$3/.dkc-root" ]; then
+  [ -z "$(ls -A "$3" | grep -v -x lost+found)" ] || refuse "$3 contains files that are not dkc's"
+  echo "managed by dkc" > "$3/.dkc-root"
+fi
+mv -- "$1" "$4"
+rm -f "$4/dkcd""#;
+
+pub struct Process {
+    pid: String,
+    /// `None` if it was started by hand.
+    manager: Option<ServiceManager>,
+    pub dir: String,
+}
+
+async fn run(
+    host: &Host,
+    what: &'static str,
+    text: &str,
+    arguments: &[&str],
+) -> Result<String, CommandError> {
+    let script = Script { what, text, arguments, input: Input::Nothing, limit: STEP_LIMIT };
+    Ok(host.must(script).await.map_err(world_error)?.text())
+}
+
+pub async fn process(
+    host: &Host,
+    node: &NodeName,
+    identity: NodeUuid,
+) -> Result<Option<Process>, CommandError> {
+    let found =
+        run(host, "find slave", include_str!("joined.sh"), &[&identity.to_string(), &node.to_string()])
+            .await?;
+    let [pid, keeper, dir] = found.splitn(3, ' ').collect::<Vec<_>>()[..] else { return Ok(None) };
+    let manager = match keeper {
+        "system" => Some(ServiceManager::SystemdSystem),
+        "user" => Some(ServiceManager::SystemdUser),
+        "cron" => Some(ServiceManager::Cron),
+        "supervise" => Some(ServiceManager::Supervise),
+        _ => None,
+    };
+    Ok(Some(Process { pid: pid.into(), manager, dir: dir.into() }))
+}
+
+/// It must not run.
+pub async fn move_to_root(
+    host: &Host,
+    node: &NodeName,
+    identity: NodeUuid,
+    from: &str,
+    root: &str,
+) -> Result<(), CommandError> {
+    run(host, "move slave", MOVE, &[from, &identity.to_string(), root, &node_dir(root, node)]).await.map(drop)
+}
+
+/// `None` if no cluster has enrolled it. Each one counts its own, so the one in use decides.
+pub async fn find(
+    session: &mut Session,
+    id: SlaveId,
+) -> Result<Option<(NodeName, JoinedSlave)>, CommandError> {
+    let inventory = session.inventory()?;
+    if id < dkc_core::meta::ENROLLED_ID_FIRST
+        || inventory.slaves.contains_key(&id)
+        || inventory.clusters.is_empty()
+    {
+        return Ok(None);
+    }
+    let name = session.cluster_name(None).map_err(|error| error.next("use cluster NAME"))?;
+    let hosts = inventory.servers_of(&name).into_iter().filter_map(|node| inventory.host_of(&node));
+    let (inventory, observed) = operation::observe(session, hosts).await?;
+    let slave = joined_slaves(&inventory, &observed, &name).into_iter().find(|slave| slave.id == id);
+    Ok(slave.map(|slave| (NodeName::Slave(name, id), slave)))
+}
+
+pub async fn stop(session: &Session, node: &NodeName, slave: &JoinedSlave) -> Result<(), CommandError> {
+    let (inventory, JoinedSlave { id, cluster, .. }) = (session.inventory()?, slave);
+    let refused = |what: String, next: String| {
+        CommandError::new(&codes::REFUSED, format!("stop: slave {id} {what}"))
+            .now("nothing changed")
+            .next(format!("{next}\nor cut it off: tls revoke -n {cluster} --slave {id}"))
+    };
+    let Some(address) = slave.address.as_ref().and_then(|address| address.parse::<HostAddress>().ok()) else {
+        session.ui.say(&format!("slave {id}: nothing to do; no server has a connection of it"));
+        return Ok(());
+    };
+    if inventory.host(&address).is_none() {
+        return Err(refused(
+            format!("runs on {address}, which is not registered"),
+            format!("register host {address}"),
+        ));
+    }
+    let host = observe::open(&session.world, &inventory, &address).await.map_err(world_error)?;
+    operation::pin_learned(session)?;
+    let Some(Process { pid, manager, dir }) = process(&host, node, slave.node_uuid).await? else {
+        return Err(refused(
+            format!("is not found on {address} by this login"),
+            format!("modify host --user USER {address}"),
+        ));
+    };
+    session.ui.say(&format!(
+        "stop slave {id} in {dir} on {address}\n  impact: applications on this host lose their listener"
+    ));
+    session.ui.say(&format!(
+        "  undo:   adopt slave -n {cluster} --id {id} --host {address} --dir {dir}, deploy, start slave"
+    ));
+    if session.settings.dry_run {
+        return if session.settings.exit_code { Err(CommandError::silent(Exit::Pending)) } else { Ok(()) };
+    }
+    session.confirm("Apply?")?;
+    match manager {
+        Some(manager) => operation::stop_service(&host, manager, &dir).await.map_err(world_error),
+        None => run(&host, "stop", END, &[&pid]).await.map(drop),
+    }
+}
