@@ -43,9 +43,10 @@ impl Source {
                 .cause(cause)
         };
         read.map_err(|e| cannot(e.to_string()))?;
-        match bytes.len() as u64 > BATCH_MAX_BYTES {
-            true => Err(cannot(format!("more than {BATCH_MAX_BYTES} bytes"))),
-            false => Ok(saved_text::plain(bytes)),
+        if bytes.len() as u64 > BATCH_MAX_BYTES {
+            Err(cannot(format!("more than {BATCH_MAX_BYTES} bytes")))
+        } else {
+            Ok(saved_text::plain(bytes))
         }
     }
 }

@@ -164,12 +164,13 @@ fn asked<'w>(words: &'w [String], long: &str, short: Option<&str>) -> Vec<&'w st
     let mut words = words.iter().map(String::as_str).take_while(|word| *word != "--");
     let mut found = Vec::new();
     while let Some(word) = words.next() {
-        found.extend(match word == long || Some(word) == short {
-            true => words.next(),
-            false => match word.strip_prefix(long) {
+        found.extend(if word == long || Some(word) == short {
+            words.next()
+        } else {
+            match word.strip_prefix(long) {
                 Some(rest) => rest.strip_prefix('='),
                 None => short.and_then(|short| word.strip_prefix(short)),
-            },
+            }
         });
     }
     found

@@ -144,9 +144,10 @@ fn command_loop(session: &mut Session) -> Pin<Box<dyn Future<Output = Exit> + '_
     if let Some(words) = session.only_command.take() {
         return Box::pin(async { runner::run_words(session, words).await.unwrap_or(Exit::Done) });
     }
-    match session.is_interactive {
-        true => Box::pin(repl::interact(session)),
-        false => Box::pin(batch::run(session, batch::Source::Standard)),
+    if session.is_interactive {
+        Box::pin(repl::interact(session))
+    } else {
+        Box::pin(batch::run(session, batch::Source::Standard))
     }
 }
 

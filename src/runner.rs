@@ -83,9 +83,10 @@ pub async fn run_command(session: &mut Session, command: Command, line: String) 
     let kind = command.kind();
     let is_recorded = kind != Effect::Read && !session.settings.dry_run;
     let before = if is_recorded { generation(session) } else { Generation::NONE };
-    let result = match session.settings.dry_run && !command.has_dry_run() {
-        true => Err(no_dry_run()),
-        false => interruptible(session, kind, command).await,
+    let result = if session.settings.dry_run && !command.has_dry_run() {
+        Err(no_dry_run())
+    } else {
+        interruptible(session, kind, command).await
     };
     session.ui.set_paging(false);
     if session.interrupt.is_requested() {
@@ -260,9 +261,10 @@ fn unknown_word(word: &str, words: &[String]) -> CommandError {
         .collect();
     let help = format!("help {topic}").trim().to_owned();
     let answer = CommandError::new(&codes::UNKNOWN_COMMAND, format!("unknown command '{word}'"));
-    match near.is_empty() {
-        true => answer.next(usage_of(&words[..before])),
-        false => answer.next(format!("{}     ({help} lists all)", near.join(", "))),
+    if near.is_empty() {
+        answer.next(usage_of(&words[..before]))
+    } else {
+        answer.next(format!("{}     ({help} lists all)", near.join(", ")))
     }
 }
 

@@ -10,10 +10,7 @@ pub fn plain(bytes: Vec<u8>) -> Vec<u8> {
         [0xef, 0xbb, 0xbf, text @ ..] => text.to_vec(),
         _ => bytes,
     };
-    match bytes.contains(&b'\r') {
-        true => with_line_feeds(&bytes),
-        false => bytes,
-    }
+    if bytes.contains(&b'\r') { with_line_feeds(&bytes) } else { bytes }
 }
 
 fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<Vec<u8>> {

@@ -45,10 +45,7 @@ pub fn kept(old: &str, new: &str, head: &str) -> String {
     }
     let (mut place, mut out) = (Place::default(), String::with_capacity(new.len()));
     for line in new.lines() {
-        let found = match split(line).0.trim().is_empty() {
-            true => None,
-            false => remarks.remove(&place.enter(line)),
-        };
+        let found = if split(line).0.trim().is_empty() { None } else { remarks.remove(&place.enter(line)) };
         let indent = &line[..line.len() - line.trim_start().len()];
         let Remarks { above, beside } = found.unwrap_or_default();
         above.iter().for_each(|comment| out.push_str(&format!("{indent}{comment}\n")));

@@ -246,18 +246,12 @@ fn write_item(out: &mut String, item: &Document, depth: usize, dash: Dash) {
 
 /// A field's name. Names of ours hold a space at most (`name space`), which a plain scalar may.
 fn key(name: &str) -> String {
-    match name.split(' ').all(|word| scalar(word) == word) {
-        true => name.to_owned(),
-        false => quoted(name),
-    }
+    if name.split(' ').all(|word| scalar(word) == word) { name.to_owned() } else { quoted(name) }
 }
 
 /// A string as a YAML scalar: plain where no reader of YAML 1.1 or 1.2 can take it for something else.
 pub fn scalar(text: &str) -> String {
-    match is_plain(text) {
-        true => text.to_owned(),
-        false => quoted(text),
-    }
+    if is_plain(text) { text.to_owned() } else { quoted(text) }
 }
 
 /// In double quotes. JSON's escapes are YAML's.

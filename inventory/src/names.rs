@@ -23,9 +23,10 @@ pub fn nearest(word: &str, known: impl IntoIterator<Item = String>) -> Vec<Strin
 /// Advice for an unknown name: the closest ones, or how to list all.
 pub fn suggestion(word: &str, known: impl IntoIterator<Item = String>, noun: &str) -> Vec<String> {
     let near = nearest(word, known);
-    match near.is_empty() {
-        true => vec![format!("list {noun}")],
-        false => vec![format!("did you mean {}?", near.join(", ")), format!("list {noun}")],
+    if near.is_empty() {
+        vec![format!("list {noun}")]
+    } else {
+        vec![format!("did you mean {}?", near.join(", ")), format!("list {noun}")]
     }
 }
 

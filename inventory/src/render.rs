@@ -70,9 +70,8 @@ pub fn node_config(inventory: &Inventory, node: &NodeName) -> Option<NodeConfig>
 /// every member that comes or leaves would make the configuration of all others differ for nothing.
 fn first_contacts<'a>(cluster: &'a Cluster, server: &Server) -> Vec<&'a Server> {
     let ever = cluster.servers.iter().chain(&cluster.removed);
-    let is_listed = |other: &&Server| match server.is_founder {
-        true => other.is_founder,
-        false => server.joins.contains(&other.node_id),
+    let is_listed = |other: &&Server| {
+        if server.is_founder { other.is_founder } else { server.joins.contains(&other.node_id) }
     };
     let mut listed: Vec<&Server> = ever.filter(is_listed).collect();
     listed.sort_by_key(|server| server.number);
@@ -182,11 +181,10 @@ pub fn unit_text(
         _ => String::new(),
     };
     let own = if manager == ServiceManager::SystemdSystem { SYSTEM_ONLY } else { USER_ONLY };
-    let hardening = match is_in_sandbox {
-        true => {
-            format!("{SANDBOX}{own}{}{PROCESS}", writable_paths(dir, pairs, parameters.awaited_pid_file()))
-        }
-        false => PROCESS.to_owned(),
+    let hardening = if is_in_sandbox {
+        format!("{SANDBOX}{own}{}{PROCESS}", writable_paths(dir, pairs, parameters.awaited_pid_file()))
+    } else {
+        PROCESS.to_owned()
     };
     let start = if has_selinux && manager == ServiceManager::SystemdSystem {
         START_WITH_SELINUX

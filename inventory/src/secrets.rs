@@ -35,10 +35,7 @@ pub fn mask(text: &str) -> String {
 /// One line, without the value of a secret field and without tokens.
 pub fn mask_line(line: &str) -> String {
     let line = mask_fields(line);
-    match line.contains(token::PREFIX) {
-        true => mask_tokens(&line),
-        false => line,
-    }
+    if line.contains(token::PREFIX) { mask_tokens(&line) } else { line }
 }
 
 /// `name: value`, `name=value` and `"name": "value"`: the rest of the line behind a secret name, or the value

@@ -68,9 +68,10 @@ pub fn parse(text: &str, file_name: &str) -> Result<Inventory, YamlError> {
     // Parsed twice: only parsing into a plain value detects duplicate keys.
     let mut value: serde_yaml::Value = serde_yaml::from_str(text).map_err(|e| at.yaml_error(&e))?;
     check_version(&at, &value)?;
-    let read = match text.contains(MERGE) {
-        true => value.apply_merge().and_then(|()| serde_yaml::from_value(value)),
-        false => serde_yaml::from_str(text),
+    let read = if text.contains(MERGE) {
+        value.apply_merge().and_then(|()| serde_yaml::from_value(value))
+    } else {
+        serde_yaml::from_str(text)
     };
     let mut inventory: Inventory = read.map_err(|e| at.yaml_error(&e))?;
     // They have no effect, and an upgrade of dkc alone must not make its inventory unreadable.

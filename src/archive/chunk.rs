@@ -225,9 +225,10 @@ fn file_of(store: &dyn Store, chunk: &Chunk) -> Result<(PathBuf, Box<dyn Read + 
 }
 
 fn is_as_said(chunk: &Chunk, total: &Total) -> Result<(), String> {
-    match total.bytes == chunk.bytes && total.digest() == chunk.sha256 {
-        true => Ok(()),
-        false => Err("it is not what the manifest says".into()),
+    if total.bytes == chunk.bytes && total.digest() == chunk.sha256 {
+        Ok(())
+    } else {
+        Err("it is not what the manifest says".into())
     }
 }
 

@@ -74,9 +74,10 @@ impl Reuse {
         let kept = self.chunks.into_iter().filter(|reused| !reused.ranges.is_empty());
         let chunk = |(reused, number): (Reused, usize)| {
             let Counted { records, keys, expiring, .. } = reused.counted;
-            let runs = match records == reused.records {
-                true => None,
-                false => Some(Runs::of(reused.ranges).write(store, kept_file(reused.chunk.tablet, number))?),
+            let runs = if records == reused.records {
+                None
+            } else {
+                Some(Runs::of(reused.ranges).write(store, kept_file(reused.chunk.tablet, number))?)
             };
             let kept = Some(Kept { of: reused.of, runs });
             Ok(Chunk { records, keys, expiring, kept, ..reused.chunk })

@@ -76,12 +76,13 @@ impl ArchiveError {
 pub fn check_name(name: &str) -> Result<String, String> {
     let is_inner = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
     let begins = name.bytes().next().is_some_and(|first| first.is_ascii_alphanumeric());
-    match begins && name.len() <= NAME_MAX_BYTES && name.bytes().all(is_inner) && !name.ends_with(PART) {
-        true => Ok(name.to_owned()),
-        false => Err(format!(
+    if begins && name.len() <= NAME_MAX_BYTES && name.bytes().all(is_inner) && !name.ends_with(PART) {
+        Ok(name.to_owned())
+    } else {
+        Err(format!(
             "a backup's name has 1 to {NAME_MAX_BYTES} letters, digits, dots, underscores and dashes, begins with a letter or digit, \
-             and does not end with {PART}"
-        )),
+         and does not end with {PART}"
+        ))
     }
 }
 

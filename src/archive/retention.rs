@@ -56,9 +56,10 @@ fn by_rules(rules: &Rules, backups: &[Candidate]) -> Vec<Reasons> {
     let mut reasons = vec![Reasons::new(); backups.len()];
     let mut clusters: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for (index, backup) in backups.iter().enumerate() {
-        match backup.is_recovery {
-            true => reasons[index].push("a recovery".into()),
-            false => clusters.entry(&backup.cluster).or_default().push(index),
+        if backup.is_recovery {
+            reasons[index].push("a recovery".into())
+        } else {
+            clusters.entry(&backup.cluster).or_default().push(index)
         }
     }
     for mut newest_first in clusters.into_values() {

@@ -136,10 +136,11 @@ impl Unfinished {
 
     /// The chunks that it names are durable once this has returned.
     pub fn save(&self, progress: &Progress) -> Result<(), ArchiveError> {
-        match progress.manifest.chunks.is_empty() {
+        if progress.manifest.chunks.is_empty() {
             // The first one is saved before there is a chunk.
-            true => self.make_directory()?,
-            false => self.store.sync()?,
+            self.make_directory()?
+        } else {
+            self.store.sync()?
         }
         self.store.replace(PROGRESS, &serde_json::to_vec(progress).unwrap_or_default())
     }

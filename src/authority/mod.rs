@@ -253,10 +253,7 @@ pub fn ages(root: &Path) -> Result<Vec<AuthorityAge>, AuthorityError> {
 /// The certificate of a cluster's authority, if present.
 pub fn certificate(root: &Path, cluster: &ClusterName) -> Result<Option<CertificateView>, AuthorityError> {
     let path = root.join(cluster.as_str()).join(CERTIFICATE);
-    match path.exists() {
-        true => Ok(view(&read(&path)?)),
-        false => Ok(None),
-    }
+    if path.exists() { Ok(view(&read(&path)?)) } else { Ok(None) }
 }
 
 /// What a plan needs to know about a cluster's authority; `None` if it is missing.

@@ -69,18 +69,20 @@ pub fn end_rotation(root: &Path, cluster: &ClusterName, id: ClusterId) -> Result
 /// of a rotation that are there stay.
 pub(super) fn keep_trusting(dir: &Path, certificate_pem: &str) -> Result<(), AuthorityError> {
     let path = dir.join(PREVIOUS_CERTIFICATE);
-    match path.exists() || dir.join(NEXT_CERTIFICATE).exists() {
-        true => Ok(()),
-        false => write(&path, certificate_pem, 0o644),
+    if path.exists() || dir.join(NEXT_CERTIFICATE).exists() {
+        Ok(())
+    } else {
+        write(&path, certificate_pem, 0o644)
     }
 }
 
 /// Completes a switch that was interrupted between moving the key and moving the certificate.
 pub(super) fn complete_switch(dir: &Path) -> Result<(), AuthorityError> {
     let has = |name: &str| dir.join(name).exists();
-    match has(NEXT_CERTIFICATE) && !has(NEXT_KEY) && has(PREVIOUS_CERTIFICATE) {
-        true => rename(dir, NEXT_CERTIFICATE, CERTIFICATE),
-        false => Ok(()),
+    if has(NEXT_CERTIFICATE) && !has(NEXT_KEY) && has(PREVIOUS_CERTIFICATE) {
+        rename(dir, NEXT_CERTIFICATE, CERTIFICATE)
+    } else {
+        Ok(())
     }
 }
 

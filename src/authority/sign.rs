@@ -39,13 +39,12 @@ impl Subject {
     }
 
     fn uris(&self) -> Vec<String> {
-        match self.is_server {
-            true => vec![self.uri(Holder::Server)],
-            false => {
-                let access = certificate::access_uri(NodeUuid(Uuid::new_v4()));
-                let identity = vec![self.uri(Holder::Slave), access];
-                [identity, certificate::namespace_uris(&self.namespaces)].concat()
-            }
+        if self.is_server {
+            vec![self.uri(Holder::Server)]
+        } else {
+            let access = certificate::access_uri(NodeUuid(Uuid::new_v4()));
+            let identity = vec![self.uri(Holder::Slave), access];
+            [identity, certificate::namespace_uris(&self.namespaces)].concat()
         }
     }
 }
@@ -54,9 +53,10 @@ impl Authority {
     /// Creates keys and certificates for the subject.
     pub fn issue(&self, subject: &Subject) -> Result<NodeFiles, AuthorityError> {
         let wrong = |source| AuthorityError::Certificate { what: subject.uri(Holder::Server), source };
-        let issuer_pem = match subject.is_server && self.is_delegating {
-            true => Some(self.issuer(subject).map_err(wrong)?),
-            false => None,
+        let issuer_pem = if subject.is_server && self.is_delegating {
+            Some(self.issuer(subject).map_err(wrong)?)
+        } else {
+            None
         };
         let node_pem = self.leaf(subject).map_err(wrong)?;
         Ok(NodeFiles { node_pem, issuer_pem, anchors_pem: self.anchors_pem.clone() })

@@ -108,13 +108,12 @@ fn export(session: &Session, args: &ExportArgs) -> Result<(), CommandError> {
             .say(&format!("would write the certificate authority of {name} into {shown}, encrypted {how}"));
         return Ok(());
     }
-    let readers = match recipients.is_empty() {
-        true => {
-            let secret = passphrase::new(session, args.passphrase_file.as_deref())?;
-            passphrase::check_length(&secret)?;
-            Readers::Passphrase(for_age(&secret))
-        }
-        false => Readers::Recipients(recipients),
+    let readers = if recipients.is_empty() {
+        let secret = passphrase::new(session, args.passphrase_file.as_deref())?;
+        passphrase::check_length(&secret)?;
+        Readers::Passphrase(for_age(&secret))
+    } else {
+        Readers::Recipients(recipients)
     };
     let written =
         copy.sealed(&readers).and_then(|sealed| dkcd::durable_file::replace(file, &sealed, FILE_MODE));

@@ -106,10 +106,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     target.nodes(&inventory).map_err(operation::refused("autoscale"))?;
     Selected::parse(&inventory, &args.spares)?;
     check_consent(session)?;
-    let cut_off = match session.settings.dry_run {
-        true => None,
-        false => own_cut_off(session, &name, &inventory),
-    };
+    let cut_off = if session.settings.dry_run { None } else { own_cut_off(session, &name, &inventory) };
     let mut loops =
         Loop { args, rules, name, scaler: Scaler::default(), began: Instant::now(), last: None, cut_off };
     loops.run(session).await
@@ -160,14 +157,15 @@ fn rules(args: &Args) -> Result<Rules, CommandError> {
 
 /// Without anybody to ask it could decide and never do anything.
 fn check_consent(session: &Session) -> Result<(), CommandError> {
-    match session.settings.yes || session.settings.dry_run || session.is_interactive {
-        true => Ok(()),
-        false => Err(CommandError::new(
+    if session.settings.yes || session.settings.dry_run || session.is_interactive {
+        Ok(())
+    } else {
+        Err(CommandError::new(
             &codes::CONFIRMATION_NEEDED,
             "autoscale: confirmation required for each step, but there is no terminal",
         )
         .now("nothing changed")
-        .next("add --yes to apply steps without asking")),
+        .next("add --yes to apply steps without asking"))
     }
 }
 

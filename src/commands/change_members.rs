@@ -72,9 +72,10 @@ pub async fn prepare(
 ) -> Result<Prepared, CommandError> {
     let name = &wanted.cluster;
     let before = session.inventory()?;
-    let edited = match wanted.come.is_empty() {
-        true => Edited::nothing(&before),
-        false => edit::add_members(&before, name, &wanted.come, &mut Uuid::new_v4)?,
+    let edited = if wanted.come.is_empty() {
+        Edited::nothing(&before)
+    } else {
+        edit::add_members(&before, name, &wanted.come, &mut Uuid::new_v4)?
     };
     let leave = still_there(&edited.inventory, wanted);
     let (edited, observed) = observe_with(session, verb, edited, name, &wanted.come).await?;

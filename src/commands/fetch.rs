@@ -116,9 +116,10 @@ fn with_hosts(
         local: args.local,
         ..RegisterHosts::default()
     };
-    match request.hosts.is_empty() {
-        true => Ok(inventory.clone()),
-        false => Ok(edit::register_hosts(inventory, &request)?.inventory),
+    if request.hosts.is_empty() {
+        Ok(inventory.clone())
+    } else {
+        Ok(edit::register_hosts(inventory, &request)?.inventory)
     }
 }
 

@@ -250,9 +250,10 @@ pub fn with_sections(command: clap::Command) -> clap::Command {
                 .lines()
                 .filter(|line| line.trim_start().starts_with(&format!("{verb} {}", noun.get_name())))
                 .collect();
-            let noun = match own.is_empty() || noun.get_after_help().is_some() {
-                true => noun,
-                false => noun.after_help(format!("EXAMPLES\n{}", own.join("\n"))),
+            let noun = if own.is_empty() || noun.get_after_help().is_some() {
+                noun
+            } else {
+                noun.after_help(format!("EXAMPLES\n{}", own.join("\n")))
             };
             add_sections(noun, &verb)
         })

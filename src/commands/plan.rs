@@ -135,10 +135,7 @@ async fn apply(
         change_members::prepare(session, "plan apply", &wanted(&cluster, &staged, allow_no_tolerance))
             .await?;
     change_members::carry_out(session, &cluster, prepared).await?;
-    match session.settings.dry_run {
-        true => Ok(()),
-        false => session.lock()?.discard_staged(&cluster),
-    }
+    if session.settings.dry_run { Ok(()) } else { session.lock()?.discard_staged(&cluster) }
 }
 
 fn discard(session: &mut Session, target: &TargetArgs) -> Result<(), CommandError> {

@@ -33,15 +33,12 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let transfers = Transfers::new(&session.ui, session.settings.output);
     let pull = async |host: Host| {
         let into = Path::new(dir).join(host.address().as_str());
-        let (path, bytes) = match is_dry {
-            true => {
-                let name = Path::new(file).file_name().unwrap_or_default();
-                (into.join(name), host.pull_bytes(file).await?)
-            }
-            false => {
-                let pull = async |on_bytes: OnBytes<'_>| host.pull(file, &into, on_bytes).await;
-                transfers.show(host.address().as_str(), pull).await?
-            }
+        let (path, bytes) = if is_dry {
+            let name = Path::new(file).file_name().unwrap_or_default();
+            (into.join(name), host.pull_bytes(file).await?)
+        } else {
+            let pull = async |on_bytes: OnBytes<'_>| host.pull(file, &into, on_bytes).await;
+            transfers.show(host.address().as_str(), pull).await?
         };
         Ok((path.display().to_string(), bytes))
     };

@@ -34,12 +34,11 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let is_dry = session.settings.dry_run;
     let transfers = Transfers::new(&session.ui, session.settings.output);
     let push = async |host: Host| {
-        let path = match is_dry {
-            true => host.push_place(&file, to).await?,
-            false => {
-                let push = async |on_bytes: OnBytes<'_>| host.push(&file, to, on_bytes).await;
-                transfers.show(host.address().as_str(), push).await?
-            }
+        let path = if is_dry {
+            host.push_place(&file, to).await?
+        } else {
+            let push = async |on_bytes: OnBytes<'_>| host.push(&file, to, on_bytes).await;
+            transfers.show(host.address().as_str(), push).await?
         };
         Ok((path, file.bytes))
     };

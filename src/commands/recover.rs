@@ -84,9 +84,10 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         survivors = left(&observed)?;
     }
     let done = begin(session, &args, &inventory, observed, survivors).await;
-    done.map_err(|error| match stopped.is_empty() || error.exit == Exit::PartlyApplied {
-        true => error,
-        false => {
+    done.map_err(|error| {
+        if stopped.is_empty() || error.exit == Exit::PartlyApplied {
+            error
+        } else {
             let numbers: Vec<String> = stopped.iter().map(|number| format!("--no {number}")).collect();
             error.next(format!("or leave it: start cluster -n {name} {}", numbers.join(" ")))
         }
@@ -152,13 +153,12 @@ async fn begin(
     let found = read(session, inventory, &old, survivors.stopped).await;
     plan::check_found(name, &found).map_err(&refused)?;
     let request = request(session, args, inventory, old, found)?;
-    match args.only_backup {
-        true => {
-            let mut plan = plan::salvage(inventory, &request).map_err(&refused)?;
-            plan.undo += &backup::from_words(session, args.to.as_ref())?;
-            operation::carry_out(session, plan, InventoryChanges::default()).await
-        }
-        false => recover(session, args, inventory, observed, request).await,
+    if args.only_backup {
+        let mut plan = plan::salvage(inventory, &request).map_err(&refused)?;
+        plan.undo += &backup::from_words(session, args.to.as_ref())?;
+        operation::carry_out(session, plan, InventoryChanges::default()).await
+    } else {
+        recover(session, args, inventory, observed, request).await
     }
 }
 

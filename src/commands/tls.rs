@@ -95,10 +95,7 @@ async fn show(session: &mut Session, of: &OfCluster) -> Result<(), CommandError>
         listing.push(columns(row), row);
     }
     session.show(Format::Table, &listing);
-    match rows.iter().any(|row| row.is_silent) {
-        true => Err(CommandError::silent(Exit::Unreachable)),
-        false => Ok(()),
-    }
+    if rows.iter().any(|row| row.is_silent) { Err(CommandError::silent(Exit::Unreachable)) } else { Ok(()) }
 }
 
 fn columns(row: &CertificateRow) -> Vec<String> {

@@ -102,9 +102,10 @@ fn parse_ttl(word: &str) -> Result<Duration, String> {
 }
 
 fn parse_label(word: &str) -> Result<String, String> {
-    match word.len() <= TOKEN_LABEL_MAX_BYTES && !word.chars().any(char::is_control) {
-        true => Ok(word.to_owned()),
-        false => Err(format!("a label is one line of at most {TOKEN_LABEL_MAX_BYTES} bytes")),
+    if word.len() <= TOKEN_LABEL_MAX_BYTES && !word.chars().any(char::is_control) {
+        Ok(word.to_owned())
+    } else {
+        Err(format!("a label is one line of at most {TOKEN_LABEL_MAX_BYTES} bytes"))
     }
 }
 
@@ -177,12 +178,11 @@ fn new_token(
     cluster: &ClusterName,
 ) -> Result<JoinToken, CommandError> {
     let nodes = RingFacts::of(inventory, observed, cluster).map(|facts| facts.view.ring.nodes.as_slice());
-    let authorities = match nodes.is_some() {
-        true => {
-            let anchors_pem = anchors_pem(session, inventory, cluster)?;
-            dkcd::net::tls::fingerprints(anchors_pem.as_bytes()).map_err(CommandError::bug)?
-        }
-        false => Vec::new(),
+    let authorities = if nodes.is_some() {
+        let anchors_pem = anchors_pem(session, inventory, cluster)?;
+        dkcd::net::tls::fingerprints(anchors_pem.as_bytes()).map_err(CommandError::bug)?
+    } else {
+        Vec::new()
     };
     let serving = nodes.unwrap_or_default().iter().filter(|node| Node::stays_in_service(node));
     Ok(JoinToken {

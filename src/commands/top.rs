@@ -57,9 +57,10 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let interrupt = session.interrupt.clone();
     let view = View::new(args.interval);
     let watching = async {
-        match is_screen {
-            true => watch(session, &place, live, view, count).await,
-            false => list(session, &place, live, view.interval, count).await,
+        if is_screen {
+            watch(session, &place, live, view, count).await
+        } else {
+            list(session, &place, live, view.interval, count).await
         }
     };
     tokio::select! {

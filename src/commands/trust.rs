@@ -125,9 +125,10 @@ async fn update(session: &mut Session, name: String, wanted: Option<String>) -> 
         None => session.confirm("Pin the presented key?")?,
     }
     let locked = session.lock()?;
-    let edited = match is_jump_host {
-        true => edit::set_jump_pins(&locked.load()?, &name, &[shown])?,
-        false => edit::set_pins(&locked.load()?, &address, &[shown])?,
+    let edited = if is_jump_host {
+        edit::set_jump_pins(&locked.load()?, &name, &[shown])?
+    } else {
+        edit::set_pins(&locked.load()?, &address, &[shown])?
     };
     locked.save(&edited.inventory)
 }

@@ -126,10 +126,11 @@ fn authority_of(
 ) -> Result<String, CommandError> {
     let pem = anchors_pem(session, inventory, cluster)?;
     let fingerprints = dkcd::net::tls::fingerprints(pem.as_bytes()).map_err(CommandError::bug)?;
-    match fingerprints.iter().any(|fingerprint| token.authorities.contains(fingerprint)) {
-        true => Ok(pem),
-        false => Err(refused("the token names another certificate authority: it was replaced since".into())
-            .next(format!("token issue -n {cluster}"))),
+    if fingerprints.iter().any(|fingerprint| token.authorities.contains(fingerprint)) {
+        Ok(pem)
+    } else {
+        Err(refused("the token names another certificate authority: it was replaced since".into())
+            .next(format!("token issue -n {cluster}")))
     }
 }
 

@@ -18,10 +18,7 @@ impl Language {
     /// Japanese if the locale of messages is; English otherwise.
     pub fn of_environment(variable: impl Fn(&str) -> Option<String>) -> Language {
         let locale = VARIABLES.iter().filter_map(|name| variable(name)).find(|value| !value.is_empty());
-        match locale.is_some_and(|locale| is_japanese(&locale)) {
-            true => Language::Japanese,
-            false => Language::English,
-        }
+        if locale.is_some_and(|locale| is_japanese(&locale)) { Language::Japanese } else { Language::English }
     }
 }
 

@@ -182,9 +182,10 @@ fn forget_old(dir: &Path) {
 fn path_of(dir: &Path, operation: &str) -> Result<PathBuf, JournalError> {
     let digits = operation.strip_prefix("op-").unwrap_or_default();
     let is_ours = digits.len() == 8 && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
-    match is_ours {
-        true => Ok(dir.join(format!("{operation}.jsonl"))),
-        false => Err(JournalError::BadName(operation.chars().take(40).collect())),
+    if is_ours {
+        Ok(dir.join(format!("{operation}.jsonl")))
+    } else {
+        Err(JournalError::BadName(operation.chars().take(40).collect()))
     }
 }
 

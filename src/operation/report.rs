@@ -35,9 +35,10 @@ pub fn judge(plan: &Plan, report: &Report) -> Result<(), CommandError> {
         ),
     };
     let error = if done > 0 { error.exit(Exit::PartlyApplied) } else { error.exit(exit_of(report)) };
-    let resume = match report.failures.is_empty() {
-        true => format!("resume {}", plan.operation),
-        false => format!("fix the cause, then: resume {}", plan.operation),
+    let resume = if report.failures.is_empty() {
+        format!("resume {}", plan.operation)
+    } else {
+        format!("fix the cause, then: resume {}", plan.operation)
     };
     let back = plan.steps.iter().find_map(|step| {
         match (step.action.on_cluster(), report.done.contains(&step.number)) {
@@ -82,9 +83,10 @@ fn standing(plan: &Plan, report: &Report) -> String {
     let words = hosts.into_iter().map(|host| {
         let steps: Vec<_> = plan.steps.iter().filter(|step| step.host == *host).collect();
         let done = steps.iter().filter(|step| report.done.contains(&step.number)).count();
-        match done == steps.len() {
-            true => format!("{host}: done"),
-            false => format!("{host}: {done} of {} steps done", steps.len()),
+        if done == steps.len() {
+            format!("{host}: done")
+        } else {
+            format!("{host}: {done} of {} steps done", steps.len())
         }
     });
     words.collect::<Vec<_>>().join("; ")

@@ -103,10 +103,8 @@ fn greet(session: &Session) {
 /// `(dkc play) ` in a playground, `(dkc data c0) ` or `(dkc data c0/namespace) ` in a data prompt.
 pub fn prompt(session: &Session) -> String {
     if let Some(DataPrompt { cluster, namespace }) = &session.data_prompt {
-        let namespace = match namespace == &Namespace::default() {
-            true => String::new(),
-            false => format!("/{namespace}"),
-        };
+        let namespace =
+            if namespace == &Namespace::default() { String::new() } else { format!("/{namespace}") };
         return format!("(dkc data {cluster}{namespace}) ");
     }
     let play = if session.is_playground { " play" } else { "" };

@@ -7,9 +7,10 @@ pub fn all() -> String {
     let mut text = String::new();
     for operation in data.get_subcommands().filter(|operation| !operation.is_hide_set()) {
         let nouns: Vec<&str> = operation.get_subcommands().map(clap::Command::get_name).collect();
-        let name = match nouns.is_empty() {
-            true => operation.get_name().to_owned(),
-            false => format!("{} {}", operation.get_name(), nouns.join("|")),
+        let name = if nouns.is_empty() {
+            operation.get_name().to_owned()
+        } else {
+            format!("{} {}", operation.get_name(), nouns.join("|"))
         };
         let about = operation.get_about().map(ToString::to_string).unwrap_or_default();
         text += &format!("  {name:<38} {about}\n");

@@ -135,9 +135,10 @@ impl Store {
             (Some(head), None) => head == CHAIN_BEGIN,
             (None, last) => last.is_none(),
         };
-        match is_good {
-            true => Ok(AuditLog { entries, is_torn }),
-            false => Err(self.broken(entries.len(), "is missing, or the line before it was modified".into())),
+        if is_good {
+            Ok(AuditLog { entries, is_torn })
+        } else {
+            Err(self.broken(entries.len(), "is missing, or the line before it was modified".into()))
         }
     }
 

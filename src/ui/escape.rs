@@ -33,9 +33,10 @@ pub fn in_one_line(bytes: &[u8]) -> String {
     let mut out = String::new();
     for chunk in bytes.utf8_chunks() {
         for letter in chunk.valid().chars() {
-            match letter.is_control() || is_disturbing(letter) || letter == '\\' {
-                true => out.extend(letter.escape_default()),
-                false => out.push(letter),
+            if letter.is_control() || is_disturbing(letter) || letter == '\\' {
+                out.extend(letter.escape_default())
+            } else {
+                out.push(letter)
             }
         }
         chunk.invalid().iter().for_each(|byte| out.push_str(&format!("\\x{byte:02x}")));

@@ -126,9 +126,10 @@ impl Ui {
 
     /// Writes data that need not be text, such as a stored value.
     pub fn data_bytes(&self, bytes: &[u8]) {
-        match self.is_stdout_terminal() {
-            true => self.write(escape::bytes_for_terminal(bytes).as_bytes()),
-            false => self.write(bytes),
+        if self.is_stdout_terminal() {
+            self.write(escape::bytes_for_terminal(bytes).as_bytes())
+        } else {
+            self.write(bytes)
         }
     }
 

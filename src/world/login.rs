@@ -513,9 +513,10 @@ impl Login {
             return None;
         }
         self.waiting.fetch_add(1, Ordering::Relaxed);
-        let answer = match is_our_password_prompt(prompt) {
-            true => self.password().await,
-            false => self.other_question(prompt, is_confirmation).await,
+        let answer = if is_our_password_prompt(prompt) {
+            self.password().await
+        } else {
+            self.other_question(prompt, is_confirmation).await
         };
         self.waiting.fetch_sub(1, Ordering::Relaxed);
         answer
@@ -528,9 +529,10 @@ impl Login {
             return None;
         }
         self.waiting.fetch_add(1, Ordering::Relaxed);
-        let answer = match is_our_password_prompt(prompt) {
-            true => self.jump_password(prompt.trim()).await,
-            false => self.other_question(prompt, is_confirmation).await,
+        let answer = if is_our_password_prompt(prompt) {
+            self.jump_password(prompt.trim()).await
+        } else {
+            self.other_question(prompt, is_confirmation).await
         };
         self.waiting.fetch_sub(1, Ordering::Relaxed);
         answer

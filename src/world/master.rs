@@ -197,9 +197,10 @@ fn master_command(
 /// The operator may be asked about a jump host first, while the host behind it seems silent. Then only the
 /// login timeout applies, which excludes time for typing.
 fn connect_timeout(has_jump_host: bool) -> String {
-    match has_jump_host {
-        true => "ConnectTimeout=none".into(),
-        false => format!("ConnectTimeout={}", CONNECT_LIMIT.as_secs()),
+    if has_jump_host {
+        "ConnectTimeout=none".into()
+    } else {
+        format!("ConnectTimeout={}", CONNECT_LIMIT.as_secs())
     }
 }
 
@@ -295,9 +296,10 @@ fn why_refused(login: &Login, said: &str, has_jump_host: bool) -> WorldError {
     }
     let (kind, message) = classify(said, login.gave_password() || login.password_was_refused());
     // ssh does not pass on messages of a jump host's ssh once it has started a master.
-    let message = match has_jump_host && kind == Silence::Unreachable {
-        true => format!("{message}; connected via jump host, try: ssh {}@{}", login.user, login.address),
-        false => message,
+    let message = if has_jump_host && kind == Silence::Unreachable {
+        format!("{message}; connected via jump host, try: ssh {}@{}", login.user, login.address)
+    } else {
+        message
     };
     silent(login, kind, message)
 }

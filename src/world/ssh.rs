@@ -104,15 +104,10 @@ impl SshHost {
             return Ok(output);
         }
         let said = output.text() + &String::from_utf8_lossy(&output.stderr);
-        Err(match said.contains("Password change required") {
-            true => {
-                silent(&self.login, Silence::Login, "the password has expired: log in once by hand".into())
-            }
-            false => silent(
-                &self.login,
-                Silence::Other,
-                format!("the login runs no commands{}", super::tail(&said)),
-            ),
+        Err(if said.contains("Password change required") {
+            silent(&self.login, Silence::Login, "the password has expired: log in once by hand".into())
+        } else {
+            silent(&self.login, Silence::Other, format!("the login runs no commands{}", super::tail(&said)))
         })
     }
 
@@ -219,9 +214,10 @@ impl SshHost {
 
     /// A forwarded connection to the control socket of the daemon in `dir`; `None` where sshd forbids that.
     pub async fn control_stream(&self, dir: &str) -> Result<Option<UnixStream>, WorldError> {
-        match *self.forwards.get_or_try_init(|| self.finds_out_forwarding(dir)).await? {
-            true => self.forward(dir).await.map(Some),
-            false => Ok(None),
+        if *self.forwards.get_or_try_init(|| self.finds_out_forwarding(dir)).await? {
+            self.forward(dir).await.map(Some)
+        } else {
+            Ok(None)
         }
     }
 
@@ -244,12 +240,11 @@ impl SshHost {
         let script = Script { what: "ask the daemon", text: ASK_THERE, arguments: &[dir], input, limit };
         let output = self.run(script).await?;
         // An error reply has its own exit status, but it is a reply.
-        match output.stdout.is_empty() {
-            false => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-            true => {
-                let said = String::from_utf8_lossy(&output.stderr);
-                Err(no_daemon(&self.address, dir, said.lines().last().unwrap_or("no output").trim()))
-            }
+        if !output.stdout.is_empty() {
+            Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+        } else {
+            let said = String::from_utf8_lossy(&output.stderr);
+            Err(no_daemon(&self.address, dir, said.lines().last().unwrap_or("no output").trim()))
         }
     }
 

@@ -62,10 +62,7 @@ impl Application {
     fn read_line(&mut self) -> io::Result<()> {
         self.line.clear();
         self.reader.read_until(b'\n', &mut self.line)?;
-        match self.line.ends_with(b"\r\n") {
-            true => Ok(()),
-            false => Err(io::ErrorKind::UnexpectedEof.into()),
-        }
+        if self.line.ends_with(b"\r\n") { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
     }
 
     /// `None` for what is no answer.

@@ -15,10 +15,7 @@ fn pages(dir: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir).expect("a directory of pages") {
         let path = entry.expect("an entry").path();
-        match path.is_dir() {
-            true => found.extend(pages(&path)),
-            false => found.push(path),
-        }
+        if path.is_dir() { found.extend(pages(&path)) } else { found.push(path) }
     }
     found.sort();
     found

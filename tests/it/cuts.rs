@@ -85,11 +85,9 @@ pub fn cut_after_one_more_step(here: &Here, line: &str) -> Result<(), String> {
     // One that has ended is not there any more, and what it ran has ended, too.
     let _ = nix::sys::signal::killpg(group, Signal::SIGKILL);
     shell.wait().expect("ended");
-    match has_gone_on {
-        true => Ok(()),
-        false => Err(format!(
-            "{line} ended without a step: {}",
-            std::fs::read_to_string(&said).unwrap_or_default()
-        )),
+    if has_gone_on {
+        Ok(())
+    } else {
+        Err(format!("{line} ended without a step: {}", std::fs::read_to_string(&said).unwrap_or_default()))
     }
 }

@@ -103,9 +103,10 @@ fn license(words: Words<'_, '_>, is_allowed: &dyn Fn(&str) -> bool) -> bool {
         return inner;
     }
     let name = words.next().expect("a licence");
-    match words.next_if_eq(&"WITH").is_some() {
-        true => is_allowed(&format!("{name} WITH {}", words.next().expect("an exception"))),
-        false => is_allowed(name),
+    if words.next_if_eq(&"WITH").is_some() {
+        is_allowed(&format!("{name} WITH {}", words.next().expect("an exception")))
+    } else {
+        is_allowed(name)
     }
 }
 

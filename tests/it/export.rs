@@ -66,9 +66,10 @@ pub fn content(export: &str) -> BTreeMap<String, (String, Vec<String>, String)> 
         };
         let kind = record["type"].as_str().unwrap().to_owned();
         let rest = format!("{} {}", record["flags"], record["expires_at_ms"]);
-        match record["continues"] == Value::Bool(true) {
-            true => all.get_mut(&key.to_string()).unwrap().1.extend(elements),
-            false => drop(all.insert(key.to_string(), (kind, elements, rest))),
+        if record["continues"] == Value::Bool(true) {
+            all.get_mut(&key.to_string()).unwrap().1.extend(elements)
+        } else {
+            drop(all.insert(key.to_string(), (kind, elements, rest)))
         }
     }
     for (kind, elements, _) in all.values_mut() {

@@ -136,9 +136,10 @@ fn printed_fields(output: &str) -> BTreeSet<String> {
 fn run(stage: &Stage, line: &str) -> (i32, BTreeSet<String>) {
     let line = line.replace("<inventory>", &stage.inventory().display().to_string());
     let mut program = stage.program();
-    match line.contains(';') {
-        true => program.arg("-c").arg(&line),
-        false => program.args(shlex::split(&line).expect("words")),
+    if line.contains(';') {
+        program.arg("-c").arg(&line)
+    } else {
+        program.args(shlex::split(&line).expect("words"))
     };
     let output = program.output().expect("the program runs");
     (output.status.code().unwrap_or(-1), printed_fields(&String::from_utf8_lossy(&output.stdout)))

@@ -119,9 +119,10 @@ impl Scaler {
         if let Some(rest_ms) = rest_ms(self.high_since_ms, look.at_ms, rules.for_ms) {
             return Decision::Wait(format!("{why}; watched for {} s more", rest_ms / 1000));
         }
-        match look.servers.len() >= rules.max {
-            true => Decision::Wait(format!("{why}, and the most are {} already", servers(rules.max))),
-            false => grow(why, spares),
+        if look.servers.len() >= rules.max {
+            Decision::Wait(format!("{why}, and the most are {} already", servers(rules.max)))
+        } else {
+            grow(why, spares)
         }
     }
 

@@ -26,10 +26,10 @@ pub(super) fn login(address: &HostAddress, facts: &HostFacts, host: Option<&Host
     let way = if is_local { "this machine" } else { "over SSH" };
     let mut findings = vec![finding(address, Grade::Ok, "login", format!("as {}, {way}", facts.user))];
     if let Some(host) = host.filter(|_| !is_local) {
-        findings.push(match host.host_key.is_empty() {
-            false => finding(address, Grade::Ok, "host key", "pinned"),
-            true => finding(address, Grade::Warn, "host key", "not pinned")
-                .advise(format!("trust update {address}")),
+        findings.push(if !host.host_key.is_empty() {
+            finding(address, Grade::Ok, "host key", "pinned")
+        } else {
+            finding(address, Grade::Warn, "host key", "not pinned").advise(format!("trust update {address}"))
         });
     }
     findings
@@ -47,7 +47,7 @@ pub(super) fn architecture_of(address: &HostAddress, facts: &HostFacts, program:
 pub(super) fn clock(address: &HostAddress, facts: &HostFacts) -> Finding {
     let offset_ms = facts.clock_offset_ms;
     match offset_ms.abs() {
-        n if n > CLOCK_OFFSET_MAX_MS => Finding::of(address, "clock", &Refusal::clock(&address, offset_ms)),
+        n if n > CLOCK_OFFSET_MAX_MS => Finding::of(address, "clock", &Refusal::clock(address, offset_ms)),
         n if n > CLOCK_OFFSET_WARN_MS => {
             finding(address, Grade::Warn, "clock", format!("{offset_ms:+} ms from ours"))
                 .advise(format!("synchronise the clock of {address} (chrony or systemd-timesyncd)"))

@@ -116,6 +116,6 @@ fn silence(address: &HostAddress, kind: Silence, message: &str) -> Finding {
         Silence::HostKeyUnknown | Silence::HostKeyChanged => "host key",
         _ => "login",
     };
-    let refusal = Refusal::silent(&address, kind, &message);
+    let refusal = Refusal::silent(address, kind, message);
     Finding::of(address, topic, &refusal).advise(silent_advice(address, kind, message))
 }

@@ -38,7 +38,7 @@ pub(super) fn ports(inventory: &Inventory, address: &HostAddress, facts: &HostFa
                 .advise(format!("take a higher port, or: sysctl net.ipv4.ip_unprivileged_port_start={port}")),
                 None => finding(address, Grade::Ok, "port", format!("{port}: free for {node}")),
                 Some(by) => {
-                    let (host, by, node) = (address.clone(), by.to_owned(), node.clone());
+                    let (host, by) = (address.clone(), by.to_owned());
                     Finding::of(address, "port", &Refusal::port_taken(&host, port, &by))
                 }
             });

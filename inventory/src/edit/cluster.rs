@@ -269,13 +269,14 @@ fn check_same(
             differences.push(format!("{name} differs"));
         }
     }
-    match differences.is_empty() {
-        true => Ok(()),
-        false => Err(EditError::Different {
+    if differences.is_empty() {
+        Ok(())
+    } else {
+        Err(EditError::Different {
             what: format!("cluster {}", request.name),
             differences,
             modify: format!("modify cluster -n {} …     (except its servers)", request.name),
-        }),
+        })
     }
 }
 
@@ -292,9 +293,10 @@ pub fn modify_cluster(inventory: &Inventory, request: &ModifyCluster) -> Result<
     if cluster.founded && was_shape != (cluster.replicas, cluster.tablets) {
         let what =
             if was_shape.1 != cluster.tablets { "the number of tablets" } else { "the number of replicas" };
-        let why = match was_shape.1 != cluster.tablets {
-            true => "it is what the ring was founded with; ring split and grow split tablets",
-            false => "it was fixed when the ring was founded",
+        let why = if was_shape.1 != cluster.tablets {
+            "it is what the ring was founded with; ring split and grow split tablets"
+        } else {
+            "it was fixed when the ring was founded"
         };
         return Err(EditError::Fixed { what, cluster: request.name.clone(), why });
     }
@@ -305,9 +307,10 @@ pub fn modify_cluster(inventory: &Inventory, request: &ModifyCluster) -> Result<
         check_config_known(inventory, Some(config))?;
     }
     check_cluster(inventory, &after, &request.name)?;
-    let lines = match *inventory == after {
-        true => Vec::new(),
-        false => apply_words(&after, &request.name).into_iter().collect(),
+    let lines = if *inventory == after {
+        Vec::new()
+    } else {
+        apply_words(&after, &request.name).into_iter().collect()
     };
     Ok(Edited::from(inventory, after, lines))
 }

@@ -52,13 +52,14 @@ pub fn register_config(inventory: &Inventory, request: &RegisterConfig) -> Resul
 fn check_same(name: &ConfigName, present: &Overrides, set: &Overrides) -> Result<(), EditError> {
     let differs = set.iter().filter(|(key, value)| present.get(*key) != Some(value));
     let differences: Vec<String> = differs.map(|(key, _)| format!("{key} differs")).collect();
-    match differences.is_empty() {
-        true => Ok(()),
-        false => Err(EditError::Different {
+    if differences.is_empty() {
+        Ok(())
+    } else {
+        Err(EditError::Different {
             what: format!("configuration group {name}"),
             differences,
             modify: format!("modify config -n {name} KEY=VALUE"),
-        }),
+        })
     }
 }
 

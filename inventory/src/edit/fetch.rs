@@ -97,9 +97,10 @@ fn read(name: &NodeName, view: &NodeView) -> Result<NodeConfig, String> {
     if own != *name {
         return Err(format!("its node.yaml is of {own}"));
     }
-    match view.marker == Some(config.node_uuid) {
-        true => Ok(config),
-        false => Err("its marker is of another node".into()),
+    if view.marker == Some(config.node_uuid) {
+        Ok(config)
+    } else {
+        Err("its marker is of another node".into())
     }
 }
 
@@ -113,13 +114,14 @@ fn check_one_id(inventory: &Inventory, name: &ClusterName, nodes: &[&Found<'_>])
         .filter(differs)
         .map(|node| format!("its id is {id}, and {} on {}", node.config.cluster_id, node.host))
         .collect();
-    match differences.is_empty() {
-        true => Ok(()),
-        false => Err(EditError::Different {
+    if differences.is_empty() {
+        Ok(())
+    } else {
+        Err(EditError::Different {
             what: format!("cluster {name}"),
             differences,
             modify: "fetch only hosts of one of them, or use another --inventory".into(),
-        }),
+        })
     }
 }
 
@@ -204,9 +206,10 @@ fn unseen(entry: &ServerEntry, founders: &BTreeSet<NodeId>) -> Server {
 }
 
 fn seen(node: &Found<'_>, role: &ServerRole) -> Server {
-    let joins = match role.is_founder {
-        true => Vec::new(),
-        false => node.config.servers.iter().map(|entry| entry.node_id).collect(),
+    let joins = if role.is_founder {
+        Vec::new()
+    } else {
+        node.config.servers.iter().map(|entry| entry.node_id).collect()
     };
     Server {
         number: role.number,

@@ -141,13 +141,14 @@ fn check_same(address: &HostAddress, present: &Host, request: &RegisterHosts) ->
     if request.local && !present.local {
         differences.push("it uses SSH, not --local".into());
     }
-    match differences.is_empty() {
-        true => Ok(()),
-        false => Err(EditError::Different {
+    if differences.is_empty() {
+        Ok(())
+    } else {
+        Err(EditError::Different {
             what: format!("host {address}"),
             differences,
             modify: format!("modify host … {address}"),
-        }),
+        })
     }
 }
 

@@ -278,9 +278,8 @@ pub(crate) fn check_own(slave: &Slave, id: SlaveId) -> Result<(), EditError> {
             continue;
         };
         let is_on_loopback = upstream.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback());
-        let is_own = |own: &str| match is_on_loopback {
-            true => overlap(own, &upstream),
-            false => is_same_listener(own, &upstream),
+        let is_own = |own: &str| {
+            if is_on_loopback { overlap(own, &upstream) } else { is_same_listener(own, &upstream) }
         };
         if slave.pairs.iter().any(|own| is_own(&own.listen)) {
             return Err(EditError::BadValue {

@@ -91,13 +91,14 @@ pub(super) fn check_same(id: SlaveId, present: &Slave, request: &RegisterSlave) 
             |host: &Option<HostAddress>| host.as_ref().map_or("this machine".into(), |h| h.to_string());
         differences.push(format!("its host is {}, not {}", name(&present.host), name(&request.host)));
     }
-    match differences.is_empty() {
-        true => Ok(()),
-        false => Err(EditError::Different {
+    if differences.is_empty() {
+        Ok(())
+    } else {
+        Err(EditError::Different {
             what: format!("slave {id}"),
             differences,
             modify: format!("modify slave --id {id} …"),
-        }),
+        })
     }
 }
 

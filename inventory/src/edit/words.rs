@@ -19,18 +19,20 @@ fn bad(what: &str, word: &str, rule: &str) -> EditError {
 pub fn check_user(user: &str) -> Result<(), EditError> {
     let begins_well = user.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_');
     let is_made_well = user.chars().all(|c| c.is_ascii_alphanumeric() || "_.-$@".contains(c));
-    match begins_well && is_made_well && user.len() <= WORD_MAX_BYTES {
-        true => Ok(()),
-        false => Err(bad("user", user, "letters, digits and _ . - @ $, starting with a letter, digit or _")),
+    if begins_well && is_made_well && user.len() <= WORD_MAX_BYTES {
+        Ok(())
+    } else {
+        Err(bad("user", user, "letters, digits and _ . - @ $, starting with a letter, digit or _"))
     }
 }
 
 /// A group or a zone.
 pub fn check_group(group: &str) -> Result<(), EditError> {
     let is_made_well = group.chars().all(|c| c.is_ascii_alphanumeric() || "_.:-".contains(c));
-    match is_made_well && !group.is_empty() && group.len() <= WORD_MAX_BYTES {
-        true => Ok(()),
-        false => Err(bad("group or zone", group, "letters, digits and _ . : -, at most 64")),
+    if is_made_well && !group.is_empty() && group.len() <= WORD_MAX_BYTES {
+        Ok(())
+    } else {
+        Err(bad("group or zone", group, "letters, digits and _ . : -, at most 64"))
     }
 }
 
@@ -39,9 +41,10 @@ pub fn check_data_dir(dir: &str) -> Result<(), EditError> {
     let is_made_well = dir.chars().all(|c| c.is_ascii_alphanumeric() || "/_.+-=@,~".contains(c));
     let climbs = dir.split('/').any(|part| part == ".." || part == ".");
     let is_deep = dir.trim_matches('/').contains(|c: char| c != '/');
-    match dir.starts_with('/') && is_deep && is_made_well && !climbs {
-        true => Ok(()),
-        false => Err(bad("data directory", dir, "an absolute path without spaces or '..', not '/' itself")),
+    if dir.starts_with('/') && is_deep && is_made_well && !climbs {
+        Ok(())
+    } else {
+        Err(bad("data directory", dir, "an absolute path without spaces or '..', not '/' itself"))
     }
 }
 
@@ -49,9 +52,10 @@ pub fn check_data_dir(dir: &str) -> Result<(), EditError> {
 pub fn check_pin(pin: &str) -> Result<(), EditError> {
     let digest = pin.strip_prefix("SHA256:").unwrap_or_default();
     let is_base64 = digest.chars().all(|c| c.is_ascii_alphanumeric() || c == '+' || c == '/');
-    match digest.len() == 43 && is_base64 {
-        true => Ok(()),
-        false => Err(bad("host key", pin, "SHA256: and 43 letters, as ssh-keygen -l prints it")),
+    if digest.len() == 43 && is_base64 {
+        Ok(())
+    } else {
+        Err(bad("host key", pin, "SHA256: and 43 letters, as ssh-keygen -l prints it"))
     }
 }
 
@@ -60,9 +64,10 @@ pub fn check_listen(pair: &Pair) -> Result<(), EditError> {
     let listen = pair.listen.as_str();
     if listen.starts_with('/') {
         check_data_dir(listen)?;
-        return match listen.len() <= SOCKET_PATH_MAX_BYTES {
-            true => Ok(()),
-            false => Err(bad("socket", listen, "a path of at most 107 bytes")),
+        return if listen.len() <= SOCKET_PATH_MAX_BYTES {
+            Ok(())
+        } else {
+            Err(bad("socket", listen, "a path of at most 107 bytes"))
         };
     }
     let address: SocketAddr = listen.parse().map_err(|_| {
@@ -71,8 +76,9 @@ pub fn check_listen(pair: &Pair) -> Result<(), EditError> {
     if address.port() == 0 {
         return Err(bad("listener", listen, "the port is a number from 1 to 65535"));
     }
-    match address.ip().is_loopback() || pair.password_sha256.is_some() {
-        true => Ok(()),
-        false => Err(EditError::NotLoopback { listen: listen.into() }),
+    if address.ip().is_loopback() || pair.password_sha256.is_some() {
+        Ok(())
+    } else {
+        Err(EditError::NotLoopback { listen: listen.into() })
     }
 }

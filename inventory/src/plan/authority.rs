@@ -64,9 +64,10 @@ impl<'a> Authorities<'a> {
             None => present.is_some() && self.founded.contains(place.node.cluster()),
         };
         // The others are about what only the authority can put right.
-        let lacks = view_of.is_some_and(|authority| match place.node.is_server() {
-            true => authority.is_delegating && view.issuer_days.is_none_or(|days| days < ISSUER_RENEW_DAYS),
-            false => {
+        let lacks = view_of.is_some_and(|authority| {
+            if place.node.is_server() {
+                authority.is_delegating && view.issuer_days.is_none_or(|days| days < ISSUER_RENEW_DAYS)
+            } else {
                 let namespaces = Some(namespaces(self.inventory, &place.node));
                 let addresses = addresses(self.inventory, &place.node);
                 let differs =
@@ -87,7 +88,7 @@ impl<'a> Authorities<'a> {
         };
         let hindered: BTreeSet<&ClusterName> =
             places.iter().filter(is_hindered).map(|place| place.node.cluster()).collect();
-        hindered.into_iter().map(|cluster| Refusal::authority_lost(&cluster)).collect()
+        hindered.into_iter().map(Refusal::authority_lost).collect()
     }
 
     /// Those that are missing are made, before the first certificate that they sign.

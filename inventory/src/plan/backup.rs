@@ -39,9 +39,10 @@ pub fn backup(inventory: &Inventory, observed: &Observed, request: &BackupReques
     let mut plan = Plan::new(inventory, operation, Danger::Reversible);
     plan.ring_version = Some(facts.view.ring.version);
     plan.impact.push(format!("reads {}, and pauses writes briefly", amount(bytes)));
-    plan.impact.push(match encrypt_to.is_empty() {
-        true => "the backup is not encrypted: anyone who can read its files can read the records".into(),
-        false => format!("readable only with one of these keys: {}", encrypt_to.join(", ")),
+    plan.impact.push(if encrypt_to.is_empty() {
+        "the backup is not encrypted: anyone who can read its files can read the records".into()
+    } else {
+        format!("readable only with one of these keys: {}", encrypt_to.join(", "))
     });
     if let Some(parent) = parent {
         plan.impact.push(format!("stores what has changed since {parent}, which it needs from then on"));
@@ -70,14 +71,13 @@ pub(super) fn serving<'a>(
     Target::Servers { cluster: cluster.clone(), numbers: Vec::new() }.nodes(inventory)?;
     let Some(facts) = RingFacts::of(inventory, observed, cluster) else {
         let why = "no server with a founded ring answers".to_owned();
-        return Err(Refusal::ring_silent(&cluster, &why).into());
+        return Err(Refusal::ring_silent(cluster, &why).into());
     };
-    match facts.lacks_leader() {
-        true => {
-            let why = "a tablet has no leader".to_owned();
-            Err(Refusal::not_serving(&cluster, &why).into())
-        }
-        false => Ok(facts),
+    if facts.lacks_leader() {
+        let why = "a tablet has no leader".to_owned();
+        Err(Refusal::not_serving(cluster, &why).into())
+    } else {
+        Ok(facts)
     }
 }
 

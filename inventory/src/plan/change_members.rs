@@ -130,7 +130,7 @@ impl<'a> Membership<'a> {
         let leaving: Vec<&Server> = request.leave.iter().filter_map(server).collect();
         let Some(facts) = RingFacts::of(inventory, observed, name) else {
             let why = "no server with a founded ring answers".to_owned();
-            return Err(Refusal::ring_silent(&name, &why).into());
+            return Err(Refusal::ring_silent(name, &why).into());
         };
         let places: Vec<PlaceNode> = coming.iter().map(|server| place_node(inventory, server)).collect();
         let leave: Vec<NodeId> = leaving.iter().map(|server| server.node_id).collect();
@@ -453,9 +453,10 @@ impl<'a> Membership<'a> {
             (old != new).then(|| format!("No.{} {old} to {new}", server.number))
         });
         let shares: Vec<String> = shares.collect();
-        match shares.is_empty() {
-            true => "replicas: unchanged on every server".into(),
-            false => format!("replicas: {}", shares.join(", ")),
+        if shares.is_empty() {
+            "replicas: unchanged on every server".into()
+        } else {
+            format!("replicas: {}", shares.join(", "))
         }
     }
 

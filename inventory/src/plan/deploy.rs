@@ -93,7 +93,7 @@ pub(super) fn parameter_refusals(inventory: &Inventory, nodes: &[NodeName]) -> V
     let clusters: BTreeSet<&ClusterName> = nodes.iter().map(|node| node.cluster()).collect();
     let refusal = |name: &ClusterName| {
         let message = inventory.parameters_of(inventory.clusters.get(name)?).err()?;
-        Some(refuse_parameters(&name, &message))
+        Some(refuse_parameters(name, &message))
     };
     clusters.into_iter().filter_map(refusal).collect()
 }
@@ -130,10 +130,10 @@ pub(super) fn host_refusals(
         refusals.extend(root_refusal(host, facts));
         refusals.extend(program.refusal(host, facts));
         if facts.disk_free_bytes < needed_bytes {
-            refusals.push(Refusal::disk_space(&host, &facts.root, facts.disk_free_bytes, needed_bytes));
+            refusals.push(Refusal::disk_space(host, &facts.root, facts.disk_free_bytes, needed_bytes));
         }
         if facts.clock_offset_ms.abs() > CLOCK_OFFSET_MAX_MS {
-            refusals.push(Refusal::clock(&host, facts.clock_offset_ms));
+            refusals.push(Refusal::clock(host, facts.clock_offset_ms));
         }
     }
     refusals
@@ -153,7 +153,7 @@ fn root_refusal(host: &HostAddress, facts: &HostFacts) -> Option<Refusal> {
 pub(crate) fn exposures(host: &HostAddress, facts: &HostFacts) -> Vec<Refusal> {
     let exposed = |(dir, why): (String, String)| {
         let user = facts.user.clone();
-        refuse_exposed(&host, &dir, &why, &user)
+        refuse_exposed(host, &dir, &why, &user)
     };
     let root = facts.root_exposure.clone().map(|why| (facts.root.clone(), why));
     let runtime = facts.runtime_exposure.clone().map(|exposure| (exposure.dir, exposure.why));
@@ -170,12 +170,10 @@ fn needed_bytes<'a>(
     let of_program = if program.is_on(facts) { 0 } else { program.for_host(facts).bytes };
     let nodes = places.filter(|place| facts.node(&place.node).identity.is_none()).map(|place| {
         let parameters = render::node_config(inventory, &place.node).map(|config| config.parameters);
-        match place.node.is_server() {
-            true => {
-                parameters.map_or(0, |p| p.log_segment_bytes.saturating_mul(LOG_SEGMENTS_MIN))
-                    + STATE_BYTES_MIN
-            }
-            false => SLAVE_BYTES_MIN,
+        if place.node.is_server() {
+            parameters.map_or(0, |p| p.log_segment_bytes.saturating_mul(LOG_SEGMENTS_MIN)) + STATE_BYTES_MIN
+        } else {
+            SLAVE_BYTES_MIN
         }
     });
     of_program + nodes.sum::<u64>()
@@ -448,17 +446,21 @@ fn undo(inventory: &Inventory, places: &[ObservedNode<'_>]) -> String {
     // A server is removed with its cluster only.
     let was_there = |server: &NodeName| !new.contains(server) && inventory.deployed_of(server).is_some();
     let command = |place: &ObservedNode<'_>| match &place.node {
-        NodeName::Server(cluster, _) => match inventory.servers_of(cluster).iter().any(was_there) {
-            false => format!("destroy cluster -n {cluster}"),
-            true => format!("destroy cluster -n {cluster}, which also removes servers installed before"),
-        },
+        NodeName::Server(cluster, _) => {
+            if !inventory.servers_of(cluster).iter().any(was_there) {
+                format!("destroy cluster -n {cluster}")
+            } else {
+                format!("destroy cluster -n {cluster}, which also removes servers installed before")
+            }
+        }
         NodeName::Slave(_, id) => format!("destroy slave --id {id}"),
     };
     let commands: BTreeSet<String> = places.iter().filter(is_new).map(command).collect();
-    match commands.is_empty() {
+    if !commands.is_empty() {
         // Slaves first: a cluster with installed slaves cannot be destroyed.
-        false => commands.into_iter().rev().collect::<Vec<_>>().join("; "),
-        true => "undo the inventory change, then deploy".into(),
+commands.into_iter().rev().collect::<Vec<_>>().join("; ")
+    } else {
+        "undo the inventory change, then deploy".into()
     }
 }
 

@@ -55,7 +55,7 @@ impl DestroyTarget {
                 match with_slaves {
                     true => Ok(inventory.nodes_of(name)),
                     false if ids.is_empty() => Ok(servers),
-                    false => Err(refuse_slaves_left(&name, &ids).into()),
+                    false => Err(refuse_slaves_left(name, &ids).into()),
                 }
             }
         }
@@ -120,9 +120,10 @@ pub fn destroy(
 
     let mut steps = Steps::default();
     for place in &present {
-        let (stop, remove) = match place.node.is_server() {
-            true => (Phase::Stop, Phase::Remove),
-            false => (Phase::StopSlaves, Phase::RemoveSlaves),
+        let (stop, remove) = if place.node.is_server() {
+            (Phase::Stop, Phase::Remove)
+        } else {
+            (Phase::StopSlaves, Phase::RemoveSlaves)
         };
         let manager = place.facts.service;
         if is_up(&place.facts.node(&place.node)) {

@@ -29,16 +29,14 @@ impl Content {
 
 /// Refused if somebody has changed the inventory since it was read: what they saved would be lost.
 pub fn check_unchanged(read: &Inventory, now: &Inventory) -> Result<(), Refused> {
-    match Content::of(read) == Content::of(now) {
-        true => Ok(()),
-        false => Err(stale(read.generation, now.generation)),
-    }
+    if Content::of(read) == Content::of(now) { Ok(()) } else { Err(stale(read.generation, now.generation)) }
 }
 
 fn stale(planned: Generation, now: Generation) -> Refused {
-    match planned == now {
-        true => refuse_stale_content(now).into(),
-        false => Refusal::stale_generation(planned, now).into(),
+    if planned == now {
+        refuse_stale_content(now).into()
+    } else {
+        Refusal::stale_generation(planned, now).into()
     }
 }
 
@@ -58,9 +56,10 @@ impl Plan {
 
     /// Checks that this is the inventory that the steps were made from. Plans of earlier releases do not say.
     pub fn check_content(&self, now: &Inventory) -> Result<(), Refused> {
-        match self.content.as_ref().is_none_or(|content| *content == Content::of(now)) {
-            true => Ok(()),
-            false => Err(stale(self.running, now.generation)),
+        if self.content.as_ref().is_none_or(|content| *content == Content::of(now)) {
+            Ok(())
+        } else {
+            Err(stale(self.running, now.generation))
         }
     }
 }

@@ -40,9 +40,10 @@ impl Gate {
     pub fn steps(&self, steps: &mut Steps, phase: Phase, changed: &ObservedNode<'_>) {
         let own = Endpoint { host: changed.host.clone(), dir: changed.dir() };
         let others = self.endpoints.iter().filter(|endpoint| **endpoint != own).cloned();
-        let endpoints: Vec<Endpoint> = match changed.node.is_server() {
-            true => [own.clone()].into_iter().chain(others).collect(),
-            false => others.collect(),
+        let endpoints: Vec<Endpoint> = if changed.node.is_server() {
+            [own.clone()].into_iter().chain(others).collect()
+        } else {
+            others.collect()
         };
         if let Some(failures) = self.failures {
             steps.ring(phase, endpoints.clone(), ClusterAction::WaitHealthy { failures });

@@ -94,11 +94,10 @@ pub fn launch(inventory: &Inventory, observed: &Observed, request: &LaunchReques
     if let Some(Restoration { records, directory, .. }) = restored {
         plan.impact.push(format!("{name} begins with {records} records of {directory}"));
     }
-    plan.undo = match inventory.slaves_of(name).is_empty() {
-        true => format!("destroy cluster -n {name}, then unregister cluster -n {name}"),
-        false => {
-            format!("destroy cluster -n {name} --with-slaves, then unregister its slaves and the cluster")
-        }
+    plan.undo = if inventory.slaves_of(name).is_empty() {
+        format!("destroy cluster -n {name}, then unregister cluster -n {name}")
+    } else {
+        format!("destroy cluster -n {name} --with-slaves, then unregister its slaves and the cluster")
     };
     Ok(plan)
 }

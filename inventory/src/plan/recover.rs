@@ -81,7 +81,7 @@ impl Found {
 }
 
 pub(super) fn not_recoverable(cluster: &ClusterName, why: String, next: String) -> Refusal {
-    refuse_not_recoverable(&cluster, &why, &next)
+    refuse_not_recoverable(cluster, &why, &next)
 }
 
 /// Refused where there is nothing to read, and where the cluster can serve.

@@ -110,10 +110,7 @@ impl From<Refusal> for Refused {
 
 impl Refused {
     pub(super) fn unless_empty(reasons: Vec<Refusal>) -> Result<(), Refused> {
-        match reasons.is_empty() {
-            true => Ok(()),
-            false => Err(Refused::of(reasons, Vec::new())),
-        }
+        if reasons.is_empty() { Ok(()) } else { Err(Refused::of(reasons, Vec::new())) }
     }
 
     /// For commands with `--allow-silent`: offers it where silent hosts are the only reason.

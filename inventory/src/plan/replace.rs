@@ -13,7 +13,7 @@ pub fn check_replacement(
     address: &NodeAddress,
 ) -> Result<(), Refused> {
     match inventory.server(cluster, number) {
-        Some(server) if server.address == *address => Err(Refusal::own_address(&address, number).into()),
+        Some(server) if server.address == *address => Err(Refusal::own_address(address, number).into()),
         _ => Ok(()),
     }
 }

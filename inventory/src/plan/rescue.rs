@@ -58,9 +58,9 @@ pub fn rescue(
     let found = places(inventory, observed, &target.nodes(inventory)?, &mut refusals);
     Refused::unless_empty(refusals)?;
     let (Some(place), Some(server)) = (found.first(), inventory.server(cluster, *number)) else {
-        return Err(Refusal::ring_silent(&cluster, &"its host is not known").into());
+        return Err(Refusal::ring_silent(cluster, "its host is not known").into());
     };
-    let unsafe_now = |why: String| refuse_not_rescuable(&cluster, *number, &why);
+    let unsafe_now = |why: String| refuse_not_rescuable(cluster, *number, &why);
     let Some(ring) = RingFacts::of(inventory, observed, cluster) else {
         return Err(unsafe_now("no other server answers that knows the ring".into()).into());
     };
@@ -159,14 +159,14 @@ fn free_address(
     let is_free = |port: &u16| !taken.contains(port) && listener(place.facts, &at(*port)).is_none();
     if let Some(port) = wanted {
         if port == old.port {
-            return Err(Refusal::own_address(&old, damaged.number).into());
+            return Err(Refusal::own_address(old, damaged.number).into());
         }
         return Ok(at(port));
     }
     let next = (1..=PORTS_TRIED).filter_map(|step| old.port.checked_add(step)).find(is_free);
     next.map(at).ok_or_else(|| {
         let why = format!("on {} no port after {} is free", place.host, old.port);
-        refuse_not_rescuable(&place.node.cluster(), damaged.number, &why).into()
+        refuse_not_rescuable(place.node.cluster(), damaged.number, &why).into()
     })
 }
 
@@ -200,9 +200,10 @@ fn refuse_not_damaged(cluster: &ClusterName, number: MemberNo, runs: bool) -> Re
         ),
     )
     .advise([
-        match runs {
-            true => format!("replace -n {cluster} --no {number} --address HOST:PORT   (moves it)"),
-            false => format!("start cluster -n {cluster} --no {number}   (tells whether it is)"),
+        if runs {
+            format!("replace -n {cluster} --no {number} --address HOST:PORT   (moves it)")
+        } else {
+            format!("start cluster -n {cluster} --no {number}   (tells whether it is)")
         },
         "or add --allow-undamaged".into(),
     ])

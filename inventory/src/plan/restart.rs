@@ -40,13 +40,12 @@ pub fn restart(
     }
     let mut plan = Plan::new(inventory, &request.operation, Danger::Disruptive);
     if let Target::Servers { cluster, .. } = &request.target {
-        match request.rolling {
-            true => {
-                let allow = request.allow_no_quorum;
-                refusals.extend(rolling_refusal(inventory, observed, cluster, allow, &mut plan));
-                refusals.extend(timeouts_refusal(cluster, places.iter().filter_map(timeouts), true));
-            }
-            false => plan.impact.push(format!("{cluster} is unavailable until its servers are back")),
+        if request.rolling {
+            let allow = request.allow_no_quorum;
+            refusals.extend(rolling_refusal(inventory, observed, cluster, allow, &mut plan));
+            refusals.extend(timeouts_refusal(cluster, places.iter().filter_map(timeouts), true));
+        } else {
+            plan.impact.push(format!("{cluster} is unavailable until its servers are back"))
         }
         if request.rolling {
             meta_leader_last(inventory, observed, cluster, &mut places, |place| &place.node);
@@ -54,9 +53,10 @@ pub fn restart(
     }
     Refused::unless_empty(refusals)?;
     plan.ring_version = ring_version_of(inventory, observed, &request.target, &nodes);
-    plan.steps = match request.rolling {
-        true => rolling_steps(&places, gate_of(inventory, observed, &request.target).as_ref()),
-        false => steps_at_once(&places),
+    plan.steps = if request.rolling {
+        rolling_steps(&places, gate_of(inventory, observed, &request.target).as_ref())
+    } else {
+        steps_at_once(&places)
     };
     let stopped = places.iter().filter(|place| !is_up(&place.facts.node(&place.node)));
     plan.undo = match words_about(inventory, "stop", stopped.map(|place| &place.node)) {
@@ -79,7 +79,7 @@ pub(super) fn rolling_refusal(
     let down_now = servers - members_up(inventory, observed, name).len();
     let tolerates = tolerated(cluster.copies());
     if down_now > 0 && down_now < servers && down_now + 1 > tolerates && !allow_no_quorum {
-        return Some(Refusal::quorum(&name, down_now + 1, servers, tolerates));
+        return Some(Refusal::quorum(name, down_now + 1, servers, tolerates));
     }
     plan.impact.extend(rolling_impact(inventory, name));
     None

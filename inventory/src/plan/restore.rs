@@ -47,7 +47,7 @@ pub fn restore(
     let earlier = Earlier::of(past, records, &endpoints(inventory, observed, cluster));
     let present = present_records(&facts);
     if present > 0 && earlier != Earlier::Begun {
-        return Err(refuse_not_empty(&cluster, present).into());
+        return Err(refuse_not_empty(cluster, present).into());
     }
     let mut plan = Plan::new(inventory, operation, Danger::Disruptive);
     plan.ring_version = Some(facts.view.ring.version);
@@ -76,11 +76,11 @@ pub(super) fn is_left(
         Earlier::Never => {
             let Some(facts) = RingFacts::of(inventory, observed, cluster) else {
                 let why = "it was founded before, and no server says whether it has records".to_owned();
-                return Err(Refusal::ring_silent(&cluster, &why));
+                return Err(Refusal::ring_silent(cluster, &why));
             };
             match present_records(&facts) {
                 0 => Ok(true),
-                records => Err(refuse_not_empty(&cluster, records)),
+                records => Err(refuse_not_empty(cluster, records)),
             }
         }
     }

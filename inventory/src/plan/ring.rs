@@ -67,7 +67,7 @@ pub fn ring(inventory: &Inventory, observed: &Observed, request: &RingRequest) -
     Target::Servers { cluster: name.clone(), numbers: request.numbers.clone() }.nodes(inventory)?;
     let Some(facts) = RingFacts::of(inventory, observed, name) else {
         let why = "no server with a founded ring answers".to_owned();
-        return Err(Refusal::ring_silent(&name, &why).into());
+        return Err(Refusal::ring_silent(name, &why).into());
     };
     let mut numbers = Vec::new();
     for number in &request.numbers {
@@ -141,7 +141,7 @@ fn check_legal(plan: &Plan, facts: &RingFacts<'_>, cluster: &ClusterName) -> Res
             _ => continue,
         };
         if let MetaReply::Refused(why) = state.apply(&command) {
-            return Err(refuse_illegal(&cluster, &why.to_string()).into());
+            return Err(refuse_illegal(cluster, &why.to_string()).into());
         }
     }
     Ok(())
@@ -149,7 +149,7 @@ fn check_legal(plan: &Plan, facts: &RingFacts<'_>, cluster: &ClusterName) -> Res
 
 fn not_in_ring(cluster: &ClusterName, number: MemberNo) -> Refused {
     let why = format!("No.{number} has not joined it");
-    Refusal::not_serving(&cluster, &why).into()
+    Refusal::not_serving(cluster, &why).into()
 }
 
 fn simple(word: RingWord, nodes: &[&Node], changes: &mut Changes<'_>) {

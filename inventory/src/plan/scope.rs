@@ -65,7 +65,7 @@ impl Selection {
             .chain(groups.map(|name| {
                 Refusal::unknown_name(
                     "group",
-                    &name,
+                    name,
                     &all_groups.iter().map(|group| group.to_string()).collect::<Vec<_>>(),
                 )
             }))

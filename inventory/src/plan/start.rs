@@ -207,7 +207,7 @@ fn founders_refusal(
     let is_missing =
         |node: &NodeName| !nodes.contains(node) && !observed.node(node).is_some_and(NodeView::is_running);
     let missing: Vec<String> = names.filter(is_missing).map(|node| node.to_string()).collect();
-    (!missing.is_empty()).then(|| refuse_founders_missing(&cluster, &missing))
+    (!missing.is_empty()).then(|| refuse_founders_missing(cluster, &missing))
 }
 
 pub(super) fn founding_words(inventory: &Inventory, name: &ClusterName) -> String {

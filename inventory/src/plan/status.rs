@@ -266,9 +266,10 @@ pub fn drift_text(found: &[FileDrift]) -> String {
     for drift in found {
         let what = [drift.node.as_str(), drift.file.as_str()];
         let what: Vec<&str> = what.into_iter().filter(|word| !word.is_empty()).collect();
-        let name = match what.is_empty() {
-            true => drift.host.to_string(),
-            false => format!("{} on {}", what.join(" "), drift.host),
+        let name = if what.is_empty() {
+            drift.host.to_string()
+        } else {
+            format!("{} on {}", what.join(" "), drift.host)
         };
         out.push_str(&format!("{name}: {}     → {}\n", drift.cause.words(), drift.advice));
         drift.diff.lines().for_each(|line| out.push_str(&format!("    {line}\n")));

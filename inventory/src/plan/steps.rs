@@ -144,8 +144,8 @@ pub(super) fn leave_out_silent(refusals: &mut Vec<Refusal>) -> Vec<String> {
 pub(super) fn facts<'a>(observed: &'a Observed, host: &HostAddress) -> Result<&'a HostFacts, Refusal> {
     match observed.hosts.get(host) {
         Some(HostView::Facts(facts)) => Ok(facts),
-        Some(HostView::Silent { kind, message }) => Err(Refusal::silent(&host, *kind, &message)),
-        None => Err(refuse_not_asked(&host)),
+        Some(HostView::Silent { kind, message }) => Err(Refusal::silent(host, *kind, message)),
+        None => Err(refuse_not_asked(host)),
     }
 }
 

@@ -39,9 +39,10 @@ pub fn stop(inventory: &Inventory, observed: &Observed, request: &StopRequest) -
         Target::Slaves { .. } => false,
     };
     if let (Target::Servers { cluster, .. }, false) = (&request.target, running.is_empty()) {
-        match is_whole {
-            true => refusals.extend(slave_refusals(inventory, observed, cluster, request.allow_silent)),
-            false => refusals.extend(quorum(inventory, observed, cluster, &nodes, request, &mut plan)),
+        if is_whole {
+            refusals.extend(slave_refusals(inventory, observed, cluster, request.allow_silent))
+        } else {
+            refusals.extend(quorum(inventory, observed, cluster, &nodes, request, &mut plan))
         }
     }
     Refused::unless_empty(refusals).map_err(|refused| refused.or_without_silent(&request.operation))?;
@@ -100,7 +101,7 @@ fn slave_refusals(
         }
     }
     if !ids.is_empty() {
-        refusals.push(refuse_slaves_use(&cluster, &ids));
+        refusals.push(refuse_slaves_use(cluster, &ids));
     }
     refusals
 }
@@ -140,7 +141,7 @@ fn quorum(
         return None;
     }
     if !request.allow_no_quorum {
-        return Some(Refusal::quorum(&name, down, servers, tolerates));
+        return Some(Refusal::quorum(name, down, servers, tolerates));
     }
     plan.danger = Danger::LosesData;
     plan.confirm = Some(format!("{name}@g{}", inventory.generation));

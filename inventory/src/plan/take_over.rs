@@ -17,7 +17,7 @@ pub(super) fn refusal(
     running: &MembershipOperation,
 ) -> Refusal {
     let (holder, what) = (running.holder.clone(), running.what.clone());
-    refuse_operation_runs(&cluster, &holder, &what, facts.holder_state())
+    refuse_operation_runs(cluster, &holder, &what, facts.holder_state())
 }
 
 /// The lock of an operation that was left half-way goes to who continues it or takes it back. It gets another

@@ -91,9 +91,10 @@ impl Plan {
     }
 
     pub(super) fn head(&self) -> String {
-        let generation = match self.base == self.target {
-            true => format!("{} (stays)", self.base),
-            false => format!("{} → {}", self.base, self.target),
+        let generation = if self.base == self.target {
+            format!("{} (stays)", self.base)
+        } else {
+            format!("{} → {}", self.base, self.target)
         };
         // Plans for slaves involve no server.
         let is_of_slaves = self.nodes().iter().all(|node| !node.is_server()) && !self.nodes().is_empty();
@@ -144,9 +145,10 @@ fn write_grouped<'a>(out: &mut String, steps: impl Iterator<Item = &'a Step>) {
         }
     }
     for (done, hosts) in groups {
-        match hosts.len() >= HOSTS_TOGETHER_MIN {
-            true => write_group(out, &done, &hosts),
-            false => write_phase(out, steps.iter().filter(|step| hosts.contains(&&step.host)).copied()),
+        if hosts.len() >= HOSTS_TOGETHER_MIN {
+            write_group(out, &done, &hosts)
+        } else {
+            write_phase(out, steps.iter().filter(|step| hosts.contains(&&step.host)).copied())
         }
     }
 }

@@ -18,7 +18,7 @@ pub(super) fn timeouts_refusal(
     let changes: Vec<(Parameters, Parameters)> = changes.collect();
     let pairs = changes.iter().flat_map(|(old, _)| changes.iter().map(move |(_, new)| (old, new)));
     let why = pairs.filter_map(|(old, new)| old.check_beside(new).err()).next()?;
-    Some(refuse_timeouts(&name, &why, is_written))
+    Some(refuse_timeouts(name, &why, is_written))
 }
 
 /// What a server goes by, and what its file says.
@@ -33,9 +33,6 @@ fn refuse_timeouts(cluster: &ClusterName, why: &str, is_written: bool) -> Refusa
                 "go there in two changes, each applied: to raise them, election_timeout_max_ms first; to lower them, \
                  election_timeout_min_ms first"
                     .into(),
-                match is_written {
-                    true => format!("or restart all servers at once: restart cluster -n {cluster}"),
-                    false => format!("or: stop cluster -n {cluster}, then deploy and start it"),
-                },
+                if is_written { format!("or restart all servers at once: restart cluster -n {cluster}") } else { format!("or: stop cluster -n {cluster}, then deploy and start it") },
             ])
 }

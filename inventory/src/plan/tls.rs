@@ -97,13 +97,14 @@ pub fn rotate(inventory: &Inventory, observed: &Observed, request: &RotateReques
     }
     Refused::unless_empty(installed.iter().filter_map(cannot_read_key).collect())?;
     if !request.authorities.contains_key(name) {
-        return Err(Refusal::authority_lost(&name).into());
+        return Err(Refusal::authority_lost(name).into());
     }
 
     let mut turns = Turns { inventory, places: &installed, steps: Steps::default(), turn: 0 };
-    match request.ca {
-        true => turns.authority(name),
-        false => turns.leaves(),
+    if request.ca {
+        turns.authority(name)
+    } else {
+        turns.leaves()
     }
     for place in &installed {
         let phase = Phase::Turn(turns.turn);
@@ -114,9 +115,10 @@ pub fn rotate(inventory: &Inventory, observed: &Observed, request: &RotateReques
     plan.ring_version = ring_version(observed, &nodes);
     plan.steps = turns.steps.numbered();
     plan.impact = impact(request, &nodes, &installed);
-    plan.undo = match request.ca {
-        true => format!("run again: tls rotate -n {name} --ca   (another new authority)"),
-        false => format!("not needed: the old certificates expire within {LEAF_DAYS} days"),
+    plan.undo = if request.ca {
+        format!("run again: tls rotate -n {name} --ca   (another new authority)")
+    } else {
+        format!("not needed: the old certificates expire within {LEAF_DAYS} days")
     };
     Ok(plan)
 }
@@ -217,7 +219,7 @@ pub fn revoke(inventory: &Inventory, observed: &Observed, request: &RevokeReques
     };
     let Some(facts) = RingFacts::of(inventory, observed, name) else {
         let why = "no server with a founded ring answers".to_owned();
-        return Err(Refusal::ring_silent(&name, &why).into());
+        return Err(Refusal::ring_silent(name, &why).into());
     };
     let mut plan = Plan::new(inventory, &request.operation, Danger::Disruptive);
     plan.ring_version = Some(facts.view.ring.version);

@@ -12,8 +12,5 @@ pub fn list_configs(inventory: &Inventory) -> Vec<String> {
 
 /// Refuses a group that is not registered.
 pub fn check_config(inventory: &Inventory, name: &ConfigName) -> Result<(), EditError> {
-    match inventory.configs.contains_key(name) {
-        true => Ok(()),
-        false => Err(unknown_config(inventory, name)),
-    }
+    if inventory.configs.contains_key(name) { Ok(()) } else { Err(unknown_config(inventory, name)) }
 }

@@ -27,9 +27,10 @@ pub(super) fn at_rest(look: &Look<'_>) -> Option<Trouble> {
             Some(told("is not served: it was never started", format!("start cluster -n {name}")))
         }
         (_, true, true) => {
-            let what = match views.iter().any(|view| view.is_wanted) {
-                true => "is not served: none of its servers runs, but they should",
-                false => "is not served: it was stopped",
+            let what = if views.iter().any(|view| view.is_wanted) {
+                "is not served: none of its servers runs, but they should"
+            } else {
+                "is not served: it was stopped"
             };
             Some(told(what, format!("start cluster -n {name}")))
         }

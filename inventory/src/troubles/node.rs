@@ -135,9 +135,10 @@ pub(super) fn idle(look: &Look<'_>, node: &NodeName, facts: &HostFacts) -> Optio
     }
     if !view.exists || (view.identity.is_none() && !view.is_closed) {
         let deploy = format!("deploy -n {}", node.cluster());
-        return Some(match node.is_server() && look.inventory.deployed_of(node).is_some() {
-            true => Ill::new("has lost its data", rescue(look, node)),
-            false => Ill::new("is not installed", deploy),
+        return Some(if node.is_server() && look.inventory.deployed_of(node).is_some() {
+            Ill::new("has lost its data", rescue(look, node))
+        } else {
+            Ill::new("is not installed", deploy)
         });
     }
     let ill = match &view.run {

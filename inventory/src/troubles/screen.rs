@@ -73,9 +73,10 @@ impl Trouble {
     pub fn sentence(&self) -> String {
         let since = self.since_s.filter(|since_s| *since_s > 0);
         let since = since.map(|since_s| format!(", for {}", duration(since_s))).unwrap_or_default();
-        match self.subject.is_empty() {
-            true => format!("{}{since}", self.what),
-            false => format!("{}: {}{since}", self.subject, self.what),
+        if self.subject.is_empty() {
+            format!("{}{since}", self.what)
+        } else {
+            format!("{}: {}{since}", self.subject, self.what)
         }
     }
 }

@@ -61,13 +61,12 @@ fn hindered(look: &Look<'_>, node: &NodeName, facts: &HostFacts, said: &ServerSt
         return Some(Ill::new(what, if is_written { node::restart(node) } else { node::write_files(node) }));
     }
     if let Some(words) = &said.trouble {
-        return Some(match words.contains("space") {
-            true => {
-                let free = said.disk_free_bytes >> 20;
-                let what = format!("takes no writes: its disk is full ({free} MiB free)");
-                Ill::new(what, format!("free space below {} on {host}", facts.root))
-            }
-            false => Ill { what: format!("takes no writes: {words}"), since_s: None, advice: None },
+        return Some(if words.contains("space") {
+            let free = said.disk_free_bytes >> 20;
+            let what = format!("takes no writes: its disk is full ({free} MiB free)");
+            Ill::new(what, format!("free space below {} on {host}", facts.root))
+        } else {
+            Ill { what: format!("takes no writes: {words}"), since_s: None, advice: None }
         });
     }
     let ring = look.ring.as_ref()?;

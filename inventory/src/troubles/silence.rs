@@ -24,7 +24,7 @@ pub(crate) fn silent_advice(host: &HostAddress, kind: Silence, message: &str) ->
         Silence::Unreachable | Silence::Timeout => format!("switch {host} on, or mend its network"),
         Silence::Other => format!("log in by hand: ssh {host}"),
         Silence::Login | Silence::HostKeyUnknown | Silence::HostKeyChanged => {
-            let refusal = Refusal::silent(&host, kind, &message);
+            let refusal = Refusal::silent(host, kind, message);
             refusal.advice().into_iter().next().unwrap_or_default()
         }
     }
@@ -52,14 +52,9 @@ pub(super) fn silent(
     let Diagnosis { what, advice } = told(&host, kind, message);
     let is_way_lost = matches!(kind, Silence::Unreachable | Silence::Timeout);
     if is_heard {
-        let what = match is_way_lost {
-            true => format!("works, but {host} does not answer this machine"),
-            false => what,
-        };
-        let advice = match is_way_lost {
-            true => format!("allow ssh connections from this machine to {host}"),
-            false => advice,
-        };
+        let what = if is_way_lost { format!("works, but {host} does not answer this machine") } else { what };
+        let advice =
+            if is_way_lost { format!("allow ssh connections from this machine to {host}") } else { advice };
         return Trouble::new(Severity::Notice, subject, what).advise(advice);
     }
     let severity = if node.is_server() { Severity::Weak } else { Severity::Outage };

@@ -110,9 +110,10 @@ fn hang(cluster: &ClusterName, servers: &[Seen], server: &Seen) -> Option<Troubl
         subject: server.name(),
         what: format!("hangs: it answers nothing for {} s", silent_ms / 1000),
         since_s: Some(silent_ms / 1000),
-        advice: Some(match server.is_host_there {
-            true => format!("restart cluster -n {cluster} --no {}", server.number),
-            false => format!("restart the host {}", server.address.host),
+        advice: Some(if server.is_host_there {
+            format!("restart cluster -n {cluster} --no {}", server.number)
+        } else {
+            format!("restart the host {}", server.address.host)
         }),
     })
 }

@@ -70,9 +70,10 @@ fn of_the_first_release() -> (Inventory, Observed) {
     let (inventory, mut observed) = deployed();
     for node in inventory.node_names() {
         let config = render::node_config(&inventory, &node).unwrap();
-        let text = match node.is_server() {
-            true => render::config_text_for(&config, Vocabulary::FIRST, None).unwrap(),
-            false => SLAVE.to_owned(),
+        let text = if node.is_server() {
+            render::config_text_for(&config, Vocabulary::FIRST, None).unwrap()
+        } else {
+            SLAVE.to_owned()
         };
         let view = view(&inventory, &mut observed, &node);
         view.files.insert(layout::CONFIG.into(), render::digest(&text));

@@ -89,9 +89,12 @@ fn carry_out(
         Line::Cluster { name, servers, replicas } => {
             let words: Vec<String> = servers
                 .iter()
-                .map(|(index, port)| match HOSTS[*index].contains(':') {
-                    true => format!("[{}]:{port}", HOSTS[*index]),
-                    false => format!("{}:{port}", HOSTS[*index]),
+                .map(|(index, port)| {
+                    if HOSTS[*index].contains(':') {
+                        format!("[{}]:{port}", HOSTS[*index])
+                    } else {
+                        format!("{}:{port}", HOSTS[*index])
+                    }
                 })
                 .collect();
             let request = lab::cluster_request(NAMES[*name], &words.join(" "));

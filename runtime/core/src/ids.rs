@@ -122,14 +122,13 @@ impl FromStr for Namespace {
             return check_name(word, WHAT).map(Namespace);
         };
         let is_made_of = check_name(tag, WHAT).is_ok() && rest.chars().all(is_of_a_name);
-        match is_made_of && word.len() <= NAME_MAX_BYTES {
-            true => Ok(Namespace(word.into())),
-            false => {
-                let rule = format!(
-                    "a name in braces, then letters, digits, '_' and '-'; at most {NAME_MAX_BYTES} bytes"
-                );
-                Err(bad(word, WHAT, rule))
-            }
+        if is_made_of && word.len() <= NAME_MAX_BYTES {
+            Ok(Namespace(word.into()))
+        } else {
+            let rule = format!(
+                "a name in braces, then letters, digits, '_' and '-'; at most {NAME_MAX_BYTES} bytes"
+            );
+            Err(bad(word, WHAT, rule))
         }
     }
 }

@@ -94,12 +94,10 @@ impl AgreedClock {
         let is_off = own_ms.abs_diff(agreed_ms) > OFF_MAX_MS;
         if self.is_off.swap(is_off, Ordering::Relaxed) != is_off {
             let ahead_s = (own_ms - agreed_ms) / 1_000;
-            match is_off {
-                true => tracing::warn!(
-                    ahead_s,
-                    "the clock of this host is off; going by the other servers' clocks"
-                ),
-                false => tracing::info!("the clock of this host is right again"),
+            if is_off {
+                tracing::warn!(ahead_s, "the clock of this host is off; going by the other servers' clocks")
+            } else {
+                tracing::info!("the clock of this host is right again")
             }
         }
     }

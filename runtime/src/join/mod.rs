@@ -153,9 +153,10 @@ pub fn read_token(from: &Path) -> Result<JoinToken, JoinError> {
     let place = if is_input { "standard input".to_owned() } else { from.display().to_string() };
     let mut text = Vec::new();
     let limit = TOKEN_TEXT_MAX_BYTES as u64 + 2;
-    let read = match is_input {
-        true => std::io::stdin().lock().take(limit).read_to_end(&mut text),
-        false => std::fs::File::open(from).and_then(|file| file.take(limit).read_to_end(&mut text)),
+    let read = if is_input {
+        std::io::stdin().lock().take(limit).read_to_end(&mut text)
+    } else {
+        std::fs::File::open(from).and_then(|file| file.take(limit).read_to_end(&mut text))
     };
     read.map_err(JoinError::file("read", Path::new(&place)))?;
     JoinToken::decode(&String::from_utf8_lossy(&text)).map_err(|source| JoinError::Token { place, source })

@@ -235,9 +235,10 @@ impl GroupLog {
     pub fn append(&self, entries: Vec<(u64, Bytes)>, done: Done) {
         let mut tail = self.tail.lock();
         let is_too_large = entries.iter().any(|(_, payload)| payload.len() > PAYLOAD_MAX_BYTES);
-        let accepted = match is_too_large {
-            true => Err(format!("an entry is larger than {PAYLOAD_MAX_BYTES} bytes")),
-            false => tail.append(&entries),
+        let accepted = if is_too_large {
+            Err(format!("an entry is larger than {PAYLOAD_MAX_BYTES} bytes"))
+        } else {
+            tail.append(&entries)
         };
         match accepted {
             Ok(()) => {

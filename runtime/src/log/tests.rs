@@ -503,9 +503,10 @@ fn a_log_that_lacks_a_segment_or_the_end_of_one_is_refused() {
         let good = fs::read(&all[at]).unwrap();
         let mut changed = good.clone();
         change(&mut changed);
-        match changed.is_empty() {
-            true => fs::remove_file(&all[at]).unwrap(),
-            false => fs::write(&all[at], changed).unwrap(),
+        if changed.is_empty() {
+            fs::remove_file(&all[at]).unwrap()
+        } else {
+            fs::write(&all[at], changed).unwrap()
         }
         refused(directory.path(), want);
         fs::write(&all[at], good).unwrap();

@@ -121,9 +121,12 @@ fn check_server(
     if anchors.is_empty() {
         return Err(NotTheirs::Other("its CA is not the one that the token names".into()));
     }
-    tls::verify_chain(anchors, chain).map_err(|error| match tls::is_of_time(&error) {
-        true => NotTheirs::Clock(explain(&std::io::Error::other(error))),
-        false => NotTheirs::Other(explain(&std::io::Error::other(error))),
+    tls::verify_chain(anchors, chain).map_err(|error| {
+        if tls::is_of_time(&error) {
+            NotTheirs::Clock(explain(&std::io::Error::other(error)))
+        } else {
+            NotTheirs::Other(explain(&std::io::Error::other(error)))
+        }
     })?;
     let server = Peer::of_chain(chain).map_err(|error| NotTheirs::Other(error.to_string()))?.identity;
     if server.cluster != token.cluster || server.role != NodeRole::Server {

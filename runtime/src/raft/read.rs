@@ -116,9 +116,10 @@ impl Group {
         let routed = reads.iter().map(QueuedRead::routed);
         let ReadState { replies, applied, last_slot, is_overdue } =
             self.machine.read_aside(routed, REPLIES_AT_ONCE_MAX_BYTES, now_ms).await;
-        let leading_term = match mutant::is_active(Mutant::ReadWithoutLease) {
-            true => applied.map_or(0, |applied| applied.leader_id.term),
-            false => self.check_leadership().await?,
+        let leading_term = if mutant::is_active(Mutant::ReadWithoutLease) {
+            applied.map_or(0, |applied| applied.leader_id.term)
+        } else {
+            self.check_leadership().await?
         };
         match applied {
             _ if self.is_splitting(last_slot, reads) => Err(NotReadable::NotYet),

@@ -89,16 +89,15 @@ async fn vote(group: &Group, body: Bytes, has_rested: bool) -> Result<Bytes, Rec
     if !request.leadership_transfer {
         group.is_free_to_vote_for(NodeId(request.vote.leader_id.voted_for)).await;
     }
-    let answer = match is_pre_vote {
-        true => {
-            let is_withheld = group.rivals.withhold(&request);
-            group
-                .raft
-                .pre_vote(request)
-                .await
-                .map(|answer| VoteResponse { vote_granted: answer.vote_granted && !is_withheld, ..answer })
-        }
-        false => group.raft.vote(request).await,
+    let answer = if is_pre_vote {
+        let is_withheld = group.rivals.withhold(&request);
+        group
+            .raft
+            .pre_vote(request)
+            .await
+            .map(|answer| VoteResponse { vote_granted: answer.vote_granted && !is_withheld, ..answer })
+    } else {
+        group.raft.vote(request).await
     };
     Ok(codec::encode_vote_answer(&answer.map_err(stopped)?))
 }

@@ -48,9 +48,12 @@ impl Answers {
         let answers = std::mem::take(&mut given.0);
         let bytes: usize = answers.iter().map(value_bytes).sum();
         let has_room = bytes <= REPLY_BOUNDED_MAX_BYTES || self.sender.has_room_for_large();
-        let sent = self.sender.send_with(Kind::Answer, self.id, self.group, |out| match has_room {
-            true => encode_answers(answers.iter(), out),
-            false => encode_answers(answers.iter().map(|_| &Answer::Busy), out),
+        let sent = self.sender.send_with(Kind::Answer, self.id, self.group, |out| {
+            if has_room {
+                encode_answers(answers.iter(), out)
+            } else {
+                encode_answers(answers.iter().map(|_| &Answer::Busy), out)
+            }
         });
         report(sent);
     }

@@ -320,11 +320,10 @@ impl InFlight {
     fn judge_relay(&mut self, answer: &Result<Answer, BadBody>) {
         let reached = !matches!(answer, Ok(Answer::NotLeader { .. } | Answer::Busy));
         let number = |view: Arc<View>| view.ring.node(self.node).map(|node| node.number);
-        match reached {
-            true => {
-                self.shared.view().and_then(number).into_iter().for_each(|it| self.shared.relayed.note(it))
-            }
-            false => self.is_relay_useless = true,
+        if reached {
+            self.shared.view().and_then(number).into_iter().for_each(|it| self.shared.relayed.note(it))
+        } else {
+            self.is_relay_useless = true
         }
     }
 
@@ -380,9 +379,10 @@ impl InFlight {
 
     fn give_up(self: Box<Self>, why: String) {
         let after_ms = self.began.elapsed().as_millis() as u64;
-        let error = match self.may_have_happened() {
-            true => RouteError::Unknown { after_ms, why },
-            false => RouteError::Unreachable { after_ms, why },
+        let error = if self.may_have_happened() {
+            RouteError::Unknown { after_ms, why }
+        } else {
+            RouteError::Unreachable { after_ms, why }
         };
         self.finish(Err(error));
     }

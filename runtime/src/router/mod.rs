@@ -242,9 +242,10 @@ impl Router {
         self.shared.operations.fetch_add(calls.len() as u64, Ordering::Relaxed);
         let began = Instant::now();
         let alone = |(index, call)| InFlight::begin(&self.shared, call, began, batch.clone(), index);
-        match read_batch::may_share(&calls) {
-            true => read_batch::send(&self.shared, calls, began, &batch).into_iter().for_each(alone),
-            false => calls.into_iter().enumerate().for_each(alone),
+        if read_batch::may_share(&calls) {
+            read_batch::send(&self.shared, calls, began, &batch).into_iter().for_each(alone)
+        } else {
+            calls.into_iter().enumerate().for_each(alone)
         }
         batch::all_done(batch)
     }

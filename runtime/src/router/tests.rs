@@ -418,14 +418,20 @@ fn number_of(request: &Request) -> Act {
 #[tokio::test]
 async fn gets_of_one_tablet_share_a_frame_and_what_it_does_not_answer_goes_alone() {
     assert_eq!(many_gets(Cluster::tls, |_, request| number_of(request)).await, (100, 0));
-    let busy_once = |_, request: &Request| match request.command.key().unwrap().bytes.ends_with(b"7") {
-        true if request.ring_version.0 == 0 => Act::Answer(Answer::Busy),
-        _ => number_of(request),
+    let busy_once = |_, request: &Request| {
+        if request.command.key().unwrap().bytes.ends_with(b"7") && request.ring_version.0 == 0 {
+            Act::Answer(Answer::Busy)
+        } else {
+            number_of(request)
+        }
     };
     assert_eq!(many_gets(Cluster::tls, busy_once).await, (100, 10));
-    let moved = |node, request: &Request| match request.command.key().unwrap().bytes.starts_with(b"k") {
-        true if node != 2 => not_leader(Some(2)),
-        _ => number_of(request),
+    let moved = |node, request: &Request| {
+        if request.command.key().unwrap().bytes.starts_with(b"k") && node != 2 {
+            not_leader(Some(2))
+        } else {
+            number_of(request)
+        }
     };
     let (_, alone) = many_gets(Cluster::tls, moved).await;
     assert!(alone >= 100, "{alone}");

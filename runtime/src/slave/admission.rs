@@ -92,12 +92,11 @@ impl Admission {
     /// The same for a password that was checked elsewhere.
     pub fn count_login(&mut self, is_right: bool) -> bool {
         add(&self.traffic.counters.auth_cmds, 1);
-        match is_right {
-            true => (self.is_admitted, self._place) = (true, None),
-            false => {
-                add(&self.traffic.counters.auth_errors, 1);
-                self.wrong += 1;
-            }
+        if is_right {
+            (self.is_admitted, self._place) = (true, None)
+        } else {
+            add(&self.traffic.counters.auth_errors, 1);
+            self.wrong += 1;
         }
         is_right
     }

@@ -211,9 +211,10 @@ async fn enter_over_tls<P: Protocol>(
 
 impl Socket {
     pub async fn bind(listen: &str) -> io::Result<Socket> {
-        match listen.starts_with('/') {
-            true => open_unix(Path::new(listen)),
-            false => Ok(Socket::Tcp(TcpListener::bind(listen).await?)),
+        if listen.starts_with('/') {
+            open_unix(Path::new(listen))
+        } else {
+            Ok(Socket::Tcp(TcpListener::bind(listen).await?))
         }
     }
 

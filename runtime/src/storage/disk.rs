@@ -122,10 +122,7 @@ fn visit_all(rows: fjall::Iter, visit: Visit<'_>) -> Result<(), StorageError> {
 
 /// A small value is a part of a larger block: a copy lets the block go.
 fn to_bytes(value: fjall::Slice) -> Bytes {
-    match value.len() < COPY_BELOW_BYTES {
-        true => Bytes::copy_from_slice(&value),
-        false => Bytes::from_owner(value),
-    }
+    if value.len() < COPY_BELOW_BYTES { Bytes::copy_from_slice(&value) } else { Bytes::from_owner(value) }
 }
 
 impl Engine for Fjall {

@@ -105,9 +105,10 @@ impl Storage {
     fn check_room(&self) -> Result<(), StorageError> {
         let usage = self.usage();
         let needed_bytes = usage.growing_bytes + usage.frozen_bytes + MANIFEST_ROOM_BYTES;
-        match self.free_bytes()? < needed_bytes {
-            true => Err(StorageError::disk_full("ingest rows into", &self.shared.directory)),
-            false => Ok(()),
+        if self.free_bytes()? < needed_bytes {
+            Err(StorageError::disk_full("ingest rows into", &self.shared.directory))
+        } else {
+            Ok(())
         }
     }
 
@@ -158,9 +159,10 @@ impl Storage {
             tablets.push((store, frozen));
         }
         let parts = parts_of(&tablets);
-        match tablets.is_empty() {
-            true => self.shared.budget.nothing_grows(),
-            false => self.shared.budget.frozen(bytes),
+        if tablets.is_empty() {
+            self.shared.budget.nothing_grows()
+        } else {
+            self.shared.budget.frozen(bytes)
         }
         (!tablets.is_empty()).then_some(Generation { tablets, parts })
     }
@@ -219,9 +221,10 @@ impl Ingesting {
         if mutant::is_active(Mutant::AppliedOutsideBatch) {
             return Vec::new();
         }
-        match mutant::is_active(Mutant::PositionNewerThanRows) {
-            true => frozen.home.position_rows(&store.position()),
-            false => frozen.home.position_rows(&frozen.position),
+        if mutant::is_active(Mutant::PositionNewerThanRows) {
+            frozen.home.position_rows(&store.position())
+        } else {
+            frozen.home.position_rows(&frozen.position)
         }
     }
 

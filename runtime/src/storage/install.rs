@@ -27,9 +27,10 @@ impl Install {
     /// Begins to install a snapshot of another replica.
     pub fn begin(store: TabletStore) -> Result<Install, StorageError> {
         let old = store.home()?;
-        let home = match mutant::is_active(Mutant::InstallUnderOldIncarnation) {
-            true => old,
-            false => Home::whole(store.shared().new_incarnation()?),
+        let home = if mutant::is_active(Mutant::InstallUnderOldIncarnation) {
+            old
+        } else {
+            Home::whole(store.shared().new_incarnation()?)
         };
         let ingestion = Some(store.shared().engine.begin()?);
         Ok(Install { store, home, ingestion, last_row: None, is_state: false })

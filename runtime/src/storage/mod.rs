@@ -147,10 +147,7 @@ pub fn check_format(directory: &Path) -> Result<(), StorageError> {
     let is_known = found.parse().is_ok_and(|found| {
         (dkc_core::versions::STATE_FORMAT_OLDEST..=dkc_core::versions::STATE_FORMAT_NEWEST).contains(&found)
     });
-    match is_known {
-        true => Ok(()),
-        false => Err(catalog::unknown_version(found, directory)),
-    }
+    if is_known { Ok(()) } else { Err(catalog::unknown_version(found, directory)) }
 }
 
 impl Storage {
@@ -162,9 +159,10 @@ impl Storage {
         let kept: Vec<(GroupId, Home)> =
             catalog.groups.iter().map(|(group, entry)| (*group, home_of(entry, &incarnations))).collect();
         incarnations.end_gaps(catalog.incarnations);
-        let generation_bytes = match cfg!(feature = "simulation") {
-            true => SIMULATED_GENERATION_BYTES,
-            false => (options.memtable_bytes / 2).max(1),
+        let generation_bytes = if cfg!(feature = "simulation") {
+            SIMULATED_GENERATION_BYTES
+        } else {
+            (options.memtable_bytes / 2).max(1)
         };
         let shared = Arc::new(Shared {
             directory: directory.into(),

@@ -271,9 +271,10 @@ fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for item in fs::read_dir(from).unwrap().map(|item| item.unwrap()) {
         let target = to.join(item.file_name());
-        match item.file_type().unwrap().is_dir() {
-            true => copy(&item.path(), &target),
-            false => drop(fs::copy(item.path(), &target).unwrap()),
+        if item.file_type().unwrap().is_dir() {
+            copy(&item.path(), &target)
+        } else {
+            fs::copy(item.path(), &target).unwrap();
         }
     }
 }

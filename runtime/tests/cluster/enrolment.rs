@@ -383,14 +383,15 @@ fn fetch(lab: &Lab, with_curl: bool, path: &str) -> Vec<u8> {
     let (ca, at) =
         (server.directory.join(layout::TLS_CA).display().to_string(), server.entry.address.to_string());
     let port = server.entry.address.port;
-    let line = match with_curl {
-        true => format!(
+    let line = if with_curl {
+        format!(
             "curl --silent --fail --http1.1 --tlsv1.3 --noproxy '*' --cacert {ca} --connect-to dkc:{port}:{at} https://dkc:{port}{path}"
-        ),
-        false => format!(
+        )
+    } else {
+        format!(
             r"printf 'GET %s HTTP/1.1\r\nHost: dkc\r\n\r\n' {path} | openssl s_client -quiet -tls1_3 -connect {at} -servername dkc \
-            -alpn http/1.1 -CAfile {ca} -verify_return_error -verify_hostname dkc 2>/dev/null | LC_ALL=C sed '1,/^\r$/d'"
-        ),
+        -alpn http/1.1 -CAfile {ca} -verify_return_error -verify_hostname dkc 2>/dev/null | LC_ALL=C sed '1,/^\r$/d'"
+        )
     };
     std::process::Command::new("sh").args(["-c", &line]).output().expect("sh").stdout
 }

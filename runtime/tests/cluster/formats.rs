@@ -53,10 +53,7 @@ fn files(root: &Path, below: &Path) -> Vec<PathBuf> {
     let items = fs::read_dir(root.join(below)).expect("a folder").map(|item| item.expect("an item"));
     let inside = items.flat_map(|item| {
         let path = below.join(item.file_name());
-        match item.file_type().expect("a type").is_dir() {
-            true => files(root, &path),
-            false => vec![path],
-        }
+        if item.file_type().expect("a type").is_dir() { files(root, &path) } else { vec![path] }
     });
     inside.collect()
 }

@@ -18,9 +18,10 @@ fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a folder");
     for item in fs::read_dir(from).expect("a folder") {
         let item = item.expect("an item");
-        match item.file_type().expect("a type").is_dir() {
-            true => copy(&item.path(), &to.join(item.file_name())),
-            false => drop(fs::copy(item.path(), to.join(item.file_name())).expect("copied")),
+        if item.file_type().expect("a type").is_dir() {
+            copy(&item.path(), &to.join(item.file_name()))
+        } else {
+            fs::copy(item.path(), to.join(item.file_name())).expect("copied");
         }
     }
 }

@@ -196,9 +196,10 @@ pub fn read_small(store: &dyn Store, file: &str, max_bytes: u64) -> Result<Optio
     let mut bytes = Vec::new();
     let path = store.path(file);
     from.take(max_bytes + 1).read_to_end(&mut bytes).map_err(ArchiveError::file("read", &path))?;
-    match bytes.len() as u64 <= max_bytes {
-        true => Ok(Some(bytes)),
-        false => Err(ArchiveError::Damaged { path, why: "it is too large".into() }),
+    if bytes.len() as u64 <= max_bytes {
+        Ok(Some(bytes))
+    } else {
+        Err(ArchiveError::Damaged { path, why: "it is too large".into() })
     }
 }
 

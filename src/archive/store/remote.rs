@@ -43,9 +43,10 @@ impl Remote {
             endpoint.parse().map_err(|error| format!("AWS_ENDPOINT_URL {endpoint} is no URL: {error}"))?;
         // A certificate for *.amazonaws.com has no second level, and a server of one's own often has no such
         // names.
-        let style = match access.endpoint.is_none() && !bucket.contains('.') {
-            true => UrlStyle::VirtualHost,
-            false => UrlStyle::Path,
+        let style = if access.endpoint.is_none() && !bucket.contains('.') {
+            UrlStyle::VirtualHost
+        } else {
+            UrlStyle::Path
         };
         let bucket = Bucket::new(url, style, bucket.to_owned(), access.region.clone())
             .map_err(|error| format!("AWS_ENDPOINT_URL {endpoint}: {error}"))?;
@@ -148,10 +149,7 @@ pub fn text_of(answer: Response<Body>) -> io::Result<String> {
 
 /// What S3 says is wrong, as an error.
 pub fn good(answer: Response<Body>) -> io::Result<Response<Body>> {
-    match answer.status().is_success() {
-        true => Ok(answer),
-        false => Err(refusal(answer).1),
-    }
+    if answer.status().is_success() { Ok(answer) } else { Err(refusal(answer).1) }
 }
 
 /// S3's own code of an error, and the error.

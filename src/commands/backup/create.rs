@@ -82,9 +82,10 @@ pub enum EncryptTo {
 
 impl EncryptTo {
     pub fn parse(word: &str) -> Result<EncryptTo, String> {
-        match word.starts_with("age1") || word.starts_with("AGE-SECRET-KEY-") {
-            true => seal::parse_recipient(word).map(EncryptTo::Recipient),
-            false => Ok(EncryptTo::File(word.into())),
+        if word.starts_with("age1") || word.starts_with("AGE-SECRET-KEY-") {
+            seal::parse_recipient(word).map(EncryptTo::Recipient)
+        } else {
+            Ok(EncryptTo::File(word.into()))
         }
     }
 
@@ -101,12 +102,13 @@ impl EncryptTo {
         }
         recipients.sort();
         recipients.dedup();
-        match recipients.len() <= seal::RECIPIENTS_MAX {
-            true => Ok(recipients),
-            false => Err(CommandError::new(
+        if recipients.len() <= seal::RECIPIENTS_MAX {
+            Ok(recipients)
+        } else {
+            Err(CommandError::new(
                 &codes::USAGE,
                 format!("{} recipients; the most are {}", recipients.len(), seal::RECIPIENTS_MAX),
-            )),
+            ))
         }
     }
 }
@@ -150,9 +152,10 @@ pub async fn run(session: &mut Session, args: CreateArgs) -> Result<(), CommandE
 /// Those that the command names, else those beside the inventory.
 fn recipients(session: &Session, how: &HowArgs) -> Result<Vec<String>, CommandError> {
     let default = session.store.dir().join(RECIPIENTS_FILE);
-    match how.encrypt_to.is_empty() && !how.unencrypted && default.symlink_metadata().is_ok() {
-        true => EncryptTo::all(&[EncryptTo::File(default)]),
-        false => EncryptTo::all(&how.encrypt_to),
+    if how.encrypt_to.is_empty() && !how.unencrypted && default.symlink_metadata().is_ok() {
+        EncryptTo::all(&[EncryptTo::File(default)])
+    } else {
+        EncryptTo::all(&how.encrypt_to)
     }
 }
 

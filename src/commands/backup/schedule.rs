@@ -89,11 +89,10 @@ impl ScheduleArgs {
 /// One line of a unit; whether it is a time, systemd knows.
 fn parse_every(word: &str) -> Result<String, String> {
     let is_sound = |letter: char| !letter.is_control() && letter != '%';
-    match !word.trim().is_empty() && word.chars().all(is_sound) {
-        true => Ok(word.trim().to_owned()),
-        false => {
-            Err("hourly, daily, weekly or a time as systemd.time(7) has it, such as 'Mon..Fri 02:30'".into())
-        }
+    if !word.trim().is_empty() && word.chars().all(is_sound) {
+        Ok(word.trim().to_owned())
+    } else {
+        Err("hourly, daily, weekly or a time as systemd.time(7) has it, such as 'Mon..Fri 02:30'".into())
     }
 }
 

@@ -35,9 +35,10 @@ impl<'a> Source<'a> {
             return Err(CommandError::new(&codes::NO_BACKUP, what).cause(cause).now("nothing changed"));
         }
         unlock(&mut backup, self.key)?;
-        match backup.is_readable() {
-            true => Ok(Opened { source: self, backup }),
-            false => Err(archive_error(backup.locked())),
+        if backup.is_readable() {
+            Ok(Opened { source: self, backup })
+        } else {
+            Err(archive_error(backup.locked()))
         }
     }
 }

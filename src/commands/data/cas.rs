@@ -92,11 +92,10 @@ impl Width {
     }
 
     fn checked(self, number: u64) -> Result<u64, CommandError> {
-        match number <= self.max() {
-            true => Ok(number),
-            false => {
-                Err(refused(format!("{number} does not fit into {} bits (at most {})", self.0, self.max())))
-            }
+        if number <= self.max() {
+            Ok(number)
+        } else {
+            Err(refused(format!("{number} does not fit into {} bits (at most {})", self.0, self.max())))
         }
     }
 
@@ -130,18 +129,21 @@ pub async fn run(session: &Session, server: &mut Server, args: Args) -> Result<(
         }
         CasCommand::Set { key, old, new } => {
             let new = width.checked(new)?;
-            let change = |number| match number == old {
-                true => Ok(new),
-                false => Err(CommandError::new(
-                    &codes::NOT_SAME_VALUE,
-                    format!(
-                        "{} => {}, not {}",
-                        quoted(key.as_bytes()),
-                        width.shown(number),
-                        width.shown(old)
-                    ),
-                )
-                .now("nothing changed")),
+            let change = |number| {
+                if number == old {
+                    Ok(new)
+                } else {
+                    Err(CommandError::new(
+                        &codes::NOT_SAME_VALUE,
+                        format!(
+                            "{} => {}, not {}",
+                            quoted(key.as_bytes()),
+                            width.shown(number),
+                            width.shown(old)
+                        ),
+                    )
+                    .now("nothing changed"))
+                }
             };
             let outcome = replace(server, &key, width, change).await;
             (key, outcome)

@@ -72,10 +72,7 @@ pub async fn run(
 fn show_dry(session: &Session, cluster: &ClusterName, args: &Args, total: u64) -> Result<(), CommandError> {
     let except = if args.keep_existing { ", except keys that exist" } else { "" };
     session.ui.say(&format!("would store {total} records in {cluster}{except}"));
-    match session.settings.exit_code && total > 0 {
-        true => Err(CommandError::silent(Exit::Pending)),
-        false => Ok(()),
-    }
+    if session.settings.exit_code && total > 0 { Err(CommandError::silent(Exit::Pending)) } else { Ok(()) }
 }
 
 async fn store(

@@ -16,16 +16,16 @@ use crate::ui::{Format, Listing, in_one_line};
 pub async fn remove(session: &Session, server: &mut Server, keys: Vec<String>) -> Result<(), CommandError> {
     let mut missing = Vec::new();
     for key in keys {
-        match companion::remove_key(server, &key).await? {
-            true => print_done(session, &key, "removed", None)?,
-            false => missing.push(quoted(key.as_bytes())),
+        if companion::remove_key(server, &key).await? {
+            print_done(session, &key, "removed", None)?
+        } else {
+            missing.push(quoted(key.as_bytes()))
         }
     }
-    match missing.is_empty() {
-        true => Ok(()),
-        false => {
-            Err(CommandError::new(&codes::NO_KEY, format!("{} => value is not found", missing.join(", "))))
-        }
+    if missing.is_empty() {
+        Ok(())
+    } else {
+        Err(CommandError::new(&codes::NO_KEY, format!("{} => value is not found", missing.join(", "))))
     }
 }
 

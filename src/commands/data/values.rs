@@ -60,9 +60,10 @@ fn interrupted() -> CommandError {
 fn whole(from: impl std::io::Read) -> Result<Vec<u8>, CommandError> {
     let mut bytes = Vec::new();
     from.take(VALUE_MAX_BYTES + 1).read_to_end(&mut bytes).map_err(|error| cannot(error.to_string()))?;
-    match bytes.len() as u64 > VALUE_MAX_BYTES {
-        true => Err(cannot(format!("larger than {VALUE_MAX_BYTES} bytes"))),
-        false => Ok(bytes),
+    if bytes.len() as u64 > VALUE_MAX_BYTES {
+        Err(cannot(format!("larger than {VALUE_MAX_BYTES} bytes")))
+    } else {
+        Ok(bytes)
     }
 }
 

@@ -130,9 +130,10 @@ async fn follow(
     };
     let on_line = |line: &str| {
         let (node, line) = line.split_once('\t').unwrap_or(("", line));
-        match is_json {
-            true => ui.data_line(&serde_json::to_string(&Line { node, line }).unwrap_or_default()),
-            false => ui.data_line(&format!("[{node}] {line}")),
+        if is_json {
+            ui.data_line(&serde_json::to_string(&Line { node, line }).unwrap_or_default())
+        } else {
+            ui.data_line(&format!("[{node}] {line}"))
         }
     };
     host.follow(script, &on_line).await.map(|_| ())

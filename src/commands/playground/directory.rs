@@ -137,12 +137,11 @@ fn stop(dir: &Path) -> Result<(), PlaygroundDirError> {
     let mut command = Command::new(&program);
     command.args(["stop", "--dir"]).arg(dir).stdin(Stdio::null());
     let output = command.output().map_err(failed("run", &program))?;
-    match output.status.success() {
-        true => Ok(()),
-        false => {
-            let reason = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-            Err(PlaygroundDirError::NotStopped { dir: dir.to_owned(), reason })
-        }
+    if output.status.success() {
+        Ok(())
+    } else {
+        let reason = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+        Err(PlaygroundDirError::NotStopped { dir: dir.to_owned(), reason })
     }
 }
 

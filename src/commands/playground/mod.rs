@@ -202,9 +202,10 @@ fn introduce(inner: &Session, place: &PlaygroundDir, args: &Args) {
     inner.ui.say("  try:                data set test-key test-value; data print test-key; status");
     let inventory_dir = place.inventory_dir();
     inner.ui.say(&format!("  from another shell: dkc --inventory {} status", inventory_dir.display()));
-    match args.keep {
-        true => inner.ui.say("  kept after quit; remove it with: playground down"),
-        false => inner.ui.say("  quit removes it"),
+    if args.keep {
+        inner.ui.say("  kept after quit; remove it with: playground down")
+    } else {
+        inner.ui.say("  quit removes it")
     }
 }
 

@@ -146,9 +146,10 @@ impl Near {
 /// The default port of a node is never that of a memcached or Redis.
 pub fn upstream(word: &str) -> Result<NodeAddress, String> {
     let address: NodeAddress = word.parse().map_err(|error: dkc_core::ids::BadWord| error.to_string())?;
-    match word.ends_with(&format!(":{}", address.port)) {
-        true => Ok(address),
-        false => Err("name its port, too, as in 10.0.0.9:11211".into()),
+    if word.ends_with(&format!(":{}", address.port)) {
+        Ok(address)
+    } else {
+        Err("name its port, too, as in 10.0.0.9:11211".into())
     }
 }
 

@@ -219,10 +219,7 @@ impl HostDocument {
 
 /// `c0-0 running`
 pub fn node_words((name, view): (&NodeName, &NodeView)) -> String {
-    match view.is_removed {
-        true => format!("{name} removed"),
-        false => format!("{name} {}", state_of(view)),
-    }
+    if view.is_removed { format!("{name} removed") } else { format!("{name} {}", state_of(view)) }
 }
 
 /// A host's reply, in one line.

@@ -251,10 +251,8 @@ impl Servers<'_> {
             };
             still.saw(&format!("{words} {}", view.ring.version));
             let down: Vec<String> = facts.down().iter().map(|node| format!("No.{}", node.number)).collect();
-            let waits_for = match down.is_empty() {
-                true => words,
-                false => format!("{words}; {} down", down.join(", ")),
-            };
+            let waits_for =
+                if down.is_empty() { words } else { format!("{words}; {} down", down.join(", ")) };
             (self.on_words)(&waits_for);
             still.check(&waits_for)?;
             self.pause().await?;
@@ -352,12 +350,13 @@ impl StallDetector {
     }
 
     fn check(&self, waits_for: &str) -> Result<(), StepError> {
-        match self.since.elapsed() > self.limit {
-            true => Err(StepError::Refused(format!(
+        if self.since.elapsed() > self.limit {
+            Err(StepError::Refused(format!(
                 "no progress for {} s ({waits_for}); fix the cause, then resume",
                 self.limit.as_secs()
-            ))),
-            false => Ok(()),
+            )))
+        } else {
+            Ok(())
         }
     }
 }

@@ -230,9 +230,8 @@ impl Facts<'_> {
     fn done(&self, call: &Call, reply: &Reply) -> Result<(Need, Option<Now>), Verdict> {
         let named = |version: &u64| self.versions.get(version).copied();
         // Whatever nobody read is alike.
-        let written = |value: &u64| match self.first_seen.contains_key(value) {
-            true => Now::Value(*value),
-            false => Now::Nameless,
+        let written = |value: &u64| {
+            if self.first_seen.contains_key(value) { Now::Value(*value) } else { Now::Nameless }
         };
         Ok(match (call, reply) {
             (Call::Get, Reply::NotFound)
@@ -382,10 +381,7 @@ impl Sweep<'_> {
             if (old.need, old.leaves) != (new.need, new.leaves) {
                 continue;
             }
-            match old.end <= new.end {
-                true => self.before[free] |= 1 << other,
-                false => self.before[other] |= 1 << free,
-            }
+            if old.end <= new.end { self.before[free] |= 1 << other } else { self.before[other] |= 1 << free }
         }
         Ok(())
     }

@@ -17,7 +17,7 @@ pub const ENTER: &str = "\u{e007}";
 pub struct Browser {
     driver: Child,
     session: String,
-    /// Its profile, and what it downloads.
+    /// Its profile, and what it downloads in `saved`.
     pub home: tempfile::TempDir,
 }
 
@@ -48,7 +48,7 @@ impl Browser {
             "--force-prefers-reduced-motion",
             names,
         ];
-        let options = json!({ "args": args, "prefs": { "download.default_directory": browser.home.path() } });
+        let options = json!({ "args": args, "prefs": { "download.default_directory": browser.home.path().join("saved") } });
         let wanted =
             json!({ "goog:chromeOptions": options, "timeouts": { "implicit": TIMEOUT.as_millis() } });
         let session = browser.call("", json!({ "capabilities": { "alwaysMatch": wanted } }));

@@ -79,6 +79,7 @@ fn a_desktop_gets_the_address_in_a_private_file() {
     let (state, inventory) =
         (here.stage.state().display().to_string(), here.stage.inventory().display().to_string());
     let opener = format!("{state}/xdg-open");
+    std::fs::create_dir_all(&state).unwrap();
     std::fs::write(&opener, "#!/bin/sh\necho \"$1\" > \"$0.got\"").unwrap();
     std::fs::set_permissions(&opener, PermissionsExt::from_mode(0o755)).unwrap();
     let environment =

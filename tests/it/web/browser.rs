@@ -97,7 +97,7 @@ impl Playground {
         self.ends("done")
             .click("Save token.txt (once: it is a secret)")
             .until("!document.querySelector('button')");
-        let saved = || std::fs::read_to_string(self.page.home.path().join("token.txt")).ok();
+        let saved = || std::fs::read_to_string(self.page.home.path().join("saved/token.txt")).ok();
         wait_for("the token", Duration::from_secs(60), || {
             saved().filter(|text| text.starts_with("dkc-token-1."))
         });

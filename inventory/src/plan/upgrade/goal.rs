@@ -71,13 +71,14 @@ fn collect(goals: impl Iterator<Item = Result<Goal, Refusal>>) -> Result<Vec<Goa
 }
 
 fn kept(place: &ObservedNode<'_>, digest: &str) -> Result<Goal, Refusal> {
-    match place.facts.programs.contains_key(digest) {
-        true => Ok(Goal { digest: digest.to_owned(), versions: versions_of(place.facts, digest) }),
-        false => Err(refuse_program_not_kept(
+    if place.facts.programs.contains_key(digest) {
+        Ok(Goal { digest: digest.to_owned(), versions: versions_of(place.facts, digest) })
+    } else {
+        Err(refuse_program_not_kept(
             &place.host,
-            &digest,
+            digest,
             &place.facts.programs.keys().cloned().collect::<Vec<_>>(),
-        )),
+        ))
     }
 }
 
@@ -104,19 +105,20 @@ fn before(cluster: &ClusterName, places: &[ObservedNode<'_>]) -> Result<Vec<Opti
         .collect();
     match (goals.iter().any(Option::is_some), all_before.is_empty()) {
         (true, _) => Ok(goals),
-        (false, true) => Err(refuse_no_program_before(&cluster).into()),
+        (false, true) => Err(refuse_no_program_before(cluster).into()),
         (false, false) => {
             let programs = all_before.into_iter().cloned().collect::<Vec<_>>();
-            Err(refuse_program_before_unclear(&cluster, &programs).into())
+            Err(refuse_program_before_unclear(cluster, &programs).into())
         }
     }
 }
 
 fn refuse_program_not_kept(host: &HostAddress, digest: &str, known: &[String]) -> Refusal {
     Refusal::new("DKC-E0490", format!("{host} does not keep the program {digest}")).advise([
-        match known.is_empty() {
-            true => "it keeps none: deploy".to_owned(),
-            false => format!("it keeps {}", known.join(", ")),
+        if known.is_empty() {
+            "it keeps none: deploy".to_owned()
+        } else {
+            format!("it keeps {}", known.join(", "))
         },
         "or bring the file: upgrade --to FILE".into(),
     ])

@@ -83,7 +83,7 @@ fn quorum(
     let (servers, tolerates) = (cluster.servers.len(), tolerated(cluster.copies()));
     let stops_one = turns.iter().any(|turn| turn.is_started && turn.place.node.is_server());
     let is_refused = down > 1 && down > tolerates && stops_one;
-    is_refused.then(|| Refusal::quorum(&name, down, servers, tolerates))
+    is_refused.then(|| Refusal::quorum(name, down, servers, tolerates))
 }
 
 /// An upgrade begins in a cluster that is whole and at rest. A program is taken back because something is

@@ -70,9 +70,10 @@ impl NodeConfig {
             change.dynamic.push("moved");
         }
         if self.pairs() != wanted.pairs() {
-            match can_open(wanted.pairs(), self.pairs()) {
-                true => change.dynamic.push(PAIRS),
-                false => change.restart_needed.push(PAIRS),
+            if can_open(wanted.pairs(), self.pairs()) {
+                change.dynamic.push(PAIRS)
+            } else {
+                change.restart_needed.push(PAIRS)
             }
         }
         for parameter in PARAMETERS {

@@ -42,9 +42,10 @@ impl fmt::Display for Setting {
             Setting::Text(text) if text.is_empty() => f.write_str("''"),
             Setting::Text(text) => {
                 for character in text.chars().take(SHOWN_CHARS_MAX) {
-                    match character.is_control() {
-                        true => write!(f, "{}", character.escape_default())?,
-                        false => write!(f, "{character}")?,
+                    if character.is_control() {
+                        write!(f, "{}", character.escape_default())?
+                    } else {
+                        write!(f, "{character}")?
                     }
                 }
                 f.write_str(if text.chars().count() > SHOWN_CHARS_MAX { "…" } else { "" })

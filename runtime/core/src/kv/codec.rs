@@ -494,10 +494,8 @@ impl Reader<'_> {
             2 => Delta::Signed { by: self.u64()? as i64 },
             _ => return Err(self.bad("no such delta")),
         };
-        let initial = match self.bool()? {
-            false => None,
-            true => Some(Initial { value: self.bytes()?, expiry: self.expiry()? }),
-        };
+        let initial =
+            if !self.bool()? { None } else { Some(Initial { value: self.bytes()?, expiry: self.expiry()? }) };
         Ok(Adjustment { delta, initial, version: self.option_u64()?, expiry: self.option_expiry()? })
     }
 

@@ -115,9 +115,10 @@ fn judge(runs: &[Run], end: LogEnd, mark: &Mark) -> Result<(), WentBack> {
         };
     };
     let here = runs.get(at + 1).map_or(end, |next| next.begins);
-    match here >= mark.end || mutant::is_active(Mutant::ShorterLogAdmitted) {
-        true => Ok(()),
-        false => Err(WentBack::Shorter { number: mark.number, end: mark.end.0, here: here.0 }),
+    if here >= mark.end || mutant::is_active(Mutant::ShorterLogAdmitted) {
+        Ok(())
+    } else {
+        Err(WentBack::Shorter { number: mark.number, end: mark.end.0, here: here.0 })
     }
 }
 
@@ -155,10 +156,7 @@ impl Lineage {
             return Heard::Nothing;
         }
         self.others.insert(node, mark);
-        match before.is_some_and(|before| before.id == mark.id) {
-            true => Heard::Further,
-            false => Heard::NewRun,
-        }
+        if before.is_some_and(|before| before.id == mark.id) { Heard::Further } else { Heard::NewRun }
     }
 
     /// Forgets other servers, such as those that were removed and never return.

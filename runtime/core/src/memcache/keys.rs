@@ -33,10 +33,7 @@ impl Keys {
     pub fn single(mut self) -> Result<Key, Keys> {
         let is_single = next_word(&self.words, 0)
             .is_some_and(|word| self.words[word.end..].iter().all(|byte| *byte == b' '));
-        match is_single {
-            true => self.next().ok_or(self),
-            false => Err(self),
-        }
+        if is_single { self.next().ok_or(self) } else { Err(self) }
     }
 }
 

@@ -230,10 +230,11 @@ impl Parser {
         let Some(value_bytes) = meta_value_bytes(buffer, line) else {
             let answer = if line.count < 2 { ERROR } else { BAD_FORMAT };
             buffer.advance(line.end);
-            return match line.count < 3 {
-                true => Err(Refused::With(answer)),
+            return if line.count < 3 {
+                Err(Refused::With(answer))
+            } else {
                 // Where the data block ends is unknown.
-                false => Ok(self.close(buffer, Parsed::Answer(answer))),
+                Ok(self.close(buffer, Parsed::Answer(answer)))
             };
         };
         if value_bytes > self.value_max_bytes {

@@ -117,9 +117,10 @@ impl Parser {
 
     fn inline(&mut self, input: &mut BytesMut) -> Option<Parsed> {
         let Some(end) = memchr::memchr(b'\n', &input[..input.len().min(LINE_MAX_BYTES)]) else {
-            return Some(match input.len() < LINE_MAX_BYTES {
-                true => Parsed::NeedMore { bytes_min: 1 },
-                false => broken("too big inline request"),
+            return Some(if input.len() < LINE_MAX_BYTES {
+                Parsed::NeedMore { bytes_min: 1 }
+            } else {
+                broken("too big inline request")
             });
         };
         let line = input.split_to(end + 1).freeze();

@@ -263,8 +263,8 @@ impl Placement {
         from_any(Some(&free[..])).or_else(|| from_any(None))
     }
 
-    /// Breadth first from `start` to any node with at least two replicas fewer. With `free`, the tablets of each
-    /// node that have changed already, only by moves that cost nothing.
+    /// Breadth first from `start` to any node with at least two replicas fewer. With `free`, the tablets of
+    /// each node that have changed already, only by moves that cost nothing.
     fn shortest_chain(
         &self,
         start: usize,
@@ -294,7 +294,8 @@ impl Placement {
         None
     }
 
-    /// Where `from` can move these at no cost, the emptiest first; `None` if one is new there, and can go anywhere.
+    /// Where `from` can move these at no cost, the emptiest first; `None` if one is new there, and can go
+    /// anywhere.
     fn former_holders(&self, from: usize, tablets: &[usize]) -> Option<Vec<usize>> {
         let mut nodes: Vec<usize> = Vec::new();
         for &tablet in tablets {

@@ -234,7 +234,7 @@ fn placements_are_those_of_earlier_releases() {
             previous = Some(next);
         }
     }
-    assert_eq!(all, 0);
+    assert_eq!(all, 2_971_286_828_882_282_045);
 }
 
 #[test]

@@ -163,9 +163,10 @@ fn as_command(
     }
     let key = Key { namespace, bytes: all[0].key.clone() };
     let operations = Box::new(Operations { key, watched, all });
-    Ok(match operations.is_write() {
-        true => Command::Write(Write::Operations(operations)),
-        false => Command::Read(Read::Operations(operations)),
+    Ok(if operations.is_write() {
+        Command::Write(Write::Operations(operations))
+    } else {
+        Command::Read(Read::Operations(operations))
     })
 }
 

@@ -226,9 +226,10 @@ impl Hibernator {
         };
         let others = group.membership().nodes.into_iter().filter(|node| *node != self.local.id());
         let agreed = futures::future::join_all(others.map(ask)).await;
-        match agreed.into_iter().all(|is_agreed| is_agreed) {
-            true => tracing::debug!(group = %group.id, "group hibernates"),
-            false => group.hibernation.wake(),
+        if agreed.into_iter().all(|is_agreed| is_agreed) {
+            tracing::debug!(group = %group.id, "group hibernates")
+        } else {
+            group.hibernation.wake()
         }
     }
 

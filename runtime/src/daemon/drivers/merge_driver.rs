@@ -32,7 +32,8 @@ const POLL_DOING: Duration = Duration::from_millis(100);
 const POLL_IDLE: Duration = Duration::from_millis(500);
 /// Timeout of one step, after which it is retried.
 const STEP_MAX: Duration = Duration::from_secs(10);
-/// Of one server. All servers apply what each step reports, and hundreds at once would delay their heartbeats.
+/// Of one server. All servers apply what each step reports, and hundreds at once would delay their
+/// heartbeats.
 const STEPS_AT_ONCE: usize = 2;
 /// Timeout of a report to the meta group.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);

@@ -213,9 +213,10 @@ fn send(sender: &Sender, kind: Kind, frame_id: u64, group: GroupId, body: &[u8])
 
 fn certify(port: &NodePort, frame: Frame, connection: &Connection) {
     let meta = port.meta.state();
-    let certified = match meta.node(port.meta.node()).is_some_and(|node| node.stays_in_service()) {
-        true => port.certificates.certify(&connection.peer, &frame.body),
-        false => Certified::Refused("this server is not in service".into()),
+    let certified = if meta.node(port.meta.node()).is_some_and(|node| node.stays_in_service()) {
+        port.certificates.certify(&connection.peer, &frame.body)
+    } else {
+        Certified::Refused("this server is not in service".into())
     };
     if let Certified::Chain(chain) = &certified
         && let Some(until_s) = chain_until_s(chain)

@@ -46,9 +46,10 @@ pub(super) fn permitted<T>(
 ) -> Result<T, String> {
     let asked = asked.map_err(|error| error.to_string())?;
     let namespace = request(&asked).command.namespace();
-    match peer.may_use(namespace) {
-        true => Ok(asked),
-        false => Err(format!("this slave's certificate is not for namespace {namespace}; deploy the slave")),
+    if peer.may_use(namespace) {
+        Ok(asked)
+    } else {
+        Err(format!("this slave's certificate is not for namespace {namespace}; deploy the slave"))
     }
 }
 

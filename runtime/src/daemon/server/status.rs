@@ -150,9 +150,10 @@ impl Server {
 
     /// A server whose disk is full says that it declines to lead, as one does that is about to stop.
     fn takes_writes(&self, node: NodeId) -> bool {
-        match node == self.local.id() {
-            true => self.disk.trouble().is_none(),
-            false => self.liveness.is_up(node) && !self.liveness.is_declining(node),
+        if node == self.local.id() {
+            self.disk.trouble().is_none()
+        } else {
+            self.liveness.is_up(node) && !self.liveness.is_declining(node)
         }
     }
 }

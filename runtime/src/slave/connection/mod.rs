@@ -179,12 +179,11 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
             outcomes
         };
         self.window.learn(&outcomes);
-        let flow = match outcomes.iter().any(is_missing) {
-            false => {
-                recache::carry_out(self, &batch, 0..outcomes.len(), &mut outcomes).await;
-                self.answer(&batch, outcomes)
-            }
-            true => large_replies::answer(self, &batch, outcomes).await?,
+        let flow = if !outcomes.iter().any(is_missing) {
+            recache::carry_out(self, &batch, 0..outcomes.len(), &mut outcomes).await;
+            self.answer(&batch, outcomes)
+        } else {
+            large_replies::answer(self, &batch, outcomes).await?
         };
         if flow == Flow::Stop {
             self.held = None;

@@ -17,9 +17,10 @@ pub(crate) struct MemcacheDialect;
 
 /// The key, and the flag of one that words cannot spell.
 fn spelled(key: &UpstreamKey) -> (Vec<u8>, &'static str) {
-    match key.bytes.iter().any(|byte| *byte <= b' ' || *byte == 0x7f) {
-        true => (STANDARD.encode(&key.bytes).into_bytes(), " b"),
-        false => (key.bytes.to_vec(), ""),
+    if key.bytes.iter().any(|byte| *byte <= b' ' || *byte == 0x7f) {
+        (STANDARD.encode(&key.bytes).into_bytes(), " b")
+    } else {
+        (key.bytes.to_vec(), "")
     }
 }
 

@@ -504,8 +504,9 @@ fn command(namespace: &Namespace, operation: Operation) -> Command {
 }
 
 fn as_command(operations: Operations) -> Command {
-    match operations.is_write() {
-        true => Command::Write(Write::Operations(Box::new(operations))),
-        false => Command::Read(Read::Operations(Box::new(operations))),
+    if operations.is_write() {
+        Command::Write(Write::Operations(Box::new(operations)))
+    } else {
+        Command::Read(Read::Operations(Box::new(operations)))
     }
 }

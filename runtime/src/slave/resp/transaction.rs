@@ -242,9 +242,10 @@ impl Resp {
 
 /// What watches keys is checked when the entry is applied; what only reads needs no entry.
 fn command_of(operations: Operations) -> Command {
-    match operations.watched.as_ref().is_none_or(Vec::is_empty) {
-        true => as_command(operations),
-        false => Command::Write(Write::Operations(Box::new(operations))),
+    if operations.watched.as_ref().is_none_or(Vec::is_empty) {
+        as_command(operations)
+    } else {
+        Command::Write(Write::Operations(Box::new(operations)))
     }
 }
 

@@ -428,9 +428,12 @@ async fn who_asks_for_large_values_waits_its_turn(sent: &str, is_redis: bool) {
             assert!(matches!(filling.next().await, redis::Told::Line(_)));
         }
     }
-    let line = |line: &str| match is_redis {
-        true => redis::encode(&line.split(' ').collect::<Vec<_>>()),
-        false => format!("{line}\r\n").into_bytes(),
+    let line = |line: &str| {
+        if is_redis {
+            redis::encode(&line.split(' ').collect::<Vec<_>>())
+        } else {
+            format!("{line}\r\n").into_bytes()
+        }
     };
     let sent: Vec<u8> = sent.lines().flat_map(line).collect();
     let mut greedy = Vec::new();

@@ -20,9 +20,10 @@ impl Upstream {
             .await;
         // With a database that is not there every key would seem to be missing, and be settled so.
         let first = self.nodes.first_database();
-        let answers = match answers.is_ok() && self.has_database(first).await != Ok(true) {
-            true => Err(format!("it has no database {first}")),
-            false => answers,
+        let answers = if answers.is_ok() && self.has_database(first).await != Ok(true) {
+            Err(format!("it has no database {first}"))
+        } else {
+            answers
         };
         let answers = match answers {
             Ok(answers) => answers,

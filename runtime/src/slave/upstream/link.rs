@@ -165,10 +165,7 @@ async fn exchange_on<T>(
     // Answers are read meanwhile: it may not take a long question before somebody does.
     let writing = async { to.write_all(sent).await.and(to.flush().await).map_err(|error| error.to_string()) };
     tokio::try_join!(writing, reading)?;
-    match input.is_empty() {
-        true => Ok(answers),
-        false => Err("it answered more than it was asked".into()),
-    }
+    if input.is_empty() { Ok(answers) } else { Err("it answered more than it was asked".into()) }
 }
 
 #[cfg(test)]

@@ -39,7 +39,7 @@ pub struct Schedule<'a> {
 impl Schedule<'_> {
     pub fn timer(&self) -> String {
         format!(
-            "# UnitFiles by dkc. To change it: backup schedule -n {0} --every …; to remove it: backup schedule remove -n {0}\n\
+            "# Written by dkc. To change it: backup schedule -n {0} --every …; to remove it: backup schedule remove -n {0}\n\
              [Unit]\n\
              Description=Backups of the dkc cluster {0}\n\
              \n\
@@ -59,7 +59,7 @@ impl Schedule<'_> {
         // systemd gives a service of the system a home only with a user.
         let user = if self.is_of_system { "User=root\n" } else { "" };
         let mut text = format!(
-            "# UnitFiles by dkc, for {}\n\
+            "# Written by dkc, for {}\n\
              [Unit]\n\
              Description=Backup of the dkc cluster {cluster}\n\
              After=network-online.target\n\

@@ -103,9 +103,10 @@ pub fn content(kind: u8, from: &mut Source<'_>) -> Read<Content> {
 }
 
 fn pairs(all: Vec<Bytes>) -> Read<Vec<(Bytes, Bytes)>> {
-    match all.len().is_multiple_of(2) {
-        true => Ok(all.chunks(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect()),
-        false => Err(BadDump::Content),
+    if all.len().is_multiple_of(2) {
+        Ok(all.chunks(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect())
+    } else {
+        Err(BadDump::Content)
     }
 }
 

@@ -127,14 +127,15 @@ impl<'r> Source<'r> {
     }
 
     pub fn score(&mut self, is_binary: bool) -> Read<Score> {
-        let score = match is_binary {
-            true => f64::from_le_bytes(self.array()?),
-            false => match self.byte()? {
+        let score = if is_binary {
+            f64::from_le_bytes(self.array()?)
+        } else {
+            match self.byte()? {
                 253 => f64::NAN,
                 254 => f64::INFINITY,
                 255 => f64::NEG_INFINITY,
                 length => parse_float(&self.take(usize::from(length))?).ok_or(BadDump::Content)?,
-            },
+            }
         };
         if score.is_nan() { Err(BadDump::Content) } else { Ok(Score(score)) }
     }

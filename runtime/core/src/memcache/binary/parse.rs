@@ -99,9 +99,10 @@ impl BinaryParser {
             return self.end(announced.head, Status::Unknown);
         }
         let Some((opcode, _)) = Opcode::of(announced.head.opcode) else {
-            return match is_admitted {
-                true => self.leave_out(buffer, &announced, HEAD_BYTES, Status::Unknown),
-                false => self.end(announced.head, Status::Unauthenticated),
+            return if is_admitted {
+                self.leave_out(buffer, &announced, HEAD_BYTES, Status::Unknown)
+            } else {
+                self.end(announced.head, Status::Unauthenticated)
             };
         };
         let is_login = matches!(opcode, Opcode::Login | Opcode::LoginStep);
@@ -118,9 +119,10 @@ impl BinaryParser {
     fn body(&mut self, buffer: &mut BytesMut, announced: &Announced, opcode: Opcode) -> Packet {
         let before_value = HEAD_BYTES + announced.extras_bytes + announced.key_bytes;
         if announced.value_bytes() > self.value_max_bytes {
-            return match buffer.len() < before_value {
-                true => Packet::NeedMore { bytes_min: before_value - buffer.len() },
-                false => self.unstored(buffer, announced, opcode, Status::TooLarge),
+            return if buffer.len() < before_value {
+                Packet::NeedMore { bytes_min: before_value - buffer.len() }
+            } else {
+                self.unstored(buffer, announced, opcode, Status::TooLarge)
             };
         }
         let total = HEAD_BYTES + announced.body_bytes;

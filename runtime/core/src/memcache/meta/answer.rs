@@ -42,12 +42,11 @@ fn write_record(out: &mut BytesMut, meta: &Meta, record: &Record, usage: Usage, 
     if meta.verb == Verb::Arithmetic && meta.is_quiet {
         return false;
     }
-    match meta.wants_value {
-        true => {
-            out.put_slice(b"VA ");
-            put_decimal(out, record.value.len() as u64);
-        }
-        false => out.put_slice(b"HD"),
+    if meta.wants_value {
+        out.put_slice(b"VA ");
+        put_decimal(out, record.value.len() as u64);
+    } else {
+        out.put_slice(b"HD")
     }
     let is_get = meta.verb == Verb::Get;
     each_flag(meta, |letter, token| match letter {

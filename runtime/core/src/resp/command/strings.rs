@@ -191,9 +191,10 @@ fn bit_fields(words: &mut Words<'_>) -> Result<StringAct, Refused> {
                 return Err(SYNTAX);
             }
             let (field, number) = (bit_field(words)?, words.integer()?);
-            acts.push(match is_set {
-                true => BitFieldAct::Set(field, number, overflow),
-                false => BitFieldAct::Increment(field, number, overflow),
+            acts.push(if is_set {
+                BitFieldAct::Set(field, number, overflow)
+            } else {
+                BitFieldAct::Increment(field, number, overflow)
             });
         }
     }

@@ -196,10 +196,7 @@ pub fn subcommand(name: &str, words: &[Bytes]) -> Result<&'static str, Refused> 
         let name = name.to_ascii_uppercase();
         return Err(format!("ERR unknown subcommand '{sub}'. Try {name} HELP.").into());
     };
-    match super::has_arity(found.arity, words) {
-        true => Ok(found.name),
-        false => Err(wrong_number(found.name)),
-    }
+    if super::has_arity(found.arity, words) { Ok(found.name) } else { Err(wrong_number(found.name)) }
 }
 
 /// To words that a subcommand does not take.

@@ -41,16 +41,14 @@ fn get(text: &[u8], field: BitField) -> i64 {
 /// The sign of a signed number goes on to the left.
 fn extended(field: BitField, number: u64) -> i64 {
     let unused = 64 - u32::from(field.bits);
-    match field.is_signed {
-        true => (number << unused) as i64 >> unused,
-        false => (number << unused >> unused) as i64,
-    }
+    if field.is_signed { (number << unused) as i64 >> unused } else { (number << unused >> unused) as i64 }
 }
 
 fn fitted(field: BitField, wanted: i128, overflow: Overflow) -> Option<i64> {
-    let (min, max) = match field.is_signed {
-        true => (-(1_i128 << (field.bits - 1)), (1_i128 << (field.bits - 1)) - 1),
-        false => (0, (1_i128 << field.bits) - 1),
+    let (min, max) = if field.is_signed {
+        (-(1_i128 << (field.bits - 1)), (1_i128 << (field.bits - 1)) - 1)
+    } else {
+        (0, (1_i128 << field.bits) - 1)
     };
     match overflow {
         _ if (min..=max).contains(&wanted) => Some(wanted as i64),

@@ -27,10 +27,8 @@ impl Lengths {
         for (i, a) in one.iter().enumerate() {
             for (j, b) in other.iter().enumerate() {
                 let at = (i + 1) * width + j + 1;
-                all[at] = match a == b {
-                    true => all[i * width + j] + 1,
-                    false => all[i * width + j + 1].max(all[at - 1]),
-                };
+                all[at] =
+                    if a == b { all[i * width + j] + 1 } else { all[i * width + j + 1].max(all[at - 1]) };
             }
         }
         Lengths { width, all }

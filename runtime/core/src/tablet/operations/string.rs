@@ -70,9 +70,10 @@ impl<R: Rows> View<'_, R> {
             return fault(Fault::NotStrings);
         };
         let (one, other) = (one.unwrap_or_default(), other.unwrap_or_default());
-        match one.len().saturating_mul(other.len()) > COMPARISONS_MAX {
-            true => fault(Fault::TooManyElements),
-            false => Ok((one, other)),
+        if one.len().saturating_mul(other.len()) > COMPARISONS_MAX {
+            fault(Fault::TooManyElements)
+        } else {
+            Ok((one, other))
         }
     }
 

@@ -67,9 +67,10 @@ impl Halves {
 
     fn shared(&mut self, slot: SlotId) {
         let Halves { parent, child } = self;
-        match child.tablet.slots().contains(&slot) {
-            true => Halves::share(&child.rows, &mut parent.rows),
-            false => Halves::share(&parent.rows, &mut child.rows),
+        if child.tablet.slots().contains(&slot) {
+            Halves::share(&child.rows, &mut parent.rows)
+        } else {
+            Halves::share(&parent.rows, &mut child.rows)
         }
     }
 
