@@ -221,6 +221,7 @@ impl Session {
     pub fn plan_text(&self, plan: &Plan) -> String {
         match self.brief_screen() {
             Some(screen) => plan.text_on(screen),
+            None if self.ui.is_remote() => plan.text_on_page(),
             None => plan.text_in(if self.settings.long { Detail::Full } else { Detail::Grouped }),
         }
     }

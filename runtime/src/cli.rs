@@ -8,9 +8,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand};
-use dkc_core::config::{NodeConfig, layout};
 #[cfg(not(feature = "simulation"))]
-use dkc_core::config::{Protocol, Role};
+use dkc_core::config::Protocol;
+use dkc_core::config::{NodeConfig, Role, layout};
 #[cfg(not(feature = "simulation"))]
 use dkc_core::ids::Namespace;
 use dkc_core::ids::NodeUuid;

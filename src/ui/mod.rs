@@ -79,6 +79,10 @@ impl Ui {
         Ui { inner: Arc::new(Inner { interrupt, remote: Some(remote), ..Inner::default() }) }
     }
 
+    pub fn is_remote(&self) -> bool {
+        self.inner.remote.is_some()
+    }
+
     fn is_stdout_terminal(&self) -> bool {
         self.inner.is_stdout_terminal.load(Ordering::Relaxed)
     }

@@ -458,7 +458,7 @@ fn undo(inventory: &Inventory, places: &[ObservedNode<'_>]) -> String {
     let commands: BTreeSet<String> = places.iter().filter(is_new).map(command).collect();
     if !commands.is_empty() {
         // Slaves first: a cluster with installed slaves cannot be destroyed.
-commands.into_iter().rev().collect::<Vec<_>>().join("; ")
+        commands.into_iter().rev().collect::<Vec<_>>().join("; ")
     } else {
         "undo the inventory change, then deploy".into()
     }

@@ -52,6 +52,15 @@ struct Kind {
 impl Plan {
     /// The usual text if it fits, else its summary.
     pub fn text_on(&self, screen: Screen) -> String {
+        self.text_with_hint(screen, "     (all: d at the question, or --long)")
+    }
+
+    /// The same for a page, which offers all steps in its own way.
+    pub fn text_on_page(&self) -> String {
+        self.text_with_hint(Screen { columns: 140, rows: 28 }, "")
+    }
+
+    fn text_with_hint(&self, screen: Screen, hint: &str) -> String {
         let whole = self.text_in(Detail::Grouped);
         if self.is_empty() || screen.fits(&whole) {
             return whole;
@@ -60,10 +69,7 @@ impl Plan {
         let [steps, phases, hosts] =
             [(self.steps.len(), "step"), (self.phases() as usize, "phase"), (hosts, "host")]
                 .map(|(count, noun)| format!("{count} {}", plural(count, noun)));
-        let head = format!(
-            "{}  {steps} in {phases} on {hosts}     (all: d at the question, or --long)\n",
-            self.head()
-        );
+        let head = format!("{}  {steps} in {phases} on {hosts}{hint}\n", self.head());
         let foot = self.foot();
         let room = screen.rows.saturating_sub(screen.rows_of(&head) + screen.rows_of(&foot) + ROWS_AROUND);
         let room = room.max(STEP_ROWS_MIN);

@@ -90,11 +90,11 @@ fn links(look: &Look<'_>, node: &NodeName, said: &SlaveStatus) -> Option<Trouble
     };
     if lost.len() == said.servers.len() {
         let trouble = Trouble::new(Severity::Outage, subject, NO_SERVER);
-        return Some(if cut.is_empty() {
-// The server's own trouble tells what to do. trouble } else { trouble.advise(way(&cut)) });
+        return Some(if cut.is_empty() { trouble } else { trouble.advise(way(&cut)) });
     }
     let what = link_trouble(look.inventory, look.observed, look.cluster, said)?;
     Some(if cut.is_empty() {
+        // The server's own trouble tells what to do.
         Trouble::new(Severity::Notice, subject, what)
     } else {
         Trouble::new(Severity::Weak, subject, what).advise(way(&cut))

@@ -70,6 +70,12 @@ impl PlaygroundDir {
         Ok(places)
     }
 
+    /// One playground at a time chooses its ports.
+    pub fn lock_all(&self) -> Result<Flock<File>, PlaygroundDirError> {
+        let lock = |file| Flock::lock(file, FlockArg::LockExclusive).map_err(|(_, errno)| errno.into());
+        File::open(parent()).and_then(lock).map_err(failed("lock", &parent()))
+    }
+
     pub fn dir(&self) -> &Path {
         &self.dir
     }

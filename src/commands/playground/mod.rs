@@ -105,6 +105,7 @@ async fn up(session: &mut Session, args: &Args) -> Result<(), CommandError> {
 
 /// Registers, deploys and starts, as an operator would.
 async fn make(inner: &mut Session, place: &PlaygroundDir, args: &Args) -> Result<(), CommandError> {
+    let choosing = place.lock_all().map_err(playground_error)?;
     let ports = free_ports(args.servers + args.slaves).ok_or_else(|| {
         CommandError::new(&codes::PLAYGROUND, format!("no free ports from {FIRST_PORT} upwards"))
             .now("nothing changed")
@@ -113,7 +114,7 @@ async fn make(inner: &mut Session, place: &PlaygroundDir, args: &Args) -> Result
     let locked = inner.lock()?;
     let inventory = inventory(&locked.load()?, place, servers, slaves)?;
     locked.save(&inventory)?;
-    drop(locked);
+    drop((locked, choosing));
     inner.line = "deploy".into();
     super::deploy::run_selection(inner, Selection::default(), false).await?;
     let cluster = cluster_name();
@@ -165,9 +166,24 @@ fn inventory(
     Ok(inventory)
 }
 
+/// Of all playgrounds: their nodes may be about to start, or stopped.
+fn registered_addresses() -> Vec<String> {
+    let mut addresses = Vec::new();
+    for place in PlaygroundDir::all().unwrap_or_default() {
+        let Inventory { clusters, slaves, .. } = Store::at(place.inventory_dir()).load().unwrap_or_default();
+        addresses.extend(
+            clusters.values().flat_map(|cluster| &cluster.servers).map(|server| server.address.to_string()),
+        );
+        addresses.extend(slaves.into_values().flat_map(|slave| slave.pairs).map(|pair| pair.listen));
+    }
+    addresses
+}
+
 /// Keeps all ports bound until enough are found, so none is returned twice.
 fn free_ports(count: u16) -> Option<Vec<u16>> {
-    let candidates = FIRST_PORT..FIRST_PORT + PORTS_TRIED_MAX;
+    let of_others = registered_addresses();
+    let candidates = (FIRST_PORT..FIRST_PORT + PORTS_TRIED_MAX)
+        .filter(|port| !of_others.contains(&format!("{HOST}:{port}")));
     let open = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok();
     let held: Vec<TcpListener> = candidates.filter_map(open).take(usize::from(count)).collect();
     let ports: Option<Vec<u16>> = held.iter().map(|socket| Some(socket.local_addr().ok()?.port())).collect();

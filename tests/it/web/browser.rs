@@ -74,8 +74,25 @@ impl Playground {
         }
     }
 
+    /// By hand: `grow` holds the inventory's lock.
+    fn lift_the_limit_of_merges(&self) {
+        for number in 0..4 {
+            let dir = format!("{}/data/c0-{number}", self.directory);
+            let file = format!("{dir}/node.yaml");
+            let text = std::fs::read_to_string(&file).unwrap();
+            std::fs::write(&file, text.replace("merge_bytes_per_s: 65536", "merge_bytes_per_s: 65536000"))
+                .unwrap();
+            assert!(
+                self.here
+                    .ok(&format!(r#"daemon ctl --dir {dir} '{{"do":"reload"}}'"#))
+                    .contains("merge_bytes_per_s")
+            );
+            std::fs::write(file, text).unwrap();
+        }
+    }
+
     fn grows_while_a_shell_changes_another_cluster(&self) {
-        self.dkc("modify config -c c0 merge_bytes_per_s=1048576; apply config -c c0; bench --fill --keys 2000 --size 4000");
+        self.dkc("modify config -c c0 merge_bytes_per_s=65536; apply config -c c0; bench --fill --keys 2000 --size 4000");
         let server = format!("127.0.0.1:{}", self.here.free_port());
         self.view("form/grow/c0").press(&format!("{server}{ENTER}"));
         self.page.shows("Apply?").shows("impact:").shows("undo:").shows(&format!("grow --name c0 {server}"));
@@ -84,8 +101,10 @@ impl Playground {
         self.page.click("Apply");
         self.ends("failed").shows("DKC-E0601").call("/back", json!({}));
         self.page.click("Continue").shows("Apply?").press(&format!("{TAB}{TAB}{TAB}{ENTER}")).has("progress");
+        self.here.exits(&format!("--inventory {}/inventory unregister cluster -n other", self.directory), 6);
         self.view("cluster/c0").has(".replica.moves").shows("Data moves");
         self.picture("ring");
+        self.lift_the_limit_of_merges();
         self.view("operations").call("/refresh", json!({}));
         self.page.click(&format!("grow --name c0 {server}"));
         self.ends("done").shows("4 servers");
@@ -113,11 +132,34 @@ impl Playground {
         self.submit("Create a group", &[("New name", "g"), ("Parameters", "log_level=warn\n")]);
         self.ends("done");
         self.submit("Show parameters", &[("Group", "g")]).shows("warn");
+        let port = self.here.free_port().to_string();
+        for (title, fields) in [
+            ("Detach", &[("Numbers", "3")][..]),
+            (
+                "Launch a cluster",
+                &[("New name", "c1"), ("How many", "1"), ("Hosts", "127.0.0.1"), ("Port", &port)],
+            ),
+        ] {
+            self.submit(title, fields).shows("impact:").click("Cancel");
+            self.ends("not confirmed");
+        }
         self.submit("Shrink", &[("Numbers", "3")]).click("Cancel");
         self.ends("not confirmed");
         let place = ("Place", &*format!("{}/backups", self.directory));
         self.submit("Create a backup", &[("New name", "b1"), place]).click("Apply");
         self.ends("done");
+        self.submit(
+            "Restore",
+            &[
+                ("New or", "copy"),
+                ("Backup", "b1"),
+                ("New servers", &format!("127.0.0.1:{}", self.here.free_port())),
+                place,
+            ],
+        )
+        .click("Apply");
+        self.ends("done");
+        assert!(self.dkc("data keys -n copy").contains("bench:"));
         for (word, state) in [("yes", "not confirmed"), ("b1", "done")] {
             self.submit("Delete a backup", &[("Backup", "b1"), place]).fill("Type b1", word).click("Apply");
             self.ends(state);
