@@ -11,12 +11,16 @@ use super::login::Secret;
 
 /// Stands before a script whose input begins with the password, and takes the place of `sudo -n`. sudo gives
 /// its prompt to `cat`, which so reads a pipe: the password is in no argument, environment or file, is tried
-/// once, and the command keeps its own input.
+/// once, and the command keeps its own input. sudo-rs (Ubuntu since 25.10) rewrites the prompt or lacks `-A`:
+/// there one call takes the password, and the next one runs on its timestamp.
 pub const WITH_PASSWORD: &str = r#"IFS= read -r sudo_password
 sudo() {
   shift
   { printf '%s\n' "$sudo_password" |
-    sh -c 'SUDO_ASKPASS=$(command -v cat) sudo -A -p "/proc/$$/fd/7" "$@"; exit' dkc "$@" 7<&0 <&8; } 8<&0
+    sh -c 'case $(sudo -V 2>&1) in
+      sudo-rs*) [ "$1" != -k ] || shift; sudo -S -v <&7 && sudo -n "$@" ;;
+      *) SUDO_ASKPASS=$(command -v cat) sudo -A -p "/proc/$$/fd/7" "$@" ;;
+    esac; exit' dkc "$@" 7<&0 <&8; } 8<&0
 }
 "#;
 

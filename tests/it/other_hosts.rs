@@ -75,13 +75,19 @@ fn what_is_in_the_way_on_a_host_is_named() {
 #[test]
 fn the_password_of_sudo_is_asked_for_once_and_kept_nowhere() {
     let lab = Lab::up(2, &[1, 2]);
-    let rules = "printf 'Defaults timestamp_timeout=0\\ndkc ALL=(root) ALL\\n' > /etc/sudoers.d/dkc";
+    // Hosts of another `LAB_ROOT` may have sudo-rs, which needs its timestamp and has words of its own.
+    let (defaults, refusal) = if lab.sh("h1", "sudo -V 2>&1").stdout.starts_with("sudo-rs") {
+        ("", "Authentication failed")
+    } else {
+        ("Defaults timestamp_timeout=0", "1 incorrect password attempt")
+    };
+    let rules = &format!("printf '{defaults}\\ndkc ALL=(root) ALL\\n' > /etc/sudoers.d/dkc");
     ["h1", "h2"].iter().for_each(|host| drop(lab.sh(host, rules).ok()));
     lab.dkc("register host --accept-new --sudo-password 10.77.0.11 10.77.0.12").ok();
     lab.dkc("register cluster -n c0 --replicas 1 --tablets 2 10.77.0.11 10.77.0.12").ok();
     lab.dkc("deploy --yes").exits(7).says("sudo needs its password");
     let mut shell = lab.terminal(&["check", "host", "10.77.0.11"]);
-    shell.expect("sudo password for 'dkc':").line("wrong-horse").expect("1 incorrect password attempt");
+    shell.expect("sudo password for 'dkc':").line("wrong-horse").expect(refusal);
     assert_ne!(shell.ends(), 0);
     for line in ["deploy --yes", "start cluster -n c0 --yes"] {
         let mut shell = lab.terminal(&line.split(' ').collect::<Vec<_>>());

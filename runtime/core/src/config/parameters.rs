@@ -175,7 +175,8 @@ parameters! {
     value_max_bytes: u64 = VALUE_MAX_BYTES_DEFAULT as u64, "bytes", number(KIB, VALUE_MAX_BYTES_LIMIT as u64), RestartNeeded,
         "Largest value accepted; fixed once the cluster is founded.";
     connections_max: u32 = 4096, "connections", number(16, 1_000_000), Dynamic,
-        "Most open connections; more are refused. Beyond it a slave keeps a quarter for users of its host who have few.";
+        "Most open connections; more are refused, but slaves never take a server's place. Beyond it a slave \
+         keeps a quarter for users of its host who have few.";
     slave_memory_bytes: u64 = 256 * MIB, "bytes", number(16 * MIB, 1024 * 1024 * MIB), Dynamic,
         "Memory for all connections of applications to one slave together; a quarter is kept for new connections and \
          small requests.";
