@@ -183,7 +183,7 @@ mod tests {
         data sub set k l v; data sub add k l; data sub rm k l; data queue push q v; data queue pop q; data queue remove q 1
         data keyqueue push q k v; data keyqueue pop q; data keyqueue remove q 1; data cas init k; data cas set k 1 2
         data cas incr k; data cas decr k; exec h -- true; trust update h; lock break; report; bench; playground; playground up
-        generate d; data user set u; data user rm u";
+        generate d; data user set u; data user rm u; web";
     /// Write nothing, or only what `dry_run` keeps them from.
     const READ: &str = "
         show host; show cluster; show slave; show pair; show instance; show config; list host; list cluster; list slave; list pair

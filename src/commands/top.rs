@@ -123,10 +123,18 @@ async fn watch(
             None => {
                 let inventory = session.inventory()?;
                 let nodes = inventory.nodes_of(&place.name);
-                live.past = Some(
-                    operation::recall(session, &inventory, (&place.name, &nodes), DAY, past::STEPS).await,
-                );
-                view.press(Key::Day, &live);
+                // A host that does not answer takes its whole timeout: any key gives up.
+                tokio::select! {
+                    past = operation::recall(session, &inventory, (&place.name, &nodes), DAY, past::STEPS) => {
+                        live.past = Some(past);
+                        view.press(Key::Day, &live);
+                    }
+                    key = screen.keys.recv() => match key {
+                        Some(Key::Interrupt) => return Err(CommandError::silent(Exit::Interrupted)),
+                        Some(Key::Quit) | None => return Ok(()),
+                        Some(_) => {}
+                    },
+                }
             }
         }
     }

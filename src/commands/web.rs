@@ -42,7 +42,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     session.ui.data_line(&site.address());
     let _launcher = (session.is_interactive && !args.no_open).then(|| Launcher::open(&site.address()));
     site.serve(listener).await;
-    Ok(())
+    operation::pin_learned(session).map(drop)
 }
 
 /// While the operator still looks at the terminal.

@@ -51,7 +51,12 @@ pub async fn recall(
 fn event(entry: &AuditEntry, inventory: &Inventory, name: &ClusterName) -> Option<PastEvent> {
     let has = |word: &str| entry.command.split([' ', '=']).any(|typed| typed == word);
     let is_other = !has(name.as_str()) && inventory.clusters.keys().any(|other| has(other.as_str()));
-    if is_other || has("data") || has("exec") {
+    // Options may stand before the verb, and a cluster may have a verb's name.
+    let words: Vec<&str> = entry.command.split(' ').collect();
+    let is_verb =
+        |at: usize| at == 0 || !["-n", "-c", "--name", "--cluster", "cluster"].contains(&words[at - 1]);
+    let is_about_keys = (0..words.len()).any(|at| ["data", "exec"].contains(&words[at]) && is_verb(at));
+    if is_other || is_about_keys {
         return None;
     }
     let at_s = OffsetDateTime::parse(&entry.time, &Rfc3339).ok()?.unix_timestamp().unsigned_abs();

@@ -20,9 +20,11 @@ const SHADES: [char; 5] = [' ', '░', '▒', '▓', '█'];
 
 type Figure = (&'static str, fn(&Sample) -> u64, fn(u64) -> String);
 
-const FIGURES: [Figure; 7] = [
+const FIGURES: [Figure; 9] = [
     ("operations/s", |it| it.per_s(it.operations), count),
+    ("latency, 50 %", |it| it.p50_us, |us| latency(Some(us))),
     ("latency, 99 %", |it| it.p99_us, |us| latency(Some(us))),
+    ("latency, 99.9 %", |it| it.p99_9_us, |us| latency(Some(us))),
     ("refusals", |it| it.refusals.values().sum(), count),
     ("leaders moved", |it| it.leaders_moved, count),
     ("bytes/s", |it| it.per_s(it.bytes), bytes),

@@ -9,9 +9,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use dkc_core::control::{RoleStatus, ServerStatus};
-use dkc_core::ids::ClusterName;
+use dkc_core::ids::{ClusterName, HostAddress};
 use dkc_inventory::live::{Live, Look, ServerLine, SlaveLine, TabletLine};
-use dkc_inventory::model::{Inventory, NodeName};
+use dkc_inventory::model::{Host, Inventory, NodeName};
+use dkc_inventory::observed::{HostView, Observed, Silence};
 use dkc_inventory::status::{JoinedSlave, joined_slaves};
 use dkc_inventory::troubles::{Trouble, troubles_of};
 use parking_lot::Mutex;
@@ -21,6 +22,9 @@ use crate::observe::{DOWN_TIMEOUT, Scope, observe};
 use crate::session::Session;
 
 const FRESH: Duration = Duration::from_millis(300);
+/// Before a host is retried whose login or key was refused: each try asks the operator, and counts at
+/// the host as a failed login.
+const REFUSED_PAUSE: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
 pub struct Clusters(Mutex<BTreeMap<ClusterName, Arc<tokio::sync::Mutex<Watch>>>>);
@@ -30,6 +34,33 @@ struct Watch {
     live: Live,
     began: Option<Instant>,
     last: Option<(Instant, Value)>,
+    refused: RefusedHosts,
+}
+
+/// Hosts that would not let the operator in, each with its entry in the inventory then.
+#[derive(Default)]
+struct RefusedHosts(BTreeMap<HostAddress, (Instant, Host, HostView)>);
+
+impl RefusedHosts {
+    /// Forgets those that are due, or whose entry has changed.
+    fn expire(&mut self, inventory: &Inventory) {
+        self.0.retain(|address, (at, host, _)| {
+            at.elapsed() < REFUSED_PAUSE && inventory.hosts.get(address) == Some(host)
+        });
+    }
+
+    /// Notes new ones, and adds the known ones to what was seen.
+    fn complete(&mut self, inventory: &Inventory, observed: &mut Observed) {
+        use Silence::{HostKeyChanged, HostKeyUnknown, Login};
+        for (address, view) in &observed.hosts {
+            if matches!(view, HostView::Silent { kind: Login | HostKeyUnknown | HostKeyChanged, .. })
+                && let Some(host) = inventory.hosts.get(address)
+            {
+                self.0.insert(address.clone(), (Instant::now(), host.clone(), view.clone()));
+            }
+        }
+        observed.hosts.extend(self.0.iter().map(|(address, (.., view))| (address.clone(), view.clone())));
+    }
 }
 
 impl Clusters {
@@ -46,14 +77,17 @@ impl Clusters {
 
 impl Watch {
     async fn look(&mut self, session: &Session, inventory: &Inventory, name: &ClusterName) -> Option<Value> {
+        self.refused.expire(inventory);
         let hosts = inventory.nodes_of(name).into_iter().filter_map(|node| inventory.host_of(&node));
+        let hosts = hosts.filter(|host| !self.refused.0.contains_key(host));
         let scope = Scope {
             down_limit: Some(DOWN_TIMEOUT),
             is_supervised: session.store.is_supervised(),
             ..Scope::of(hosts, session.timeout())
         };
         // Pins no host keys: those that were learned meanwhile belong to a job's plan.
-        let observed = observe(&session.world, inventory, &scope).await;
+        let mut observed = observe(&session.world, inventory, &scope).await;
+        self.refused.complete(inventory, &mut observed);
         let at_ms = self.began.get_or_insert_with(Instant::now).elapsed().as_millis() as u64;
         let look = Look::of(inventory, &observed, name, at_ms)?;
         let (verdict, tolerates) = (look.cluster.verdict(), look.cluster.tolerates);

@@ -190,7 +190,10 @@ fn of_job(job: &Job, request: &Request, rest: &[&str]) -> Result<Response, Respo
                 .ok_or_else(|| Response::text(409, "That was answered already."))
         }
         ("POST", ["stop"]) => {
-            job.interrupt.press();
+            // A second press would abandon the steps that run: that is left to the terminal.
+            if !job.interrupt.is_requested() {
+                job.interrupt.press();
+            }
             Ok(Response::json(()))
         }
         ("POST", ["file"]) => {

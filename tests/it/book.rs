@@ -15,7 +15,11 @@ fn pages(dir: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir).expect("a directory of pages") {
         let path = entry.expect("an entry").path();
-        if path.is_dir() { found.extend(pages(&path)) } else { found.push(path) }
+        if path.is_dir() {
+            found.extend(pages(&path))
+        } else if path.extension().is_none_or(|kind| kind != "png") {
+            found.push(path)
+        }
     }
     found.sort();
     found
@@ -66,10 +70,10 @@ fn trouble_with(page: &Path, target: &str) -> Option<String> {
     }
     let (file, anchor) = target.split_once('#').unwrap_or((target, ""));
     let place = if file.is_empty() { page.to_owned() } else { page.parent()?.join(file) };
-    let Ok(text) = std::fs::read_to_string(&place) else {
+    let Ok(bytes) = std::fs::read(&place) else {
         return Some(format!("{}: {target} is not there", page.display()));
     };
-    let is_there = anchor.is_empty() || anchors(&text).contains(anchor);
+    let is_there = anchor.is_empty() || anchors(&String::from_utf8_lossy(&bytes)).contains(anchor);
     (!is_there).then(|| format!("{}: {target} has no such heading", page.display()))
 }
 

@@ -97,7 +97,7 @@ impl Browser {
     pub fn until(&self, condition: &str) -> &Browser {
         let began = Instant::now();
         while self.evaluate(&format!("Boolean({condition})")) != true {
-            assert!(began.elapsed() < TIMEOUT, "not {condition}:\n{}", self.text());
+            assert!(began.elapsed() < TIMEOUT, "not {condition}: {:?}", self.text());
             std::thread::sleep(Duration::from_millis(100));
         }
         self

@@ -91,8 +91,25 @@ impl Playground {
         }
     }
 
+    fn launches_a_cluster(&self) {
+        self.dkc(&format!("register host --local --data-dir {}/second 127.0.0.2", self.here.data()));
+        let port = self.here.free_port().to_string();
+        let fields = [("New name", "c1"), ("How many", "1"), ("Hosts", "127.0.0.2"), ("Port", &port)];
+        self.submit("Launch a cluster", &fields).shows("impact:").click("Apply");
+        self.ends("done");
+    }
+
+    fn destroys_a_cluster(&self) {
+        self.view("form/destroy cluster/c1").click("Continue").shows("to continue");
+        let label = self.page.evaluate("document.querySelector('[name=word]').parentNode.innerText");
+        self.page.fill("Type ", label.as_str().unwrap().split(' ').nth(1).unwrap()).click("Apply");
+        self.ends("done");
+        self.view("form/unregister cluster/c1").click("Continue");
+        self.ends("done");
+    }
+
     fn grows_while_a_shell_changes_another_cluster(&self) {
-        self.dkc("modify config -c c0 merge_bytes_per_s=65536; apply config -c c0; bench --fill --keys 2000 --size 4000");
+        self.dkc("modify config -c c0 merge_bytes_per_s=65536; apply config -c c0; bench -n c0 --fill --keys 2000 --size 4000");
         let server = format!("127.0.0.1:{}", self.here.free_port());
         self.view("form/grow/c0").press(&format!("{server}{ENTER}"));
         self.page.shows("Apply?").shows("impact:").shows("undo:").shows(&format!("grow --name c0 {server}"));
@@ -102,6 +119,7 @@ impl Playground {
         self.ends("failed").shows("DKC-E0601").call("/back", json!({}));
         self.page.click("Continue").shows("Apply?").press(&format!("{TAB}{TAB}{TAB}{ENTER}")).has("progress");
         self.here.exits(&format!("--inventory {}/inventory unregister cluster -n other", self.directory), 6);
+        assert!(self.dkc("data set -n c1 k meanwhile; data print -n c1 k").contains("meanwhile"));
         self.view("cluster/c0").has(".replica.moves").shows("Data moves");
         self.picture("ring");
         self.lift_the_limit_of_merges();
@@ -132,19 +150,10 @@ impl Playground {
         self.submit("Create a group", &[("New name", "g"), ("Parameters", "log_level=warn\n")]);
         self.ends("done");
         self.submit("Show parameters", &[("Group", "g")]).shows("warn");
-        let port = self.here.free_port().to_string();
-        for (title, fields) in [
-            ("Detach", &[("Numbers", "3")][..]),
-            (
-                "Launch a cluster",
-                &[("New name", "c1"), ("How many", "1"), ("Hosts", "127.0.0.1"), ("Port", &port)],
-            ),
-        ] {
-            self.submit(title, fields).shows("impact:").click("Cancel");
+        for title in ["Detach", "Shrink"] {
+            self.submit(title, &[("Numbers", "3")]).shows("impact:").click("Cancel");
             self.ends("not confirmed");
         }
-        self.submit("Shrink", &[("Numbers", "3")]).click("Cancel");
-        self.ends("not confirmed");
         let place = ("Place", &*format!("{}/backups", self.directory));
         self.submit("Create a backup", &[("New name", "b1"), place]).click("Apply");
         self.ends("done");
@@ -191,6 +200,7 @@ impl Playground {
             .has(".heat[d^=M]")
             .shows("c0-slave0: started")
             .shows("elected leader")
+            .shows("merge of")
             .shows("grow --name c0");
         self.picture("past");
     }
@@ -233,7 +243,9 @@ impl Drop for Playground {
 #[test]
 fn an_operator_watches_and_changes_a_playground() {
     let mut it = Playground::start();
+    it.launches_a_cluster();
     it.grows_while_a_shell_changes_another_cluster();
+    it.destroys_a_cluster();
     it.keeps_secrets_and_markup_off_the_page();
     it.changes_groups_and_backups();
     it.shows_a_killed_server_and_the_past();

@@ -19,7 +19,7 @@ fn load_and_events_outlive_a_restart() {
         assert!(sum(&past["nodes"][0]["samples"], &|sample| sample[figure].as_u64()) >= 2, "{figure}");
     }
     let text = here.ok("status --since 3h");
-    eprintln!("{text}");
+    assert!(text.contains("latency, 50 %") && text.contains("latency, 99.9 %"), "{text}");
     let times = |what| text.matches(what).count();
     assert_eq!(["c0-0: started", "c0-0: stopped", "deploy: done", "hot-key"].map(times), [2, 1, 1, 0]);
     assert!(text.lines().filter(|line| line.contains('|')).all(|line| line.chars().count() <= 80));
