@@ -292,6 +292,7 @@ mod tests {
             false,
             &[(1, &["data", "set", "k", "two\nlines"]), (3, &["quit"])],
         );
+        check("list\u{a0}host 'a\u{a0}b'", false, &[(1, &["list", "host", "a\u{a0}b"])]);
         check("don#t stop", false, &[(1, &["don#t", "stop"])]);
     }
 

@@ -23,20 +23,29 @@ impl Place {
         while self.0.last().is_some_and(|(before, _)| *before >= indent) {
             self.0.pop();
         }
-        let name = if text.starts_with('-') { text } else { text.split(':').next().unwrap_or(text) };
+        // The colons of an IPv6 address end no name.
+        let field = || text.split(": ").next().unwrap_or(text).trim_end_matches(':');
+        let name = if text.starts_with('-') { text } else { field() };
         self.0.push((indent, name.trim_matches(['"', '\'']).to_owned()));
         self.0.iter().map(|(_, name)| name.as_str()).collect::<Vec<_>>().join("\n")
     }
 }
 
-/// The new text with the comments of the old one. `head`: the lines that every file begins with.
+/// The new text with the comments of the old one. `head`: the line that every file begins with.
 pub fn kept(old: &str, new: &str, head: &str) -> String {
     let mut remarks: BTreeMap<String, Remarks> = BTreeMap::new();
     let (mut place, mut pending) = (Place::default(), Vec::new());
-    for line in old.lines().filter(|line| !line.trim().is_empty() && !head.contains(line.trim())) {
+    for line in old.lines().filter(|line| !line.trim().is_empty() && line.trim() != head.trim()) {
         let (text, comment) = split(line);
         if text.trim().is_empty() {
             pending.extend(comment.map(str::to_owned));
+            continue;
+        }
+        // A merge is written as its fields: its comments go above the line that has it.
+        if text.trim_start().starts_with("<<:") {
+            let around = place.enter(text).rsplit_once('\n').map(|(around, _)| around.to_owned());
+            let above = &mut remarks.entry(around.unwrap_or_default()).or_default().above;
+            above.extend(pending.drain(..).chain(comment.map(str::to_owned)));
             continue;
         }
         let found = remarks.entry(place.enter(text)).or_default();
@@ -88,6 +97,16 @@ mod tests {
                     group:  # \"left\"\n      - rack1\n  new:\n    user: y\n  # the last one\n  z:\n    user: x\n# end\n";
         assert_eq!(kept(old, new, "# head\n"), want);
         assert_eq!(kept(want, new, "# head\n"), want, "again");
+    }
+
+    #[test]
+    fn comments_of_ipv6_hosts_of_merges_and_without_words_stay() {
+        let old =
+            "# head\n#\nhosts:\n  fd00::1:  # one\n    user: a\n  fd00::2:  # two\n    <<: *lab  # as all\n";
+        let new = "# head\nhosts:\n  fd00::1:\n    user: a\n  fd00::2:\n    user: a\n";
+        let want =
+            "# head\n#\nhosts:\n  fd00::1:  # one\n    user: a\n  # as all\n  fd00::2:  # two\n    user: a\n";
+        assert_eq!(kept(old, new, "# head\n"), want);
     }
 
     #[test]

@@ -53,7 +53,7 @@ pub fn to_text(inventory: &Inventory) -> String {
 /// The same with the comments that people have written into the text before.
 pub fn to_text_after(inventory: &Inventory, before: &str) -> String {
     let text = to_text(inventory);
-    let has_comments = before.lines().any(|line| line.contains('#') && !HEAD.contains(line.trim()));
+    let has_comments = before.lines().any(|line| line.contains('#') && line.trim() != HEAD.trim());
     let kept = has_comments.then(|| comments::kept(before, &text, HEAD));
     // A comment is never worth an inventory that says something else.
     kept.filter(|kept| parse(kept, "").is_ok_and(|read| read == *inventory)).unwrap_or(text)
@@ -83,6 +83,11 @@ pub fn parse(text: &str, file_name: &str) -> Result<Inventory, YamlError> {
         Some(fault) => Err(at.error(at.find(&fault.near), fault.message)),
         None => Ok(inventory),
     }
+}
+
+/// Why `parse` would refuse the text of this inventory.
+pub fn fault_of(inventory: &Inventory) -> Option<String> {
+    find_fault(inventory).map(|fault| fault.message)
 }
 
 /// Checks the version first: a newer format has fields that would look like mistakes.
@@ -126,8 +131,10 @@ impl Source<'_> {
         if let Some((place, what)) = self.odd_blank() {
             return self.error(place, what.into());
         }
-        let place = error.location().map_or((1, 1), |l| (l.line(), l.column()));
         let whole = error.to_string();
+        // After a merge there are no positions: the word that the message quotes stands for one.
+        let quoted = || self.find(&Vec::from_iter(whole.split(['`', '"']).nth(1)));
+        let place = error.location().map_or_else(quoted, |l| (l.line(), l.column()));
         // The position is printed once, in front.
         let message = whole.split(" at line ").next().unwrap_or(&whole);
         self.error(place, message.to_owned())

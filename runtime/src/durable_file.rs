@@ -28,7 +28,8 @@ pub fn sync_directory_of(path: &Path) -> io::Result<()> {
     }
 }
 
-/// `EINVAL` is no failure, as in PostgreSQL: some network shares have no such call for directories.
+/// `EINVAL` is no failure, as in PostgreSQL: some network shares have no such call for directories. No
+/// server runs on one: its log insists on the call (`log/segment.rs`).
 pub fn sync_directory(directory: &Path) -> io::Result<()> {
     match File::open(directory)?.sync_all() {
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),

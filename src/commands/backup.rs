@@ -117,12 +117,15 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     }
 }
 
+/// Beside the inventory.
+const DEFAULT_DIRECTORY: &str = "backups";
+
 /// Absolute, because a resumed operation may begin in another directory.
 pub fn location(session: &Session, given: Option<&Place>) -> Result<Place, CommandError> {
     let path = match given {
         Some(far @ (Place::Bucket { .. } | Place::Host { .. })) => return Ok(far.clone()),
         Some(Place::Directory(path)) => path.clone(),
-        None => session.store.dir().join("backups"),
+        None => session.store.dir().join(DEFAULT_DIRECTORY),
     };
     match std::path::absolute(&path) {
         Ok(path) => Ok(Place::Directory(path)),

@@ -7,6 +7,7 @@ use dkc_inventory::model::Inventory;
 
 use crate::error::{CommandError, codes};
 use crate::session::Session;
+use crate::store::check_readable;
 
 /// Restore the previous inventory generation, or a given one
 ///
@@ -34,6 +35,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     };
     let earlier = edit::keep_recorded(session.store.load_generation(target)?, &current);
     let inventory = Inventory { generation: current.generation.next(), ..earlier };
+    check_readable(&inventory).map_err(|error| error.next("history     (to choose another generation)"))?;
     let summary = summary(&current, &inventory);
     if session.settings.dry_run {
         session.ui.say(&format!("would restore generation {target}: {summary}"));

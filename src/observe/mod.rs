@@ -13,6 +13,7 @@ use dkc_core::config::Vocabulary;
 use dkc_core::control::{ControlReply, ControlRequest, RoleStatus};
 use dkc_core::ids::HostAddress;
 use dkc_core::versions::ProgramVersions;
+use dkc_inventory::check::wanted_reaches;
 use dkc_inventory::model::{Host as HostEntry, Inventory, NodeName, node_dir, this_machine};
 use dkc_inventory::observed::{HostFacts, HostView, NodeView, Observed, Silence};
 use futures::StreamExt;
@@ -119,18 +120,13 @@ pub async fn observe(world: &World, inventory: &Inventory, scope: &Scope) -> Obs
     Observed { hosts: hosts.into_iter().collect() }
 }
 
-/// For each host, the members of its clusters on other hosts.
+/// For each host, the servers that it has to reach.
 fn ports_to_reach(inventory: &Inventory) -> BTreeMap<HostAddress, BTreeSet<String>> {
-    let mut ports: BTreeMap<HostAddress, BTreeSet<String>> = BTreeMap::new();
-    for node in inventory.node_names() {
-        let (Some(host), Some(cluster)) = (inventory.host_of(&node), inventory.clusters.get(node.cluster()))
-        else {
-            continue;
-        };
-        let others = cluster.servers.iter().filter(|server| server.address.host != host);
-        ports.entry(host.clone()).or_default().extend(others.map(|server| server.address.to_string()));
-    }
-    ports
+    let hosts: BTreeSet<_> =
+        inventory.node_names().iter().filter_map(|node| inventory.host_of(node)).collect();
+    let ports =
+        |host: &HostAddress| wanted_reaches(inventory, host).iter().map(ToString::to_string).collect();
+    hosts.iter().map(|host| (host.clone(), ports(host))).collect()
 }
 
 async fn ask_host(

@@ -40,7 +40,7 @@ may_be_root() {
   fi
   [ "$sudo" = yes ]
 }
-# Whoever keeps a node goes on keeping it: after sudo has come or gone, the other manager could not stop its daemon.
+# A node stays with its service manager: after sudo has come or gone, the other manager could not stop its daemon.
 user_units=${XDG_CONFIG_HOME:-$HOME/.config}/systemd/user
 kept='' left=$count
 for name in "$@"; do
@@ -69,7 +69,7 @@ if [ ! -e "$root/.dkc-root" ] && [ -n "$(ls -A "$root" 2>/dev/null | grep -v -x 
 at=$root
 while [ ! -e "$at" ] && [ "$at" != / ] && [ -n "$at" ]; do at=${at%/*}; [ -n "$at" ] || at=/; done
 [ -d "$at" ] && { [ -w "$at" ] || [ -n "${is_made_by_root:-}" ]; } && say writable yes
-# Whoever else may write there can put a program of his own in the place of ours. The sticky bit is not enough.
+# Any other user who may write there could replace the program. The sticky bit is not enough.
 exposed() { # exposed DIR: why it is; nothing where it is not
   [ -d "$1" ] && listed=$(ls -ldnL "$1" 2>/dev/null) || return 0
   set -- $listed
@@ -194,7 +194,7 @@ node() {
   for file in node.yaml tls/node.pem; do say changed_s "$(age "$dir/$file")"; done
   pid=$(holder "$dir" dkcd.pid)
   [ -n "$pid" ] && say pid "$pid"
-  # Whoever ends as asked takes his number out of the file.
+  # A node that is stopped takes its number out of the file.
   first_line "$dir/run/dkcd.pid"
   case $line in [0-9]*) say wanted yes;; esac
   pid=$(holder "$dir" daemon.lock)

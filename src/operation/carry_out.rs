@@ -8,7 +8,7 @@ use dkc_inventory::plan::Plan;
 use super::confirm::{confirm, show_dry};
 use super::journal::Journal;
 use super::observe::ring_version_now;
-use super::record::{InventoryChanges, save};
+use super::record::InventoryChanges;
 use super::report::{journal_error, judge};
 use super::steps::{Execution, Report};
 use crate::error::{CommandError, Exit};
@@ -46,7 +46,7 @@ pub async fn carry_out(
         }
         judge(&plan, &report)?;
     }
-    save(&locked, &record.apply(&inventory))
+    record.end(&locked, &inventory)
 }
 
 /// Resumes an operation from its journal, with its steps as planned. Completed steps are not repeated.
@@ -80,7 +80,7 @@ pub async fn resume(session: &mut Session, operation: &str) -> Result<(), Comman
         .map_err(super::refused(&refused))?;
     let report = execute(session, &inventory, &plan, journal, done).await;
     judge(&plan, &report)?;
-    save(&locked, &InventoryChanges::of_plan(&plan).apply(&inventory))
+    InventoryChanges::of_plan(&plan).end(&locked, &inventory)
 }
 
 async fn execute(

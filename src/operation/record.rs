@@ -46,6 +46,20 @@ impl InventoryChanges {
         Ok(first.inventory.clone())
     }
 
+    /// Writes the record after the steps, which went by `planned`. The lock keeps out other shells, but no
+    /// editor and no `git pull`: what those have written meanwhile stays.
+    pub fn end(&self, locked: &Locked, planned: &Inventory) -> Result<(), CommandError> {
+        let (recorded, now) = (self.apply(planned), locked.load()?);
+        if recorded.generation == planned.generation {
+            return Ok(());
+        }
+        if now == *planned {
+            return locked.save(&recorded);
+        }
+        let generation = now.generation.max(recorded.generation).next();
+        locked.save(&Inventory { generation, ..edit::keep_recorded(now, &recorded) })
+    }
+
     /// Applies the record: the next generation, or the same one if nothing differs.
     pub fn apply(&self, inventory: &Inventory) -> Inventory {
         let founded =

@@ -75,9 +75,10 @@ impl Locked {
         self.store.load()
     }
 
-    /// Saves the inventory and keeps the previous generation.
+    /// Saves the inventory and keeps the previous generation. One that could not be read again is refused.
     pub fn save(&self, inventory: &Inventory) -> Result<(), CommandError> {
         self.still_held()?;
+        check_readable(inventory)?;
         let path = self.store.inventory_file();
         let text = match files::read(&path)? {
             Some(before) => {
@@ -94,8 +95,9 @@ impl Locked {
         self.still_held()?;
         let path = self.store.inventory_file();
         let aside = path.with_extension(format!("broken-{}", inventory.generation));
-        std::fs::rename(&path, &aside)
-            .map_err(|e| files::cannot(&codes::INVENTORY_UNWRITABLE, "rename", &path, &e))?;
+        // A copy, so that a link stays one.
+        std::fs::copy(&path, &aside)
+            .map_err(|e| files::cannot(&codes::INVENTORY_UNWRITABLE, "copy", &path, &e))?;
         files::replace(&path, &yaml::to_text(inventory))?;
         Ok(aside)
     }
@@ -138,6 +140,15 @@ impl Store {
     pub fn break_lock(&self) -> Result<(), CommandError> {
         files::replace(&lock_path(self), "")
     }
+}
+
+/// Refuses an inventory that contradicts itself.
+pub fn check_readable(inventory: &Inventory) -> Result<(), CommandError> {
+    yaml::fault_of(inventory).map_or(Ok(()), |fault| {
+        Err(CommandError::new(&codes::REFUSED, "the inventory would be invalid")
+            .cause(fault)
+            .now("the inventory was not written"))
+    })
 }
 
 fn lock_path(store: &Store) -> PathBuf {

@@ -18,7 +18,7 @@ use dkc_inventory::yaml;
 use crate::error::{CommandError, codes};
 
 pub use generations::GENERATIONS_MAX;
-pub use lock::Locked;
+pub use lock::{Locked, check_readable};
 pub use staged::Staged;
 pub use state::{history_file, holder, now_text};
 
@@ -57,6 +57,12 @@ impl Store {
     /// Whether its nodes always run under dkcd's own supervisor.
     pub fn is_supervised(&self) -> bool {
         self.dir.join(SUPERVISED_MARKER).exists()
+    }
+
+    /// An inventory may lie in a repository; what this directory in it holds does not belong there.
+    pub fn keep_out_of_git(&self, directory: &str) -> Result<(), CommandError> {
+        let path = self.dir().join(directory).join(".gitignore");
+        if path.exists() { Ok(()) } else { files::replace(&path, "*\n") }
     }
 
     pub fn inventory_file(&self) -> PathBuf {

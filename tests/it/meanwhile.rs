@@ -75,3 +75,60 @@ fn an_inventory_that_was_edited_by_hand_under_its_old_number_is_another_one() {
     assert!(!std::path::Path::new(&format!("{}/c0-0", here.data())).exists(), "nothing was deployed");
     here.exits("deploy --dry-run --exit-code", 10);
 }
+
+#[test]
+fn what_is_edited_by_hand_during_the_steps_stays_and_is_still_to_be_deployed() {
+    let here = Here::registered(1);
+    let (file, bin) = (here.stage.inventory().join("inventory.yaml"), here.stage.state().join("bin"));
+    let edited = bin.join("edited.yaml");
+    here.ok("modify config -n c0 log_level=warn");
+    fs::create_dir_all(&bin).unwrap();
+    fs::write(
+        &edited,
+        fs::read_to_string(&file).unwrap().replace("log_level: warn", "log_level: error  # ours"),
+    )
+    .unwrap();
+    let (node, from, to) = (format!("{}/c0-0", here.data()), edited.display(), file.display());
+    let script = format!(
+        "#!/bin/sh\nPATH=${{PATH#*:}}\n[ ! -d {node} ] || mv {from} {to} 2>/dev/null\nexec /bin/sh \"$@\"\n"
+    );
+    fs::write(bin.join("sh"), script).unwrap();
+    fs::set_permissions(bin.join("sh"), fs::Permissions::from_mode(0o755)).unwrap();
+    let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap());
+    let output = here.stage.program().args(["deploy", "--yes"]).env("PATH", path).output().unwrap();
+    assert!(output.status.success() && !edited.exists(), "{output:?}");
+    let text = fs::read_to_string(&file).unwrap();
+    assert!(text.contains("log_level: error  # ours") && text.contains("deployed:"), "{text}");
+    assert!(here.exits("deploy --dry-run --exit-code", 10).contains("log_level: error"));
+}
+
+#[test]
+fn undo_writes_no_inventory_that_contradicts_itself_and_follows_a_link() {
+    let here = Here::registered(1);
+    let address = format!("127.0.0.1:{}", here.free_port());
+    here.ok("-y -c 'deploy; start cluster'");
+    here.ok(&format!("register cluster -n c1 {address}"));
+    let file = here.stage.inventory().join("inventory.yaml");
+    let text = fs::read_to_string(&file).unwrap();
+    let generation = text.lines().find_map(|line| line.strip_prefix("generation: ")).unwrap();
+    here.ok(&format!("-y -c 'unregister cluster -n c1; grow -n c0 {address}'"));
+    assert!(here.exits(&format!("undo --to {generation}"), 4).contains("duplicate address"));
+    here.ok("list host");
+
+    let in_git = here.stage.state().join("in-git.yaml");
+    fs::rename(&file, &in_git).unwrap();
+    std::os::unix::fs::symlink(&in_git, &file).unwrap();
+    here.ok("modify config -n c0 log_level=warn");
+    fs::write(&in_git, "<<<<<<< HEAD\n").unwrap();
+    here.ok("undo --broken");
+    assert!(file.is_symlink() && fs::read_to_string(&in_git).unwrap().contains(&address));
+
+    here.ok("backup create -n c0 --yes");
+    for private in ["authority", "backups"] {
+        assert_eq!(
+            fs::read_to_string(here.stage.inventory().join(private).join(".gitignore")).unwrap(),
+            "*\n"
+        );
+    }
+    assert_eq!(here.ok("backup list -o jsonl").lines().count(), 1);
+}

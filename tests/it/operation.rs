@@ -62,6 +62,12 @@ fn after_any_other_change_a_half_done_operation_is_planned_anew() {
         text.rsplit("resume op-").next().map(|rest| format!("op-{}", &rest[..8])).expect("its name");
     std::fs::remove_dir_all(&node).expect("removed");
 
+    let file = here.stage.inventory().join("inventory.yaml");
+    let planned = std::fs::read_to_string(&file).expect("the inventory");
+    std::fs::write(&file, planned.replacen("replicas: 1", "replicas: 2", 1)).expect("edited by hand");
+    assert!(here.exits(&format!("resume {operation} --yes"), 6).contains("says something else"));
+    std::fs::write(&file, planned).expect("edited back");
+
     here.ok("modify cluster -n c0 --config heartbeat_ms=60");
     let refused = here.exits(&format!("resume {operation} --yes"), 6);
     assert!(refused.contains("DKC-E0601"), "{refused}");

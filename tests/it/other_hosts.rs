@@ -51,6 +51,8 @@ fn many_hosts_are_reached_through_a_jump_host_with_default_limits() {
     let hosts: String = (0..32).map(|number| format!(" far{number}")).collect();
     lab.dkc(&format!("register host --accept-new{hosts}")).ok();
     assert_eq!(lab.dkc(&format!("exec{hosts} -- hostname")).ok().stdout.matches(": h2\n").count(), 32);
+    lab.dkc("register cluster -n c0 --tablets 1 far0").ok();
+    lab.dkc("check host far0").says("cannot reach far0:8020").says("give far0 the name far0");
 }
 
 #[test]
@@ -59,7 +61,10 @@ fn what_is_in_the_way_on_a_host_is_named() {
     lab.dkc("register host --accept-new 10.77.0.11").ok();
     let many_keys = "cd /root/.ssh; for n in $(seq 7); do
         ssh-keygen -q -t ed25519 -N '' -f $n; echo IdentityFile $PWD/$n >> config; done";
+    let late_clock = "printf '#!/bin/sh\\nexec /bin/date -d +100sec \"$@\"\\n' > /usr/local/bin/date
+        chmod +x /usr/local/bin/date";
     for (host, line, words) in [
+        ("h1", late_clock, "synchronise the clock of 10.77.0.11"),
         ("h1", "rm /usr/bin/pkcheck", "sudo loginctl enable-linger dkc"),
         ("h1", "mount -t tmpfs -o nr_inodes=9,uid=2000,mode=755 few /var/lib/dkc", "8 inodes free"),
         ("h1", "mount -o remount,noexec /var/lib/dkc", "/var/lib/dkc is mounted with noexec"),
@@ -133,14 +138,24 @@ fn a_cluster_lives_again_under_its_name_and_the_key_of_the_first_is_kept() {
 }
 
 #[test]
-fn a_server_with_an_ipv6_address_is_shown_as_it_is_typed() {
-    let lab = Lab::up(1, &[]);
-    lab.sh("admin", "ip address add fd77::1/64 dev eth0 nodad").ok();
-    lab.sh("h1", "ip address add fd77::11/64 dev eth0 nodad").ok();
-    lab.dkc("register host --accept-new fd77::11").ok();
-    lab.dkc("register cluster -n c0 --tablets 1 [fd77::11]:8060").ok();
-    lab.dkc("deploy --yes").ok();
-    lab.dkc("start cluster -n c0 --yes").ok();
+fn servers_and_a_slave_with_ipv6_addresses_serve_and_are_shown_as_they_are_typed() {
+    let lab = Lab::up(2, &[]);
+    for (host, address) in [("admin", 1), ("h1", 11), ("h2", 12)] {
+        lab.sh(host, &format!("ip address add fd77::{address}/64 dev eth0 nodad")).ok();
+    }
+    for line in [
+        "register host --accept-new fd77::11 fd77::12",
+        "register cluster -n c0 --replicas 2 --tablets 1 [fd77::11]:8060 [fd77::12]:8060",
+        "register slave --cluster c0 --host fd77::12",
+        "register pair --id 0 --listen [::1]:11211",
+        "deploy --yes",
+        "start cluster -n c0 --yes",
+        "start slave --id 0 --yes",
+    ] {
+        lab.dkc(line).ok();
+    }
+    let set = r"exec 3<>/dev/tcp/::1/11211; printf 'set k 0 0 1\r\nv\r\nquit\r\n' >&3; cat <&3";
+    lab.on("h2", &["bash", "-c", set]).ok().says("STORED");
     lab.dkc("status cluster -n c0 -o table").ok().says("[fd77::11]:8060");
 }
 

@@ -151,6 +151,9 @@ fn what_sudo_refuses_is_never_said_to_be_done() {
     may_become_root(&lab, "ALL");
     lab.dkc("start slave --id 0 --yes").ok();
     lab.dkc("stop slave --id 0 --yes").ok();
+    lab.sh("h1", "rm /etc/sudoers.d/dkc").ok();
+    lab.dkc("stop cluster -n c0 --yes").exits(1).says("c0-0.service still runs");
+    may_become_root(&lab, "ALL");
     lab.dkc("stop cluster -n c0 --yes").ok();
     may_become_root(&lab, "ALL, !/usr/bin/systemctl enable *, !/bin/systemctl enable *");
     lab.dkc("start cluster -n c0 --yes").exits(1).says("it was started, but will not be after a reboot");

@@ -53,11 +53,13 @@ fn is_privileged(facts: &HostFacts, port: u16) -> bool {
     !is_capable && facts.first_unprivileged_port.is_some_and(|first| port < first)
 }
 
-/// Every host of a cluster's nodes must reach each of its servers.
+/// Every host of a cluster's nodes must reach each of its servers; its own, too, if they go by a name, which
+/// may be one that only the operator's ssh knows.
 pub fn wanted_reaches(inventory: &Inventory, host: &HostAddress) -> BTreeSet<NodeAddress> {
     let clusters: BTreeSet<_> = inventory.nodes_on(host).iter().map(|node| node.cluster().clone()).collect();
     let servers = clusters.iter().filter_map(|name| inventory.clusters.get(name)).flat_map(|c| &c.servers);
-    servers.map(|server| server.address.clone()).filter(|address| address.host != *host).collect()
+    let is_asked = |address: &NodeAddress| address.host != *host || host.ip().is_none();
+    servers.map(|server| server.address.clone()).filter(is_asked).collect()
 }
 
 /// Whether this host can connect to every server it needs.
@@ -84,7 +86,11 @@ pub(super) fn mesh(
         .map(|(to, _)| {
             let told = finding(address, Grade::Fail, "mesh", format!("cannot reach {to}"));
             let standing = standing(to).unwrap_or_default();
-            told.advise(format!("allow connections from {address} to {to}{standing} (firewall, routing)"))
+            let allow = format!("allow connections from {address} to {to}{standing} (firewall, routing)");
+            told.advise(match to.host.ip() {
+                Some(_) => allow,
+                None => format!("give {address} the name {} (DNS, /etc/hosts), and {allow}", to.host),
+            })
         })
         .collect();
     if findings.is_empty() && !asked.is_empty() {

@@ -69,6 +69,29 @@ fn shape_is_checked_with_line_and_column() {
 }
 
 #[test]
+fn blanks_that_are_none_are_named_and_merge_keys_are_read() {
+    check_changed(
+        "    user: dkc\n",
+        "\tuser: dkc\n",
+        "inv.yaml:8:1: a tab in the indentation; YAML wants spaces",
+    );
+    check_changed(
+        "    user: dkc\n",
+        "    user:\u{a0}dkc\n",
+        "inv.yaml:8:10: a no-break space; YAML wants an ordinary one",
+    );
+    let merged = THREE_SERVERS.replacen("    user: dkc\n", "    <<: &lab {user: dkc}\n", 1).replacen(
+        "    user: dkc\n",
+        "    <<: *lab\n",
+        1,
+    );
+    assert_eq!(yaml::parse(&merged, "inv.yaml").unwrap(), three_servers());
+    let error =
+        yaml::parse(&merged.replacen("    port: 22\n", "    colour: red\n", 1), "inv.yaml").unwrap_err();
+    assert!(error.to_string().starts_with("inv.yaml:9:5: unknown field `colour`"), "{error}");
+}
+
+#[test]
 fn a_parameter_of_the_release_before_is_left_out_and_an_unknown_one_refused() {
     let with = |parameter: &str| {
         THREE_SERVERS.replacen(

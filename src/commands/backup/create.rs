@@ -7,7 +7,7 @@ use dkc_inventory::plan::{self, BackupRequest, Target};
 use time::OffsetDateTime;
 use time::macros::format_description;
 
-use super::{archive_error, from_words, location, parent, place_text, text_of, words};
+use super::{DEFAULT_DIRECTORY, archive_error, from_words, location, parent, place_text, text_of, words};
 use crate::archive::{self, ArchiveError, Backup, Place, seal};
 use crate::arguments::{CLUSTER, OfCluster};
 use crate::error::{CommandError, codes};
@@ -142,6 +142,9 @@ pub async fn run(session: &mut Session, args: CreateArgs) -> Result<(), CommandE
     plan.undo += &from_words(session, args.how.to.as_ref())?;
     operation::carry_out(session, plan, InventoryChanges::default()).await?;
     if !session.settings.dry_run {
+        if args.how.to.is_none() {
+            session.store.keep_out_of_git(DEFAULT_DIRECTORY)?;
+        }
         let place = location(session, args.how.to.as_ref())?.join(&request.name);
         let backup = Backup::open(&place).map_err(archive_error)?;
         session.ui.say(&format!("{directory}: {}", words(&backup.manifest)));
