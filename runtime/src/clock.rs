@@ -22,15 +22,15 @@ pub fn ahead_us() -> i64 {
     use std::sync::LazyLock;
     use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
     /// A look that took longer was interrupted between the two clocks.
-    const LOOK_MAX: Duration = Duration::from_millis(1);
-    const LOOKS_MAX: u32 = 100;
+    const READING_MAX: Duration = Duration::from_millis(1);
+    const READINGS_MAX: u32 = 100;
     static BEGAN: LazyLock<Instant> = LazyLock::new(Instant::now);
     let began = *BEGAN;
     let mut looks = 0;
     loop {
         let (before, now, after) = (began.elapsed(), SystemTime::now(), began.elapsed());
         looks += 1;
-        if after - before < LOOK_MAX || looks == LOOKS_MAX {
+        if after - before < READING_MAX || looks == READINGS_MAX {
             let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
             let ahead_us = now.as_micros() as i64 - after.as_micros() as i64;
             #[cfg(debug_assertions)]

@@ -42,6 +42,7 @@ pub mod prometheus;
 pub mod raft;
 mod recent;
 pub mod resident;
+mod ring_answers;
 pub mod router;
 #[cfg(feature = "simulation")]
 pub mod simulation;

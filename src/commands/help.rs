@@ -304,7 +304,9 @@ mod tests {
         let overview =
             TASKS.iter().flat_map(|(_, verbs)| verbs.iter()).map(|(_, example)| example.to_string());
         let mut examples: Vec<String> = overview.collect();
-        for sub in crate::cli::line().get_subcommands() {
+        let mut commands = vec![crate::cli::line()];
+        while let Some(sub) = commands.pop() {
+            commands.extend(sub.get_subcommands().cloned());
             let page = sub.get_after_help().map(|text| text.to_string()).unwrap_or_default();
             let lines =
                 page.lines().skip_while(|l| *l != "EXAMPLES").skip(1).take_while(|l| l.starts_with("  "));

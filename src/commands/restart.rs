@@ -9,7 +9,8 @@ use crate::session::Session;
 
 /// Restart a cluster or slaves
 ///
-/// With --rolling, restarts one server at a time and waits until it serves again.
+/// With --rolling, restarts one server at a time and waits until it serves again. Ctrl-C pauses it, and
+/// resume goes on.
 #[derive(Debug, clap::Subcommand)]
 #[command(
     after_help = "EXAMPLES\n  restart cluster -n c0 --rolling\n  restart cluster -n c0 --no 2\n  restart slave --id 0"
@@ -30,21 +31,26 @@ pub struct ClusterArgs {
     /// Restart one server at a time; the cluster keeps serving
     #[arg(long)]
     pub rolling: bool,
+    /// Restart up to so many together: servers of one zone that share no tablet
+    #[arg(long, value_name = "COUNT", requires = "rolling", value_parser = clap::value_parser!(u16).range(1..))]
+    pub at_once: Option<u16>,
     /// Proceed although some servers are already down
     #[arg(long, requires = "rolling")]
     pub allow_no_quorum: bool,
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
-    let (target, rolling, allow_no_quorum) = match args {
+    let (target, rolling, at_once, allow_no_quorum) = match args {
         Args::Cluster(args) => {
-            (super::start::servers(session, &args.target)?, args.rolling, args.allow_no_quorum)
+            (super::start::servers(session, &args.target)?, args.rolling, args.at_once, args.allow_no_quorum)
         }
-        Args::Slave(target) => (Target::Slaves { ids: target.id }, false, false),
+        Args::Slave(target) => (Target::Slaves { ids: target.id }, false, None, false),
     };
     let hosts = target.hosts(&session.inventory()?).map_err(operation::refused("restart"))?;
     let (inventory, observed) = operation::observe(session, hosts).await?;
-    let request = RestartRequest { operation: operation::begin(session), target, rolling, allow_no_quorum };
+    let at_once = at_once.map_or(1, usize::from);
+    let request =
+        RestartRequest { operation: operation::begin(session), target, rolling, at_once, allow_no_quorum };
     let plan = plan::restart(&inventory, &observed, &request).map_err(operation::refused("restart"))?;
     operation::carry_out(session, plan, InventoryChanges::default()).await
 }

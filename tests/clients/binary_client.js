@@ -2,7 +2,7 @@
 const assert = require("node:assert/strict");
 const memjs = require("memjs");
 
-const client = memjs.Client.create(`127.0.0.1:${process.argv[2]}`, { retries: 0 });
+const client = memjs.Client.create(`127.0.0.1:${process.argv[2]}`, { retries: 0, timeout: 60 });
 
 async function main() {
   assert.equal(await client.set("js:b", "first", { expires: 600 }), true);

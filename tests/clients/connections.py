@@ -5,6 +5,7 @@
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
+from typing import Callable
 
 import redis
 
@@ -77,6 +78,43 @@ def without_a_tag() -> None:
     assert plain.pipeline().flushdb().set("k", 1).keys().execute() == [True, True, [b"k"]]
 
 
+def about_the_server() -> None:
+    for slave in client, plain:
+        (seconds, _), info, (_, keys) = slave.pipeline().time().info().scan(count=10_000).execute()
+        assert abs(seconds - time.time()) < TIMEOUT_S and keys
+        assert (info["arch_bits"], info["cluster_enabled"]) == (64, 0)
+    client.set("sized", "x" * 1000)
+    assert 1000 < client.memory_usage("sized") < 1200
+    assert client.execute_command("latency", "latest") == [] and client.wait(0, 0) == 0
+    for words in ("move", "sized", 1), ("swapdb", 0, 1):
+        assert "different servers" in refusal(lambda: client.execute_command(*words))
+
+
+def refusal(call: Callable[[], object]) -> str:
+    try:
+        return f"not refused: {call()}"
+    except redis.ResponseError as error:
+        return str(error)
+
+
+def functions_come_back_from_their_dump() -> None:
+    client.function_load("#!lua name=kept\nredis.register_function('seven', function() return 7 end)")
+    dump = client.function_dump()
+    client.function_flush()
+    assert "not found" in refusal(lambda: client.fcall("seven", 0))
+    assert client.function_restore(dump) and client.fcall("seven", 0) == 7
+
+
+def many_keys_and_a_large_transaction() -> None:
+    for first in range(0, 120_000, 10_000):
+        client.mset({f"many:{number}": "" for number in range(first, first + 10_000)})
+    assert len(client.keys("many:*")) == 120_000
+    large = client.pipeline()
+    for number in range(1100):
+        large.set(f"large:{number}", "x" * 1000)
+    assert "at most 1048576 bytes (value_max_bytes)" in refusal(large.execute) and not client.exists("large:0")
+
+
 def messages_without_a_tag() -> None:
     """Channels have a slot of their own, and a script has that of its first key."""
     listener = plain.pubsub()
@@ -131,6 +169,9 @@ no_job_before_its_data()
 copies_are_invalidated()
 monitor_and_pause()
 without_a_tag()
+about_the_server()
+functions_come_back_from_their_dump()
+many_keys_and_a_large_transaction()
 messages_without_a_tag()
 a_read_from_the_end()
 a_subscriber_that_does_not_read()

@@ -53,6 +53,7 @@ fn scripts_messages_and_streams_answer_as_in_redis() {
     runs(PYTHON, &["tests/clients/connections.py", &one, &other, &plain]);
     assert!(ask(&plain, "rename a b").starts_with("CROSSSLOT"));
     assert!(here.ok("status slave --id 2").contains("--one-slot"));
+    assert!(here.ok("logs --id 2").contains("--one-slot"));
 }
 
 #[test]
@@ -61,7 +62,10 @@ fn applications_do_their_work_although_their_leader_is_killed() {
     let [one, other] = one_tablet(&here);
     let memcache = pair(&here, "");
     here.ok("deploy --yes");
-    let all: [(&str, &[&str]); 6] = [
+    wait_for("all replicas", LIMIT, || leader_of(&here));
+    assert_eq!(["set k v", "wait 1 0", "waitaof 1 1 0"].map(|line| ask(&one, line)), ["OK", "1", "1\n1"]);
+    let all: [(&str, &[&str]); 7] = [
+        ("node", &["tests/clients/binary_client.js", &memcache]),
         (PYTHON, &["tests/clients/applications.py", &one, &other]),
         (PYTHON, &["tests/clients/workers.py", &one]),
         ("node", &["tests/clients/bullmq.js", &one, &other]),

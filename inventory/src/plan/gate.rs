@@ -11,6 +11,9 @@ use crate::model::Inventory;
 use crate::observed::Observed;
 use crate::ring_facts::RingFacts;
 
+/// The canary goes through the first server; a plan does not grow with the square of the others.
+const CANARY_ENDPOINTS_MAX: usize = 8;
+
 pub(super) struct Gate {
     /// Servers that answer.
     endpoints: Vec<Endpoint>,
@@ -40,7 +43,7 @@ impl Gate {
     pub fn steps(&self, steps: &mut Steps, phase: Phase, changed: &ObservedNode<'_>) {
         let own = Endpoint { host: changed.host.clone(), dir: changed.dir() };
         let others = self.endpoints.iter().filter(|endpoint| **endpoint != own).cloned();
-        let endpoints: Vec<Endpoint> = if changed.node.is_server() {
+        let mut endpoints: Vec<Endpoint> = if changed.node.is_server() {
             [own.clone()].into_iter().chain(others).collect()
         } else {
             others.collect()
@@ -48,6 +51,7 @@ impl Gate {
         if let Some(failures) = self.failures {
             steps.ring(phase, endpoints.clone(), ClusterAction::WaitHealthy { failures });
         }
+        endpoints.truncate(CANARY_ENDPOINTS_MAX);
         steps.ring(phase, endpoints, ClusterAction::Canary);
     }
 }

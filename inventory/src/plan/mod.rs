@@ -52,6 +52,7 @@ mod tls;
 mod token;
 mod undone;
 mod upgrade;
+mod waves;
 
 use dkc_core::ids::{HostAddress, RingVersion};
 use serde::{Deserialize, Serialize};

@@ -1,5 +1,5 @@
-//! Restart: rolling, one server at a time with a health check and a canary write in between, or all at once.
-//! Stopped nodes are started.
+//! Restart: rolling, one server or one wave of them at a time with a health check and a canary write in
+//! between, or all at once. Stopped nodes are started.
 
 use dkc_core::control::RoleStatus;
 use dkc_core::ids::{ClusterName, NodeId};
@@ -9,9 +9,11 @@ use super::standing::{is_up, members_up, tolerated};
 use super::start::{is_kept, is_running, ring_version_of, start_action, start_refusals, words_about};
 use super::steps::{ObservedNode, Phase, Steps, places};
 use super::timeouts::{timeouts, timeouts_refusal};
+use super::waves::{Wave, waves};
 use super::{Danger, HostAction, Operation, Plan, Refusal, Refused, Target};
 use crate::model::{Inventory, NodeName};
 use crate::observed::Observed;
+use crate::ring_facts::RingFacts;
 
 /// `restart`
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,6 +24,8 @@ pub struct RestartRequest {
     pub target: Target,
     /// One server at a time; the cluster keeps serving.
     pub rolling: bool,
+    /// Most servers that a rolling restart takes together.
+    pub at_once: usize,
     /// Proceed although some servers are already down (`--allow-no-quorum`).
     pub allow_no_quorum: bool,
 }
@@ -54,7 +58,11 @@ pub fn restart(
     Refused::unless_empty(refusals)?;
     plan.ring_version = ring_version_of(inventory, observed, &request.target, &nodes);
     plan.steps = if request.rolling {
-        rolling_steps(&places, gate_of(inventory, observed, &request.target).as_ref())
+        let waves = waves_of(inventory, observed, request, &places);
+        if request.at_once > 1 {
+            plan.impact.push(words_of(&waves));
+        }
+        rolling_steps(&places, &waves, gate_of(inventory, observed, &request.target).as_ref())
     } else {
         steps_at_once(&places)
     };
@@ -101,14 +109,47 @@ fn gate_of(inventory: &Inventory, observed: &Observed, target: &Target) -> Optio
     }
 }
 
-/// Each server is its own phase, which ends with a health check and a write that is read back.
-fn rolling_steps(places: &[ObservedNode<'_>], gate: Option<&Gate>) -> Vec<super::Step> {
+/// One by one unless it is known who votes where, and stays so: not while data moves.
+fn waves_of(
+    inventory: &Inventory,
+    observed: &Observed,
+    request: &RestartRequest,
+    places: &[ObservedNode<'_>],
+) -> Vec<Wave> {
+    let together = || {
+        let Target::Servers { cluster, .. } = &request.target else { return None };
+        let facts = RingFacts::of(inventory, observed, cluster)?;
+        let (ring, meta_voters) = (&facts.view.ring, &facts.speaker.meta_voters);
+        let is_at_rest = facts.view.merge.is_none() && facts.tablets_below_target() == 0;
+        let node_id = |place: &ObservedNode<'_>| match &place.node {
+            NodeName::Server(_, number) => Some(facts.node(*number)?.node_id),
+            NodeName::Slave(..) => None,
+        };
+        let servers: Vec<NodeId> = places.iter().map(node_id).collect::<Option<_>>()?;
+        (request.at_once > 1 && is_at_rest && !meta_voters.is_empty())
+            .then(|| waves(ring, meta_voters, &servers, request.at_once))
+    };
+    together().unwrap_or_else(|| (0..places.len()).map(|at| vec![at]).collect())
+}
+
+fn words_of(waves: &[Wave]) -> String {
+    match waves.iter().map(Vec::len).max().unwrap_or(0) {
+        0 | 1 => {
+            "one server at a time: together only those of one zone that share no tablet, in a whole ring"
+                .into()
+        }
+        most => format!("{} turns of up to {most} servers of one zone that share no tablet", waves.len()),
+    }
+}
+
+/// Each wave ends with a health check and a write that is read back. Hosts of a phase do not wait for each
+/// other, so after several servers that is a phase of its own.
+fn rolling_steps(places: &[ObservedNode<'_>], waves: &[Wave], gate: Option<&Gate>) -> Vec<super::Step> {
     let mut steps = Steps::default();
-    for (index, place) in places.iter().enumerate() {
-        let phase = Phase::Turn(index);
-        restart_steps(&mut steps, phase, place);
+    for (index, wave) in waves.iter().enumerate() {
+        wave.iter().for_each(|at| restart_steps(&mut steps, Phase::Turn(2 * index), &places[*at]));
         if let Some(gate) = gate {
-            gate.steps(&mut steps, phase, place);
+            gate.steps(&mut steps, Phase::Turn(2 * index + usize::from(wave.len() > 1)), &places[wave[0]]);
         }
     }
     steps.numbered()

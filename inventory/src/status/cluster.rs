@@ -317,6 +317,7 @@ mod tests {
             merge: None,
             operation: None,
             holder_silent_ms: None,
+            meta_voters: Vec::new(),
             transfers: Vec::new(),
             served: Default::default(),
             health: None,

@@ -267,6 +267,7 @@ fn a_rolling_restart_has_the_same_gate_and_refuses_the_same_timeouts() {
         operation: operation("restart cluster -n c0 --rolling"),
         target: servers(&[]),
         rolling: true,
+        at_once: 1,
         allow_no_quorum: false,
     };
     let plan = plan::restart(&inventory, &observed, &request).unwrap();

@@ -218,6 +218,7 @@ pub fn server_status(inventory: &Inventory, node: &NodeName, up: &[u32], leader:
             merge: None,
             operation: None,
             holder_silent_ms: None,
+            meta_voters: Vec::new(),
             transfers: Vec::new(),
             served: Default::default(),
             health: None,

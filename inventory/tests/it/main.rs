@@ -11,6 +11,7 @@ mod edits;
 mod fetch;
 mod files;
 mod lab;
+mod large_rings;
 mod launch;
 mod left;
 mod live;

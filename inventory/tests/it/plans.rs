@@ -505,6 +505,7 @@ fn what_a_plan_offers_as_its_undo_is_not_more_than_it_did() {
         operation: operation("restart"),
         target,
         rolling: false,
+        at_once: 1,
         allow_no_quorum: false,
     };
     let undo_of_restart =
@@ -525,6 +526,7 @@ fn a_rolling_restart_goes_node_by_node_with_the_meta_leader_last() {
         operation: operation("restart cluster -n c0 --rolling"),
         target: servers(&[0, 1]),
         rolling: true,
+        at_once: 1,
         allow_no_quorum: false,
     };
     check(
@@ -562,6 +564,7 @@ fn a_slave_restarts_in_place() {
         operation: operation("restart slave --id 0"),
         target: Target::Slaves { ids: vec![SlaveId(0)] },
         rolling: false,
+        at_once: 1,
         allow_no_quorum: false,
     };
     let plan = plan::restart(&inventory, &observed, &request).unwrap();

@@ -276,6 +276,7 @@ fn a_rolling_restart_with_a_server_down_is_refused() {
         operation: operation("restart cluster -n c0 --rolling"),
         target: servers(&[]),
         rolling: true,
+        at_once: 1,
         allow_no_quorum: false,
     };
     assert_eq!(

@@ -35,7 +35,7 @@ pub const STACK_BYTES: usize = 8 * 1024 * 1024;
 const MEMORY_MAX_BYTES: usize = 128 * 1024 * 1024;
 /// An interpreter that holds more after a script is not worth keeping.
 const KEPT_MAX_BYTES: usize = 8 * 1024 * 1024;
-const INSTRUCTIONS_PER_LOOK: u32 = 1000;
+const INSTRUCTIONS_PER_CHECK: u32 = 1000;
 /// Frames that are searched for the line of an error.
 const FRAMES_MAX: usize = 16;
 const CHUNK_NAME: &str = "@user_script";
@@ -106,7 +106,7 @@ impl Interpreter {
         let sandbox = lua.load(include_str!("sandbox.lua")).set_name("=sandbox");
         let (environment, run, register) =
             sandbox.call((given, mlua::Value::NULL, check_time, words, line))?;
-        lua.set_global_hook(HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_LOOK), |lua, _| {
+        lua.set_global_hook(HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_CHECK), |lua, _| {
             self::check_time(lua).map(|()| VmState::Continue)
         })?;
         Ok(Interpreter { environment, run, register, compiled: lua.create_table()?, lua })

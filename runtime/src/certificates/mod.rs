@@ -33,9 +33,9 @@ use issuer::LeafIssuer;
 pub use renewal::Signer;
 
 /// Shortest interval between checks for changed files.
-const LOOK_INTERVAL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Delay of an urgent renewal, and for certificates that live for seconds, which only tests have.
-const LOOK_INTERVAL_MIN: Duration = Duration::from_millis(250);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(250);
 /// The pause after a renewal that failed.
 const TRY_AGAIN_MAX_S: i64 = 600;
 
@@ -182,11 +182,11 @@ impl Certificates {
                 self.remember(renewed.err().map(|error| error.to_string()));
             }
             let share = Duration::from_secs(own.validity.lifetime_s().max(0) as u64) / 40;
-            let looks_again = Instant::now() + share.clamp(LOOK_INTERVAL_MIN, LOOK_INTERVAL);
+            let looks_again = Instant::now() + share.clamp(POLL_INTERVAL_MIN, POLL_INTERVAL);
             // Who signed may be gone within a second of beginning to leave; a renewal that just failed waits.
             let can_wait = || is_urgent || !self.tls.own().is_some_and(|own| signer.is_urgent(&own));
             while Instant::now() < looks_again && can_wait() {
-                tokio::time::sleep(LOOK_INTERVAL_MIN).await;
+                tokio::time::sleep(POLL_INTERVAL_MIN).await;
             }
         }
     }

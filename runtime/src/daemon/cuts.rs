@@ -46,7 +46,7 @@ const ATTEMPT_PAUSE: Duration = Duration::from_millis(300);
 const IN_USE: Duration = Duration::from_secs(20);
 /// A cut that nobody reads for so long is dropped. Until then an interrupted backup can be resumed.
 pub const IDLE_MAX: Duration = Duration::from_secs(600);
-const IDLE_LOOK: Duration = Duration::from_secs(10);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
@@ -260,7 +260,7 @@ impl Cuts {
     /// Drops the cut once nobody has read it for long.
     pub async fn keep_tidy(cuts: Weak<Cuts>) {
         loop {
-            tokio::time::sleep(IDLE_LOOK).await;
+            tokio::time::sleep(IDLE_POLL_INTERVAL).await;
             let Some(cuts) = cuts.upgrade() else { return };
             cuts.kept.lock().take_if(|kept| kept.used_at.elapsed() > IDLE_MAX);
         }

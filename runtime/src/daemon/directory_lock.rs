@@ -16,7 +16,7 @@ const LET_GO: &[u8] = b"-\n";
 /// Longest time without a pid in a locked file: between locking and writing it, or between clearing it and
 /// unlocking.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
-const LOOKS_MAX: u32 = 1000;
+const POLLS_MAX: u32 = 1000;
 
 #[derive(Debug, thiserror::Error)]
 pub enum LockError {
@@ -65,7 +65,7 @@ impl DirectoryLock {
 
     /// The process that holds the lock now.
     pub fn holder(path: &Path) -> io::Result<Option<u32>> {
-        for _ in 0..LOOKS_MAX {
+        for _ in 0..POLLS_MAX {
             match look(path) {
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => std::thread::sleep(POLL_INTERVAL),
                 looked => return looked,

@@ -33,7 +33,7 @@ const ASK_AGAIN: Duration = Duration::from_millis(50);
 /// How far the log has come is told so often, if it has come any further: a copy that is older than this is
 /// noticed.
 const REPORT_INTERVAL: Duration = Duration::from_millis(if cfg!(feature = "simulation") { 100 } else { 250 });
-const TELL_MAX: Duration = Duration::from_millis(1_000);
+const REPORT_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// What others told is written so often, if it has changed.
 const PERSIST: Duration = Duration::from_millis(if cfg!(feature = "simulation") { 500 } else { 5_000 });
 
@@ -90,7 +90,7 @@ impl Standing {
         loop {
             tokio::time::sleep(REPORT_INTERVAL).await;
             let due = self.transport.targets().into_keys().filter(|node| self.is_due(*node));
-            futures::future::join_all(due.map(|node| self.tell(node, TELL_MAX))).await;
+            futures::future::join_all(due.map(|node| self.tell(node, REPORT_TIMEOUT))).await;
             if persisted.elapsed() >= PERSIST {
                 self.forget_strangers();
                 self.disk.lineage().persist().await;

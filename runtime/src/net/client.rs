@@ -265,13 +265,15 @@ impl Client {
     /// Keeps the connection until nothing is in flight, for `REPLACED_MAX` at most.
     pub(super) async fn finish(self) {
         let until = Instant::now() + REPLACED_MAX;
-        let is_busy = || {
-            let pending = self.shared.pending();
-            !pending.is_over && pending.len() > 0
-        };
-        while is_busy() && Instant::now() < until {
+        while self.is_busy() && Instant::now() < until {
             tokio::time::sleep(TICK).await;
         }
+    }
+
+    /// A request is in flight.
+    pub(super) fn is_busy(&self) -> bool {
+        let pending = self.shared.pending();
+        !pending.is_over && pending.len() > 0
     }
 
     /// The peer has not answered a Ping for a moment: it is slow, or the way to it is cut. Long before the

@@ -4,6 +4,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dkc_core::config::Moved;
@@ -133,6 +134,8 @@ pub struct Link {
     shared: Arc<Shared>,
     target: Target,
     quality: Arc<Quality>,
+    /// Since the last `rest_if_unused`.
+    is_used: AtomicBool,
     inner: Mutex<Inner>,
 }
 
@@ -146,11 +149,39 @@ impl Link {
             is_closed: false,
             wire_version: None,
         };
-        Link { shared, target, quality: Arc::default(), inner: Mutex::new(inner) }
+        Link {
+            shared,
+            target,
+            quality: Arc::default(),
+            is_used: AtomicBool::new(false),
+            inner: Mutex::new(inner),
+        }
     }
 
     pub fn target(&self) -> &Target {
         &self.target
+    }
+
+    pub fn note_use(&self) {
+        self.is_used.store(true, Ordering::Relaxed);
+    }
+
+    /// Without a use since the last call the link becomes as it was before its first one. What is in flight
+    /// is still answered.
+    pub fn rest_if_unused(&self) {
+        let mut inner = self.lock();
+        let is_needed = match &inner.state {
+            State::Idle => false,
+            State::Connecting(_) => true,
+            State::Connected(client, _) => client.is_busy(),
+        };
+        if self.is_used.swap(false, Ordering::Relaxed) || is_needed {
+            return;
+        }
+        (inner.error, inner.failures, inner.not_before) = (None, 0, None);
+        if let State::Connected(client, _) = std::mem::replace(&mut inner.state, State::Idle) {
+            crate::task::spawn(client.finish());
+        }
     }
 
     /// The connection if it is open. If not, starts an attempt (unless the pause forbids it) and returns the

@@ -37,7 +37,7 @@ const BATCH_ITEMS_MAX: usize = 4096;
 /// Pause before a proposal is retried that a new leader could not accept yet.
 const LEASE_PAUSE: Duration = Duration::from_millis(10);
 /// Interval at which the leader checks for expired records.
-const EXPIRY_LOOK: Duration = Duration::from_millis(500);
+const EXPIRY_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The same after an entry that has left some: the disk must not fill faster than it is cleared.
 const REMOVAL_PAUSE: Duration = Duration::from_millis(20);
 /// Timeout of a proposal without a sender's own (an idle tick).
@@ -98,7 +98,7 @@ impl Proposer {
     /// Runs until the queue's senders are dropped.
     pub async fn run(self, mut queue: mpsc::Receiver<Queued>) {
         let mut in_flight = FuturesUnordered::new();
-        let mut look = tokio::time::interval(EXPIRY_LOOK);
+        let mut look = tokio::time::interval(EXPIRY_POLL_INTERVAL);
         look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut waiting: Vec<Queued> = Vec::new();
         let mut pace = Pace::new(Instant::now());

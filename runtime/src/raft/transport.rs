@@ -42,7 +42,7 @@ const APPEND_BYTES_PER_S_MIN: usize = 2 * 1024 * 1024;
 /// a slow disk, longer delays an election.
 const VOTE_MAX: Duration = Duration::from_secs(2);
 /// What servers are told must not delay whoever tells it: a node that stops, for one.
-const TELL_MAX: Duration = Duration::from_millis(500);
+const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The addresses of the nodes, and the connections to them.
 pub struct Transport {
@@ -139,8 +139,8 @@ impl Transport {
     pub async fn tell_connected(&self, body: Bytes) {
         let is_connected = |node: &NodeId| self.link(*node).is_some_and(|link| link.state().is_connected);
         let telling = self.targets().into_keys().filter(is_connected).map(|node| {
-            let asking = self.ask(node, Kind::PeerControl, GroupId::META, body.clone(), TELL_MAX);
-            tokio::time::timeout(TELL_MAX, asking)
+            let asking = self.ask(node, Kind::PeerControl, GroupId::META, body.clone(), REPORT_TIMEOUT);
+            tokio::time::timeout(REPORT_TIMEOUT, asking)
         });
         futures::future::join_all(telling).await;
     }

@@ -168,7 +168,7 @@ impl InFlight {
             }
         }
         self.node = leader;
-        let Some(link) = view.link(leader) else {
+        let Some(link) = view.use_link(leader) else {
             self.last_error = LastError::NotAMember(leader);
             route.state.leader_failed(leader, voters);
             return self.later();

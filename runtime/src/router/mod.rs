@@ -23,8 +23,11 @@ mod session;
 pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod tests_of_large_rings;
 mod watch;
 
+use std::collections::HashSet;
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -53,7 +56,7 @@ use session::TabletState;
 /// For servers that are off; others are connected within milliseconds.
 const TRY_AGAIN_MAX: Duration = Duration::from_secs(1);
 /// How often a request that waits for a ring map looks whether there will ever be one.
-const REVOKED_LOOK: Duration = Duration::from_millis(50);
+const REVOKED_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Why a command got no reply.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -119,8 +122,8 @@ pub struct RouterOptions {
     /// The last known ring map.
     pub ring: Option<RingMap>,
     pub deadline: Duration,
-    /// Watch the servers for newer ring maps and connect to all of them in advance. A server does
-    /// not: `set_ring` gives it the map, and it routes little.
+    /// Watch the servers for newer ring maps and keep connections to them. A server does not: `set_ring`
+    /// gives it the map, and it routes little.
     pub is_following: bool,
     /// Keeps what tracked calls have read.
     pub cache: Option<Arc<dyn CachedReads>>,
@@ -326,7 +329,7 @@ impl Router {
         self.shared.operations.load(Ordering::Relaxed)
     }
 
-    /// Every known server, and whether it is connected.
+    /// Every known server, and whether it is connected; of a large ring, those that are in use.
     pub fn links(&self) -> Vec<ServerLink> {
         let link = |number: MemberNo, target: &Target| {
             let state = self.shared.peers.link(target).state();
@@ -339,7 +342,10 @@ impl Router {
                 is_relayed: self.shared.relayed.is_recent(number),
             }
         };
-        self.shared.targets().iter().map(|(number, target)| link(*number, target)).collect()
+        let targets = self.shared.targets();
+        let is_told =
+            |link: &ServerLink| !routes::is_large(targets.len()) || link.is_connected || link.error.is_some();
+        targets.iter().map(|(number, target)| link(*number, target)).filter(is_told).collect()
     }
 }
 
@@ -387,19 +393,17 @@ impl Shared {
             if let Some(why) = self.revoked() {
                 return why;
             }
-            tokio::time::sleep(REVOKED_LOOK).await;
+            tokio::time::sleep(REVOKED_POLL_INTERVAL).await;
         }
     }
 
     /// Sources of the ring map: the servers of the map, then those of the configuration.
     fn ring_sources(&self) -> Vec<Target> {
         let mut all: Vec<Target> = self.targets().into_iter().map(|(_, target)| target).collect();
-        for server in &self.servers {
-            let target = Target { address: server.address.clone(), node: Some(server.node_uuid) };
-            if !all.contains(&target) {
-                all.push(target);
-            }
-        }
+        let of_map: HashSet<Target> = all.iter().cloned().collect();
+        let target =
+            |server: &ServerEntry| Target { address: server.address.clone(), node: Some(server.node_uuid) };
+        all.extend(self.servers.iter().map(target).filter(|target| !of_map.contains(target)));
         all
     }
 
@@ -421,7 +425,7 @@ impl Shared {
         }
         *self.view.write() = Some(Arc::new(view));
         self.ring_version.store(ring.version.0, Ordering::Relaxed);
-        let wanted = self.ring_sources();
+        let wanted: HashSet<Target> = self.ring_sources().into_iter().collect();
         self.peers.retain(|target| wanted.contains(target));
         self.ring.send_replace(Some(ring));
         true

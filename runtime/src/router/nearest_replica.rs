@@ -18,6 +18,8 @@ pub(super) fn choose(view: &View, voters: &[NodeId], reads: u32) -> Option<(Node
         (client.wire_version() >= WIRE_VERSION_READ_ANY).then_some((*node, client))
     };
     if reads.is_multiple_of(MEASURE_EVERY) {
+        // In a large ring this is what connects to them.
+        voters.iter().filter_map(|node| view.use_link(*node)).for_each(|link| drop(link.current()));
         let first = (reads / MEASURE_EVERY) as usize % voters.len().max(1);
         return voters.iter().cycle().skip(first).take(voters.len()).find_map(able);
     }

@@ -2,6 +2,7 @@
 //! a key of a multi-get costs neither side a request of its own. Whatever is not answered by that is sent
 //! alone, with all its retries.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,15 +45,19 @@ pub(super) fn send(
 ) -> Vec<Numbered> {
     let calls = calls.into_iter().enumerate();
     let Some(view) = shared.view() else { return calls.collect() };
-    let mut by_tablet: Vec<Vec<Numbered>> = vec![Vec::new(); view.ring.tablets.len()];
+    let share = calls.len().div_ceil(view.ring.tablets.len());
+    let mut by_tablet: BTreeMap<usize, Vec<Numbered>> = BTreeMap::new();
     let mut rest = Vec::new();
     for (index, call) in calls {
         match call.command.key().filter(|_| may_go_together(&call)) {
-            Some(key) => by_tablet[view.place_of_key(key)].push((index, call)),
+            Some(key) => {
+                let room = || Vec::with_capacity(share + share / 2);
+                by_tablet.entry(view.place_of_key(key)).or_insert_with(room).push((index, call));
+            }
             None => rest.push((index, call)),
         }
     }
-    for (at, calls) in by_tablet.into_iter().enumerate().filter(|(_, calls)| !calls.is_empty()) {
+    for (at, calls) in by_tablet {
         let route = view.route(at);
         match (calls.len() > 1).then(|| leader_of(&view, &route)).flatten() {
             Some((node, client)) => {
@@ -79,7 +84,7 @@ fn may_go_together(call: &Call) -> bool {
 /// The presumed leader, if it is connected and takes such frames.
 fn leader_of(view: &View, route: &Route<'_>) -> Option<(NodeId, Client)> {
     let leader = route.state.leader();
-    let link = view.link(leader).filter(|link| !relay::is_wanted(link))?;
+    let link = view.use_link(leader).filter(|link| !relay::is_wanted(link))?;
     let client = link.current().ok()?;
     (client.wire_version() >= WIRE_VERSION_READS).then_some((leader, client))
 }

@@ -47,7 +47,8 @@ pub(super) fn is_wanted(link: &Link) -> bool {
 pub(super) fn through(view: &View, leader: NodeId, voters: &[NodeId]) -> Option<Client> {
     let others = view.ring.nodes.iter().map(|node| node.node_id);
     voters.iter().copied().chain(others).filter(|node| *node != leader).find_map(|node| {
-        let client = view.link(node)?.answering()?;
+        let link = view.link(node)?;
+        let client = link.answering().inspect(|_| link.note_use())?;
         (client.wire_version() >= WIRE_VERSION_RELAY).then_some(client)
     })
 }

@@ -11,6 +11,14 @@ use super::latency::Pace;
 use super::session::TabletState;
 use crate::net::{Link, Peers, Target};
 
+/// Up to so many servers a slave is connected to all, so that no request waits for a connection. In a larger
+/// ring it connects to those that it uses. Simulated rings are small, and some of them shall be too large.
+const ALL_CONNECTED_MAX: usize = if cfg!(feature = "simulation") { 4 } else { 16 };
+
+pub(super) fn is_large(servers: usize) -> bool {
+    servers > ALL_CONNECTED_MAX
+}
+
 /// The states of all tablets ever seen.
 pub(super) type Tablets = HashMap<TabletId, Arc<TabletState>>;
 
@@ -18,7 +26,7 @@ pub(super) struct View {
     pub ring: Arc<RingMap>,
     /// In the order of `ring.tablets`.
     states: Vec<Arc<TabletState>>,
-    /// A handful, so searched linearly.
+    /// In the order of the ids.
     links: Vec<(NodeId, Arc<Link>)>,
     /// In the order of `links`.
     paces: Vec<Pace>,
@@ -39,15 +47,25 @@ impl View {
     /// `before`: the ring map until now.
     pub fn new(ring: Arc<RingMap>, before: Option<&RingMap>, peers: &Peers, tablets: &mut Tablets) -> View {
         let states = ring.tablets.iter().map(|place| state_of(place, before, tablets)).collect();
-        let links = ring.nodes.iter().map(|node| (node.node_id, peers.link(&target_of(node)))).collect();
+        let mut links: Vec<_> =
+            ring.nodes.iter().map(|node| (node.node_id, peers.link(&target_of(node)))).collect();
+        links.sort_by_key(|(node, _)| *node);
         let paces = ring.nodes.iter().map(|_| Pace::default()).collect();
         View { ring, states, links, paces }
     }
 
-    /// Starts connecting to every server.
+    /// Starts connecting to every server; in a large ring, to those that are in use.
     pub fn connect(&self) {
+        let is_wanted = |link: &&Arc<Link>| !is_large(self.links.len()) || link.has_failed();
         // Errors are noticed when the link is used.
-        self.links.iter().for_each(|(_, link)| drop(link.current()));
+        self.links.iter().map(|(_, link)| link).filter(is_wanted).for_each(|link| drop(link.current()));
+    }
+
+    /// In a large ring, gives up the servers that were not used since the last call.
+    pub fn disconnect_unused(&self) {
+        if is_large(self.links.len()) {
+            self.links.iter().for_each(|(_, link)| link.rest_if_unused());
+        }
     }
 
     pub fn of_key(&self, key: &Key) -> Route<'_> {
@@ -70,12 +88,20 @@ impl View {
     }
 
     pub fn pace(&self, node: NodeId) -> Option<&Pace> {
-        let at = self.links.iter().position(|(id, _)| *id == node)?;
-        self.paces.get(at)
+        self.paces.get(self.position(node)?)
     }
 
     pub fn link(&self, node: NodeId) -> Option<&Arc<Link>> {
-        self.links.iter().find(|(id, _)| *id == node).map(|(_, link)| link)
+        Some(&self.links[self.position(node)?].1)
+    }
+
+    /// The same for a request, which keeps it connected.
+    pub fn use_link(&self, node: NodeId) -> Option<&Arc<Link>> {
+        self.link(node).inspect(|link| link.note_use())
+    }
+
+    fn position(&self, node: NodeId) -> Option<usize> {
+        self.links.binary_search_by_key(&node, |(id, _)| *id).ok()
     }
 }
 

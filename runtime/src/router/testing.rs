@@ -10,7 +10,7 @@ use dkc_core::ids::{GroupId, MemberNo, NodeAddress, NodeId, NodeUuid, RingVersio
 use dkc_core::ring::{ActionProgress, InRing, MemberAction, Node, RingMap, TabletPlace, tablet_ranges};
 use dkc_core::wire::{
     Answer, Certified, Frame, Kind, ReadAny, Reads, Relay, Request, decode_ring_watch, encode_answers,
-    encode_invalidate, encode_ring,
+    encode_invalidate,
 };
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use super::{CachedReads, Router, RouterOptions};
 use crate::net::testing::{AdmitAll, Authority, free_address};
 use crate::net::{Alpn, Connection, Listener, NodeRole, Sender, Tls};
+use crate::ring_answers::RingAnswers;
 
 /// What a scripted server does with a request.
 pub enum Act {
@@ -46,7 +47,11 @@ pub struct Cluster {
 struct Stop {
     is_down: AtomicBool,
     senders: Mutex<Vec<Sender>>,
+    watches: Watches,
 }
+
+/// How watches of the ring were answered.
+type Watches = Arc<Mutex<Vec<Kind>>>;
 
 impl Cluster {
     /// Nodes 1 to `servers`, every tablet on all of them, node 1 preferred. Needs a runtime.
@@ -125,6 +130,17 @@ impl Cluster {
         }
     }
 
+    /// Of each node.
+    pub fn connections(&self) -> Vec<usize> {
+        let open = |stop: &Arc<Stop>| stop.senders.lock().iter().filter(|it| it.closed().is_none()).count();
+        self.stops.iter().map(open).collect()
+    }
+
+    /// How the nodes have answered watches since the last call.
+    pub fn take_watches(&self) -> Vec<Kind> {
+        self.stops.iter().flat_map(|stop| std::mem::take(&mut *stop.watches.lock())).collect()
+    }
+
     pub fn tls(&self) -> Arc<Tls> {
         self.authority.tls(NodeRole::Slave)
     }
@@ -190,7 +206,9 @@ async fn serve(
                     let refused = Certified::Refused("a script signs nothing".into()).encode();
                     let _ = connection.sender.send(Kind::CertifyAnswer, frame.id, frame.group, &refused);
                 }
-                Kind::RingWatch => answer_watch(&connection.sender, frame, ring.clone()),
+                Kind::RingWatch => {
+                    answer_watch(&connection.sender, frame, ring.clone(), stop.watches.clone())
+                }
                 Kind::ReadAny => {
                     let ReadAny { request, .. } = ReadAny::decode(frame.body.clone()).unwrap();
                     match script(node, &request, frame.group.tablet().unwrap()) {
@@ -255,12 +273,17 @@ fn together(frame: &Frame, script: impl Fn(&Request, TabletId) -> Act) -> Result
     commands.into_iter().map(answer).collect()
 }
 
-fn answer_watch(sender: &Sender, frame: Frame, mut ring: watch::Receiver<RingMap>) {
+fn answer_watch(sender: &Sender, frame: Frame, mut ring: watch::Receiver<RingMap>, watches: Watches) {
     let newer_than = decode_ring_watch(frame.body.clone()).unwrap();
     let sender = sender.clone();
     tokio::spawn(async move {
+        let mut answers = RingAnswers::default();
+        answers.add(Arc::new(ring.borrow().clone()));
         if let Ok(ring) = ring.wait_for(|ring| ring.version > newer_than && !ring.tablets.is_empty()).await {
-            let _ = sender.send(Kind::RingIs, frame.id, frame.group, &encode_ring(&ring));
+            answers.add(Arc::new(ring.clone()));
+            let (kind, body) = answers.answer(newer_than, sender.wire_version()).unwrap();
+            watches.lock().push(kind);
+            let _ = sender.send(kind, frame.id, frame.group, &body);
         }
     });
 }

@@ -1,17 +1,16 @@
-//! Follows the servers: connections to all of them, and the ring map.
+//! Follows the servers: connections to them, and the ring map.
 //!
-//! The ring map is watched at one server at a time, which replies once it has a newer map than ours. Any
-//! server will do; if it fails, the next one is used.
+//! The ring map is watched at one server at a time, which replies with the difference once it has a newer map
+//! than ours. Any server will do; if it fails, the next one is used.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dkc_core::ids::{GroupId, RingVersion};
-use dkc_core::wire::{Kind, decode_ring, encode_ring_watch};
+use dkc_core::wire::{Kind, decode_ring, decode_ring_difference, encode_ring_watch};
 use tokio::time::Instant;
 
-use super::Shared;
+use super::{Shared, routes};
 use crate::net::{NetError, Target};
 
 /// Timeout of a ring watch. A dead server is detected much earlier by its silence.
@@ -26,20 +25,28 @@ const NEWER_RING_MAX: Duration = Duration::from_millis(300);
 const CONNECTED_MAX: Duration = Duration::from_millis(300);
 
 /// Interval of reconnecting lost connections: a server that has returned is connected before it leads again.
-const CONNECT_LOOK: Duration = Duration::from_millis(250);
+const CONNECT_INTERVAL: Duration = Duration::from_millis(250);
+/// In a large ring a server that was not used for so many of those is given up, at the latest after twice as
+/// many: within a minute.
+const UNUSED_INTERVALS: u32 = if cfg!(any(test, feature = "simulation")) { 4 } else { 120 };
 
-/// Keeps a connection to every server, so that no request waits for one.
 pub(super) async fn keep_connected(shared: Arc<Shared>) {
-    loop {
+    for count in (1..=UNUSED_INTERVALS).cycle() {
         if let Some(view) = shared.view() {
+            if count == UNUSED_INTERVALS {
+                view.disconnect_unused();
+            }
             view.connect();
         }
-        tokio::time::sleep(CONNECT_LOOK).await;
+        tokio::time::sleep(CONNECT_INTERVAL).await;
     }
 }
 
 pub(super) async fn follow(shared: Arc<Shared>) {
-    for turn in 0.. {
+    // The slaves of a large ring spread over its servers.
+    let is_large = routes::is_large(shared.ring_sources().len());
+    let first = if is_large { crate::chance::unique_u64() as u16 } else { 0 };
+    for turn in usize::from(first).. {
         let targets = shared.ring_sources();
         if targets.is_empty() {
             set_ring_error(&shared, "no server is configured");
@@ -61,15 +68,18 @@ fn set_ring_error(shared: &Shared, why: &str) {
 /// Watches one server for as long as it replies. Ends if it lacks a version that is known to exist.
 async fn follow_one(shared: &Shared, target: &Target) -> Result<(), NetError> {
     let link = shared.peers.link(target);
+    link.note_use();
     let Ok(client) = tokio::time::timeout(CONNECTED_MAX, link.client()).await else {
         let last = link.state().error;
         set_ring_error(shared, &last.unwrap_or_else(|| format!("connecting to {}", target.address)));
         return Ok(());
     };
     let client = client?;
+    let mut wants_whole = false;
     loop {
-        let newer_than = RingVersion(shared.ring_version.load(Ordering::Relaxed));
-        let body = encode_ring_watch(newer_than);
+        link.note_use();
+        let known = shared.view().map(|view| view.ring.clone()).filter(|_| !std::mem::take(&mut wants_whole));
+        let body = encode_ring_watch(known.as_ref().map_or(RingVersion(0), |known| known.version));
         let asked = Instant::now();
         let asking = client.request(Kind::RingWatch, GroupId::META, &body, WATCH_MAX);
         tokio::pin!(asking);
@@ -84,6 +94,18 @@ async fn follow_one(shared: &Shared, target: &Target) -> Result<(), NetError> {
             Ok(frame) if frame.kind == Kind::RingIs => {
                 let ring = decode_ring(&frame.body).map_err(|error| NetError::not_sent(error.to_string()))?;
                 shared.set_ring(ring)
+            }
+            Ok(frame) if frame.kind == Kind::RingDiffers => {
+                let difference = decode_ring_difference(&frame.body)
+                    .map_err(|error| NetError::not_sent(error.to_string()))?;
+                match known.filter(|known| known.version < difference.version()) {
+                    Some(known) => {
+                        let ring = difference.applied_to(&known);
+                        wants_whole = ring.is_none();
+                        ring.is_some_and(|ring| shared.set_ring(ring))
+                    }
+                    None => false,
+                }
             }
             Ok(_) => return Err(NetError::not_sent(format_args!("{} has no ring map yet", target.address))),
             Err(NetError::NoAnswer { .. }) => false,

@@ -17,7 +17,7 @@ use super::statistics::{Traffic, add};
 /// How often connections are checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout of unfinished requests and unread replies while another connection waits for memory.
-const SHORT_MAX_LOOKS: u32 = 3;
+const SHORT_MAX_POLLS: u32 = 3;
 
 /// For TLS and the password of a connection that needs them.
 const LOGIN_MAX: Duration = Duration::from_secs(10);
@@ -65,7 +65,7 @@ impl Limits {
         // A wait that began just before a tick is shorter than its tick count.
         let looks_of = |limit: Duration| limit.as_secs().min(u64::from(u32::MAX - 1)) as u32 + 1;
         let stall = looks_of(self.stall);
-        let stall = if is_short { stall.min(SHORT_MAX_LOOKS) } else { stall };
+        let stall = if is_short { stall.min(SHORT_MAX_POLLS) } else { stall };
         match waiting {
             waiting if waiting == WaitsFor::Request as u8 => looks > looks_of(self.idle),
             waiting if [WaitsFor::Nothing as u8, WaitsFor::Others as u8].contains(&waiting) => false,

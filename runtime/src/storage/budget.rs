@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::memtable::Growth;
 
 /// A waiter polls at this interval, even without a notification.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub struct Budget {
     generation_bytes_max: u64,
@@ -140,7 +140,7 @@ impl Budget {
         while !self.has_room() {
             self.full.notify_one();
             // A notification sent between the check and the wait is made up for by polling.
-            let _ = tokio::time::timeout(LOOK_AGAIN, self.room.notified()).await;
+            let _ = tokio::time::timeout(POLL_INTERVAL, self.room.notified()).await;
         }
         self.waits.fetch_add(1, Ordering::Relaxed);
         self.waited_ms.fetch_add(began.elapsed().as_millis() as u64, Ordering::Relaxed);

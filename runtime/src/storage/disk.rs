@@ -32,7 +32,7 @@ const COPY_BELOW_BYTES: usize = 4096;
 const WAITING_RUNS_MAX: usize = 20;
 /// Then it proceeds regardless.
 const COMPACTION_WAIT_MAX: Duration = Duration::from_secs(20);
-const COMPACTION_LOOK: Duration = Duration::from_millis(10);
+const COMPACTION_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Queue of pieces for the loader: one written, one waiting, to bound memory.
 const PIECES_WAITING: usize = 1;
 
@@ -199,7 +199,7 @@ impl Fjall {
             if self.rows.tree.l0_run_count() < WAITING_RUNS_MAX || Instant::now() >= until {
                 return Ok(());
             }
-            std::thread::sleep(COMPACTION_LOOK);
+            std::thread::sleep(COMPACTION_POLL_INTERVAL);
         }
     }
 }

@@ -1,12 +1,13 @@
 //! Scripts, messages and streams on servers that are of two releases, or are given a script that does not
 //! end.
 
-use dkc_core::config::Protocol;
+use dkc_core::config::{Parameters, Protocol};
 use dkc_core::control::ControlRequest;
+use dkc_core::ring::{SLOTS, slot_of};
 use dkc_core::wire::{WIRE_VERSION_SCRIPTS, WIRE_VERSION_SETTINGS};
 use dkcd::net::tls::TEST_WIRE_NEWEST;
 
-use crate::lab::{Lab, Server};
+use crate::lab::{Lab, Server, wait_for};
 use crate::slave::Application;
 
 /// A slave that speaks RESP, and a connection to it.
@@ -45,6 +46,40 @@ fn are_refused_before(version: u8, commands: &[&str]) {
             "-ERR a server of the cluster runs a release that does not know this command; upgrade it\r\n",
         );
     }
+    lab.servers[0].stop();
+    lab.servers[0].start();
+    wait_for("the upgrade", || application.line("PFADD upgraded a\r\n") == ":1\r\n");
+}
+
+#[test]
+fn a_transaction_may_be_as_large_as_a_value() {
+    let larger = |parameters: &mut Parameters| parameters.value_max_bytes = 3 << 20;
+    let lab = Lab::founded(1, 1, larger);
+    let (_slave, listen) = lab.slave_of(Protocol::Redis, larger, None);
+    let mut application = Application::connect(&listen);
+    application.check("MULTI\r\n", "+OK\r\n");
+    (0..60).for_each(|_| application.check(&format!("SET k {}\r\n", "x".repeat(50_000)), "+QUEUED\r\n"));
+    application.check("EXEC\r\n", &format!("*60\r\n{}", "+OK\r\n".repeat(60)));
+}
+
+#[test]
+fn reads_and_other_tablets_go_on_while_a_script_does_not_end() {
+    let lab = Lab::founded(1, 2, |parameters| parameters.script_timeout_ms = 20_000);
+    let (_slave, listen) = lab.slave_of(Protocol::Redis, |all| all.request_deadline_ms = 60_000, None);
+    let (mut spinning, mut other) = (Application::connect(&listen), Application::connect(&listen));
+    let in_half = |is_upper: bool| {
+        let is_there = |key: &String| {
+            (u32::from(slot_of(&Default::default(), key.as_bytes()).0) >= SLOTS / 2) == is_upper
+        };
+        (0..).map(|number| format!("k{number}")).find(is_there).unwrap()
+    };
+    let (here, elsewhere) = (in_half(false), in_half(true));
+    other.check(&format!("INCR {here}\r\n"), ":1\r\n");
+    spinning.send(&format!("EVAL \"redis.call('incr', KEYS[1]) while true do end\" 1 {here}\r\n"));
+    for count in 1..=200 {
+        other.check(&format!("GET {here}\r\nINCR {elsewhere}\r\n"), &format!("$1\r\n1\r\n:{count}\r\n"));
+    }
+    assert!(!spinning.has_answer(), "the script still runs");
 }
 
 #[test]

@@ -61,9 +61,29 @@ impl Application {
         Application { stream: BufReader::new(stream) }
     }
 
+    pub fn send(&mut self, sent: &str) {
+        self.stream.get_mut().write_all(sent.as_bytes()).expect("is taken");
+    }
+
+    /// Sends one command, whose answer is a line.
+    pub fn line(&mut self, sent: &str) -> String {
+        self.send(sent);
+        let mut line = String::new();
+        self.stream.read_line(&mut line).expect("an answer");
+        line
+    }
+
+    pub fn has_answer(&self) -> bool {
+        let stream = self.stream.get_ref();
+        stream.set_nonblocking(true).expect("a socket");
+        let has_answer = stream.peek(&mut [0]).is_ok();
+        stream.set_nonblocking(false).expect("a socket");
+        has_answer
+    }
+
     /// Sends one command and wants this back.
     pub fn check(&mut self, sent: &str, want: &str) {
-        self.stream.get_mut().write_all(sent.as_bytes()).expect("is taken");
+        self.send(sent);
         let mut got = vec![0; want.len()];
         let answered = self.stream.read_exact(&mut got);
         let (sent, got) = (&sent[..sent.len().min(60)], String::from_utf8_lossy(&got));

@@ -27,7 +27,7 @@ use crate::world::{Host, local::LocalHost};
 
 /// It listens at once and then connects to the servers, which takes less than a second each.
 const READY_MAX: Duration = Duration::from_secs(10);
-const READY_LOOK: Duration = Duration::from_millis(50);
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const ASK_MAX: Duration = Duration::from_secs(2);
 /// Time for a graceful stop; then it is killed.
 const END_MAX: Duration = Duration::from_secs(5);
@@ -104,7 +104,7 @@ impl OwnSlave {
                 Some(unconnected) => why = unconnected,
                 None => {}
             }
-            tokio::time::sleep(READY_LOOK).await;
+            tokio::time::sleep(READY_POLL_INTERVAL).await;
         }
         let servers = self.servers().await;
         if servers.iter().any(|server| server.is_connected) { Ok(()) } else { Err(why) }

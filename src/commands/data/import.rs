@@ -24,8 +24,8 @@ const BATCH_BYTES: usize = 2 * 1024 * 1024;
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "A file is checked as a whole before the first record is stored. An import that was interrupted can be repeated.\n\n\
-                  EXAMPLES\n  data import -n c1 c0.jsonl\n  data import -n c1 --keep-existing c0.jsonl\n  data import -n c1 dump.rdb\n  \
-                  dkc data export -n c0 | dkc data import -n c1 -"
+                  From one cluster to another, in a pipe: dkc data export -n c0 | dkc data import -n c1 -\n\n\
+                  EXAMPLES\n  data import -n c1 c0.jsonl\n  data import -n c1 --keep-existing c0.jsonl\n  data import -n c1 dump.rdb"
 )]
 pub struct Args {
     /// An export, or the RDB file of a SAVE; - reads standard input

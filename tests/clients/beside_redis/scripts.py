@@ -87,7 +87,7 @@ def compare(connect: Callable[[], Both], random: Random, rounds: int) -> None:
     call = f"evalsha {digest} 1 n"
     for line in (
         f"script flush|{call}|script load {source}|script exists {digest} x|{call.upper()}|evalsha_ro {digest} 1 n|script kill"
-        f"|eval {source} 2 n|eval {source} -1|script load (|multi|{call}|incr n|{call}|evalsha none 0|hscan h 0 match x|exec"
+        f"|eval_ro {source} 1 n|eval {source} 2 n|eval {source} -1|script load (|multi|{call}|incr n|{call}|evalsha none 0|hscan h 0 match x|exec"
         f"|watch n|{call}|multi|{call}|exec|get n"
     ).split("|"):
         both.ask(*line.split())

@@ -458,6 +458,9 @@ pub struct ServerStatus {
     /// started a moment ago, or the holder does not say that it lives.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holder_silent_ms: Option<u64>,
+    /// The voters of the meta group; earlier releases name none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub meta_voters: Vec<NodeId>,
     /// Replicas that this node is sending.
     #[serde(default)]
     pub transfers: Vec<Transfer>,

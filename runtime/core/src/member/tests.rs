@@ -65,6 +65,7 @@ fn server() -> NodeStatus {
         merge: None,
         operation: None,
         holder_silent_ms: None,
+        meta_voters: Vec::new(),
         transfers: Vec::new(),
         served: Default::default(),
         health: None,

@@ -11,6 +11,8 @@ use crate::ids::{Namespace, TabletId};
 const SLOT_BITS: u32 = SLOTS.trailing_zeros();
 /// Namespace, separator and most keys fit here, so that hashing them needs no allocation.
 const HASH_BUFFER_BYTES: usize = 320;
+/// Usual ones fit here, which is cleared without a call.
+const SHORT_BUFFER_BYTES: usize = 64;
 
 /// The slot of a key: the top 14 bits of xxh3-64 (seed 0) over namespace, a zero byte and the routing part.
 /// Of a namespace with a tag, only the tag counts.
@@ -20,13 +22,18 @@ pub fn slot_of(namespace: &Namespace, key: &[u8]) -> SlotId {
         Some(tag) => (tag.as_bytes(), &[][..]),
     };
     let length = name.len() + 1 + routing.len();
-    if length > HASH_BUFFER_BYTES {
-        return slot_of_hash(xxh3_64(&[name, &[0], routing].concat()));
-    }
-    let mut buffer = [0_u8; HASH_BUFFER_BYTES];
-    buffer[..name.len()].copy_from_slice(name);
-    buffer[name.len() + 1..length].copy_from_slice(routing);
-    slot_of_hash(xxh3_64(&buffer[..length]))
+    let hash_in = |zeros: &mut [u8]| {
+        zeros[..name.len()].copy_from_slice(name);
+        zeros[name.len() + 1..length].copy_from_slice(routing);
+        xxh3_64(&zeros[..length])
+    };
+    slot_of_hash(if length <= SHORT_BUFFER_BYTES {
+        hash_in(&mut [0; SHORT_BUFFER_BYTES])
+    } else if length <= HASH_BUFFER_BYTES {
+        hash_in(&mut [0; HASH_BUFFER_BYTES])
+    } else {
+        hash_in(&mut vec![0; length])
+    })
 }
 
 fn slot_of_hash(hash: u64) -> SlotId {

@@ -17,7 +17,8 @@
 //! RingWatch  u64 ring version: asks for the map once it is newer than this
 //! ```
 //!
-//! Hello, Refusal, Certified, Enrol, EnrolAnswer and RingIs are a format version byte and postcard.
+//! Hello, Refusal, Certified, Enrol, EnrolAnswer, RingIs and RingDiffers are a format version byte and
+//! postcard.
 //!
 //! *Invariant:* decoding takes every byte or fails, and values stay slices of the frame they came in.
 
@@ -29,7 +30,7 @@ use super::{
 use crate::ids::{NodeId, RingVersion};
 use crate::kv::{Command, codec};
 use crate::meta::codec::{decode_versioned, encode_versioned};
-use crate::ring::RingMap;
+use crate::ring::{RingDifference, RingMap};
 
 const REQUEST_HEAD_BYTES: usize = 8 + 4 + 8 + 8 + 8 + 1 + 4;
 const IS_RETRY: u8 = 1;
@@ -344,6 +345,16 @@ pub fn decode_ring_watch(mut body: Bytes) -> Result<RingVersion, BadBody> {
 /// The body of `RingIs`.
 pub fn encode_ring(ring: &RingMap) -> Bytes {
     encode_versioned(ring).into()
+}
+
+/// The body of `RingDiffers`.
+pub fn encode_ring_difference(difference: &RingDifference) -> Bytes {
+    encode_versioned(difference).into()
+}
+
+/// Whether it fits a map shows when it is applied.
+pub fn decode_ring_difference(body: &[u8]) -> Result<RingDifference, BadBody> {
+    Ok(decode_versioned("ring difference", body)?)
 }
 
 /// Only a map that every key can be routed by.

@@ -50,7 +50,7 @@ pub enum BadFrame {
 
 impl Kind {
     /// Every kind there is.
-    pub const ALL: [Kind; 26] = [
+    pub const ALL: [Kind; 27] = [
         Kind::Hello,
         Kind::HelloAccepted,
         Kind::Refused,
@@ -77,6 +77,7 @@ impl Kind {
         Kind::Ping,
         Kind::Pong,
         Kind::Invalidate,
+        Kind::RingDiffers,
     ];
 
     /// `None` for numbers that this release does not know.

@@ -21,13 +21,14 @@ mod frame;
 mod tests;
 
 pub use body::{
-    BadBody, decode_answers, decode_invalidate, decode_read_index, decode_ring, decode_ring_watch,
-    encode_answers, encode_invalidate, encode_read_index, encode_ring, encode_ring_watch,
+    BadBody, decode_answers, decode_invalidate, decode_read_index, decode_ring, decode_ring_difference,
+    decode_ring_watch, encode_answers, encode_invalidate, encode_read_index, encode_ring,
+    encode_ring_difference, encode_ring_watch,
 };
 pub use frame::{BadFrame, FrameDecoder, encode_with, header};
 
 /// The newest version of what nodes say to each other: frames, bodies, and what a kind means.
-pub const WIRE_VERSION: u8 = 6;
+pub const WIRE_VERSION: u8 = 7;
 /// The oldest version that is still spoken: that of the release before, so that a cluster changes its program
 /// node by node.
 pub const WIRE_VERSION_OLDEST: u8 = 1;
@@ -48,6 +49,8 @@ pub const WIRE_VERSION_SCRIPTS: u8 = 5;
 pub const WIRE_VERSION_SETTINGS: u8 = 6;
 /// From this version on servers know `MetaCommand::Moved`.
 pub const WIRE_VERSION_MOVED: u8 = 6;
+/// The first version with `Kind::RingDiffers`.
+pub const WIRE_VERSION_RING_DIFFERS: u8 = 7;
 /// Most reads in one `Reads`: with bounded replies its answer has 2 MiB of values at most.
 pub const READS_MAX: usize = 32;
 /// Bytes before the body: length, version, kind, id, group.
@@ -132,6 +135,9 @@ pub enum Kind {
     /// Records have changed that were read on this connection with `is_tracked`: the fingerprints of their
     /// keys, or nothing for all that was read. Answers no request, and is not answered. Since wire version 4.
     Invalidate = 32,
+    /// The answer to `RingWatch` of a server that still has the asker's map: a `RingDifference`. Since wire
+    /// version 7.
+    RingDiffers = 33,
 }
 
 /// A unit on the wire. Encoded it takes `HEADER_BYTES` plus its body.

@@ -5,7 +5,8 @@
 use bytes::{Bytes, BytesMut};
 use dkc_core::wire::{
     Answer, Enrol, EnrolAnswer, Frame, FrameDecoder, Hello, ReadAny, Reads, Refusal, Relay, Request,
-    WIRE_VERSION, decode_answers, decode_invalidate, decode_read_index, decode_ring, decode_ring_watch,
+    WIRE_VERSION, decode_answers, decode_invalidate, decode_read_index, decode_ring, decode_ring_difference,
+    decode_ring_watch,
 };
 use libfuzzer_sys::fuzz_target;
 
@@ -55,6 +56,7 @@ fn read(body: Bytes) {
     let _ = decode_ring_watch(body.clone());
     let _ = decode_read_index(&body);
     let _ = decode_ring(&body);
+    let _ = decode_ring_difference(&body);
     let _ = Hello::decode(&body);
     let _ = Refusal::decode(&body);
     let _ = Enrol::decode(&body);

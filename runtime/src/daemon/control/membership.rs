@@ -18,7 +18,7 @@ use crate::raft::NotProposed;
 /// How long a change is retried while the meta group has no leader: longer than an election.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Poll interval while a leaving node still votes.
-const VOTE_LOOK: Duration = Duration::from_millis(50);
+const VOTE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const SUCCEED: &str = "SUCCEED\n";
 
 impl MetaGroup {
@@ -79,7 +79,7 @@ impl MetaGroup {
             if Instant::now() >= until {
                 return false;
             }
-            tokio::time::sleep(VOTE_LOOK).await;
+            tokio::time::sleep(VOTE_POLL_INTERVAL).await;
         }
         true
     }

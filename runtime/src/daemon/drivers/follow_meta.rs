@@ -22,7 +22,7 @@ use crate::net::Target;
 use crate::raft::{TabletBounds, Transport};
 
 /// Retry interval of failed steps.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout of one report to the meta group; the next round retries.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The epoch of a tablet with its founding voters. Only such a tablet may be initialised.
@@ -77,7 +77,7 @@ impl MetaFollower {
                 biased;
                 changed = meta.changed() => if changed.is_err() { return },
                 _ = births.changed() => {}
-                () = tokio::time::sleep(LOOK_AGAIN) => {}
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
             }
         }
     }

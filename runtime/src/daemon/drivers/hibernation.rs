@@ -30,7 +30,7 @@ use crate::raft::{Group, Transport};
 /// Interval of the search for idle groups.
 const POLL_INTERVAL: Duration = Duration::from_millis(if cfg!(feature = "simulation") { 40 } else { 1_000 });
 /// A group hibernates after so many idle intervals.
-const IDLE_LOOKS: u32 = if cfg!(feature = "simulation") { 2 } else { 5 };
+const IDLE_POLLS: u32 = if cfg!(feature = "simulation") { 2 } else { 5 };
 /// Their followers have one heartbeat to answer.
 const RESTS_AT_ONCE: usize = 32;
 /// Timeout of a beat, in heartbeats.
@@ -176,7 +176,7 @@ impl Hibernator {
                 let is_idle = group.hibernation.take_idle() && group.is_leader();
                 let looks = idle_looks.entry(group.id).or_default();
                 *looks = if is_idle { looks.saturating_add(1) } else { 0 };
-                if *looks >= IDLE_LOOKS && group.hibernation.keeper().is_none() && self.may_rest(&group) {
+                if *looks >= IDLE_POLLS && group.hibernation.keeper().is_none() && self.may_rest(&group) {
                     idle.push(group);
                 }
             }

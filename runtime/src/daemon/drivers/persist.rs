@@ -19,7 +19,7 @@ const LOG_PRESSED_SEGMENTS: u64 = 4;
 /// the rest is for the state.
 const WAITED_FREE_PART: u64 = 2;
 /// How often a changed interval is noticed.
-const INTERVAL_LOOK: Duration = Duration::from_secs(5);
+const TUNING_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Pause before a full disk is retried.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -61,10 +61,10 @@ impl Persister {
             let until = since + Duration::from_millis(self.local.parameters().persist_interval_ms);
             let now = Instant::now();
             // What was deleted leaves a full disk only after an ingestion.
-            if now >= until || self.disk.is_full() && now >= since + INTERVAL_LOOK {
+            if now >= until || self.disk.is_full() && now >= since + TUNING_POLL_INTERVAL {
                 return;
             }
-            tokio::time::sleep_until(until.min(now + INTERVAL_LOOK)).await;
+            tokio::time::sleep_until(until.min(now + TUNING_POLL_INTERVAL)).await;
         }
     }
 

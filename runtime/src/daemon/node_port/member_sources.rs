@@ -14,7 +14,7 @@ use crate::daemon::state::local_node::LocalNode;
 use crate::net::MemberSources;
 
 /// Interval of name lookups: a host may return with another address.
-const LOOK_AGAIN_INTERVAL: Duration = Duration::from_secs(60);
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(60);
 
 pub async fn learn_member_sources(
     local: Arc<LocalNode>,
@@ -29,6 +29,6 @@ pub async fn learn_member_sources(
         }
         futures::future::join_all(addresses.iter().map(|address| sources.learn_name(address))).await;
         // Either way, look up again.
-        let _ = tokio::time::timeout(LOOK_AGAIN_INTERVAL, ring.changed()).await;
+        let _ = tokio::time::timeout(RESOLVE_INTERVAL, ring.changed()).await;
     }
 }

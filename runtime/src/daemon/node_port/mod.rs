@@ -51,7 +51,7 @@ const WORK_MAX: usize = 8192;
 const RING_WATCH_MAX: Duration = Duration::from_secs(25);
 /// How long an append for a group that is not open here waits for it, and how often that is looked at.
 const OPENING_MAX: Duration = Duration::from_millis(500);
-const OPENING_LOOK: Duration = Duration::from_millis(10);
+const OPENING_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 type Work = BoxFuture<'static, ()>;
 
@@ -248,7 +248,7 @@ async fn not_open(port: &NodePort, frame: &Frame, sender: &Sender) {
     }
     let until = Instant::now() + OPENING_MAX;
     while port.replicas.get(frame.group).is_none() && Instant::now() < until {
-        tokio::time::sleep(OPENING_LOOK).await;
+        tokio::time::sleep(OPENING_POLL_INTERVAL).await;
     }
     send(sender, Kind::PeerAnswer, frame.id, frame.group, &[]);
 }
@@ -264,9 +264,8 @@ async fn ring_watch(port: Arc<NodePort>, frame: Frame, sender: Sender) {
     };
     // Whether it changed or the time is up: reply with the current state.
     let _ = tokio::time::timeout(RING_WATCH_MAX, ring.wait_for(is_newer)).await;
-    let known = ring.borrow().clone();
-    match known {
-        Some(ring) => send(&sender, Kind::RingIs, frame.id, frame.group, &wire::encode_ring(&ring)),
+    match port.ring.answer(newer_than, sender.wire_version()) {
+        Some((kind, body)) => send(&sender, kind, frame.id, frame.group, &body),
         None => send(&sender, Kind::PeerAnswer, frame.id, frame.group, &[]),
     }
 }

@@ -60,6 +60,7 @@ impl Server {
             merge: self.meta.state().merge().cloned(),
             operation: self.meta.state().operation().cloned(),
             holder_silent_ms: self.holder_silent_ms(),
+            meta_voters: self.meta.group().voters().into_iter().collect(),
             transfers: self.transport.sending.transfers(),
             served: Served {
                 reads: self.requests.reads(),

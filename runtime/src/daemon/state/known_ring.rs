@@ -3,21 +3,30 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use dkc_core::ids::{NodeId, NodeUuid, RingVersion};
 use dkc_core::ring::RingMap;
+use dkc_core::wire::Kind;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::raft::RingVersionSource;
+use crate::ring_answers::RingAnswers;
 
 pub struct KnownRing {
     map: watch::Sender<Option<Arc<RingMap>>>,
     /// The same version, for replies of groups that redirect a client.
     version: RingVersionSource,
+    answers: Mutex<RingAnswers>,
 }
 
 impl Default for KnownRing {
     fn default() -> Self {
-        KnownRing { map: watch::channel(None).0, version: RingVersionSource::default() }
+        KnownRing {
+            map: watch::channel(None).0,
+            version: RingVersionSource::default(),
+            answers: Mutex::default(),
+        }
     }
 }
 
@@ -49,6 +58,13 @@ impl KnownRing {
 
     pub fn replace(&self, map: &RingMap) {
         self.version.set(map.version);
-        self.map.send_replace(Some(Arc::new(map.clone())));
+        let map = Arc::new(map.clone());
+        self.answers.lock().add(map.clone());
+        self.map.send_replace(Some(map));
+    }
+
+    /// See `RingAnswers::answer`.
+    pub fn answer(&self, known: RingVersion, wire: u8) -> Option<(Kind, Bytes)> {
+        self.answers.lock().answer(known, wire)
     }
 }

@@ -24,10 +24,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A follower that lags by at most this many entries can lead without a noticeable pause.
 const LAG_MAX_ENTRIES: u64 = 16;
 /// Intervals for which a tablet is skipped after a failed transfer.
-const LOOKS_TO_SKIP: u32 = 10;
+const POLLS_TO_SKIP: u32 = 10;
 /// Timeout of transferring everything before a stop: a few milliseconds per tablet if the others are healthy.
 const TRANSFER_ALL_MAX: Duration = Duration::from_secs(5);
-const TRANSFER_ALL_LOOK: Duration = Duration::from_millis(20);
+const TRANSFER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A server that has just returned gets leadership only after slaves had time to reconnect to it.
 const STEADY_MIN: Duration = Duration::from_secs(2);
 /// A server that was prepared for a stop and is not stopped accepts leadership again after this time.
@@ -94,7 +94,7 @@ impl Leadership {
             if let Some((group, to)) = next {
                 tracing::info!(group = %group.id, %to, "transferring leadership to the preferred leader");
                 group.transfer_leader(to).await;
-                skip.insert(group.id, LOOKS_TO_SKIP);
+                skip.insert(group.id, POLLS_TO_SKIP);
             }
         }
     }
@@ -159,7 +159,7 @@ impl Leadership {
                 return;
             }
             self.offer().await;
-            tokio::time::sleep(TRANSFER_ALL_LOOK).await;
+            tokio::time::sleep(TRANSFER_POLL_INTERVAL).await;
         }
     }
 

@@ -21,7 +21,7 @@ use crate::storage::Storage;
 const META_PAUSE: Duration = Duration::from_millis(50);
 /// How long to wait until a change that another node has applied is applied here too, and how often to check.
 const KNOWN_HERE_MAX: Duration = Duration::from_secs(1);
-const KNOWN_HERE_LOOK: Duration = Duration::from_millis(2);
+const APPLIED_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Longest time that a forwarded meta command is retried here.
 const FORWARDED_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -102,7 +102,7 @@ impl MetaGroup {
         let is_known = || self.applied_index() >= applied;
         let until = Instant::now() + KNOWN_HERE_MAX;
         while !is_known() && Instant::now() < until {
-            tokio::time::sleep(KNOWN_HERE_LOOK).await;
+            tokio::time::sleep(APPLIED_POLL_INTERVAL).await;
         }
     }
 

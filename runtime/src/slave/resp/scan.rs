@@ -8,6 +8,7 @@ use dkc_core::kv::operation::{Act, KeyAct};
 use dkc_core::kv::{Key, Operation, Operations, Reply, Value};
 use dkc_core::resp::{Cursor, Scan, matches};
 use dkc_core::ring::{SLOTS, SlotId, slot_of};
+use dkc_core::tablet::ANSWER_MAX_BYTES;
 use dkc_core::tablet::rows::data_row;
 
 use super::places::Place;
@@ -16,14 +17,14 @@ use crate::router::RouteError;
 use crate::slave::keys::slot_of_row;
 
 /// Tablet replies per step. A step may return nothing and still have a next one.
-const LOOKS_MAX: usize = 64;
+const REPLIES_MAX: usize = 64;
 /// Most keys returned by one step, and keys per reply while the place of a cursor is sought: as many as a
 /// tablet returns at once.
 const COUNT_MAX: u32 = 10_000;
 /// Keys among which one is drawn.
 const DRAWN_KEYS: u32 = 1000;
-/// Limit of `KEYS`, which is for small namespaces; `SCAN` has none.
-const KEYS_MAX: usize = 100_000;
+/// What a key of `KEYS` takes in memory and in the answer, beside its bytes.
+const KEY_REST_BYTES: usize = 16;
 
 impl Resp {
     pub(super) async fn scan(&self, scan: Scan) -> Result<Value, RouteError> {
@@ -57,12 +58,17 @@ impl Resp {
 
     pub(super) async fn keys(&self, pattern: &Bytes) -> Result<Value, RouteError> {
         let (mut found, mut after) = (Vec::new(), Some(Bytes::new()));
+        let mut bytes = 0;
         while let Some(row) = after {
             let (keys, next) = self.service.keys_behind(&self.namespace, row, COUNT_MAX).await?;
-            found
-                .extend(keys.into_iter().filter(|key| matches(pattern, key) && !self.service.is_hidden(key)));
-            if found.len() > KEYS_MAX {
-                return Err(RouteError::Refused(format!("more than {KEYS_MAX} keys match; use SCAN")));
+            for key in keys.into_iter().filter(|key| matches(pattern, key) && !self.service.is_hidden(key)) {
+                bytes += key.len() + KEY_REST_BYTES;
+                // A copy: the key would keep the whole reply that it came in.
+                found.push(Bytes::copy_from_slice(&key));
+            }
+            if bytes > ANSWER_MAX_BYTES {
+                let why = format!("the keys that match have more than {ANSWER_MAX_BYTES} bytes; use SCAN");
+                return Err(RouteError::Refused(why));
             }
             after = next;
         }
@@ -93,7 +99,7 @@ impl Resp {
             return Ok((found, None));
         }
         let Some(mut after) = self.place_of(from, &mut looks).await? else { return Ok((found, Some(from))) };
-        while looks < LOOKS_MAX && (found.len() as u32) < count {
+        while looks < REPLIES_MAX && (found.len() as u32) < count {
             looks += 1;
             let left = count - found.len() as u32;
             let (keys, next) = self.service.keys_behind(&self.namespace, after, left).await?;
@@ -130,7 +136,7 @@ impl Resp {
             Some(Place::Sought(row)) => row,
             None => cursor.row(),
         };
-        while *looks < LOOKS_MAX {
+        while *looks < REPLIES_MAX {
             *looks += 1;
             let (keys, next) = self.service.keys_behind(&self.namespace, after, COUNT_MAX).await?;
             if let Some(key) = keys.into_iter().find(|key| cursor.is_of(self.slot(key), key)) {

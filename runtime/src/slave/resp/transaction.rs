@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dkc_core::kv::channels::Message;
 use dkc_core::kv::operation::{Act, OPERATIONS_MAX};
-use dkc_core::kv::{Command, Fault, Key, Operation, Operations, Value, Write};
+use dkc_core::kv::{Command, Fault, Key, Operation, Operations, VALUE_MAX_BYTES_DEFAULT, Value, Write};
 use dkc_core::resp;
 use dkc_core::tablet::ANSWER_MAX_BYTES;
 
@@ -22,9 +22,6 @@ use super::{Alone, Resp, as_command, known};
 use crate::slave::memory::Share;
 use crate::slave::output::Output;
 use crate::slave::protocol::Parsed;
-
-/// Bytes that one transaction may queue, approximately.
-const QUEUE_MAX_BYTES: usize = 1024 * 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct Transaction {
@@ -73,10 +70,6 @@ impl Transaction {
 
     pub fn spoil(&mut self) {
         self.is_spoiled |= self.is_open;
-    }
-
-    fn is_full(&self) -> bool {
-        self.queue.len() >= OPERATIONS_MAX || self.queued_bytes >= QUEUE_MAX_BYTES
     }
 }
 
@@ -139,8 +132,14 @@ impl Resp {
     }
 
     fn queue(&mut self, mut queued: Queued) -> Parsed<Resp> {
-        if self.transaction.is_full() {
-            return self.refused(format!("ERR a transaction queues at most {QUEUE_MAX_BYTES} bytes"));
+        if self.transaction.queue.len() >= OPERATIONS_MAX {
+            return self.refused(format!("ERR a transaction queues at most {OPERATIONS_MAX} commands"));
+        }
+        // It is one write.
+        let bytes_max = self.service.value_max_bytes.max(VALUE_MAX_BYTES_DEFAULT);
+        if self.transaction.queued_bytes >= bytes_max {
+            let why = format!("ERR a transaction queues at most {bytes_max} bytes (value_max_bytes)");
+            return self.refused(why);
         }
         match &mut queued {
             Queued::Message(message) => self.transaction.queued_bytes += message.size_bytes(),

@@ -10,6 +10,7 @@ use super::*;
 /// Each with `@` for a text that is long for Redis, and a number for so many elements.
 const COMMANDS: &[&str] = &[
     "set k 5",
+    "restore k 0 x",
     "object encoding k",
     "set k text",
     "object encoding k",

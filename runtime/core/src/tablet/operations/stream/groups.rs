@@ -15,7 +15,7 @@ use crate::tablet::operations::{ANSWER_MAX_BYTES, Ran, fault, refuse};
 const NO_KEY: &str = "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM \
                       option to create an empty stream automatically.";
 /// Pending entries that `XAUTOCLAIM` looks at for each that it may claim.
-const LOOKS_PER_CLAIM: u64 = 10;
+const ATTEMPTS_PER_CLAIM: u64 = 10;
 
 enum Claimed {
     Taken(Value),
@@ -251,7 +251,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         count: u64,
     ) -> Ran<Value, R> {
         check_name(&claim.consumer)?;
-        let looks = count.saturating_mul(LOOKS_PER_CLAIM);
+        let looks = count.saturating_mul(ATTEMPTS_PER_CLAIM);
         let range = IdRange { start, ..IdRange::first(looks.saturating_add(1)) };
         let mut ids = self.view().pending(stream, group, range, &|_| true)?.into_iter().map(|(id, _)| id);
         let (mut taken, mut deleted, mut bytes) = (Vec::new(), Vec::new(), 0);

@@ -1,0 +1,100 @@
+//! Plans for rings of many servers.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dkc_core::config::ServerEntry;
+use dkc_core::control::RoleStatus;
+use dkc_core::ids::NodeId;
+use dkc_core::meta::{Founder, MetaCommand, MetaState, MetaView};
+use dkc_inventory::edit;
+use dkc_inventory::model::{Inventory, NodeName};
+use dkc_inventory::observed::{Observed, RunState};
+use dkc_inventory::plan::{self, HostAction, Plan, RestartRequest};
+
+use crate::lab;
+
+const META_VOTERS: [NodeId; 3] = [NodeId(1), NodeId(4), NodeId(5)];
+
+/// Running servers in three zones, with a tablet for each. Only the first one tells the ring.
+fn running(servers: u16, meta_voters: &[NodeId]) -> (Inventory, Observed, MetaView) {
+    let name = "c0".parse().unwrap();
+    let addresses = Vec::from_iter((0..servers).map(|number| format!("server-{number}:8020")));
+    let request = lab::cluster_request("c0", &addresses.join(" "));
+    let inventory =
+        edit::register_cluster(&Inventory::empty(), &request, &mut lab::counter()).unwrap().inventory;
+    let inventory = edit::record_founded(&inventory, &name).inventory;
+    let zoned = |entry: &ServerEntry| Founder {
+        zone: Some(format!("zone-{}", entry.number.0 % 3)),
+        ..Founder::from(entry)
+    };
+    let nodes = inventory.server_entries(&name).iter().map(zoned).collect();
+    let mut meta = MetaState::default();
+    meta.apply(&MetaCommand::Found {
+        cluster: inventory.clusters[&name].id,
+        nodes,
+        tablets: servers,
+        replicas: 3,
+    });
+    let view = MetaView::of(&meta).unwrap();
+    let mut observed = lab::bare_hosts(&inventory);
+    for (at, node) in inventory.node_names().into_iter().enumerate() {
+        let host = inventory.host_of(&node).unwrap();
+        let found = lab::facts_mut(&mut observed, host.as_str()).nodes.entry(node.clone()).or_default();
+        (found.exists, found.run) = (true, RunState::Running { pid: 100 });
+        if at == 0 {
+            let mut status = lab::server_status(&inventory, &node, &Vec::from_iter(0..servers.into()), 1);
+            let RoleStatus::Server(said) = &mut status.role else { unreachable!() };
+            said.meta_voters = meta_voters.into();
+            (found.status, found.meta) = (Some(Box::new(status)), Some(Box::new(view.clone())));
+        }
+    }
+    (inventory, observed, view)
+}
+
+fn restart(inventory: &Inventory, observed: &Observed, at_once: usize) -> Plan {
+    let (operation, target) = (lab::operation("restart cluster -n c0 --rolling"), lab::servers(&[]));
+    let request = RestartRequest { operation, target, rolling: true, at_once, allow_no_quorum: false };
+    plan::restart(inventory, observed, &request).unwrap()
+}
+
+/// Who is stopped in each phase that stops any.
+fn stopped(plan: &Plan) -> BTreeMap<u32, Vec<NodeId>> {
+    let mut phases: BTreeMap<u32, Vec<NodeId>> = BTreeMap::new();
+    for step in
+        plan.steps.iter().filter(|step| matches!(step.action.on_host(), Some(HostAction::StopNode { .. })))
+    {
+        let Some(NodeName::Server(_, number)) = &step.node else { unreachable!() };
+        phases.entry(step.phase).or_default().push(NodeId(u64::from(number.0) + 1));
+    }
+    phases
+}
+
+#[test]
+fn servers_restart_together_by_zone_and_no_group_misses_two() {
+    let (inventory, observed, view) = running(300, &META_VOTERS);
+    let plan = restart(&inventory, &observed, 16);
+    let phases = stopped(&plan);
+    assert_eq!(BTreeSet::from_iter(phases.values().flatten()).len(), 300);
+    assert_eq!(plan.impact[1], "21 turns of up to 16 servers of one zone that share no tablet");
+    let groups = view.ring.tablets.iter().map(|place| &place.voters[..]).chain([&META_VOTERS[..]]);
+    for voters in groups {
+        assert!(phases.values().all(|wave| voters.iter().filter(|voter| wave.contains(voter)).count() <= 1));
+    }
+    let mut zones =
+        Vec::from_iter(phases.values().flatten().map(|node| &view.ring.node(*node).unwrap().zone));
+    zones.dedup();
+    assert_eq!(zones.len(), 3, "a zone is finished before the next one begins");
+    assert!(phases.values().last().unwrap().contains(&NodeId(1)), "the meta group's leader is last");
+    for (phase, _) in phases.iter().filter(|(_, wave)| wave.len() > 1) {
+        let next = plan.steps.iter().find(|step| step.phase == phase + 1).unwrap();
+        assert!(next.action.words().starts_with("wait until every replica is complete"));
+    }
+}
+
+#[test]
+fn servers_of_a_release_that_names_no_meta_voters_restart_one_by_one() {
+    let (inventory, observed, _) = running(12, &[]);
+    let plan = restart(&inventory, &observed, 16);
+    assert!(stopped(&plan).values().all(|wave| wave.len() == 1));
+    assert!(plan.impact[1].starts_with("one server at a time"));
+}
