@@ -61,6 +61,7 @@ pub static LIMITS: &[Limit] = &[
     bytes("Name of a host", ids::HOST_MAX_BYTES),
     count("Replicas of a tablet", ring::REPLICAS_MAX as u64, "replicas"),
     count("Tablets that a cluster begins with", edit::TABLETS_MAX as u64, "tablets"),
+    count("Slaves that write to one tablet within ten minutes", tablet::SESSIONS_MAX as u64, "slaves"),
     count("Slots of the key space", ring::SLOTS as u64, "slots"),
     bytes("Line of commands at the prompt or in a file", crate::arguments::LINE_MAX_BYTES),
     count(
