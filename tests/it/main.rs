@@ -28,6 +28,7 @@ mod grow;
 mod here;
 mod increments;
 mod jump;
+mod large_ring;
 mod launch;
 mod logins;
 mod logs;

@@ -105,15 +105,16 @@ fn what_is_edited_by_hand_during_the_steps_stays_and_is_still_to_be_deployed() {
 #[test]
 fn undo_writes_no_inventory_that_contradicts_itself_and_follows_a_link() {
     let here = Here::registered(1);
-    let address = format!("127.0.0.1:{}", here.free_port());
+    let address = format!("127.0.0.2:{}", here.free_port());
     here.ok("-y -c 'deploy; start cluster'");
+    here.ok(&format!("register host --local --data-dir {}-2 127.0.0.2", here.data()));
     here.ok(&format!("register cluster -n c1 {address}"));
     let file = here.stage.inventory().join("inventory.yaml");
     let text = fs::read_to_string(&file).unwrap();
     let generation = text.lines().find_map(|line| line.strip_prefix("generation: ")).unwrap();
     here.ok(&format!("-y -c 'unregister cluster -n c1; grow -n c0 {address}'"));
     assert!(here.exits(&format!("undo --to {generation}"), 4).contains("duplicate address"));
-    here.ok("list host");
+    assert!(here.ok("list host --group c0").contains("127.0.0.2"));
 
     let in_git = here.stage.state().join("in-git.yaml");
     fs::rename(&file, &in_git).unwrap();

@@ -144,12 +144,22 @@ impl Playground {
         let inline =
             "(() => { try { document.createElement('script').text = '1' } catch { return true } })()";
         assert_eq!(self.page.evaluate(inline), true);
+        let listed = self.dkc("token list -n c0 -o jsonl");
+        let id = listed.split_once(r#""id":""#).and_then(|(_, rest)| rest.split('"').next()).expect(&listed);
+        self.submit("Revoke a token", &[("Id", id)]).click("Apply");
+        self.ends("done");
+        assert!(self.dkc("token list -n c0").contains("revoked by"));
     }
 
     fn changes_groups_and_backups(&self) {
         self.submit("Create a group", &[("New name", "g"), ("Parameters", "log_level=warn\n")]);
         self.ends("done");
         self.submit("Show parameters", &[("Group", "g")]).shows("warn");
+        self.submit("Change parameters", &[("Group", "g"), ("Parameters", "log_level=info\n")]);
+        self.ends("done");
+        self.submit("Attach a group to a cluster", &[("Configuration group", "g")]);
+        self.ends("done");
+        assert!(self.dkc("show cluster -n c0 -o yaml").contains("config: g"));
         for title in ["Detach", "Shrink"] {
             self.submit(title, &[("Numbers", "3")]).shows("impact:").click("Cancel");
             self.ends("not confirmed");

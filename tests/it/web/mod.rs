@@ -3,6 +3,7 @@
 mod access;
 mod browser;
 mod history;
+mod hosts;
 
 use serde_json::Value;
 
