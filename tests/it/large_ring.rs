@@ -21,7 +21,7 @@ fn a_slave_serves_by_a_few_connections_while_servers_restart_in_waves() {
     let status = here.ok(&format!(r#"daemon ctl --dir {}/c0-slave0 '{{"do":"status"}}'"#, here.data()));
     let status: Value = serde_json::from_str(&status).unwrap();
     let links = status["status"]["role"]["slave"]["servers"].as_array().expect("its links").len();
-    assert!(links < SERVERS / 2, "{status}");
+    assert!(links < SERVERS - 2, "{status}");
     assert_eq!(here.ok("status slave --short").trim(), "slave 0: running");
 
     let said = std::thread::scope(|scope| {

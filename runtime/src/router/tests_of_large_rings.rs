@@ -1,10 +1,13 @@
 //! What a slave costs the servers of a ring that it hardly uses.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use dkc_core::ids::{NodeId, RingVersion};
 use dkc_core::kv::{Command, Key, Read, Reply};
 use dkc_core::wire::{Answer, Kind};
+use tokio::net::{TcpListener, TcpStream};
 
 use super::Router;
 use super::testing::{Act, Cluster};
@@ -47,6 +50,27 @@ async fn slaves_keep_one_connection_each_and_those_that_they_use() {
     cluster.set_down(NodeId(1), true);
     futures::future::join_all(routers.iter().map(get)).await;
     until("a server that is down and not needed is not named", is_idle).await;
+}
+
+#[tokio::test]
+async fn a_slave_whose_connections_take_long_gets_the_ring_without_trying_all_servers() {
+    let mut cluster = cluster(40).await;
+    let tried = Arc::new(AtomicUsize::new(0));
+    for server in &mut cluster.servers {
+        let far = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let near =
+            std::mem::replace(&mut server.address, far.local_addr().unwrap().to_string().parse().unwrap());
+        let tried = tried.clone();
+        tokio::spawn(async move {
+            let (mut slave, _) = far.accept().await?;
+            tried.fetch_add(1, Ordering::Relaxed);
+            tokio::time::sleep(Duration::from_millis(600)).await;
+            tokio::io::copy_bidirectional(&mut slave, &mut TcpStream::connect(near.to_string()).await?).await
+        });
+    }
+    let router = cluster.router(LONG);
+    until("the ring", || router.ring().borrow().is_some()).await;
+    assert!(tried.load(Ordering::Relaxed) < 30);
 }
 
 #[tokio::test]

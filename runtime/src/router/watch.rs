@@ -3,6 +3,7 @@
 //! The ring map is watched at one server at a time, which replies with the difference once it has a newer map
 //! than ours. Any server will do; if it fails, the next one is used.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use dkc_core::wire::{Kind, decode_ring, decode_ring_difference, encode_ring_watc
 use tokio::time::Instant;
 
 use super::{Shared, routes};
-use crate::net::{NetError, Target};
+use crate::net::{Client, Link, NetError, Target};
 
 /// Timeout of a ring watch. A dead server is detected much earlier by its silence.
 const WATCH_MAX: Duration = Duration::from_secs(60);
@@ -24,6 +25,8 @@ const NEWER_RING_MAX: Duration = Duration::from_millis(300);
 /// deadline.
 const CONNECTED_MAX: Duration = Duration::from_millis(300);
 
+/// As many as are passed over while the first of them may still be connecting.
+const PASSED_OVER_MAX: usize = 10;
 /// Interval of reconnecting lost connections: a server that has returned is connected before it leads again.
 const CONNECT_INTERVAL: Duration = Duration::from_millis(250);
 /// In a large ring a server that was not used for so many of those is given up, at the latest after twice as
@@ -46,6 +49,7 @@ pub(super) async fn follow(shared: Arc<Shared>) {
     // The slaves of a large ring spread over its servers.
     let is_large = routes::is_large(shared.ring_sources().len());
     let first = if is_large { crate::chance::unique_u64() as u16 } else { 0 };
+    let mut passed_over: VecDeque<Target> = VecDeque::new();
     for turn in usize::from(first).. {
         let targets = shared.ring_sources();
         if targets.is_empty() {
@@ -53,8 +57,21 @@ pub(super) async fn follow(shared: Arc<Shared>) {
             tokio::time::sleep(PAUSE).await;
             continue;
         }
-        let target = &targets[turn % targets.len()];
-        if let Err(error) = follow_one(&shared, target).await {
+        // Far from the servers every attempt takes too long, and in a large ring its turn comes late again.
+        let is_connected =
+            |target: &Target| targets.contains(target) && shared.peers.link(target).answering().is_some();
+        let connected = passed_over.iter().position(is_connected).and_then(|at| passed_over.remove(at));
+        let target = connected.unwrap_or_else(|| targets[turn % targets.len()].clone());
+        let link = shared.peers.link(&target);
+        link.note_use();
+        let Ok(client) = tokio::time::timeout(CONNECTED_MAX, link.client()).await else {
+            let last = link.state().error;
+            set_ring_error(&shared, &last.unwrap_or_else(|| format!("connecting to {}", target.address)));
+            passed_over.truncate(PASSED_OVER_MAX - 1);
+            passed_over.push_front(target);
+            continue;
+        };
+        if let Err(error) = async { follow_one(&shared, &link, client?).await }.await {
             set_ring_error(&shared, &error.to_string());
             tokio::time::sleep(PAUSE).await;
         }
@@ -66,15 +83,8 @@ fn set_ring_error(shared: &Shared, why: &str) {
 }
 
 /// Watches one server for as long as it replies. Ends if it lacks a version that is known to exist.
-async fn follow_one(shared: &Shared, target: &Target) -> Result<(), NetError> {
-    let link = shared.peers.link(target);
-    link.note_use();
-    let Ok(client) = tokio::time::timeout(CONNECTED_MAX, link.client()).await else {
-        let last = link.state().error;
-        set_ring_error(shared, &last.unwrap_or_else(|| format!("connecting to {}", target.address)));
-        return Ok(());
-    };
-    let client = client?;
+async fn follow_one(shared: &Shared, link: &Link, client: Client) -> Result<(), NetError> {
+    let target = link.target();
     let mut wants_whole = false;
     loop {
         link.note_use();
