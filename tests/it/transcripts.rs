@@ -185,6 +185,7 @@ fn a_verb_with_a_plan_has_its_command_its_transcript_and_its_manual_page() {
         "text",
         "timeouts",
         "undone",
+        "waves",
     ];
     let mut verbs: Vec<String> = std::fs::read_dir("inventory/src/plan")
         .expect("the folder of plans")
