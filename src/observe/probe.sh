@@ -108,9 +108,11 @@ if [ "$service" = user ]; then
   why=$(exposed "$user_dir")
   [ -n "$why" ] && say runtime_exposed "$user_dir $why"
   # Most of a sandbox takes a user namespace there, which some systems keep from users; a unit that asks for it would not start.
+  # Nor would it with systemd 247 (Debian 11), which cannot mount /proc there. Tried is what all versions know of the unit's options.
   if [ "$wanted" = any ] && command -v systemd-run >/dev/null 2>&1; then
     if XDG_RUNTIME_DIR=$user_dir timeout 10 systemd-run --user --quiet --collect --wait -p PrivateUsers=yes \
-      -p ProtectSystem=strict -p PrivateTmp=yes true </dev/null >/dev/null 2>&1
+      -p ProtectSystem=strict -p ProtectHome=read-only -p PrivateTmp=yes -p PrivateDevices=yes -p ProtectKernelTunables=yes \
+      -p ProtectKernelModules=yes -p ProtectControlGroups=yes true </dev/null >/dev/null 2>&1
     then say user_sandbox yes; else say user_sandbox no; fi
   fi
 fi

@@ -10,9 +10,11 @@ pub const MARK: &str = "dkc-output-begins";
 /// The first csh takes 1,024.
 const WORD_BYTES: usize = 900;
 
-/// Runs a script under a limit on the host, so a lost connection leaves nothing running.
+/// Runs a script under a limit on the host, so a lost connection leaves nothing running. The `timeout` of
+/// BusyBox 1.30 (Debian 11) has no `-k`.
 const UNDER_LIMIT: &str = r#"limit=$1 script=$2; shift 2
-if command -v timeout >/dev/null 2>&1; then exec timeout -k 5 "$limit" sh -c "$script" dkc "$@"; fi
+if timeout -k 5 5 true 2>/dev/null; then exec timeout -k 5 "$limit" sh -c "$script" dkc "$@"; fi
+if timeout 5 true 2>/dev/null; then exec timeout "$limit" sh -c "$script" dkc "$@"; fi
 exec sh -c "$script" dkc "$@""#;
 
 pub fn command_line(text: &str, arguments: &[&str], limit: Duration) -> String {

@@ -163,6 +163,8 @@ fn servers_and_a_slave_with_ipv6_addresses_serve_and_are_shown_as_they_are_typed
 fn a_cluster_lives_its_life_on_busybox_under_a_name_as_zone_files_have_it() {
     let lab = Lab::up(1, &[]);
     lab.run(&["like", "h1", "busybox"]).ok();
+    let old = r#"printf '#!/busybox/sh\n[ "$1" != -k ] && exec /bin/busybox timeout "$@"\n'"#;
+    lab.sh("h1", &format!("rm /busybox/timeout; {old} | install /dev/stdin /busybox/timeout")).ok();
     for host in ["admin", "h1"] {
         lab.sh(host, "echo 10.77.0.11 db_1.example >> /etc/hosts").ok();
     }
