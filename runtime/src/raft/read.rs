@@ -92,8 +92,9 @@ impl Group {
         let mut has_read = false;
         loop {
             // Large reads are not repeated before this node leads for certain: the lease that they wait for
-            // needs the same processor.
-            let leads = if has_read { self.check_leadership().await.map(drop) } else { Ok(()) };
+            // needs the same processor. Without leases that would only cost another round to the majority.
+            let awaits_lease = has_read && self.tuning.read_policy() != ReadPolicy::Index;
+            let leads = if awaits_lease { self.check_leadership().await.map(drop) } else { Ok(()) };
             has_read = true;
             let answers = match leads {
                 Ok(()) => self.try_read(reads).await,
