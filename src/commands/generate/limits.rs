@@ -56,7 +56,7 @@ pub static LIMITS: &[Limit] = &[
     count("Commands of one Redis transaction", kv::operation::OPERATIONS_MAX as u64, "commands"),
     bytes("One Redis transaction, unless `value_max_bytes` is larger", kv::VALUE_MAX_BYTES_DEFAULT),
     count("Elements that one Redis command reads or changes", tablet::ELEMENTS_MAX as u64, "elements"),
-    bytes("One Redis answer, that of `KEYS` too", tablet::ANSWER_MAX_BYTES),
+    bytes("One Redis answer; that of `KEYS` past 100,000 keys", tablet::ANSWER_MAX_BYTES),
     bytes("Name of a cluster or a namespace", ids::NAME_MAX_BYTES),
     bytes("Name of a host", ids::HOST_MAX_BYTES),
     count("Replicas of a tablet", ring::REPLICAS_MAX as u64, "replicas"),

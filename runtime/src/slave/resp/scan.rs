@@ -23,6 +23,8 @@ const REPLIES_MAX: usize = 64;
 const COUNT_MAX: u32 = 10_000;
 /// Keys among which one is drawn.
 const DRAWN_KEYS: u32 = 1000;
+/// `KEYS` answers so many however long they are, and more while they fit into an answer.
+const KEYS_OF_ANY_LENGTH: usize = 100_000;
 /// What a key of `KEYS` takes in memory and in the answer, beside its bytes.
 const KEY_REST_BYTES: usize = 16;
 
@@ -66,8 +68,10 @@ impl Resp {
                 // A copy: the key would keep the whole reply that it came in.
                 found.push(Bytes::copy_from_slice(&key));
             }
-            if bytes > ANSWER_MAX_BYTES {
-                let why = format!("the keys that match have more than {ANSWER_MAX_BYTES} bytes; use SCAN");
+            if bytes > ANSWER_MAX_BYTES && found.len() > KEYS_OF_ANY_LENGTH {
+                let why = format!(
+                    "more than {KEYS_OF_ANY_LENGTH} keys of more than {ANSWER_MAX_BYTES} bytes match; use SCAN"
+                );
                 return Err(RouteError::Refused(why));
             }
             after = next;

@@ -118,3 +118,24 @@ async fn a_cursor_far_behind_the_beginning_of_its_slot_is_found_in_several_steps
     let want: Vec<String> = (0..LONG_KEYS).map(name).filter(|name| *name > last).collect();
     assert!(!want.is_empty() && rest == want, "{} keys, not {}", rest.len(), want.len());
 }
+
+#[tokio::test]
+async fn keys_is_refused_only_past_both_of_its_limits() {
+    const LONG_KEYS: usize = 600;
+    let (_slaves, mut all) = two().await;
+    for n in 0..LONG_KEYS {
+        let name = format!("long:{n:06}{}", "x".repeat(60_000));
+        assert_eq!(ask(&mut all[0], &["SET", &name, ""]).await, Told::Line("+OK".into()));
+    }
+    for first in (0..=100_000).step_by(5000) {
+        let pairs = (first..first + 5000).flat_map(|n| [format!("short:{n}"), "x".to_owned()]);
+        let words: Vec<String> = std::iter::once("MSET".to_owned()).chain(pairs).collect();
+        assert_eq!(ask(&mut all[0], &words).await, Told::Line("+OK".into()));
+    }
+    for (pattern, want) in [("long:*", LONG_KEYS), ("short:*", 105_000)] {
+        let Told::All(_, keys) = ask(&mut all[0], &["KEYS", pattern]).await else { panic!("{pattern}") };
+        assert_eq!(keys.len(), want, "{pattern}");
+    }
+    let Told::Line(refusal) = ask(&mut all[0], &["KEYS", "*"]).await else { panic!("it is answered") };
+    assert!(refusal.ends_with("match; use SCAN"), "{refusal}");
+}
