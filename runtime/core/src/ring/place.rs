@@ -6,6 +6,8 @@
 //! random.
 //! *Invariant:* never two replicas of a tablet on one node; on one host or in one zone no more than the
 //! number of hosts and zones forces.
+//! *Invariant:* every server computes it for itself, so the result is that of every earlier release. A search
+//! is left out only where it would find nothing.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -124,6 +126,8 @@ struct Placement {
     holders: Vec<BTreeSet<usize>>,
     /// The same as `holders`, by node.
     held: Vec<BTreeSet<usize>>,
+    /// By zone: the tablets that may have no further replica in it.
+    full_in: Vec<usize>,
 }
 
 impl Placement {
@@ -157,6 +161,7 @@ impl Placement {
             previous: (0..tablets).map(previous_of).collect(),
             holders: vec![BTreeSet::new(); tablets],
             held: vec![BTreeSet::new(); nodes.len()],
+            full_in: vec![0; nodes.len()],
             nodes,
             host_of,
             zone_of,
@@ -168,8 +173,12 @@ impl Placement {
 
     /// May `node` hold `tablet` (when `leaving` no longer does) without crowding a host or a zone?
     fn is_allowed(&self, tablet: usize, node: usize, leaving: Option<usize>) -> bool {
+        self.has_room(self.holders[tablet].iter().copied(), node, leaving)
+    }
+
+    fn has_room(&self, holders: impl Iterator<Item = usize>, node: usize, leaving: Option<usize>) -> bool {
         let (mut on_host, mut in_zone) = (0, 0);
-        for &holder in &self.holders[tablet] {
+        for holder in holders {
             if holder == node {
                 return false;
             }
@@ -184,9 +193,22 @@ impl Placement {
     fn put(&mut self, tablet: usize, node: usize) {
         self.holders[tablet].insert(node);
         self.held[node].insert(tablet);
+        self.full_in[self.zone_of[node]] += usize::from(self.just_fills_zone(tablet, node));
+    }
+
+    fn just_fills_zone(&self, tablet: usize, node: usize) -> bool {
+        let in_zone =
+            self.holders[tablet].iter().filter(|holder| self.zone_of[**holder] == self.zone_of[node]);
+        in_zone.count() == self.replicas_in_zone_max
+    }
+
+    /// No replica can come into its zone from another one, as with three zones and three replicas.
+    fn is_in_closed_zone(&self, node: usize) -> bool {
+        self.full_in[self.zone_of[node]] == self.holders.len()
     }
 
     fn take(&mut self, tablet: usize, node: usize) {
+        self.full_in[self.zone_of[node]] -= usize::from(self.just_fills_zone(tablet, node));
         self.holders[tablet].remove(&node);
         self.held[node].remove(&tablet);
     }
@@ -214,53 +236,83 @@ impl Placement {
 
     /// Gives every tablet its missing replicas, each to the least loaded node that may have it.
     fn fill(&mut self) {
+        let mut by_load: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
+        (0..self.nodes.len()).for_each(|node| by_load.entry(self.load(node)).or_default().push(node));
         for tablet in 0..self.holders.len() {
             while self.holders[tablet].len() < self.replicas {
+                let holders = Vec::from_iter(self.holders[tablet].iter().copied());
                 let node = self
-                    .least_loaded(tablet, |p, node| p.is_allowed(tablet, node, None))
+                    .least_loaded(tablet, &by_load, |node| self.has_room(holders.iter().copied(), node, None))
                     // Hosts that lie in two zones can make the rules contradict: then having the copy wins.
-                    .or_else(|| self.least_loaded(tablet, |p, node| !p.holders[tablet].contains(&node)));
-                self.put(tablet, node.expect("replicas are clamped to the number of nodes"));
+                    .or_else(|| self.least_loaded(tablet, &by_load, |node| !holders.contains(&node)))
+                    .expect("replicas are clamped to the number of nodes");
+                by_load.entry(self.load(node)).or_default().retain(|other| *other != node);
+                self.put(tablet, node);
+                by_load.entry(self.load(node)).or_default().push(node);
+                by_load.retain(|_, nodes| !nodes.is_empty());
             }
         }
     }
 
     /// Equal loads are ordered by a hash, so that the copies of one node's tablets lie on many others.
-    fn least_loaded(&self, tablet: usize, may: impl Fn(&Self, usize) -> bool) -> Option<usize> {
+    fn least_loaded(
+        &self,
+        tablet: usize,
+        by_load: &BTreeMap<usize, Vec<usize>>,
+        may: impl Fn(usize) -> bool,
+    ) -> Option<usize> {
         let scatter = |node: usize| {
-            xxh3_64(&[(tablet as u64).to_be_bytes(), self.nodes[node].0.to_be_bytes()].concat())
+            xxh3_64([(tablet as u64).to_be_bytes(), self.nodes[node].0.to_be_bytes()].as_flattened())
         };
-        (0..self.nodes.len())
-            .filter(|node| may(self, *node))
-            .min_by_key(|node| (self.load(*node), scatter(*node)))
+        by_load.values().find_map(|nodes| {
+            nodes.iter().copied().filter(|node| may(*node)).min_by_key(|node| (scatter(*node), *node))
+        })
     }
 
     /// Moves replicas from a node to one that holds at least two fewer, until there is no such pair that a
     /// chain of allowed moves joins. Each round lowers the sum of the squared loads, so it ends.
     fn balance(&mut self) {
-        while let Some(chain) = self.improving_chain() {
+        let mut free = vec![BTreeSet::new(); self.nodes.len()];
+        (0..self.holders.len()).for_each(|tablet| self.note_free(tablet, &mut free));
+        while let Some(chain) = self.improving_chain(&free) {
             for (tablet, from, to) in chain {
+                free[from].remove(&tablet);
                 self.take(tablet, from);
                 self.put(tablet, to);
+                self.note_free(tablet, &mut free);
             }
         }
     }
 
-    fn improving_chain(&self) -> Option<Vec<(usize, usize, usize)>> {
+    /// `free` has by node the tablets that have changed already.
+    fn note_free(&self, tablet: usize, free: &mut [BTreeSet<usize>]) {
+        let is_changed = self.holders[tablet] != self.previous[tablet];
+        for &node in &self.holders[tablet] {
+            if is_changed {
+                free[node].insert(tablet);
+            } else {
+                free[node].remove(&tablet);
+            }
+        }
+    }
+
+    fn improving_chain(&self, free: &[BTreeSet<usize>]) -> Option<Vec<(usize, usize, usize)>> {
         let mut by_load: Vec<usize> = (0..self.nodes.len()).collect();
         by_load.sort_by_key(|node| std::cmp::Reverse(self.load(*node)));
-        let least = self.held.iter().map(BTreeSet::len).min().unwrap_or(0);
         let mut emptiest_first = by_load.clone();
         emptiest_first.sort_by_key(|node| (self.load(*node), *node));
-        let high = || by_load.iter().copied().take_while(|node| self.load(*node) >= least + 2);
-        let mut free = vec![Vec::new(); self.nodes.len()];
-        for tablet in (0..self.holders.len()).filter(|tablet| self.holders[*tablet] != self.previous[*tablet])
-        {
-            self.holders[tablet].iter().for_each(|node| free[*node].push(tablet));
+        let (mut least_in, mut least_open) = (vec![usize::MAX; self.nodes.len()], usize::MAX);
+        for &node in emptiest_first.iter().rev() {
+            least_in[self.zone_of[node]] = self.load(node);
+            if !self.is_in_closed_zone(node) {
+                least_open = self.load(node);
+            }
         }
+        by_load.retain(|node| self.load(*node) >= least_in[self.zone_of[*node]].min(least_open) + 2);
         // Chains of moves that cost no copy (of replicas that are moving anyway) come first.
-        let from_any = |free| high().find_map(|node| self.shortest_chain(node, &emptiest_first, free));
-        from_any(Some(&free[..])).or_else(|| from_any(None))
+        let moving = by_load.iter().filter(|node| !free[**node].is_empty());
+        let starts = moving.map(|node| (*node, Some(free))).chain(by_load.iter().map(|node| (*node, None)));
+        starts.into_iter().find_map(|(node, free)| self.shortest_chain(node, &emptiest_first, free))
     }
 
     /// Breadth first from `start` to any node with at least two replicas fewer. With `free`, the tablets of
@@ -269,18 +321,18 @@ impl Placement {
         &self,
         start: usize,
         emptiest_first: &[usize],
-        free: Option<&[Vec<usize>]>,
+        free: Option<&[BTreeSet<usize>]>,
     ) -> Option<Vec<(usize, usize, usize)>> {
         let mut came_by: Vec<Option<(usize, usize)>> = vec![None; self.nodes.len()];
         let mut waiting = VecDeque::from([start]);
         while let Some(from) = waiting.pop_front() {
             let used = chain_tablets(&came_by, start, from);
-            let mut tablets =
-                free.map_or_else(|| self.held[from].iter().copied().collect(), |free| free[from].clone());
+            let mut tablets = Vec::from_iter(free.unwrap_or(&self.held)[from].iter().copied());
             tablets.retain(|tablet| !used.contains(tablet));
             let few = free.and_then(|_| self.former_holders(from, &tablets));
             for &to in few.as_deref().unwrap_or(emptiest_first) {
-                if to == start || came_by[to].is_some() {
+                let is_barred = self.is_in_closed_zone(to) && self.zone_of[to] != self.zone_of[from];
+                if to == start || came_by[to].is_some() || is_barred {
                     continue;
                 }
                 let Some(tablet) = self.cheapest_move(from, to, free.is_some(), &tablets) else { continue };

@@ -253,3 +253,14 @@ fn one_more_of_many_servers_gets_its_share_and_no_more() {
         assert_eq!(after.moved_from(&before) as u64, 3 * u64::from(tablets) / (servers + 1));
     }
 }
+
+/// No replica can leave its zone, so the smaller zones stay fuller; searching for a way took minutes.
+#[test]
+fn a_thousand_servers_in_three_zones_are_balanced_within_each() {
+    let zoned =
+        |count: u64| nodes(&Vec::from_iter((1..=count).map(|id| (id, id as usize, Some(id as usize % 3)))));
+    let before = place(&zoned(1000), 10_000, 3, None);
+    let after = place(&zoned(1001), 10_000, 3, Some(&before));
+    assert_eq!(after.moved_from(&before), 10_000 / 334);
+    assert_eq!(after.replicas_of(NodeId(1001)), 10_000 / 334);
+}
