@@ -98,11 +98,13 @@ pub enum Mutant {
     RestartWakesNoGroup,
     /// A script does not see the writes before it in its entry.
     RehearsalSkipsWrites,
+    /// A write without a session is sent again after it may have arrived.
+    RetryWithoutSession,
 }
 
 impl Mutant {
     /// For simulations that put back each of them.
-    pub const ALL: [Mutant; 46] = [
+    pub const ALL: [Mutant; 47] = [
         Mutant::AckBeforeFsync,
         Mutant::VoteNotPersisted,
         Mutant::AppliedOutsideBatch,
@@ -149,6 +151,7 @@ impl Mutant {
         Mutant::SkippedSplitIgnored,
         Mutant::HibernatesInTransfer,
         Mutant::RestartWakesNoGroup,
+        Mutant::RetryWithoutSession,
     ];
 }
 

@@ -218,6 +218,7 @@ impl Proposer {
         match outcome {
             Outcome::Reply(reply) => Answer::Reply(reply),
             Outcome::Unknown => large.map(Reply::Value).map_or(Answer::Unknown, Answer::Reply),
+            Outcome::NoSession => Answer::NoSession,
             Outcome::NotHere => Answer::NotHere { ring_version: self.ring_version.get() },
         }
     }

@@ -111,6 +111,7 @@ impl Respond {
     fn deliver(&mut self, answer: Answer) {
         match answer {
             Answer::Reply(_) | Answer::TooLarge { .. } => {}
+            Answer::NoSession => refused("no room for a session"),
             Answer::Refused(_) => refused("limit or right"),
             Answer::NotLeader { .. } => refused("not the leader"),
             Answer::NotHere { .. } => refused("tablet moved"),

@@ -43,7 +43,7 @@ pub(super) struct InFlight {
     tablet: Option<TabletId>,
     /// Set by the first attempt; writes keep it, because their sequence belongs to its session.
     state: Option<Arc<TabletState>>,
-    /// For a write that was sent.
+    /// For a write that was sent, unless its tablet has no room for one.
     session: Option<Arc<Session>>,
     /// The node of the last attempt.
     node: NodeId,
@@ -154,6 +154,8 @@ impl InFlight {
         };
         let until = self.attempt_until();
         self.prepare(route.state, route.place.epoch, route.version);
+        // The server still gives up on it in time if it has not begun, and says so.
+        let until = if self.is_sent_once() { self.deadline } else { until };
         let (leader, voters) = (route.state.leader(), &route.place.voters);
         if let Some(staleness_max_ms) = self.staleness_max_ms.take() {
             let reads = shared.reads_any.fetch_add(1, Ordering::Relaxed);
@@ -227,7 +229,7 @@ impl InFlight {
         self.request.is_retry = self.is_ambiguous;
         match self.state.replace(state.clone()) {
             None => {
-                if matches!(self.request.command, Command::Write(_)) {
+                if matches!(self.request.command, Command::Write(_)) && !state.is_crowded(self.began) {
                     let ticket = state.begin();
                     self.request.session = ticket.session.id;
                     self.request.sequence = ticket.sequence;
@@ -282,7 +284,11 @@ impl InFlight {
                 self.last_error = LastError::NotHere(node);
                 self.suspect_leader();
             }
-            Ok(Answer::Busy) => self.last_error = LastError::Busy(node),
+            Ok(Answer::NoSession) if self.session.is_some() && !self.is_ambiguous => {
+                self.leave_session();
+                return Next::AtOnce;
+            }
+            Ok(Answer::Busy | Answer::NoSession) => self.last_error = LastError::Busy(node),
             Ok(Answer::Unknown) => {
                 self.is_ambiguous = true;
                 self.last_error = LastError::Unknown(node);
@@ -297,6 +303,20 @@ impl InFlight {
             }
         }
         Next::Later
+    }
+
+    /// Goes on without a session, as the next writes to this tablet do.
+    fn leave_session(&mut self) {
+        self.state.iter().for_each(|state| state.note_crowded());
+        if let Some(session) = self.session.take() {
+            session.finish(self.request.sequence);
+        }
+        (self.request.session, self.request.sequence, self.request.answered_below) = (0, 0, 0);
+    }
+
+    /// A write without a session, which would be applied as often as it arrives.
+    fn is_sent_once(&self) -> bool {
+        self.session.is_none() && matches!(self.request.command, Command::Write(_))
     }
 
     /// What a replica does not answer the leader is asked for.
@@ -360,7 +380,9 @@ impl InFlight {
         let pause = BACKOFF_MIN.saturating_mul(1 << self.failures.min(10)).min(BACKOFF_MAX);
         self.failures += 1;
         let due = Instant::now() + pause;
-        if due >= self.deadline {
+        let is_final =
+            self.is_ambiguous && self.is_sent_once() && !mutant::is_active(Mutant::RetryWithoutSession);
+        if due >= self.deadline || is_final {
             let why = self.why();
             return self.give_up(why);
         }

@@ -1,13 +1,18 @@
 //! The router's state of one tablet, kept across ring maps: its session, so that retries apply
 //! once, and its leader.
+//!
+//! *Invariant (X1):* a write that goes without a session, because the tablet has no room for one, is not sent
+//! again once it may have arrived (`in_flight`).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use dkc_core::ids::{NodeId, TabletId};
-use dkc_core::tablet::REPLIES_PER_SESSION_MAX;
+use dkc_core::tablet::{KEEP_MIN_MS, REPLIES_PER_SESSION_MAX};
 use parking_lot::{Mutex, MutexGuard};
+use tokio::time::Instant;
 
 /// Half of what a tablet remembers, so that it never forgets a reply that may still be needed.
 const WINDOW_MAX: usize = REPLIES_PER_SESSION_MAX / 2;
@@ -15,6 +20,8 @@ const WINDOW_MAX: usize = REPLIES_PER_SESSION_MAX / 2;
 pub(super) struct TabletState {
     pub tablet: TabletId,
     session: Mutex<Arc<Session>>,
+    /// When the tablet last had no room for the session.
+    crowded_at: Mutex<Option<Instant>>,
     leader: AtomicU64,
 }
 
@@ -66,13 +73,23 @@ impl Session {
 
 impl TabletState {
     pub fn new(tablet: TabletId, leader: NodeId) -> TabletState {
-        TabletState { tablet, session: Mutex::new(Session::new()), leader: AtomicU64::new(leader.0) }
+        let session = Mutex::new(Session::new());
+        TabletState { tablet, session, crowded_at: Mutex::default(), leader: AtomicU64::new(leader.0) }
     }
 
     /// The state of a tablet that was split off `parent`.
     pub fn split_off(parent: &TabletState, tablet: TabletId, leader: NodeId) -> TabletState {
         let session = Mutex::new(parent.session.lock().clone());
-        TabletState { tablet, session, leader: AtomicU64::new(leader.0) }
+        TabletState { session, ..TabletState::new(tablet, leader) }
+    }
+
+    pub fn note_crowded(&self) {
+        *self.crowded_at.lock() = Some(Instant::now());
+    }
+
+    /// Whether it is too early to ask for a session again: each refusal costs a round of the tablet's log.
+    pub fn is_crowded(&self, now: Instant) -> bool {
+        self.crowded_at.lock().is_some_and(|at| now < at + Duration::from_millis(KEEP_MIN_MS))
     }
 
     /// A sequence for a new write. One slow write keeps its session's window open; once the window is as wide
@@ -144,6 +161,15 @@ mod tests {
         assert_ne!(next.session.id, slow.session.id);
         assert_eq!((next.sequence, next.answered_below), (1, 1));
         slow.session.finish(slow.sequence);
+    }
+
+    #[test]
+    fn a_crowded_tablet_is_asked_for_a_session_again_when_it_may_have_forgotten_one() {
+        let state = TabletState::new(TabletId(0), NodeId(1));
+        assert!(!state.is_crowded(Instant::now()));
+        state.note_crowded();
+        assert!(state.is_crowded(Instant::now()));
+        assert!(!state.is_crowded(Instant::now() + Duration::from_millis(KEEP_MIN_MS)));
     }
 
     #[test]

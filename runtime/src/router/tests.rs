@@ -126,6 +126,21 @@ async fn an_unknown_outcome_is_asked_again_as_a_retry() {
 }
 
 #[tokio::test]
+async fn a_write_goes_without_a_session_where_there_is_no_room_for_one() {
+    let after = |then: fn(usize) -> Act| {
+        move |_, count| if count == 0 { Act::Answer(Answer::NoSession) } else { then(count) }
+    };
+    check(LONG, after(|_| stored()), "Stored", "1:1 1:0").await;
+    let moved = |count| if count == 1 { not_leader(Some(3)) } else { stored() };
+    check(LONG, after(moved), "Stored", "1:1 1:0 3:0").await;
+    // Another attempt would be answered.
+    let lost = |count| if count == 1 { Act::Hang } else { stored() };
+    check(LONG, after(lost), "unknown", "1:1 1:0").await;
+    let unknown = |count| if count == 1 { Act::Answer(Answer::Unknown) } else { stored() };
+    check(LONG, after(unknown), "unknown", "1:1 1:0").await;
+}
+
+#[tokio::test]
 async fn at_the_deadline_a_write_that_may_have_happened_is_unknown() {
     check(SHORT, |_, _| Act::Silence, "unknown", "1:1").await;
     check(SHORT, |_, count| if count == 0 { Act::Hang } else { not_leader(None) }, "unknown", "1:1 2:1!")

@@ -3,7 +3,7 @@
 //! ```text
 //! batch    u8 format 2 | u64 now_ms | u32 epoch | u32 items | item…
 //! item     u8 marks: 1 = retry, 2 = has a session | with a session: u64 session, u64 sequence, u64 answered_below | write
-//! outcome  u8 0 = unknown, 1 = reply | reply, 2 = not here
+//! outcome  u8 0 = unknown, 1 = reply | reply, 2 = not here, 3 = no session
 //! ```
 //!
 //! The last item may name the leader's `value_max_bytes`, so that replicas refuse the same whatever their own
@@ -126,6 +126,7 @@ pub fn encode_outcome(outcome: &Outcome, out: &mut BytesMut) {
             codec::encode_reply(reply, out);
         }
         Outcome::NotHere => out.put_u8(2),
+        Outcome::NoSession => out.put_u8(3),
     }
 }
 
@@ -135,6 +136,7 @@ pub fn decode_outcome(reader: &mut Reader<'_>) -> Result<Outcome, BadBytes> {
         0 => Ok(Outcome::Unknown),
         1 => Ok(Outcome::Reply(reader.reply()?)),
         2 => Ok(Outcome::NotHere),
+        3 => Ok(Outcome::NoSession),
         _ => Err(reader.bad("no such outcome")),
     }
 }
@@ -209,9 +211,12 @@ mod tests {
 
     #[test]
     fn outcomes_come_back() {
-        for (outcome, want) in
-            [(Outcome::Unknown, "00"), (Outcome::Reply(Reply::Done), "010b"), (Outcome::NotHere, "02")]
-        {
+        for (outcome, want) in [
+            (Outcome::Unknown, "00"),
+            (Outcome::Reply(Reply::Done), "010b"),
+            (Outcome::NotHere, "02"),
+            (Outcome::NoSession, "03"),
+        ] {
             let mut out = BytesMut::new();
             encode_outcome(&outcome, &mut out);
             assert_eq!(hex(&out), want);

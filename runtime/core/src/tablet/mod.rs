@@ -91,9 +91,10 @@ pub enum Outcome {
     /// It was applied, now or before, with this result.
     Reply(Reply),
     /// Whether it was applied before cannot be said any more, and it was not applied now: a retry whose
-    /// session has been forgotten, a sequence below `answered_below`, or a new session where there is no room
-    /// for one.
+    /// session has been forgotten, or a sequence below `answered_below`.
     Unknown,
+    /// Not applied, now or before: it would begin a session, and there is no room for one.
+    NoSession,
     /// Not applied, because the key's slot or the epoch is not this tablet's (M5): the sender's ring map is
     /// too old. Or the entry was void (S1).
     NotHere,

@@ -25,7 +25,8 @@ use super::{Changes, Item, Outcome};
 use crate::kv::codec::{BadBytes, Reader};
 use crate::kv::{Record, Reply};
 
-/// Sessions of one tablet. One per slave process, so thousands of slaves fit; about 1 KiB each when busy.
+/// Sessions of one tablet. One per slave process, about 1 KiB each when busy. Further slaves write without
+/// one, and never send a write again that may have arrived.
 pub const SESSIONS_MAX: usize = 4096;
 /// Answers kept for one session: the most that a sender may have on the way to one tablet.
 pub const REPLIES_PER_SESSION_MAX: usize = 4096;
@@ -123,8 +124,8 @@ impl Sessions {
         if item.session == 0 {
             return Verdict::Apply;
         }
-        if !self.by_id.contains_key(&item.session) && (item.is_retry || !self.begin(item.session, now_ms)) {
-            return Verdict::Answer(Outcome::Unknown);
+        if !item.is_retry && !self.by_id.contains_key(&item.session) && !self.begin(item.session, now_ms) {
+            return Verdict::Answer(Outcome::NoSession);
         }
         let Some(session) = self.by_id.get_mut(&item.session) else {
             return Verdict::Answer(Outcome::Unknown);

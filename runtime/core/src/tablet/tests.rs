@@ -117,6 +117,7 @@ fn replies(outcomes: Vec<Outcome>) -> Vec<Reply> {
         Outcome::Reply(reply) => reply,
         Outcome::Unknown => panic!("unknown"),
         Outcome::NotHere => panic!("not here"),
+        Outcome::NoSession => panic!("no session"),
     };
     outcomes.into_iter().map(reply).collect()
 }
@@ -445,7 +446,11 @@ fn a_full_session_table_takes_no_new_session_until_one_was_idle_long_enough() {
     let items = (1..=SESSIONS_MAX as u64).map(write).collect();
     replica.apply(&Batch { now_ms: 1000, epoch: 1, items });
     let outcomes = replica.apply(&Batch { now_ms: 1000, epoch: 1, items: vec![write(99_999)] });
-    assert_eq!(outcomes, [Outcome::Unknown]);
+    assert_eq!(outcomes, [Outcome::NoSession]);
+    let items = vec![item(99_999, 1, 1, true, set("k", "v")), write(0)];
+    let outcomes = replica.apply(&Batch { now_ms: 1000, epoch: 1, items });
+    let version = SESSIONS_MAX as u64 + 1;
+    assert_eq!(outcomes, [Outcome::Unknown, Outcome::Reply(Reply::Stored { version })]);
     for step in 1..=KEEP_MIN_MS / CLOCK_STEP_MAX_MS {
         replica.at(1000 + step * CLOCK_STEP_MAX_MS, &[]);
     }

@@ -244,6 +244,9 @@ pub fn decode_invalidate(mut body: Bytes) -> Result<Vec<u64>, BadBody> {
     Ok(keys)
 }
 
+/// See `Answer::NoSession`. Part of the wire.
+const NO_SESSION: &[u8] = b"too many slaves write to this tablet for a slave of this release; upgrade it";
+
 impl Answer {
     /// Appends the body.
     pub fn encode(&self, out: &mut BytesMut) {
@@ -255,6 +258,10 @@ impl Answer {
             Answer::Refused(why) => {
                 out.put_u8(tag::REFUSED);
                 out.put_slice(why.as_bytes());
+            }
+            Answer::NoSession => {
+                out.put_u8(tag::REFUSED);
+                out.put_slice(NO_SESSION);
             }
             Answer::NotLeader { leader, ring_version } => {
                 out.put_u8(tag::NOT_LEADER);
@@ -280,6 +287,7 @@ impl Answer {
         need(&body, 1, what)?;
         let answer = match body.get_u8() {
             tag::REPLY => return Ok(Answer::Reply(codec::decode_reply(&body)?)),
+            tag::REFUSED if body == NO_SESSION => return Ok(Answer::NoSession),
             tag::REFUSED => return Ok(Answer::Refused(text(&body)?)),
             tag::NOT_LEADER => {
                 need(&body, 16, what)?;

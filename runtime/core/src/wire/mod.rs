@@ -311,6 +311,9 @@ pub enum Answer {
     Reply(Reply),
     /// Not carried out, and never will be.
     Refused(String),
+    /// Not carried out: the tablet has no room for another session, and takes the write without one. It
+    /// travels as a refusal with fixed words, which a slave of an earlier release shows to its application.
+    NoSession,
     /// Not carried out: ask that node, or look at a newer ring map.
     NotLeader {
         /// `None` during an election.

@@ -173,6 +173,12 @@ fn these_bytes_of_answers_never_change() {
     check(Answer::NotLeader { leader: None, ring_version }, "03 0000000000000000 0000000000000005");
     check(Answer::NotHere { ring_version }, "04 0000000000000005");
     check(Answer::Busy, "05");
+    let words = "too many slaves write to this tablet for a slave of this release; upgrade it";
+    let [mut refused, mut no_session] = [bytes::BytesMut::new(), bytes::BytesMut::new()];
+    Answer::Refused(words.into()).encode(&mut refused);
+    Answer::NoSession.encode(&mut no_session);
+    assert_eq!(no_session, refused);
+    assert_eq!(Answer::decode(refused.freeze()), Ok(Answer::NoSession));
     check(Answer::Unknown, "06");
     check(Answer::TooLarge { bytes: 0x1_0000 }, "07 0000000000010000");
 }

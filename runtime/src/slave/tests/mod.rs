@@ -92,6 +92,7 @@ impl Store {
             }
             Outcome::Reply(reply) => Answer::Reply(reply),
             Outcome::Unknown => Answer::Unknown,
+            Outcome::NoSession => Answer::NoSession,
             Outcome::NotHere => panic!("the only tablet has all slots"),
         })
     }
