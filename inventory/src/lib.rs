@@ -17,6 +17,7 @@ mod duration;
 pub mod edit;
 pub mod enrolled;
 pub mod generation;
+pub mod hearing;
 mod listeners;
 pub mod live;
 pub mod model;

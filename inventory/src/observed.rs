@@ -264,7 +264,7 @@ pub struct NodeView {
     pub is_changed_since: bool,
     /// What the daemon itself says, when it answers.
     pub status: Option<Box<NodeStatus>>,
-    /// A running server's view of members and merges.
+    /// A running server's view of members and merges. Few of those that answer briefly are asked for it.
     #[serde(default)]
     pub meta: Option<Box<MetaView>>,
     /// A running server's view of tokens and slaves.
@@ -335,6 +335,11 @@ impl HostFacts {
 }
 
 impl NodeView {
+    /// A server of a large ring that has left out what the voters of the meta group say.
+    pub fn is_brief(&self) -> bool {
+        self.status.as_ref().is_some_and(|status| status.is_brief())
+    }
+
     /// The directory contains nothing of a node.
     pub fn looks_empty(&self) -> bool {
         self.identity.is_none() && self.files.is_empty() && self.program.is_none()

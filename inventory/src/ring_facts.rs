@@ -12,6 +12,7 @@ use dkc_core::ring::{
 use serde::Serialize;
 
 use crate::edit::plural;
+use crate::hearing::Hearing;
 use crate::model::Inventory;
 use crate::observed::Observed;
 
@@ -25,6 +26,9 @@ pub struct RingFacts<'a> {
     /// The status of the server with that view, of several one that others hear; it also knows the voters of
     /// the meta group.
     pub speaker: &'a ServerStatus,
+    hearing: Hearing,
+    /// Of the replica that has the most.
+    bytes: BTreeMap<TabletId, u64>,
 }
 
 /// The result and cost of a change of members.
@@ -74,25 +78,35 @@ impl<'a> RingFacts<'a> {
     /// `None` if no server with a founded ring answers.
     pub fn of(inventory: &Inventory, observed: &'a Observed, cluster: &ClusterName) -> Option<RingFacts<'a>> {
         let views = inventory.servers_of(cluster).into_iter().filter_map(|node| observed.node(&node));
-        let answers = views.filter_map(|view| Some((view.meta.as_deref()?, view.status.as_deref()?)));
-        RingFacts::from_answers(answers)
+        RingFacts::from_answers(
+            views.filter_map(|view| Some((view.meta.as_deref(), view.status.as_deref()?))),
+        )
     }
 
-    /// `None` if no server among them knows the ring.
+    /// `None` if no server among them has told the ring. One that answered briefly need not have been asked.
     pub fn from_answers(
-        answers: impl IntoIterator<Item = (&'a MetaView, &'a NodeStatus)>,
+        answers: impl IntoIterator<Item = (Option<&'a MetaView>, &'a NodeStatus)>,
     ) -> Option<RingFacts<'a>> {
-        let server = |(view, status): (&'a MetaView, &'a NodeStatus)| match &status.role {
-            RoleStatus::Server(server) => Some((view, server)),
-            RoleStatus::Slave(_) => None,
+        let server = |(view, status): (Option<&'a MetaView>, &'a NodeStatus)| match &status.role {
+            RoleStatus::Server(server) if view.is_some() || server.is_brief => Some((view, server)),
+            _ => None,
         };
-        let answers: Vec<(&MetaView, &ServerStatus)> = answers.into_iter().filter_map(server).collect();
+        let answers: Vec<(Option<&MetaView>, &ServerStatus)> =
+            answers.into_iter().filter_map(server).collect();
         let statuses: Vec<&ServerStatus> = answers.iter().map(|(_, server)| *server).collect();
-        let rank =
-            |(view, server): &(&MetaView, &ServerStatus)| (view.ring.version, is_in_touch(server, &statuses));
+        let hearing = Hearing::of(&statuses);
+        let rank = |(view, server): &(&MetaView, &ServerStatus)| {
+            (view.ring.version, hearing.is_in_touch(server.node_id), !server.is_brief)
+        };
         // The first of several, as they are listed.
-        let (view, speaker) = *answers.iter().rev().max_by_key(|answer| rank(answer))?;
-        Some(RingFacts { view, statuses, speaker })
+        let with_view = answers.iter().rev().filter_map(|(view, server)| Some(((*view)?, *server)));
+        let (view, speaker) = with_view.max_by_key(rank)?;
+        let mut bytes = BTreeMap::new();
+        for held in statuses.iter().flat_map(|status| &status.tablets) {
+            let most = bytes.entry(held.tablet).or_insert(0);
+            *most = held.bytes.max(*most);
+        }
+        Some(RingFacts { view, statuses, speaker, hearing, bytes })
     }
 
     /// A member by the number that people use.
@@ -106,32 +120,24 @@ impl<'a> RingFacts<'a> {
         self.node(number).is_some_and(is_idle)
     }
 
-    /// It answered, or another server sees it up.
+    /// See `Hearing::is_up`.
     pub fn is_up(&self, node: NodeId) -> bool {
-        let hears = |status: &&ServerStatus| status.members.iter().any(|m| m.node.node_id == node && m.is_up);
-        self.statuses.iter().any(|status| status.node_id == node) || self.statuses.iter().any(hears)
+        self.hearing.is_up(node)
     }
 
-    /// For how long no server has heard a member: the least that any says. `None` for one that is up, or of
-    /// which nobody says it.
+    /// See `Hearing::silent_ms`.
     pub fn silent_ms(&self, node: NodeId) -> Option<u64> {
-        let told = self.statuses.iter().flat_map(|status| &status.members);
-        let of_node = told.filter(|member| member.node.node_id == node && !member.is_up);
-        of_node.filter_map(|member| member.silent_ms).min().filter(|_| !self.is_up(node))
+        self.hearing.silent_ms(node)
     }
 
-    /// For how long no other server has heard a member, which may answer here all the same. `None`: one does,
-    /// or no other answered.
+    /// See `Hearing::unheard_ms`.
     pub fn unheard_ms(&self, node: NodeId) -> Option<u64> {
-        unheard_ms(node, &self.statuses)
+        self.hearing.unheard_ms(node)
     }
 
-    /// It can acknowledge a write now: it runs, another server hears it if there is one, and nothing hinders
-    /// it, such as a full disk.
+    /// See `Hearing::takes_writes`.
     pub fn takes_writes(&self, node: NodeId) -> bool {
-        let own = self.statuses.iter().find(|status| status.node_id == node);
-        let is_hindered = own.is_some_and(|status| status.trouble.is_some());
-        self.is_up(node) && !is_hindered && self.unheard_ms(node).is_none()
+        self.hearing.takes_writes(node)
     }
 
     /// Members in service that can take a write, and all.
@@ -172,8 +178,7 @@ impl<'a> RingFacts<'a> {
 
     /// The size of one replica, from the server that reports the most.
     pub fn tablet_bytes(&self, tablet: TabletId) -> u64 {
-        let held = self.statuses.iter().flat_map(|status| &status.tablets);
-        held.filter(|held| held.tablet == tablet).map(|held| held.bytes).max().unwrap_or(0)
+        self.bytes.get(&tablet).copied().unwrap_or(0)
     }
 
     /// Replicas that each tablet should have: the configured number, at most the number of members in
@@ -298,19 +303,6 @@ impl MergeProgress {
         }
         words
     }
-}
-
-fn unheard_ms(node: NodeId, all: &[&ServerStatus]) -> Option<u64> {
-    let others = all.iter().filter(|status| status.node_id != node);
-    let told = others.flat_map(|status| &status.members).filter(|member| member.node.node_id == node);
-    let is_unheard = told.clone().all(|member| !member.is_up) && told.clone().next().is_some();
-    is_unheard.then(|| told.filter_map(|member| member.silent_ms).min().unwrap_or(0))
-}
-
-/// Another server hears this one, or none other has answered. One that is cut off from the others knows
-/// little of the ring.
-pub fn is_in_touch(server: &ServerStatus, all: &[&ServerStatus]) -> bool {
-    unheard_ms(server.node_id, all).is_none()
 }
 
 /// `340 kB`, `12.5 MB`, `3.1 GB`.

@@ -68,6 +68,7 @@ fn side(server: &Server, answers: &[Answer<'_>], newest: RingVersion) -> Side {
     let best = answers.iter().filter(|answer| answer.ring_version == newest).find_map(seen);
     for answer in answers {
         match (seen(answer), best) {
+            (None, _) if answer.server.is_brief => {}
             (None, _) => wrong.push(format!("No.{} does not have it in its ring map", answer.number)),
             (Some(state), _) if !state.is_up => wrong.push(format!("No.{} sees it DOWN", answer.number)),
             (Some(state), Some(best)) if state.code() != MemberState { is_up: true, ..best }.code() => {

@@ -1,6 +1,7 @@
 //! Queries hosts and daemons and fills [`Observed`]. Read-only: it leaves nothing on hosts. Hosts are queried
 //! concurrently; one that does not answer costs its timeout once and is reported as silent, not as an error.
 
+mod daemons;
 mod facts;
 mod lost;
 
@@ -10,7 +11,6 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use dkc_core::config::Vocabulary;
-use dkc_core::control::{ControlReply, ControlRequest, RoleStatus};
 use dkc_core::ids::HostAddress;
 use dkc_core::versions::ProgramVersions;
 use dkc_inventory::check::wanted_reaches;
@@ -18,6 +18,7 @@ use dkc_inventory::model::{Host as HostEntry, Inventory, NodeName, node_dir, thi
 use dkc_inventory::observed::{HostFacts, HostView, NodeView, Observed, Silence};
 use futures::StreamExt;
 
+use daemons::Daemons;
 use lost::Lost;
 
 use crate::world::{Host, Input, Script, World, WorldError};
@@ -56,6 +57,8 @@ pub struct Scope {
     pub wants_programs: bool,
     /// Also ask about nodes on the hosts that the inventory does not know.
     pub wants_unregistered: bool,
+    /// Also ask each server of a large ring for all members, which the voters of its meta group tell anyway.
+    pub wants_all_members: bool,
     /// Timeout of a daemon's reply.
     pub limit: Duration,
     /// Longest wait for hosts whose servers are DOWN in the ring. `None`: the same as for all hosts.
@@ -76,6 +79,7 @@ impl Scope {
             wants_manager: false,
             wants_programs: false,
             wants_unregistered: false,
+            wants_all_members: false,
             limit,
             down_limit: None,
             on_view: None,
@@ -91,10 +95,11 @@ pub async fn observe(world: &World, inventory: &Inventory, scope: &Scope) -> Obs
     let reaches = if scope.wants_reaches { ports_to_reach(inventory) } else { BTreeMap::new() };
     let reaches = Arc::new(reaches);
     let lost = &scope.down_limit.map(Lost::new);
+    let daemons = &Daemons::new(scope.limit, !scope.wants_all_members);
     let questions = scope.hosts.iter().map(|address| {
         let reaches = reaches.clone();
         async move {
-            let asking = ask_host(world, inventory, scope, address, &reaches);
+            let asking = ask_host(world, inventory, scope, address, &reaches, daemons);
             let view = match lost {
                 None => asking.await,
                 Some(lost) => {
@@ -135,8 +140,9 @@ async fn ask_host(
     scope: &Scope,
     address: &HostAddress,
     reaches: &BTreeMap<HostAddress, BTreeSet<String>>,
+    daemons: &Daemons,
 ) -> HostView {
-    match facts_of(world, inventory, scope, address, reaches).await {
+    match facts_of(world, inventory, scope, address, reaches, daemons).await {
         Ok(facts) => HostView::Facts(Box::new(facts)),
         Err(error) => silence(error),
     }
@@ -159,6 +165,7 @@ async fn facts_of(
     scope: &Scope,
     address: &HostAddress,
     reaches: &BTreeMap<HostAddress, BTreeSet<String>>,
+    daemons: &Daemons,
 ) -> Result<HostFacts, WorldError> {
     let silent =
         |message: String| WorldError::Silent { host: address.clone(), kind: Silence::Other, message };
@@ -192,7 +199,7 @@ async fn facts_of(
         facts = question.ask(&host, &nodes, "no").await?;
     }
     facts.clock_offset_ms = clock_offset(&host).await?;
-    ask_daemons(&host, &mut facts, scope.limit).await;
+    daemons.ask(&host, &mut facts).await;
     let is_untold = |view: &NodeView| view.program.is_some() && vocabulary_told(view).is_none();
     let is_asked = scope.wants_programs || facts.nodes.values().any(is_untold);
     let programs = if is_asked { ask_programs(&host, &facts.root).await? } else { BTreeMap::new() };
@@ -319,32 +326,6 @@ async fn clock_offset(host: &Host) -> Result<i64, WorldError> {
 
 fn now_ns() -> i128 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos() as i128)
-}
-
-/// Queries each running daemon concurrently: one that hangs must not delay the others.
-async fn ask_daemons(host: &Host, facts: &mut HostFacts, limit: Duration) {
-    let root = facts.root.clone();
-    let running = facts.nodes.iter_mut().filter(|(_, view)| view.is_running());
-    futures::future::join_all(running.map(|(name, view)| {
-        let dir = node_dir(&root, name);
-        async move { ask_daemon(host, &dir, view, limit).await }
-    }))
-    .await;
-}
-
-async fn ask_daemon(host: &Host, dir: &str, view: &mut NodeView, limit: Duration) {
-    let Ok(mut control) = host.control(dir).await else { return };
-    if let Ok(ControlReply::Status(status)) = control.ask(&ControlRequest::Status, limit).await {
-        let is_server = matches!(status.role, RoleStatus::Server(_));
-        view.status = Some(status);
-        if is_server && let Ok(ControlReply::Meta(meta)) = control.ask(&ControlRequest::Meta, limit).await {
-            view.meta = meta;
-            // A server of the release before does not know this.
-            if let Ok(ControlReply::Tokens(tokens)) = control.ask(&ControlRequest::Tokens, limit).await {
-                view.tokens = Some(tokens);
-            }
-        }
-    }
 }
 
 #[cfg(test)]

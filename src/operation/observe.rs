@@ -120,7 +120,7 @@ async fn ring_version_of(
 ) -> Option<RingVersion> {
     let host = observe::open(&session.world, inventory, &endpoint.host).await.ok()?;
     let mut control = host.control(&endpoint.dir).await.ok()?;
-    match control.ask(&ControlRequest::Status, RING_VERSION_TIMEOUT).await.ok()? {
+    match control.ask(&ControlRequest::STATUS, RING_VERSION_TIMEOUT).await.ok()? {
         ControlReply::Status(status) => Some(status.ring_version),
         _ => None,
     }

@@ -225,7 +225,7 @@ impl SshHost {
     /// forwarding. A query on the host distinguishes the two; while nothing listens it stays unknown.
     async fn finds_out_forwarding(&self, dir: &str) -> Result<bool, WorldError> {
         let broken = |reason: String| no_daemon(&self.address, dir, &reason);
-        let line = control_line::encode(&ControlRequest::Status).map_err(broken)?;
+        let line = control_line::encode(&ControlRequest::STATUS).map_err(broken)?;
         let mut stream = BufReader::new(self.forward(dir).await?);
         let answer = control_line::exchange(&mut stream, &line, MASTER_LIMIT).await;
         if answer.and_then(|answer| control_line::decode(&answer)).is_ok() {

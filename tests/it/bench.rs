@@ -35,6 +35,13 @@ fn bench_runs_on_the_host_of_a_slave_or_brings_its_own() {
     nothing_is_left();
     lab.dkc("data print -n c0 bench:0").ok().says("xxx");
 
+    let ran = lab.dkc(&format!("bench --idle-slaves 30 {LOAD}")).ok();
+    ran.says("30 idle slaves follow the ring of c0");
+    lab.sh("admin", &format!("ulimit -n 200; dkc bench --idle-slaves 150 {LOAD}"))
+        .exits(1)
+        .says("they need 250 open files, and this user may have 200");
+    nothing_is_left();
+
     // One on another host: the load runs there.
     lab.dkc("register slave --cluster c0 --host 10.77.0.12").ok();
     lab.dkc("register pair --id 0 --listen 127.0.0.1:11211").ok();

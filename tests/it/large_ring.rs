@@ -1,23 +1,31 @@
-//! A ring of real servers that is too large for a slave to be connected to all.
+//! A ring of real servers that is too large for every node to be connected to all.
 
-use serde_json::Value;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
 
 use crate::applications::{ask, slaves};
 use crate::here::Here;
 
 const SERVERS: usize = 17;
 
-#[test]
-fn a_slave_serves_by_a_few_connections_while_servers_restart_in_waves() {
-    let here = Here::bare(SERVERS);
+/// The cluster, started, and the port of its slave. One port is left for another server.
+fn large(tablets: u16) -> (Here, String) {
+    let here = Here::bare(SERVERS + 1);
     for host in 2..=4 {
         here.ok(&format!("register host --local --data-dir {}-{host} 127.0.0.{host}", here.data()));
     }
     let members = Vec::from_iter((0..SERVERS).map(|at| format!("127.0.0.{}:{}", at % 4 + 1, here.port(at))));
-    here.ok(&format!("register cluster -n c0 --tablets 2 {}", members.join(" ")));
+    here.ok(&format!("register cluster -n c0 --tablets {tablets} {}", members.join(" ")));
     here.ok("modify config -n c0 log_segment_bytes=8388608 request_deadline_ms=30000");
     let [port] = slaves(&here, [("c0", "default")]);
     assert_eq!(ask(&port, "set count 0"), "OK");
+    (here, port)
+}
+
+#[test]
+fn a_slave_serves_by_a_few_connections_while_servers_restart_in_waves() {
+    let (here, port) = large(2);
     let status = here.ok(&format!(r#"daemon ctl --dir {}/c0-slave0 '{{"do":"status"}}'"#, here.data()));
     let status: Value = serde_json::from_str(&status).unwrap();
     let links = status["status"]["role"]["slave"]["servers"].as_array().expect("its links").len();
@@ -28,10 +36,57 @@ fn a_slave_serves_by_a_few_connections_while_servers_restart_in_waves() {
         let restart = scope.spawn(|| here.ok("restart cluster -n c0 --rolling --at-once 4 --yes"));
         for count in (1..).take_while(|_| !restart.is_finished()) {
             assert_eq!(ask(&port, "incr count"), count.to_string());
-            std::thread::sleep(std::time::Duration::from_millis(100));
+            std::thread::sleep(Duration::from_millis(100));
         }
         restart.join().unwrap()
     });
     assert!(said.contains("turns of up to 4 servers"), "{said}");
     here.ok("stop slave --id 0 --yes");
+}
+
+#[test]
+fn a_server_knows_of_all_others_and_is_connected_to_a_few() {
+    let (here, port) = large(4);
+    let said = |number: usize, request: &str| here.ask(number, request)["status"]["role"]["server"].take();
+    let down = |number: usize| {
+        let members = said(number, r#"{"do":"status"}"#)["members"].take();
+        let members = members.as_array().cloned().unwrap_or_default();
+        let down = members.iter().filter(|member| member["is_up"] == false);
+        (members.len(), Vec::from_iter(down.filter_map(|member| member["node"]["number"].as_u64())))
+    };
+    // Twelve replicas leave five servers without any, of which two at least do not vote in the meta group.
+    let has_no_tablet = |number: &usize| said(*number, r#"{"do":"status"}"#)["tablets"] == json!([]);
+    let [watcher, victim, ..] = Vec::from_iter((4..SERVERS).filter(has_no_tablet))[..] else { panic!("two") };
+    until("it hears of all", || down(watcher) == (SERVERS, vec![]));
+    let brief = said(watcher, r#"{"do":"status","is_brief":true}"#);
+    assert_eq!(
+        (&brief["is_brief"], brief["members"].as_array().map(Vec::len)),
+        (&json!(true), Some(4)),
+        "{brief}"
+    );
+    assert_eq!(brief["health"]["peers"].as_array().map(Vec::len), Some(3), "{brief}");
+    assert!(here.ok("status cluster").contains("c0 is served, and tolerates 1 more failure"));
+    let long = here.ok("status cluster --long -o json");
+    assert_eq!(long.matches("\"is_up\"").count(), SERVERS * SERVERS, "scripts get all members of each");
+
+    here.ok(&format!("stop cluster -n c0 --no {victim} --yes"));
+    until("it hears of the one that is down", || down(watcher) == (SERVERS, vec![victim as u64]));
+    here.ok(&format!("start cluster -n c0 --no {victim} --yes"));
+    here.ok(&format!("grow -n c0 127.0.0.2:{} --yes", here.port(SERVERS)));
+    // A voter of the meta group.
+    here.ok("shrink -n c0 --no 0 --yes");
+    until("it hears of the new ring", || down(watcher) == (SERVERS, vec![]));
+    assert!(here.ok("backup -n c0").contains("c0"));
+    let ran = here.ok("bench --own-slave --idle-slaves 40 --seconds 1 --clients 2 --keys 9 -o json");
+    assert!(ran.contains("\"errors\": 0,") && !ran.contains("\"operations\": 0,"), "{ran}");
+    assert_eq!(ask(&port, "incr count"), "1");
+    here.ok("stop slave --id 0 --yes");
+}
+
+fn until(what: &str, is_so: impl Fn() -> bool) {
+    let end = Instant::now() + Duration::from_secs(120);
+    while !is_so() {
+        assert!(Instant::now() < end, "not in time: {what}");
+        std::thread::sleep(Duration::from_millis(100));
+    }
 }

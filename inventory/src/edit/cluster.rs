@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use dkc_core::ids::{ClusterId, ClusterName, ConfigName, MemberNo, NodeAddress, NodeId, NodeUuid};
-use dkc_core::ring::tablets_wanted;
+use dkc_core::ring::{SERVERS_MAX, tablets_wanted};
 
 use super::error::plural;
 use super::parameters::{apply_words, change, check_cluster, check_new};
@@ -88,6 +88,7 @@ pub fn register_cluster(
         lines.push(format!("cluster {}: already registered", request.name));
         return Ok(Edited::from(inventory, inventory.clone(), lines));
     }
+    check_size(addresses.len())?;
     check_addresses_free(inventory, &addresses, None)?;
     let replicas = request.replicas.unwrap_or(DEFAULT_REPLICAS);
     let tablets = request.tablets.unwrap_or_else(|| default_tablets(addresses.len()));
@@ -164,6 +165,15 @@ pub(super) fn check_addresses_free(
                 number: server.number,
             });
         }
+    }
+    Ok(())
+}
+
+/// A replacement counts beside the server that it replaces.
+pub(super) fn check_size(servers: usize) -> Result<(), EditError> {
+    if servers > SERVERS_MAX {
+        let rule = format!("a cluster has {SERVERS_MAX} at most");
+        return Err(EditError::BadValue { what: format!("number of servers '{servers}'"), rule });
     }
     Ok(())
 }

@@ -25,6 +25,7 @@ pub fn recover_cluster(
 ) -> Result<Edited, EditError> {
     let mut lines = Vec::new();
     let addresses = once_each(&request.servers, &mut lines)?;
+    super::cluster::check_size(addresses.len())?;
     super::cluster::check_addresses_free(inventory, &addresses, Some(&request.name))?;
     if let Some(unknown) = addresses.iter().find(|address| inventory.host(&address.host).is_none()) {
         return Err(super::unknown_host(inventory, &unknown.host));

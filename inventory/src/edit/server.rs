@@ -24,6 +24,7 @@ pub fn add_members(
     let Some(present) = inventory.clusters.get(name) else { return Err(unknown_cluster(inventory, name)) };
     let is_member = |address: &&NodeAddress| present.servers.iter().any(|s| s.address == **address);
     let new: Vec<NodeAddress> = addresses.iter().filter(|address| !is_member(address)).cloned().collect();
+    super::cluster::check_size(present.servers.len() + new.len())?;
     check_addresses_free(inventory, &new, Some(name))?;
     let mut after = inventory.clone();
     if let Some(cluster) = after.clusters.get_mut(name) {

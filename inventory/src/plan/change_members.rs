@@ -12,6 +12,7 @@ use dkc_core::ring::{self, ActionProgress, PlaceNode, members_after, tablets_wan
 use super::authority::AuthorityView;
 use super::deploy::config_step;
 use super::doing::{Doing, left_words};
+use super::header::{WATCHED_BRIEF_MAX, endpoints_among};
 use super::splitting::Splitting;
 use super::standing::{failures, tolerated};
 use super::steps::{ObservedNode, Phase, Steps};
@@ -21,7 +22,7 @@ use super::{
 };
 use crate::edit::{plural, remove_members};
 use crate::generation::Generation;
-use crate::model::{Inventory, NodeName, Server, node_dir};
+use crate::model::{Inventory, NodeName, Server};
 use crate::observed::Observed;
 use crate::render;
 use crate::ring_facts::{Reshape, RingFacts, amount};
@@ -234,16 +235,10 @@ impl<'a> Membership<'a> {
 
     /// Servers that answer, remaining ones first; any of them can change the ring.
     fn endpoints(&self) -> Vec<Endpoint> {
-        let endpoint = |node: &NodeName| {
-            let host = self.inventory.host_of(node)?;
-            let facts = self.observed.facts(&host)?;
-            facts.node(node).meta.as_ref()?;
-            Some(Endpoint { dir: node_dir(&facts.root, node), host })
-        };
         let nodes = self.inventory.servers_of(&self.request.cluster);
         let (leave, stay): (Vec<&NodeName>, Vec<&NodeName>) =
             nodes.iter().partition(|node| self.leaving.iter().any(|s| self.node_name(s.number) == **node));
-        stay.into_iter().chain(leave).filter_map(endpoint).collect()
+        endpoints_among(self.inventory, self.observed, stay.into_iter().chain(leave), WATCHED_BRIEF_MAX)
     }
 
     fn ring_step(&self, steps: &mut Steps, phase: Phase, action: ClusterAction) {

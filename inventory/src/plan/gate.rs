@@ -4,7 +4,7 @@
 
 use dkc_core::ids::ClusterName;
 
-use super::header::endpoints;
+use super::header::{WATCHED_BRIEF_MAX, endpoints_among};
 use super::steps::{ObservedNode, Phase, Steps};
 use super::{ClusterAction, Endpoint};
 use crate::model::Inventory;
@@ -26,7 +26,8 @@ impl Gate {
     /// `None` if no server with a founded ring answers: nothing can be asked of such a cluster.
     pub fn of(inventory: &Inventory, observed: &Observed, cluster: &ClusterName) -> Option<Gate> {
         let facts = RingFacts::of(inventory, observed, cluster)?;
-        let endpoints = endpoints(inventory, observed, cluster);
+        let endpoints =
+            endpoints_among(inventory, observed, inventory.servers_of(cluster).iter(), WATCHED_BRIEF_MAX);
         let wanted = facts.copies_wanted();
         let is_whole = facts.view.ring.tablets.iter().all(|place| place.voters.len() >= wanted);
         let is_at_rest = facts.view.merge.is_none() && is_whole;

@@ -82,11 +82,28 @@ pub(super) fn ring_version(observed: &Observed, nodes: &[NodeName]) -> Option<Ri
 
 /// The servers of a cluster that know its ring: whoever is asked first, the others follow.
 pub(super) fn endpoints(inventory: &Inventory, observed: &Observed, name: &ClusterName) -> Vec<Endpoint> {
+    endpoints_among(inventory, observed, inventory.servers_of(name).iter(), usize::MAX)
+}
+
+/// Those of `nodes` that know the ring. Of a large ring, where most answer briefly, the voters of the meta
+/// group see all servers, so that `brief_max` others are enough to watch it.
+pub(super) fn endpoints_among<'a>(
+    inventory: &Inventory,
+    observed: &Observed,
+    nodes: impl Iterator<Item = &'a NodeName>,
+    brief_max: usize,
+) -> Vec<Endpoint> {
+    let mut brief = 0;
     let endpoint = |node: &NodeName| {
         let host = inventory.host_of(node)?;
         let facts = observed.facts(&host)?;
-        facts.node(node).meta.as_ref()?;
-        Some(Endpoint { dir: node_dir(&facts.root, node), host })
+        let view = facts.nodes.get(node)?;
+        brief += usize::from(view.is_brief());
+        let is_taken = if view.is_brief() { brief <= brief_max } else { view.meta.is_some() };
+        is_taken.then(|| Endpoint { dir: node_dir(&facts.root, node), host })
     };
-    inventory.servers_of(name).iter().filter_map(endpoint).collect()
+    nodes.filter_map(endpoint).collect()
 }
+
+/// See `endpoints_among`. A plan names them in many of its steps.
+pub(super) const WATCHED_BRIEF_MAX: usize = 4;

@@ -6,9 +6,10 @@ use serde::Serialize;
 
 use super::{RingReport, is_zero};
 use crate::condition::{NodeCondition, State};
+use crate::hearing::Hearing;
 use crate::model::{Inventory, NodeName, Server};
 use crate::observed::Observed;
-use crate::ring_facts::{is_in_touch, leaderless};
+use crate::ring_facts::leaderless;
 use crate::troubles::{Severity, Trouble, troubles_of};
 
 /// A cluster's report.
@@ -89,7 +90,10 @@ impl ClusterReport {
         let founded: Vec<(u64, &ServerStatus)> = server.iter().filter_map(ServerReport::founded).collect();
         let all: Vec<&ServerStatus> = founded.iter().map(|(_, said)| *said).collect();
         let quotas = quotas(&all);
-        let speaker = founded.iter().copied().max_by_key(|(ring, said)| (*ring, is_in_touch(said, &all)));
+        let hearing = Hearing::of(&all);
+        let rank =
+            |(ring, said): &(u64, &ServerStatus)| (*ring, hearing.is_in_touch(said.node_id), !said.is_brief);
+        let speaker = founded.iter().copied().max_by_key(rank);
         let ring_version = speaker.map(|(ring, _)| ring).filter(|ring| *ring > 0);
         let ring = RingReport::of(inventory, observed, name);
         let mut troubles = troubles_of(inventory, observed, name);
@@ -308,6 +312,7 @@ mod tests {
             is_founded: true,
             meta_leader: leader.map(NodeId),
             members: Vec::new(),
+            is_brief: false,
             tablets: Vec::new(),
             tablets_without_leader: (0..without_leader as u16).map(TabletId).collect(),
             tolerates: 1,

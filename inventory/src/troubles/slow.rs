@@ -5,6 +5,8 @@
 //! *Invariant:* what all servers have in common is no trouble: a healthy cluster is quiet over any distance
 //! and on any disk.
 
+use std::collections::BTreeSet;
+
 use dkc_core::control::{Health, PeerHealth};
 use dkc_core::ids::{ClusterName, MemberNo, NodeAddress, NodeId};
 
@@ -101,7 +103,8 @@ fn hang(cluster: &ClusterName, servers: &[Seen], server: &Seen) -> Option<Troubl
     }
     let mut silent_ms = u64::MAX;
     let mut is_hanging = false;
-    for other in servers.iter().filter(|other| other.health.is_some()) {
+    // In a large ring not everybody is connected to it.
+    for other in servers.iter().filter(|other| other.peer(server).is_some()) {
         silent_ms = silent_ms.min(other.silence_ms(server)?);
         is_hanging |= other.peer(server)?.hangs;
     }
@@ -135,9 +138,10 @@ fn disk(cluster: &ClusterName, servers: &[Seen], server: &Seen) -> Option<Troubl
         let what = format!("its disk has not ended a sync for {waits_s} s");
         return Some(trouble(Severity::Weak, what, Some(waits_s)));
     }
+    health.disk_sync_us.filter(|took_us| *took_us >= SYNC_SLOW_US)?;
     let others = servers.iter().filter(|other| other.node != server.node);
     let usual_us = median(others.filter_map(|other| other.health.as_ref()?.disk_sync_us).collect())?;
-    let is_slow = |took_us: &u64| *took_us >= SYNC_SLOW_US.max(usual_us.saturating_mul(SYNC_SLOW_TIMES));
+    let is_slow = |took_us: &u64| *took_us >= usual_us.saturating_mul(SYNC_SLOW_TIMES);
     let took_us = health.disk_sync_us.filter(is_slow)?;
     let what = format!("a disk sync takes {} (others {})", in_ms(took_us), in_ms(usual_us));
     Some(trouble(Severity::Slow, what, None))
@@ -171,8 +175,8 @@ fn clock(server: &Seen) -> Option<Trouble> {
 fn links(servers: &[Seen]) -> Vec<Trouble> {
     let alive: Vec<&Seen> = servers.iter().filter(|server| server.health.is_some()).collect();
     let is_cut_off = |server: &&Seen| {
-        let mut others = alive.iter().filter(|other| other.node != server.node);
-        alive.len() > 2 && others.all(|other| is_cut(server, other))
+        let mut others = alive.iter().filter(|other| server.peer(other).is_some());
+        others.clone().nth(1).is_some() && others.all(|other| is_cut(server, other))
     };
     let alone: Vec<&Seen> = alive.iter().copied().filter(is_cut_off).collect();
     let mut found = Vec::new();
@@ -189,7 +193,10 @@ fn links(servers: &[Seen]) -> Vec<Trouble> {
         });
     }
     for (at, one) in alive.iter().enumerate() {
-        for other in &alive[at + 1..] {
+        let peers: BTreeSet<NodeId> =
+            one.health.iter().flat_map(|it| &it.peers).map(|peer| peer.node).collect();
+        // Circles are mutual, but for the moment in which they change.
+        for other in alive[at + 1..].iter().filter(|other| peers.contains(&other.node)) {
             if !alone.iter().any(|server| [one.node, other.node].contains(&server.node)) {
                 found.extend(link(one, other));
             }

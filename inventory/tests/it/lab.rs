@@ -209,6 +209,7 @@ pub fn server_status(inventory: &Inventory, node: &NodeName, up: &[u32], leader:
             is_founded: true,
             meta_leader: Some(NodeId(leader)),
             members: cluster.servers.iter().map(member).collect(),
+            is_brief: false,
             tablets: Vec::new(),
             tablets_without_leader: Vec::new(),
             tolerates: 1,

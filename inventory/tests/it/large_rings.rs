@@ -3,13 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_core::config::ServerEntry;
-use dkc_core::control::RoleStatus;
+use dkc_core::control::{MemberView, NodeStatus, RoleStatus};
 use dkc_core::ids::NodeId;
 use dkc_core::meta::{Founder, MetaCommand, MetaState, MetaView};
 use dkc_inventory::edit;
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{Observed, RunState};
 use dkc_inventory::plan::{self, HostAction, Plan, RestartRequest};
+use dkc_inventory::ring_facts::RingFacts;
+use dkc_inventory::sides::sides;
+use dkc_inventory::status::ClusterReport;
 
 use crate::lab;
 
@@ -49,6 +52,35 @@ fn running(servers: u16, meta_voters: &[NodeId]) -> (Inventory, Observed, MetaVi
         }
     }
     (inventory, observed, view)
+}
+
+/// The same as servers of today answer: the voters with all members, the others with their circle.
+fn answering_briefly(servers: u16, down: &[u64]) -> (Inventory, Observed) {
+    let (inventory, mut observed, view) = running(servers, &META_VOTERS);
+    let names = inventory.node_names();
+    let up = Vec::from_iter((0..servers.into()).filter(|number| !down.contains(&(u64::from(*number) + 1))));
+    let mut whole = lab::server_status(&inventory, &names[0], &up, 1);
+    let RoleStatus::Server(all) = &mut whole.role else { unreachable!() };
+    let members = std::mem::take(&mut all.members);
+    for (name, member) in names.iter().zip(&members) {
+        let (host, id) = (inventory.host_of(name).unwrap(), member.node.node_id);
+        let found = lab::facts_mut(&mut observed, host.as_str()).nodes.get_mut(name).unwrap();
+        if !member.is_up {
+            (found.run, found.status) = (RunState::Stopped, None);
+            continue;
+        }
+        let own = view.ring.tablets.iter().filter(|place| place.voters.contains(&id));
+        let circle = BTreeSet::from_iter(own.flat_map(|place| &place.voters).chain(&META_VOTERS));
+        let mut status = NodeStatus { node_uuid: member.node.uuid, ..whole.clone() };
+        let RoleStatus::Server(said) = &mut status.role else { unreachable!() };
+        (said.node_id, said.number, said.is_brief) = (id, member.node.number, !META_VOTERS.contains(&id));
+        let is_named = |other: &&MemberView| !said.is_brief || circle.contains(&other.node.node_id);
+        said.members = members.iter().filter(is_named).cloned().collect();
+        said.meta_voters = META_VOTERS.into();
+        found.meta = (!said.is_brief).then(|| Box::new(view.clone()));
+        found.status = Some(Box::new(status));
+    }
+    (inventory, observed)
 }
 
 fn restart(inventory: &Inventory, observed: &Observed, at_once: usize) -> Plan {
@@ -97,4 +129,45 @@ fn servers_of_a_release_that_names_no_meta_voters_restart_one_by_one() {
     let plan = restart(&inventory, &observed, 16);
     assert!(stopped(&plan).values().all(|wave| wave.len() == 1));
     assert!(plan.impact[1].starts_with("one server at a time"));
+}
+
+#[test]
+fn brief_answers_of_a_thousand_servers_tell_who_is_down() {
+    let (inventory, observed) = answering_briefly(1000, &[700]);
+    let name = "c0".parse().unwrap();
+    let facts = RingFacts::of(&inventory, &observed, &name).unwrap();
+    assert_eq!((facts.statuses.len(), facts.speaker.node_id), (999, META_VOTERS[0]));
+    assert_eq!(Vec::from_iter(facts.down().iter().map(|node| node.node_id)), [NodeId(700)]);
+    assert_eq!((facts.tolerates(), facts.tablets_below_target()), (Some(0), 3));
+    let report = ClusterReport::of(&inventory, &observed, &name).unwrap();
+    assert_eq!(report.verdict(), "c0 is served, and tolerates 0 more failures");
+}
+
+#[test]
+fn who_is_left_out_of_a_brief_answer_is_not_missing_from_its_ring() {
+    let (inventory, observed) = answering_briefly(40, &[30]);
+    let sides = sides(&inventory, &observed, &"c0".parse().unwrap());
+    assert_eq!(Vec::from_iter(sides.iter().filter(|side| !side.is_good).map(|side| side.number)), [29]);
+}
+
+#[test]
+fn a_rolling_restart_of_a_thousand_servers_is_a_plan_of_a_few_megabytes() {
+    let (inventory, observed) = answering_briefly(1000, &[]);
+    let plan = restart(&inventory, &observed, 1);
+    assert_eq!(stopped(&plan).len(), 1000);
+    let bytes = serde_json::to_vec(&plan).unwrap().len();
+    assert!(bytes < 5_000_000, "{bytes} bytes");
+}
+
+#[test]
+fn a_cluster_has_1024_servers_at_most() {
+    let (inventory, ..) = running(1024, &META_VOTERS);
+    let one_more = ["server-1024:8020".parse().unwrap()];
+    let grown = edit::add_members(&inventory, &"c0".parse().unwrap(), &one_more, &mut lab::counter());
+    let addresses = Vec::from_iter((0..1025).map(|number| format!("server-{number}:8020")));
+    let request = lab::cluster_request("c0", &addresses.join(" "));
+    for refused in [grown, edit::register_cluster(&Inventory::empty(), &request, &mut lab::counter())] {
+        let words = refused.expect_err("it is refused").to_string();
+        assert!(words.contains("number of servers '1025'"), "{words}");
+    }
 }

@@ -1,4 +1,4 @@
-//! Servers tell each other what time it is (`clock::agreed`).
+//! Servers that are near each other (`raft::circle`) tell what time it is (`clock::agreed`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,10 +39,10 @@ impl Clocks {
     /// Keeps asking and comparing, for as long as it is polled.
     pub async fn run(self: Arc<Self>, replicas: Arc<Replicas>) {
         loop {
-            let targets = self.transport.targets();
-            self.agreed.retain(|node| targets.contains_key(&node));
-            self.heard.lock().retain(|node, _| targets.contains_key(node));
-            let due = targets.into_keys().filter(|node| self.is_due(*node));
+            let circle = self.transport.circle();
+            self.agreed.retain(|node| circle.is_near(node));
+            self.heard.lock().retain(|node, _| circle.is_near(*node));
+            let due = circle.near().filter(|node| self.is_due(*node));
             futures::future::join_all(due.map(|node| self.ask(node, ASK_MAX))).await;
             replicas.tablets().iter().for_each(|group| self.agreed.note_logged(group.machine.clock_ms()));
             self.agreed.compare();

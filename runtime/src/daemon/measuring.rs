@@ -62,10 +62,12 @@ impl Measuring {
     async fn keep_looking_for_the_deaf(&self) {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            let mut silent = self.transport.targets();
-            silent.retain(|node, _| {
-                self.transport.link(*node).is_some_and(|link| link.reached().unanswered.is_some())
-            });
+            let target_if_silent = |node: &NodeId| {
+                let link = self.transport.link(*node).filter(|link| link.reached().unanswered.is_some())?;
+                Some((*node, link.target().clone()))
+            };
+            let silent: Vec<_> =
+                self.transport.circle().watched.iter().filter_map(target_if_silent).collect();
             let mut deaf = BTreeSet::new();
             if !silent.is_empty() {
                 let port = self.local.role().listen.port;
@@ -106,7 +108,7 @@ impl Measuring {
             disk_sync_max_us: took.most.map(in_us),
             disk_waits_ms: took.running.map(|running| running.as_millis() as u64).filter(|waits| *waits > 0),
             clock_ahead_ms: self.clock.ahead_ms(),
-            peers: self.transport.targets().into_keys().filter_map(peer).collect(),
+            peers: self.transport.circle().watched.iter().copied().filter_map(peer).collect(),
         }
     }
 }

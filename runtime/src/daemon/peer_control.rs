@@ -1,5 +1,5 @@
 //! Messages between servers apart from Raft: initialise the meta group, decline leadership, hibernate
-//! groups, take cuts, tell the time and what is remembered.
+//! groups, take cuts, tell the time, what is remembered and who is down.
 
 use std::sync::Arc;
 
@@ -9,6 +9,7 @@ use dkc_core::ids::{NodeId, NodeUuid};
 use super::clocks::Clocks;
 use super::cuts::Cuts;
 use super::drivers::founding::{BEGIN_META, Founding};
+use super::drivers::hearsay::Gossip;
 use super::drivers::hibernation::Hibernator;
 use super::rollback_check::Standing;
 use super::state::liveness::Liveness;
@@ -17,28 +18,17 @@ use super::state::load::ServerLoads;
 const DONE: &[u8] = b"\x01done";
 
 pub struct PeerControl {
-    founding: Arc<Founding>,
-    hibernator: Arc<Hibernator>,
-    liveness: Arc<Liveness>,
-    cuts: Arc<Cuts>,
-    loads: Arc<ServerLoads>,
-    standing: Arc<Standing>,
-    clocks: Arc<Clocks>,
+    pub founding: Arc<Founding>,
+    pub hibernator: Arc<Hibernator>,
+    pub liveness: Arc<Liveness>,
+    pub gossip: Arc<Gossip>,
+    pub cuts: Arc<Cuts>,
+    pub loads: Arc<ServerLoads>,
+    pub standing: Arc<Standing>,
+    pub clocks: Arc<Clocks>,
 }
 
 impl PeerControl {
-    pub fn new(
-        founding: Arc<Founding>,
-        hibernator: Arc<Hibernator>,
-        liveness: Arc<Liveness>,
-        cuts: Arc<Cuts>,
-        loads: Arc<ServerLoads>,
-        standing: Arc<Standing>,
-        clocks: Arc<Clocks>,
-    ) -> PeerControl {
-        PeerControl { founding, hibernator, liveness, cuts, loads, standing, clocks }
-    }
-
     /// Another server has connected. True if this node is connected to it, too.
     pub async fn has_come_back(&self, node: NodeId) -> bool {
         self.liveness.has_come_back(node).await
@@ -49,7 +39,8 @@ impl PeerControl {
         if let Some(answer) = self.standing.answer(from, body).await {
             return answer;
         }
-        if let Some(answer) = self.clocks.answer(body).or_else(|| self.hibernator.answer(body)) {
+        let at_once = self.clocks.answer(body).or_else(|| self.hibernator.answer(body));
+        if let Some(answer) = at_once.or_else(|| self.gossip.answer(body)) {
             return answer;
         }
         if let Some(answer) = self.cuts.answer(body).await {

@@ -1,12 +1,13 @@
 //! Whether this server may take part. Before it votes, campaigns or acknowledges anything after a start, it
-//! asks every other server what that remembers of it (`dkc_core::lineage`); whoever remembers more ends it.
-//! Later it tells them how far its log has come.
+//! asks its partners and the voters of the meta group (`raft::circle`; in a small ring, everybody) what they
+//! remember of it (`dkc_core::lineage`); whoever remembers more ends it. Later it tells them how far its log
+//! has come.
 //!
 //! *Invariant (D4):* a server that was put back from an older copy of its directory does not take part once a
 //! server that remembers more has answered, and one that answers within `ANSWERS_MAX` of the start has
 //! answered before it does.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,6 +34,9 @@ const ASK_AGAIN: Duration = Duration::from_millis(50);
 /// How far the log has come is told so often, if it has come any further: a copy that is older than this is
 /// noticed.
 const REPORT_INTERVAL: Duration = Duration::from_millis(if cfg!(feature = "simulation") { 100 } else { 250 });
+/// The same for voters that are no partners, who hear from all servers. They are told at once when the circle
+/// changes, so they notice a copy that would not know whom to ask.
+const VOTERS_REPORT_INTERVAL: Duration = Duration::from_secs(5);
 const REPORT_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// What others told is written so often, if it has changed.
 const PERSIST: Duration = Duration::from_millis(if cfg!(feature = "simulation") { 500 } else { 5_000 });
@@ -87,9 +91,14 @@ impl Standing {
         }
         self.takes_part.send_replace(true);
         let mut persisted = Instant::now();
+        let mut circle = self.transport.circle();
         loop {
             tokio::time::sleep(REPORT_INTERVAL).await;
-            let due = self.transport.targets().into_keys().filter(|node| self.is_due(*node));
+            let before = std::mem::replace(&mut circle, self.transport.circle());
+            if before != circle {
+                self.told.lock().clear();
+            }
+            let due = circle.near().filter(|node| self.is_due(*node, circle.partners.contains(node)));
             futures::future::join_all(due.map(|node| self.tell(node, REPORT_TIMEOUT))).await;
             if persisted.elapsed() >= PERSIST {
                 self.forget_strangers();
@@ -101,8 +110,8 @@ impl Standing {
 
     async fn ask_everybody(&self) {
         let until = Instant::now() + ANSWERS_MAX;
-        let others = self.transport.targets().into_keys();
-        let silent = futures::future::join_all(others.map(|node| self.ask_until(node, until))).await;
+        let circle = self.transport.circle();
+        let silent = futures::future::join_all(circle.near().map(|node| self.ask_until(node, until))).await;
         let silent: Vec<u64> = silent.into_iter().flatten().map(|node| node.0).collect();
         if !silent.is_empty() {
             tracing::info!(nodes = ?silent, "taking part without having heard what these servers remember of this one");
@@ -126,12 +135,15 @@ impl Standing {
     }
 
     /// Whether the log has come further since the server was told, or the connection to it is another one.
-    fn is_due(&self, node: NodeId) -> bool {
+    fn is_due(&self, node: NodeId, is_partner: bool) -> bool {
         let Some(connected_for) = self.transport.link(node).and_then(|link| link.connected_for()) else {
             return false;
         };
         match self.told.lock().get(&node) {
-            Some((end, at)) => *end < self.disk.log().synced_end() || connected_for < at.elapsed(),
+            Some((end, at)) => {
+                let is_time = is_partner || at.elapsed() >= VOTERS_REPORT_INTERVAL;
+                (is_time && *end < self.disk.log().synced_end()) || connected_for < at.elapsed()
+            }
             None => true,
         }
     }
@@ -158,7 +170,7 @@ impl Standing {
     fn compare(&self, node: NodeId, remembered: &Mark) {
         if let Err(what) = self.disk.lineage().check(remembered, self.disk.log().synced_end()) {
             let (cluster, number) = (&self.local.config().cluster, self.local.role().number);
-            let address = self.transport.targets().get(&node).map(|target| target.address.to_string());
+            let address = self.transport.target(node).map(|target| target.address.to_string());
             let by = address.unwrap_or_else(|| format!("node {node}"));
             crate::fatal::put_back(&format_args!(
                 "the data of server No.{number} was put back from an older copy: {by} remembers {what}. It may lack what it \
@@ -183,6 +195,7 @@ impl Standing {
     /// A removed server never returns.
     fn forget_strangers(&self) {
         let Some(ring) = self.ring.map() else { return };
-        self.disk.lineage().retain(|node| ring.nodes.iter().any(|member| member.uuid == node));
+        let members: BTreeSet<NodeUuid> = ring.nodes.iter().map(|member| member.uuid).collect();
+        self.disk.lineage().retain(|node| members.contains(&node));
     }
 }

@@ -74,7 +74,7 @@ impl History {
     }
 
     async fn since(&self, last: &Totals, activity: Sample) -> Option<(Sample, Totals)> {
-        let ControlReply::Status(status) = self.node.handle(ControlRequest::Status).await else {
+        let ControlReply::Status(status) = self.node.handle(ControlRequest::STATUS).await else {
             return None;
         };
         let (now, disk_bytes) = match status.role {

@@ -43,7 +43,7 @@ pub use download::Download;
 pub use handshakes::{Eviction, HandshakePlace, Handshakes, MemberSources};
 pub use identity::{Identity, IdentityError, NodeRole, Peer};
 pub use listener::{Admit, Listener};
-pub use peers::{Link, LinkState, Peers};
+pub use peers::{ALL_CONNECTED_MAX, Link, LinkState, Peers, is_large};
 pub use places::ConnectedSlaves;
 pub use quality::Reached;
 pub use target::Target;

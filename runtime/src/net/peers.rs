@@ -25,6 +25,15 @@ const BACKOFF_MIN: Duration = Duration::from_millis(50);
 /// The maximum: a server that returned is reconnected within about this time.
 const BACKOFF_MAX: Duration = Duration::from_millis(1000);
 
+/// Up to so many servers every node is connected to all, so that no request waits for a connection. Simulated
+/// rings are small, and some of them shall be too large.
+pub const ALL_CONNECTED_MAX: usize = if cfg!(feature = "simulation") { 4 } else { 16 };
+
+/// In a large ring a node connects to the servers that it uses.
+pub fn is_large(servers: usize) -> bool {
+    servers > ALL_CONNECTED_MAX
+}
+
 /// The content of Hello; requested for each connection, because the ring version grows.
 pub type MakeHello = Arc<dyn Fn() -> Hello + Send + Sync>;
 
@@ -87,6 +96,13 @@ impl Peers {
     pub async fn try_again(&self) {
         let links: Vec<Arc<Link>> = self.links.lock().values().cloned().collect();
         join_all(links.iter().filter(|link| link.has_failed()).map(Link::client_now)).await;
+    }
+
+    /// All that were ever asked for and are still wanted.
+    pub fn links(&self) -> Vec<Arc<Link>> {
+        let mut links: Vec<Arc<Link>> = self.links.lock().values().cloned().collect();
+        links.sort_by(|one, other| one.target.address.cmp(&other.target.address));
+        links
     }
 
     /// Drops the links to all targets that are no longer wanted; their connections end.

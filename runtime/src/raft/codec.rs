@@ -18,8 +18,9 @@ use super::types::{
 
 /// The version of every layout in this file.
 const VERSION: u8 = 1;
-/// More members than any group can have; bounds what a damaged count can make us allocate.
-const MEMBERS_MAX: usize = 1024;
+/// More members than the meta group can have, with those that have just been removed; bounds what a damaged
+/// count can make us allocate.
+const MEMBERS_MAX: usize = 2 * dkc_core::ring::SERVERS_MAX;
 /// The smallest entry in an append request: index, length, version, kind, term.
 const ENTRY_MIN_BYTES: usize = 8 + 4 + 1 + 1 + 8;
 /// A membership in transition has two configurations; the rest is reserve.

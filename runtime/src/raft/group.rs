@@ -137,6 +137,20 @@ pub enum GroupError {
     Members { group: GroupId, why: String },
 }
 
+/// See `Group::role_changes`.
+pub struct RoleChanges(
+    openraft::type_config::alias::WatchReceiverOf<Types, openraft::metrics::RaftServerMetrics<Types>>,
+);
+
+impl RoleChanges {
+    /// Never returns once the group has stopped.
+    pub async fn next(&mut self) {
+        if self.0.changed().await.is_err() {
+            std::future::pending().await
+        }
+    }
+}
+
 /// The membership of a group, as one node knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Members {
@@ -333,6 +347,11 @@ impl Group {
 
     pub(super) fn metrics(&self) -> &MetricsReceiver {
         &self.metrics
+    }
+
+    /// Tells of changes of this node's role and of the group's members.
+    pub fn role_changes(&self) -> RoleChanges {
+        RoleChanges(self.raft.server_metrics())
     }
 
     /// The leader as this node knows it.

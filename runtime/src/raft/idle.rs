@@ -1,8 +1,10 @@
 //! Whether a group has nothing left to do and may hibernate: checked on its leader, and on each follower on
 //! the leader's request.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
+use dkc_core::ids::NodeId;
 use dkc_core::mutant::{self, Mutant};
 
 use super::group::Group;
@@ -11,12 +13,12 @@ use super::types::LogId;
 
 impl Group {
     /// The end of the log in a term that this node leads, if everything is applied here and replicated to
-    /// every member. Not once it has begun to transfer its leadership: if that fails, only the timers of the
+    /// every member but the `absent`. Not once it has begun to transfer its leadership: if that fails, only the timers of the
     /// others bring another leader.
-    pub fn settled(&self) -> Option<(u64, LogId)> {
+    pub fn settled(&self, absent: &BTreeSet<NodeId>) -> Option<(u64, LogId)> {
         let progress = self.progress();
         let members = self.membership();
-        let others = members.nodes.iter().filter(|node| **node != self.node);
+        let others = members.nodes.iter().filter(|node| **node != self.node && !absent.contains(node));
         let caught_up = self.caught_up(0);
         let is_settled = self.is_leader()
             && !members.is_joint

@@ -40,9 +40,10 @@ use super::types::{
 use crate::blocking::LongRwLock;
 use crate::storage::{Install, NewTablet, StorageError, TabletSnapshot, TabletStore, TimedRows, WhenLong};
 
-/// The row of group 0's keyspace that holds the whole meta state: a few kilobytes, written with each meta
-/// command.
+/// The row of group 0's keyspace that holds the whole meta state: some twenty bytes for each tablet.
 const META_ROW: &[u8] = b"meta";
+/// Of those that are committed.
+const META_ENTRIES_AT_ONCE: usize = 1024;
 
 enum Kind {
     Tablet(Box<Tablet>),
@@ -338,8 +339,57 @@ impl Machine {
         self.read_state().membership.clone()
     }
 
+    /// Applies the next entries of the meta group. Its state is large with many tablets, so it is stored and
+    /// told once for all of them.
+    fn apply_meta<'a>(&self, entries: impl Iterator<Item = &'a Entry>) -> Result<Vec<Applied>, MachineError> {
+        let mut guard = self.write_state();
+        let state = &mut *guard;
+        let Kind::Meta(meta) = &mut state.kind else { panic!("group {} is a tablet", self.group) };
+        let (mut results, mut membership) = (Vec::new(), None);
+        for entry in entries {
+            debug_assert_eq!(
+                state.applied.map_or(0, |id| id.index + 1),
+                entry.log_id.index,
+                "in order, each once"
+            );
+            results.push(match &entry.payload {
+                Payload::Blank => Applied::Nothing,
+                Payload::Membership(members) => {
+                    state.membership = StoredMembership::new(Some(entry.log_id), members.clone());
+                    membership = Some(codec::encode_stored_membership(&state.membership));
+                    Applied::Nothing
+                }
+                Payload::Normal(proposal) => {
+                    let command = MetaCommand::decode(&proposal.0)
+                        .map_err(|source| MachineError::Meta { group: self.group, source })?;
+                    let reply = meta.apply(&command);
+                    if let MetaReply::Refused(why) = &reply {
+                        tracing::info!(?command, %why, "meta command refused");
+                    }
+                    Applied::Meta(reply)
+                }
+            });
+            state.applied = Some(entry.log_id);
+        }
+        let is_changed =
+            results.iter().any(|result| matches!(result, Applied::Meta(_))) && **meta != **self.meta.borrow();
+        let row = is_changed.then(|| (META_ROW.to_vec(), Some(Bytes::from(meta.encode()))));
+        self.store.commit(
+            row.into_iter().collect(),
+            codec::encode_log_id(state.applied.as_ref()),
+            membership,
+        )?;
+        if is_changed {
+            self.meta.send_replace(Arc::new((**meta).clone()));
+        }
+        Ok(results)
+    }
+
     /// Applies the next entry of the log.
     pub(super) fn apply(&self, entry: &Entry) -> Result<Applied, MachineError> {
+        if self.group == GroupId::META {
+            return Ok(self.apply_meta(std::iter::once(entry))?.remove(0));
+        }
         let mut state = self.write_state();
         debug_assert_eq!(
             state.next_index(),
@@ -354,10 +404,10 @@ impl Machine {
                 (Applied::Nothing, Changes::new())
             }
             Payload::Normal(proposal) => match Split::decode(&proposal.0) {
-                Some(split) if self.group != GroupId::META => {
+                Some(split) => {
                     return self.split(&mut state, entry, &split.map_err(StorageError::from)?);
                 }
-                _ => self.carry_out(&mut state.kind, &proposal.0, entry.log_id.index)?,
+                None => self.carry_out(&mut state.kind, &proposal.0, entry.log_id.index)?,
             },
         };
         state.applied = Some(entry.log_id);
@@ -366,9 +416,6 @@ impl Machine {
         let membership = matches!(entry.payload, Payload::Membership(_))
             .then(|| codec::encode_stored_membership(&state.membership));
         self.store.commit(changes, codec::encode_log_id(Some(&entry.log_id)), membership)?;
-        if let (Kind::Meta(meta), Applied::Meta(_)) = (&state.kind, &result) {
-            self.meta.send_replace(Arc::new((**meta).clone()));
-        }
         Ok(result)
     }
 
@@ -378,48 +425,33 @@ impl Machine {
         proposal: &Bytes,
         index: u64,
     ) -> Result<(Applied, Changes), MachineError> {
-        match kind {
-            Kind::Tablet(tablet) => {
-                let (mut batch, value_max_bytes) =
-                    Batch::decode_with_limit(proposal).map_err(StorageError::from)?;
-                if mutant::is_active(Mutant::ExpiryByLocalClock) {
-                    batch.now_ms = crate::clock::now_ms();
-                }
-                *self.feature.lock() =
-                    batch.items.iter().map(|item| item.write.feature()).max().unwrap_or_default();
-                if batch.is_void_at(index) {
-                    return Ok((Applied::Batch(vec![Outcome::NotHere; batch.items.len()]), Changes::new()));
-                }
-                let flushed = self.tracking.is_used().then(|| tablet.flushed());
-                tablet.set_value_max_bytes(value_max_bytes.unwrap_or(self.bounds.value_max_bytes));
-                let (outcomes, changes) =
-                    tablet.apply(&TimedRows::new(&self.store, WhenLong::LeaveRuntime), &batch)?;
-                // For rehearsals, whose entries have this node's.
-                tablet.set_value_max_bytes(self.bounds.value_max_bytes);
-                match flushed {
-                    Some(before) if before != tablet.flushed() => self.tracking.changed_all(),
-                    Some(_) => self.tracking.changed(rows::changed_keys(&changes)),
-                    None => {}
-                }
-                self.lines.changed(rows::changed_keys(&changes));
-                let published = tablet.take_published().into_iter();
-                let (here, elsewhere) = published
-                    .partition(|it| tablet.slots().contains(&slot_of(&it.namespace, &channels::KEY)));
-                self.channels.add(here, tablet.position());
-                *self.events.lock() = elsewhere;
-                Ok((Applied::Batch(outcomes), changes))
-            }
-            Kind::Meta(meta) => {
-                let command = MetaCommand::decode(proposal)
-                    .map_err(|source| MachineError::Meta { group: self.group, source })?;
-                let reply = meta.apply(&command);
-                if let MetaReply::Refused(why) = &reply {
-                    tracing::info!(?command, %why, "meta command refused");
-                }
-                let row = (META_ROW.to_vec(), Some(Bytes::from(meta.encode())));
-                Ok((Applied::Meta(reply), Changes::from([row])))
-            }
+        let Kind::Tablet(tablet) = kind else { panic!("group {} is not a tablet", self.group) };
+        let (mut batch, value_max_bytes) = Batch::decode_with_limit(proposal).map_err(StorageError::from)?;
+        if mutant::is_active(Mutant::ExpiryByLocalClock) {
+            batch.now_ms = crate::clock::now_ms();
         }
+        *self.feature.lock() = batch.items.iter().map(|item| item.write.feature()).max().unwrap_or_default();
+        if batch.is_void_at(index) {
+            return Ok((Applied::Batch(vec![Outcome::NotHere; batch.items.len()]), Changes::new()));
+        }
+        let flushed = self.tracking.is_used().then(|| tablet.flushed());
+        tablet.set_value_max_bytes(value_max_bytes.unwrap_or(self.bounds.value_max_bytes));
+        let (outcomes, changes) =
+            tablet.apply(&TimedRows::new(&self.store, WhenLong::LeaveRuntime), &batch)?;
+        // For rehearsals, whose entries have this node's.
+        tablet.set_value_max_bytes(self.bounds.value_max_bytes);
+        match flushed {
+            Some(before) if before != tablet.flushed() => self.tracking.changed_all(),
+            Some(_) => self.tracking.changed(rows::changed_keys(&changes)),
+            None => {}
+        }
+        self.lines.changed(rows::changed_keys(&changes));
+        let published = tablet.take_published().into_iter();
+        let (here, elsewhere) =
+            published.partition(|it| tablet.slots().contains(&slot_of(&it.namespace, &channels::KEY)));
+        self.channels.add(here, tablet.position());
+        *self.events.lock() = elsewhere;
+        Ok((Applied::Batch(outcomes), changes))
     }
 
     /// The tablet becomes two; this node gets a replica of the new one if it is among its voters.
@@ -586,6 +618,19 @@ impl RaftStateMachine<Types> for StateMachine {
     where
         S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + Send,
     {
+        if self.0.group == GroupId::META {
+            let mut chunks = entries.try_chunks(META_ENTRIES_AT_ONCE).map_err(|failed| failed.1);
+            while let Some(chunk) = chunks.try_next().await? {
+                self.0.store.room().await;
+                let results = self.0.apply_meta(chunk.iter().map(|(entry, _)| entry)).map_err(io_error)?;
+                for ((_, responder), applied) in chunk.into_iter().zip(results) {
+                    if let Some(responder) = responder {
+                        responder.send(applied);
+                    }
+                }
+            }
+            return Ok(());
+        }
         while let Some((entry, responder)) = entries.try_next().await? {
             self.0.store.room().await;
             let applied = self.0.apply(&entry).map_err(io_error)?;

@@ -4,6 +4,7 @@
 
 mod batching;
 mod channels;
+mod circle;
 pub mod codec;
 pub mod cut;
 mod entry_clock;
@@ -46,6 +47,7 @@ pub mod types;
 pub mod vote_floor;
 pub mod write_pause;
 
+pub use circle::Circle;
 pub use group::{Group, GroupContext, GroupError, GroupProgress, Members};
 pub use machine::{Machine, TabletBounds};
 pub use propose::{NotProposed, QueuedWrite};

@@ -6,14 +6,15 @@
 //! timeout of an append is the heartbeat interval, which a slow disk or a large batch can always exceed, so
 //! appends have their own timeout.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_core::config::Moved;
 use dkc_core::ids::{GroupId, NodeId};
-use dkc_core::wire::{Kind, WIRE_VERSION_READ_ANY, decode_read_index};
+use dkc_core::wire::{Kind, WIRE_VERSION, WIRE_VERSION_READ_ANY, decode_read_index};
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, Stream, StreamExt};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -23,9 +24,10 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use parking_lot::RwLock;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
+use super::circle::Circle;
 use super::codec;
 use super::log_ends::LogEnds;
 use super::patient::APPEND_MAX;
@@ -43,6 +45,8 @@ const APPEND_BYTES_PER_S_MIN: usize = 2 * 1024 * 1024;
 const VOTE_MAX: Duration = Duration::from_secs(2);
 /// What servers are told must not delay whoever tells it: a node that stops, for one.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
+/// A learner of the meta group has no timer to calm. In a large ring it is told the same only so often.
+const LEARNER_HEARTBEAT: Duration = Duration::from_secs(1);
 
 /// The addresses of the nodes, and the connections to them.
 pub struct Transport {
@@ -51,18 +55,27 @@ pub struct Transport {
     /// Requests of slaves that are passed on, so that they never stand before the messages of a group.
     relays: Peers,
     targets: RwLock<BTreeMap<NodeId, Target>>,
+    circle: watch::Sender<Arc<Circle>>,
+    /// The oldest wire version in the ring, as a voter of the meta group has told.
+    oldest_wire_heard: AtomicU8,
     pub sending: SnapshotSends,
 }
 
 impl Transport {
     /// `sending` bounds what goes out in snapshots.
     pub fn new(messages: Peers, snapshots: Peers, relays: Peers, sending: SnapshotSends) -> Transport {
-        Transport { messages, snapshots, relays, targets: RwLock::default(), sending }
+        let (targets, circle) = Default::default();
+        let oldest_wire_heard = AtomicU8::new(WIRE_VERSION);
+        Transport { messages, snapshots, relays, targets, circle, oldest_wire_heard, sending }
     }
 
     /// Sets the reachable nodes; closes connections to all others.
     pub fn set_targets(&self, targets: BTreeMap<NodeId, Target>) {
-        let is_wanted = |target: &Target| targets.values().any(|t| t == target);
+        if *self.targets.read() == targets {
+            return;
+        }
+        let wanted: HashSet<&Target> = targets.values().collect();
+        let is_wanted = |target: &Target| wanted.contains(target);
         self.messages.retain(is_wanted);
         self.snapshots.retain(is_wanted);
         self.relays.retain(is_wanted);
@@ -75,12 +88,44 @@ impl Transport {
         }
     }
 
-    fn target(&self, node: NodeId) -> Option<Target> {
+    pub fn circle(&self) -> Arc<Circle> {
+        self.circle.borrow().clone()
+    }
+
+    pub fn circle_changes(&self) -> watch::Receiver<Arc<Circle>> {
+        self.circle.subscribe()
+    }
+
+    pub fn set_circle(&self, circle: Circle) {
+        if *self.circle() != circle {
+            self.circle.send_replace(Arc::new(circle));
+        }
+    }
+
+    /// Closes the connections to servers outside the circle that were not used since the last call.
+    pub fn disconnect_unused(&self) {
+        let watched: HashSet<Target> =
+            self.circle().watched.iter().filter_map(|node| self.target(*node)).collect();
+        let links = [&self.messages, &self.snapshots, &self.relays].into_iter().flat_map(Peers::links);
+        links.filter(|link| !watched.contains(link.target())).for_each(|link| link.rest_if_unused());
+    }
+
+    /// Connections for messages that this server has open.
+    pub fn connections(&self) -> usize {
+        self.messages.links().iter().filter(|link| link.connected_for().is_some()).count()
+    }
+
+    pub fn target(&self, node: NodeId) -> Option<Target> {
         self.targets.read().get(&node).cloned()
     }
 
-    pub fn targets(&self) -> BTreeMap<NodeId, Target> {
-        self.targets.read().clone()
+    /// All other servers.
+    pub fn others(&self) -> BTreeSet<NodeId> {
+        self.targets.read().keys().copied().collect()
+    }
+
+    fn is_in_large_ring(&self) -> bool {
+        crate::net::is_large(self.targets.read().len() + 1)
     }
 
     /// The link for messages of every group.
@@ -91,25 +136,36 @@ impl Transport {
     /// Whether every server speaks at least this version, as far as is known: of one that was not connected
     /// since this node started it is taken for granted, so that a dead server refuses nothing.
     pub fn all_speak(&self, version: u8) -> bool {
-        let speaks = |target: &Target| {
-            self.messages.link(target).wire_version().is_none_or(|spoken| spoken >= version)
-        };
-        self.targets().values().all(speaks)
+        self.oldest_wire() >= version
+    }
+
+    /// See `all_speak`.
+    pub fn oldest_wire(&self) -> u8 {
+        let circle = self.circle();
+        let heard =
+            if circle.is_whole { WIRE_VERSION } else { self.oldest_wire_heard.load(Ordering::Relaxed) };
+        circle.watched.iter().filter_map(|node| self.link(*node)?.wire_version()).fold(heard, u8::min)
+    }
+
+    pub fn hear_oldest_wire(&self, version: u8) {
+        self.oldest_wire_heard.store(version, Ordering::Relaxed);
     }
 
     /// The link for requests that are passed on. It connects on first use.
     pub fn relay_link(&self, node: NodeId) -> Option<Arc<Link>> {
-        Some(self.relays.link(&self.target(node)?))
+        Some(self.relays.link(&self.target(node)?)).inspect(|link| link.note_use())
     }
 
     async fn client(&self, node: NodeId) -> Result<Client, NetError> {
         let unknown = || NetError::NotSent(format!("node {node} is not in the ring map").into());
-        self.link(node).ok_or_else(unknown)?.client().await
+        self.link(node).inspect(|link| link.note_use()).ok_or_else(unknown)?.client().await
     }
 
     async fn snapshot_client(&self, node: NodeId) -> Result<Client, NetError> {
         let unknown = || NetError::NotSent(format!("node {node} is not in the ring map").into());
-        self.snapshots.link(&self.target(node).ok_or_else(unknown)?).client().await
+        let link = self.snapshots.link(&self.target(node).ok_or_else(unknown)?);
+        link.note_use();
+        link.client().await
     }
 
     /// Sends one message and returns the reply's body.
@@ -135,10 +191,11 @@ impl Transport {
         decode_read_index(&answer.body)
     }
 
-    /// Tells every connected server something of which no answer is awaited for long.
+    /// Tells every connected server of the circle something of which no answer is awaited for long.
     pub async fn tell_connected(&self, body: Bytes) {
         let is_connected = |node: &NodeId| self.link(*node).is_some_and(|link| link.state().is_connected);
-        let telling = self.targets().into_keys().filter(is_connected).map(|node| {
+        let circle = self.circle();
+        let telling = circle.watched.iter().copied().filter(is_connected).map(|node| {
             let asking = self.ask(node, Kind::PeerControl, GroupId::META, body.clone(), REPORT_TIMEOUT);
             tokio::time::timeout(REPORT_TIMEOUT, asking)
         });
@@ -163,6 +220,7 @@ impl RaftNetworkFactory<Types> for NetworkOfGroup {
             transport: self.transport.clone(),
             group: self.group,
             target: NodeId(target),
+            last_heartbeat: None,
         }
     }
 }
@@ -174,7 +232,12 @@ pub struct Network {
     transport: Arc<Transport>,
     group: GroupId,
     target: NodeId,
+    /// Of the meta group: when it was sent, and what it said.
+    last_heartbeat: Option<(Instant, Heartbeat)>,
 }
+
+/// All that an append without entries says: the leader's vote, the previous entry and the commit.
+type Heartbeat = (Vote, Option<LogId>, Option<LogId>);
 
 type Rpc<T> = Result<T, RPCError<Types>>;
 
@@ -192,6 +255,23 @@ fn bad_answer(error: codec::CodecError) -> RPCError<Types> {
 }
 
 impl Network {
+    /// Whether this only repeats what a learner of a large meta group was just told. The library has one
+    /// interval of heartbeats for voters and learners, and takes no offence at one that fails.
+    fn is_spared(&mut self, request: &Append) -> bool {
+        if self.group != GroupId::META || !request.entries.is_empty() {
+            return false;
+        }
+        let said = (request.vote, request.prev_log_id, request.leader_commit);
+        let is_repeated =
+            self.last_heartbeat.is_some_and(|(at, last)| last == said && at.elapsed() < LEARNER_HEARTBEAT);
+        let transport = &self.transport;
+        if is_repeated && transport.is_in_large_ring() && !transport.circle().voters.contains(&self.target) {
+            return true;
+        }
+        self.last_heartbeat = Some((Instant::now(), said));
+        false
+    }
+
     async fn ask(&self, kind: Kind, body: Bytes, timeout: Duration) -> Rpc<Bytes> {
         let asking = self.transport.ask(self.target, kind, self.group, body, timeout);
         match tokio::time::timeout(timeout, asking).await {
@@ -263,6 +343,9 @@ impl RaftNetworkV2<Types> for Network {
                 return Ok(stream::empty().boxed());
             };
             let client = self.transport.client(self.target).await.map_err(rpc_error)?;
+            if self.is_spared(&first) {
+                return Err(rpc_error(NetError::NotSent("a learner was just told the same".into())));
+            }
             client.ready().await;
             Ok(replicate(first, input, (client, self.group), self.ends.clone()).boxed())
         })

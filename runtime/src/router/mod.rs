@@ -343,8 +343,9 @@ impl Router {
             }
         };
         let targets = self.shared.targets();
-        let is_told =
-            |link: &ServerLink| !routes::is_large(targets.len()) || link.is_connected || link.error.is_some();
+        let is_told = |link: &ServerLink| {
+            !crate::net::is_large(targets.len()) || link.is_connected || link.error.is_some()
+        };
         targets.iter().map(|(number, target)| link(*number, target)).filter(is_told).collect()
     }
 }

@@ -9,15 +9,7 @@ use dkc_core::ring::{Node, RingMap, TabletPlace, slot_of};
 
 use super::latency::Pace;
 use super::session::TabletState;
-use crate::net::{Link, Peers, Target};
-
-/// Up to so many servers a slave is connected to all, so that no request waits for a connection. In a larger
-/// ring it connects to those that it uses. Simulated rings are small, and some of them shall be too large.
-const ALL_CONNECTED_MAX: usize = if cfg!(feature = "simulation") { 4 } else { 16 };
-
-pub(super) fn is_large(servers: usize) -> bool {
-    servers > ALL_CONNECTED_MAX
-}
+use crate::net::{Link, Peers, Target, is_large};
 
 /// The states of all tablets ever seen.
 pub(super) type Tablets = HashMap<TabletId, Arc<TabletState>>;

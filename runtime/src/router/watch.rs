@@ -11,7 +11,7 @@ use dkc_core::ids::{GroupId, RingVersion};
 use dkc_core::wire::{Kind, decode_ring, decode_ring_difference, encode_ring_watch};
 use tokio::time::Instant;
 
-use super::{Shared, routes};
+use super::Shared;
 use crate::net::{Client, Link, NetError, Target};
 
 /// Timeout of a ring watch. A dead server is detected much earlier by its silence.
@@ -47,7 +47,7 @@ pub(super) async fn keep_connected(shared: Arc<Shared>) {
 
 pub(super) async fn follow(shared: Arc<Shared>) {
     // The slaves of a large ring spread over its servers.
-    let is_large = routes::is_large(shared.ring_sources().len());
+    let is_large = crate::net::is_large(shared.ring_sources().len());
     let first = if is_large { crate::chance::unique_u64() as u16 } else { 0 };
     let mut passed_over: VecDeque<Target> = VecDeque::new();
     for turn in usize::from(first).. {

@@ -39,6 +39,16 @@ pub struct Process {
     /// Tasks that were ready while the process was paused.
     parked: Mutex<Vec<Waker>>,
     tasks: Mutex<Tasks>,
+    traffic: Mutex<Traffic>,
+}
+
+/// What a process has given to the network, and what was sent to it.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Traffic {
+    /// Writes to a connection; one may carry several frames.
+    pub messages: u64,
+    pub bytes: u64,
+    pub received_bytes: u64,
 }
 
 #[derive(Default)]
@@ -73,6 +83,7 @@ impl Process {
             stood_still: Mutex::default(),
             parked: Mutex::default(),
             tasks: Mutex::default(),
+            traffic: Mutex::default(),
         });
         world().network().register(&process);
         process
@@ -85,6 +96,16 @@ impl Process {
 
     pub fn enter(self: &Arc<Process>) -> ProcessGuard {
         ProcessGuard(CURRENT.replace(Some(self.clone())))
+    }
+
+    pub fn traffic(&self) -> Traffic {
+        *self.traffic.lock()
+    }
+
+    pub(crate) fn note_sent(&self, to: &Process, bytes: usize) {
+        to.traffic.lock().received_bytes += bytes as u64;
+        let mut sent = self.traffic.lock();
+        (sent.messages, sent.bytes) = (sent.messages + 1, sent.bytes + bytes as u64);
     }
 
     pub fn is_alive(&self) -> bool {

@@ -170,6 +170,7 @@ impl AsyncWrite for Stream {
             }
         }
         if !bytes.is_empty() {
+            self.outgoing.from.note_sent(&self.outgoing.to, bytes.len());
             self.outgoing.push(Bytes::copy_from_slice(bytes));
         }
         Poll::Ready(Ok(bytes.len()))

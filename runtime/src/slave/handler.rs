@@ -23,7 +23,7 @@ impl Handler for Slave {
     fn handle(&self, request: ControlRequest) -> BoxFuture<'_, ControlReply> {
         Box::pin(async move {
             match request {
-                ControlRequest::Status => ControlReply::Status(Box::new(self.status())),
+                ControlRequest::Status { .. } => ControlReply::Status(Box::new(self.status())),
                 ControlRequest::Ring => ControlReply::Ring(self.ring().map(|ring| (*ring).clone())),
                 // A slave leads nothing; it stops accepting applications at the signal.
                 ControlRequest::PrepareStop => ControlReply::Ok,

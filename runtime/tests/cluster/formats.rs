@@ -204,7 +204,7 @@ fn a_directory_of_each_landed_format_starts_and_has_what_was_written() {
         assert_eq!(tokens(server), labels, "{name}");
         assert!(matches!(server.set("more", "room"), ControlReply::Data(_)));
         assert_eq!(server.get("more").as_deref(), Some("room"));
-        assert!(matches!(server.ask(&ControlRequest::Status), ControlReply::Status(_)));
+        assert!(matches!(server.ask(&ControlRequest::STATUS), ControlReply::Status(_)));
         // What the release before does not know keeps it away from then on.
         assert_eq!(server.ask(&import_stale("old")), ControlReply::Imported { kept: vec![] });
         assert_eq!(formats_of(server).state, formats.state.max(4), "{name}");

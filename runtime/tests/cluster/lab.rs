@@ -419,7 +419,7 @@ impl Server {
     }
 
     pub fn try_node_status(&self) -> Option<NodeStatus> {
-        match self.try_ask(&ControlRequest::Status)? {
+        match self.try_ask(&ControlRequest::STATUS)? {
             ControlReply::Status(status) => Some(*status),
             _ => None,
         }

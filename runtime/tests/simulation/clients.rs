@@ -79,6 +79,10 @@ impl Client {
         Client { number, process, router }
     }
 
+    pub fn process(&self) -> &Process {
+        &self.process
+    }
+
     pub async fn execute(&self, command: Command) -> Result<Reply, RouteError> {
         self.with_router(async move |router: Router| router.execute(command).await).await
     }

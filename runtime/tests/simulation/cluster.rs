@@ -20,6 +20,7 @@ use uuid::Uuid;
 
 /// The longest that one question to a server is waited for.
 const ASK_MAX: Duration = Duration::from_secs(4);
+const STARTED_IN_TURN_MAX: usize = 16;
 /// Clocks of hosts are off by less than this.
 const CLOCK_OFF_MAX_MS: u64 = 3_000;
 /// But for one, which is off by ten years.
@@ -70,6 +71,10 @@ fn entry(number: u32) -> ServerEntry {
     }
 }
 
+fn in_zone(entry: ServerEntry) -> ServerEntry {
+    ServerEntry { zone: Some(format!("zone{}", entry.number.0 % 3)), ..entry }
+}
+
 impl Cluster {
     /// With parameters that allow for this round trip between servers.
     pub fn new(founders: u32, tablets: u16, round_trip_ms: u64) -> Cluster {
@@ -94,6 +99,15 @@ impl Cluster {
         Cluster::of((1..=3).map(entry).collect(), 3, parameters)
     }
 
+    /// In three zones by turns, with the default parameters.
+    pub fn of_size(servers: u32, tablets: u16) -> Cluster {
+        Cluster::of(
+            (1..=servers).map(|number| in_zone(entry(number))).collect(),
+            tablets,
+            Parameters::default(),
+        )
+    }
+
     fn of(founders: Vec<ServerEntry>, tablets: u16, parameters: Parameters) -> Cluster {
         let id = ClusterId(draw_uuid());
         let cluster = Cluster {
@@ -116,7 +130,7 @@ impl Cluster {
             number: entry.number,
             node_id: entry.node_id,
             listen: entry.address.clone(),
-            zone: None,
+            zone: entry.zone.clone(),
             tablets: self.tablets,
             replicas: self.replicas,
             is_founder,
@@ -157,7 +171,8 @@ impl Cluster {
 
     /// A host that never was a member.
     pub fn fresh(&self) -> ServerEntry {
-        entry(self.members.borrow().len() as u32 + 1)
+        let fresh = entry(self.members.borrow().len() as u32 + 1);
+        if self.founders[0].zone.is_some() { in_zone(fresh) } else { fresh }
     }
 
     /// A registered node gets its configuration.
@@ -188,8 +203,10 @@ impl Cluster {
     }
 
     pub async fn found(&self) -> Result<(), String> {
-        for member in self.all() {
-            member.start().await;
+        // A thousand would take minutes of their time one by one.
+        for some in self.all().chunks(if self.founders.len() > STARTED_IN_TURN_MAX { usize::MAX } else { 1 })
+        {
+            futures::future::join_all(some.iter().map(|member| member.start())).await;
         }
         let first = self.all()[0].clone();
         let (process, server) = (first.process().ok_or("no process")?, first.server().ok_or("no server")?);

@@ -22,15 +22,16 @@ const ELECTION: Duration = Duration::from_millis(1_500);
 
 fn command(number: u32, is_write: bool) -> Command {
     let key = key(number % KEYS);
-    match is_write {
-        true => Command::Write(Write::Store {
+    if is_write {
+        Command::Write(Write::Store {
             key,
             mode: StoreMode::Set,
             flags: 0,
             expiry: Expiry::Never,
             value: number.to_string().into(),
-        }),
-        false => Command::Read(Read::Get { key }),
+        })
+    } else {
+        Command::Read(Read::Get { key })
     }
 }
 

@@ -170,9 +170,10 @@ fn cut_one_way(cluster: &Cluster, member: &Member) {
     let world = world();
     let is_deaf = world.chance(50);
     for other in hosts_but(cluster, member).into_iter().filter(|_| world.chance(60)) {
-        match is_deaf {
-            true => world.network().cut(&other, member.host()),
-            false => world.network().cut(member.host(), &other),
+        if is_deaf {
+            world.network().cut(&other, member.host());
+        } else {
+            world.network().cut(member.host(), &other);
         }
     }
 }

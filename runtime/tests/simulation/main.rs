@@ -6,6 +6,7 @@ mod checkers;
 mod clients;
 mod clocks;
 mod cluster;
+mod crowded;
 mod distance;
 mod faults;
 mod healing;
@@ -18,6 +19,7 @@ mod put_back;
 mod queues;
 mod record;
 mod relay;
+mod scale;
 mod scenario;
 mod stalls;
 

@@ -5,10 +5,12 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_core::ids::GroupId;
+use dkcd::daemon::server::Server;
 use dkcd::simulation::disk::{GroupImage, LogDisk};
 use dkcd::simulation::process::{CrashKind, Process};
 use dkcd::simulation::{Mutant, world};
@@ -63,7 +65,11 @@ impl Cast {
 
     /// The two talk to each other.
     fn is_witnessed(&self) -> bool {
-        self.is_whole() && self.old.server().is_some_and(|server| server.liveness().is_up(self.witness.id()))
+        let witness = self.witness.id();
+        let tells = |server: Arc<Server>| {
+            server.transport().circle().partners.contains(&witness) && server.liveness().is_up(witness)
+        };
+        self.is_whole() && self.old.server().is_some_and(tells)
     }
 }
 

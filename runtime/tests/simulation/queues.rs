@@ -60,9 +60,10 @@ impl Clients {
         let list = key(QUEUE);
         let operation = Operation { key: list.bytes, act: Act::List(act) };
         let operations = Box::new(Operations::one(list.namespace, operation));
-        let command = match operations.is_write() {
-            true => Command::Write(Write::Operations(operations)),
-            false => Command::Read(Read::Operations(operations)),
+        let command = if operations.is_write() {
+            Command::Write(Write::Operations(operations))
+        } else {
+            Command::Read(Read::Operations(operations))
         };
         let begin = self.record.now();
         let result = client.execute(command).await;

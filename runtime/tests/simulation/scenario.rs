@@ -70,7 +70,7 @@ async fn play(seed: u64, record: Rc<Record>) {
 
 async fn phases(seed: u64, record: &Rc<Record>) -> Result<(), String> {
     let founders = [1, 3, 3, 3, 4, 5][world().draw(6) as usize];
-    let round_trip_ms = if seed % REGIONS_EVERY == 0 { FARTHEST_MS - seed % FARTHEST_MS } else { 0 };
+    let round_trip_ms = if seed.is_multiple_of(REGIONS_EVERY) { FARTHEST_MS - seed % FARTHEST_MS } else { 0 };
     if round_trip_ms > 0 {
         record.count("worlds with two regions");
         world().network().set_regions(2, Duration::from_millis(round_trip_ms));
@@ -86,7 +86,7 @@ async fn phases(seed: u64, record: &Rc<Record>) -> Result<(), String> {
         let work = &work;
         [work.work(client), work.work(client)]
     }));
-    let has_scripts = seed % SCRIPTS_EVERY == 0;
+    let has_scripts = seed.is_multiple_of(SCRIPTS_EVERY);
     let scripts = async {
         if has_scripts {
             work.keep_journal(&clients).await;

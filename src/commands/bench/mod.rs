@@ -2,6 +2,7 @@
 //! a slave's host, as applications do: this machine, another host, or a slave that is started for this run
 //! only.
 
+mod idle_slaves;
 mod own_slave;
 mod place;
 
@@ -40,6 +41,9 @@ pub struct Args {
     /// Start a slave on this machine for the run instead of using one of the cluster's
     #[arg(long, conflicts_with = "address")]
     pub own_slave: bool,
+    /// Meanwhile imitate so many further slaves on this machine, which only follow the ring
+    #[arg(long, value_name = "N", conflicts_with = "address", value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    pub idle_slaves: Option<u32>,
     /// Number of concurrent connections
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=i64::from(bench::CLIENTS_MAX)))]
     pub clients: u32,
@@ -95,6 +99,12 @@ pub async fn run(session: &mut Session, mut args: Args) -> Result<(), CommandErr
             let name = session.cluster_name(args.of.name.as_ref())?;
             place::of(&session.inventory()?, &name, args.own_slave)?
         }
+    };
+    let _idle = match args.idle_slaves {
+        Some(count) => {
+            idle_slaves::start(session, &session.cluster_name(args.of.name.as_ref())?, count).await?
+        }
+        None => Vec::new(),
     };
     let (target, ran) = match place {
         Place::Here { target, protocol } => {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use dkc_core::config::{Pair, Protocol, layout};
 use dkc_core::control::{ControlReply, ControlRequest, RoleStatus};
-use dkc_core::ids::{ClusterName, HostAddress, Namespace, NodeUuid, SlaveId};
+use dkc_core::ids::{ClusterId, ClusterName, HostAddress, Namespace, NodeUuid, SlaveId};
 use dkc_inventory::model::{Inventory, NodeName, Slave};
 use dkc_inventory::render;
 use nix::sys::signal::{Signal, kill};
@@ -40,7 +40,7 @@ pub(super) struct OwnSlave {
 }
 
 /// Removed when it is dropped.
-struct Directory(PathBuf);
+pub(super) struct Directory(pub PathBuf);
 impl Drop for Directory {
     fn drop(&mut self) {
         // It holds nothing worth keeping.
@@ -54,17 +54,8 @@ impl OwnSlave {
         let inventory = session.inventory()?;
         let uuid = NodeUuid(uuid::Uuid::new_v4());
         let cluster_id = inventory.clusters.get(name).map(|cluster| cluster.id).expect("it was looked up");
-        let authority =
-            Authority::open(&session.store.authority_dir(), name, cluster_id).and_then(|authority| {
-                let namespaces = vec![Namespace::default()];
-                authority.issue(&Subject {
-                    cluster_id,
-                    is_server: false,
-                    node: uuid,
-                    namespaces,
-                    addresses: Vec::new(),
-                })
-            });
+        let authority = Authority::open(&session.store.authority_dir(), name, cluster_id)
+            .and_then(|authority| authority.issue(&subject(cluster_id, uuid)));
         let issued = authority.map_err(|error| {
             what().cause(error.to_string()).next("run it where the cluster was registered, or register slave")
         })?;
@@ -125,7 +116,7 @@ impl OwnSlave {
         let host = Host::Local(std::sync::Arc::new(LocalHost::new(here())));
         let dir = self.dir.0.to_string_lossy().into_owned();
         let Ok(mut control) = host.control(&dir).await else { return Vec::new() };
-        match control.ask(&ControlRequest::Status, ASK_MAX).await {
+        match control.ask(&ControlRequest::STATUS, ASK_MAX).await {
             Ok(ControlReply::Status(status)) => match status.role {
                 RoleStatus::Slave(slave) => slave.servers,
                 RoleStatus::Server(_) => Vec::new(),
@@ -143,6 +134,17 @@ impl OwnSlave {
         if tokio::time::timeout(END_MAX, self.process.wait()).await.is_err() {
             let _ = self.process.kill().await;
         }
+    }
+}
+
+/// A slave of the default namespace.
+pub(super) fn subject(cluster_id: ClusterId, node: NodeUuid) -> Subject {
+    Subject {
+        cluster_id,
+        is_server: false,
+        node,
+        namespaces: vec![Namespace::default()],
+        addresses: Vec::new(),
     }
 }
 
@@ -167,7 +169,7 @@ fn config_text(inventory: &Inventory, name: &ClusterName, uuid: NodeUuid, listen
         .map(|config| render::config_text(&config))
 }
 
-fn make_directory(files: &[(&str, String)]) -> io::Result<Directory> {
+pub(super) fn make_directory(files: &[(&str, String)]) -> io::Result<Directory> {
     let name = format!("dkc-bench-{}", &uuid::Uuid::new_v4().simple().to_string()[..12]);
     let dir = Directory(std::env::temp_dir().join(name));
     DirBuilder::new().mode(0o700).create(&dir.0)?;

@@ -184,7 +184,7 @@ async fn open(
     let (host, root) = observe::root_of(&session.world, inventory, address).await?;
     let mut client = host.control(&node_dir(&root, node)).await?;
     // A forwarded socket opens even if no daemon listens behind it; only an answer proves that one does.
-    client.ask(&ControlRequest::Status, session.timeout()).await?;
+    client.ask(&ControlRequest::STATUS, session.timeout()).await?;
     Ok(client)
 }
 

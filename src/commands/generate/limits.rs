@@ -59,9 +59,14 @@ pub static LIMITS: &[Limit] = &[
     bytes("One Redis answer; that of `KEYS` past 100,000 keys", tablet::ANSWER_MAX_BYTES),
     bytes("Name of a cluster or a namespace", ids::NAME_MAX_BYTES),
     bytes("Name of a host", ids::HOST_MAX_BYTES),
+    count("Servers of a cluster", ring::SERVERS_MAX as u64, "servers"),
     count("Replicas of a tablet", ring::REPLICAS_MAX as u64, "replicas"),
     count("Tablets that a cluster begins with", edit::TABLETS_MAX as u64, "tablets"),
-    count("Slaves that write to one tablet within ten minutes", tablet::SESSIONS_MAX as u64, "slaves"),
+    count(
+        "Slaves of one tablet whose writes are retried after a fault",
+        tablet::SESSIONS_MAX as u64,
+        "slaves",
+    ),
     count("Slots of the key space", ring::SLOTS as u64, "slots"),
     bytes("Line of commands at the prompt or in a file", crate::arguments::LINE_MAX_BYTES),
     count(

@@ -180,7 +180,7 @@ async fn once(session: &mut Session, args: &Args) -> Result<(), CommandError> {
     let on_view = waiting.clone().map(|waiting| -> OnView {
         Arc::new(move |address, view| waiting.answered(address.as_str(), &draw::view_words(view)))
     });
-    let scope = Scope { on_view, ..scope(session, asked) };
+    let scope = Scope { on_view, wants_all_members: args.long, ..scope(session, asked) };
     let (inventory, observed) = operation::observe_scope(session, scope).await?;
     drop(waiting);
     let clusters: Vec<_> = wanted

@@ -306,7 +306,7 @@ impl Servers<'_> {
     }
 
     async fn any_status(&self) -> Result<Box<NodeStatus>, StepError> {
-        match self.ask_any(&ControlRequest::Status, STATUS_LIMIT).await? {
+        match self.ask_any(&ControlRequest::STATUS, STATUS_LIMIT).await? {
             ControlReply::Status(status) => Ok(status),
             other => Err(unexpected("a status", &other)),
         }
@@ -315,7 +315,7 @@ impl Servers<'_> {
     /// The endpoint of each server that answers.
     async fn keepers(&self) -> BTreeMap<NodeId, &Endpoint> {
         let each = self.endpoints.iter().map(|endpoint| async move {
-            match self.ask(endpoint, &ControlRequest::Status, STATUS_LIMIT).await {
+            match self.ask(endpoint, &ControlRequest::STATUS, STATUS_LIMIT).await {
                 Ok(ControlReply::Status(status)) => match status.role {
                     RoleStatus::Server(server) => Some((server.node_id, endpoint)),
                     RoleStatus::Slave(_) => None,

@@ -33,7 +33,7 @@ pub(super) struct Answers(Vec<(Box<MetaView>, Box<NodeStatus>)>);
 
 impl Answers {
     pub(super) fn facts(&self) -> Option<RingFacts<'_>> {
-        RingFacts::from_answers(self.0.iter().map(|(view, status)| (&**view, &**status)))
+        RingFacts::from_answers(self.0.iter().map(|(view, status)| (Some(&**view), &**status)))
     }
 }
 
@@ -160,10 +160,11 @@ impl Servers<'_> {
     /// Queries all endpoints concurrently; omits those that do not answer.
     pub(super) async fn look(&self) -> Answers {
         let each = self.endpoints.iter().map(|endpoint| async move {
-            let status = match self.ask(endpoint, &ControlRequest::Status, ANSWER_LIMIT).await {
-                Ok(ControlReply::Status(status)) => status,
-                _ => return None,
-            };
+            let status =
+                match self.ask(endpoint, &ControlRequest::Status { is_brief: true }, ANSWER_LIMIT).await {
+                    Ok(ControlReply::Status(status)) => status,
+                    _ => return None,
+                };
             match self.ask(endpoint, &ControlRequest::Meta, ANSWER_LIMIT).await {
                 Ok(ControlReply::Meta(Some(view))) => Some((view, status)),
                 _ => None,

@@ -501,7 +501,7 @@ impl HostStep<'_> {
 
     pub(super) async fn status(&self, dir: &str) -> Option<Box<NodeStatus>> {
         let mut control = self.host.control(dir).await.ok()?;
-        match control.ask(&ControlRequest::Status, ANSWER_LIMIT).await.ok()? {
+        match control.ask(&ControlRequest::STATUS, ANSWER_LIMIT).await.ok()? {
             ControlReply::Status(status) => Some(status),
             _ => None,
         }

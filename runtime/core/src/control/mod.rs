@@ -48,7 +48,12 @@ pub const IMPORT_RECORDS: usize = 500;
 #[serde(tag = "do", rename_all = "snake_case")]
 pub enum ControlRequest {
     /// This node, from its own point of view. Never asks another node.
-    Status,
+    Status {
+        /// A server of a large ring may leave out what the voters of the meta group say: see
+        /// `ServerStatus::is_brief`. Earlier releases ignore it.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_brief: bool,
+    },
     /// The ring map this node knows.
     Ring,
     /// Found the cluster from the configured founders. Idempotent; answered when every tablet has a leader.
@@ -184,6 +189,11 @@ pub enum ControlRequest {
         /// What is changed.
         change: MemberChange,
     },
+}
+
+impl ControlRequest {
+    /// With all members.
+    pub const STATUS: ControlRequest = ControlRequest::Status { is_brief: false };
 }
 
 /// A key or value in JSON: plain text where it is UTF-8, else base64.
@@ -381,6 +391,13 @@ pub struct NodeStatus {
     pub program: Option<RunningProgram>,
 }
 
+impl NodeStatus {
+    /// See `ServerStatus::is_brief`.
+    pub fn is_brief(&self) -> bool {
+        matches!(&self.role, RoleStatus::Server(server) if server.is_brief)
+    }
+}
+
 /// The program that a node runs, which is not what its link names after a deploy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunningProgram {
@@ -438,6 +455,9 @@ pub struct ServerStatus {
     pub meta_leader: Option<NodeId>,
     /// Every server as this node sees it.
     pub members: Vec<MemberView>,
+    /// `members` has only this server and those that it is connected to, and `merge` is left out.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_brief: bool,
     /// The replicas this node holds.
     pub tablets: Vec<TabletStatus>,
     /// Tablets (all of them) that have no leader as far as this node can tell.

@@ -16,7 +16,7 @@ where
 
 #[test]
 fn the_json_of_requests_never_changes() {
-    check(ControlRequest::Status, r#"{"do":"status"}"#);
+    check(ControlRequest::STATUS, r#"{"do":"status"}"#);
     check(ControlRequest::PrepareStop, r#"{"do":"prepare_stop"}"#);
     check(ControlRequest::Reload, r#"{"do":"reload"}"#);
     check(ControlRequest::Word { line: "VERSION".into() }, r#"{"do":"word","line":"VERSION"}"#);

@@ -47,6 +47,7 @@ fn server() -> NodeStatus {
         is_founded: true,
         meta_leader: Some(NodeId(1)),
         members: vec![member(1, true), member(2, false)],
+        is_brief: false,
         tablets: vec![TabletStatus {
             tablet: TabletId(0),
             leader: Some(NodeId(1)),

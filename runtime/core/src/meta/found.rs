@@ -6,8 +6,8 @@ use super::apply::Outcome;
 use super::{Founder, MetaReply, MetaState, Refused};
 use crate::ids::{ClusterId, NodeId, RingVersion, TabletId};
 use crate::ring::{
-    ActionProgress, Assigned, InRing, MemberAction, Node, PlaceNode, REPLICAS_MAX, RingMap, SLOTS,
-    TabletPlace, place, tablet_range,
+    ActionProgress, Assigned, InRing, MemberAction, Node, PlaceNode, REPLICAS_MAX, RingMap, SERVERS_MAX,
+    SLOTS, TabletPlace, place, tablet_range,
 };
 
 /// The epoch of a tablet whose voters are the founders'.
@@ -96,6 +96,9 @@ fn first_node(founder: &Founder) -> Node {
 fn check_founders(founders: &[Founder], tablets: u16, replicas: u32) -> Result<(), String> {
     if founders.is_empty() {
         return Err("it has no members".into());
+    }
+    if founders.len() > SERVERS_MAX {
+        return Err(format!("{} members: {SERVERS_MAX} are possible", founders.len()));
     }
     if tablets == 0 || u32::from(tablets) > SLOTS {
         return Err(format!("{tablets} tablets: 1 to {SLOTS} are possible"));

@@ -161,7 +161,9 @@ impl MetaState {
 
     /// Tablets whose group still waits for its preferred leader to initialise it.
     pub fn unfounded_tablets(&self) -> impl Iterator<Item = TabletId> {
-        let tablets = self.ring().into_iter().flat_map(|ring| ring.tablets.iter().map(|place| place.tablet));
+        // Only tablets of the ring are ever founded, and none leaves it.
+        let ring = self.ring().filter(|ring| ring.tablets.len() > self.founded_tablets.len());
+        let tablets = ring.into_iter().flat_map(|ring| ring.tablets.iter().map(|place| place.tablet));
         tablets.filter(|tablet| !self.founded_tablets.contains(tablet))
     }
 

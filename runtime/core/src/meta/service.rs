@@ -5,7 +5,7 @@ use super::apply::Outcome;
 use super::{MetaReply, MetaState, Refused, RemovedNode};
 use crate::ids::{MemberNo, NodeAddress, NodeId, NodeUuid};
 use crate::mutant::{self, Mutant};
-use crate::ring::{ActionProgress, InRing, MemberAction, Node};
+use crate::ring::{ActionProgress, InRing, MemberAction, Node, SERVERS_MAX};
 
 impl MetaState {
     pub(super) fn register_node(
@@ -35,6 +35,13 @@ impl MetaState {
         }
         if node_id < next_node_id && !mutant::is_active(Mutant::NodeIdReused) {
             return Err(Refused::NodeIdUsed { node_id, next: next_node_id });
+        }
+        if ring.nodes.len() >= SERVERS_MAX {
+            return Err(Refused::Illegal {
+                word: "registering a node".into(),
+                state: format!("the ring has {SERVERS_MAX} members, as many as it can have"),
+                next: "removing a node".into(),
+            });
         }
         ring.nodes.push(Node {
             node_id,

@@ -13,7 +13,7 @@ fn uuid(n: u64) -> NodeUuid {
 }
 
 fn address(n: u64) -> NodeAddress {
-    format!("10.77.0.{}:8020", 10 + n).parse().unwrap()
+    format!("10.77.{}.{}:8020", (10 + n) / 256, (10 + n) % 256).parse().unwrap()
 }
 
 fn founder(n: u64) -> Founder {
@@ -655,4 +655,16 @@ proptest::proptest! {
             proptest::prop_assert_eq!(&state.merge().unwrap().target, &shown);
         }
     }
+}
+
+#[test]
+fn a_ring_takes_no_more_members_than_its_log_can_name() {
+    let full = crate::ring::SERVERS_MAX as u64;
+    let mut state = founded(full - 1);
+    assert_eq!(change(&mut state, register(full)), "node 1024");
+    let refusal = change(&mut state, register(full + 1));
+    assert!(refusal.contains("the ring has 1024 members, as many as it can have"), "{refusal}");
+    assert_eq!(change(&mut state, register(full)), "node 1024", "a retry is answered as before");
+    let refusal = words(&MetaState::default().apply(&found(full + 1)));
+    assert!(refusal.contains("1025 members: 1024 are possible"), "{refusal}");
 }

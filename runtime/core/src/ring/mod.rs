@@ -29,6 +29,8 @@ pub const SLOTS: u32 = 16384;
 
 /// Most replicas of a tablet: more than any failure model asks for, and a bound for every list of voters.
 pub const REPLICAS_MAX: u32 = 7;
+/// Members of a ring, in service or not: every one follows the log of the meta group's leader.
+pub const SERVERS_MAX: usize = 1024;
 
 /// One of the slots, 0 ≤ n < `SLOTS`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

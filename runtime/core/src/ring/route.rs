@@ -4,6 +4,9 @@ use super::{Node, RingMap, SLOTS, SlotId, TabletPlace, slot_of};
 use crate::ids::{MemberNo, NodeId, TabletId};
 use crate::kv::Key;
 
+/// So many tablets are looked through in the time that the slot of a key takes.
+const SEARCHED_MAX: usize = 64;
+
 impl RingMap {
     /// What every founded ring map does; a map from elsewhere is asked before it is routed by.
     pub fn covers_every_slot_once(&self) -> bool {
@@ -35,6 +38,12 @@ impl RingMap {
         direct.or_else(|| self.tablets.iter().find(|place| place.tablet == tablet))
     }
 
+    /// As `place_of`, without a search through a long map if the tablet holds this key.
+    pub fn place_of_with(&self, tablet: TabletId, key: Option<&Key>) -> Option<&TabletPlace> {
+        let by_key = key.filter(|_| self.tablets.len() > SEARCHED_MAX).map(|key| self.route(key));
+        by_key.filter(|place| place.tablet == tablet).or_else(|| self.place_of(tablet))
+    }
+
     /// For changes of voters only; slots are fixed.
     pub fn place_of_mut(&mut self, tablet: TabletId) -> Option<&mut TabletPlace> {
         self.tablets.iter_mut().find(|place| place.tablet == tablet)
@@ -47,7 +56,9 @@ impl RingMap {
 
     /// A member by its Raft id.
     pub fn node(&self, node_id: NodeId) -> Option<&Node> {
-        self.nodes.iter().find(|node| node.node_id == node_id)
+        // Members stand in the order of their ids, unless the map was made elsewhere.
+        let sorted = self.nodes.binary_search_by_key(&node_id, |node| node.node_id).ok();
+        sorted.map(|at| &self.nodes[at]).or_else(|| self.nodes.iter().find(|node| node.node_id == node_id))
     }
 
     /// A member by the number that people use.

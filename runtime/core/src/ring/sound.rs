@@ -1,20 +1,20 @@
 //! What holds of every ring map and every step of it, said once, for assertions and tests.
 
-use std::collections::BTreeSet;
-
 use super::{REPLICAS_MAX, RingMap, SLOTS};
 
 impl RingMap {
     /// What is wrong with this map, in a word. `None` for every map that the meta group ever makes.
     pub fn flaw(&self) -> Option<&'static str> {
         let mut next = 0;
+        let members = Vec::from_iter(self.nodes.iter().map(|node| node.node_id));
+        let is_stranger = |node| members.binary_search(&node).is_err() && !members.contains(&node);
         for place in &self.tablets {
             if u32::from(place.first_slot.0) != next || place.last_slot < place.first_slot {
                 return Some("the tablets do not cover the slots in order");
             }
             next = u32::from(place.last_slot.0) + 1;
-            let voters: BTreeSet<_> = place.voters.iter().collect();
-            if voters.len() != place.voters.len() {
+            let voters = &place.voters;
+            if voters.iter().enumerate().any(|(at, voter)| voters[..at].contains(voter)) {
                 return Some("a node holds two replicas of a tablet");
             }
             if voters.is_empty() || voters.len() > REPLICAS_MAX as usize {
@@ -23,7 +23,7 @@ impl RingMap {
             if place.learners.iter().any(|learner| voters.contains(learner)) {
                 return Some("a voter is a learner as well");
             }
-            if place.voters.iter().chain(&place.learners).any(|node| self.node(*node).is_none()) {
+            if place.replicas().any(is_stranger) {
                 return Some("a replica lies on a node that the ring does not have");
             }
         }

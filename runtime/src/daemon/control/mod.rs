@@ -29,7 +29,9 @@ impl Handler for ServerControl {
     fn handle(&self, request: ControlRequest) -> BoxFuture<'_, ControlReply> {
         Box::pin(async move {
             match request {
-                ControlRequest::Status => ControlReply::Status(Box::new(self.server.status())),
+                ControlRequest::Status { is_brief } => {
+                    ControlReply::Status(Box::new(self.server.status_as(is_brief)))
+                }
                 ControlRequest::Ring => {
                     ControlReply::Ring(self.server.ring().map().map(|ring| (*ring).clone()))
                 }

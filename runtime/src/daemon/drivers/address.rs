@@ -20,12 +20,12 @@ const PROPOSE_MAX: Duration = Duration::from_secs(2);
 pub async fn announce_address(address: NodeAddress, meta: Arc<MetaGroup>, transport: Arc<Transport>) {
     let command = MetaCommand::Moved { node: meta.node(), address };
     loop {
-        let others = transport.targets();
+        let others = transport.others();
         // What a server speaks is known once it was connected.
-        let links: Vec<_> = others.keys().filter_map(|node| transport.link(*node)).collect();
+        let links: Vec<_> = others.iter().filter_map(|node| transport.link(*node)).collect();
         join_all(links.iter().map(|link| link.client())).await;
-        if transport.all_speak(WIRE_VERSION_MOVED) {
-            let there = join_all(others.keys().map(|node| meta.propose_at(*node, &command, PROPOSE_MAX)));
+        if links.iter().filter_map(|link| link.wire_version()).all(|spoken| spoken >= WIRE_VERSION_MOVED) {
+            let there = join_all(others.iter().map(|node| meta.propose_at(*node, &command, PROPOSE_MAX)));
             let (here, there) = tokio::join!(meta.propose_here(&command, PROPOSE_MAX), there);
             if there.into_iter().chain([here]).any(|reply| matches!(reply, Ok(MetaReply::Done))) {
                 return;

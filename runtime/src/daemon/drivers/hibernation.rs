@@ -7,6 +7,9 @@
 //! process than the one that asked wakes up.
 //! *Invariant:* a leader's group hibernates with one process of each follower: when a server reconnects, the
 //! groups that it is a member of wake up (`node_port`).
+//!
+//! The learners of the meta group are nearly all servers, and have no election timer. They get no beats, and
+//! one that is down keeps nobody awake; the group wakes up when it is back.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,6 +36,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(if cfg!(feature = "simulat
 const IDLE_POLLS: u32 = if cfg!(feature = "simulation") { 2 } else { 5 };
 /// Their followers have one heartbeat to answer.
 const RESTS_AT_ONCE: usize = 32;
+/// Learners of the meta group are asked while it is awake, so they may take their time.
+const LEARNERS_MAX: Duration = Duration::from_secs(1);
 /// Timeout of a beat, in heartbeats.
 const BEAT_TIMEOUT_HEARTBEATS: u32 = 4;
 /// Answers only measure the round trip.
@@ -71,6 +76,11 @@ impl Ask {
         let (group, term) = (GroupId(rest.get_u16()), rest.get_u64());
         Some(Ask { keeper, group, term, last: log_id(rest.get_u64(), rest.get_u64()) })
     }
+}
+
+/// The members that get beats.
+fn kept_awake(group: &Group) -> BTreeSet<NodeId> {
+    if group.id == GroupId::META { group.voters() } else { group.membership().nodes }
 }
 
 fn encode_beat(word: &[u8], keeper: Keeper) -> Vec<u8> {
@@ -136,7 +146,7 @@ impl Hibernator {
         let is_kept_here =
             |group: &Arc<Group>| group.hibernation.keeper().is_some_and(|k| k.leader == self.local.id());
         let kept = self.replicas.all().into_iter().filter(is_kept_here);
-        let followers: BTreeSet<NodeId> = kept.flat_map(|group| group.membership().nodes).collect();
+        let followers: BTreeSet<NodeId> = kept.flat_map(|group| kept_awake(&group)).collect();
         let body: Bytes = encode_beat(BEAT, self.own_keeper()).into();
         for node in followers.into_iter().filter(|node| *node != self.local.id()) {
             let Some(timeout) = answer_within else {
@@ -159,7 +169,7 @@ impl Hibernator {
             let keeper = group.hibernation.keeper().filter(|keeper| keeper.leader != self.local.id());
             let is_abandoned =
                 keeper.is_some_and(|keeper| self.beats.is_missed(keeper, Instant::now(), timeout));
-            if is_abandoned {
+            if is_abandoned && kept_awake(&group).contains(&self.local.id()) {
                 tracing::info!(group = %group.id, "group woken: heartbeat missed");
                 group.hibernation.wake();
             }
@@ -169,24 +179,50 @@ impl Hibernator {
     /// Hibernates idle groups that this node leads, for as long as it is polled.
     pub async fn keep_hibernating(self: Arc<Self>) {
         let mut idle_looks: BTreeMap<GroupId, u32> = BTreeMap::new();
+        // The learners that were down when the meta group began to hibernate.
+        let mut absent: BTreeSet<NodeId> = BTreeSet::new();
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
+            if absent.iter().any(|node| self.liveness.is_up(*node)) {
+                absent.clear();
+                self.meta.group().hibernation.touch();
+            }
             let mut idle = Vec::new();
             for group in self.replicas.all() {
                 let is_idle = group.hibernation.take_idle() && group.is_leader();
                 let looks = idle_looks.entry(group.id).or_default();
                 *looks = if is_idle { looks.saturating_add(1) } else { 0 };
-                if *looks >= IDLE_POLLS && group.hibernation.keeper().is_none() && self.may_rest(&group) {
+                if *looks >= IDLE_POLLS && group.hibernation.keeper().is_none() {
                     idle.push(group);
                 }
             }
+            if let Some(at) = idle.iter().position(|group| group.id == GroupId::META) {
+                absent = self.put_meta_to_rest(&idle.remove(at)).await;
+            }
+            let nobody = BTreeSet::new();
+            idle.retain(|group| self.may_rest(group, &nobody));
             for some in idle.chunks(RESTS_AT_ONCE) {
-                futures::future::join_all(some.iter().map(|group| self.put_to_rest(group))).await;
+                let rest =
+                    async |group: &Arc<Group>| self.put_to_rest(group, group.settled(&nobody), &nobody).await;
+                futures::future::join_all(some.iter().map(rest)).await;
             }
         }
     }
 
-    fn may_rest(&self, group: &Group) -> bool {
+    /// Returns the learners that are down.
+    async fn put_meta_to_rest(&self, group: &Group) -> BTreeSet<NodeId> {
+        let members = group.membership();
+        let (present, absent): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
+            members.nodes.difference(&members.voters).partition(|node| self.liveness.is_up(**node));
+        if let Some(end) = group.settled(&absent).filter(|_| self.may_rest(group, &absent))
+            && self.all_agree(group, end, present, LEARNERS_MAX).await
+        {
+            self.put_to_rest(group, Some(end), &absent).await;
+        }
+        absent
+    }
+
+    fn may_rest(&self, group: &Group, absent: &BTreeSet<NodeId>) -> bool {
         let meta = self.meta.state();
         let is_calm = meta.is_founded()
             && match group.id.tablet() {
@@ -200,37 +236,43 @@ impl Hibernator {
         is_calm
             && self.leadership.is_willing()
             && self.leadership.better_leader(group).is_none()
-            && group.membership().nodes.iter().all(is_there)
-            && group.settled().is_some()
+            && kept_awake(group).iter().all(is_there)
+            && group.settled(absent).is_some()
     }
 
     /// Stops heartbeats first, so that none is in flight when the followers are asked. Both together take
     /// less than an election timeout.
-    async fn put_to_rest(&self, group: &Group) {
+    async fn put_to_rest(&self, group: &Group, end: Option<(u64, LogId)>, absent: &BTreeSet<NodeId>) {
         let heartbeat = Duration::from_millis(self.local.parameters().heartbeat_ms);
-        let Some((term, last)) = group.settled() else { return };
-        if !group.hibernation.rest(self.own_keeper()) {
-            return;
-        }
+        let Some(end) = end.filter(|_| group.hibernation.rest(self.own_keeper())) else { return };
         tokio::time::sleep(heartbeat).await;
-        if group.settled() != Some((term, last)) {
-            return group.hibernation.wake();
-        }
-        let body = Ask { keeper: self.own_keeper(), group: group.id, term, last }.encode();
-        let ask = |node: NodeId| {
-            let asking = self.transport.ask(node, Kind::PeerControl, GroupId::META, body.clone(), heartbeat);
-            async move {
-                let answer = tokio::time::timeout(heartbeat, asking).await;
-                matches!(answer, Ok(Ok(body)) if body == RESTS)
-            }
-        };
-        let others = group.membership().nodes.into_iter().filter(|node| *node != self.local.id());
-        let agreed = futures::future::join_all(others.map(ask)).await;
-        if agreed.into_iter().all(|is_agreed| is_agreed) {
+        if group.settled(absent) == Some(end)
+            && self.all_agree(group, end, kept_awake(group), heartbeat).await
+        {
             tracing::debug!(group = %group.id, "group hibernates")
         } else {
             group.hibernation.wake()
         }
+    }
+
+    /// Asks members to hibernate at this term and end of the log.
+    async fn all_agree(
+        &self,
+        group: &Group,
+        (term, last): (u64, LogId),
+        members: BTreeSet<NodeId>,
+        timeout: Duration,
+    ) -> bool {
+        let body = Ask { keeper: self.own_keeper(), group: group.id, term, last }.encode();
+        let ask = |node: NodeId| {
+            let asking = self.transport.ask(node, Kind::PeerControl, GroupId::META, body.clone(), timeout);
+            async move {
+                let answer = tokio::time::timeout(timeout, asking).await;
+                matches!(answer, Ok(Ok(body)) if body == RESTS)
+            }
+        };
+        let others = members.into_iter().filter(|node| *node != self.local.id());
+        futures::future::join_all(others.map(ask)).await.into_iter().all(|is_agreed| is_agreed)
     }
 
     /// Answers another server's message about hibernation; `None` for other messages.

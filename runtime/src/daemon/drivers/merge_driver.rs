@@ -261,7 +261,8 @@ impl MergeDriver {
     /// leftovers of an aborted merge.
     async fn remove_leftover_learners(&self, state: &MetaState) {
         let Some(ring) = state.ring() else { return };
-        for place in &ring.tablets {
+        let own = ring.tablets.iter().filter(|place| place.replicas().any(|node| node == self.local.id()));
+        for place in own {
             let is_moving = || {
                 state.merge().is_some_and(|merge| merge.moves.iter().any(|one| one.tablet == place.tablet))
             };

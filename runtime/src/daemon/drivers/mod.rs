@@ -2,11 +2,13 @@
 
 pub mod address;
 pub mod beats;
+pub mod circle;
 pub mod disk_space;
 pub mod drop_replicas;
 pub mod eviction;
 pub mod follow_meta;
 pub mod founding;
+pub mod hearsay;
 pub mod hibernation;
 pub mod key_events;
 pub mod merge_driver;

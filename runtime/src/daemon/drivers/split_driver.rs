@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use dkc_core::ids::TabletId;
 use dkc_core::meta::{MemberChange, MetaCommand, MetaState, Split, middle_of};
-use dkc_core::ring::{ClusterLoad, RingMap, TabletLoad, is_worth_a_split};
+use dkc_core::ring::{ClusterLoad, RingMap, SLOTS, TabletLoad, is_worth_a_split};
 use dkc_core::tablet;
 use tokio::time::Instant;
 
@@ -21,8 +21,10 @@ use crate::daemon::state::replicas::Replicas;
 
 /// A tablet with more bytes of records is split: snapshots and moves of a larger one take long.
 const SPLIT_FROM_BYTES: u64 = 8 << 30;
-/// No tablet is split automatically beyond so many: each costs every one of its servers memory and rounds.
-const TABLETS_MAX: usize = 1024;
+/// Tablets split automatically up to so many in any ring, and further while servers hold fewer replicas than
+/// this on average: each costs its server memory and rounds.
+const TABLETS_OF_ANY_RING: usize = 1024;
+const REPLICAS_PER_SERVER_MAX: usize = 256;
 /// A tablet is split for its load after so many windows in a row.
 const LOAD_WINDOWS: u32 = 6;
 /// Poll interval while a tablet is being split, and otherwise.
@@ -124,7 +126,7 @@ impl SplitDriver {
         }
         busy.was_told = own_per_s > 0;
         let cluster = ClusterLoad {
-            per_s: self.loads.others_per_s(window * 2).saturating_add(own_per_s),
+            per_s: self.loads.add_up(own_per_s, window * 2),
             servers: ring.nodes.iter().filter(|node| node.stays()).count(),
             tablets: ring.tablets.len(),
         };
@@ -215,7 +217,15 @@ impl Busy {
 /// The ring map, while nothing is under way that forbids a split.
 fn may_split(state: &MetaState) -> Option<&RingMap> {
     let is_idle = state.splits().is_empty() && state.merge().is_none() && state.operation().is_none();
-    state.ring().filter(|ring| is_idle && ring.tablets.len() < TABLETS_MAX)
+    let has_room = |ring: &&RingMap| {
+        let servers = ring.nodes.iter().filter(|node| node.stays()).count();
+        ring.tablets.len() < tablets_max(servers, ring.replicas)
+    };
+    state.ring().filter(|_| is_idle).filter(has_room)
+}
+
+fn tablets_max(servers: usize, replicas: u32) -> usize {
+    (servers * REPLICAS_PER_SERVER_MAX / replicas.max(1) as usize).clamp(TABLETS_OF_ANY_RING, SLOTS as usize)
 }
 
 #[cfg(test)]
@@ -236,5 +246,11 @@ mod tests {
             assert_eq!(busy.look(&loads(60, 90), is_worth), None);
         }
         assert_eq!(busy.look(&loads(60, 90), is_worth), Some(TabletId(1)));
+    }
+
+    #[test]
+    fn the_bound_of_tablets_grows_with_the_servers_until_each_has_one_slot() {
+        let bounds = [(3, 3), (12, 3), (60, 3), (60, 5), (1000, 3)].map(|(n, r)| tablets_max(n, r));
+        assert_eq!(bounds, [1024, 1024, 5120, 3072, 16384]);
     }
 }

@@ -1,6 +1,5 @@
 //! Gives the node port the source addresses of members, so that it reserves slots for them from the start: a
-//! member that has not connected yet since this node started is known by its name in the ring map and the
-//! configuration.
+//! server of the circle that has not connected yet since this node started is known by its name.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,26 +8,35 @@ use std::time::Duration;
 use dkc_core::ids::NodeAddress;
 use dkc_core::ring::RingMap;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
-use crate::daemon::state::local_node::LocalNode;
 use crate::net::MemberSources;
+use crate::raft::Transport;
 
 /// Interval of name lookups: a host may return with another address.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(60);
 
 pub async fn learn_member_sources(
-    local: Arc<LocalNode>,
+    transport: Arc<Transport>,
     mut ring: watch::Receiver<Option<Arc<RingMap>>>,
     sources: MemberSources,
 ) {
+    let (mut learnt, mut since) = (BTreeSet::new(), Instant::now());
+    let mut circle = transport.circle_changes();
     loop {
-        let mut addresses: BTreeSet<NodeAddress> =
-            local.config().servers.iter().map(|member| member.address.clone()).collect();
-        if let Some(ring) = ring.borrow_and_update().as_ref() {
-            addresses.extend(ring.nodes.iter().map(|node| node.address.clone()));
+        if since.elapsed() >= RESOLVE_INTERVAL {
+            (learnt, since) = (BTreeSet::new(), Instant::now());
         }
-        futures::future::join_all(addresses.iter().map(|address| sources.learn_name(address))).await;
-        // Either way, look up again.
-        let _ = tokio::time::timeout(RESOLVE_INTERVAL, ring.changed()).await;
+        ring.borrow_and_update();
+        let watched = circle.borrow_and_update().watched.clone();
+        let addresses = watched.into_iter().filter_map(|node| Some(transport.target(node)?.address));
+        let new: Vec<NodeAddress> = addresses.filter(|address| learnt.insert(address.clone())).collect();
+        futures::future::join_all(new.iter().map(|address| sources.learn_name(address))).await;
+        tokio::select! {
+            biased;
+            Ok(()) = ring.changed() => {}
+            Ok(()) = circle.changed() => {}
+            () = tokio::time::sleep_until(since + RESOLVE_INTERVAL) => {}
+        }
     }
 }

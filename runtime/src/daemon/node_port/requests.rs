@@ -223,7 +223,8 @@ impl Requests {
         let ring_version = self.ring.version();
         let not_here = Answer::NotHere { ring_version };
         let (Some(ring), Some(tablet)) = (ring, id.tablet()) else { return Err(not_here) };
-        let place = ring.place_of(tablet).ok_or(not_here.clone())?;
+        let place =
+            ring.place_of_with(tablet, commands.first().and_then(Command::key)).ok_or(not_here.clone())?;
         if place.epoch != epoch && !mutant::is_active(Mutant::EpochUnchecked) {
             return Err(not_here);
         }

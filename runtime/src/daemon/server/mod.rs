@@ -17,9 +17,11 @@ use super::clocks::Clocks;
 use super::cuts::Cuts;
 use super::disk::Disk;
 use super::drivers::address::announce_address;
+use super::drivers::circle::CircleKeeper;
 use super::drivers::disk_space::watch_disk;
 use super::drivers::follow_meta::{MetaFollower, targets};
 use super::drivers::founding::Founding;
+use super::drivers::hearsay::Gossip;
 use super::drivers::hibernation::Hibernator;
 use super::drivers::merge_driver::MergeDriver;
 use super::drivers::persist::Persister;
@@ -75,6 +77,7 @@ pub struct Server {
     ring: Arc<KnownRing>,
     transport: Arc<Transport>,
     liveness: Arc<Liveness>,
+    gossip: Arc<Gossip>,
     meta: Arc<MetaGroup>,
     replicas: Arc<Replicas>,
     leadership: Arc<Leadership>,
@@ -100,6 +103,7 @@ impl Server {
         let follower = server.meta_follower();
         // Groups on disk are open before the first request can arrive.
         follower.adopt_ring_map(&server.meta.state()).await;
+        tasks.spawn(of_this_node(server.circle_keeper().start()));
         server.serve(listener, tasks);
         tasks.spawn(of_this_node(follower.run()));
         server.spawn_loops(tasks);
@@ -155,7 +159,8 @@ impl Server {
         let requests = Requests::new(local.clone(), ring.clone(), replicas.clone(), disk.clone());
         let relays = Relays::new(ring.clone(), replicas.clone(), transport.clone());
         let cuts = Cuts::new(local.clone(), ring.clone(), replicas.clone(), transport.clone());
-        let loads = ServerLoads::new(local.id(), transport.clone());
+        let loads = Arc::new(ServerLoads::new(local.id(), transport.clone(), liveness.clone()));
+        let gossip = Arc::new(Gossip::new(local.id(), liveness.clone(), loads.clone(), transport.clone()));
         let program = Arc::new(OwnProgram::new(meta.clone()));
         let server = Server {
             local,
@@ -164,6 +169,7 @@ impl Server {
             ring,
             transport,
             liveness,
+            gossip,
             meta,
             replicas,
             leadership,
@@ -172,7 +178,7 @@ impl Server {
             requests: Arc::new(requests),
             relays: Arc::new(relays),
             cuts: Arc::new(cuts),
-            loads: Arc::new(loads),
+            loads,
             standing: Arc::new(standing),
             clocks,
             measuring: Arc::new(measuring),
@@ -194,8 +200,18 @@ impl Server {
         )
     }
 
+    fn circle_keeper(&self) -> CircleKeeper {
+        CircleKeeper {
+            ring: self.ring.clone(),
+            meta: self.meta.clone(),
+            replicas: self.replicas.clone(),
+            liveness: self.liveness.clone(),
+            transport: self.transport.clone(),
+        }
+    }
+
     fn serve(&self, listener: Listener, tasks: &mut JoinSet<()>) {
-        let sources = learn_member_sources(self.local.clone(), self.ring.subscribe(), listener.members());
+        let sources = learn_member_sources(self.transport.clone(), self.ring.subscribe(), listener.members());
         let admission = Arc::new(Admission::new(
             self.local.clone(),
             self.ring.clone(),
@@ -209,15 +225,16 @@ impl Server {
             admission: admission.clone(),
             certificates: self.certificates.clone(),
             slaves: listener.connected_slaves(),
-            peer_control: PeerControl::new(
-                self.founding.clone(),
-                self.hibernator.clone(),
-                self.liveness.clone(),
-                self.cuts.clone(),
-                self.loads.clone(),
-                self.standing.clone(),
-                self.clocks.clone(),
-            ),
+            peer_control: PeerControl {
+                founding: self.founding.clone(),
+                hibernator: self.hibernator.clone(),
+                liveness: self.liveness.clone(),
+                gossip: self.gossip.clone(),
+                cuts: self.cuts.clone(),
+                loads: self.loads.clone(),
+                standing: self.standing.clone(),
+                clocks: self.clocks.clone(),
+            },
             ring: self.ring.clone(),
             meta: self.meta.clone(),
             replicas: self.replicas.clone(),
@@ -260,6 +277,7 @@ impl Server {
         tasks.spawn(of_this_node(Cuts::keep_tidy(Arc::downgrade(&self.cuts))));
         tasks.spawn(of_this_node(driver.run()));
         tasks.spawn(of_this_node(self.liveness.clone().keep_connected()));
+        tasks.spawn(of_this_node(self.gossip.clone().run()));
         tasks.spawn(of_this_node(self.leadership.clone().keep_balanced()));
         tasks.spawn(of_this_node(self.hibernator.clone().keep_beating()));
         tasks.spawn(of_this_node(self.hibernator.clone().keep_hibernating()));

@@ -15,6 +15,13 @@ use crate::resident::resident_bytes;
 
 impl Server {
     pub fn status(&self) -> NodeStatus {
+        self.status_as(false)
+    }
+
+    /// Brief only while a voter of the meta group is there to say the rest.
+    pub fn status_as(&self, may_be_brief: bool) -> NodeStatus {
+        let is_brief =
+            may_be_brief && !self.transport.circle().is_whole && self.liveness.by_hearsay(|_| ()).is_some();
         NodeStatus {
             release: env!("CARGO_PKG_VERSION").into(),
             cluster: self.local.config().cluster.clone(),
@@ -22,7 +29,7 @@ impl Server {
             node_uuid: self.local.config().node_uuid,
             pid: std::process::id(),
             uptime_s: self.local.uptime().as_secs(),
-            role: RoleStatus::Server(self.server_status()),
+            role: RoleStatus::Server(self.server_status(is_brief)),
             ring_version: self.ring.version(),
             memory_bytes: resident_bytes(),
             memory_max_bytes: self.local.parameters().memory_bytes,
@@ -41,7 +48,7 @@ impl Server {
         }
     }
 
-    fn server_status(&self) -> ServerStatus {
+    fn server_status(&self, is_brief: bool) -> ServerStatus {
         let ring = self.ring.map();
         let tablets_without_leader =
             ring.as_deref().map(|ring| self.without_leader(ring)).unwrap_or_default();
@@ -51,13 +58,14 @@ impl Server {
             address: self.local.role().listen.clone(),
             is_founded: self.meta.state().is_founded(),
             meta_leader: self.meta.group().leader().filter(|_| self.has_quorum(&self.meta_voters())),
-            members: ring.as_deref().map(|ring| self.members(ring)).unwrap_or_default(),
+            members: ring.as_deref().map(|ring| self.members(ring, is_brief)).unwrap_or_default(),
+            is_brief,
             tablets: self.replicas.tablets().iter().filter_map(|group| tablet_status(group)).collect(),
             tablets_without_leader,
             tolerates: ring.as_deref().map_or(0, |ring| self.tolerates(ring)),
             disk_free_bytes: self.disk.free_bytes().unwrap_or(0),
             trouble: self.disk.trouble().or_else(|| self.standing.trouble()),
-            merge: self.meta.state().merge().cloned(),
+            merge: self.meta.state().merge().filter(|_| !is_brief).cloned(),
             operation: self.meta.state().operation().cloned(),
             holder_silent_ms: self.holder_silent_ms(),
             meta_voters: self.meta.group().voters().into_iter().collect(),
@@ -98,7 +106,7 @@ impl Server {
     }
 
     /// Every server of the ring map as this node sees it.
-    fn members(&self, ring: &RingMap) -> Vec<MemberView> {
+    fn members(&self, ring: &RingMap, is_brief: bool) -> Vec<MemberView> {
         let (mut leaders, mut replicas) = (BTreeMap::new(), BTreeMap::new());
         for place in &ring.tablets {
             *leaders.entry(self.leader_of(place)).or_default() += 1;
@@ -111,7 +119,11 @@ impl Server {
             leaders: leaders.get(&Some(node.node_id)).copied().unwrap_or(0),
             replicas: replicas.get(&node.node_id).copied().unwrap_or(0),
         };
-        ring.nodes.iter().map(view).collect()
+        ring.nodes
+            .iter()
+            .filter(|node| !is_brief || self.liveness.is_watched(node.node_id))
+            .map(view)
+            .collect()
     }
 
     /// The leader of a tablet held here; for others the preferred leader is the best guess.
@@ -140,7 +152,7 @@ impl Server {
     }
 
     fn meta_voters(&self) -> Vec<NodeId> {
-        self.meta.group().membership().voters.into_iter().collect()
+        self.meta.group().voters().into_iter().collect()
     }
 
     fn tolerates(&self, ring: &RingMap) -> u32 {

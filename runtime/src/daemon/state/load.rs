@@ -1,9 +1,10 @@
 //! How much the tablets that this node leads have to do, and how much the other servers do: what splits for
-//! load are decided by. A server with something to do tells the others once in each window; of one that says
-//! nothing the load is taken for none.
+//! load are decided by. A server with something to do tells its circle once in each window; of one that says
+//! nothing the load is taken for none. In a large ring the voters of the meta group tell the sum.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,6 +13,7 @@ use dkc_core::ring::TabletLoad;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::liveness::Liveness;
 use crate::raft::Transport;
 
 /// Body of a `PeerControl`: the node with this id (u64) carries so many operations a second (u64).
@@ -21,12 +23,14 @@ const LOAD: &[u8] = b"\x01load";
 pub struct ServerLoads {
     node: NodeId,
     transport: Arc<Transport>,
+    liveness: Arc<Liveness>,
     told: Mutex<BTreeMap<NodeId, (u64, Instant)>>,
+    total_per_s: AtomicU64,
 }
 
 impl ServerLoads {
-    pub fn new(node: NodeId, transport: Arc<Transport>) -> ServerLoads {
-        ServerLoads { node, transport, told: Mutex::default() }
+    pub fn new(node: NodeId, transport: Arc<Transport>, liveness: Arc<Liveness>) -> ServerLoads {
+        ServerLoads { node, transport, liveness, told: Mutex::default(), total_per_s: AtomicU64::new(0) }
     }
 
     /// Takes another server's load; false for other messages.
@@ -36,11 +40,18 @@ impl ServerLoads {
         true
     }
 
-    /// Of all other servers together, as told within `recent`.
-    pub fn others_per_s(&self, recent: Duration) -> u64 {
+    /// Of all servers together, as told within `recent`.
+    pub fn add_up(&self, own_per_s: u64, recent: Duration) -> u64 {
         let mut told = self.told.lock();
         told.retain(|_, (_, at)| at.elapsed() <= recent);
-        told.values().fold(0, |sum, (per_s, _)| sum.saturating_add(*per_s))
+        let seen = told.values().fold(own_per_s, |sum, (per_s, _)| sum.saturating_add(*per_s));
+        self.total_per_s.store(seen, Ordering::Relaxed);
+        seen.max(self.liveness.by_hearsay(|hearsay| hearsay.load_per_s).unwrap_or(0))
+    }
+
+    /// What this server has last added up, without hearsay.
+    pub fn total_per_s(&self) -> u64 {
+        self.total_per_s.load(Ordering::Relaxed)
     }
 
     /// Tells every connected server; who misses it is told again in the next window.

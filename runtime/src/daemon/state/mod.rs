@@ -1,6 +1,7 @@
 //! What a server knows and holds while it runs: itself, the ring, its peers and its replicas. `drivers` act
 //! on it.
 
+pub mod hearsay;
 pub mod known_ring;
 pub mod leadership;
 pub mod liveness;

@@ -22,7 +22,7 @@ async fn ask(slave: &Running, request: &ControlRequest) -> ControlReply {
 }
 
 async fn status(slave: &Running) -> (SlaveStatus, NodeConfig) {
-    let reply = ask(slave, &ControlRequest::Status).await;
+    let reply = ask(slave, &ControlRequest::STATUS).await;
     let ControlReply::Status(status) = reply else { panic!("{reply:?}") };
     let RoleStatus::Slave(slave) = status.role else { panic!("not a slave") };
     (slave, serde_yaml::from_str(&status.config_in_use.unwrap()).unwrap())

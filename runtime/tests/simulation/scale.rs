@@ -1,0 +1,296 @@
+//! A large ring in three zones is founded, rests, grows, shrinks, splits a tablet and loses a zone. What each
+//! server sends meanwhile is counted, and held to bounds that do not grow with the ring but for the voters of
+//! the meta group. `SERVERS=1000 TABLETS=2000 SLAVES=2000 tests/simulate scale` plays another size.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dkc_core::control::{ControlReply, RoleStatus, ServerStatus};
+use dkc_core::ids::{NodeId, TabletId};
+use dkc_core::kv::{Command, Expiry, Read, Reply, StoreMode, Write};
+use dkc_core::meta::MemberChange;
+use dkc_core::ring::{InRing, MemberAction, RingMap};
+use dkcd::daemon::server::Server;
+use dkcd::router::Router;
+use dkcd::simulation::process::{CrashKind, Traffic};
+use dkcd::simulation::{self, world};
+use tokio::time::{Instant, sleep};
+
+use crate::clients::{Client, key, number_of};
+use crate::cluster::{Cluster, Member};
+use crate::number;
+use crate::operators::newest_ring;
+
+const SERVERS: u64 = 60;
+const TABLETS_PER_SERVER: u64 = 2;
+const SLAVES: u64 = 300;
+const KEYS: u32 = 50;
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const PHASE_MAX: Duration = Duration::from_secs(120);
+/// Hearsay has gone round, and connections that nobody uses have ended.
+const SETTLED: Duration = Duration::from_secs(5);
+const IDLE: Duration = Duration::from_secs(2);
+
+/// What one server may send in a second to each that it is connected to. Between partners these are beats,
+/// their answers and the time; between a voter and the rest pings, their answers and hearsay.
+const IDLE_MESSAGES_TO_PARTNER: u64 = 20;
+const IDLE_MESSAGES_TO_OTHER: u64 = 6;
+const IDLE_BYTES_PER_MESSAGE: u64 = 64;
+/// What a slave is told of a replica that moves; the whole ring map has thousands of bytes.
+const BYTES_PER_MOVE_TO_SLAVE: u64 = 200;
+/// Entries of the meta group for a replica that moves, and beside them for a change of members.
+const ENTRIES_PER_MOVE: u64 = 12;
+const ENTRIES_PER_CHANGE: u64 = 12;
+
+struct Ring {
+    cluster: Cluster,
+    client: Client,
+    began: std::time::Instant,
+}
+
+fn server(member: &Member) -> Arc<Server> {
+    member.server().unwrap_or_else(|| panic!("node {} has ended: {:?}", member.id(), world().failure()))
+}
+
+fn status(member: &Member, may_be_brief: bool) -> ServerStatus {
+    let RoleStatus::Server(status) = server(member).status_as(may_be_brief).role else { panic!("a server") };
+    status
+}
+
+impl Ring {
+    fn map(&self) -> Arc<RingMap> {
+        newest_ring(&self.cluster).expect("a ring map")
+    }
+
+    fn meta_leader(&self) -> Rc<Member> {
+        let leads = |member: &Rc<Member>| server(member).meta().group().is_leader();
+        self.cluster.running().into_iter().find(leads).expect("the meta group has a leader")
+    }
+
+    fn meta_entries(&self) -> u64 {
+        server(&self.meta_leader()).meta().group().progress().last_index
+    }
+
+    fn say(&self, what: &str) {
+        println!(
+            "{:6.1} s ({:5.1} s real) {what}",
+            world().elapsed().as_secs_f64(),
+            self.began.elapsed().as_secs_f64()
+        );
+    }
+
+    async fn until(&self, what: &str, is_so: impl Fn() -> bool) {
+        let until = Instant::now() + PHASE_MAX;
+        while !is_so() {
+            assert_eq!(world().failure(), None);
+            assert!(Instant::now() < until, "not in time: {what}");
+            sleep(POLL_INTERVAL).await;
+        }
+        self.say(what);
+    }
+
+    /// Every server has the newest ring map, and all its groups hibernate.
+    async fn rests(&self) {
+        let is_resting = |member: &Rc<Member>, ring: &RingMap| {
+            let server = server(member);
+            let groups = server.replicas().all();
+            server.ring().version() == ring.version
+                && groups.iter().all(|it| it.hibernation.keeper().is_some())
+        };
+        let all_rest = || {
+            let ring = self.map();
+            self.cluster.running().iter().all(|member| is_resting(member, &ring))
+        };
+        self.until("all groups hibernate", all_rest).await;
+    }
+
+    /// Counts what each server sends while nothing happens.
+    async fn idles(&self) {
+        sleep(SETTLED).await;
+        let sent = |member: &Rc<Member>| (member.id(), member.process().expect("it runs").traffic());
+        let before: BTreeMap<NodeId, Traffic> = self.cluster.running().iter().map(sent).collect();
+        let entries = self.meta_entries();
+        sleep(IDLE).await;
+        assert_eq!(self.meta_entries(), entries);
+        let voters = server(&self.meta_leader()).meta().group().voters();
+        let mut most = [(0, 0, 0); 2];
+        for member in self.cluster.running() {
+            let (server, (node, sent)) = (server(&member), sent(&member));
+            let messages = (sent.messages - before[&node].messages) / IDLE.as_secs();
+            let bytes = (sent.bytes - before[&node].bytes) / IDLE.as_secs();
+            let (is_voter, connections) = (voters.contains(&node), server.transport().connections() as u64);
+            let partners = 2 * server.replicas().tablets().len() as u64 + 2 * u64::from(is_voter);
+            let others = if is_voter { before.len() } else { voters.len() } as u64;
+            let messages_max = partners * IDLE_MESSAGES_TO_PARTNER + others * IDLE_MESSAGES_TO_OTHER;
+            assert!(connections <= partners + others, "node {node} has {connections} connections");
+            assert!(
+                messages <= messages_max,
+                "node {node} sends {messages} messages, {messages_max} at most"
+            );
+            assert!(bytes <= messages_max * IDLE_BYTES_PER_MESSAGE, "node {node} sends {bytes} bytes");
+            let of_kind = &mut most[usize::from(is_voter)];
+            *of_kind = (of_kind.0.max(connections), of_kind.1.max(messages), of_kind.2.max(bytes));
+        }
+        let [plain, voter] = most;
+        self.say(&format!(
+            "idle; most connections, messages and bytes a second: {plain:?}, of a voter {voter:?}"
+        ));
+    }
+
+    async fn change(&self, change: MemberChange) {
+        let reply = self.meta_leader().change(None, change.clone()).await;
+        assert!(
+            matches!(reply, Some(ControlReply::Ok | ControlReply::Registered { .. })),
+            "{change:?}: {reply:?}"
+        );
+    }
+
+    /// Only what must move does, at a few entries of the meta group each.
+    async fn serves(&self, node: NodeId, wanted: InRing) -> u64 {
+        let (before, entries) = (self.map(), self.meta_entries());
+        let is_in = wanted == InRing::ServiceIn;
+        self.change(if is_in { MemberChange::ServiceIn { node } } else { MemberChange::ServiceOut { node } })
+            .await;
+        let is_done = || {
+            let meta = server(&self.meta_leader()).meta().state();
+            let is_there =
+                meta.node(node).is_some_and(|it| it.in_ring == wanted && it.action == MemberAction::None);
+            is_there && meta.leaving().is_empty()
+        };
+        self.until(&format!("node {node} is {wanted:?}"), is_done).await;
+        let (after, entries) = (self.map(), self.meta_entries() - entries);
+        let moved =
+            before.tablets.iter().zip(&after.tablets).filter(|(a, b)| a.voters != b.voters).count() as u64;
+        let share = (3 * before.tablets.len()).div_ceil(before.nodes.len() - 3) as u64;
+        assert!((1..=share + 1).contains(&moved), "{moved} tablets moved; a server has {share}");
+        assert!(
+            entries <= ENTRIES_PER_CHANGE + moved * ENTRIES_PER_MOVE,
+            "{entries} entries for {moved} moves"
+        );
+        self.say(&format!("{moved} tablets moved in {entries} entries"));
+        moved
+    }
+
+    /// Every key has the value of the last round, and takes that of this one.
+    async fn counts(&self, round: u64) {
+        let count = async |number: u32| {
+            if round > 0 {
+                let read = self.client.execute(Command::Read(Read::Get { key: key(number) })).await;
+                assert!(
+                    matches!(&read, Ok(Reply::Record(it)) if number_of(&it.value) == round - 1),
+                    "{read:?}"
+                );
+            }
+            let (key, value) = (key(number), round.to_string().into());
+            let store = Write::Store { key, mode: StoreMode::Set, flags: 0, expiry: Expiry::Never, value };
+            self.client.execute(Command::Write(store)).await.expect("it is stored");
+        };
+        futures::future::join_all((0..KEYS).map(count)).await;
+    }
+
+    /// Slaves come, write a key each, follow a change of members, and go.
+    async fn with_slaves(&self, count: u32, change: impl Future<Output = u64>) {
+        let new = |number| Client::new(number, &self.cluster, self.cluster.founders.clone());
+        let slaves: Vec<Client> = (2..count + 2).map(new).collect();
+        let write = async |(number, slave): (u32, &Client)| {
+            let delete = Write::Delete { key: key(KEYS + number), version: None };
+            assert_eq!(slave.execute(Command::Write(delete)).await, Ok(Reply::NotFound));
+        };
+        futures::future::join_all((0..).zip(&slaves).map(write)).await;
+        sleep(SETTLED).await;
+        let connected = || {
+            Vec::from_iter(self.cluster.running().iter().map(|it| server(it).connections().slaves().len()))
+        };
+        let each: Vec<usize> = connected();
+        let (all, most) = (each.iter().sum::<usize>(), each.iter().copied().max().unwrap_or(0));
+        assert_eq!(all, slaves.len() + 1, "an idle slave has one connection");
+        assert!(most <= 8 + 2 * all / each.len(), "{most} of {all} slaves follow the ring at one server");
+        let before: Vec<u64> = slaves.iter().map(|slave| slave.process().traffic().received_bytes).collect();
+        let (began, moved) = (Instant::now(), change.await);
+        sleep(IDLE).await;
+        let (version, mut most_bytes) = (self.map().version, 0);
+        for (slave, before) in slaves.iter().zip(before) {
+            let ring = slave.with_router(async |router: Router| router.ring().borrow().clone()).await;
+            assert_eq!(ring.map(|ring| ring.version), Some(version));
+            most_bytes = most_bytes.max(slave.process().traffic().received_bytes - before);
+        }
+        let idle_bytes = (began.elapsed().as_secs() + 1) * IDLE_MESSAGES_TO_OTHER * IDLE_BYTES_PER_MESSAGE;
+        assert!(most_bytes <= idle_bytes + moved * BYTES_PER_MOVE_TO_SLAVE, "a slave got {most_bytes} bytes");
+        self.say(&format!(
+            "{count} slaves, {most} at one server at most, were told it in {most_bytes} bytes each"
+        ));
+        slaves.iter().for_each(|slave| slave.process().end(CrashKind::Kill));
+        self.until("they are gone", || connected().iter().sum::<usize>() == 1).await;
+    }
+
+    /// The last server in the list votes in no meta group, and knows of most others by hearsay only.
+    fn sees_down(&self, dead: &BTreeSet<NodeId>, tolerates: u32) -> bool {
+        let last = self.cluster.running().pop().expect("a server");
+        let said = status(&last, false);
+        let down: BTreeSet<NodeId> =
+            said.members.iter().filter(|it| !it.is_up).map(|it| it.node.node_id).collect();
+        down == *dead && said.tolerates == tolerates && said.tablets_without_leader.is_empty()
+    }
+}
+
+async fn play(servers: u32, tablets: u16, slaves: u32) {
+    let (began, cluster) = (std::time::Instant::now(), Cluster::of_size(servers, tablets));
+    cluster.found().await.expect("it is founded");
+    let client = Client::new(1, &cluster, cluster.founders.clone());
+    let ring = Ring { cluster, client, began };
+    ring.say(&format!("{servers} servers with {tablets} tablets are founded"));
+    ring.counts(0).await;
+    ring.rests().await;
+    ring.idles().await;
+    let last = ring.cluster.running().pop().expect("a server");
+    let brief = status(&last, true);
+    assert!(brief.is_brief && brief.members.len() <= 2 * brief.tablets.len() + 4, "{brief:?}");
+
+    let entry = ring.cluster.fresh();
+    let (node, uuid, number) = (entry.node_id, entry.node_uuid, entry.number);
+    let (address, zone) = (entry.address.clone(), entry.zone.clone());
+    ring.change(MemberChange::RegisterNode { node_id: node, uuid, number, address, zone }).await;
+    ring.cluster.deploy(entry).start().await;
+    ring.serves(node, InRing::ServiceIn).await;
+    ring.counts(1).await;
+    // Of the same zone.
+    ring.with_slaves(slaves, ring.serves(NodeId(node.0 - 3), InRing::ServiceOut)).await;
+    let child = ring.map().next_tablet(0);
+    ring.change(MemberChange::SplitTablet { tablet: TabletId(0), child }).await;
+    ring.until("a tablet is split", || ring.map().place_of(child).is_some()).await;
+    ring.counts(2).await;
+
+    let zone = ring.meta_leader().entry.zone.clone();
+    let dead: Vec<Rc<Member>> = ring.cluster.all().into_iter().filter(|it| it.entry.zone == zone).collect();
+    dead.iter().for_each(|member| member.end(CrashKind::PowerCut));
+    ring.counts(3).await;
+    let dead_ids = dead.iter().map(|member| member.id()).collect();
+    ring.until("the zone of the meta group's leader is seen dead", || ring.sees_down(&dead_ids, 0)).await;
+    futures::future::join_all(dead.iter().map(|member| member.start())).await;
+    ring.until("it is seen again", || ring.sees_down(&BTreeSet::new(), 1)).await;
+    ring.counts(4).await;
+    ring.rests().await;
+    ring.idles().await;
+
+    // It has no tablets any more, and keeps nobody awake.
+    let (spare, meta) = (ring.cluster.all()[node.0 as usize - 4].clone(), server(&ring.meta_leader()));
+    spare.end(CrashKind::PowerCut);
+    ring.change(MemberChange::SuspendMerge).await;
+    ring.until("the meta group hibernates without a learner", || {
+        meta.meta().group().hibernation.keeper().is_some()
+    })
+    .await;
+    spare.start().await;
+    ring.until("that learns what it has missed", || server(&spare).meta().state().is_merge_suspended()).await;
+    assert_eq!(world().failure(), None);
+}
+
+#[test]
+fn a_server_of_a_large_ring_pays_for_its_own_tablets_only() {
+    crate::show_log();
+    let servers = number("SERVERS").unwrap_or(SERVERS);
+    let tablets = number("TABLETS").unwrap_or(servers * TABLETS_PER_SERVER);
+    simulation::run(1, || play(servers as u32, tablets as u16, number("SLAVES").unwrap_or(SLAVES) as u32));
+}

@@ -1,0 +1,93 @@
+//! Slaves without applications, imitated inside the shell for one run of `bench`. Each has a certificate and
+//! connections of its own and follows the ring, so it costs the servers what a real idle one does.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dkc_core::config::{ServerEntry, layout};
+use dkc_core::ids::{ClusterId, ClusterName, NodeId, NodeUuid};
+use dkcd::net::{Alpn, Identity, NodeRole, Tls};
+use dkcd::router::{Router, RouterOptions};
+use futures::{StreamExt, TryStreamExt};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+
+use super::failed;
+use super::own_slave::{make_directory, subject};
+use crate::authority::Authority;
+use crate::error::CommandError;
+use crate::session::Session;
+
+/// Fewer than the handshakes that a server takes from one address at a time.
+const CONNECTING_MAX: usize = 24;
+const READY_MAX: Duration = Duration::from_secs(20);
+/// Open files for everything else.
+const FILES_RESERVED: u64 = 100;
+
+/// They end when they are dropped.
+pub(super) async fn start(
+    session: &Session,
+    name: &ClusterName,
+    count: u32,
+) -> Result<Vec<Router>, CommandError> {
+    let what = || failed(format!("bench of {name} beside {count} idle slaves")).now("no request was sent");
+    let inventory = session.inventory()?;
+    let cluster = inventory.clusters.get(name).map(|cluster| cluster.id).expect("it was looked up");
+    let servers = inventory.server_entries(name);
+    let each = if dkcd::net::is_large(servers.len()) { 1 } else { servers.len() as u64 };
+    allow_open_files(u64::from(count) * each + FILES_RESERVED)
+        .map_err(|why| what().cause(why).next("raise `ulimit -Hn`, or share them among several runs"))?;
+    let authority = Authority::open(&session.store.authority_dir(), name, cluster)
+        .map_err(|error| what().cause(error.to_string()).next("run it where the cluster was registered"))?;
+    let starting = futures::stream::iter(0..count).map(|_| follow(&authority, cluster, &servers));
+    let started: Vec<Router> =
+        starting.buffer_unordered(CONNECTING_MAX).try_collect().await.map_err(|why| {
+            what()
+                .cause(why)
+                .next("check that this machine reaches the servers' ports, and `connections_max`")
+        })?;
+    session.ui.say(&format!("{count} idle slaves follow the ring of {name}"));
+    Ok(started)
+}
+
+fn allow_open_files(wanted: u64) -> Result<(), String> {
+    let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).map_err(|error| error.to_string())?;
+    if most < wanted {
+        return Err(format!("they need {wanted} open files, and this user may have {most}"));
+    }
+    setrlimit(Resource::RLIMIT_NOFILE, most, most).map_err(|error| error.to_string())
+}
+
+/// Returns once it has the ring map.
+async fn follow(
+    authority: &Authority,
+    cluster: ClusterId,
+    servers: &[ServerEntry],
+) -> Result<Router, String> {
+    let router = Router::new(RouterOptions {
+        tls: certify(authority, cluster)?,
+        alpn: Alpn::Slave,
+        node_id: NodeId(0),
+        servers: servers.to_vec(),
+        ring: None,
+        deadline: READY_MAX,
+        is_following: true,
+        cache: None,
+    });
+    let mut ring = router.ring();
+    if tokio::time::timeout(READY_MAX, ring.wait_for(Option::is_some)).await.is_ok() {
+        return Ok(router);
+    }
+    let refused =
+        router.links().into_iter().find_map(|link| Some(format!("{}: {}", link.address, link.error?)));
+    Err(refused.unwrap_or_else(|| format!("no server has told the ring within {} s", READY_MAX.as_secs())))
+}
+
+/// Its key is on the disk only until it is read.
+fn certify(authority: &Authority, cluster: ClusterId) -> Result<Arc<Tls>, String> {
+    let node = NodeUuid(uuid::Uuid::new_v4());
+    let issued = authority.issue(&subject(cluster, node)).map_err(|error| error.to_string())?;
+    let files = [(layout::TLS_CA, issued.anchors_pem), (layout::TLS_CERT, issued.node_pem)];
+    let directory = make_directory(&files).map_err(|error| error.to_string())?;
+    Tls::load(&directory.0, Identity { cluster, role: NodeRole::Slave, node })
+        .map_err(|error| error.to_string())
+}

@@ -1,0 +1,66 @@
+//! What the running daemons say in one look at the hosts. In a large ring only a few servers are asked for the
+//! ring itself, so that a look grows with the servers and not with their square.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dkc_core::control::{ControlReply, ControlRequest, NodeStatus, RoleStatus};
+use dkc_core::ids::{ClusterId, RingVersion};
+use dkc_inventory::model::node_dir;
+use dkc_inventory::observed::{HostFacts, NodeView};
+use tokio::sync::Mutex;
+
+use crate::world::Host;
+
+pub struct Daemons {
+    limit: Duration,
+    may_be_brief: bool,
+    /// The newest ring of each cluster that was told in this look.
+    told: Mutex<BTreeMap<ClusterId, RingVersion>>,
+}
+
+impl Daemons {
+    pub fn new(limit: Duration, may_be_brief: bool) -> Daemons {
+        Daemons { limit, may_be_brief, told: Mutex::default() }
+    }
+
+    /// Queries each running daemon of a host concurrently: one that hangs must not delay the others.
+    pub async fn ask(&self, host: &Host, facts: &mut HostFacts) {
+        let root = facts.root.clone();
+        let running = facts.nodes.iter_mut().filter(|(_, view)| view.is_running());
+        futures::future::join_all(running.map(|(name, view)| {
+            let dir = node_dir(&root, name);
+            async move { self.ask_one(host, &dir, view).await }
+        }))
+        .await;
+    }
+
+    async fn ask_one(&self, host: &Host, dir: &str, view: &mut NodeView) {
+        let Ok(mut control) = host.control(dir).await else { return };
+        let request = ControlRequest::Status { is_brief: self.may_be_brief };
+        let Ok(ControlReply::Status(status)) = control.ask(&request, self.limit).await else { return };
+        let status = view.status.insert(status);
+        if !matches!(status.role, RoleStatus::Server(_)) {
+            return;
+        }
+        if self.wants_ring_of(status).await {
+            let Ok(ControlReply::Meta(meta)) = control.ask(&ControlRequest::Meta, self.limit).await else {
+                return;
+            };
+            if let Some(ring) = meta.as_ref().map(|meta| &meta.ring) {
+                let mut told = self.told.lock().await;
+                let newest = told.entry(ring.cluster).or_insert(ring.version);
+                *newest = ring.version.max(*newest);
+            }
+            view.meta = meta;
+        }
+        // A server of the release before does not know this.
+        if let Ok(ControlReply::Tokens(tokens)) = control.ask(&ControlRequest::Tokens, self.limit).await {
+            view.tokens = Some(tokens);
+        }
+    }
+
+    async fn wants_ring_of(&self, status: &NodeStatus) -> bool {
+        !status.is_brief() || self.told.lock().await.get(&status.cluster_id) < Some(&status.ring_version)
+    }
+}
