@@ -11,9 +11,11 @@ pub const MARK: &str = "dkc-output-begins";
 const WORD_BYTES: usize = 900;
 
 /// Runs a script under a limit on the host, so a lost connection leaves nothing running. The `timeout` of
-/// BusyBox 1.30 (Debian 11) has no `-k`.
+/// BusyBox 1.30 (Debian 11) has no `-k`; that of early uutils takes 100 ms to run anything, but not to
+/// tell its version.
 const UNDER_LIMIT: &str = r#"limit=$1 script=$2; shift 2
-if timeout -k 5 5 true 2>/dev/null; then exec timeout -k 5 "$limit" sh -c "$script" dkc "$@"; fi
+if { timeout --version || timeout -k 5 5 true; } >/dev/null 2>&1; then
+  exec timeout -k 5 "$limit" sh -c "$script" dkc "$@"; fi
 if timeout 5 true 2>/dev/null; then exec timeout "$limit" sh -c "$script" dkc "$@"; fi
 exec sh -c "$script" dkc "$@""#;
 

@@ -35,6 +35,8 @@ const TROUBLE_LIMIT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
 /// A starting node may look stopped this often before supervisor writes the pid; after that it has ended.
 const STOPPED_SEEN_MAX: u32 = 8;
+/// The same with starts in between: where looking is slow, fewer looks fit into the pause before a restart.
+const STOPPED_SEEN_IN_ALL_MAX: u32 = 16;
 
 #[derive(Debug, thiserror::Error)]
 pub enum StepError {
@@ -457,7 +459,7 @@ impl HostStep<'_> {
     ) -> Result<(), StepError> {
         let mut deadline = tokio::time::Instant::now() + READY_LIMIT;
         let latest = deadline + BEFORE_START_LIMIT;
-        let mut stopped_seen = 0;
+        let (mut stopped_seen, mut stopped_in_all) = (0, 0);
         let mut trouble_since = None;
         let mut waits_for = "no answer on its control socket".to_owned();
         while tokio::time::Instant::now() < deadline {
@@ -476,8 +478,9 @@ impl HostStep<'_> {
                 None => match service::state(self.host, dir).await? {
                     service::NodeState::Stopped(reason) => {
                         stopped_seen += 1;
+                        stopped_in_all += 1;
                         waits_for = reason;
-                        if stopped_seen >= STOPPED_SEEN_MAX {
+                        if stopped_seen >= STOPPED_SEEN_MAX || stopped_in_all >= STOPPED_SEEN_IN_ALL_MAX {
                             break;
                         }
                     }
