@@ -24,6 +24,11 @@ sudo() {
 }
 "#;
 
+/// After `WITH_PASSWORD`. SUSE's sudoers comes with `Defaults targetpw` (README.SUSE of its sudo).
+pub const TRY_PASSWORD: &str = r#"sudo -n -k true && exit
+if grep -q -s '^ID.*=.*suse' /etc/os-release; then echo "on SUSE it may want the password of root (targetpw)" >&2; fi
+exit 1"#;
+
 /// As long as an idle connection is kept.
 const VERDICT_MAX: Duration = Duration::from_secs(600);
 

@@ -19,7 +19,7 @@ use super::control_line::{self, no_daemon};
 use super::follow::{OnLine, read_lines};
 use super::login::{Login, Secret};
 use super::master::{ConnectionFiles, control_master, log_in, silent};
-use super::root_access::WITH_PASSWORD;
+use super::root_access::{TRY_PASSWORD, WITH_PASSWORD};
 use super::ssh_options::MASTER_LIMIT;
 use super::{Input, OUTPUT_MAX_BYTES, Output, RootAccess, Script, WorldError};
 
@@ -183,7 +183,7 @@ impl SshHost {
         let refusal = |password| async move {
             let script = Script {
                 what: "sudo",
-                text: "sudo -n -k true",
+                text: TRY_PASSWORD,
                 arguments: &[],
                 input: Input::Nothing,
                 limit: super::STEP_LIMIT,

@@ -32,7 +32,7 @@ follow() {
       if [ -n "$(journalctl -q -n 1 -o cat -u "$unit" 2>/dev/null)" ]; then as=; else as=as_root; fi
       $as journalctl -q -f -n "$lines" -o cat -u "$unit"
     elif [ -e "${XDG_CONFIG_HOME:-$HOME/.config}/systemd/user/$unit" ]; then
-      journalctl -q --user -f -n "$lines" -o cat -u "$unit"
+      journalctl -q -f -n "$lines" -o cat --user-unit "$unit"
     else
       tail -n "$lines" -F "$2/log/dkcd.log"
     fi

@@ -183,7 +183,8 @@ case $state in
 esac"#
 );
 
-/// $1 directory, $2 unit, $3 lines: first where the log is, then its end.
+/// $1 directory, $2 unit, $3 lines: first where the log is, then its end. `journalctl --user` would
+/// look only into the journal of that user, which not every host keeps.
 const LOG: &str = crate::with_root!(
     r#"XDG_RUNTIME_DIR=${XDG_RUNTIME_DIR:-/run/user/$(id -u)}; export XDG_RUNTIME_DIR
 if [ -e "/etc/systemd/system/$2" ]; then
@@ -192,8 +193,8 @@ if [ -e "/etc/systemd/system/$2" ]; then
   said=$(journalctl -q -n "$3" -o cat -u "$2" 2>/dev/null)
   if [ -n "$said" ]; then printf '%s\n' "$said"; else as_root journalctl -q -n "$3" -o cat -u "$2"; fi
 elif [ -e "${XDG_CONFIG_HOME:-$HOME/.config}/systemd/user/$2" ]; then
-  echo "journalctl --user -u $2"
-  journalctl -q --user -n "$3" -o cat -u "$2"
+  echo "journalctl --user-unit $2"
+  journalctl -q -n "$3" -o cat --user-unit "$2"
 elif [ -s "$1/log/dkcd.log" ]; then
   echo "$1/log/dkcd.log"
   tail -n "$3" "$1/log/dkcd.log"
