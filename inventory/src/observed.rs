@@ -95,6 +95,9 @@ pub struct HostFacts {
     /// No program can be started from the root's file system.
     #[serde(default)]
     pub root_is_noexec: bool,
+    /// What its distribution or its operator has put in the way.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub obstacles: BTreeSet<Obstacle>,
     /// Paths of what interrupted steps have left, too old for a step that still runs.
     #[serde(default)]
     pub leftovers: Vec<String>,
@@ -124,6 +127,49 @@ pub struct HostFacts {
     /// For each tested `HOST:PORT`, whether this host could connect.
     #[serde(default)]
     pub reaches: BTreeMap<String, bool>,
+}
+
+/// Something on a host that `check` names. Most are only looked for where a node may be installed.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Obstacle {
+    /// The scripts of a deploy need this program.
+    NoTool(String),
+    /// The root is on a file system in memory, as all of a diskless Alpine is.
+    RootInMemory,
+    /// Only programs that fapolicyd trusts may start.
+    Fapolicyd,
+    /// It is on, whatever its rules are.
+    Firewall(Firewall),
+    /// The login user cannot read what its own services write to the journal.
+    JournalClosed,
+    /// Why cron would start nothing after a reboot.
+    Cron(CronLack),
+    /// This node runs, and was started while there was no cron to tell.
+    NotInCrontab(NodeName),
+}
+
+/// Those that distributions switch on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Firewall {
+    /// RHEL, Fedora, SUSE.
+    Firewalld,
+    /// Ubuntu.
+    Ufw,
+}
+
+/// Why cron is of no use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum CronLack {
+    /// There is no `crontab`.
+    Missing,
+    /// The login user may not have a crontab.
+    Refused,
+    /// Its daemon does not run.
+    Stopped,
+    /// The same on a host with OpenRC.
+    StoppedUnderOpenrc,
+    /// It runs, but OpenRC does not start it.
+    InNoRunlevel,
 }
 
 /// A directory that somebody else may write to.

@@ -159,8 +159,8 @@ codes! {
         "The login user cannot write to the data directory on the host. Change its owner, or choose another directory with `modify host --data-dir`.",
         "ログインユーザにディレクトリへの書き込み権限がありません。所有者を変更するか、`modify host --data-dir` で別のディレクトリを指定してください。";
     ARCHITECTURE = 422, Refused,
-        "The host cannot run this program: it has another CPU architecture, an older C library, or a directory mounted with noexec. A build for another architecture is looked for beside the program, as dkc-aarch64 or dkc-x86_64.",
-        "ホストでこのプログラムを実行できません（CPU アーキテクチャの違い、古い C ライブラリ、noexec でのマウント）。別のアーキテクチャ用のビルドは dkc-aarch64 または dkc-x86_64 という名前でプログラムと同じ場所に置いてください。";
+        "The host cannot run this program: it has another CPU architecture, an older C library, a directory mounted with noexec, or lacks a standard tool. A build for another architecture is looked for beside the program, as dkc-aarch64 or dkc-x86_64.",
+        "ホストでこのプログラムを実行できません（CPU アーキテクチャの違い、古い C ライブラリ、noexec でのマウント、標準ツールの不足）。別のアーキテクチャ用のビルドは dkc-aarch64 または dkc-x86_64 という名前でプログラムと同じ場所に置いてください。";
     DISK_SPACE = 423, Refused,
         "The host has too little free disk space in the data directory; the error shows how much is free and how much is needed.",
         "ホストの空きディスク容量が不足しています。空き容量と必要な容量が表示されます。";

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use dkc_inventory::model::NodeName;
-use dkc_inventory::observed::{Exposure, HostFacts, KEEPS_CRASHING, NodeView, RunState, ServiceManager};
+use dkc_inventory::observed::{
+    CronLack, Exposure, Firewall, HostFacts, KEEPS_CRASHING, NodeView, Obstacle, RunState, ServiceManager,
+};
 
 use crate::authority;
 
@@ -76,7 +78,7 @@ impl Reader {
                 }
             }
             "end" => self.has_ended = true,
-            _ => {}
+            _ => facts.obstacles.extend(obstacle(word, value)),
         }
     }
 
@@ -262,6 +264,7 @@ fn nothing_known() -> HostFacts {
         lacks_linger: false,
         has_selinux: false,
         root_is_noexec: false,
+        obstacles: Default::default(),
         leftovers: Vec::new(),
         programs: Default::default(),
         program_versions: Default::default(),
@@ -279,6 +282,24 @@ fn service(word: &str) -> ServiceManager {
         "cron" => ServiceManager::Cron,
         _ => ServiceManager::Supervise,
     }
+}
+
+fn obstacle(word: &str, value: &str) -> Option<Obstacle> {
+    Some(match (word, value) {
+        ("no_tool", _) => Obstacle::NoTool(value.into()),
+        ("in_memory", _) => Obstacle::RootInMemory,
+        ("fapolicyd", _) => Obstacle::Fapolicyd,
+        ("firewall", "firewalld") => Obstacle::Firewall(Firewall::Firewalld),
+        ("firewall", "ufw") => Obstacle::Firewall(Firewall::Ufw),
+        ("journal_closed", _) => Obstacle::JournalClosed,
+        ("cron", "missing") => Obstacle::Cron(CronLack::Missing),
+        ("cron", "refused") => Obstacle::Cron(CronLack::Refused),
+        ("cron", "stopped") => Obstacle::Cron(CronLack::Stopped),
+        ("cron", "stopped_openrc") => Obstacle::Cron(CronLack::StoppedUnderOpenrc),
+        ("cron", "in_no_runlevel") => Obstacle::Cron(CronLack::InNoRunlevel),
+        ("not_in_crontab", _) => Obstacle::NotInCrontab(value.parse().ok()?),
+        _ => return None,
+    })
 }
 
 /// `feed 1024`

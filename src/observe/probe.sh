@@ -25,6 +25,23 @@ say user "$user"
 # `read` would get its first digit only.
 [ "$wanted" = kept ] || say first_port "$(cat /proc/sys/net/ipv4/ip_unprivileged_port_start 2>/dev/null)"
 
+# runs NAME...: whether a process has one of these names.
+runs() {
+  for file in /proc/[0-9]*/comm; do
+    { read -r comm < "$file"; } 2>/dev/null && case " $* " in *" $comm "*) return 0;; esac
+  done
+  return 1
+}
+has() { command -v "$1" >/dev/null 2>&1; }
+if [ "$wanted" != kept ]; then
+  # Minimal images come without some of these.
+  for tool in awk cat chmod cut df grep head ln ls mkdir mv readlink rm sed sync tail tr wc; do has "$tool" || say no_tool "$tool"; done
+  has sha256sum || has shasum || has openssl || say no_tool sha256sum
+  runs fapolicyd && say fapolicyd yes
+  if runs firewalld; then say firewall firewalld
+  elif grep -q -s '^ENABLED=yes' /etc/ufw/ufw.conf; then say firewall ufw; fi
+fi
+
 user_dir=${XDG_RUNTIME_DIR:-/run/user/$uid}
 may_linger() {
   [ -e "/var/lib/systemd/linger/$user" ] && return 0
@@ -85,39 +102,45 @@ say free_kb "$(df -Pk "$at" 2>/dev/null | awk 'NR==2 {print $4}')"
 [ -e /sys/fs/selinux/enforce ] && say selinux yes
 # The last mount that the root lies below is the one that counts.
 if [ "$wanted" != kept ]; then
-  awk -v at="$(cd "$at" 2>/dev/null && pwd -P)/" '$2 == "/" || index(at, $2 "/") == 1 { if (length($2) >= most) { most = length($2); options = $4 } }
-    END { if (options ~ /noexec/) print "noexec\tyes" }' /proc/self/mounts 2>/dev/null
+  awk -v at="$(cd "$at" 2>/dev/null && pwd -P)/" '$2 == "/" || index(at, $2 "/") == 1 { if (length($2) >= most) { most = length($2); type = $3; options = $4 } }
+    END { if (options ~ /noexec/) print "noexec\tyes"; if (type ~ /^(tmpfs|ramfs|rootfs)$/) print "in_memory\tyes" }' /proc/self/mounts 2>/dev/null
 fi
 # An upload is given up after ten minutes.
 for part in "$root"/bin/*/dkc.part-op-* "$root"/*.part-op-* "$root"/*.gone-op-*; do
   [ -e "$part" ] && [ -e "$root/.dkc-root" ] && [ -n "$(find "$part" -prune -mmin +15 2>/dev/null)" ] && say leftover "$part"
 done
 
-# Somebody must carry out the crontab, and the user must be allowed to have one.
-cron_runs() {
-  for file in /proc/[0-9]*/comm; do
-    { read -r comm < "$file"; } 2>/dev/null && case $comm in cron|crond|cronie|fcron|busybox-cron) return 0;; esac
-  done
-  return 1
-}
-may_have_crontab() {
-  command -v crontab >/dev/null 2>&1 || return 1
-  said=$(crontab -l 2>&1 >/dev/null </dev/null) || case $said in *'no crontab'*|*"can't open"*) ;; *) return 1;; esac
+# Somebody must carry out the crontab, also after a reboot, and the user must be allowed to have one.
+cron_serves() {
+  [ -d /etc/runlevels ] && [ ! -d /run/systemd/system ] && openrc=yes || openrc=
+  has crontab || { say cron missing; return 1; }
+  # The second is BusyBox's.
+  said=$(crontab -l 2>&1 >/dev/null </dev/null) || case $said in *'no crontab'*|*"can't open"*) ;; *) say cron refused; return 1;; esac
+  runs cron crond cronie fcron busybox-cron || { say cron "stopped${openrc:+_openrc}"; return 1; }
+  set -- /etc/runlevels/*/*cron*
+  [ -z "$openrc" ] || [ -e "$1" ] || [ -L "$1" ] || say cron in_no_runlevel
 }
 if [ "$service" = user ]; then
   why=$(exposed "$user_dir")
   [ -n "$why" ] && say runtime_exposed "$user_dir $why"
   # Most of a sandbox takes a user namespace there, which some systems keep from users; a unit that asks for it would not start.
-  # Nor would it with systemd 247 (Debian 11), which cannot mount /proc there. Tried is what all versions know of the unit's options.
+  # Nor would it with systemd 247 (Debian 11), which cannot mount /proc there. The unit's options are tried as far as that version knows them.
   if [ "$wanted" = any ] && command -v systemd-run >/dev/null 2>&1; then
+    version=$(systemd-run --version) newer=
+    version=${version#systemd }
+    if [ "${version%%[!0-9]*}" -ge 247 ] 2>/dev/null; then
+      newer='-p ProtectHostname=yes -p ProtectKernelLogs=yes -p ProtectClock=yes -p ProtectProc=invisible -p ProcSubset=pid'
+    fi
     if XDG_RUNTIME_DIR=$user_dir timeout 10 systemd-run --user --quiet --collect --wait -p PrivateUsers=yes \
       -p ProtectSystem=strict -p ProtectHome=read-only -p PrivateTmp=yes -p PrivateDevices=yes -p ProtectKernelTunables=yes \
-      -p ProtectKernelModules=yes -p ProtectControlGroups=yes true </dev/null >/dev/null 2>&1
+      -p ProtectKernelModules=yes -p ProtectControlGroups=yes $newer true </dev/null >/dev/null 2>&1
     then say user_sandbox yes; else say user_sandbox no; fi
   fi
+  # A user has a journal of its own only on disk, where RHEL keeps none, and only with a number above the system's.
+  if [ "$wanted" = any ] && [ -z "$(journalctl -q -n 1 -o cat "_UID=$uid" 2>/dev/null)" ]; then say journal_closed yes; fi
 fi
 if [ "$service" = own ]; then
-  if cron_runs && may_have_crontab; then service=cron; else service=supervise; fi
+  if cron_serves; then service=cron; else service=supervise; fi
 fi
 say service "$service"
 
@@ -196,6 +219,9 @@ node() {
   for file in node.yaml tls/node.pem; do say changed_s "$(age "$dir/$file")"; done
   pid=$(holder "$dir" dkcd.pid)
   [ -n "$pid" ] && say pid "$pid"
+  if [ -n "$pid" ] && [ "$service" = cron ] && [ "$wanted" = any ]; then
+    crontab -l 2>/dev/null | grep -q "^@reboot .*/$name/dkcd'" || say not_in_crontab "$name"
+  fi
   # A node that is stopped takes its number out of the file.
   first_line "$dir/run/dkcd.pid"
   case $line in [0-9]*) say wanted yes;; esac
@@ -215,8 +241,8 @@ node() {
   fi
   if [ -f "$dir/log/dkcd.log" ]; then tail -n 12 "$dir/log/dkcd.log" | awk '{ print "log\t" substr($0, 1, 400) }'
   elif [ -n "$unit" ] && command -v journalctl >/dev/null 2>&1; then
-    if [ "$service" = user ]; then set -- --user; else set --; fi
-    journalctl "$@" -q -n 12 -o cat -u "dkcd@$name.service" 2>/dev/null | awk '{ print "log\t" substr($0, 1, 400) }'
+    if [ "$service" = user ]; then set -- --user-unit; else set -- --unit; fi
+    journalctl -q -n 12 -o cat "$1" "dkcd@$name.service" 2>/dev/null | awk '{ print "log\t" substr($0, 1, 400) }'
   fi
 }
 # Directories of nodes that nobody asked about.
@@ -242,7 +268,8 @@ reach() {
   if command -v bash >/dev/null 2>&1; then
     said=$(timeout 3 bash -c 'exec 3<>"/dev/tcp/$0/$1"' "$host" "$port" 2>&1) && { say reach "$1 yes"; return; }
   elif command -v nc >/dev/null 2>&1; then
-    said=$(nc -v -z -w 3 "$host" "$port" 2>&1) && { say reach "$1 yes"; return; }
+    # That of Alpine's BusyBox is silent about a refusal unless -v is given twice (networking/nc_bloaty.c).
+    said=$(nc -v -v -z -w 3 "$host" "$port" 2>&1) && { say reach "$1 yes"; return; }
     # Some builds of BusyBox have neither -v nor -z.
     case $said in *option*) said=$(timeout 4 nc -w 3 "$host" "$port" 2>&1 </dev/null) && { say reach "$1 yes"; return; } ;; esac
     case $said in *option*) return ;; esac

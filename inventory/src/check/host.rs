@@ -6,8 +6,8 @@ use dkc_core::ids::HostAddress;
 
 use super::{Finding, Grade, finding};
 use crate::model::{Host, Inventory, NodeName, node_dir};
-use crate::observed::{HostFacts, Observed, ServiceManager};
-use crate::plan::{CLOCK_OFFSET_MAX_MS, Program, Refusal, exposures};
+use crate::observed::{CronLack, HostFacts, Observed, Obstacle, ServiceManager};
+use crate::plan::{CLOCK_OFFSET_MAX_MS, Program, Refusal, exposures, missing_tools, restart_command};
 use crate::render;
 use crate::system_user::runs_as;
 
@@ -166,13 +166,20 @@ pub(super) fn disk(address: &HostAddress, facts: &HostFacts) -> Finding {
 
 pub(super) fn service(address: &HostAddress, facts: &HostFacts) -> Finding {
     let ok = |what: &str| finding(address, Grade::Ok, "service", what);
+    let cron = facts.obstacles.iter().find_map(|obstacle| match obstacle {
+        Obstacle::Cron(lack) => Some(way_to_cron(*lack, &facts.user)),
+        _ => None,
+    });
     match facts.service {
         ServiceManager::SystemdSystem if facts.has_selinux => {
             ok("systemd, with SELinux: nodes run as unconfined services")
         }
         ServiceManager::SystemdSystem => ok("systemd"),
+        ServiceManager::SystemdUser if facts.user_sandbox == Some(false) => {
+            ok("user systemd, with linger; this host gives a user's services no sandbox")
+        }
         ServiceManager::SystemdUser => ok("user systemd, with linger"),
-        ServiceManager::Cron => {
+        ServiceManager::Cron if cron.is_none() => {
             ok("no usable systemd: dkcd runs its own supervisor, which cron starts after a reboot")
         }
         ServiceManager::Supervise if facts.lacks_linger => finding(
@@ -182,11 +189,67 @@ pub(super) fn service(address: &HostAddress, facts: &HostFacts) -> Finding {
             "no usable systemd: the user's may not linger, so nodes stay down after a reboot",
         )
         .advise(format!("once, before the deploy: sudo loginctl enable-linger {}", facts.user)),
-        ServiceManager::Supervise => {
+        ServiceManager::Cron | ServiceManager::Supervise => {
+            let cron = cron.map(|way| format!(", or {way}")).unwrap_or_default();
             finding(address, Grade::Warn, "service", "no usable systemd: dkcd runs its own supervisor")
-                .advise("nodes do not restart after a reboot; run start cluster")
+                .advise(format!("nodes do not restart after a reboot; run start cluster{cron}"))
         }
     }
+}
+
+fn way_to_cron(lack: CronLack, user: &str) -> String {
+    match lack {
+        CronLack::Missing => "install cron".into(),
+        CronLack::Refused => format!("allow {user} a crontab (cron.allow; on Alpine: apk add busybox-suid)"),
+        CronLack::Stopped => "have cron run, now and at boot".into(),
+        CronLack::StoppedUnderOpenrc => "as root: rc-update add crond && rc-service crond start".into(),
+        CronLack::InNoRunlevel => "have cron started at boot, as root: rc-update add crond".into(),
+    }
+}
+
+pub(super) fn tools(address: &HostAddress, facts: &HostFacts) -> Option<Finding> {
+    missing_tools(address, facts).map(|refusal| Finding::of(address, "tools", &refusal))
+}
+
+/// Those that no other finding names.
+pub(super) fn obstacles(address: &HostAddress, facts: &HostFacts) -> Vec<Finding> {
+    let HostFacts { root, user, .. } = facts;
+    let told = facts.obstacles.iter().filter_map(|obstacle| {
+        let (topic, what, advice) = match obstacle {
+            Obstacle::RootInMemory => (
+                "disk",
+                format!("{root} is in memory: a reboot deletes the nodes and their data"),
+                format!("mount a disk there, or: modify host --data-dir /on/a/disk {address}"),
+            ),
+            // Its rules are root's to read. A program that is there has run once.
+            Obstacle::Fapolicyd if facts.programs.is_empty() => (
+                "tools",
+                "fapolicyd runs, and by default refuses programs that no package brought".into(),
+                format!(
+                    "write 'allow perm=any all : dir={root}/bin/' to /etc/fapolicyd/rules.d/80-dkc.rules, \
+                     and restart fapolicyd"
+                ),
+            ),
+            Obstacle::JournalClosed => (
+                "service",
+                format!("{user} cannot read the journal of its own services: logs will show nothing"),
+                format!(
+                    "keep it on disk (mkdir /var/log/journal; journalctl --flush), \
+                     or add {user} to the group systemd-journal"
+                ),
+            ),
+            Obstacle::NotInCrontab(node) => (
+                "service",
+                format!("{node} is not in the crontab, and stays down after a reboot"),
+                restart_command(node),
+            ),
+            Obstacle::Fapolicyd | Obstacle::NoTool(_) | Obstacle::Firewall(_) | Obstacle::Cron(_) => {
+                return None;
+            }
+        };
+        Some(finding(address, Grade::Warn, topic, what).advise(advice))
+    });
+    told.collect()
 }
 
 /// Two addresses of one machine look like independent hosts but fail together.

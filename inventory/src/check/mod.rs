@@ -41,7 +41,7 @@ pub struct Finding {
     /// How serious it is.
     pub grade: Grade,
     /// `login`, `host key`, `architecture`, `disk`, `clock`, `directory`, `port`, `mesh`, `server`, `slave`,
-    /// `cluster`, `machine`, `service`, `certificate`, `isolation`.
+    /// `cluster`, `machine`, `service`, `certificate`, `isolation`, `tools`.
     pub topic: &'static str,
     /// The fact, without advice.
     pub what: String,
@@ -89,8 +89,10 @@ pub fn check(
                 findings.push(host::clock(address, facts));
                 findings.extend(host::directory(inventory, address, facts));
                 findings.extend(host::left_behind(inventory, address, facts));
-                findings.push(host::disk(address, facts));
+                // Without its tools a host reports no free space.
+                findings.push(host::tools(address, facts).unwrap_or_else(|| host::disk(address, facts)));
                 findings.push(host::service(address, facts));
+                findings.extend(host::obstacles(address, facts));
                 findings.extend(ways::ports(inventory, address, facts));
                 findings.extend(certificates::certificates(inventory, address, facts));
                 findings.extend(ways::mesh(inventory, observed, address, facts));

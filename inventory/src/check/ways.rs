@@ -7,7 +7,7 @@ use dkc_core::ids::{HostAddress, NodeAddress};
 use super::{Finding, Grade, finding};
 use crate::listeners::listeners;
 use crate::model::Inventory;
-use crate::observed::{HostFacts, Observed, ServiceManager};
+use crate::observed::{Firewall, HostFacts, Observed, Obstacle, ServiceManager};
 use crate::plan::Refusal;
 
 /// Each port is free, or used by the right node.
@@ -86,7 +86,9 @@ pub(super) fn mesh(
         .map(|(to, _)| {
             let told = finding(address, Grade::Fail, "mesh", format!("cannot reach {to}"));
             let standing = standing(to).unwrap_or_default();
-            let allow = format!("allow connections from {address} to {to}{standing} (firewall, routing)");
+            let opening = opening(observed, to).unwrap_or_default();
+            let allow =
+                format!("allow connections from {address} to {to}{standing} (firewall, routing){opening}");
             told.advise(match to.host.ip() {
                 Some(_) => allow,
                 None => format!("give {address} the name {} (DNS, /etc/hosts), and {allow}", to.host),
@@ -97,4 +99,16 @@ pub(super) fn mesh(
         findings.push(finding(address, Grade::Ok, "mesh", format!("can reach all {} servers", asked.len())));
     }
     findings
+}
+
+/// What opens a server's port, where its host has a known firewall.
+fn opening(observed: &Observed, NodeAddress { host, port }: &NodeAddress) -> Option<String> {
+    let command = observed.facts(host)?.obstacles.iter().find_map(|obstacle| match obstacle {
+        Obstacle::Firewall(Firewall::Firewalld) => {
+            Some(format!("firewall-cmd --permanent --add-port={port}/tcp && firewall-cmd --reload"))
+        }
+        Obstacle::Firewall(Firewall::Ufw) => Some(format!("ufw allow {port}/tcp")),
+        _ => None,
+    })?;
+    Some(format!("; on {host}: {command}"))
 }

@@ -129,7 +129,10 @@ pub(super) fn host_refusals(
         let needed_bytes = needed_bytes(inventory, program, facts, on_host);
         refusals.extend(root_refusal(host, facts));
         refusals.extend(program.refusal(host, facts));
-        if facts.disk_free_bytes < needed_bytes {
+        if let Some(refusal) = super::program::missing_tools(host, facts) {
+            // Its free space may be unknown then.
+            refusals.push(refusal);
+        } else if facts.disk_free_bytes < needed_bytes {
             refusals.push(Refusal::disk_space(host, &facts.root, facts.disk_free_bytes, needed_bytes));
         }
         if facts.clock_offset_ms.abs() > CLOCK_OFFSET_MAX_MS {
@@ -354,7 +357,7 @@ pub(super) fn service_step(
 }
 
 /// How an operator restarts a node so that others notice least.
-pub(super) fn restart_command(node: &NodeName) -> String {
+pub(crate) fn restart_command(node: &NodeName) -> String {
     match node {
         NodeName::Server(cluster, _) => format!("restart cluster -n {cluster} --rolling"),
         NodeName::Slave(_, id) => format!("restart slave --id {id}"),

@@ -3,7 +3,7 @@
 use dkc_core::ids::HostAddress;
 
 use super::{HostAction, Refusal};
-use crate::observed::HostFacts;
+use crate::observed::{HostFacts, Obstacle};
 
 /// A build, and those of the same release for other architectures.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -65,6 +65,19 @@ impl Program {
         };
         Some(refuse_cannot_run(&host, &why, &next))
     }
+}
+
+/// What the scripts of a deploy call, and the host lacks.
+pub(crate) fn missing_tools(host: &HostAddress, facts: &HostFacts) -> Option<Refusal> {
+    let tools = facts.obstacles.iter().filter_map(|obstacle| match obstacle {
+        Obstacle::NoTool(tool) => Some(tool.as_str()),
+        _ => None,
+    });
+    let tools = tools.collect::<Vec<_>>().join(", ");
+    (!tools.is_empty()).then(|| {
+        Refusal::new("DKC-E0422", format!("{host} lacks tools that dkc needs: {tools}"))
+            .advise([format!("install {tools} on {host}")])
+    })
 }
 
 /// From `ldd (GNU libc) 2.28`; musl ends its first line with the architecture.

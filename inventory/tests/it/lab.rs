@@ -105,6 +105,7 @@ pub fn bare_host() -> HostFacts {
         lacks_linger: false,
         has_selinux: false,
         root_is_noexec: false,
+        obstacles: Default::default(),
         leftovers: Vec::new(),
         user_sandbox: None,
         programs: Default::default(),
