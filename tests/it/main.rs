@@ -18,6 +18,7 @@ mod copying;
 mod cuts;
 mod data;
 mod dependencies;
+mod distributions;
 mod drift;
 mod enrolment;
 mod export;

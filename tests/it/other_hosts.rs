@@ -196,7 +196,7 @@ fn a_cluster_lives_its_life_on_busybox_under_a_name_as_zone_files_have_it() {
     lab.dkc("check").says("802: privileged");
 }
 
-fn word_after<'a>(text: &'a str, mark: &str) -> &'a str {
+pub fn word_after<'a>(text: &'a str, mark: &str) -> &'a str {
     text.split_once(mark).and_then(|(_, rest)| rest.split_whitespace().next()).expect(text)
 }
 

@@ -190,3 +190,32 @@ fn a_unit_takes_nothing_from_others_and_sees_the_file_that_it_waits_for() {
     let text = unit_in((ServiceManager::SystemdSystem, true), &[], &awaited).unwrap();
     assert!(text.contains("PrivateTmp=no") && text.contains("Number=ENOSYS") && !text.contains("RemoveIPC"));
 }
+
+/// The oldest systemd of a current distribution is RHEL 8's 239; later ones have all of its settings. These
+/// are from its `src/core/load-fragment-gperf.gperf.m4` (redhat-plumbers/systemd-rhel8).
+const KNOWN_TO_239: &str = "Description After Wants StartLimitIntervalSec WantedBy \
+    Type NotifyAccess User SyslogIdentifier ExecStart Restart RestartSec RestartPreventExitStatus WatchdogSec \
+    TimeoutStartSec TimeoutStopSec OOMScoreAdjust UMask LimitCORE LimitNOFILE \
+    PrivateUsers PrivateTmp PrivateDevices ReadWritePaths ProtectSystem ProtectHome ProtectKernelTunables \
+    ProtectKernelModules ProtectControlGroups CapabilityBoundingSet AmbientCapabilities NoNewPrivileges \
+    RestrictAddressFamilies RestrictNamespaces RestrictRealtime RestrictSUIDSGID LockPersonality \
+    MemoryDenyWriteExecute SystemCallArchitectures SystemCallFilter SystemCallErrorNumber";
+/// It skips these with a warning, and they only take something from a node.
+const SKIPPED_BY_239: &str = "ProtectHostname ProtectKernelLogs ProtectClock ProtectProc ProcSubset";
+
+#[test]
+fn a_unit_depends_on_nothing_that_the_oldest_systemd_lacks() {
+    use ServiceManager::{SystemdSystem, SystemdUser};
+    for host in [(SystemdSystem, true), (SystemdUser, true), (SystemdUser, false)] {
+        let text = unit_in(host, &[], &[]).unwrap();
+        let settings =
+            text.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once('='));
+        for (name, value) in settings {
+            let is_in = |names: &str| names.split(' ').any(|known| known == name);
+            assert!(is_in(KNOWN_TO_239) || (host.1 && is_in(SKIPPED_BY_239)), "{name} of {host:?}");
+            // A group of calls that it does not know would allow nothing (`src/shared/seccomp-util.c`).
+            assert!(name != "SystemCallFilter" || value == "@system-service", "{value}");
+        }
+        assert!(text.contains("\nSystemCallErrorNumber=ENOSYS\n"), "{text}");
+    }
+}
