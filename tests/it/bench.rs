@@ -37,7 +37,8 @@ fn bench_runs_on_the_host_of_a_slave_or_brings_its_own() {
 
     let ran = lab.dkc(&format!("bench --idle-slaves 30 {LOAD}")).ok();
     ran.says("30 idle slaves follow the ring of c0");
-    lab.sh("admin", &format!("ulimit -n 200; dkc bench --idle-slaves 150 {LOAD}"))
+    let dkc = lab.dkc_line();
+    lab.sh("admin", &format!("ulimit -n 200; {dkc} bench --idle-slaves 150 {LOAD}"))
         .exits(1)
         .says("they need 250 open files, and this user may have 200");
     nothing_is_left();

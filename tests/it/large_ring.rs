@@ -47,7 +47,11 @@ fn a_slave_serves_by_a_few_connections_while_servers_restart_in_waves() {
 #[test]
 fn a_server_knows_of_all_others_and_is_connected_to_a_few() {
     let (here, port) = large(4);
-    let said = |number: usize, request: &str| here.ask(number, request)["status"]["role"]["server"].take();
+    let said = |number: usize, request: &str| {
+        let host = if number.is_multiple_of(4) { String::new() } else { format!("-{}", number % 4 + 1) };
+        let status = here.ok(&format!("daemon ctl --dir {}{host}/c0-{number} '{request}'", here.data()));
+        serde_json::from_str::<Value>(&status).unwrap()["status"]["role"]["server"].take()
+    };
     let down = |number: usize| {
         let members = said(number, r#"{"do":"status"}"#)["members"].take();
         let members = members.as_array().cloned().unwrap_or_default();
@@ -65,7 +69,8 @@ fn a_server_knows_of_all_others_and_is_connected_to_a_few() {
         "{brief}"
     );
     assert_eq!(brief["health"]["peers"].as_array().map(Vec::len), Some(3), "{brief}");
-    assert!(here.ok("status cluster").contains("c0 is served, and tolerates 1 more failure"));
+    let status = here.ok("status cluster");
+    assert!(status.contains("every tablet has 3 of 3 replicas; tolerates 1 failure"), "{status}");
     let long = here.ok("status cluster --long -o json");
     assert_eq!(long.matches("\"is_up\"").count(), SERVERS * SERVERS, "scripts get all members of each");
 
@@ -76,7 +81,7 @@ fn a_server_knows_of_all_others_and_is_connected_to_a_few() {
     // A voter of the meta group.
     here.ok("shrink -n c0 --no 0 --yes");
     until("it hears of the new ring", || down(watcher) == (SERVERS, vec![]));
-    assert!(here.ok("backup -n c0").contains("c0"));
+    here.ok("backup create -n c0 --yes");
     let ran = here.ok("bench --own-slave --idle-slaves 40 --seconds 1 --clients 2 --keys 9 -o json");
     assert!(ran.contains("\"errors\": 0,") && !ran.contains("\"operations\": 0,"), "{ran}");
     assert_eq!(ask(&port, "incr count"), "1");

@@ -370,6 +370,12 @@ impl Group {
         self.metrics.borrow_watched().membership_config.voter_ids().map(NodeId).collect()
     }
 
+    /// The same from its first moment on: until the group runs, as they were last applied.
+    pub fn voters_from_start(&self) -> BTreeSet<NodeId> {
+        let voters = self.voters();
+        if voters.is_empty() { self.machine.membership().voter_ids().map(NodeId).collect() } else { voters }
+    }
+
     /// Initialises the group with these voters, unless it is initialised. Called only with the voters of
     /// the first epoch, on one node.
     pub async fn initialise(&self, voters: &[NodeId]) -> Result<(), GroupError> {

@@ -44,6 +44,11 @@ pub trait Follower: Send + Sync {
     fn ready(&self) -> impl Future<Output = ()> + Send;
 
     fn send(&self, request: &Append) -> Self::Answer;
+
+    /// The least time between two requests, for one that no commit waits for.
+    fn pause(&self) -> Option<Duration> {
+        None
+    }
 }
 
 struct Replication<S, F: Follower> {
@@ -57,6 +62,7 @@ struct Replication<S, F: Follower> {
     is_paced: bool,
     is_bulky: bool,
     late_answers: u32,
+    not_before: Option<Instant>,
     due: Pin<Box<Sleep>>,
 }
 
@@ -76,6 +82,7 @@ pub fn replicate(
         is_paced: false,
         is_bulky: false,
         late_answers: 0,
+        not_before: None,
         due: Box::pin(tokio::time::sleep(DEFER_MAX)),
     };
     replication.send(&first);
@@ -87,6 +94,7 @@ impl<S: Stream<Item = Append> + Unpin, F: Follower> Replication<S, F> {
         let first = request.entries.first().map(|entry| entry.log_id.index);
         self.in_flight.push_back((first, self.follower.send(request)));
         self.sent_end = request.prev_log_id.next_index() + request.entries.len() as u64;
+        self.not_before = self.follower.pause().map(|pause| Instant::now() + pause);
         self.is_bulky = request.entries.iter().map(payload_bytes).sum::<usize>() > DEFER_BYTES_MAX;
     }
 
@@ -97,6 +105,9 @@ impl<S: Stream<Item = Append> + Unpin, F: Follower> Replication<S, F> {
             let is_spare = self.late_answers >= LATE_ANSWERS && !self.is_bulky;
             let request = async {
                 if self.is_paced {
+                    if let Some(at) = self.not_before {
+                        tokio::time::sleep_until(at).await;
+                    }
                     let enough = if is_spare { DEFER_ENTRIES_MAX } else { 1 };
                     tokio::select! {
                         biased;

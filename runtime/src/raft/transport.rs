@@ -47,6 +47,9 @@ const VOTE_MAX: Duration = Duration::from_secs(2);
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 /// A learner of the meta group has no timer to calm. In a large ring it is told the same only so often.
 const LEARNER_HEARTBEAT: Duration = Duration::from_secs(1);
+/// And between two appends to it lies so much for each server of the ring: the leader sends 10,000 a second
+/// at most, and learners apply several entries at once.
+const LEARNER_PAUSE_PER_SERVER: Duration = Duration::from_micros(100);
 
 /// The addresses of the nodes, and the connections to them.
 pub struct Transport {
@@ -124,8 +127,10 @@ impl Transport {
         self.targets.read().keys().copied().collect()
     }
 
-    fn is_in_large_ring(&self) -> bool {
-        crate::net::is_large(self.targets.read().len() + 1)
+    /// The size of the ring, if that is large and this is a learner of its meta group.
+    fn ring_of_learner(&self, group: GroupId, node: NodeId) -> Option<usize> {
+        let servers = (group == GroupId::META).then(|| self.targets.read().len() + 1)?;
+        (crate::net::is_large(servers) && !self.circle().voters.contains(&node)).then_some(servers)
     }
 
     /// The link for messages of every group.
@@ -264,8 +269,7 @@ impl Network {
         let said = (request.vote, request.prev_log_id, request.leader_commit);
         let is_repeated =
             self.last_heartbeat.is_some_and(|(at, last)| last == said && at.elapsed() < LEARNER_HEARTBEAT);
-        let transport = &self.transport;
-        if is_repeated && transport.is_in_large_ring() && !transport.circle().voters.contains(&self.target) {
+        if is_repeated && self.transport.ring_of_learner(self.group, self.target).is_some() {
             return true;
         }
         self.last_heartbeat = Some((Instant::now(), said));
@@ -291,11 +295,23 @@ fn append_timeout(bytes: usize) -> Duration {
     APPEND_MAX + Duration::from_secs_f64(bytes as f64 / APPEND_BYTES_PER_S_MIN as f64)
 }
 
-impl Follower for (Client, GroupId) {
+/// A member of a group, over one connection.
+struct Connected {
+    client: Client,
+    transport: Arc<Transport>,
+    group: GroupId,
+    node: NodeId,
+}
+
+impl Follower for Connected {
     type Answer = BoxFuture<'static, AppendResult>;
 
     async fn ready(&self) {
-        self.0.ready().await;
+        self.client.ready().await;
+    }
+
+    fn pause(&self) -> Option<Duration> {
+        Some(LEARNER_PAUSE_PER_SERVER * self.transport.ring_of_learner(self.group, self.node)? as u32)
     }
 
     fn send(&self, request: &Append) -> Self::Answer {
@@ -304,7 +320,7 @@ impl Follower for (Client, GroupId) {
         let (answer, answered) = oneshot::channel();
         let deadline =
             Instant::now() + append_timeout(request.entries.iter().map(codec::payload_bytes).sum());
-        self.0.submit(Kind::RaftAppend, self.1, deadline, Box::new(answer), |out| {
+        self.client.submit(Kind::RaftAppend, self.group, deadline, Box::new(answer), |out| {
             codec::put_append(out, request)
         });
         Box::pin(async move {
@@ -347,7 +363,9 @@ impl RaftNetworkV2<Types> for Network {
                 return Err(rpc_error(NetError::NotSent("a learner was just told the same".into())));
             }
             client.ready().await;
-            Ok(replicate(first, input, (client, self.group), self.ends.clone()).boxed())
+            let follower =
+                Connected { client, transport: self.transport.clone(), group: self.group, node: self.target };
+            Ok(replicate(first, input, follower, self.ends.clone()).boxed())
         })
     }
 

@@ -315,7 +315,7 @@ impl Router {
     }
 
     /// Adopts a ring map if it is newer; true if it was.
-    pub fn set_ring(&self, ring: RingMap) -> bool {
+    pub fn set_ring(&self, ring: impl Into<Arc<RingMap>>) -> bool {
         self.shared.set_ring(ring)
     }
 
@@ -408,7 +408,8 @@ impl Shared {
         all
     }
 
-    fn set_ring(&self, ring: RingMap) -> bool {
+    fn set_ring(&self, ring: impl Into<Arc<RingMap>>) -> bool {
+        let ring = ring.into();
         if ring.cluster != self.cluster || ring.tablets.is_empty() {
             tracing::warn!(cluster = %ring.cluster, "ring map of another cluster ignored");
             return false;
@@ -418,7 +419,6 @@ impl Shared {
             return false;
         }
         tracing::info!(version = ring.version.0, servers = ring.nodes.len(), "new ring map");
-        let ring = Arc::new(ring);
         let before = self.view().map(|view| view.ring.clone());
         let view = View::new(ring.clone(), before.as_deref(), &self.peers, &mut tablets);
         if self.is_following {

@@ -100,8 +100,8 @@ impl View {
 /// Forgets a leader that is no longer a replica. A tablet that was split off another goes on with its
 /// session: what that one has applied is answered again by this one.
 fn state_of(place: &TabletPlace, before: Option<&RingMap>, tablets: &mut Tablets) -> Arc<TabletState> {
-    let parent = before.map(|ring| ring.tablet_of_slot(place.first_slot));
-    let parent = parent.and_then(|parent| tablets.get(&parent).cloned());
+    let before = before.filter(|_| !tablets.contains_key(&place.tablet));
+    let parent = before.and_then(|ring| tablets.get(&ring.tablet_of_slot(place.first_slot)).cloned());
     let fresh = || {
         Arc::new(match parent {
             Some(parent) => TabletState::split_off(&parent, place.tablet, place.preferred_leader),

@@ -18,7 +18,7 @@ use dkcd::simulation::process::{CrashKind, Traffic};
 use dkcd::simulation::{self, world};
 use tokio::time::{Instant, sleep};
 
-use crate::clients::{Client, key, number_of};
+use crate::clients::{Client, client_host, key, number_of};
 use crate::cluster::{Cluster, Member};
 use crate::number;
 use crate::operators::newest_ring;
@@ -225,6 +225,21 @@ impl Ring {
         self.until("they are gone", || connected().iter().sum::<usize>() == 1).await;
     }
 
+    /// The server at which a slave follows the ring is seldom connected to the leader that it cannot reach.
+    async fn relays(&self, number: u32) {
+        let (ring, key) = (self.map(), key(KEYS));
+        let tablet = ring.route(&key).tablet.group();
+        let leads =
+            |it: &Rc<Member>| server(it).replicas().get(tablet).is_some_and(|group| group.is_leader());
+        let leader = self.cluster.running().into_iter().find(leads).expect("the tablet has a leader");
+        world().network().cut(&client_host(number), leader.host());
+        let slave = Client::new(number, &self.cluster, self.cluster.founders.clone());
+        let deleted = slave.execute(Command::Write(Write::Delete { key, version: None })).await;
+        assert_eq!(deleted, Ok(Reply::NotFound));
+        slave.process().end(CrashKind::Kill);
+        world().network().heal();
+    }
+
     /// The last server in the list votes in no meta group, and knows of most others by hearsay only.
     fn sees_down(&self, dead: &BTreeSet<NodeId>, tolerates: u32) -> bool {
         let last = self.cluster.running().pop().expect("a server");
@@ -257,6 +272,7 @@ async fn play(servers: u32, tablets: u16, slaves: u32) {
     ring.counts(1).await;
     // Of the same zone.
     ring.with_slaves(slaves, ring.serves(NodeId(node.0 - 3), InRing::ServiceOut)).await;
+    ring.relays(slaves + 2).await;
     let child = ring.map().next_tablet(0);
     ring.change(MemberChange::SplitTablet { tablet: TabletId(0), child }).await;
     ring.until("a tablet is split", || ring.map().place_of(child).is_some()).await;

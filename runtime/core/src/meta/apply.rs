@@ -1,6 +1,8 @@
 //! Which command goes where, and the two rules that precede them: the cluster is founded, and the
 //! operation that runs is the one that asks.
 
+use std::sync::Arc;
+
 use super::{
     Leaving, MemberChange, MembershipOperation, MetaCommand, MetaReply, MetaState, OperationId, Refused,
 };
@@ -122,11 +124,11 @@ impl MetaState {
     }
 
     pub(super) fn founded_ring(&self) -> Result<&RingMap, Refused> {
-        self.ring.as_ref().ok_or(Refused::NotFounded)
+        self.ring().ok_or(Refused::NotFounded)
     }
 
     pub(super) fn founded_ring_mut(&mut self) -> Result<&mut RingMap, Refused> {
-        self.ring.as_mut().ok_or(Refused::NotFounded)
+        self.ring.as_mut().map(Arc::make_mut).ok_or(Refused::NotFounded)
     }
 }
 

@@ -31,7 +31,7 @@ impl MetaState {
         }
         let highest = wanted.nodes.iter().map(|node| node.node_id.0).max().unwrap_or(0);
         self.next_node_id = NodeId(self.next_node_id.0.max(highest + 1));
-        self.ring = Some(wanted);
+        self.ring = Some(wanted.into());
         Ok(MetaReply::Done)
     }
 

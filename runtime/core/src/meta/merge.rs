@@ -7,6 +7,8 @@
 //! *Invariant:* the driver needs no memory of its own: `steps` says from the state alone what is to be done,
 //! so a new meta leader continues where the old one stopped.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
 use super::apply::Outcome;
@@ -318,14 +320,15 @@ impl MetaState {
                 |one: &&Move| one.add.contains(&node.node_id) || one.remove.contains(&node.node_id);
             merge.moves.iter().filter(concerns).any(|one| one.state < MoveState::CaughtUp)
         };
-        let mut is_changed = false;
-        for node in &mut ring.nodes {
-            if node.operate == ActionProgress::Doing && !is_open(node) {
-                node.operate = ActionProgress::Done;
-                is_changed = true;
-            }
+        let is_done = |node: &Node| node.operate == ActionProgress::Doing && !is_open(node);
+        if ring.nodes.iter().any(is_done) {
+            let ring = Arc::make_mut(ring);
+            ring.nodes
+                .iter_mut()
+                .filter(|node| is_done(node))
+                .for_each(|node| node.operate = ActionProgress::Done);
+            ring.version.0 += 1;
         }
-        ring.version.0 += u64::from(is_changed);
     }
 
     fn refuse_without_merge(&self, word: &str) -> Outcome {

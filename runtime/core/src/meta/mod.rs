@@ -9,6 +9,7 @@
 //! and what is done.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -49,8 +50,8 @@ pub use view::MetaView;
 /// All that the meta group knows. Part of every snapshot of group 0.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MetaState {
-    /// `None` until the cluster is founded.
-    ring: Option<RingMap>,
+    /// `None` until the cluster is founded. Copies of the state share it until it changes.
+    ring: Option<Arc<RingMap>>,
     /// The id that the next registered node gets; ids are never given out again.
     next_node_id: NodeId,
     /// Tablets whose Raft group has been initialised by its first leader.
@@ -146,6 +147,11 @@ pub struct MembershipOperation {
 impl MetaState {
     /// The ring map; `None` until the cluster is founded.
     pub fn ring(&self) -> Option<&RingMap> {
+        self.ring.as_deref()
+    }
+
+    /// The same, to be kept.
+    pub fn shared_ring(&self) -> Option<&Arc<RingMap>> {
         self.ring.as_ref()
     }
 

@@ -61,7 +61,7 @@ impl From<&MetaView> for MetaState {
         let gone = view.removed.values().map(|gone| gone.node_id.0);
         let last_id = ring.nodes.iter().map(|node| node.node_id.0).chain(gone).max();
         MetaState {
-            ring: Some(ring.clone()),
+            ring: Some(ring.clone().into()),
             next_node_id: NodeId(last_id.unwrap_or(0) + 1),
             founded_tablets: ring.tablets.iter().map(|place| place.tablet).collect(),
             removed: view.removed.clone(),

@@ -116,7 +116,7 @@ pub async fn feed_router(server: Arc<Server>, router: Router) {
     let mut ring = server.ring().subscribe();
     loop {
         if let Some(ring) = ring.borrow_and_update().clone() {
-            router.set_ring((*ring).clone());
+            router.set_ring(ring);
         }
         if ring.changed().await.is_err() {
             return;

@@ -51,7 +51,7 @@ impl CircleKeeper {
     }
 
     fn draw(&self, placed: &BTreeSet<NodeId>) {
-        let (others, voters) = (self.transport.others(), self.meta.group().voters());
+        let (others, voters) = (self.transport.others(), self.meta.group().voters_from_start());
         if self.liveness.is_told_nothing() || !crate::net::is_large(others.len() + 1) {
             return self.transport.set_circle(Circle::of_all(&others, &voters));
         }

@@ -84,10 +84,10 @@ impl MetaFollower {
 
     /// Updates routing, connections and open groups to match the ring map.
     pub async fn adopt_ring_map(&self, state: &MetaState) {
-        let Some(ring) = state.ring() else { return };
+        let Some(ring) = state.shared_ring() else { return };
         if self.ring.is_older_than(ring) {
             self.transport.set_targets(targets(self.local.config(), Some(ring), self.local.id()));
-            self.ring.replace(ring);
+            self.ring.replace(ring.clone());
             tracing::info!(version = %ring.version, nodes = ring.nodes.len(), tablets = ring.tablets.len(), "new ring map");
         }
         let wanted = |place: &&TabletPlace| place.replicas().any(|node| node == self.local.id());

@@ -56,9 +56,8 @@ impl KnownRing {
         self.map.borrow().as_ref().is_none_or(|known| known.version < map.version)
     }
 
-    pub fn replace(&self, map: &RingMap) {
+    pub fn replace(&self, map: Arc<RingMap>) {
         self.version.set(map.version);
-        let map = Arc::new(map.clone());
         self.answers.lock().add(map.clone());
         self.map.send_replace(Some(map));
     }
