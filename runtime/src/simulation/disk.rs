@@ -39,6 +39,8 @@ pub struct DiskState {
     pub is_steady: bool,
     /// Until then applying waits, as it does while an ingestion makes room.
     pub full_until: Option<Instant>,
+    /// For worlds that look at pauses.
+    pub is_never_full: bool,
 }
 
 impl DiskState {
@@ -82,6 +84,7 @@ impl Disk {
             lineage: disk.lineage.clone(),
             slowness_ms: 0,
             full_until: None,
+            is_never_full: false,
         }
     }
 
@@ -104,6 +107,7 @@ pub async fn wait_for_room() {
 /// applied by others long before it is applied here.
 pub fn fill_now_and_then() {
     if let Some(process) = Process::current()
+        && !world().disk(&process.host).lock().is_never_full
         && world().chance(FULL_PERCENT)
     {
         let full_for = Duration::from_millis(world().draw(FULL_MAX_MS));

@@ -15,6 +15,7 @@ mod keyless;
 mod leases;
 mod mutants;
 mod operators;
+mod pauses;
 mod put_back;
 mod queues;
 mod record;

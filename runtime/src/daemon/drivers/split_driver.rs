@@ -3,6 +3,7 @@
 //! new tablet's leader reports it. Of splits the driver keeps no state: after a crash or a change of leaders
 //! the next one goes on where this one was. Only how long a tablet has been busy is counted anew.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,12 +66,13 @@ impl SplitDriver {
     /// Does this node's part of every split, for as long as it is polled.
     pub async fn run(self) {
         let mut meta = self.meta.subscribe();
-        let mut stood = Instant::now();
-        let mut busy = Busy::new(stood);
+        let mut stood: BTreeMap<TabletId, Instant> = BTreeMap::new();
+        let mut busy = Busy::new(Instant::now());
         let mut prepared = BTreeSet::new();
         loop {
             let state = meta.borrow_and_update().clone();
             self.prepare(state.splits(), &mut prepared).await;
+            stood.retain(|_, at| at.elapsed() < STAND_AGAIN);
             for split in state.splits() {
                 self.go_on(&state, split, &mut stood).await;
             }
@@ -160,7 +162,7 @@ impl SplitDriver {
         }
     }
 
-    async fn go_on(&self, state: &MetaState, split: &Split, stood: &mut Instant) {
+    async fn go_on(&self, state: &MetaState, split: &Split, stood: &mut BTreeMap<TabletId, Instant>) {
         let leads = |tablet: dkc_core::ids::TabletId| {
             self.replicas.get(tablet.group()).filter(|group| group.is_leader())
         };
@@ -173,8 +175,8 @@ impl SplitDriver {
         }
         let Some(parent) = leads(split.tablet) else { return };
         if let Some(child) = self.replicas.get(split.child.group()) {
-            if stood.elapsed() >= STAND_AGAIN {
-                *stood = Instant::now();
+            if let Entry::Vacant(not_lately) = stood.entry(split.child) {
+                not_lately.insert(Instant::now());
                 child.stand().await;
             }
             return;

@@ -49,7 +49,7 @@ pub use requests::Requests;
 const WORK_MAX: usize = 8192;
 /// A ring watch is answered after this time even without a change, which bounds every watch.
 const RING_WATCH_MAX: Duration = Duration::from_secs(25);
-/// How long an append for a group that is not open here waits for it, and how often that is looked at.
+/// How long an append or a vote for a group that is not open here waits for it, and how often that is looked at.
 const OPENING_MAX: Duration = Duration::from_millis(500);
 const OPENING_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -227,7 +227,11 @@ fn certify(port: &NodePort, frame: Frame, connection: &Connection) {
 }
 
 async fn raft(port: Arc<NodePort>, frame: Frame, sender: Sender) {
-    let Some(group) = port.replicas.get(frame.group) else { return not_open(&port, &frame, &sender).await };
+    let group = match port.replicas.get(frame.group) {
+        Some(group) => Some(group),
+        None => not_open(&port, &frame, &sender).await,
+    };
+    let Some(group) = group else { return };
     let accepts = receive::Accepts { data: !port.disk.is_short(), leadership: port.leadership.is_willing() };
     match receive::answer(&group, frame.kind, frame.body, accepts).await {
         Ok(body) => send(&sender, Kind::PeerAnswer, frame.id, frame.group, &body),
@@ -241,16 +245,21 @@ async fn raft(port: Arc<NodePort>, frame: Frame, sender: Sender) {
 
 /// A leader replicates to a new member before that has opened its replica. Without a word it would wait until
 /// the append's timeout, which is made for slow disks; an empty reply, which no release takes for an answer,
-/// makes it repeat the append. Other messages get no reply, as if this node were down.
-async fn not_open(port: &NodePort, frame: &Frame, sender: &Sender) {
-    if frame.kind != Kind::RaftAppend {
-        return;
+/// makes it repeat the append. The first replica of a tablet that was split off asks for votes as early: they
+/// are given late, by the group that is returned. Other messages get no reply, as if this node were down.
+async fn not_open(port: &NodePort, frame: &Frame, sender: &Sender) -> Option<Arc<Group>> {
+    if !matches!(frame.kind, Kind::RaftAppend | Kind::RaftVote) {
+        return None;
     }
     let until = Instant::now() + OPENING_MAX;
     while port.replicas.get(frame.group).is_none() && Instant::now() < until {
         tokio::time::sleep(OPENING_POLL_INTERVAL).await;
     }
+    if frame.kind == Kind::RaftVote {
+        return port.replicas.get(frame.group);
+    }
     send(sender, Kind::PeerAnswer, frame.id, frame.group, &[]);
+    None
 }
 
 async fn ring_watch(port: Arc<NodePort>, frame: Frame, sender: Sender) {
