@@ -1,5 +1,5 @@
-//! What the running daemons say in one look at the hosts. In a large ring only a few servers are asked for the
-//! ring itself, so that a look grows with the servers and not with their square.
+//! What the running daemons say in one look at the hosts. In a large ring only a few servers are asked for
+//! the ring itself, so that a look grows with the servers and not with their square.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -17,7 +17,7 @@ pub struct Circle {
     pub voters: BTreeSet<NodeId>,
     /// Both of them, and everybody for a voter.
     pub watched: BTreeSet<NodeId>,
-    /// Nobody is left out of `watched`.
+    /// `watched` has all other servers.
     pub is_whole: bool,
 }
 

@@ -13,8 +13,8 @@ use super::types::LogId;
 
 impl Group {
     /// The end of the log in a term that this node leads, if everything is applied here and replicated to
-    /// every member but the `absent`. Not once it has begun to transfer its leadership: if that fails, only the timers of the
-    /// others bring another leader.
+    /// every member but the `absent`. Not once it has begun to transfer its leadership: if that fails, only
+    /// the timers of the others bring another leader.
     pub fn settled(&self, absent: &BTreeSet<NodeId>) -> Option<(u64, LogId)> {
         let progress = self.progress();
         let members = self.membership();

@@ -49,7 +49,8 @@ pub use requests::Requests;
 const WORK_MAX: usize = 8192;
 /// A ring watch is answered after this time even without a change, which bounds every watch.
 const RING_WATCH_MAX: Duration = Duration::from_secs(25);
-/// How long an append or a vote for a group that is not open here waits for it, and how often that is looked at.
+/// How long an append or a vote for a group that is not open here waits for it, and how often that is
+/// looked at.
 const OPENING_MAX: Duration = Duration::from_millis(500);
 const OPENING_POLL_INTERVAL: Duration = Duration::from_millis(10);
 

@@ -74,8 +74,8 @@ impl Relays {
                 Some(_) => {}
             }
         }
-        // The messages of the groups keep this one open, so it tells at once. Outside the leader's circle there
-        // is none; the slave then turns to the tablet's other replicas.
+        // The messages of the groups keep this one open, so it tells at once. Outside the leader's circle
+        // there is none; the slave then turns to the tablet's other replicas.
         if self.transport.link(relay.leader).and_then(|link| link.answering()).is_none() {
             return nobody;
         }
