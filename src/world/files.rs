@@ -1,6 +1,6 @@
 //! Files on a host: read, atomic writes, program uploads. *Invariant:* a file appears under its name only
 //! after it is complete, synced and verified by digest on the host; a lost connection leaves
-//! `NAME.part-OPERATION`, which the next attempt overwrites.
+//! `NAME.part-OPERATION.PID`, which the next attempt removes.
 
 use std::time::Duration;
 
@@ -24,6 +24,11 @@ macro_rules! with_digest {
 # OpenSSL knows the processor's own instructions, and is several times as fast for a program.
 digest_of_large() { sum=$(openssl dgst -sha256 -r < "$1" 2>/dev/null) && echo "${sum%% *}" || digest < "$1"; }
 settle() { sync "$1" 2>/dev/null || sync; }
+# Sets part. The script of a killed shell may still run beside that of the resumed one.
+own_part() {
+  for left in "$1".*; do [ -e "/proc/${left##*.}" ] || rm -f "$left"; done
+  part="$1.$$"
+}
 "#,
             $script
         )
@@ -40,7 +45,7 @@ umask 077
 present=-
 if [ -e "$1" ]; then present=$(digest < "$1"); fi
 if [ "$5" != '*' ] && [ "$present" != "$5" ] && [ "$present" != "$4" ]; then exit 66; fi
-part="$1.part-$2"
+own_part "$1.part-$2"
 # Made new: what has this name may be a link that somebody else put there.
 rm -f "$part"
 set -C
@@ -70,7 +75,7 @@ need=$(( $5 / 1024 + 1024 ))
 if [ "$free" -lt "$need" ]; then
   echo "no space left on device ($1, $((free / 1024)) MB free, $((need / 1024)) MB needed)" >&2; exit 67
 fi
-part="$1/$2.part-$3"
+own_part "$1/$2.part-$3"
 $6 > "$part"
 got=$(digest_of_large "$part")
 if [ "$got" != "$4" ]; then rm -f "$part"; echo "digest mismatch after transfer" >&2; exit 65; fi
@@ -194,6 +199,36 @@ mod tests {
 
     fn host() -> Host {
         Host::Local(Arc::new(LocalHost::new("127.0.0.1".parse().unwrap())))
+    }
+
+    /// The script of a killed shell lives on, and begins while the resumed one is about to rename its file.
+    #[test]
+    fn a_script_that_a_killed_shell_left_behind_spoils_no_file() {
+        let text = "#!/bin/sh\n";
+        let (digest, race) = (
+            digest_of(text.as_bytes()),
+            r#"script=$1 text=$2; shift 2
+            until_there() { n=0; until [ -e "$1" ]; do n=$((n + 1)); [ $n -lt 3000 ] || exit 9; sleep 0.01; done; }
+            stops='stop() { touch "$1"; n=0; until [ -e "$2" ] || [ $n -ge 3000 ]; do n=$((n + 1)); sleep 0.01; done; }'
+            : > "at/f.part-op-1.99999999"
+            printf %s "$text" | sh -c "$stops; sync() { stop syncs go; }; $script" dkc "$@" & resumed=$!
+            until_there syncs
+            sh -c "$stops; cat() { stop reads end; }; $script" dkc "$@" 2>/dev/null & left=$!
+            until_there reads; touch go; wait $resumed; status=$?
+            touch end; wait $left; exit $status"#,
+        );
+        let write = ["at/f", "op-1", "600", &digest, "*"];
+        let upload = ["./at", "f", "op-1", &digest, "10", "cat"];
+        for (script, arguments) in [(WRITE, &write[..]), (UPLOAD, &upload[..])] {
+            let dir = tempfile::tempdir().unwrap();
+            let at = dir.path().join("at");
+            std::fs::create_dir(&at).unwrap();
+            let mut shell = std::process::Command::new("sh");
+            shell.current_dir(dir.path()).args(["-c", race, "race", script, text]).args(arguments);
+            assert!(shell.status().unwrap().success(), "{arguments:?}");
+            assert_eq!(std::fs::read_to_string(at.join("f")).unwrap(), text, "{arguments:?}");
+            assert_eq!(std::fs::read_dir(&at).unwrap().count(), 1, "what dead scripts have left is removed");
+        }
     }
 
     #[tokio::test]
