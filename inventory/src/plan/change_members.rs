@@ -12,7 +12,7 @@ use dkc_core::ring::{self, ActionProgress, PlaceNode, members_after, tablets_wan
 use super::authority::AuthorityView;
 use super::deploy::config_step;
 use super::doing::{Doing, left_words};
-use super::header::{WATCHED_BRIEF_MAX, endpoints_among};
+use super::header::endpoints_among;
 use super::splitting::Splitting;
 use super::standing::{failures, tolerated};
 use super::steps::{ObservedNode, Phase, Steps};
@@ -233,12 +233,13 @@ impl<'a> Membership<'a> {
         !self.to_bring_in().is_empty() || !self.to_take_out().is_empty()
     }
 
-    /// Servers that answer, remaining ones first; any of them can change the ring.
+    /// Servers that answer, remaining ones first; any of them can change the ring, and only the sender of a
+    /// replica knows how far that is.
     fn endpoints(&self) -> Vec<Endpoint> {
         let nodes = self.inventory.servers_of(&self.request.cluster);
         let (leave, stay): (Vec<&NodeName>, Vec<&NodeName>) =
             nodes.iter().partition(|node| self.leaving.iter().any(|s| self.node_name(s.number) == **node));
-        endpoints_among(self.inventory, self.observed, stay.into_iter().chain(leave), WATCHED_BRIEF_MAX)
+        endpoints_among(self.inventory, self.observed, stay.into_iter().chain(leave), usize::MAX)
     }
 
     fn ring_step(&self, steps: &mut Steps, phase: Phase, action: ClusterAction) {

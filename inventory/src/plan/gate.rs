@@ -4,7 +4,7 @@
 
 use dkc_core::ids::ClusterName;
 
-use super::header::{WATCHED_BRIEF_MAX, endpoints_among};
+use super::header::endpoints_among;
 use super::steps::{ObservedNode, Phase, Steps};
 use super::{ClusterAction, Endpoint};
 use crate::model::Inventory;
@@ -13,6 +13,8 @@ use crate::ring_facts::RingFacts;
 
 /// The canary goes through the first server; a plan does not grow with the square of the others.
 const CANARY_ENDPOINTS_MAX: usize = 8;
+/// The voters of the meta group see all servers of a large ring, so a few others are enough to watch it.
+const WATCHED_BRIEF_MAX: usize = 4;
 
 pub(super) struct Gate {
     /// Servers that answer.

@@ -85,8 +85,8 @@ pub(super) fn endpoints(inventory: &Inventory, observed: &Observed, name: &Clust
     endpoints_among(inventory, observed, inventory.servers_of(name).iter(), usize::MAX)
 }
 
-/// Those of `nodes` that know the ring. Of a large ring, where most answer briefly, the voters of the meta
-/// group see all servers, so that `brief_max` others are enough to watch it.
+/// Those of `nodes` that know the ring. Of those that answer briefly, as most of a large ring do, the first
+/// `brief_max`.
 pub(super) fn endpoints_among<'a>(
     inventory: &Inventory,
     observed: &Observed,
@@ -104,6 +104,3 @@ pub(super) fn endpoints_among<'a>(
     };
     nodes.filter_map(endpoint).collect()
 }
-
-/// See `endpoints_among`. A plan names them in many of its steps.
-pub(super) const WATCHED_BRIEF_MAX: usize = 4;

@@ -789,3 +789,33 @@ fn a_slave_of_an_earlier_release_is_told_of_new_servers_in_words_that_it_reads()
     let [text] = written[..] else { panic!("{written:?}") };
     assert!(Vocabulary::FIRST.reads(text) && text.contains("10.77.0.14:8020"), "{text}");
 }
+
+/// Only the server that sends a replica tells how far that is, and a merge without progress is given up.
+#[test]
+fn a_merge_is_watched_at_every_server_though_they_answer_briefly() {
+    let mut stage = Stage::three();
+    let more =
+        lab::cluster_request("c0", &Vec::from_iter((14..20).map(|n| format!("10.77.0.{n}:8020"))).join(" "));
+    stage.inventory =
+        edit::add_members(&stage.inventory, &more.name, &more.servers, &mut stage.uuids).unwrap().inventory;
+    for server in stage.inventory.clusters[&more.name].servers[3..].to_vec() {
+        stage.observed.hosts.insert(
+            server.address.host.clone(),
+            dkc_inventory::observed::HostView::Facts(Box::new(lab::bare_host())),
+        );
+        stage.up.push(server.number.0);
+        stage.register(server);
+    }
+    for number in 0..9 {
+        let host = stage.inventory.host_of(&node(number)).unwrap();
+        let view = lab::facts_mut(&mut stage.observed, host.as_str()).nodes.get_mut(&node(number)).unwrap();
+        let RoleStatus::Server(said) = &mut view.status.as_mut().unwrap().role else { unreachable!() };
+        said.is_brief = true;
+    }
+    let plan = stage.plan("10.77.0.30:8020", &[]).unwrap();
+    let asked = plan.steps.iter().filter_map(|step| match &step.action {
+        plan::Action::Cluster { endpoints, .. } => Some(endpoints.len()),
+        _ => None,
+    });
+    assert_eq!(asked.max(), Some(9));
+}
