@@ -1,11 +1,12 @@
 //! A ring of real servers that is too large for every node to be connected to all.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::applications::{ask, slaves};
+use crate::applications::{LIMIT, ask, slaves};
 use crate::here::Here;
+use crate::support::wait_for;
 
 const SERVERS: usize = 17;
 
@@ -61,7 +62,7 @@ fn a_server_knows_of_all_others_and_is_connected_to_a_few() {
     // Twelve replicas leave five servers without any, of which two at least do not vote in the meta group.
     let has_no_tablet = |number: &usize| said(*number, r#"{"do":"status"}"#)["tablets"] == json!([]);
     let [watcher, victim, ..] = Vec::from_iter((4..SERVERS).filter(has_no_tablet))[..] else { panic!("two") };
-    until("it hears of all", || down(watcher) == (SERVERS, vec![]));
+    wait_for("it hears of all", LIMIT, || (down(watcher) == (SERVERS, vec![])).then_some(()));
     let brief = said(watcher, r#"{"do":"status","is_brief":true}"#);
     assert_eq!(
         (&brief["is_brief"], brief["members"].as_array().map(Vec::len)),
@@ -75,23 +76,17 @@ fn a_server_knows_of_all_others_and_is_connected_to_a_few() {
     assert_eq!(long.matches("\"is_up\"").count(), SERVERS * SERVERS, "scripts get all members of each");
 
     here.ok(&format!("stop cluster -n c0 --no {victim} --yes"));
-    until("it hears of the one that is down", || down(watcher) == (SERVERS, vec![victim as u64]));
+    wait_for("it hears of the one that is down", LIMIT, || {
+        (down(watcher) == (SERVERS, vec![victim as u64])).then_some(())
+    });
     here.ok(&format!("start cluster -n c0 --no {victim} --yes"));
     here.ok(&format!("grow -n c0 127.0.0.2:{} --yes", here.port(SERVERS)));
     // A voter of the meta group.
     here.ok("shrink -n c0 --no 0 --yes");
-    until("it hears of the new ring", || down(watcher) == (SERVERS, vec![]));
+    wait_for("it hears of the new ring", LIMIT, || (down(watcher) == (SERVERS, vec![])).then_some(()));
     here.ok("backup create -n c0 --yes");
     let ran = here.ok("bench --own-slave --idle-slaves 40 --seconds 1 --clients 2 --keys 9 -o json");
     assert!(ran.contains("\"errors\": 0,") && !ran.contains("\"operations\": 0,"), "{ran}");
     assert_eq!(ask(&port, "incr count"), "1");
     here.ok("stop slave --id 0 --yes");
-}
-
-fn until(what: &str, is_so: impl Fn() -> bool) {
-    let end = Instant::now() + Duration::from_secs(120);
-    while !is_so() {
-        assert!(Instant::now() < end, "not in time: {what}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
 }

@@ -186,3 +186,15 @@ fn a_request_that_is_none_is_refused_in_words() {
     assert!(refused(r#"{"do":"dance"}"#).starts_with("unknown variant `dance`, expected one of `status`"));
     assert!(refused("{}").starts_with("missing field `do`"));
 }
+
+#[test]
+fn an_earlier_release_takes_the_wish_for_a_brief_status_for_a_plain_one() {
+    #[derive(Debug, PartialEq, Deserialize)]
+    #[serde(tag = "do", rename_all = "snake_case")]
+    enum Earlier {
+        Status,
+    }
+    let brief = r#"{"do":"status","is_brief":true}"#;
+    check(ControlRequest::Status { is_brief: true }, brief);
+    assert_eq!(serde_json::from_str::<Earlier>(brief).unwrap(), Earlier::Status);
+}

@@ -6,8 +6,6 @@ impl RingMap {
     /// What is wrong with this map, in a word. `None` for every map that the meta group ever makes.
     pub fn flaw(&self) -> Option<&'static str> {
         let mut next = 0;
-        let members = Vec::from_iter(self.nodes.iter().map(|node| node.node_id));
-        let is_stranger = |node| members.binary_search(&node).is_err() && !members.contains(&node);
         for place in &self.tablets {
             if u32::from(place.first_slot.0) != next || place.last_slot < place.first_slot {
                 return Some("the tablets do not cover the slots in order");
@@ -23,7 +21,7 @@ impl RingMap {
             if place.learners.iter().any(|learner| voters.contains(learner)) {
                 return Some("a voter is a learner as well");
             }
-            if place.replicas().any(is_stranger) {
+            if place.replicas().any(|node| self.node(node).is_none()) {
                 return Some("a replica lies on a node that the ring does not have");
             }
         }
