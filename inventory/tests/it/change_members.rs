@@ -798,7 +798,7 @@ fn a_merge_is_watched_at_every_server_though_they_answer_briefly() {
         lab::cluster_request("c0", &Vec::from_iter((14..20).map(|n| format!("10.77.0.{n}:8020"))).join(" "));
     stage.inventory =
         edit::add_members(&stage.inventory, &more.name, &more.servers, &mut stage.uuids).unwrap().inventory;
-    for server in stage.inventory.clusters[&more.name].servers[3..].to_vec() {
+    for server in stage.inventory.clusters[&more.name].servers.clone().into_iter().skip(3) {
         stage.observed.hosts.insert(
             server.address.host.clone(),
             dkc_inventory::observed::HostView::Facts(Box::new(lab::bare_host())),
