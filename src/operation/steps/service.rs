@@ -8,6 +8,8 @@ use std::time::Duration;
 use dkc_core::config::layout;
 use dkc_inventory::observed::ServiceManager;
 
+use crate::world::digest::digest_of;
+use crate::world::files::with_digest;
 use crate::world::{Host, Input, STEP_LIMIT, Script, WorldError};
 
 /// A graceful stop transfers leaderships first; the unit's own limit is 60 s.
@@ -68,13 +70,16 @@ manager=$1; shift
     };
 }
 
-/// $2 unit, $3 operation; the text comes in.
-const INSTALL: &str = with_systemd!(
-    r#"set -eu
+/// $2 unit, $3 operation, $4 digest of the text that comes in: that of a killed shell ends early.
+const INSTALL: &str = concat!(
+    with_digest!(""),
+    with_systemd!(
+        r#"set -eu
 umask 022
 part=$(mktemp "${TMPDIR:-/tmp}/dkc-unit-$2.XXXXXX")
 trap 'rm -f "$part"' EXIT
 cat > "$part"
+[ "$(digest < "$part")" = "$3" ] || { echo "digest mismatch after transfer" >&2; exit 65; }
 dir=$(unit_dir)
 if [ "$manager" = system ]; then as_root install -m 644 "$part" "$dir/$1"
 else
@@ -84,6 +89,7 @@ else
 fi
 manage daemon-reload
 sync"#
+    )
 );
 
 /// $2 directory, $3 unit. A node that can be started, but not for the time after a reboot, is started and
@@ -226,7 +232,7 @@ pub async fn install(
     text: &str,
     operation: &str,
 ) -> Result<(), WorldError> {
-    let arguments = [word(manager), unit, operation];
+    let arguments = [word(manager), unit, operation, &digest_of(text.as_bytes())];
     let input = Input::Bytes(text.as_bytes());
     host.must(Script {
         what: "install service",
@@ -310,4 +316,26 @@ async fn run(
 ) -> Result<(), WorldError> {
     host.must(Script { what, text, arguments, input: Input::Nothing, limit }).await?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_unit_that_arrives_in_part_does_not_replace_the_one_that_is_there() {
+        let (home, unit) = (tempfile::tempdir().unwrap(), "[Service]\nExecStart=/bin/true\n");
+        let check = |arrives: &str, status: i32| {
+            let script = format!("systemctl() {{ :; }}; loginctl() {{ :; }}; sync() {{ :; }}\n{INSTALL}");
+            let piped = r#"script=$1 text=$2; shift 2; printf %s "$text" | sh -c "$script" dkc "$@""#;
+            let mut shell = std::process::Command::new("sh");
+            shell.env("XDG_CONFIG_HOME", home.path()).args(["-c", piped, "piped", &script, arrives]);
+            shell.args(["user", "a.service", "op-1", &digest_of(unit.as_bytes())]);
+            assert_eq!(shell.output().unwrap().status.code(), Some(status), "{arrives:?}");
+            assert_eq!(std::fs::read_to_string(home.path().join("systemd/user/a.service")).unwrap(), unit);
+        };
+        check(unit, 0);
+        check(&unit[..12], 65);
+        check("", 65);
+    }
 }
