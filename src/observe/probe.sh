@@ -125,6 +125,7 @@ if [ "$service" = user ]; then
   [ -n "$why" ] && say runtime_exposed "$user_dir $why"
   # Most of a sandbox takes a user namespace there, which some systems keep from users; a unit that asks for it would not start.
   # Nor would it with systemd 247 (Debian 11), which cannot mount /proc there. The unit's options are tried as far as that version knows them.
+  # Ubuntu since 24.04 grants the namespace, but no capability in it (AppArmor's profile unprivileged_userns): so the effect is looked at.
   if [ "$wanted" = any ] && command -v systemd-run >/dev/null 2>&1; then
     version=$(systemd-run --version) newer=
     version=${version#systemd }
@@ -133,7 +134,8 @@ if [ "$service" = user ]; then
     fi
     if XDG_RUNTIME_DIR=$user_dir timeout 10 systemd-run --user --quiet --collect --wait -p PrivateUsers=yes \
       -p ProtectSystem=strict -p ProtectHome=read-only -p PrivateTmp=yes -p PrivateDevices=yes -p ProtectKernelTunables=yes \
-      -p ProtectKernelModules=yes -p ProtectControlGroups=yes $newer true </dev/null >/dev/null 2>&1
+      -p ProtectKernelModules=yes -p ProtectControlGroups=yes -p CapabilityBoundingSet= $newer \
+      test ! -w "$HOME" </dev/null >/dev/null 2>&1
     then say user_sandbox yes; else say user_sandbox no; fi
   fi
   # A user has a journal of its own only on disk, where RHEL keeps none, and only with a number above the system's.
