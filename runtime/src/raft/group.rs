@@ -36,6 +36,7 @@ use super::machine::{Machine, Raft, StateMachine};
 use super::promise::Promise;
 use super::propose::{NotProposed, Proposer, Queued, QueuedWrite, propose, size_bytes};
 use super::quotas::Excess;
+use super::read::AGAIN_PAUSE;
 use super::rehearser::Rehearser;
 use super::ring_version::RingVersionSource;
 use super::rivals::Rivals;
@@ -432,6 +433,11 @@ impl Group {
     ) -> Result<(), GroupError> {
         let keeps_learners = self.id == GroupId::META;
         self.hibernation.touch();
+        // A leader that has hibernated has no lease, and without one the library refuses and logs an error.
+        let until = Instant::now() + self.read_lease;
+        while self.is_leader() && self.term_if_leader().await.is_none() && Instant::now() < until {
+            tokio::time::sleep(AGAIN_PAUSE).await;
+        }
         let guard = [Precondition::LastMembershipLogId { last_membership_log_id: seen.since }];
         let changed = self.raft.change_membership_if(change, keeps_learners, guard).await;
         changed.map(|_| ()).map_err(|error| GroupError::Members { group: self.id, why: error.to_string() })

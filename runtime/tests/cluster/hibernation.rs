@@ -1,6 +1,7 @@
 //! Groups that nobody uses hibernate, and wake up for whoever uses them and for the death of their leader.
 
 use dkc_core::control::{ControlReply, ControlRequest};
+use dkc_core::meta::MemberChange;
 use nix::sys::signal::Signal;
 
 use crate::lab::{Lab, Server, wait_for};
@@ -60,4 +61,21 @@ fn idle_groups_hibernate_and_wake_up_for_use_and_for_a_dead_or_silent_leader() {
     }
     lab.servers[1].signal(Signal::SIGCONT);
     wait_until_all_hibernate(&lab);
+}
+
+#[test]
+fn tablets_that_hibernate_move_at_the_first_attempt() {
+    let mut lab = Lab::founded(3, TABLETS, |_| {});
+    lab.wait_for_leaders();
+    wait_until_all_hibernate(&lab);
+    let before = Vec::from_iter(lab.servers.iter().map(|server| server.log().len()));
+    let new = lab.join(0);
+    let node = lab.servers[new].entry.node_id;
+    assert_eq!(lab.servers[0].change(MemberChange::ServiceIn { node }), ControlReply::Ok);
+    lab.wait_until_merged(0);
+    assert!(!lab.servers[new].status().tablets.is_empty());
+    for (server, before) in lab.servers.iter().zip(before) {
+        let log = server.log();
+        assert!(!log[before..].contains("has to forward request to: None"), "{log}");
+    }
 }

@@ -26,7 +26,7 @@ pub struct Merge {
     pub id: RingVersion,
     /// The placement as it will be.
     pub target: Assignment,
-    /// Only tablets whose voters change, in tablet order.
+    /// Only tablets whose voters change, in the order of the ring map.
     pub moves: Vec<Move>,
     /// COMPMERGE was given: there is no way back.
     is_completing: bool,
@@ -345,9 +345,12 @@ impl MetaState {
         let Some(merge) = &self.merge else { return self.automerge_step().into_iter().collect() };
         if merge.is_completing {
             let open = merge.moves.iter().filter(|one| one.state != MoveState::Done);
+            // Moves and target are both in the order of the ring map.
+            let places = self.ring().into_iter().flat_map(|ring| &ring.tablets);
+            let mut target = places.zip(&merge.target.tablets);
             let change_voters = |one: &Move| {
-                let voters = self.assigned(one.tablet)?.voters.clone();
-                Some(MergeStep::ChangeVoters { tablet: one.tablet, voters })
+                let (_, assigned) = target.find(|(place, _)| place.tablet == one.tablet)?;
+                Some(MergeStep::ChangeVoters { tablet: one.tablet, voters: assigned.voters.clone() })
             };
             return open.filter_map(change_voters).collect();
         }

@@ -32,7 +32,7 @@ use crate::raft::{Group, Transport};
 
 /// Interval of the search for idle groups.
 const POLL_INTERVAL: Duration = Duration::from_millis(if cfg!(feature = "simulation") { 40 } else { 1_000 });
-/// A group hibernates after so many idle intervals.
+/// A group hibernates after so many idle intervals; see `Idleness`.
 const IDLE_POLLS: u32 = if cfg!(feature = "simulation") { 2 } else { 5 };
 /// Their followers have one heartbeat to answer.
 const RESTS_AT_ONCE: usize = 32;
@@ -75,6 +75,26 @@ impl Ask {
         }
         let (group, term) = (GroupId(rest.get_u16()), rest.get_u64());
         Some(Ask { keeper, group, term, last: log_id(rest.get_u64(), rest.get_u64()) })
+    }
+}
+
+/// For how many intervals a group has had nothing to do.
+#[derive(Default)]
+struct Idleness {
+    idle: u32,
+    /// Without an operation of an application.
+    unused: u32,
+    operations: (u64, u64),
+}
+
+impl Idleness {
+    /// Whether it may hibernate. A tablet that only its own upkeep has woken does so after one interval: a
+    /// merge wakes hundreds, and their heartbeats would take more processor time than the merge.
+    fn look(&mut self, id: GroupId, is_idle: bool, operations: (u64, u64)) -> bool {
+        let is_unused = std::mem::replace(&mut self.operations, operations) == operations;
+        self.idle = if is_idle { self.idle.saturating_add(1) } else { 0 };
+        self.unused = if is_unused { self.unused.saturating_add(1) } else { 0 };
+        self.idle >= IDLE_POLLS || (is_idle && id != GroupId::META && self.unused >= IDLE_POLLS)
     }
 }
 
@@ -178,7 +198,7 @@ impl Hibernator {
 
     /// Hibernates idle groups that this node leads, for as long as it is polled.
     pub async fn keep_hibernating(self: Arc<Self>) {
-        let mut idle_looks: BTreeMap<GroupId, u32> = BTreeMap::new();
+        let mut idleness: BTreeMap<GroupId, Idleness> = BTreeMap::new();
         // The learners that were down when the meta group began to hibernate.
         let mut absent: BTreeSet<NodeId> = BTreeSet::new();
         loop {
@@ -190,9 +210,9 @@ impl Hibernator {
             let mut idle = Vec::new();
             for group in self.replicas.all() {
                 let is_idle = group.hibernation.take_idle() && group.is_leader();
-                let looks = idle_looks.entry(group.id).or_default();
-                *looks = if is_idle { looks.saturating_add(1) } else { 0 };
-                if *looks >= IDLE_POLLS && group.hibernation.keeper().is_none() {
+                let is_due =
+                    idleness.entry(group.id).or_default().look(group.id, is_idle, group.operations.by_half());
+                if is_due && group.hibernation.keeper().is_none() {
                     idle.push(group);
                 }
             }
@@ -297,6 +317,19 @@ impl Hibernator {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_tablet_that_no_application_uses_hibernates_after_one_interval() {
+        let check = |id: GroupId, operations: (u64, u64), want: u32| {
+            let mut idleness = Idleness::default();
+            (0..IDLE_POLLS).for_each(|_| _ = idleness.look(id, true, (0, 0)));
+            assert!(!idleness.look(id, false, operations));
+            assert_eq!((1..).find(|_| idleness.look(id, true, operations)), Some(want));
+        };
+        check(GroupId(7), (0, 0), 1);
+        check(GroupId(7), (0, 1), IDLE_POLLS);
+        check(GroupId::META, (0, 0), IDLE_POLLS);
+    }
 
     #[test]
     fn what_a_leader_asks_reads_back_as_written_and_nothing_shorter_is_taken() {

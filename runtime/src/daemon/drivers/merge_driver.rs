@@ -7,7 +7,7 @@
 //! *Invariant:* a group's members are changed only after the meta group has confirmed the move, and only if
 //! they have not changed since this node read them: a node with a stale view does no harm.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,6 +35,9 @@ const STEP_MAX: Duration = Duration::from_secs(10);
 /// Of one server. All servers apply what each step reports, and hundreds at once would delay their
 /// heartbeats.
 const STEPS_AT_ONCE: usize = 2;
+/// Between the changes of voters of two tablets, in the whole ring. Each wakes a group and changes the ring
+/// map; hundreds at once would stall the keys that wait for the new map.
+const COMPLETION_INTERVAL: Duration = Duration::from_millis(25);
 /// Timeout of a report to the meta group.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A learner that lags its leader by at most this many entries has caught up.
@@ -57,8 +60,8 @@ enum NotYet {
     Slow,
 }
 
-/// When the wait for new voters after COMPMERGE began, by merge and tablet.
-type Stragglers = BTreeMap<(RingVersion, TabletId), Instant>;
+/// When it is a tablet's turn to change its voters after COMPMERGE, by merge and tablet.
+type Turns = BTreeMap<(RingVersion, TabletId), Instant>;
 
 pub struct MergeDriver {
     local: Arc<LocalNode>,
@@ -82,13 +85,13 @@ impl MergeDriver {
     /// Performs the steps that the meta state requires of this node, for as long as it is polled.
     pub async fn run(self) {
         let mut meta = self.meta.subscribe();
-        let mut stragglers = Stragglers::new();
+        let mut turns = Turns::new();
         loop {
             let state = meta.borrow_and_update().clone();
             let look = if state.merge().is_some() { POLL_DOING } else { POLL_IDLE };
             if state.is_founded() && !self.leadership.is_stopping() {
                 self.keep_automerge(&state).await;
-                self.do_steps(&state, &mut stragglers).await;
+                self.do_steps(&state, &mut turns).await;
                 self.remove_leftover_learners(&state).await;
             }
             if let Ok(Err(_)) = tokio::time::timeout(look, meta.changed()).await {
@@ -106,18 +109,20 @@ impl MergeDriver {
         }
     }
 
-    async fn do_steps(&self, state: &MetaState, stragglers: &mut Stragglers) {
+    async fn do_steps(&self, state: &MetaState, turns: &mut Turns) {
         let merge = state.merge().map_or(RingVersion(0), |merge| merge.id);
-        stragglers.retain(|(of, _), _| *of == merge);
-        let mut doing = Vec::new();
-        for step in state.steps(self.local.parameters().merge_incoming_max as usize) {
+        turns.retain(|(of, _), _| *of == merge);
+        let (now, mut doing) = (Instant::now(), Vec::new());
+        for (place, step) in (0..).zip(state.steps(self.local.parameters().merge_incoming_max as usize)) {
             let since = match &step {
                 MergeStep::ChangeVoters { tablet, .. } => {
-                    *stragglers.entry((merge, *tablet)).or_insert_with(Instant::now)
+                    *turns.entry((merge, *tablet)).or_insert(now + COMPLETION_INTERVAL * place)
                 }
-                _ => Instant::now(),
+                _ => now,
             };
-            doing.push(self.do_step(merge, step, since));
+            if since <= now {
+                doing.push(self.do_step(merge, step, since));
+            }
         }
         futures::stream::iter(doing).for_each_concurrent(STEPS_AT_ONCE, |step| step).await;
     }
@@ -262,11 +267,10 @@ impl MergeDriver {
     async fn remove_leftover_learners(&self, state: &MetaState) {
         let Some(ring) = state.ring() else { return };
         let own = ring.tablets.iter().filter(|place| place.replicas().any(|node| node == self.local.id()));
-        for place in own {
-            let is_moving = || {
-                state.merge().is_some_and(|merge| merge.moves.iter().any(|one| one.tablet == place.tablet))
-            };
-            let Some(group) = self.led(place.tablet).filter(|_| !is_moving()) else { continue };
+        let moves = state.merge().into_iter().flat_map(|merge| &merge.moves);
+        let moving: BTreeSet<TabletId> = moves.map(|one| one.tablet).collect();
+        for place in own.filter(|place| !moving.contains(&place.tablet)) {
+            let Some(group) = self.led(place.tablet) else { continue };
             let members = group.membership();
             let leftover: Vec<NodeId> = members
                 .nodes
