@@ -1,12 +1,11 @@
 //! Tokens of a cluster, the slaves that joined with them, and slaves that nobody has registered, from what
 //! its servers answered.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use dkc_core::control::TokensView;
 use dkc_core::ids::{ClusterName, NodeUuid};
 use dkc_core::meta::TokenView;
-use dkc_core::token::TokenId;
 use serde::Serialize;
 
 use crate::model::{Inventory, NodeName};
@@ -46,7 +45,8 @@ pub fn unknown_slaves(
 ) -> Vec<UnknownSlave> {
     let Some(view) = tokens(inventory, observed, cluster) else { return Vec::new() };
     let known = inventory.nodes_of(cluster);
-    let known: Vec<NodeUuid> = known.iter().filter_map(|node: &NodeName| inventory.uuid_of(node)).collect();
+    let known: BTreeSet<NodeUuid> =
+        known.iter().filter_map(|node: &NodeName| inventory.uuid_of(node)).collect();
     let revoked = RingFacts::of(inventory, observed, cluster).map(|facts| &facts.view.revoked);
     let is_unknown = |uuid: &NodeUuid| {
         let is_revoked = revoked.is_some_and(|revoked| revoked.contains_key(uuid));
@@ -64,23 +64,28 @@ pub fn unknown_slaves(
 
 /// What the servers that answered know together; `None` if none does.
 pub fn tokens(inventory: &Inventory, observed: &Observed, cluster: &ClusterName) -> Option<TokensView> {
-    let servers = inventory.servers_of(cluster);
-    let views = servers.iter().filter_map(|node| observed.node(node)?.tokens.as_deref());
-    views.cloned().reduce(merged)
+    views(inventory, observed, cluster).cloned().reduce(merged)
+}
+
+/// What each server that answered knows.
+pub(crate) fn views<'a>(
+    inventory: &Inventory,
+    observed: &'a Observed,
+    cluster: &ClusterName,
+) -> impl Iterator<Item = &'a TokensView> + use<'a> {
+    inventory.servers_of(cluster).into_iter().filter_map(|node| observed.node(&node)?.tokens.as_deref())
 }
 
 /// A server may lag behind: of a token that two know, the one with more of its life behind it is newer.
 fn merged(mut one: TokensView, other: TokensView) -> TokensView {
-    let mut tokens: BTreeMap<TokenId, TokenView> =
-        one.tokens.into_iter().map(|token| (token.id, token)).collect();
+    let age = |token: &TokenView| (token.end.is_some(), token.uses - token.uses_left.min(token.uses));
     for token in other.tokens {
-        let known = tokens.entry(token.id).or_insert_with(|| token.clone());
-        let age = |token: &TokenView| (token.end.is_some(), token.uses - token.uses_left.min(token.uses));
-        if age(&token) > age(known) {
-            *known = token;
+        match one.tokens.binary_search_by_key(&token.id, |known| known.id) {
+            Ok(at) if age(&token) > age(&one.tokens[at]) => one.tokens[at] = token,
+            Ok(_) => {}
+            Err(at) => one.tokens.insert(at, token),
         }
     }
-    one.tokens = tokens.into_values().collect();
     one.enrolled.extend(other.enrolled);
     one.connected.extend(other.connected);
     // The server that signed the newest certificate knows it; others have seen the one before.
@@ -93,8 +98,11 @@ fn merged(mut one: TokensView, other: TokensView) -> TokensView {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use dkc_core::ids::SlaveId;
     use dkc_core::meta::{EnrolledSlave, TokenEnd};
+    use dkc_core::token::TokenId;
 
     use super::*;
 

@@ -54,8 +54,9 @@ impl Daemons {
             }
             view.meta = meta;
         }
-        // A server of the release before does not know this.
-        if let Ok(ControlReply::Tokens(tokens)) = control.ask(&ControlRequest::Tokens, self.limit).await {
+        // The voters of the meta group are never brief. A server of the first release does not know this.
+        let request = ControlRequest::Tokens { is_brief: status.is_brief() };
+        if let Ok(ControlReply::Tokens(tokens)) = control.ask(&request, self.limit).await {
             view.tokens = Some(tokens);
         }
     }

@@ -1,6 +1,8 @@
 //! Slaves that joined with a token. They are in no inventory until they are adopted: the cluster knows them,
 //! and servers know which of them are connected.
 
+use std::collections::BTreeSet;
+
 use dkc_core::ids::{ClusterName, Namespace, NodeUuid, SlaveId};
 use dkc_core::token::TokenId;
 use serde::Serialize;
@@ -40,9 +42,9 @@ pub struct JoinedSlave {
 pub fn joined_slaves(inventory: &Inventory, observed: &Observed, cluster: &ClusterName) -> Vec<JoinedSlave> {
     let Some(view) = tokens(inventory, observed, cluster) else { return Vec::new() };
     let revoked = RingFacts::of(inventory, observed, cluster).map(|facts| &facts.view.revoked);
+    let adopted: BTreeSet<NodeUuid> = inventory.slaves.values().map(|slave| slave.node_uuid).collect();
     let is_left = |uuid: &NodeUuid| {
-        let is_adopted = inventory.slaves.values().any(|slave| slave.node_uuid == *uuid);
-        !is_adopted && !revoked.is_some_and(|revoked| revoked.contains_key(uuid))
+        !adopted.contains(uuid) && !revoked.is_some_and(|revoked| revoked.contains_key(uuid))
     };
     let joined = view.enrolled.into_iter().filter(|(uuid, _)| is_left(uuid)).map(|(uuid, slave)| {
         let address = view.connected.get(&uuid).cloned();

@@ -8,7 +8,7 @@ use super::node;
 use super::{Look, Severity, Trouble, silence};
 use crate::condition::{NodeCondition, State};
 use crate::config_drift::in_use;
-use crate::enrolled::{tokens, unknown_slaves};
+use crate::enrolled::{unknown_slaves, views};
 use crate::model::{Inventory, NodeName};
 use crate::observed::{HostView, Observed, RunState};
 
@@ -113,9 +113,8 @@ fn runs(look: &Look<'_>, link: &ServerLink) -> bool {
 
 /// By what the servers say.
 fn is_connected(look: &Look<'_>, node: &NodeName) -> bool {
-    let known = tokens(look.inventory, look.observed, look.cluster);
-    let uuid = look.inventory.uuid_of(node);
-    known.zip(uuid).is_some_and(|(known, uuid)| known.connected.contains_key(&uuid))
+    let Some(uuid) = look.inventory.uuid_of(node) else { return false };
+    views(look.inventory, look.observed, look.cluster).any(|view| view.connected.contains_key(&uuid))
 }
 
 /// Connected, with a good certificate, and in no inventory.

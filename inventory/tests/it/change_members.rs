@@ -85,7 +85,7 @@ impl Stage {
             status.ring_version = view.ring.version;
             let tokens = TokensView {
                 tokens: self.meta.tokens(),
-                enrolled: self.meta.enrolled().clone(),
+                enrolled: self.meta.enrolled().map(|(uuid, slave)| (*uuid, slave.clone())).collect(),
                 connected: Default::default(),
                 certificates_until_s: Default::default(),
             };

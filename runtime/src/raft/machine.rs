@@ -15,7 +15,7 @@ use dkc_core::ids::{GroupId, Namespace, NodeId};
 use dkc_core::kv::channels::{self, Published};
 use dkc_core::kv::quota::Quota;
 use dkc_core::kv::{Feature, Read, Reply};
-use dkc_core::meta::{MetaCommand, MetaReply, MetaState};
+use dkc_core::meta::{META_ROW, MetaCommand, MetaReply, MetaState};
 use dkc_core::mutant::{self, Mutant};
 use dkc_core::ring::{SlotId, slot_of};
 use dkc_core::tablet::eviction::{Hand, Usage, Victims};
@@ -40,8 +40,6 @@ use super::types::{
 use crate::blocking::LongRwLock;
 use crate::storage::{Install, NewTablet, StorageError, TabletSnapshot, TabletStore, TimedRows, WhenLong};
 
-/// The row of group 0's keyspace that holds the whole meta state: some twenty bytes for each tablet.
-const META_ROW: &[u8] = b"meta";
 /// Of those that are committed.
 const META_ENTRIES_AT_ONCE: usize = 1024;
 
@@ -373,12 +371,8 @@ impl Machine {
         }
         let is_changed =
             results.iter().any(|result| matches!(result, Applied::Meta(_))) && **meta != **self.meta.borrow();
-        let row = is_changed.then(|| (META_ROW.to_vec(), Some(Bytes::from(meta.encode()))));
-        self.store.commit(
-            row.into_iter().collect(),
-            codec::encode_log_id(state.applied.as_ref()),
-            membership,
-        )?;
+        let rows = if is_changed { meta.rows_since(&self.meta.borrow()) } else { Changes::new() };
+        self.store.commit(rows, codec::encode_log_id(state.applied.as_ref()), membership)?;
         if is_changed {
             self.meta.send_replace(Arc::new((**meta).clone()));
         }
@@ -583,7 +577,8 @@ fn load(group: GroupId, store: &TabletStore, bounds: &TabletBounds) -> Result<St
     let kind = if group == GroupId::META {
         let meta = match store.get(META_ROW)? {
             Some(bytes) => {
-                MetaState::decode(&bytes).map_err(|source| MachineError::Meta { group, source })?
+                let row = |row: &[u8]| store.get(row).map_err(|error| error.to_string());
+                MetaState::decode_with(&bytes, row).map_err(|source| MachineError::Meta { group, source })?
             }
             None => MetaState::default(),
         };

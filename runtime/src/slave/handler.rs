@@ -49,7 +49,7 @@ impl Handler for Slave {
                 | ControlRequest::RevokeSlave { .. }
                 | ControlRequest::IssueToken { .. }
                 | ControlRequest::RevokeToken { .. }
-                | ControlRequest::Tokens
+                | ControlRequest::Tokens { .. }
                 | ControlRequest::Program
                 | ControlRequest::Change { .. } => {
                     ControlReply::refusal("a slave does not change members; ask a server")

@@ -90,7 +90,7 @@ fn a_hundred_days_without_anybody_are_survived_also_by_a_server_that_was_off() {
         });
     }
     // Its connections are older than its certificate; the server that signed that knows it.
-    let told = |server: &Server| match server.ask(&ControlRequest::Tokens) {
+    let told = |server: &Server| match server.ask(&ControlRequest::Tokens { is_brief: false }) {
         ControlReply::Tokens(view) => view.certificates_until_s.get(&slave.entry.node_uuid).copied(),
         other => panic!("{other:?}"),
     };

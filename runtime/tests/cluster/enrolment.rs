@@ -1,6 +1,7 @@
 //! Machines without a certificate enrol with a token, over real connections; whatever else they have is
 //! refused and costs nothing.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,11 +10,12 @@ use dkc_core::config::layout;
 use dkc_core::control::{ControlReply, ControlRequest, TokensView};
 use dkc_core::ids::{Namespace, NodeAddress};
 use dkc_core::kv::{Command, Key, Read};
-use dkc_core::meta::{ENROLLED_ID_FIRST, NewToken, TokenEnd, TokenView};
+use dkc_core::meta::{ENROLLED_ID_FIRST, NewToken, PAGE_SLAVES, TokenEnd, TokenView};
 use dkc_core::token::{JoinToken, Secret, SecretHash, TokenId};
 use dkcd::net::enrol::{EnrolError, Enrolled, enrol};
 use dkcd::net::tls::certificates;
 use dkcd::net::{Identity, NodeRole, Tls};
+use futures::StreamExt;
 use rcgen::{CertificateParams, KeyPair};
 use sha2::{Digest, Sha256};
 use tokio::task::JoinSet;
@@ -77,7 +79,7 @@ fn refusal(token: &JoinToken, at: usize) -> String {
 }
 
 fn view(lab: &Lab) -> TokensView {
-    match lab.servers[0].ask(&ControlRequest::Tokens) {
+    match lab.servers[0].ask(&ControlRequest::Tokens { is_brief: false }) {
         ControlReply::Tokens(view) => *view,
         other => panic!("no list of tokens: {other:?}"),
     }
@@ -99,6 +101,42 @@ async fn race(token: Arc<JoinToken>, at: NodeAddress) -> bool {
         }
     }
     panic!("neither enrolled nor used up: {last}");
+}
+
+/// More slaves than the meta state holds without pages; returns how many.
+pub fn enrol_a_fleet(lab: &Lab) -> usize {
+    let uses = PAGE_SLAVES / 2 + 3;
+    for _ in 0..2 {
+        let token = Arc::new(issue(lab, |token| token.uses = uses as u32));
+        let one = |number: usize| race(token.clone(), token.servers[number % token.servers.len()].clone());
+        let all = futures::stream::iter(0..uses).map(one).buffer_unordered(4).all(std::future::ready);
+        assert!(run(all));
+    }
+    2 * uses
+}
+
+#[test]
+fn a_fleet_of_slaves_is_known_after_a_crash_and_to_a_new_server() {
+    let mut lab = Lab::founded(2, 1, |parameters| parameters.persist_interval_ms = 100);
+    lab.wait_for_leaders();
+    let count = enrol_a_fleet(&lab);
+    let known = view(&lab).enrolled;
+    let ids = BTreeSet::from_iter(known.values().map(|slave| slave.id.0 - ENROLLED_ID_FIRST.0));
+    assert!(ids.into_iter().eq(0..count as u32));
+    lab.kill_all();
+    lab.start_all();
+    lab.wait_for_leaders();
+    lab.join(0);
+    for server in &lab.servers {
+        let told = |is_brief| match server.ask(&ControlRequest::Tokens { is_brief }) {
+            ControlReply::Tokens(view) => view.enrolled,
+            other => panic!("no list of tokens: {other:?}"),
+        };
+        wait_for("it knows all", || told(false) == known);
+        assert!(told(true).is_empty(), "none is connected");
+        let disk = server.try_node_status().and_then(|status| status.program?.disk);
+        assert_eq!(disk.map(|disk| disk.meta), Some(5));
+    }
 }
 
 #[test]

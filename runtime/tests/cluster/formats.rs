@@ -1,10 +1,11 @@
 //! Directories of landed formats: each starts with this program, has what was written, and takes more. What a
 //! later program has written is refused before anything is changed.
 //!
-//! `KEEP=node-7 cargo test -p dkcd --test cluster -- --ignored
-//! keeps_a_directory` made `tests/formats/node-7`: a server's data after writes, a split, a token (from
-//! `node-4` on), a stale record (5), a script with a stream (6), a user and a field that expires (7), stopped
-//! by `kill -9`. A release that changes a format keeps one more, and leaves these as they are.
+//! `KEEP=node-8 cargo test -p dkcd --test cluster -- --ignored
+//! keeps_a_directory` made `tests/formats/node-8`: a server's data after writes, a split, a token (from
+//! `node-4` on), a stale record (5), a script with a stream (6), a user and a field that expires (7), a page
+//! of enrolled slaves (8), stopped by `kill -9`. A release that changes a format keeps one more, and leaves
+//! these as they are.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -141,10 +142,14 @@ fn import_stale(key: &str) -> ControlRequest {
     ControlRequest::Import { namespace: Namespace::default(), records: vec![record], keeps_existing: false }
 }
 
-/// The labels of the tokens that the cluster knows.
-fn tokens(server: &Server) -> Vec<String> {
-    match server.ask(&ControlRequest::Tokens) {
-        ControlReply::Tokens(view) => view.tokens.into_iter().map(|token| token.label).collect(),
+/// The labels of the tokens that the cluster knows, sorted, and how many slaves they have enrolled.
+fn tokens(server: &Server) -> (Vec<String>, usize) {
+    match server.ask(&ControlRequest::Tokens { is_brief: false }) {
+        ControlReply::Tokens(view) => {
+            let mut labels = Vec::from_iter(view.tokens.into_iter().map(|token| token.label));
+            labels.sort();
+            (labels, view.enrolled.len())
+        }
         other => panic!("no list of tokens: {other:?}"),
     }
 }
@@ -162,6 +167,7 @@ fn keeps_a_directory_of_the_present_format() {
         numbers.map(key).for_each(|(key, value)| drop(server.set(&key, &value)));
     };
     issue_token(server);
+    crate::enrolment::enrol_a_fleet(&lab);
     write(0..KEYS / 2);
     let child = split(server);
     wait_for("the state is in tables", || formats_of(server).state == 3);
@@ -189,6 +195,7 @@ fn a_directory_of_each_landed_format_starts_and_has_what_was_written() {
         ("node-5", DiskFormats { state: 4, log: 1, meta: 4 }, vec![TOKEN]),
         ("node-6", DiskFormats { state: 5, log: 1, meta: 4 }, vec![TOKEN]),
         ("node-7", DiskFormats { state: 6, log: 1, meta: 4 }, vec![TOKEN]),
+        ("node-8", DiskFormats { state: 6, log: 1, meta: 5 }, vec![TOKEN, "test", "test"]),
     ];
     for (name, formats, labels) in landed {
         let mut lab = server_of(&kept(name));
@@ -201,7 +208,9 @@ fn a_directory_of_each_landed_format_starts_and_has_what_was_written() {
             assert_eq!(server.get(&key), Some(value), "{name}: {key}");
         }
         assert_eq!(formats_of(server), formats, "{name}");
-        assert_eq!(tokens(server), labels, "{name}");
+        let (known, enrolled) = tokens(server);
+        assert_eq!(known, labels, "{name}");
+        assert_eq!(enrolled, if formats.meta >= 5 { 1030 } else { 0 }, "{name}");
         assert!(matches!(server.set("more", "room"), ControlReply::Data(_)));
         assert_eq!(server.get("more").as_deref(), Some("room"));
         assert!(matches!(server.ask(&ControlRequest::STATUS), ControlReply::Status(_)));

@@ -81,7 +81,7 @@ pub static LIMITS: &[Limit] = &[
     count("Uses of one token", meta::TOKEN_USES_MAX as u64, "uses"),
     count("Lifetime of a token", meta::TOKEN_TTL_MAX_MS / DAY_MS, "days"),
     count("Servers named in a token", token::TOKEN_SERVERS_MAX as u64, "servers"),
-    count("Slaves that joined a cluster with a token", meta::ENROLLED_MAX as u64, "slaves"),
+    count("Slaves that a cluster remembers as joined with a token", meta::ENROLLED_MAX as u64, "slaves"),
     count("Revoked slaves that a cluster remembers", meta::REVOKED_MAX as u64, "slaves"),
     count("Earlier values that `data set --history` keeps", data::HISTORY_MAX, "values"),
     count("Keys of one tree that `data` prints or removes", data::TREE_KEYS_MAX as u64, "keys"),

@@ -179,7 +179,12 @@ pub enum ControlRequest {
     },
     /// Tokens and the slaves that they enrolled, as this node knows them, and the slaves that are connected
     /// to it.
-    Tokens,
+    Tokens {
+        /// Without tokens, and of the enrolled slaves only those that are connected. Earlier releases ignore
+        /// it.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_brief: bool,
+    },
     /// The program that this node runs, which machines with a token may fetch at the node port.
     Program,
     /// One change of members. While an operation runs, only changes that name it are carried out.
@@ -294,7 +299,7 @@ impl ControlReply {
 /// Tokens and slaves, as one server knows them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokensView {
-    /// Living ones and dead ones that are remembered.
+    /// Living ones and dead ones that are remembered, by id.
     pub tokens: Vec<TokenView>,
     /// Slaves that a token enrolled, by identity.
     pub enrolled: BTreeMap<NodeUuid, EnrolledSlave>,

@@ -61,7 +61,10 @@ impl MetaState {
             MetaCommand::RevokeToken { id, by } => self.revoke_token(*id, by),
             MetaCommand::ExpireTokens { now_ms } => self.expire_tokens(*now_ms),
             MetaCommand::RedeemToken { id, hash, slave, now_ms } => {
-                self.redeem_token(*id, hash, *slave, *now_ms)
+                self.redeem_token(*id, hash, *slave, *now_ms, false)
+            }
+            MetaCommand::RedeemTokenToPage { id, hash, slave, now_ms } => {
+                self.redeem_token(*id, hash, *slave, *now_ms, true)
             }
             MetaCommand::SetAutomerge { is_on } => {
                 self.is_automerge = *is_on;

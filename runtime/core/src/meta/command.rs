@@ -208,6 +208,17 @@ pub enum MetaCommand {
         /// Its node port.
         address: NodeAddress,
     },
+    /// `RedeemToken`, after which slaves are remembered in pages. From `WIRE_VERSION_PAGES` on.
+    RedeemTokenToPage {
+        /// What the token names.
+        id: TokenId,
+        /// Of the secret that was shown.
+        hash: SecretHash,
+        /// The identity that comes of the slave's key.
+        slave: NodeUuid,
+        /// The clock of the server that was asked.
+        now_ms: u64,
+    },
 }
 
 /// What changes members: CHMPX's control words, registration and removal.

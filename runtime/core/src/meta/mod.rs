@@ -19,6 +19,7 @@ use crate::ring::{Node, RingMap};
 mod apply;
 pub(crate) mod codec;
 mod command;
+mod enrolled;
 mod found;
 mod merge;
 mod overdue;
@@ -34,16 +35,17 @@ mod tests_tokens;
 mod tokens;
 mod view;
 
-pub use codec::{BadBytes, META_FORMAT_VERSION, META_STATE_NEWEST};
+pub use codec::{BadBytes, META_FORMAT_VERSION, META_ROW, META_STATE_NEWEST};
 pub use command::{
     Founder, HOLDER_SILENT_MS, HOLDER_SPEAKS_MS, MemberChange, MetaCommand, MetaReply, OperationId, Refused,
 };
+pub use enrolled::{ENROLLED_MAX, EnrolledSlave, PAGE_SLAVES};
 pub use merge::{Merge, MergeStep, Move, MoveState};
 pub use revoke::REVOKED_MAX;
 pub use split::{Split, Splits, middle_of};
 pub use tokens::{
-    ENROLLED_ID_FIRST, ENROLLED_MAX, EnrolledSlave, NewToken, TOKEN_LABEL_MAX_BYTES, TOKEN_NAMESPACES_MAX,
-    TOKEN_TTL_MAX_MS, TOKEN_USES_MAX, TOKENS_MAX, TokenEnd, TokenView, Tokens,
+    ENROLLED_ID_FIRST, NewToken, TOKEN_LABEL_MAX_BYTES, TOKEN_NAMESPACES_MAX, TOKEN_TTL_MAX_MS,
+    TOKEN_USES_MAX, TOKENS_MAX, TokenEnd, TokenView, Tokens,
 };
 pub use view::MetaView;
 

@@ -1,3 +1,5 @@
+use bytes::Bytes;
+
 use super::tests::{founded, words};
 use super::*;
 use crate::ids::Namespace;
@@ -55,7 +57,7 @@ fn a_thousand_racers_on_a_token_of_one_use_and_one_is_enrolled() {
     let mut state = issued(token(1));
     let won: Vec<u64> =
         (0..1000).filter(|racer| redeem(&mut state, 1, *racer, ISSUED_MS) == "slave 1000000").collect();
-    assert_eq!((won, state.enrolled().len()), (vec![0], 1));
+    assert_eq!((won, state.enrolled().count()), (vec![0], 1));
     assert_eq!(end_of(&state), Some(TokenEnd::UsedUp));
     assert!(redeem(&mut state, 1, 5, ISSUED_MS).contains("is used up"));
 }
@@ -82,7 +84,7 @@ fn an_expired_token_stays_expired_whatever_the_next_clock_says() {
     assert_eq!(end_of(&state), None);
     assert_eq!(state.apply(&MetaCommand::ExpireTokens { now_ms: ISSUED_MS + HOUR_MS }), MetaReply::Done);
     assert_eq!(end_of(&state), Some(TokenEnd::Expired));
-    assert!(state.enrolled().is_empty());
+    assert_eq!(state.enrolled().count(), 0);
 }
 
 #[test]
@@ -107,7 +109,7 @@ fn a_revoked_token_enrols_nobody_not_even_whom_it_had_enrolled() {
     assert!(redeem(&mut state, 1, 6, ISSUED_MS).contains("was revoked by ann@admin1"));
     assert!(redeem(&mut state, 1, 5, ISSUED_MS).contains("was revoked by ann@admin1"));
     assert!(words(&state.apply(&revoke(2, "ann@admin1"))).contains("no such token"));
-    assert_eq!(state.enrolled().len(), 1);
+    assert_eq!(state.enrolled().count(), 1);
 }
 
 #[test]
@@ -116,7 +118,7 @@ fn an_unknown_token_and_a_wrong_secret_are_answered_alike() {
     let unknown = redeem(&mut state, 2, 5, ISSUED_MS);
     let wrong = MetaCommand::RedeemToken { id: id(1), hash: hash(2), slave: slave(5), now_ms: ISSUED_MS };
     assert_eq!(words(&state.apply(&wrong)), unknown);
-    assert_eq!((state.tokens()[0].uses_left, state.enrolled().len()), (1, 0));
+    assert_eq!((state.tokens()[0].uses_left, state.enrolled().count()), (1, 0));
 }
 
 #[test]
@@ -182,4 +184,94 @@ fn a_state_with_tokens_is_read_back_whole_or_not_at_all_and_shows_no_hash() {
     assert!(MetaState::decode(&[&bytes[..], &[0]].concat()).is_err());
     let shown = serde_json::to_string(&(state.tokens(), MetaView::of(&state))).unwrap();
     assert!(!shown.contains("hash") && shown.contains("used_up"), "{shown}");
+}
+
+/// A cluster that enrols slaves by the thousand, and the rows that its servers store.
+struct Fleet {
+    state: MetaState,
+    stored: MetaState,
+    rows: BTreeMap<Vec<u8>, Bytes>,
+    count: u64,
+}
+
+impl Fleet {
+    fn new() -> Fleet {
+        Fleet { state: founded(3), stored: MetaState::default(), rows: BTreeMap::new(), count: 0 }
+    }
+
+    fn enrol(&mut self, all_know_pages: bool) -> String {
+        let of_token = self.count / u64::from(TOKEN_USES_MAX);
+        if self.count.is_multiple_of(u64::from(TOKEN_USES_MAX)) {
+            assert_eq!(issue(&mut self.state, NewToken { uses: TOKEN_USES_MAX, ..token(of_token) }), "done");
+        }
+        let (id, hash, slave, now_ms) = (id(of_token), hash(of_token), slave(self.count), ISSUED_MS);
+        self.count += 1;
+        words(&self.state.apply(&if all_know_pages && self.state.wants_pages() {
+            MetaCommand::RedeemTokenToPage { id, hash, slave, now_ms }
+        } else {
+            MetaCommand::RedeemToken { id, hash, slave, now_ms }
+        }))
+    }
+
+    fn enrol_until(&mut self, count: usize, all_know_pages: bool) {
+        for number in self.count..count as u64 {
+            assert_eq!(self.enrol(all_know_pages), format!("slave {}", 1_000_000 + number));
+        }
+    }
+
+    /// Returns how many rows were written or removed.
+    fn store(&mut self) -> usize {
+        let changes = self.state.rows_since(&self.stored);
+        for (row, bytes) in &changes {
+            match bytes {
+                Some(bytes) => self.rows.insert(row.clone(), bytes.clone()),
+                None => self.rows.remove(row),
+            };
+        }
+        self.stored = self.state.clone();
+        assert!(self.read() == Ok(self.state.clone()), "it reads back");
+        changes.len()
+    }
+
+    fn read(&self) -> Result<MetaState, BadBytes> {
+        MetaState::decode_with(&self.rows[META_ROW], |row| Ok(self.rows.get(row).cloned()))
+    }
+}
+
+#[test]
+fn slaves_come_and_go_without_end_and_each_costs_one_page() {
+    let mut fleet = Fleet::new();
+    fleet.enrol_until(PAGE_SLAVES, true);
+    assert_eq!((fleet.store(), fleet.state.format_version()), (1, 4), "few slaves keep the way back open");
+    fleet.enrol_until(PAGE_SLAVES + ENROLLED_MAX - 1, true);
+    assert_eq!((fleet.store(), fleet.state.format_version()), (257, 5));
+    fleet.enrol_until(PAGE_SLAVES + ENROLLED_MAX, true);
+    assert_eq!((fleet.store(), fleet.state.enrolled().count()), (2, PAGE_SLAVES + ENROLLED_MAX));
+    assert!(fleet.rows.values().all(|row| row.len() < 128 * 1024));
+    assert_eq!(redeem(&mut fleet.state, 100, 100_000, ISSUED_MS), "slave 1100000", "a retry");
+    assert!(redeem(&mut fleet.state, 263, 100_000, ISSUED_MS).contains("another token enrolled this key"));
+
+    // By the earlier command, too: a server may have asked before it knew of pages.
+    fleet.enrol_until(PAGE_SLAVES + ENROLLED_MAX + 1, false);
+    assert_eq!((fleet.store(), fleet.rows.len()), (3, 257));
+    let is_known = |number: usize| fleet.state.enrolled_slave(slave(number as u64)).is_some();
+    let around_the_oldest_page = [PAGE_SLAVES - 1, PAGE_SLAVES, 2 * PAGE_SLAVES - 1, 2 * PAGE_SLAVES];
+    assert_eq!(around_the_oldest_page.map(is_known), [true, false, false, true]);
+
+    fleet.rows.pop_last();
+    let said = fleet.read().err().map(|error| error.to_string());
+    assert_eq!(
+        said.as_deref(),
+        Some("the meta snapshot is damaged: page 256 of its enrolled slaves is missing")
+    );
+}
+
+#[test]
+fn beside_servers_of_an_earlier_release_enrolment_ends_where_theirs_does() {
+    let mut fleet = Fleet::new();
+    fleet.enrol_until(16_384, false);
+    assert!(fleet.enrol(false).contains("16384 slaves are enrolled; for more, upgrade all servers"));
+    assert_eq!((fleet.store(), fleet.state.format_version()), (1, 4));
+    assert_eq!(fleet.enrol(true), "slave 1016384");
+    assert_eq!((fleet.store(), fleet.state.format_version()), (2, 5));
 }

@@ -8,18 +8,20 @@
 //! *Invariant:* no secret is here, only its SHA-256.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::apply::Outcome;
+use super::enrolled::{EnrolledSlave, PAGE_SLAVES, Page, Pages};
 use super::{MetaReply, MetaState, Refused};
 use crate::ids::{Namespace, NodeUuid, SlaveId};
 use crate::token::{SecretHash, TokenId};
 
 /// Tokens that are remembered, dead ones included; the oldest dead one makes room for a new one.
 pub const TOKENS_MAX: usize = 1024;
-/// Slaves that are remembered as enrolled by a token.
-pub const ENROLLED_MAX: usize = 16_384;
+/// Slaves that `MetaCommand::RedeemToken` enrols, as it did in earlier releases.
+pub(super) const ENROLLED_IN_STATE_MAX: usize = 16_384;
 /// The longest that a token lives: there is no "never".
 pub const TOKEN_TTL_MAX_MS: u64 = 7 * 24 * 3600 * 1000;
 /// The most slaves that one token enrols.
@@ -73,19 +75,6 @@ pub(super) struct Token {
     end: Option<TokenEnd>,
 }
 
-/// A slave that a token enrolled.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct EnrolledSlave {
-    /// The id that operators know it by.
-    pub id: SlaveId,
-    /// The token that it showed.
-    pub token: TokenId,
-    /// What its certificate is bound to.
-    pub namespaces: Vec<Namespace>,
-    /// When, in milliseconds since the Unix epoch.
-    pub at_ms: u64,
-}
-
 /// A token as lists show it: without the hash.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenView {
@@ -113,7 +102,11 @@ pub struct TokenView {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tokens {
     tokens: BTreeMap<TokenId, Token>,
-    enrolled: BTreeMap<NodeUuid, EnrolledSlave>,
+    /// The first ones.
+    enrolled: Arc<Page>,
+    /// In rows of their own (`codec`).
+    #[serde(skip)]
+    pub(super) pages: Pages,
 }
 
 impl Token {
@@ -156,9 +149,13 @@ impl Tokens {
         oldest.is_some_and(|id| self.tokens.remove(&id).is_some())
     }
 
+    /// Ids have no gaps.
     fn next_id(&self) -> SlaveId {
-        let last = self.enrolled.values().map(|slave| slave.id.0).max();
-        last.map_or(ENROLLED_ID_FIRST, |last| SlaveId(last + 1))
+        SlaveId(ENROLLED_ID_FIRST.0 + self.enrolled.len() as u32 + self.pages.ever())
+    }
+
+    fn all_pages(&self) -> impl Iterator<Item = &Page> {
+        std::iter::once(self.enrolled.as_ref()).chain(self.pages.all())
     }
 }
 
@@ -208,9 +205,19 @@ impl MetaState {
         token.is_some_and(|token| token.end.is_none() && now_ms < token.expires_at_ms())
     }
 
-    /// Every slave that a token enrolled.
-    pub fn enrolled(&self) -> &BTreeMap<NodeUuid, EnrolledSlave> {
-        &self.tokens.enrolled
+    /// Every slave that a token enrolled, as far as they are remembered.
+    pub fn enrolled(&self) -> impl Iterator<Item = (&NodeUuid, &EnrolledSlave)> {
+        self.tokens.all_pages().flatten()
+    }
+
+    /// One of them.
+    pub fn enrolled_slave(&self, uuid: NodeUuid) -> Option<&EnrolledSlave> {
+        self.tokens.all_pages().find_map(|page| page.get(&uuid))
+    }
+
+    /// So many are enrolled that `MetaCommand::RedeemTokenToPage` is worth a newer format.
+    pub fn wants_pages(&self) -> bool {
+        self.tokens.enrolled.len() >= PAGE_SLAVES
     }
 
     /// Idempotent for the same token.
@@ -259,12 +266,14 @@ impl MetaState {
         hash: &SecretHash,
         slave: NodeUuid,
         now_ms: u64,
+        may_begin_pages: bool,
     ) -> Outcome {
         self.check_newcomer(slave)?;
         self.tokens.expire(now_ms);
         let next_id = self.tokens.next_id();
-        let enrolled_before = self.tokens.enrolled.get(&slave).cloned();
-        let is_full = self.tokens.enrolled.len() >= ENROLLED_MAX;
+        let enrolled_before = self.enrolled_slave(slave).cloned();
+        let is_paged = may_begin_pages || self.tokens.pages.last().is_some();
+        let is_full = !is_paged && self.tokens.enrolled.len() >= ENROLLED_IN_STATE_MAX;
         // One answer to an unknown token and to a wrong secret: ids cannot be probed.
         let token = self.tokens.tokens.get_mut(&id).filter(|token| token.new.hash.is_equal(hash));
         let token = token.ok_or(Refused::NoSuchToken)?;
@@ -285,7 +294,7 @@ impl MetaState {
             return end("is from the future for the server that was asked, whose clock is late");
         }
         if is_full {
-            let why = format!("{ENROLLED_MAX} slaves are enrolled, as many as are remembered");
+            let why = format!("{ENROLLED_IN_STATE_MAX} slaves are enrolled; for more, upgrade all servers");
             return Err(Refused::BadToken { why });
         }
         token.uses_left -= 1;
@@ -295,7 +304,11 @@ impl MetaState {
         let namespaces = token.new.namespaces.clone();
         let enrolled =
             EnrolledSlave { id: next_id, token: id, namespaces: namespaces.clone(), at_ms: now_ms };
-        self.tokens.enrolled.insert(slave, enrolled);
+        if is_paged {
+            self.tokens.pages.add(slave, enrolled);
+        } else {
+            Arc::make_mut(&mut self.tokens.enrolled).insert(slave, enrolled);
+        }
         Ok(MetaReply::Enrolled { slave: next_id, namespaces })
     }
 

@@ -46,12 +46,18 @@ impl MetaGroup {
         self.propose_change(MetaCommand::RevokeToken { id, by }).await
     }
 
-    pub fn tokens(&self, connections: &PortConnections) -> ControlReply {
-        let state = self.state();
+    pub fn tokens(&self, connections: &PortConnections, is_brief: bool) -> ControlReply {
+        let (state, connected) = (self.state(), connections.slaves());
+        let (tokens, enrolled) = if is_brief {
+            let enrolled = |uuid: &NodeUuid| Some((*uuid, state.enrolled_slave(*uuid)?.clone()));
+            (Vec::new(), connected.keys().filter_map(enrolled).collect())
+        } else {
+            (state.tokens(), state.enrolled().map(|(uuid, slave)| (*uuid, slave.clone())).collect())
+        };
         let view = TokensView {
-            tokens: state.tokens(),
-            enrolled: state.enrolled().clone(),
-            connected: connections.slaves(),
+            tokens,
+            enrolled,
+            connected,
             certificates_until_s: connections.certificates_until_s(),
         };
         ControlReply::Tokens(Box::new(view))

@@ -76,7 +76,9 @@ impl Handler for ServerControl {
                 }
                 ControlRequest::IssueToken { token } => self.server.meta().issue_token(token).await,
                 ControlRequest::RevokeToken { id, by } => self.server.meta().revoke_token(id, by).await,
-                ControlRequest::Tokens => self.server.meta().tokens(self.server.connections()),
+                ControlRequest::Tokens { is_brief } => {
+                    self.server.meta().tokens(self.server.connections(), is_brief)
+                }
                 ControlRequest::Program => match self.server.program().view().await {
                     Ok(view) => ControlReply::Program(view),
                     Err(error) => {

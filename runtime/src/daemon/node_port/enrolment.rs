@@ -9,7 +9,7 @@ use std::time::Duration;
 use dkc_core::meta::{MetaCommand, MetaReply, MetaState};
 use dkc_core::ring::Node;
 use dkc_core::token::SecretHash;
-use dkc_core::wire::{Enrol, EnrolAnswer, Enrolment};
+use dkc_core::wire::{Enrol, EnrolAnswer, Enrolment, WIRE_VERSION_PAGES};
 use sha2::{Digest, Sha256};
 
 use crate::certificates::{Certificates, Newcomer};
@@ -71,11 +71,11 @@ impl Enroller {
         }
         let newcomer = self.certificates.newcomer(&request.request);
         let newcomer = newcomer.map_err(|error| NotEnrolled::NotNow(error.to_string()))?;
-        let command = MetaCommand::RedeemToken {
-            id: request.token,
-            hash,
-            slave: newcomer.node,
-            now_ms: self.meta.now_ms(),
+        let (id, slave, now_ms) = (request.token, newcomer.node, self.meta.now_ms());
+        let command = if state.wants_pages() && self.meta.all_speak(WIRE_VERSION_PAGES) {
+            MetaCommand::RedeemTokenToPage { id, hash, slave, now_ms }
+        } else {
+            MetaCommand::RedeemToken { id, hash, slave, now_ms }
         };
         // The same rule on what this server knows: a dead token causes no log entry, however often it is
         // shown.

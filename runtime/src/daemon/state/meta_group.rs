@@ -65,6 +65,11 @@ impl MetaGroup {
         self.group.machine.meta()
     }
 
+    /// Whether every server can apply the commands of this wire version.
+    pub fn all_speak(&self, version: u8) -> bool {
+        self.transport.all_speak(version)
+    }
+
     fn applied_index(&self) -> u64 {
         self.group.machine.applied().map_or(0, |id| id.index)
     }
