@@ -36,3 +36,6 @@ pub mod system_user;
 pub mod troubles;
 mod undeployed;
 pub mod yaml;
+
+/// Of more hosts, servers or slaves than these, a terminal names what is unusual and counts the rest.
+pub const LISTED_MAX: usize = 40;

@@ -332,7 +332,17 @@ impl Inventory {
 
     /// Servers and slaves; a slave without a host is on this machine.
     pub fn nodes_on(&self, host: &HostAddress) -> Vec<NodeName> {
-        self.node_names().into_iter().filter(|node| self.host_of(node).as_ref() == Some(host)).collect()
+        let (mut nodes, here) = (Vec::new(), this_machine());
+        for (name, cluster) in &self.clusters {
+            let servers = cluster.servers.iter().filter(|server| server.address.host == *host);
+            let numbers: BTreeSet<MemberNo> = servers.map(|server| server.number).collect();
+            nodes.extend(numbers.into_iter().map(|number| NodeName::Server(name.clone(), number)));
+            let is_there =
+                |slave: &Slave| slave.cluster == *name && slave.host.as_ref().unwrap_or(&here) == host;
+            let slaves = self.slaves.iter().filter(|(_, slave)| is_there(slave));
+            nodes.extend(slaves.map(|(id, _)| NodeName::Slave(name.clone(), *id)));
+        }
+        nodes
     }
 
     /// Also of a removed member whose directory may still exist.

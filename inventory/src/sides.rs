@@ -6,8 +6,12 @@ use dkc_core::ids::{ClusterName, RingVersion};
 use dkc_core::member::MemberState;
 use serde::Serialize;
 
+use crate::LISTED_MAX;
 use crate::model::{Inventory, NodeName, Server};
 use crate::observed::Observed;
+
+/// Of one server among many.
+const BRIEF_LINES_MAX: usize = 3;
 
 /// One server and the findings about it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -96,4 +100,17 @@ pub fn text(name: &ClusterName, sides: &[Side]) -> String {
         side.lines.iter().for_each(|line| out.push_str(&format!("        {line}\n")));
     }
     out
+}
+
+/// The same for a terminal: of many servers the good ones are counted.
+pub fn brief_text(name: &ClusterName, sides: &[Side]) -> String {
+    if sides.len() <= LISTED_MAX {
+        return text(name, sides);
+    }
+    let mut bad: Vec<Side> = sides.iter().filter(|side| !side.is_good).cloned().collect();
+    for side in bad.iter_mut().filter(|side| side.lines.len() > BRIEF_LINES_MAX) {
+        let more = side.lines.split_off(BRIEF_LINES_MAX - 1).len();
+        side.lines.push(format!("… and {more} more"));
+    }
+    format!("{}  OK  {} of {} servers\n", text(name, &bad), sides.len() - bad.len(), sides.len())
 }

@@ -149,9 +149,14 @@ fn clusters(inventory: &Inventory, hosts: &BTreeSet<HostAddress>, args: &Args) -
 
 fn show(session: &Session, findings: &[Finding], sides: &[(ClusterName, Vec<Side>)]) {
     if session.settings.output.is_none() {
-        session.ui.data(&check::text(findings));
+        let is_brief = session.ui.columns().is_some() && !session.settings.long;
+        session.ui.data(&if is_brief { check::brief_text(findings) } else { check::text(findings) });
         for (name, sides) in sides.iter().filter(|(_, sides)| !sides.is_empty()) {
-            session.ui.data(&sides::text(name, sides));
+            session.ui.data(&if is_brief {
+                sides::brief_text(name, sides)
+            } else {
+                sides::text(name, sides)
+            });
         }
         return;
     }

@@ -18,7 +18,7 @@ use crate::plan::{Program, Refusal};
 use crate::troubles::silent_advice;
 
 pub use certificates::joined;
-pub use text::{documents, table, text};
+pub use text::{brief_text, documents, table, text};
 pub use ways::wanted_reaches;
 
 /// How serious a finding is; the worst one decides the exit status of `check host`.

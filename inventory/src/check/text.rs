@@ -1,6 +1,10 @@
 //! Findings as text, as a table and as documents.
 
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::{Finding, Grade};
+use crate::LISTED_MAX;
 use crate::document::Document;
 
 /// One line per finding, grouped by host, with totals at the end.
@@ -12,24 +16,48 @@ pub fn text(findings: &[Finding]) -> String {
             out.push_str(&format!("{}\n", found.host));
             host = Some(&found.host);
         }
-        let grade = match found.grade {
-            Grade::Ok => "ok  ",
-            Grade::Warn => "warn",
-            Grade::Fail => "FAIL",
-        };
-        out.push_str(&format!("  {grade} {:<12} {}\n", found.topic, found.what));
-        if let Some(advice) = &found.advice {
-            out.push_str(&format!("       {:<12} → {advice}\n", ""));
+        out.push_str(&lines(found));
+    }
+    out + &totals(findings)
+}
+
+/// The same for a terminal. Of many hosts only what is not ok, and what several have stands once.
+pub fn brief_text(findings: &[Finding]) -> String {
+    let hosts = findings.iter().map(|found| &found.host).collect::<BTreeSet<_>>().len();
+    if hosts <= LISTED_MAX {
+        return text(findings);
+    }
+    let mut alike: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+    for found in findings.iter().filter(|found| found.grade != Grade::Ok) {
+        let words = lines(found).replace(&format!(" {} ", found.host), " <host> ");
+        alike.entry((Reverse(found.grade), words)).or_default().push(found.host.as_str());
+    }
+    let mut out = String::new();
+    for ((_, words), hosts) in alike {
+        match hosts[..] {
+            [host] => out.push_str(&format!("{host}\n{}", words.replace("<host>", host))),
+            [first, second, _, _, ..] => {
+                out.push_str(&format!("{first}, {second} and {} more\n{words}", hosts.len() - 2));
+            }
+            _ => out.push_str(&format!("{}\n{words}", hosts.join(", "))),
         }
     }
+    format!("{out}{hosts} hosts (--long lists all): {}", totals(findings))
+}
+
+fn lines(found: &Finding) -> String {
+    let grade = match found.grade {
+        Grade::Ok => "ok  ",
+        Grade::Warn => "warn",
+        Grade::Fail => "FAIL",
+    };
+    let advice = found.advice.as_ref().map(|advice| format!("       {:<12} → {advice}\n", ""));
+    format!("  {grade} {:<12} {}\n{}", found.topic, found.what, advice.unwrap_or_default())
+}
+
+fn totals(findings: &[Finding]) -> String {
     let count = |grade| findings.iter().filter(|finding| finding.grade == grade).count();
-    out.push_str(&format!(
-        "{} ok, {} warn, {} fail\n",
-        count(Grade::Ok),
-        count(Grade::Warn),
-        count(Grade::Fail)
-    ));
-    out
+    format!("{} ok, {} warn, {} fail\n", count(Grade::Ok), count(Grade::Warn), count(Grade::Fail))
 }
 
 /// Header and rows for a table.

@@ -6,9 +6,12 @@ use dkc_core::ids::{HostAddress, NodeAddress};
 
 use super::{Finding, Grade, finding};
 use crate::listeners::listeners;
-use crate::model::Inventory;
+use crate::model::{Inventory, NodeName, Server};
 use crate::observed::{Firewall, HostFacts, Observed, Obstacle, ServiceManager};
 use crate::plan::Refusal;
+
+/// Servers of one cluster that a host tries at most: all pairs of a thousand would be a million connections.
+const TRIED_MAX: usize = 64;
 
 /// Each port is free, or used by the right node.
 pub(super) fn ports(inventory: &Inventory, address: &HostAddress, facts: &HostFacts) -> Vec<Finding> {
@@ -57,9 +60,19 @@ fn is_privileged(facts: &HostFacts, port: u16) -> bool {
 /// may be one that only the operator's ssh knows.
 pub fn wanted_reaches(inventory: &Inventory, host: &HostAddress) -> BTreeSet<NodeAddress> {
     let clusters: BTreeSet<_> = inventory.nodes_on(host).iter().map(|node| node.cluster().clone()).collect();
-    let servers = clusters.iter().filter_map(|name| inventory.clusters.get(name)).flat_map(|c| &c.servers);
+    let clusters = clusters.iter().filter_map(|name| inventory.clusters.get(name));
+    let servers = clusters.flat_map(|cluster| tried_by(inventory, host, &cluster.servers));
     let is_asked = |address: &NodeAddress| address.host != *host || host.ip().is_none();
     servers.map(|server| server.address.clone()).filter(is_asked).collect()
+}
+
+/// Of a large cluster an even choice. It begins behind the host's own server, so that every server is tried
+/// by some host.
+fn tried_by<'a>(inventory: &Inventory, host: &HostAddress, servers: &'a [Server]) -> Vec<&'a Server> {
+    let own = servers.iter().rposition(|server| server.address.host == *host);
+    let begin = own.or_else(|| inventory.hosts.keys().position(|known| known == host)).unwrap_or(0) + 1;
+    let count = servers.len().min(TRIED_MAX);
+    (0..count).map(|at| &servers[(begin + at * servers.len() / count) % servers.len()]).collect()
 }
 
 /// Whether this host can connect to every server it needs.
@@ -96,7 +109,10 @@ pub(super) fn mesh(
         })
         .collect();
     if findings.is_empty() && !asked.is_empty() {
-        findings.push(finding(address, Grade::Ok, "mesh", format!("can reach all {} servers", asked.len())));
+        let is_large = |node: &NodeName| inventory.clusters[node.cluster()].servers.len() > TRIED_MAX;
+        let of_more = if inventory.nodes_on(address).iter().any(is_large) { " that it tried" } else { "" };
+        let what = format!("can reach all {} servers{of_more}", asked.len());
+        findings.push(finding(address, Grade::Ok, "mesh", what));
     }
     findings
 }

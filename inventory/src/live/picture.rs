@@ -128,12 +128,15 @@ impl Picture {
         let elapsed = before.map(|before| Elapsed(now.at_ms.saturating_sub(before.at_ms)));
         let server_before = |number| before?.cluster.server.iter().find(|server| server.number == number);
         let slave_before = |id| before?.slaves.iter().find(|slave| slave.id == id);
-        let servers: Vec<ServerLine> = now
+        let mut servers: Vec<ServerLine> = now
             .cluster
             .server
             .iter()
             .map(|server| ServerLine::of(elapsed, server_before(server.number), server))
             .collect();
+        if servers.len() > crate::LISTED_MAX {
+            servers.sort_by_key(|server| server.state == State::Running);
+        }
         let slaves = now.slaves.iter().map(|slave| SlaveLine::of(elapsed, slave_before(slave.id), slave));
         let ring = now.cluster.ring.as_ref();
         Picture {

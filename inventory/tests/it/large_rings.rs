@@ -4,14 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_core::config::ServerEntry;
 use dkc_core::control::{MemberView, NodeStatus, RoleStatus};
-use dkc_core::ids::NodeId;
+use dkc_core::ids::{HostAddress, NodeId};
 use dkc_core::meta::{Founder, MetaCommand, MetaState, MetaView};
+use dkc_inventory::check::{self, Finding, Grade};
 use dkc_inventory::edit;
+use dkc_inventory::live::{Live, Look};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{Observed, RunState};
 use dkc_inventory::plan::{self, HostAction, Plan, RestartRequest};
 use dkc_inventory::ring_facts::RingFacts;
-use dkc_inventory::sides::sides;
+use dkc_inventory::sides::{self, sides};
 use dkc_inventory::status::ClusterReport;
 
 use crate::lab;
@@ -170,4 +172,60 @@ fn a_cluster_has_1024_servers_at_most() {
         let words = refused.expect_err("it is refused").to_string();
         assert!(words.contains("number of servers '1025'"), "{words}");
     }
+}
+
+#[test]
+fn each_of_many_hosts_tries_a_few_servers_and_each_server_is_tried() {
+    let tried = |servers: u16| {
+        let (inventory, ..) = running(servers, &META_VOTERS);
+        Vec::from_iter(inventory.hosts.keys().map(|host| check::wanted_reaches(&inventory, host)))
+    };
+    assert!(tried(60).iter().all(|tried| tried.len() == 60));
+    let mut tries = BTreeMap::new();
+    for of_host in tried(300) {
+        assert_eq!(of_host.len(), 64);
+        of_host.into_iter().for_each(|server| *tries.entry(server).or_insert(0) += 1);
+    }
+    assert_eq!((tries.len(), BTreeSet::from_iter(tries.into_values())), (300, [64].into()));
+}
+
+#[test]
+fn of_many_hosts_check_names_what_is_unusual_and_counts_the_rest() {
+    let found = |number: usize| {
+        let host: HostAddress = format!("server-{number}").parse().unwrap();
+        let (grade, topic, what) = match number {
+            7 => (Grade::Fail, "login", "refused"),
+            10..20 => (Grade::Warn, "clock", "late"),
+            _ => (Grade::Ok, "disk", "enough"),
+        };
+        let advice = (grade != Grade::Ok).then(|| format!("log in to {host} and look"));
+        Finding { host, grade, topic, what: what.into(), advice }
+    };
+    let findings = Vec::from_iter((0..1000).map(found));
+    let want = "server-7
+  FAIL login        refused
+                    → log in to server-7 and look
+server-10, server-11 and 8 more
+  warn clock        late
+                    → log in to <host> and look
+1000 hosts (--long lists all): 989 ok, 10 warn, 1 fail
+";
+    assert_eq!(check::brief_text(&findings), want);
+    assert_eq!(check::brief_text(&findings[..40]), check::text(&findings[..40]));
+}
+
+#[test]
+fn of_many_servers_the_one_that_is_down_comes_first() {
+    let (inventory, observed) = answering_briefly(100, &[30]);
+    let name = "c0".parse().unwrap();
+    let text = sides::brief_text(&name, &sides(&inventory, &observed, &name));
+    let lines = Vec::from_iter(text.lines());
+    assert_eq!(
+        (lines.len(), lines[1], lines[5]),
+        (6, "  NG  No.29 server-29:8020", "  OK  99 of 100 servers")
+    );
+    let mut live = Live::default();
+    live.take(Look::of(&inventory, &observed, &name, 0).unwrap());
+    let first = Vec::from_iter(live.picture.unwrap().servers.iter().take(2).map(|server| server.number.0));
+    assert_eq!(first, [29, 0]);
 }

@@ -1,7 +1,10 @@
 //! Draws reports: table rows, documents for yaml and json, and the exit status of a state.
 
+use std::collections::BTreeMap;
+
 use dkc_core::control::{NodeStatus, QuotaStatus};
 use dkc_core::ids::HostAddress;
+use dkc_inventory::LISTED_MAX;
 use dkc_inventory::enrolled::UnknownSlave;
 use dkc_inventory::model::NodeName;
 use dkc_inventory::observed::{HostFacts, HostView, NodeView};
@@ -19,20 +22,47 @@ pub const COLUMNS: [&str; 9] =
 
 /// A terminal that is narrower does without some columns, so that each node keeps its line.
 const ALL_COLUMNS_MIN: u16 = 120;
+const STATUS: usize = 1;
 const RING: usize = 3;
+const WHAT: usize = 8;
 /// Words of the ring's state that are the rule, or that the column `status` says.
 const USUAL: [&str; 6] = ["SERVICE IN", "UP", "DOWN", "n/a", "Nothing", "NoSuspend"];
 
 /// Leaves out what a terminal of this width does without.
 pub fn spare(listing: &mut Listing, columns: u16) {
     for state in listing.rows.iter_mut().filter_map(|row| row.get_mut(RING)) {
-        let words = state.split(['[', ']']).filter(|word| !word.trim().is_empty() && !USUAL.contains(word));
-        *state = words.collect::<Vec<_>>().join(" ");
+        *state = unusual_of(state);
     }
     if columns < ALL_COLUMNS_MIN {
         // The answer above the table says what.
         listing.clear(&["records", "memory", "what"]);
     }
+}
+
+fn unusual_of(state: &str) -> String {
+    let words = state.split(['[', ']']).filter(|word| !word.trim().is_empty() && !USUAL.contains(word));
+    words.collect::<Vec<_>>().join(" ")
+}
+
+/// Whether the row of a server or of a slave of the inventory says nothing but that it runs.
+pub fn is_usual(row: &[String]) -> bool {
+    row[STATUS] == State::Running.to_string() && unusual_of(&row[RING]).is_empty() && row[WHAT].is_empty()
+}
+
+/// Of many rows the unusual ones, and one for each status of the rest: `997 servers  running`.
+pub fn counted(rows: Vec<Vec<String>>, noun: &str, is_usual: fn(&[String]) -> bool) -> Vec<Vec<String>> {
+    if rows.len() <= LISTED_MAX {
+        return rows;
+    }
+    let (usual, mut shown): (Vec<_>, Vec<_>) = rows.into_iter().partition(|row| is_usual(row));
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    usual.iter().for_each(|row| *counts.entry(&row[STATUS]).or_default() += 1);
+    for (status, count) in counts {
+        let mut row = vec![format!("{count} {noun}"), status.to_owned(), "(-o table lists them)".to_owned()];
+        row.resize(COLUMNS.len(), String::new());
+        shown.push(row);
+    }
+    shown
 }
 
 /// Whether a cluster is served, what is wrong with it and its slaves, and what to type.
@@ -236,6 +266,25 @@ mod tests {
     use dkc_inventory::observed::RunState;
 
     use super::*;
+
+    #[test]
+    fn of_many_servers_the_unusual_are_named_and_the_rest_is_counted() {
+        let row = |number: usize| {
+            let (status, ring, what) = match number {
+                3 => ("stopped", "[SERVICE IN][DOWN]", ""),
+                5 => ("running", "[SERVICE OUT][UP]", ""),
+                7 => ("running", "[SERVICE IN][UP]", "restarted once"),
+                _ => ("running", "[SERVICE IN][UP][n/a]", ""),
+            };
+            [&number.to_string(), status, "", ring, "", "", "", "", what].map(str::to_owned).to_vec()
+        };
+        let names = |count: usize| {
+            let rows = counted((0..count).map(row).collect(), "servers", is_usual);
+            Vec::from_iter(rows.iter().map(|row| format!("{} {}", row[0], row[STATUS])))
+        };
+        assert_eq!(names(1000), ["3 stopped", "5 running", "7 running", "997 servers running"]);
+        assert_eq!(names(LISTED_MAX).len(), LISTED_MAX);
+    }
 
     #[test]
     fn a_removed_server_is_no_error_of_its_host() {

@@ -328,22 +328,31 @@ fn show(session: &Session, args: &Args, reports: &Reports, observed: &Observed, 
         let of_slaves = reports.slaves.iter().filter(is_alone).map(draw::answer_of_slave);
         of_clusters.chain(of_slaves).for_each(|answer| session.ui.data_line(&answer));
     }
+    let columns = session.ui.columns().filter(|_| !args.long);
+    let is_brief = columns.is_some() && session.settings.output.is_none();
+    let listed = |rows: Vec<Vec<String>>, noun: &str, is_usual: fn(&[String]) -> bool| {
+        if is_brief { draw::counted(rows, noun, is_usual) } else { rows }
+    };
     let mut listing = Listing::new(&draw::COLUMNS);
     for cluster in &reports.clusters {
         listing.rows.push(draw::cluster_row(cluster));
-        listing.rows.extend(cluster.server.iter().map(draw::server_row));
+        let servers = cluster.server.iter().map(draw::server_row).collect();
+        listing.rows.extend(listed(servers, "servers", draw::is_usual));
         listing.documents.push(draw::document(cluster, args.long).into());
     }
-    for slave in &reports.slaves {
-        listing.rows.push(draw::slave_row(slave));
-        listing.documents.push(draw::document(slave, args.long).into());
-    }
-    if let Some(columns) = session.ui.columns().filter(|_| !args.long) {
+    let slaves = reports.slaves.iter().map(draw::slave_row).collect();
+    listing.rows.extend(listed(slaves, "slaves", draw::is_usual));
+    listing.documents.extend(reports.slaves.iter().map(|slave| draw::document(slave, args.long).into()));
+    if let Some(columns) = columns {
         draw::spare(&mut listing, columns);
     }
+    let above = listing.rows.len();
     for slave in &reports.joined {
         listing.push(draw::joined_row(slave), slave);
     }
+    // These come and go, so one that is not connected is nothing unusual.
+    let joined = listing.rows.split_off(above);
+    listing.rows.extend(listed(joined, "joined slaves", |_| true));
     for slave in &reports.unknown {
         listing.push(draw::unknown_row(slave), slave);
     }
