@@ -15,6 +15,9 @@ use crate::generation::Generation;
 
 /// The version of the file's format.
 pub const INVENTORY_VERSION: u32 = 1;
+/// Servers that the configuration of a slave, or of a server that joins, names. One that answers is enough,
+/// and all of them in every file would grow with the square of the ring.
+pub const CONTACTS_MAX: usize = 16;
 /// The default login user.
 pub const DEFAULT_USER: &str = "dkc";
 /// The SSH port of hosts without one.
@@ -136,7 +139,7 @@ pub struct Server {
     pub has_moved: bool,
     /// Registered before the cluster was founded.
     pub is_founder: bool,
-    /// The members that this one joined: it accepts only them until it has the ring map.
+    /// Members that this one joined, which it knows before it has the ring map.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub joins: Vec<NodeId>,
     /// SHA-256 of the `node.yaml` that the last deploy wrote.

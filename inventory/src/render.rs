@@ -9,10 +9,11 @@ use std::collections::BTreeSet;
 use dkc_core::config::{
     NODE_CONFIG_VERSION, NodeConfig, Pair, Role, ServerRole, SlaveRole, Vocabulary, layout,
 };
+use dkc_core::ids::NodeUuid;
 use sha2::{Digest, Sha256};
 
 use crate::document::Document;
-use crate::model::{Cluster, Inventory, NodeName, Server};
+use crate::model::{CONTACTS_MAX, Cluster, Inventory, NodeName, Server};
 use crate::observed::{NodeView, ServiceManager};
 
 /// Longest path of a Unix socket (`sun_path` without its terminator).
@@ -46,7 +47,7 @@ pub fn node_config(inventory: &Inventory, node: &NodeName) -> Option<NodeConfig>
     };
     let listed: Vec<&Server> = match node {
         NodeName::Server(name, number) => first_contacts(cluster, inventory.server(name, *number)?),
-        NodeName::Slave(..) => cluster.servers.iter().collect(),
+        NodeName::Slave(..) => contacts_of_slave(cluster, inventory.uuid_of(node)?),
     };
     Some(NodeConfig {
         version: NODE_CONFIG_VERSION,
@@ -75,6 +76,19 @@ fn first_contacts<'a>(cluster: &'a Cluster, server: &Server) -> Vec<&'a Server> 
     };
     let mut listed: Vec<&Server> = ever.filter(is_listed).collect();
     listed.sort_by_key(|server| server.number);
+    listed
+}
+
+/// Of a large ring those whose identities are nearest to the slave's. So slaves begin at different servers,
+/// and a member that comes or leaves changes the files of few.
+fn contacts_of_slave(cluster: &Cluster, slave: NodeUuid) -> Vec<&Server> {
+    let mut listed: Vec<&Server> = cluster.servers.iter().collect();
+    if listed.len() > CONTACTS_MAX {
+        let distance = |server: &&Server| server.node_uuid.0.as_u128() ^ slave.0.as_u128();
+        listed.select_nth_unstable_by_key(CONTACTS_MAX, distance);
+        listed.truncate(CONTACTS_MAX);
+        listed.sort_by_key(|server| server.number);
+    }
     listed
 }
 

@@ -9,7 +9,7 @@ use dkc_core::control::{MetaView, RoleStatus};
 use dkc_core::ids::{ClusterName, HostAddress, NodeId, NodeUuid};
 
 use super::{EditError, Edited, plural};
-use crate::model::{Cluster, Host, Inventory, NodeName, Overrides, Server, Slave};
+use crate::model::{CONTACTS_MAX, Cluster, Host, Inventory, NodeName, Overrides, Server, Slave};
 use crate::observed::{HostView, NodeView, Observed};
 
 /// In the place of the digest of a configuration that was deployed, but on a host that was not asked.
@@ -153,7 +153,7 @@ fn fetched_cluster(nodes: &[&Found<'_>]) -> Option<Cluster> {
     }
     let others: Vec<NodeId> = servers.keys().copied().collect();
     for server in servers.values_mut().filter(|server| !server.is_founder && server.joins.is_empty()) {
-        server.joins = others.iter().copied().filter(|id| *id != server.node_id).collect();
+        server.joins = others.iter().copied().filter(|id| *id != server.node_id).take(CONTACTS_MAX).collect();
     }
     let gone = gone(nodes, ring, &founders);
     let (removed, present): (Vec<Server>, Vec<Server>) =

@@ -9,7 +9,7 @@ use dkc_core::ids::{ClusterName, MemberNo, NodeAddress, NodeId, NodeUuid};
 use super::cluster::{check_addresses_free, once_each, register_unknown_hosts};
 use super::unknown::unknown_cluster;
 use super::{EditError, Edited, Fresh};
-use crate::model::{Cluster, Inventory, Server};
+use crate::model::{CONTACTS_MAX, Cluster, Inventory, Server};
 
 /// Adds a server for each new address; unknown hosts are registered with defaults. Existing members are left
 /// unchanged.
@@ -28,7 +28,8 @@ pub fn add_members(
     check_addresses_free(inventory, &new, Some(name))?;
     let mut after = inventory.clone();
     if let Some(cluster) = after.clusters.get_mut(name) {
-        let joins: Vec<NodeId> = cluster.servers.iter().map(|server| server.node_id).collect();
+        let joins: Vec<NodeId> =
+            cluster.servers.iter().take(CONTACTS_MAX).map(|server| server.node_id).collect();
         for address in &new {
             let server = newcomer(cluster, address, joins.clone(), fresh);
             cluster.next_node_id = NodeId(server.node_id.0 + 1);

@@ -12,6 +12,7 @@ use dkc_inventory::live::{Live, Look};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{Observed, RunState};
 use dkc_inventory::plan::{self, HostAction, Plan, RestartRequest};
+use dkc_inventory::render;
 use dkc_inventory::ring_facts::RingFacts;
 use dkc_inventory::sides::{self, sides};
 use dkc_inventory::status::ClusterReport;
@@ -228,4 +229,26 @@ fn of_many_servers_the_one_that_is_down_comes_first() {
     live.take(Look::of(&inventory, &observed, &name, 0).unwrap());
     let first = Vec::from_iter(live.picture.unwrap().servers.iter().take(2).map(|server| server.number.0));
     assert_eq!(first, [29, 0]);
+}
+
+#[test]
+fn slaves_and_servers_that_join_name_sixteen_servers_and_few_files_change_with_a_member() {
+    let (inventory, ..) = running(200, &META_VOTERS);
+    let (name, mut fresh) = ("c0".parse().unwrap(), lab::counter());
+    (0..10_000).for_each(|_| _ = fresh());
+    let mut before = inventory;
+    for _ in 0..200 {
+        before =
+            edit::register_slave(&before, &lab::slave_request("c0", None), &mut fresh).unwrap().inventory;
+    }
+    let grown = edit::add_members(&before, &name, &["server-200:8020".parse().unwrap()], &mut fresh);
+    let after = grown.unwrap().inventory;
+    let named =
+        |inventory: &Inventory, node: &NodeName| render::node_config(inventory, node).unwrap().servers;
+    assert_eq!(named(&after, after.servers_of(&name).last().unwrap()).len(), 16);
+    let slaves = Vec::from_iter(after.node_names().into_iter().filter(|node| !node.is_server()));
+    assert!(slaves.iter().all(|slave| named(&after, slave).len() == 16));
+    let used = BTreeSet::from_iter(slaves.iter().flat_map(|slave| named(&after, slave)).map(|it| it.number));
+    let changed = slaves.iter().filter(|slave| named(&before, slave) != named(&after, slave)).count();
+    assert!(used.len() > 150 && changed < 40, "{} servers are used, {changed} files change", used.len());
 }

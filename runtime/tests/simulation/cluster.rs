@@ -145,6 +145,8 @@ impl Cluster {
         if is_founder {
             servers = self.founders.clone();
         } else {
+            // The shell names the first sixteen; the last are seldom voters of the meta group.
+            servers.drain(..servers.len().saturating_sub(16));
             servers.push(entry.clone());
         }
         let config = NodeConfig {

@@ -1,7 +1,8 @@
 use super::tests::{change, drive, founded, node_in, register, words};
 use super::*;
-use crate::ids::TabletId;
-use crate::ring::SLOTS;
+use crate::ids::{Namespace, TabletId};
+use crate::kv::Key;
+use crate::ring::{SLOTS, TabletPlace};
 
 fn split(state: &mut MetaState, tablet: u16, child: u16) -> String {
     change(state, MemberChange::SplitTablet { tablet: TabletId(tablet), child: TabletId(child) })
@@ -123,4 +124,23 @@ fn a_tablet_of_one_slot_stays_whole() {
     }
     let said = split(&mut state, tablet, child);
     assert!(said.contains(&format!("has one slot of {SLOTS}")), "{said}");
+}
+
+#[test]
+fn in_a_ring_of_thousands_of_split_tablets_each_is_found_with_any_key() {
+    let mut state = begun(3);
+    for child in 12..1536 {
+        let width = |place: &&TabletPlace| place.last_slot.0 - place.first_slot.0;
+        let widest = state.ring().unwrap().tablets.iter().max_by_key(width).unwrap().tablet;
+        assert_eq!([split(&mut state, widest.0, child), done(&mut state, child)], ["done", "done"]);
+    }
+    let ring = state.ring().unwrap();
+    assert!(ring.covers_every_slot_once() && MetaState::decode(&state.encode()).as_ref() == Ok(&state));
+    for number in 0..500 {
+        let key = Key { namespace: Namespace::default(), bytes: format!("key-{number}").into() };
+        for tablet in [ring.route(&key).tablet, TabletId(number), TabletId(1536)] {
+            let want = ring.tablets.iter().find(|place| place.tablet == tablet);
+            assert_eq!([Some(&key), None].map(|key| ring.place_of_with(tablet, key)), [want, want]);
+        }
+    }
 }
