@@ -15,7 +15,7 @@ use dkc_core::ids::{GroupId, Namespace, NodeId};
 use dkc_core::kv::channels::{self, Published};
 use dkc_core::kv::quota::Quota;
 use dkc_core::kv::{Feature, Read, Reply};
-use dkc_core::meta::{META_ROW, MetaCommand, MetaReply, MetaState};
+use dkc_core::meta::{META_ROW, MemberChange, MetaCommand, MetaReply, MetaState};
 use dkc_core::mutant::{self, Mutant};
 use dkc_core::ring::{SlotId, slot_of};
 use dkc_core::tablet::eviction::{Hand, Usage, Victims};
@@ -360,7 +360,14 @@ impl Machine {
                 Payload::Normal(proposal) => {
                     let command = MetaCommand::decode(&proposal.0)
                         .map_err(|source| MachineError::Meta { group: self.group, source })?;
-                    let reply = meta.apply(&command);
+                    let reply = match command {
+                        // These compute a placement, which must not hold up heartbeats.
+                        MetaCommand::Found { .. }
+                        | MetaCommand::Change { change: MemberChange::Merge, .. } => {
+                            crate::blocking::in_place(|| meta.apply(&command))
+                        }
+                        _ => meta.apply(&command),
+                    };
                     if let MetaReply::Refused(why) = &reply {
                         tracing::info!(?command, %why, "meta command refused");
                     }

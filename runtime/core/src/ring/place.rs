@@ -128,6 +128,10 @@ struct Placement {
     held: Vec<BTreeSet<usize>>,
     /// By zone: the tablets that may have no further replica in it.
     full_in: Vec<usize>,
+    /// By node: the tablets that it holds and did not before.
+    gained: Vec<usize>,
+    /// By node: those that it held before and does not now.
+    lost: Vec<usize>,
 }
 
 impl Placement {
@@ -157,8 +161,13 @@ impl Placement {
             Some(assigned) => assigned.voters.iter().filter_map(index_of).collect(),
             None => BTreeSet::new(),
         };
+        let previous: Vec<BTreeSet<usize>> = (0..tablets).map(previous_of).collect();
+        let mut lost = vec![0; nodes.len()];
+        previous.iter().flatten().for_each(|node| lost[*node] += 1);
         Placement {
-            previous: (0..tablets).map(previous_of).collect(),
+            previous,
+            lost,
+            gained: vec![0; nodes.len()],
             holders: vec![BTreeSet::new(); tablets],
             held: vec![BTreeSet::new(); nodes.len()],
             full_in: vec![0; nodes.len()],
@@ -193,6 +202,11 @@ impl Placement {
     fn put(&mut self, tablet: usize, node: usize) {
         self.holders[tablet].insert(node);
         self.held[node].insert(tablet);
+        if self.previous[tablet].contains(&node) {
+            self.lost[node] -= 1;
+        } else {
+            self.gained[node] += 1;
+        }
         self.full_in[self.zone_of[node]] += usize::from(self.just_fills_zone(tablet, node));
     }
 
@@ -211,6 +225,11 @@ impl Placement {
         self.full_in[self.zone_of[node]] -= usize::from(self.just_fills_zone(tablet, node));
         self.holders[tablet].remove(&node);
         self.held[node].remove(&tablet);
+        if self.previous[tablet].contains(&node) {
+            self.lost[node] += 1;
+        } else {
+            self.gained[node] -= 1;
+        }
     }
 
     fn load(&self, node: usize) -> usize {
@@ -310,7 +329,16 @@ impl Placement {
         }
         by_load.retain(|node| self.load(*node) >= least_in[self.zone_of[*node]].min(least_open) + 2);
         // Chains of moves that cost no copy (of replicas that are moving anyway) come first.
-        let moving = by_load.iter().filter(|node| !free[**node].is_empty());
+        // From a node that has gained none they lead only to nodes that have lost one.
+        let losers = || emptiest_first.iter().filter(|node| self.lost[**node] > 0);
+        let leads_anywhere = losers().any(|node| self.gained[*node] > 0);
+        let least_reached = losers().next().map(|node| self.load(*node));
+        let may_find = |node: usize| {
+            leads_anywhere
+                || self.gained[node] > 0
+                || least_reached.is_some_and(|least| least + 2 <= self.load(node))
+        };
+        let moving = by_load.iter().filter(|node| !free[**node].is_empty() && may_find(**node));
         let starts = moving.map(|node| (*node, Some(free))).chain(by_load.iter().map(|node| (*node, None)));
         starts.into_iter().find_map(|(node, free)| self.shortest_chain(node, &emptiest_first, free))
     }
@@ -366,13 +394,14 @@ impl Placement {
             i32::from(!self.previous[tablet].contains(&to))
                 - i32::from(!self.previous[tablet].contains(&from))
         };
-        tablets
+        let mut possible = tablets
             .iter()
             .copied()
             .filter(|tablet| !self.holders[*tablet].contains(&to))
             .filter(|tablet| !is_free_only || cost(*tablet) <= 0)
-            .filter(|tablet| self.is_allowed(*tablet, to, Some(from)))
-            .min_by_key(|tablet| cost(*tablet))
+            .filter(|tablet| self.is_allowed(*tablet, to, Some(from)));
+        let all_cost_the_same = self.gained[from] == 0 && self.lost[to] == 0;
+        if all_cost_the_same { possible.next() } else { possible.min_by_key(|tablet| cost(*tablet)) }
     }
 
     fn finish(self, previous: Option<&Assignment>) -> Assignment {
