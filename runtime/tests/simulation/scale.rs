@@ -262,10 +262,13 @@ async fn play(servers: u32, tablets: u16, slaves: u32) {
     let last = ring.cluster.running().pop().expect("a server");
     let brief = status(&last, true);
     assert!(brief.is_brief && brief.members.len() <= 2 * brief.tablets.len() + 4, "{brief:?}");
-    // As if its voter had answered like an earlier release, once.
-    server(&last).liveness().hear(None);
     let connections = || server(&last).transport().connections();
-    ring.until("told nothing, a server connects to all", || connections() == servers as usize - 1).await;
+    // As if its voter answered like an earlier release.
+    let is_whole = || {
+        server(&last).liveness().hear(None);
+        connections() == servers as usize - 1
+    };
+    ring.until("told nothing, a server connects to all", is_whole).await;
     ring.until("and to few again", || connections() < brief.members.len()).await;
 
     let entry = ring.cluster.fresh();

@@ -144,10 +144,16 @@ impl Hibernator {
         // both.
         let mut beats = tokio::time::interval(heartbeat * 4 / 3);
         beats.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
+        let mut has_waited = false;
         for count in (0..BEATS_PER_ANSWER).cycle() {
-            beats.tick().await;
+            let is_late = beats.tick().await.elapsed() > heartbeat;
             self.beat((count == 0).then_some(heartbeat * BEAT_TIMEOUT_HEARTBEATS));
-            self.wake_abandoned(timeout);
+            // After a stall of this node the beats of others lie unread. Waking hundreds of groups for that
+            // would stall it again, and others with it.
+            has_waited = is_late && !has_waited;
+            if !has_waited {
+                self.wake_abandoned(timeout);
+            }
         }
     }
 
@@ -235,9 +241,13 @@ impl Hibernator {
         let (present, absent): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
             members.nodes.difference(&members.voters).partition(|node| self.liveness.is_up(**node));
         if let Some(end) = group.settled(&absent).filter(|_| self.may_rest(group, &absent))
-            && self.all_agree(group, end, present, LEARNERS_MAX).await
+            && self.all_agree(group, end, present.clone(), LEARNERS_MAX).await
         {
             self.put_to_rest(group, Some(end), &absent).await;
+            // A last heartbeat may have woken them again.
+            if group.hibernation.keeper().is_some() {
+                self.all_agree(group, end, present, LEARNERS_MAX).await;
+            }
         }
         absent
     }
