@@ -11,12 +11,33 @@ pub const ESTABLISHED: &str = "01";
 /// A peer has asked for a connection, and has not confirmed the answer.
 const SYN_RECEIVED: &str = "03";
 
-/// Who has asked for a connection to this port and does not get the answer. Blocks for milliseconds where
-/// there are many connections.
+/// Who has asked for a connection to this port and does not get the answer. The kernel prints every socket of
+/// the host for that, so the last answer stands for two hundred times the processor time that it took.
 #[cfg(not(feature = "simulation"))]
 pub fn half_open_to(port: u16) -> BTreeSet<IpAddr> {
+    use nix::sys::resource::{UsageWho, getrusage};
+    use nix::sys::time::TimeValLike;
+    use std::time::{Duration, Instant};
+
+    const STANDS_TIMES: u32 = 200;
+    const STANDS_MAX: Duration = Duration::from_secs(60);
+    static LAST: parking_lot::Mutex<Option<(u16, Instant, BTreeSet<IpAddr>)>> = parking_lot::Mutex::new(None);
+
+    let mut last = LAST.lock();
+    if let Some((.., asking)) = last.as_ref().filter(|(of, until, _)| *of == port && Instant::now() < *until)
+    {
+        return asking.clone();
+    }
+    let used = || {
+        let usage = getrusage(UsageWho::RUSAGE_THREAD).map(|it| it.user_time() + it.system_time());
+        Duration::from_micros(usage.map_or(0, |time| time.num_microseconds().unsigned_abs()))
+    };
+    let before = used();
     let texts = TABLES.map(|table| std::fs::read_to_string(table).unwrap_or_default());
-    texts.iter().flat_map(|text| half_open(text, port)).collect()
+    let asking: BTreeSet<IpAddr> = texts.iter().flat_map(|text| half_open(text, port)).collect();
+    let stands = (used().saturating_sub(before) * STANDS_TIMES).min(STANDS_MAX);
+    *last = Some((port, Instant::now() + stands, asking.clone()));
+    asking
 }
 
 /// A simulated host has no such table.
