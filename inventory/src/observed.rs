@@ -354,7 +354,10 @@ impl Observed {
 
     /// A node on any host. Hosts are queried only about their own nodes.
     pub fn node(&self, node: &NodeName) -> Option<&NodeView> {
-        let facts = self.hosts.keys().filter_map(|host| self.facts(host));
+        let facts = self.hosts.values().filter_map(|view| match view {
+            HostView::Facts(facts) => Some(facts),
+            HostView::Silent { .. } => None,
+        });
         facts.filter_map(|facts| facts.nodes.get(node)).find(|view| view.exists)
     }
 }
