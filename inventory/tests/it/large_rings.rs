@@ -235,13 +235,15 @@ fn of_many_servers_the_one_that_is_down_comes_first() {
 fn slaves_and_servers_that_join_name_sixteen_servers_and_few_files_change_with_a_member() {
     let (inventory, ..) = running(200, &META_VOTERS);
     let (name, mut fresh) = ("c0".parse().unwrap(), lab::counter());
-    (0..10_000).for_each(|_| _ = fresh());
+    // These identities count: the new server's lies among those of the servers, as a random one would.
+    let newcomer = std::iter::repeat_with(&mut fresh).nth(201).unwrap();
+    (202..10_000).for_each(|_| _ = fresh());
     let mut before = inventory;
     for _ in 0..200 {
         before =
             edit::register_slave(&before, &lab::slave_request("c0", None), &mut fresh).unwrap().inventory;
     }
-    let grown = edit::add_members(&before, &name, &["server-200:8020".parse().unwrap()], &mut fresh);
+    let grown = edit::add_members(&before, &name, &["server-200:8020".parse().unwrap()], &mut || newcomer);
     let after = grown.unwrap().inventory;
     let named =
         |inventory: &Inventory, node: &NodeName| render::node_config(inventory, node).unwrap().servers;

@@ -36,7 +36,6 @@ use super::machine::{Machine, Raft, StateMachine};
 use super::promise::Promise;
 use super::propose::{NotProposed, Proposer, Queued, QueuedWrite, propose, size_bytes};
 use super::quotas::Excess;
-use super::read::AGAIN_PAUSE;
 use super::rehearser::Rehearser;
 use super::ring_version::RingVersionSource;
 use super::rivals::Rivals;
@@ -66,6 +65,9 @@ const WAITED_ENTRIES_MAX: u64 = 250_000;
 const SHORT_LOG_ENTRIES: u64 = if cfg!(feature = "simulation") { 10 } else { 100 };
 /// Naming an index and purging up to it takes a few rounds of the group's own tasks.
 const SHORTEN_MAX: Duration = Duration::from_secs(2);
+
+/// While a change of members waits for the leader's lease.
+const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Shared by all groups of a node.
 #[derive(Clone)]
@@ -436,7 +438,7 @@ impl Group {
         // A leader that has hibernated has no lease, and without one the library refuses and logs an error.
         let until = Instant::now() + self.read_lease;
         while self.is_leader() && self.term_if_leader().await.is_none() && Instant::now() < until {
-            tokio::time::sleep(AGAIN_PAUSE).await;
+            tokio::time::sleep(LEASE_POLL_INTERVAL).await;
         }
         let guard = [Precondition::LastMembershipLogId { last_membership_log_id: seen.since }];
         let changed = self.raft.change_membership_if(change, keeps_learners, guard).await;
