@@ -66,8 +66,8 @@ pub fn wanted_reaches(inventory: &Inventory, host: &HostAddress) -> BTreeSet<Nod
     servers.map(|server| server.address.clone()).filter(is_asked).collect()
 }
 
-/// Of a large cluster an even choice. It begins behind the host's own server, so that every server is tried
-/// by some host.
+/// Of a large cluster an even choice. It begins behind the host's own server, so that with one server on each
+/// host all are tried.
 fn tried_by<'a>(inventory: &Inventory, host: &HostAddress, servers: &'a [Server]) -> Vec<&'a Server> {
     let own = servers.iter().rposition(|server| server.address.host == *host);
     let begin = own.or_else(|| inventory.hosts.keys().position(|known| known == host)).unwrap_or(0) + 1;
