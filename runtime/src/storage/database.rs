@@ -3,6 +3,7 @@
 
 use std::cell::Cell;
 use std::fs;
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -10,6 +11,7 @@ use fjall::compaction::Leveled;
 use fjall::config::PartitioningPolicy;
 use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, KvSeparationOptions};
 use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAccessor, Verdict};
+use nix::sys::resource::{Resource, getrlimit};
 
 use super::incarnation::{Incarnations, number_of};
 use super::merging::Moments;
@@ -26,9 +28,11 @@ const WORKER_THREADS: usize = 2;
 const COMPACTION_NICENESS: i32 = 10;
 /// Compaction begins with so many tables of ingestions: each time it writes the first level anew, however few
 /// rows they have, as after a split.
-const INGESTED_TABLES: u8 = 8;
-/// Open table files.
-const OPEN_FILES_MAX: usize = 256;
+pub const INGESTED_TABLES: u8 = 8;
+/// Files of tables and values that stay open: such a part of what the process may open, within these bounds.
+/// Every other one is opened for each read.
+const OPEN_FILES_PART: u64 = 8;
+const OPEN_FILES: RangeInclusive<u64> = 256..=8192;
 /// Of separated values. They are in the order of keys, so that a small one has few slots and goes as soon as
 /// the living values of these have moved (`reclaim`).
 const VALUE_FILE_BYTES: u64 = (8 << 20) / SMALLER;
@@ -51,10 +55,15 @@ pub fn open_database(
     Database::builder(directory.join(ENGINE_DIRECTORY))
         .cache_size(options.cache_bytes)
         .worker_threads(WORKER_THREADS)
-        .max_cached_files(Some(OPEN_FILES_MAX))
+        .max_cached_files(Some(open_files_max()))
         .with_compaction_filter_factories(Arc::new(factory_of))
         .open()
         .map_err(StorageError::engine("recover"))
+}
+
+fn open_files_max() -> usize {
+    let allowed = getrlimit(Resource::RLIMIT_NOFILE).map_or(0, |(allowed, _)| allowed);
+    (allowed / OPEN_FILES_PART).clamp(*OPEN_FILES.start(), *OPEN_FILES.end()) as usize
 }
 
 pub fn rows_keyspace(database: &Database) -> Result<Keyspace, StorageError> {

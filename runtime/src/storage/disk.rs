@@ -164,20 +164,20 @@ impl Engine for Fjall {
     }
 
     fn merge(&self, is_awaited: bool) -> Result<(), StorageError> {
-        let _changing = self.changing.clone();
-        // On a thread of its own, whose priority the compaction lowers.
-        std::thread::scope(|scope| {
-            let thread = std::thread::Builder::new().name("state-merge".into());
-            let merging = thread.spawn_scoped(scope, || {
-                if is_awaited {
-                    keep_priority();
-                }
-                merging::merge(&self.database, &self.rows, &self.moments)?;
-                merging::release(&self.database, &self.rows, &self.moments)
-            });
-            let merging = merging.map_err(StorageError::io("start a thread for", "the state store"))?;
-            merging.join().unwrap_or(Err(fjall::Error::Poisoned)).map_err(StorageError::engine("compact"))
+        self.compact_apart(|| {
+            if is_awaited {
+                keep_priority();
+            }
+            merging::merge(&self.database, &self.rows, &self.moments)?;
+            merging::release(&self.database, &self.rows, &self.moments)
         })
+    }
+
+    fn compact_early(&self) -> Result<(), StorageError> {
+        if !merging::is_front_due(&self.rows) {
+            return Ok(());
+        }
+        self.compact_apart(|| merging::compact_front(&self.database, &self.rows, &self.moments))
     }
 
     fn may_block(&self) -> bool {
@@ -191,6 +191,16 @@ impl Engine for Fjall {
 }
 
 impl Fjall {
+    /// On a thread of its own, whose priority the compaction lowers.
+    fn compact_apart(&self, compact: impl FnOnce() -> fjall::Result<()> + Send) -> Result<(), StorageError> {
+        let _changing = self.changing.clone();
+        std::thread::scope(|scope| {
+            let merging = std::thread::Builder::new().name("state-merge".into()).spawn_scoped(scope, compact);
+            let merging = merging.map_err(StorageError::io("start a thread for", "the state store"))?;
+            merging.join().unwrap_or(Err(fjall::Error::Poisoned)).map_err(StorageError::engine("compact"))
+        })
+    }
+
     fn wait_for_compaction(&self) -> Result<(), StorageError> {
         let until = Instant::now() + COMPACTION_WAIT_MAX;
         loop {

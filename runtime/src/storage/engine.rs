@@ -43,6 +43,11 @@ pub trait Engine: View {
     /// needed then. Blocks for seconds; rows are read and ingested meanwhile. Everything else comes first
     /// unless somebody waits for it.
     fn merge(&self, is_awaited: bool) -> Result<(), StorageError>;
+    /// Does the engine's next compaction ahead of it, where that writes much less. Blocks as `merge` does.
+    fn compact_early(&self) -> Result<(), StorageError> {
+        Ok(())
+    }
+
     /// Removes files that are not needed any more.
     fn release(&self) -> Result<(), StorageError>;
 }

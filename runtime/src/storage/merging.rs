@@ -19,6 +19,8 @@ use lsm_tree::compaction::{Leveled, PullDown};
 use parking_lot::Mutex;
 
 use super::StorageError;
+use super::database::INGESTED_TABLES;
+use super::moving::SMALLER;
 use super::reclaim::MERGED_AT_ONCE_BYTES;
 
 /// The engine's directories inside that of a keyspace: of tables, and of values that lie apart from their
@@ -28,6 +30,12 @@ pub const VALUES_DIRECTORY: &str = "blobs";
 const TABLE_BYTES: u64 = 16 << 20;
 /// Steps of one merge of larger tables: each takes a few tables of a level to the next one.
 const STEPS_MAX: usize = 8;
+/// The level that takes small ingestions has two tables of this size, and the one behind it what the engine
+/// gives its first.
+const FRONT_TABLE_BYTES: u64 = TABLE_BYTES / SMALLER;
+const FRONT_TABLES: u8 = 2;
+const FRONT_BYTES: u64 = FRONT_TABLES as u64 * FRONT_TABLE_BYTES;
+const FRONT_RATIOS: [f32; 2] = [16.0, 10.0];
 /// Levels that hardly ever have tables, so that a compaction of them only ends versions.
 const EMPTY_LEVELS: (u8, u8) = (1, 2);
 
@@ -117,12 +125,43 @@ pub fn merge(database: &Database, rows: &Keyspace, moments: &Moments) -> fjall::
         return Ok(());
     }
     // No level but the last may have more than a table's worth.
-    let strategy = Arc::new(
-        Leveled::default()
-            .with_l0_threshold(1)
-            .with_table_target_size(TABLE_BYTES)
-            .with_level_ratio_policy(vec![1.0]),
-    );
+    let strategy = Leveled::default()
+        .with_l0_threshold(1)
+        .with_table_target_size(TABLE_BYTES)
+        .with_level_ratio_policy(vec![1.0]);
+    compact_by(strategy, database, rows, moments)
+}
+
+/// Whether the engine is one ingestion short of writing a large level anew for few rows. Its first level has
+/// up to 512 MB, whereas ingestions have a megabyte or two where values lie apart, or writes are rare.
+pub fn is_front_due(rows: &Keyspace) -> bool {
+    let version = rows.tree.current_version();
+    let ingested = version.l0();
+    ingested.table_count() + 1 >= usize::from(INGESTED_TABLES)
+        && ingested.size() <= FRONT_BYTES
+        && table_bytes(rows) > 2 * FRONT_BYTES + ingested.size()
+}
+
+/// Compacts the ingestions into a small level in front of the others, and the excess of that into the next.
+pub fn compact_front(database: &Database, rows: &Keyspace, moments: &Moments) -> fjall::Result<()> {
+    let strategy = Leveled::default()
+        .with_l0_threshold(FRONT_TABLES)
+        .with_table_target_size(FRONT_TABLE_BYTES)
+        .with_level_ratio_policy(FRONT_RATIOS.to_vec());
+    compact_by(strategy, database, rows, moments)?;
+    // The engine tries once for each ingestion, and has given up where it found the levels busy.
+    rows.tree.compact(rows.config.compaction_strategy.clone(), moments.earliest(database))?;
+    Ok(())
+}
+
+/// The strategy chooses its tables under the engine's lock, so it may run beside the engine's own.
+fn compact_by(
+    strategy: Leveled,
+    database: &Database,
+    rows: &Keyspace,
+    moments: &Moments,
+) -> fjall::Result<()> {
+    let strategy = Arc::new(strategy);
     for _ in 0..STEPS_MAX {
         let before = rows.tree.current_version().id();
         rows.tree.compact(strategy.clone(), moments.earliest(database))?;

@@ -139,8 +139,13 @@ impl Storage {
     pub async fn reclaim(&self, live_bytes: u64) -> Result<Reclaimed, StorageError> {
         let mut turn = None;
         loop {
-            let storage = self.clone();
-            let choosing = crate::task::spawn_blocking(move || storage.choose(live_bytes));
+            let (storage, has_turn) = (self.clone(), turn.is_some());
+            let choosing = crate::task::spawn_blocking(move || {
+                if !has_turn {
+                    storage.compact_early()?;
+                }
+                storage.choose(live_bytes)
+            });
             // An error means that the runtime is shutting down.
             let Ok(chosen) = choosing.await else { return Ok(Reclaimed::Enough) };
             let Some(Chosen { task, sizes, is_urgent }) = chosen? else { return Ok(Reclaimed::Enough) };
@@ -188,6 +193,11 @@ impl Storage {
         self.shared.tables_bytes.store(sizes.tables_bytes, Ordering::Relaxed);
         self.shared.files_bytes.store(sizes.files_bytes, Ordering::Relaxed);
         Ok(sizes)
+    }
+
+    fn compact_early(&self) -> Result<(), StorageError> {
+        let has_room = self.free_bytes()? >= self.reclaim_room_bytes() + ROOM_KEPT_BYTES;
+        if has_room { self.shared.engine.compact_early() } else { Ok(()) }
     }
 
     fn choose(&self, live_bytes: u64) -> Result<Option<Chosen>, StorageError> {

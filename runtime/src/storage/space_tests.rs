@@ -28,7 +28,7 @@ struct Load {
     commits: u64,
     /// The most that was on the disk, in percent of what lived then.
     worst_percent: u64,
-    _directory: tempfile::TempDir,
+    directory: tempfile::TempDir,
 }
 
 fn noise() -> Bytes {
@@ -59,7 +59,7 @@ impl Load {
             noise: noise(),
             commits: 0,
             worst_percent: 0,
-            _directory: directory,
+            directory,
         }
     }
 
@@ -174,6 +174,41 @@ async fn few_keys_that_are_written_often_leave_no_trail() {
     }
     load.check();
     assert!(load.worst_percent <= FILES_MAX_PERCENT, "{} %", load.worst_percent);
+}
+
+/// The tables that there are, with their sizes.
+fn tables(directory: &Path) -> Vec<(PathBuf, u64)> {
+    let files = |directory: &Path| std::fs::read_dir(directory).unwrap().map(Result::unwrap);
+    files(&directory.join(database::ENGINE_DIRECTORY).join("keyspaces"))
+        .flat_map(|keyspace| files(&keyspace.path().join("tables")))
+        .map(|table| (table.path(), table.metadata().map_or(0, |metadata| metadata.len())))
+        .collect()
+}
+
+/// The engine by itself writes all rows anew for every eighth ingestion.
+#[tokio::test]
+async fn small_ingestions_do_not_have_a_large_store_written_again_and_again() {
+    const KEYS: u64 = 40_000;
+    let mut load = Load::new();
+    load.write((0..KEYS).map(|key| (key, Some(400)))).await;
+    let mut seen: BTreeMap<PathBuf, u64> = tables(load.directory.path()).into_iter().collect();
+    let store_bytes: u64 = seen.values().sum();
+    for round in 0..70 {
+        // Another length each time, so that an older row is told from a newer one; and some go.
+        let chosen: Vec<u64> = (0..150).map(|_| load.random() % KEYS).collect();
+        load.write(
+            chosen.into_iter().map(|key| (key, (key % 7 != round % 7).then_some(300 + round as usize))),
+        )
+        .await;
+        seen.extend(tables(load.directory.path()));
+    }
+    load.check();
+    for key in 0..KEYS {
+        let found = load.store.get(&row(key)).unwrap().map(|value| (row(key).len() + value.len()) as u64);
+        assert_eq!(found, load.live.get(&row(key)).copied(), "key {key}");
+    }
+    let written_bytes = seen.values().sum::<u64>() - store_bytes;
+    assert!(written_bytes < 3 * store_bytes, "{written_bytes} bytes written into a store of {store_bytes}");
 }
 
 /// What has expired is removed by a write, too.
