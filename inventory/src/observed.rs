@@ -343,21 +343,25 @@ pub enum RunState {
     },
 }
 
-impl Observed {
-    /// `None` for a host that is silent or was not asked.
-    pub fn facts(&self, host: &HostAddress) -> Option<&HostFacts> {
-        match self.hosts.get(host)? {
+impl HostView {
+    /// `None` for a host that is silent.
+    pub fn facts(&self) -> Option<&HostFacts> {
+        match self {
             HostView::Facts(facts) => Some(facts),
             HostView::Silent { .. } => None,
         }
     }
+}
+
+impl Observed {
+    /// `None` for a host that is silent or was not asked.
+    pub fn facts(&self, host: &HostAddress) -> Option<&HostFacts> {
+        self.hosts.get(host)?.facts()
+    }
 
     /// A node on any host. Hosts are queried only about their own nodes.
     pub fn node(&self, node: &NodeName) -> Option<&NodeView> {
-        let facts = self.hosts.values().filter_map(|view| match view {
-            HostView::Facts(facts) => Some(facts),
-            HostView::Silent { .. } => None,
-        });
+        let facts = self.hosts.values().filter_map(HostView::facts);
         facts.filter_map(|facts| facts.nodes.get(node)).find(|view| view.exists)
     }
 }

@@ -10,7 +10,8 @@ use crate::model::{Inventory, NodeName, Server};
 use crate::observed::{Firewall, HostFacts, Observed, Obstacle, ServiceManager};
 use crate::plan::Refusal;
 
-/// Servers of one cluster that a host tries at most: all pairs of a thousand would be a million connections.
+/// Servers of one cluster that a host tries beside those of the next host: all pairs of a thousand would be a
+/// million connections.
 const TRIED_MAX: usize = 64;
 
 /// Each port is free, or used by the right node.
@@ -66,13 +67,17 @@ pub fn wanted_reaches(inventory: &Inventory, host: &HostAddress) -> BTreeSet<Nod
     servers.map(|server| server.address.clone()).filter(is_asked).collect()
 }
 
-/// Of a large cluster an even choice. It begins behind the host's own server, so that with one server on each
-/// host all are tried.
+/// Of a large cluster an even choice, and all servers of the next host, so that each is tried from somewhere.
 fn tried_by<'a>(inventory: &Inventory, host: &HostAddress, servers: &'a [Server]) -> Vec<&'a Server> {
     let own = servers.iter().rposition(|server| server.address.host == *host);
     let begin = own.or_else(|| inventory.hosts.keys().position(|known| known == host)).unwrap_or(0) + 1;
     let count = servers.len().min(TRIED_MAX);
-    (0..count).map(|at| &servers[(begin + at * servers.len() / count) % servers.len()]).collect()
+    let even = (0..count).map(|at| &servers[(begin + at * servers.len() / count) % servers.len()]);
+    // Hosts follow each other as their last servers do.
+    let host_at = |at: usize| &servers[at].address.host;
+    let is_last = |at: &usize| (at + 1..servers.len()).all(|later| host_at(later) != host_at(*at));
+    let next = own.and_then(|own| (own + 1..servers.len()).chain(0..own).find(is_last)).map(host_at);
+    even.chain(servers.iter().filter(|server| Some(&server.address.host) == next)).collect()
 }
 
 /// Whether this host can connect to every server it needs.

@@ -216,6 +216,19 @@ server-10, server-11 and 8 more
 }
 
 #[test]
+fn each_of_many_servers_on_few_hosts_is_tried_from_another_host() {
+    let addresses =
+        Vec::from_iter((0..1000).map(|number| format!("10.0.0.{}:{}", number / 200 + 1, 8000 + number)));
+    let request = lab::cluster_request("c0", &addresses.join(" "));
+    let inventory =
+        edit::register_cluster(&Inventory::empty(), &request, &mut lab::counter()).unwrap().inventory;
+    let tried = inventory.hosts.keys().flat_map(|host| {
+        check::wanted_reaches(&inventory, host).into_iter().filter(move |server| server.host != *host)
+    });
+    assert_eq!(BTreeSet::from_iter(tried).len(), 1000);
+}
+
+#[test]
 fn of_many_servers_the_one_that_is_down_comes_first() {
     let (inventory, observed) = answering_briefly(100, &[30]);
     let name = "c0".parse().unwrap();
