@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::{Duration, Instant};
 
 /// A host without IPv6 has no second one.
 pub const TABLES: [&str; 2] = ["/proc/self/net/tcp", "/proc/self/net/tcp6"];
@@ -11,33 +12,45 @@ pub const ESTABLISHED: &str = "01";
 /// A peer has asked for a connection, and has not confirmed the answer.
 const SYN_RECEIVED: &str = "03";
 
-/// Who has asked for a connection to this port and does not get the answer. The kernel prints every socket of
-/// the host for that, so the last answer stands for two hundred times the processor time that it took.
+/// Who has asked for a connection to this port and does not get the answer.
 #[cfg(not(feature = "simulation"))]
 pub fn half_open_to(port: u16) -> BTreeSet<IpAddr> {
     use nix::sys::resource::{UsageWho, getrusage};
     use nix::sys::time::TimeValLike;
-    use std::time::{Duration, Instant};
 
-    const STANDS_TIMES: u32 = 200;
-    const STANDS_MAX: Duration = Duration::from_secs(60);
-    static LAST: parking_lot::Mutex<Option<(u16, Instant, BTreeSet<IpAddr>)>> = parking_lot::Mutex::new(None);
-
-    let mut last = LAST.lock();
-    if let Some((.., asking)) = last.as_ref().filter(|(of, until, _)| *of == port && Instant::now() < *until)
-    {
-        return asking.clone();
-    }
+    static LAST: parking_lot::Mutex<LastLook> = parking_lot::Mutex::new(LastLook(None));
     let used = || {
         let usage = getrusage(UsageWho::RUSAGE_THREAD).map(|it| it.user_time() + it.system_time());
         Duration::from_micros(usage.map_or(0, |time| time.num_microseconds().unsigned_abs()))
     };
-    let before = used();
-    let texts = TABLES.map(|table| std::fs::read_to_string(table).unwrap_or_default());
-    let asking: BTreeSet<IpAddr> = texts.iter().flat_map(|text| half_open(text, port)).collect();
-    let stands = (used().saturating_sub(before) * STANDS_TIMES).min(STANDS_MAX);
-    *last = Some((port, Instant::now() + stands, asking.clone()));
-    asking
+    LAST.lock().or_look(port, Instant::now(), || {
+        let before = used();
+        let texts = TABLES.map(|table| std::fs::read_to_string(table).unwrap_or_default());
+        (texts.iter().flat_map(|text| half_open(text, port)).collect(), used().saturating_sub(before))
+    })
+}
+
+/// The port, until when the answer stands, and the answer. The kernel prints every socket of the host for it.
+struct LastLook(Option<(u16, Instant, BTreeSet<IpAddr>)>);
+
+impl LastLook {
+    /// An answer stands for so many times the processor time that it took.
+    const STANDS_TIMES: u32 = 200;
+    const STANDS_MAX: Duration = Duration::from_secs(60);
+
+    fn or_look(
+        &mut self,
+        port: u16,
+        now: Instant,
+        look: impl FnOnce() -> (BTreeSet<IpAddr>, Duration),
+    ) -> BTreeSet<IpAddr> {
+        if let Some((.., asking)) = self.0.as_ref().filter(|(of, until, _)| *of == port && now < *until) {
+            return asking.clone();
+        }
+        let (asking, took) = look();
+        self.0 = Some((port, now + (took * Self::STANDS_TIMES).min(Self::STANDS_MAX), asking.clone()));
+        asking
+    }
 }
 
 /// A simulated host has no such table.
@@ -84,5 +97,25 @@ mod tests {
         let from: Vec<String> = half_open(text, 8020).iter().map(ToString::to_string).collect();
         assert_eq!(from, ["10.77.0.13"]);
         assert!(half_open("", 8020).is_empty());
+    }
+
+    #[test]
+    fn a_look_at_many_sockets_stands_for_longer() {
+        let (mut last, began) = (LastLook(None), Instant::now());
+        // Each look finds the next address: the answer tells which look it is from.
+        let mut looks = 0;
+        let mut check = |port: u16, at_ms: u64, takes_ms: u64, want: u8| {
+            let found = last.or_look(port, began + Duration::from_millis(at_ms), || {
+                looks += 1;
+                ([IpAddr::from([10, 0, 0, looks])].into(), Duration::from_millis(takes_ms))
+            });
+            assert_eq!(found, [IpAddr::from([10, 0, 0, want])].into(), "at {at_ms} ms");
+        };
+        check(8020, 0, 1, 1);
+        check(8020, 199, 1, 1);
+        check(8020, 200, 5_000, 2);
+        check(8020, 60_199, 1, 2);
+        check(8020, 60_200, 1, 3);
+        check(8021, 60_201, 1, 4);
     }
 }

@@ -353,9 +353,12 @@ fn show(session: &Session, args: &Args, reports: &Reports, observed: &Observed, 
     // These come and go, so one that is not connected is nothing unusual.
     let joined = listing.rows.split_off(above);
     listing.rows.extend(listed(joined, "joined slaves", |_| true));
+    let above = listing.rows.len();
     for slave in &reports.unknown {
         listing.push(draw::unknown_row(slave), slave);
     }
+    let unknown = listing.rows.split_off(above);
+    listing.rows.extend(listed(unknown, "unknown slaves", |_| true));
     session.show(usual, &listing);
 }
 
