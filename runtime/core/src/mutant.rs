@@ -84,6 +84,8 @@ pub enum Mutant {
     PromiseForgotten,
     /// A leader that is losing its vote reads by lease.
     LeaseWithoutVote,
+    /// A leader that hands over goes on reading by the lease that it remembers.
+    LeaseHeldThroughTransfer,
     /// The log is purged behind a snapshot that is on its way.
     PurgeBehindSnapshot,
     /// Values move into new files while new rows are ingested.
@@ -104,7 +106,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// For simulations that put back each of them.
-    pub const ALL: [Mutant; 47] = [
+    pub const ALL: [Mutant; 48] = [
         Mutant::AckBeforeFsync,
         Mutant::VoteNotPersisted,
         Mutant::AppliedOutsideBatch,
@@ -144,6 +146,7 @@ impl Mutant {
         Mutant::LeaseThroughStandstill,
         Mutant::PromiseForgotten,
         Mutant::LeaseWithoutVote,
+        Mutant::LeaseHeldThroughTransfer,
         Mutant::PurgeBehindSnapshot,
         Mutant::ValuesMovedOutOfTurn,
         Mutant::EffectsAtAnyIndex,

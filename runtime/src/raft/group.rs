@@ -28,6 +28,7 @@ use tokio::time::Instant;
 use super::codec;
 use super::entry_clock::EntryClock;
 use super::freshness::Freshness;
+use super::held_lease::HeldLease;
 use super::hibernate::Hibernation;
 use super::load::Operations;
 use super::log_ends::LogEnds;
@@ -95,6 +96,7 @@ pub struct Group {
     pub raft: Raft,
     pub tuning: Arc<Tuning>,
     pub read_lease: Duration,
+    pub(super) held_lease: HeldLease,
     pub ring_version: RingVersionSource,
     pub hibernation: Arc<Hibernation>,
     pub hold: Arc<Hold>,
@@ -290,6 +292,7 @@ impl Group {
             raft,
             tuning,
             read_lease,
+            held_lease: HeldLease::default(),
             ring_version,
             hibernation,
             hold,
@@ -562,6 +565,7 @@ impl Group {
     pub async fn transfer_leader(&self, to: NodeId) {
         self.hibernation.touch();
         self.transferred_in.store(self.progress().term, Ordering::Relaxed);
+        let _ending = (!mutant::is_active(Mutant::LeaseHeldThroughTransfer)).then(|| self.held_lease.end());
         if let Err(error) = self.raft.trigger().transfer_leader(to.0).await {
             tracing::warn!(group = %self.id, %to, %error, "leadership transfer failed");
         }

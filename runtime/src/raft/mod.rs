@@ -11,6 +11,7 @@ mod entry_clock;
 mod follower_read;
 mod freshness;
 pub mod group;
+mod held_lease;
 pub mod hibernate;
 mod idle;
 mod inquiry;

@@ -30,6 +30,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ForwardReason, LinearizableReadError, RaftError};
 use openraft::raft::ReadPolicy as Policy;
 use openraft::raft::linearizable_read::LinearizerOption;
+use openraft::type_config::TypeConfigExt;
 use tokio::time::Instant;
 
 use super::group::Group;
@@ -39,6 +40,9 @@ use super::types::{LogId, Types};
 
 /// Pause before a check is repeated that a new leader could not pass yet.
 pub(super) const AGAIN_PAUSE: Duration = Duration::from_millis(5);
+
+/// A lease is remembered for such a part of its length, if that much of it is left.
+const HELD_PARTS: u32 = 16;
 
 /// Bytes of values in memory for reads that arrived together; further reads wait until these replies have
 /// been sent, so that a peer that requests more than its connection carries costs no more memory.
@@ -172,14 +176,31 @@ impl Group {
         if self.tuning.read_policy() == ReadPolicy::Index {
             return self.confirm(Policy::ReadIndex.into()).await;
         }
-        let lease = LinearizerOption::new(Some(self.read_lease), false).with_wait_timeout(Duration::ZERO);
-        let term = self.confirm(lease).await?;
+        let term = self.check_lease().await?;
         // After the lease was looked at: a standstill before that shows by now. A majority knows.
         let is_doubtful = self.standstill.is_possible_within(self.read_lease);
         if (is_doubtful && !mutant::is_active(Mutant::LeaseThroughStandstill)) || self.is_leaving() {
             return self.confirm(Policy::ReadIndex.into()).await;
         }
         Ok(term)
+    }
+
+    async fn check_lease(&self) -> Result<u64, NotReadable> {
+        let now = Types::now();
+        let question = match self.held_lease.term_at(now) {
+            Ok(term) => return Ok(term),
+            Err(question) => question,
+        };
+        let younger_than = |age| LinearizerOption::new(Some(age), false).with_wait_timeout(Duration::ZERO);
+        let held = self.read_lease / HELD_PARTS;
+        match self.confirm(younger_than(self.read_lease - held)).await {
+            Ok(term) => {
+                self.held_lease.hold(question, term, now + held);
+                Ok(term)
+            }
+            Err(NotReadable::NotYet) => self.confirm(younger_than(self.read_lease)).await,
+            Err(why) => Err(why),
+        }
     }
 
     /// Then a lease is worth nothing: a voter that is left alone elects itself at once, whatever it has

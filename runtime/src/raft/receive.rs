@@ -97,6 +97,7 @@ async fn vote(group: &Group, body: Bytes, has_rested: bool) -> Result<Bytes, Rec
             .await
             .map(|answer| VoteResponse { vote_granted: answer.vote_granted && !is_withheld, ..answer })
     } else {
+        let _ending = group.held_lease.end();
         group.raft.vote(request).await
     };
     Ok(codec::encode_vote_answer(&answer.map_err(stopped)?))

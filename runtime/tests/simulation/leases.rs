@@ -30,6 +30,8 @@ const ASK_MAX: Duration = Duration::from_secs(2);
 const ASKING: Duration = Duration::from_millis(20);
 /// Followers that do not hear from a leader for so long are free.
 const SILENCE: Duration = Duration::from_millis(1_200);
+/// Parameters for this make a lease so long that an election fits into the part of it that is remembered.
+const LONG_ROUND_TRIP_MS: u64 = 300;
 
 pub fn tablet_of(member: &Member) -> Option<Arc<Group>> {
     member.server()?.replicas().get(TabletId(0).group())
@@ -175,6 +177,22 @@ async fn last_voter() -> bool {
     read(&old).await.is_some_and(|value| value == "old")
 }
 
+/// The same, where the leader has just read by its lease, hands over, and hears no more.
+async fn handed_over() -> bool {
+    let cluster = Cluster::apart(Duration::ZERO, LONG_ROUND_TRIP_MS);
+    cluster.found().await.expect("it is founded");
+    write_surely(&cluster.all(), "old").await;
+    tokio::time::sleep(ASKING).await;
+    let old = leader(&cluster.all()).await;
+    assert_eq!(read(&old).await.as_deref(), Some("old"));
+    let rest = others(&cluster, &old);
+    rest.iter().for_each(|other| world().network().cut(other.host(), old.host()));
+    let (group, to) = (tablet_of(&old).expect("it leads"), rest[0].id());
+    drop(spawn_in(&old.process().expect("it runs"), async move { group.transfer_leader(to).await }));
+    write_surely(&rest, "new").await;
+    read(&old).await.is_some_and(|value| value == "old")
+}
+
 /// The seeds in which the scenario finds its fault.
 pub fn seeds_with<F: Future<Output = bool>>(mutant: Option<Mutant>, play: impl Fn() -> F) -> Vec<u64> {
     set_active(mutant);
@@ -205,4 +223,10 @@ fn a_follower_that_restarts_keeps_its_promise_to_the_leader() {
 fn a_leader_that_leaves_one_voter_behind_answers_nothing_stale() {
     let [with, without] = [None, Some(Mutant::LeaseWithoutVote)].map(|m| seeds_with(m, last_voter));
     assert!(with.is_empty() && !without.is_empty(), "seeds {with:?}; by lease {without:?}");
+}
+
+#[test]
+fn a_leader_that_hands_over_forgets_its_lease() {
+    let [with, without] = [None, Some(Mutant::LeaseHeldThroughTransfer)].map(|m| seeds_with(m, handed_over));
+    assert!(with.is_empty() && !without.is_empty(), "seeds {with:?}; by the remembered lease {without:?}");
 }

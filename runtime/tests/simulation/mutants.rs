@@ -22,7 +22,7 @@ const NOT_NOTICED_YET: [Mutant; 3] =
 
 /// Each has a test of its own, which plays the one case that it takes: `leases`, `clocks`, `catching_up`,
 /// `stalls`, `put_back`, `crowded`.
-const PLAYED: [Mutant; 10] = [
+const PLAYED: [Mutant; 11] = [
     Mutant::RetryWithoutSession,
     Mutant::OthersForgotten,
     Mutant::SkippedSplitIgnored,
@@ -32,6 +32,7 @@ const PLAYED: [Mutant; 10] = [
     Mutant::LeaseThroughStandstill,
     Mutant::PromiseForgotten,
     Mutant::LeaseWithoutVote,
+    Mutant::LeaseHeldThroughTransfer,
     Mutant::PurgeBehindSnapshot,
 ];
 
