@@ -4,6 +4,8 @@
 //! *Invariant:* a clock that is far from the others' moves no log, whichever way it is off and whoever leads:
 //! the median counts. Between two clocks it is the earlier one, unless the logs have been further already and
 //! are nearer to the later one.
+//! *Invariant:* clocks that are off one after the other are no majority: what a server has told before the
+//! median leapt does not count for that leap.
 //! *Invariant:* a server that hears nobody, and servers that are all off together, go by what they have.
 
 use std::collections::BTreeMap;
@@ -18,13 +20,52 @@ use super::now_ms;
 
 /// A clock that is off by less is used as it is.
 const OFF_MAX_MS: u64 = 1_000;
+/// The median has leapt if it is further than this from the agreed time.
+const LEAP_MIN_MS: u64 = 60_000;
+
+/// What a server has told.
+#[derive(Clone, Copy)]
+struct Told {
+    at_beginning_ms: i64,
+    passed_ms: i64,
+}
+
+#[derive(Default)]
+struct Others {
+    /// `None`: a server of a release that does not tell its time.
+    told: BTreeMap<NodeId, Option<Told>>,
+    /// Until one of them has had the agreed time, that is only this host's guess.
+    has_confirmed: bool,
+    /// Since when the median is far from the agreed time.
+    leapt_at_ms: Option<i64>,
+}
+
+impl Others {
+    /// The agreed time, from what it would be if nothing had been told. All times are those of now.
+    fn agree(&mut self, own_ms: i64, before_ms: i64, logged_ms: i64, passed_ms: i64) -> i64 {
+        let is_far = |one_ms: i64, other_ms: i64| one_ms.abs_diff(other_ms) > LEAP_MIN_MS;
+        let told = self.told.values().flatten();
+        let clocks =
+            || told.clone().map(|told| (told.at_beginning_ms.saturating_add(passed_ms), told.passed_ms));
+        let median_since = |since_ms: i64| {
+            let counted = |(clock_ms, at_ms)| {
+                if at_ms < since_ms && is_far(clock_ms, before_ms) { before_ms } else { clock_ms }
+            };
+            median(clocks().map(counted).chain([own_ms]).collect(), logged_ms)
+        };
+        let has_leapt = self.has_confirmed && is_far(median_since(0), before_ms);
+        self.leapt_at_ms = has_leapt.then(|| self.leapt_at_ms.unwrap_or(passed_ms));
+        let agreed_ms = median_since(self.leapt_at_ms.unwrap_or(0));
+        self.has_confirmed |= clocks().any(|(clock_ms, _)| !is_far(clock_ms, agreed_ms));
+        agreed_ms
+    }
+}
 
 /// Clocks are kept as what they showed when this began, so that one that is set does not change what is known
 /// of the others.
 pub struct AgreedClock {
     began: Instant,
-    /// `None`: a server of a release that does not tell its time.
-    others: Mutex<BTreeMap<NodeId, Option<i64>>>,
+    others: Mutex<Others>,
     agreed_ms: AtomicI64,
     /// The latest time that a log of this server has had.
     logged_ms: AtomicI64,
@@ -63,9 +104,11 @@ impl AgreedClock {
 
     /// Another server has told its time.
     pub fn hear(&self, node: NodeId, now_ms: Option<u64>) {
-        let at_beginning = now_ms.map(|now_ms| now_ms.min(i64::MAX as u64) as i64 - self.passed_ms());
-        self.others.lock().insert(node, at_beginning);
-        self.compare();
+        let (mut others, passed_ms) = (self.others.lock(), self.passed_ms());
+        let told =
+            |now_ms: u64| Told { at_beginning_ms: now_ms.min(i64::MAX as u64) as i64 - passed_ms, passed_ms };
+        others.told.insert(node, now_ms.map(told));
+        self.compare_at(&mut others, passed_ms);
     }
 
     /// A log of this server has reached this time.
@@ -76,20 +119,21 @@ impl AgreedClock {
     /// How many of these servers have been asked for their time.
     pub fn heard(&self, nodes: impl Iterator<Item = NodeId>) -> usize {
         let others = self.others.lock();
-        nodes.filter(|node| others.contains_key(node)).count()
+        nodes.filter(|node| others.told.contains_key(node)).count()
     }
 
     pub fn retain(&self, is_kept: impl Fn(NodeId) -> bool) {
-        self.others.lock().retain(|node, _| is_kept(*node));
+        self.others.lock().told.retain(|node, _| is_kept(*node));
     }
 
     /// Compares all clocks as they are now.
     pub fn compare(&self) {
-        let (own_ms, passed_ms) = (now_ms() as i64, self.passed_ms());
-        let mut clocks: Vec<i64> =
-            self.others.lock().values().flatten().map(|clock| clock + passed_ms).collect();
-        clocks.push(own_ms);
-        let agreed_ms = median(clocks, self.logged_ms.load(Ordering::Relaxed));
+        self.compare_at(&mut self.others.lock(), self.passed_ms());
+    }
+
+    fn compare_at(&self, others: &mut Others, passed_ms: i64) {
+        let (own_ms, before_ms) = (now_ms() as i64, self.agreed_ms.load(Ordering::Relaxed) + passed_ms);
+        let agreed_ms = others.agree(own_ms, before_ms, self.logged_ms.load(Ordering::Relaxed), passed_ms);
         self.agreed_ms.store(agreed_ms - passed_ms, Ordering::Relaxed);
         let is_off = own_ms.abs_diff(agreed_ms) > OFF_MAX_MS;
         if self.is_off.swap(is_off, Ordering::Relaxed) != is_off {
@@ -136,6 +180,26 @@ mod tests {
         check(&[NOW - 3_000, NOW + YEARS], NOW, NOW - 3_000);
     }
 
+    #[test]
+    fn a_leap_takes_a_majority_that_is_off_at_one_time() {
+        let (mut others, mut agreed_ms, mut passed_ms) = (Others::default(), NOW, 0);
+        // A second later a server tells its time, and this host's clock is off by so much.
+        let mut check = |node: u64, its_error: i64, own_error: i64, want_error: i64| {
+            passed_ms += 1_000;
+            others.told.insert(NodeId(node), Some(Told { at_beginning_ms: NOW + its_error, passed_ms }));
+            agreed_ms = others.agree(NOW + passed_ms + own_error, agreed_ms + 1_000, NOW, passed_ms);
+            assert_eq!(agreed_ms - NOW - passed_ms, want_error, "after {passed_ms} ms");
+        };
+        check(2, 0, 0, 0);
+        check(3, YEARS, 0, 0);
+        // The third one is put right, or shut down, and not heard since.
+        check(2, 0, YEARS, 0);
+        check(2, 0, 0, 0);
+        check(2, YEARS, 0, 0);
+        check(2, YEARS, 0, 0);
+        check(3, YEARS, 0, YEARS);
+    }
+
     #[tokio::test]
     async fn others_put_this_host_right_and_what_is_near_is_left_alone() {
         let clock = AgreedClock::default();
@@ -145,8 +209,7 @@ mod tests {
         clock.compare();
         assert!(clock.now_ms() - own_ms < 100, "its own");
         let hour_ms = 3_600_000;
-        clock.hear(NodeId(2), Some(own_ms - hour_ms));
-        clock.hear(NodeId(3), Some(own_ms - hour_ms));
+        [2, 3, 2].into_iter().for_each(|node| clock.hear(NodeId(node), Some(own_ms - hour_ms)));
         clock.compare();
         assert!(clock.now_ms().abs_diff(own_ms - hour_ms) < 1_000, "theirs");
         assert!(clock.ahead_ms().abs_diff(hour_ms as i64) < 1_000, "{}", clock.ahead_ms());

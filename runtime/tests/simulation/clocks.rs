@@ -22,14 +22,7 @@ async fn lives(errors_ms: &[i64]) -> (usize, usize) {
     cluster.found().await.expect("it is founded");
     let client = Client::new(1, &cluster, cluster.founders.clone());
     for number in 0..KEYS {
-        let store = Write::Store {
-            key: key(number),
-            mode: StoreMode::Set,
-            flags: 0,
-            expiry: Expiry::After(LIFE.as_millis() as u64),
-            value: "v".into(),
-        };
-        client.execute(Command::Write(store)).await.expect("it is stored");
+        store(&client, number, LIFE).await;
     }
     // The remaining server leads.
     tokio::time::sleep(LIFE / 4).await;
@@ -44,16 +37,31 @@ async fn lives(errors_ms: &[i64]) -> (usize, usize) {
     let after = count(&client).await;
     cluster.all().iter().for_each(|member| member.set_clock_error_ms(0));
     tokio::time::sleep(Duration::from_secs(2)).await;
-    let store = Write::Store {
-        key: key(1),
-        mode: StoreMode::Set,
-        flags: 0,
-        expiry: Expiry::After(LIFE.as_millis() as u64),
-        value: "w".into(),
-    };
-    client.execute(Command::Write(store)).await.expect("it goes on");
+    store(&client, 1, LIFE).await;
     assert_eq!(count(&client).await, after.max(1), "what is written lives");
     (before, after)
+}
+
+/// Each clock in turn is ahead, while the others still remember that of the one before.
+async fn lives_through_turns() -> usize {
+    let cluster = Cluster::new(3, 3, 0);
+    cluster.found().await.expect("it is founded");
+    let client = Client::new(1, &cluster, cluster.founders.clone());
+    for number in 0..KEYS {
+        store(&client, number, 3 * LIFE).await;
+    }
+    for member in cluster.all() {
+        member.set_clock_error_ms(CLOCK_ERROR_MS);
+        tokio::time::sleep(LIFE / 3).await;
+        member.set_clock_error_ms(0);
+    }
+    count(&client).await
+}
+
+async fn store(client: &Client, number: u32, life: Duration) {
+    let (key, expiry) = (key(number), Expiry::After(life.as_millis() as u64));
+    let store = Write::Store { key, mode: StoreMode::Set, flags: 0, expiry, value: "v".into() };
+    client.execute(Command::Write(store)).await.expect("it is stored");
 }
 
 async fn count(client: &Client) -> usize {
@@ -86,4 +94,11 @@ fn one_wrong_clock_ends_no_life_and_prolongs_none() {
     });
     set_active(None);
     assert_ne!(seen, [(all, 0); 3], "the test sees nothing");
+}
+
+#[test]
+fn clocks_that_are_wrong_one_after_the_other_end_no_life() {
+    for seed in 1..=5 {
+        simulation::run(seed, async || assert_eq!(lives_through_turns().await, KEYS as usize, "seed {seed}"));
+    }
 }
