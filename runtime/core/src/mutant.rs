@@ -78,6 +78,8 @@ pub enum Mutant {
     LogEndToldUnsynced,
     /// The clock of the leader alone moves that of the log.
     OneClockDecides,
+    /// A candidate puts its own time into entries before it has heard another one.
+    TimeOfCandidate,
     /// A leader trusts its lease after its host stood still.
     LeaseThroughStandstill,
     /// A restarted follower forgets what it promised to its leader's lease.
@@ -106,7 +108,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// For simulations that put back each of them.
-    pub const ALL: [Mutant; 48] = [
+    pub const ALL: [Mutant; 49] = [
         Mutant::AckBeforeFsync,
         Mutant::VoteNotPersisted,
         Mutant::AppliedOutsideBatch,
@@ -143,6 +145,7 @@ impl Mutant {
         Mutant::OthersForgotten,
         Mutant::LogEndToldUnsynced,
         Mutant::OneClockDecides,
+        Mutant::TimeOfCandidate,
         Mutant::LeaseThroughStandstill,
         Mutant::PromiseForgotten,
         Mutant::LeaseWithoutVote,

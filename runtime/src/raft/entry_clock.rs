@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dkc_core::ids::NodeId;
+use dkc_core::mutant::{self, Mutant};
 use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -37,10 +38,19 @@ impl EntryClock {
         self.clock.now_ms()
     }
 
-    /// Whether an entry may be made. A follower has nothing to wait for: none of its entries is taken.
+    /// Whether writes wait for the time. Those of a follower do not: they are refused.
+    pub fn is_awaited(&self) -> bool {
+        self.raft.is_leader() && !self.is_known()
+    }
+
+    /// Whether an entry may be made. Not by a node that has not led yet, as far as it shows: its Raft task
+    /// may have won an election since, and would take the entry.
     pub fn is_known(&self) -> bool {
-        if self.is_known.load(Ordering::Relaxed) || !self.raft.is_leader() {
+        if self.is_known.load(Ordering::Relaxed) {
             return true;
+        }
+        if !self.raft.is_leader() {
+            return mutant::is_active(Mutant::TimeOfCandidate);
         }
         let now = Instant::now();
         let is_known = self.is_majority_asked() || now >= *self.until.lock().get_or_insert(now + ASKED_MAX);

@@ -122,7 +122,7 @@ impl Proposer {
             if held_until.is_some() && in_flight.is_empty() {
                 self.hold.say_drained();
             }
-            let awaits_time = !waiting.is_empty() && !self.clock.is_known();
+            let awaits_time = !waiting.is_empty() && self.clock.is_awaited();
             while held_until.is_none() && !awaits_time && pace.may_begin(waiting.len(), Instant::now()) {
                 let needs_rehearsal = waiting.iter().any(|queued| queued.write.item.write.needs_rehearsal());
                 if !in_flight.is_empty() && (is_alone || needs_rehearsal) {
@@ -177,6 +177,13 @@ impl Proposer {
     /// Proposes one entry and replies to every write in it. Returns their number.
     async fn propose(&self, mut batch: Batch, mut taken: PendingReplies) -> usize {
         self.hibernation.touch();
+        if !self.clock.is_known() {
+            let (count, ring_version) = (taken.len(), self.ring_version.get());
+            taken
+                .into_iter()
+                .for_each(|it| it.respond.send(Answer::NotLeader { leader: None, ring_version }));
+            return count;
+        }
         batch.now_ms = self.clock.now_ms();
         let began = Instant::now();
         let mut large_answers = Vec::new();

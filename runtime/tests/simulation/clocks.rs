@@ -3,14 +3,22 @@
 use std::time::Duration;
 
 use dkc_core::kv::{Command, Expiry, Read, Reply, StoreMode, Write};
-use dkcd::simulation::{self, Mutant, set_active};
+use dkcd::simulation::process::CrashKind;
+use dkcd::simulation::{self, Mutant, set_active, world};
 
 use crate::clients::{Client, key};
 use crate::cluster::{CLOCK_ERROR_MS, Cluster};
+use crate::leases::{
+    SILENCE, campaign, cut, founded, leader, others, seeds_with, tablet_of, write, write_surely,
+};
 
 const KEYS: u32 = 6;
 /// What is written lives so long.
 const LIFE: Duration = Duration::from_secs(20);
+/// For so long a write comes in every millisecond, and every so often a server campaigns.
+const ELECTION_MS: u64 = 600;
+const CAMPAIGN_MS: u64 = 60;
+const SLOW_DISK_MS: u64 = 20;
 
 /// Founds a cluster whose servers' clocks are off by this, writes, puts the clocks right, and looks how many
 /// of the values are there a moment later, and how many when their time is over.
@@ -27,7 +35,7 @@ async fn lives(errors_ms: &[i64]) -> (usize, usize) {
     // The remaining server leads.
     tokio::time::sleep(LIFE / 4).await;
     for (member, _) in cluster.all().iter().zip(errors_ms).filter(|(_, error_ms)| **error_ms == 0) {
-        member.end(dkcd::simulation::process::CrashKind::Kill);
+        member.end(CrashKind::Kill);
         tokio::time::sleep(LIFE / 10).await;
         member.start().await;
         tokio::time::sleep(LIFE / 20).await;
@@ -56,6 +64,34 @@ async fn lives_through_turns() -> usize {
         member.set_clock_error_ms(0);
     }
     count(&client).await
+}
+
+/// Whether a tablet's clock is ahead after a server whose clock is has started alone, and is elected as soon
+/// as it reaches another one, while writes come in.
+async fn elected_before_it_has_asked() -> bool {
+    let cluster = founded().await;
+    write_surely(&cluster.all(), "old").await;
+    tokio::time::sleep(SILENCE).await;
+    let old = leader(&cluster.all()).await;
+    let [wrong, other] = &others(&cluster, &old)[..] else { panic!("three servers") };
+    [&old, wrong].iter().for_each(|member| member.end(CrashKind::Kill));
+    wrong.set_clock_error_ms(CLOCK_ERROR_MS);
+    cut(wrong, other);
+    wrong.start().await;
+    tokio::time::sleep(SILENCE + Duration::from_millis(world().draw(1_000))).await;
+    world().disk(wrong.host()).set_slowness_ms(SLOW_DISK_MS);
+    world().network().heal();
+    let writes = (0..ELECTION_MS).map(async |ms| {
+        tokio::time::sleep(Duration::from_millis(ms)).await;
+        if ms % CAMPAIGN_MS == 0 && tablet_of(wrong).is_some_and(|group| group.leader().is_none()) {
+            campaign(wrong);
+        }
+        write(wrong, "new").await
+    });
+    futures::future::join_all(writes).await;
+    write_surely(&[wrong.clone(), other.clone()], "last").await;
+    let clock_ms = tablet_of(wrong).expect("it runs").machine.clock_ms();
+    clock_ms > simulation::now_ms() + CLOCK_ERROR_MS as u64 / 2
 }
 
 async fn store(client: &Client, number: u32, life: Duration) {
@@ -101,4 +137,11 @@ fn clocks_that_are_wrong_one_after_the_other_end_no_life() {
     for seed in 1..=5 {
         simulation::run(seed, async || assert_eq!(lives_through_turns().await, KEYS as usize, "seed {seed}"));
     }
+}
+
+#[test]
+fn a_candidate_writes_no_time_before_it_has_heard_another_one() {
+    let [with, without] =
+        [None, Some(Mutant::TimeOfCandidate)].map(|m| seeds_with(m, elected_before_it_has_asked));
+    assert!(with.is_empty() && !without.is_empty(), "seeds {with:?}; with its own time {without:?}");
 }

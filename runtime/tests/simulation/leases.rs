@@ -29,7 +29,7 @@ const ASK_MAX: Duration = Duration::from_secs(2);
 /// A server that has started is told by the others within this time that it may take part.
 const ASKING: Duration = Duration::from_millis(20);
 /// Followers that do not hear from a leader for so long are free.
-const SILENCE: Duration = Duration::from_millis(1_200);
+pub const SILENCE: Duration = Duration::from_millis(1_200);
 /// Parameters for this make a lease so long that an election fits into the part of it that is remembered.
 const LONG_ROUND_TRIP_MS: u64 = 300;
 
@@ -51,7 +51,7 @@ pub async fn leader(of: &[Rc<Member>]) -> Rc<Member> {
 }
 
 /// Whether the write was acknowledged.
-async fn write(member: &Member, value: &str) -> bool {
+pub async fn write(member: &Member, value: &str) -> bool {
     let (Some(process), Some(group)) = (member.process(), tablet_of(member)) else { return false };
     let epoch = member.server().and_then(|s| Some(s.ring().map()?.place_of(TabletId(0))?.epoch)).unwrap_or(0);
     let write = Write::Store {
@@ -103,13 +103,13 @@ pub async fn write_surely(those: &[Rc<Member>], value: &str) {
     }
 }
 
-fn cut(one: &Member, other: &Member) {
+pub fn cut(one: &Member, other: &Member) {
     world().network().cut(one.host(), other.host());
     world().network().cut(other.host(), one.host());
 }
 
 /// Its election timer has run out just now.
-fn campaign(member: &Member) {
+pub fn campaign(member: &Member) {
     if let (Some(process), Some(group)) = (member.process(), tablet_of(member)) {
         drop(spawn_in(&process, async move { group.raft.trigger().elect(true).await }));
     }

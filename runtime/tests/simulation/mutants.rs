@@ -22,13 +22,14 @@ const NOT_NOTICED_YET: [Mutant; 3] =
 
 /// Each has a test of its own, which plays the one case that it takes: `leases`, `clocks`, `catching_up`,
 /// `stalls`, `put_back`, `crowded`.
-const PLAYED: [Mutant; 11] = [
+const PLAYED: [Mutant; 12] = [
     Mutant::RetryWithoutSession,
     Mutant::OthersForgotten,
     Mutant::SkippedSplitIgnored,
     Mutant::HibernatesInTransfer,
     Mutant::RestartWakesNoGroup,
     Mutant::OneClockDecides,
+    Mutant::TimeOfCandidate,
     Mutant::LeaseThroughStandstill,
     Mutant::PromiseForgotten,
     Mutant::LeaseWithoutVote,
