@@ -2,8 +2,8 @@
 //! than the read does.
 //!
 //! Only two things let another leader begin before a lease has run out, and both pass through this node: it
-//! hands its leadership over, or it gives its vote. A change of voters does not: the new ones confirm its entry
-//! later than the lease was confirmed. For a leader that is no voter afterwards see `Group::is_leaving`.
+//! hands its leadership over, or it gives its vote. A change of voters does not: the new ones confirm its
+//! entry later than the lease was confirmed. For a leader that is no voter then, see `Group::is_leaving`.
 //!
 //! *Invariant:* nothing is remembered from before either of them is in the Raft task's queue. A question that
 //! is asked later lies behind it there.
