@@ -98,6 +98,8 @@ pub enum Mutant {
     SkippedSplitIgnored,
     /// A leader that has begun to transfer its leadership hibernates its group.
     HibernatesInTransfer,
+    /// A leader that never hears of its successor keeps a replica that has moved away.
+    DesertedLeaderStays,
     /// A leader lets its group hibernate on when a member reconnects.
     RestartWakesNoGroup,
     /// A script does not see the writes before it in its entry.
@@ -108,7 +110,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// For simulations that put back each of them.
-    pub const ALL: [Mutant; 49] = [
+    pub const ALL: [Mutant; 50] = [
         Mutant::AckBeforeFsync,
         Mutant::VoteNotPersisted,
         Mutant::AppliedOutsideBatch,
@@ -156,6 +158,7 @@ impl Mutant {
         Mutant::RehearsalSkipsWrites,
         Mutant::SkippedSplitIgnored,
         Mutant::HibernatesInTransfer,
+        Mutant::DesertedLeaderStays,
         Mutant::RestartWakesNoGroup,
         Mutant::RetryWithoutSession,
     ];

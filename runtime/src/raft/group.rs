@@ -19,6 +19,7 @@ use openraft::errors::{InitializeError, RaftError};
 use openraft::impls::EmptyNode;
 use openraft::raft::Precondition;
 use openraft::storage::RaftLogStorage;
+use openraft::type_config::TypeConfigExt;
 use openraft::{ChangeMembers, RaftMetrics, ServerState, SnapshotPolicy};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, watch};
@@ -66,6 +67,9 @@ const WAITED_ENTRIES_MAX: u64 = 250_000;
 const SHORT_LOG_ENTRIES: u64 = if cfg!(feature = "simulation") { 10 } else { 100 };
 /// Naming an index and purging up to it takes a few rounds of the group's own tasks.
 const SHORTEN_MAX: Duration = Duration::from_secs(2);
+
+/// The others have another leader long before so many leases have passed.
+const DESERTED_LEASES: u32 = 20;
 
 /// While a change of members waits for the leader's lease.
 const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -554,6 +558,14 @@ impl Group {
         let is_near = |matched: &Option<LogId>| matched.is_some_and(|id| id.index + lag_max >= last);
         let replication = metrics.replication.iter().flatten();
         replication.filter(|(_, matched)| is_near(matched)).map(|(id, _)| NodeId(*id)).collect()
+    }
+
+    /// Of a leader: it is awake, and no majority has answered it for long.
+    pub fn is_deserted(&self) -> bool {
+        let answered = self.metrics.borrow_watched().last_quorum_acked;
+        self.hibernation.keeper().is_none()
+            && answered.is_none_or(|at| *at + self.read_lease * DESERTED_LEASES < Types::now())
+            && !mutant::is_active(Mutant::DesertedLeaderStays)
     }
 
     /// A follower has returned: ends the backoff after failed attempts.

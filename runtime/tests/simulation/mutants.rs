@@ -22,11 +22,12 @@ const NOT_NOTICED_YET: [Mutant; 3] =
 
 /// Each has a test of its own, which plays the one case that it takes: `leases`, `clocks`, `catching_up`,
 /// `stalls`, `put_back`, `crowded`.
-const PLAYED: [Mutant; 12] = [
+const PLAYED: [Mutant; 13] = [
     Mutant::RetryWithoutSession,
     Mutant::OthersForgotten,
     Mutant::SkippedSplitIgnored,
     Mutant::HibernatesInTransfer,
+    Mutant::DesertedLeaderStays,
     Mutant::RestartWakesNoGroup,
     Mutant::OneClockDecides,
     Mutant::TimeOfCandidate,

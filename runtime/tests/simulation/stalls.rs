@@ -10,7 +10,7 @@ use dkcd::simulation::task::spawn_in;
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::{Cluster, Member};
-use crate::leases::{founded, leader, others, seeds_with, tablet_of, write_surely};
+use crate::leases::{cut, founded, leader, others, seeds_with, tablet_of, write_surely};
 use crate::operators::newest_ring;
 
 const CALM: Duration = Duration::from_secs(4);
@@ -72,6 +72,39 @@ fn a_transfer_of_leadership_that_no_server_takes_up_ends_in_an_election() {
             async move { leaving.transfer_leader(NodeId(9)).await },
         ));
         !comes(|| group.progress().term > term).await
+    });
+}
+
+#[test]
+fn a_leader_that_is_removed_unheard_during_its_transfer_drops_its_replica() {
+    check(Mutant::DesertedLeaderStays, || async {
+        let cluster = Cluster::new(4, 1, 0);
+        cluster.found().await.expect("it is founded");
+        sleep(CALM).await;
+        write_surely(&cluster.all(), "v").await;
+        let old = leader(&cluster.all()).await;
+        let group = tablet_of(&old).expect("it leads");
+        let (partners, spare): (Vec<_>, Vec<_>) =
+            others(&cluster, &old).into_iter().partition(|other| group.voters().contains(&other.id()));
+        // It hears of the ring from the server that has no replica yet, and nothing from those that have.
+        let meta = |member: &Member| member.server().expect("it runs").meta().group().clone();
+        let first = cluster.all().into_iter().find(|member| meta(member).is_leader()).expect("a leader");
+        let (ring, to) = (meta(&first), spare[0].id());
+        drop(spawn_in(&first.process().expect("it runs"), async move { ring.transfer_leader(to).await }));
+        assert!(comes(|| meta(&spare[0]).is_leader()).await, "the meta group is not handed over");
+        sleep(Duration::from_millis(200)).await;
+        drop(spawn_in(
+            &old.process().expect("it runs"),
+            async move { group.transfer_leader(NodeId(9)).await },
+        ));
+        sleep(Duration::from_millis(60)).await;
+        partners.iter().for_each(|partner| cut(&old, partner));
+        sleep(CALM).await;
+        spare[0].change(None, MemberChange::ServiceOut { node: old.id() }).await;
+        let has_moved =
+            || newest_ring(&cluster).is_some_and(|ring| !ring.tablets[0].voters.contains(&old.id()));
+        assert!(comes(has_moved).await, "the tablet does not move");
+        !comes(|| tablet_of(&old).is_none()).await
     });
 }
 

@@ -5,12 +5,14 @@
 //! *Invariant (M6):* nothing is dropped before the meta group has confirmed that the replica is no longer
 //! needed, and this node gets none again before the meta group has recorded that the old one is dropped.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_core::meta::{MetaCommand, MetaReply, MetaState};
 
 use crate::daemon::state::meta_group::MetaGroup;
 use crate::daemon::state::replicas::Replicas;
+use crate::raft::Group;
 
 /// Timeout of a report to the meta group; the next round retries.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -24,8 +26,9 @@ pub async fn drop_replicas(replicas: &Replicas, meta: &MetaGroup, state: &MetaSt
             continue;
         }
         // A leader that lost its vote transfers its leadership by itself, or hears of a later one: not while
-        // it hibernates.
-        if let Some(group) = replicas.get(place.tablet.group()).filter(|group| group.is_leader()) {
+        // it hibernates, nor if its transfer was long ago, after which it sends nothing that is answered.
+        let leads = |group: &Arc<Group>| group.is_leader() && !group.is_deserted();
+        if let Some(group) = replicas.get(place.tablet.group()).filter(leads) {
             group.hibernation.touch();
             continue;
         }
