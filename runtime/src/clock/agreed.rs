@@ -36,7 +36,7 @@ struct Others {
     told: BTreeMap<NodeId, Option<Told>>,
     /// Until one of them has had the agreed time, that is only this host's guess.
     has_confirmed: bool,
-    /// Since when the median is far from the agreed time.
+    /// When the median began to be far from the agreed time.
     leapt_at_ms: Option<i64>,
 }
 

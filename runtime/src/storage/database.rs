@@ -14,7 +14,7 @@ use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAcces
 use nix::sys::resource::{Resource, getrlimit};
 
 use super::incarnation::{Incarnations, number_of};
-use super::merging::Moments;
+use super::merging::{INGESTED_TABLES, Moments};
 use super::moving::{SEPARATE_FROM_BYTES, SMALLER};
 use super::{StorageError, StorageOptions};
 
@@ -26,9 +26,6 @@ const CATALOG_MODE: u32 = 0o600;
 const WORKER_THREADS: usize = 2;
 /// The niceness of those threads: rows that are served come first.
 const COMPACTION_NICENESS: i32 = 10;
-/// Compaction begins with so many tables of ingestions: each time it writes the first level anew, however few
-/// rows they have, as after a split.
-pub const INGESTED_TABLES: u8 = 8;
 /// Files of tables and values that stay open: such a part of what the process may open, within these bounds.
 /// Every other one is opened for each read.
 const OPEN_FILES_PART: u64 = 8;

@@ -19,7 +19,6 @@ use lsm_tree::compaction::{Leveled, PullDown};
 use parking_lot::Mutex;
 
 use super::StorageError;
-use super::database::INGESTED_TABLES;
 use super::moving::SMALLER;
 use super::reclaim::MERGED_AT_ONCE_BYTES;
 
@@ -30,6 +29,9 @@ pub const VALUES_DIRECTORY: &str = "blobs";
 const TABLE_BYTES: u64 = 16 << 20;
 /// Steps of one merge of larger tables: each takes a few tables of a level to the next one.
 const STEPS_MAX: usize = 8;
+/// Compaction begins with so many tables of ingestions: each time it writes the first level anew, however few
+/// rows they have, as after a split.
+pub const INGESTED_TABLES: u8 = 8;
 /// The level that takes small ingestions has two tables of this size, and the one behind it what the engine
 /// gives its first.
 const FRONT_TABLE_BYTES: u64 = TABLE_BYTES / SMALLER;

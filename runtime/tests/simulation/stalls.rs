@@ -91,7 +91,10 @@ fn a_leader_that_is_removed_unheard_during_its_transfer_drops_its_replica() {
         let first = cluster.all().into_iter().find(|member| meta(member).is_leader()).expect("a leader");
         let (ring, to) = (meta(&first), spare[0].id());
         drop(spawn_in(&first.process().expect("it runs"), async move { ring.transfer_leader(to).await }));
-        assert!(comes(|| meta(&spare[0]).is_leader()).await, "the meta group is not handed over");
+        // In some seeds another one is elected, and the case does not arise.
+        if !comes(|| meta(&spare[0]).is_leader()).await {
+            return false;
+        }
         sleep(Duration::from_millis(200)).await;
         drop(spawn_in(
             &old.process().expect("it runs"),
