@@ -80,6 +80,8 @@ pub enum Mutant {
     OneClockDecides,
     /// A candidate puts its own time into entries before it has heard another one.
     TimeOfCandidate,
+    /// The meta group's leader expires tokens before it has heard another clock.
+    TokensByOneClock,
     /// A leader trusts its lease after its host stood still.
     LeaseThroughStandstill,
     /// A restarted follower forgets what it promised to its leader's lease.
@@ -110,7 +112,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// For simulations that put back each of them.
-    pub const ALL: [Mutant; 50] = [
+    pub const ALL: [Mutant; 51] = [
         Mutant::AckBeforeFsync,
         Mutant::VoteNotPersisted,
         Mutant::AppliedOutsideBatch,
@@ -148,6 +150,7 @@ impl Mutant {
         Mutant::LogEndToldUnsynced,
         Mutant::OneClockDecides,
         Mutant::TimeOfCandidate,
+        Mutant::TokensByOneClock,
         Mutant::LeaseThroughStandstill,
         Mutant::PromiseForgotten,
         Mutant::LeaseWithoutVote,

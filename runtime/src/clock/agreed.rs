@@ -4,11 +4,11 @@
 //! *Invariant:* a clock that is far from the others' moves no log, whichever way it is off and whoever leads:
 //! the median counts. Between two clocks it is the earlier one, unless the logs have been further already and
 //! are nearer to the later one.
-//! *Invariant:* clocks that are off one after the other are no majority: what a server has told before the
-//! median leapt does not count for that leap.
+//! *Invariant:* once another clock has agreed, clocks that are off by more than `LEAP_MIN_MS` one after the
+//! other are no majority: what a server has told before the median leapt does not count for that leap.
 //! *Invariant:* a server that hears nobody, and servers that are all off together, go by what they have.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use dkc_core::ids::NodeId;
@@ -53,9 +53,10 @@ impl Others {
             };
             median(clocks().map(counted).chain([own_ms]).collect(), logged_ms)
         };
-        let has_leapt = self.has_confirmed && is_far(median_since(0), before_ms);
+        let of_all_ms = median_since(0);
+        let has_leapt = self.has_confirmed && is_far(of_all_ms, before_ms);
         self.leapt_at_ms = has_leapt.then(|| self.leapt_at_ms.unwrap_or(passed_ms));
-        let agreed_ms = median_since(self.leapt_at_ms.unwrap_or(0));
+        let agreed_ms = self.leapt_at_ms.map_or(of_all_ms, median_since);
         self.has_confirmed |= clocks().any(|(clock_ms, _)| !is_far(clock_ms, agreed_ms));
         agreed_ms
     }
@@ -116,10 +117,11 @@ impl AgreedClock {
         self.logged_ms.fetch_max(logged_ms.min(i64::MAX as u64) as i64, Ordering::Relaxed);
     }
 
-    /// How many of these servers have been asked for their time.
-    pub fn heard(&self, nodes: impl Iterator<Item = NodeId>) -> usize {
+    /// Whether a majority of the voters has been asked for its time, this server counted as one of them.
+    pub fn has_heard_majority(&self, own: NodeId, voters: &BTreeSet<NodeId>) -> bool {
         let others = self.others.lock();
-        nodes.filter(|node| others.told.contains_key(node)).count()
+        let heard = voters.iter().filter(|voter| **voter != own && others.told.contains_key(voter));
+        heard.count() >= voters.len() / 2
     }
 
     pub fn retain(&self, is_kept: impl Fn(NodeId) -> bool) {
@@ -213,7 +215,11 @@ mod tests {
         clock.compare();
         assert!(clock.now_ms().abs_diff(own_ms - hour_ms) < 1_000, "theirs");
         assert!(clock.ahead_ms().abs_diff(hour_ms as i64) < 1_000, "{}", clock.ahead_ms());
-        assert_eq!(clock.heard([2, 3, 4].map(NodeId).into_iter()), 2);
+        let has_heard = |voters: &[u64]| {
+            clock.has_heard_majority(NodeId(1), &voters.iter().copied().map(NodeId).collect())
+        };
+        assert!(has_heard(&[1]) && has_heard(&[1, 3, 4]) && has_heard(&[1, 2, 3, 4, 5]));
+        assert!(!has_heard(&[1, 4]) && !has_heard(&[1, 2, 4, 5, 6]));
         clock.retain(|_| false);
         clock.compare();
         assert!(clock.now_ms().abs_diff(own_ms) < 1_000, "its own, alone");

@@ -59,10 +59,7 @@ impl EntryClock {
     }
 
     fn is_majority_asked(&self) -> bool {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let voters = || metrics.membership_config.voter_ids().map(NodeId);
-        let others = voters().filter(|voter| *voter != self.node);
-        self.clock.heard(others) >= voters().count() / 2
+        let voters = self.raft.metrics().borrow_watched().membership_config.voter_ids().map(NodeId).collect();
+        self.clock.has_heard_majority(self.node, &voters)
     }
 }

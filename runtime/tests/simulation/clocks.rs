@@ -2,9 +2,14 @@
 
 use std::time::Duration;
 
+use dkc_core::control::ControlReply;
 use dkc_core::kv::{Command, Expiry, Read, Reply, StoreMode, Write};
+use dkc_core::meta::NewToken;
+use dkc_core::token::{SecretHash, TokenId};
 use dkcd::simulation::process::CrashKind;
+use dkcd::simulation::task::spawn_in;
 use dkcd::simulation::{self, Mutant, set_active, world};
+use uuid::Uuid;
 
 use crate::clients::{Client, key};
 use crate::cluster::{CLOCK_ERROR_MS, Cluster};
@@ -19,6 +24,9 @@ const LIFE: Duration = Duration::from_secs(20);
 const ELECTION_MS: u64 = 600;
 const CAMPAIGN_MS: u64 = 60;
 const SLOW_DISK_MS: u64 = 20;
+/// A server looks at the tokens so long after its start.
+const FIRST_SWEEP: Duration = Duration::from_secs(5);
+const TOKEN_TTL_MS: u64 = 3_600_000;
 
 /// Founds a cluster whose servers' clocks are off by this, writes, puts the clocks right, and looks how many
 /// of the values are there a moment later, and how many when their time is over.
@@ -94,6 +102,42 @@ async fn elected_before_it_has_asked() -> bool {
     clock_ms > simulation::now_ms() + CLOCK_ERROR_MS as u64 / 2
 }
 
+/// Whether a token has ended after such a server is elected by the meta group, just before it looks at them.
+async fn sweeps_before_it_has_asked() -> bool {
+    let cluster = founded().await;
+    let [first, wrong, other] = &cluster.all()[..] else { panic!("three servers") };
+    let token = NewToken {
+        id: TokenId(Uuid::from_u128(1)),
+        hash: SecretHash([1; 32]),
+        namespaces: vec![key(0).namespace],
+        uses: 1,
+        ttl_ms: TOKEN_TTL_MS,
+        label: String::new(),
+        by: "an operator".into(),
+    };
+    let (process, server) = (first.process().expect("it runs"), first.server().expect("it runs"));
+    let issued = spawn_in(&process, async move { server.meta().issue_token(token).await }).await;
+    assert_eq!(issued.ok(), Some(ControlReply::Ok));
+    tokio::time::sleep(FIRST_SWEEP).await;
+    [first, wrong].iter().for_each(|member| member.end(CrashKind::Kill));
+    wrong.set_clock_error_ms(CLOCK_ERROR_MS);
+    cut(wrong, other);
+    wrong.start().await;
+    tokio::time::sleep(FIRST_SWEEP - Duration::from_millis(world().draw(ELECTION_MS))).await;
+    world().network().heal();
+    let (process, server) = (wrong.process().expect("it runs"), wrong.server().expect("it runs"));
+    for _ in 0..ELECTION_MS / CAMPAIGN_MS {
+        let group = server.meta().group().clone();
+        if group.leader().is_none() {
+            drop(spawn_in(&process, async move { group.raft.trigger().elect(true).await }));
+        }
+        tokio::time::sleep(Duration::from_millis(CAMPAIGN_MS)).await;
+    }
+    tokio::time::sleep(2 * FIRST_SWEEP).await;
+    let [token] = &server.meta().state().tokens()[..] else { panic!("one token") };
+    token.end.is_some()
+}
+
 async fn store(client: &Client, number: u32, life: Duration) {
     let (key, expiry) = (key(number), Expiry::After(life.as_millis() as u64));
     let store = Write::Store { key, mode: StoreMode::Set, flags: 0, expiry, value: "v".into() };
@@ -144,4 +188,11 @@ fn a_candidate_writes_no_time_before_it_has_heard_another_one() {
     let [with, without] =
         [None, Some(Mutant::TimeOfCandidate)].map(|m| seeds_with(m, elected_before_it_has_asked));
     assert!(with.is_empty() && !without.is_empty(), "seeds {with:?}; with its own time {without:?}");
+}
+
+#[test]
+fn no_token_expires_by_one_clock() {
+    let [with, without] =
+        [None, Some(Mutant::TokensByOneClock)].map(|m| seeds_with(m, sweeps_before_it_has_asked));
+    assert!(with.is_empty() && !without.is_empty(), "seeds {with:?}; by its own clock {without:?}");
 }

@@ -22,7 +22,7 @@ const NOT_NOTICED_YET: [Mutant; 3] =
 
 /// Each has a test of its own, which plays the one case that it takes: `leases`, `clocks`, `catching_up`,
 /// `stalls`, `put_back`, `crowded`.
-const PLAYED: [Mutant; 13] = [
+const PLAYED: [Mutant; 14] = [
     Mutant::RetryWithoutSession,
     Mutant::OthersForgotten,
     Mutant::SkippedSplitIgnored,
@@ -31,6 +31,7 @@ const PLAYED: [Mutant; 13] = [
     Mutant::RestartWakesNoGroup,
     Mutant::OneClockDecides,
     Mutant::TimeOfCandidate,
+    Mutant::TokensByOneClock,
     Mutant::LeaseThroughStandstill,
     Mutant::PromiseForgotten,
     Mutant::LeaseWithoutVote,

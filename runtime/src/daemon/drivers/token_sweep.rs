@@ -1,11 +1,14 @@
 //! Tokens whose time has come are marked in the meta group's log, by its leader. Without this a token that
 //! nobody shows would count as alive until the next entry about tokens, and a server with a late clock could
 //! still redeem it.
+//!
+//! *Invariant:* not by one clock: a mark is never taken back.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_core::meta::MetaCommand;
+use dkc_core::mutant::{self, Mutant};
 
 use crate::daemon::state::meta_group::MetaGroup;
 
@@ -19,8 +22,11 @@ const PROPOSE_MAX: Duration = Duration::from_secs(2);
 pub async fn keep_tokens_swept(meta: Arc<MetaGroup>) {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
+        let group = meta.group();
+        let knows_time = group.clock.has_heard_majority(meta.node(), &group.voters())
+            || mutant::is_active(Mutant::TokensByOneClock);
         let now_ms = meta.now_ms();
-        if !meta.group().is_leader() || !meta.state().has_overdue_token(now_ms) {
+        if !group.is_leader() || !knows_time || !meta.state().has_overdue_token(now_ms) {
             continue;
         }
         if let Err(error) = meta.propose_here(&MetaCommand::ExpireTokens { now_ms }, PROPOSE_MAX).await {
