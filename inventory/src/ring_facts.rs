@@ -220,7 +220,7 @@ impl<'a> RingFacts<'a> {
     ) -> Reshape {
         let new: Vec<NodeId> = come.iter().map(|node| node.node_id).collect();
         let target = match &self.view.merge {
-            Some(merge) => merge.target.clone(),
+            Some(merge) => Assignment::clone(&merge.target),
             None => placement_after(ring, come, leave),
         };
         let mut reshape = Reshape {

@@ -1,7 +1,9 @@
 //! `bench` from the admin's machine, where no slave is: on a slave's host, and through a slave that exists
 //! for the run only.
 
+use crate::applications::LIMIT;
 use crate::support::lab::Lab;
+use crate::support::wait_for;
 
 const LOAD: &str = "--seconds 1 --clients 4 --keys 1 -o json";
 
@@ -73,4 +75,19 @@ fn bench_runs_on_the_host_of_a_slave_or_brings_its_own() {
     lab.dkc("stop cluster -n c0 --yes").ok();
     lab.dkc(&format!("bench --own-slave {LOAD}")).exits(1).says("server 0 at 10.77.0.11:8020");
     nothing_is_left();
+}
+
+#[test]
+fn many_slaves_of_no_inventory_are_counted_on_a_screen_and_listed_for_scripts() {
+    let lab = one_server(1);
+    lab.dkc("deploy --yes").ok();
+    lab.dkc("start cluster -n c0 --yes").ok();
+    let mut bench = lab.terminal(&["bench", "--idle-slaves", "45", "--seconds", "120", "--clients", "1"]);
+    bench.expect("45 idle slaves follow the ring of c0");
+    // With the one that carries the load.
+    let listed = || lab.dkc("status -o table").stdout.matches("to cut it off").count();
+    wait_for("all are listed", LIMIT, || (listed() == 46).then_some(()));
+    let mut status = lab.terminal(&["status"]);
+    status.expect("46 unknown slaves").expect("(-o table lists them)").ends();
+    bench.type_text("\x03").ends();
 }

@@ -12,6 +12,7 @@ use super::disk::Disk;
 use super::server::Server;
 use super::{Parts, Running, StartError};
 use crate::net::{Identity, Listener, NodeRole, Tls};
+use crate::router::Router;
 use crate::simulation::process::{CrashKind, Process};
 use crate::simulation::task::{of_this_node, spawn_in};
 use crate::simulation::world;
@@ -20,6 +21,7 @@ use crate::simulation::world;
 pub struct Node {
     pub process: Arc<Process>,
     pub server: Arc<Server>,
+    pub router: Router,
 }
 
 impl Node {
@@ -32,7 +34,7 @@ impl Node {
             match begin(config).await {
                 Ok(mut running) => {
                     // It runs even if its starter has given up waiting.
-                    let _ = started.send(running.server.clone());
+                    let _ = started.send((running.server.clone(), running.router.clone()));
                     while running.tasks.join_next().await.is_some() {}
                 }
                 Err(error) => world().fail(format!("a node does not start: {error}")),
@@ -40,7 +42,7 @@ impl Node {
         });
         drop(main);
         // An error means that it was stopped while starting, or could not start.
-        is_started.await.ok().map(|server| Node { process, server })
+        is_started.await.ok().map(|(server, router)| Node { process, server, router })
     }
 
     pub fn end(self, how: CrashKind) {

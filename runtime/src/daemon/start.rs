@@ -29,7 +29,7 @@ use crate::fatal;
 use crate::history::History;
 use crate::log::LogError;
 use crate::metrics_port;
-use crate::net::{Alpn, Identity, Listener, NodeRole, Tls, TlsError};
+use crate::net::{Alpn, Identity, Listener, NodeRole, Tls, TlsError, is_large};
 use crate::notify;
 use crate::router::{Router, RouterOptions};
 use crate::slave::SlaveError;
@@ -291,7 +291,7 @@ fn make_router(server: &Server, tls: &Arc<Tls>) -> Router {
         alpn: Alpn::Peer,
         node_id: server.local().id(),
         servers: server.local().config().servers.clone(),
-        ring: server.ring().map().map(|ring| (*ring).clone()),
+        ring: server.ring().map().filter(|ring| !is_large(ring.nodes.len())).map(Arc::unwrap_or_clone),
         deadline: Duration::from_millis(server.local().parameters().request_deadline_ms),
         is_following: false,
         cache: None,

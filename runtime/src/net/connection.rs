@@ -283,6 +283,10 @@ impl FrameReader {
     }
 
     async fn read_more(&mut self) -> Result<(), NetError> {
+        // From its beginning again, unless a frame is still in use: pings alone would touch all its pages.
+        if self.buffer.is_empty() {
+            let _ = self.buffer.try_reclaim(READ_BYTES);
+        }
         // The decoder has reserved space for the rest of a large frame.
         if self.buffer.capacity() - self.buffer.len() < READ_MIN_BYTES {
             self.buffer.reserve(READ_BYTES);

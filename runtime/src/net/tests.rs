@@ -65,6 +65,24 @@ async fn outcome(tls: &Tls, alpn: Alpn, address: SocketAddr) -> String {
 }
 
 #[tokio::test]
+async fn small_frames_stay_in_the_first_page_of_a_buffer_and_those_in_use_stay_whole() {
+    let authority = Authority::new();
+    let address = echo(authority.tls(NodeRole::Server), 100).await;
+    let client = open(&authority.tls(NodeRole::Slave), Alpn::Slave, address).await.unwrap();
+    let mut places = std::collections::BTreeSet::new();
+    for _ in 0..200 {
+        places.insert(ask(&client, &[0; 100]).await.unwrap().as_ptr().addr());
+    }
+    let span = places.last().unwrap() - places.first().unwrap();
+    assert!(span < 4096, "200 answers lay over {span} bytes");
+    let mut kept = Vec::new();
+    for number in 0..200 {
+        kept.push(ask(&client, &[number; 1_000]).await.unwrap());
+    }
+    assert!((0..).zip(kept).all(|(number, body)| body == [number; 1_000][..]));
+}
+
+#[tokio::test]
 async fn only_the_right_certificate_opens_a_connection() {
     let ours = Authority::new();
     let foreign_ca = Authority::of(ours.cluster);

@@ -138,6 +138,7 @@ impl InFlight {
     pub fn send(mut self: Box<Self>) {
         let shared = self.shared.clone();
         let Some(view) = shared.view() else {
+            shared.ask_for_first_ring();
             self.last_error = LastError::NoRing;
             return self.later();
         };

@@ -140,7 +140,7 @@ pub(crate) struct Shared {
     tablets: Mutex<Tablets>,
     ring: tokio::sync::watch::Sender<Option<Arc<RingMap>>>,
     ring_version: Arc<AtomicU64>,
-    /// A server reported a newer ring version than ours.
+    /// A request waits for the first ring map, or a server reported a newer one than ours.
     ring_wanted: tokio::sync::Notify,
     /// Why there is no ring map yet, for errors.
     ring_error: Mutex<String>,
@@ -276,6 +276,9 @@ impl Router {
     /// if there is none yet.
     pub async fn tablets(&self) -> Result<Vec<TabletId>, RouteError> {
         let mut ring = self.shared.ring.subscribe();
+        if ring.borrow().is_none() {
+            self.shared.ask_for_first_ring();
+        }
         let (began, deadline) = (Instant::now(), self.shared.deadline());
         let known = tokio::select! {
             biased;
@@ -317,6 +320,11 @@ impl Router {
     /// Adopts a ring map if it is newer; true if it was.
     pub fn set_ring(&self, ring: impl Into<Arc<RingMap>>) -> bool {
         self.shared.set_ring(ring)
+    }
+
+    /// Returns when a request needs a ring map that it was not given. Not for one that follows the ring.
+    pub async fn wants_ring(&self) {
+        self.shared.ring_wanted.notified().await;
     }
 
     /// The ring map and its changes.
@@ -443,6 +451,13 @@ impl Shared {
             && let Some(route) = view.of_tablet(state.tablet)
         {
             state.leader_failed(node, &route.place.voters);
+        }
+    }
+
+    /// One that follows the ring is asking for it already.
+    fn ask_for_first_ring(&self) {
+        if !self.is_following {
+            self.ring_wanted.notify_one();
         }
     }
 

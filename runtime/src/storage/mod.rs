@@ -100,8 +100,8 @@ pub struct StorageOptions {
     pub memtable_bytes: u64,
 }
 
-/// A simulation freezes after every few entries.
-const SIMULATED_GENERATION_BYTES: u64 = 6 << 10;
+/// Two generations share the memory. A simulation freezes after every few entries: at 6 KiB by default.
+const GENERATION_PART: u64 = if cfg!(feature = "simulation") { 1 << 14 } else { 2 };
 
 impl Default for StorageOptions {
     fn default() -> Self {
@@ -159,11 +159,7 @@ impl Storage {
         let kept: Vec<(GroupId, Home)> =
             catalog.groups.iter().map(|(group, entry)| (*group, home_of(entry, &incarnations))).collect();
         incarnations.end_gaps(catalog.incarnations);
-        let generation_bytes = if cfg!(feature = "simulation") {
-            SIMULATED_GENERATION_BYTES
-        } else {
-            (options.memtable_bytes / 2).max(1)
-        };
+        let generation_bytes = (options.memtable_bytes / GENERATION_PART).max(1);
         let shared = Arc::new(Shared {
             directory: directory.into(),
             engine: disk::open(directory, &options, incarnations.clone())?,

@@ -13,6 +13,7 @@ use dkc_core::ids::{ClusterId, MemberNo, NodeId, NodeUuid};
 use dkc_core::meta::{MemberChange, OperationId};
 use dkcd::daemon::server::Server;
 use dkcd::daemon::simulated::Node;
+use dkcd::router::Router;
 use dkcd::simulation::process::{CrashKind, Process};
 use dkcd::simulation::task::spawn_in;
 use dkcd::simulation::world;
@@ -99,13 +100,12 @@ impl Cluster {
         Cluster::of((1..=3).map(entry).collect(), 3, parameters)
     }
 
-    /// In three zones by turns, with the default parameters.
+    /// In three zones by turns. Rows are ingested as seldom as on a real server: a simulated generation is
+    /// smaller than a large ring map.
     pub fn of_size(servers: u32, tablets: u16) -> Cluster {
-        Cluster::of(
-            (1..=servers).map(|number| in_zone(entry(number))).collect(),
-            tablets,
-            Parameters::default(),
-        )
+        let parameters =
+            Parameters { memory_bytes: Parameters::default().memory_bytes << 12, ..Parameters::default() };
+        Cluster::of((1..=servers).map(|number| in_zone(entry(number))).collect(), tablets, parameters)
     }
 
     fn of(founders: Vec<ServerEntry>, tablets: u16, parameters: Parameters) -> Cluster {
@@ -240,6 +240,11 @@ impl Member {
         self.node.borrow().as_ref().map(|node| node.server.clone())
     }
 
+    /// That of its control socket.
+    pub fn router(&self) -> Option<Router> {
+        self.node.borrow().as_ref().map(|node| node.router.clone())
+    }
+
     /// Its clock is off by so much from now on; 0 puts it right.
     pub fn set_clock_error_ms(&self, error_ms: i64) {
         let before_ms = self.clock_error_ms.replace(error_ms);
@@ -286,7 +291,10 @@ impl Member {
         self.ask(async move { server.meta().end_operation(id).await }).await
     }
 
-    async fn ask<T: Send + 'static>(&self, question: impl Future<Output = T> + Send + 'static) -> Option<T> {
+    pub async fn ask<T: Send + 'static>(
+        &self,
+        question: impl Future<Output = T> + Send + 'static,
+    ) -> Option<T> {
         let asking = spawn_in(&self.process()?, question);
         tokio::time::timeout(ASK_MAX, asking).await.ok()?.ok()
     }

@@ -1,6 +1,6 @@
 //! A large ring in three zones is founded, rests, grows, shrinks, splits a tablet and loses a zone. What each
 //! server sends meanwhile is counted, and held to bounds that do not grow with the ring but for the voters of
-//! the meta group. `SERVERS=1000 TABLETS=2000 SLAVES=2000 tests/simulate scale` plays another size.
+//! the meta group. `SERVERS=1000 TABLETS=10000 tests/simulate scale` plays another size.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_core::control::{ControlReply, RoleStatus, ServerStatus};
-use dkc_core::ids::{NodeId, TabletId};
+use dkc_core::ids::NodeId;
 use dkc_core::kv::{Command, Expiry, Read, Reply, StoreMode, Write};
 use dkc_core::meta::MemberChange;
 use dkc_core::ring::{InRing, MemberAction, RingMap};
@@ -240,6 +240,18 @@ impl Ring {
         world().network().heal();
     }
 
+    /// The router of a server has no ring map before its first request, of either kind.
+    async fn routes(&self, round: u64) {
+        let [one, other, ..] = &self.cluster.running()[..] else { panic!("two servers") };
+        let [reading, listing] = [one, other].map(|member| member.router().expect("it runs"));
+        assert!(reading.ring().borrow().is_none() && listing.ring().borrow().is_none());
+        let read =
+            one.ask(async move { reading.execute(Command::Read(Read::Get { key: key(0) })).await }).await;
+        assert!(matches!(&read, Some(Ok(Reply::Record(it))) if number_of(&it.value) == round), "{read:?}");
+        let listed = other.ask(async move { listing.tablets().await.map(|all| all.len()) }).await;
+        assert_eq!(listed, Some(Ok(self.map().tablets.len())));
+    }
+
     /// The last server in the list votes in no meta group, and knows of most others by hearsay only.
     fn sees_down(&self, dead: &BTreeSet<NodeId>, tolerates: u32) -> bool {
         let last = self.cluster.running().pop().expect("a server");
@@ -278,11 +290,14 @@ async fn play(servers: u32, tablets: u16, slaves: u32) {
     ring.cluster.deploy(entry).start().await;
     ring.serves(node, InRing::ServiceIn).await;
     ring.counts(1).await;
+    ring.routes(1).await;
     // Of the same zone.
     ring.with_slaves(slaves, ring.serves(NodeId(node.0 - 3), InRing::ServiceOut)).await;
     ring.relays(slaves + 2).await;
     let child = ring.map().next_tablet(0);
-    ring.change(MemberChange::SplitTablet { tablet: TabletId(0), child }).await;
+    // Of 10,000 some have one slot.
+    let tablet = ring.map().tablets.iter().find(|it| it.first_slot < it.last_slot).expect("a tablet").tablet;
+    ring.change(MemberChange::SplitTablet { tablet, child }).await;
     ring.until("a tablet is split", || ring.map().place_of(child).is_some()).await;
     ring.counts(2).await;
 

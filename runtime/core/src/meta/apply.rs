@@ -20,8 +20,14 @@ impl MetaState {
             before.0 <= after.0 && before.1 <= after.1 && before.2 <= after.2,
             "{command:?} took ring version, next id and removed nodes from {before:?} to {after:?}"
         );
-        // It comes once for each tablet and leaves the map alone.
-        if !matches!(command, MetaCommand::TabletFounded { .. }) {
+        // These come for each tablet, or each move, and leave the map alone.
+        if !matches!(
+            command,
+            MetaCommand::TabletFounded { .. }
+                | MetaCommand::ConfirmMove { .. }
+                | MetaCommand::LeaveReplica { .. }
+                | MetaCommand::ReplicaDropped { .. }
+        ) {
             debug_assert_eq!(self.ring().and_then(RingMap::flaw), None, "after {command:?}");
         }
         reply

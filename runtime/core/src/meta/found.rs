@@ -1,6 +1,7 @@
 //! Founding: the first ring map, and which tablets have been initialised.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use super::apply::Outcome;
 use super::{Founder, MetaReply, MetaState, Refused};
@@ -37,7 +38,7 @@ impl MetaState {
 
     pub(super) fn tablet_founded(&mut self, tablet: TabletId) -> Outcome {
         self.founded_ring()?.place_of(tablet).ok_or(Refused::NoSuchTablet(tablet))?;
-        self.founded_tablets.insert(tablet);
+        Arc::make_mut(&mut self.founded_tablets).insert(tablet);
         Ok(MetaReply::Done)
     }
 }

@@ -24,8 +24,8 @@ use crate::ring::{
 pub struct Merge {
     /// The ring version that MERGE made: names this merge among all that ever were.
     pub id: RingVersion,
-    /// The placement as it will be.
-    pub target: Assignment,
+    /// The placement as it will be. Copies of the state share it.
+    pub target: Arc<Assignment>,
     /// Only tablets whose voters change, in the order of the ring map.
     pub moves: Vec<Move>,
     /// COMPMERGE was given: there is no way back.
@@ -271,7 +271,7 @@ impl MetaState {
         }
         let Some(merge) = self.merge.take() else { return Ok(MetaReply::Done) };
         let ring = self.founded_ring_mut()?;
-        for (place, assigned) in ring.tablets.iter_mut().zip(merge.target.tablets) {
+        for (place, assigned) in ring.tablets.iter_mut().zip(&merge.target.tablets) {
             place.preferred_leader = assigned.preferred_leader;
         }
         for node in ring.nodes.iter_mut().filter(|node| node.operate == ActionProgress::Done) {
@@ -416,7 +416,7 @@ fn plan_merge(ring: &RingMap) -> Merge {
         let state = if add.is_empty() { MoveState::CaughtUp } else { MoveState::Waiting };
         moves.push(Move { tablet: place.tablet, add, remove, state });
     }
-    Merge { id: ring.version, target, moves, is_completing: false }
+    Merge { id: ring.version, target: target.into(), moves, is_completing: false }
 }
 
 fn illegal(word: &str, state: String, next: &str) -> Outcome {

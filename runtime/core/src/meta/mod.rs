@@ -57,7 +57,7 @@ pub struct MetaState {
     /// The id that the next registered node gets; ids are never given out again.
     next_node_id: NodeId,
     /// Tablets whose Raft group has been initialised by its first leader.
-    founded_tablets: BTreeSet<TabletId>,
+    founded_tablets: Arc<BTreeSet<TabletId>>,
     /// Every removed node. Never shrinks.
     removed: BTreeMap<NodeUuid, RemovedNode>,
     merge: Option<Merge>,
@@ -89,7 +89,7 @@ impl Default for MetaState {
         MetaState {
             ring: None,
             next_node_id: NodeId(1),
-            founded_tablets: BTreeSet::new(),
+            founded_tablets: Arc::default(),
             removed: BTreeMap::new(),
             merge: None,
             leaving: Vec::new(),

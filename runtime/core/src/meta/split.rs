@@ -7,6 +7,8 @@
 //! *Invariant:* a tablet's id is given once. Tablets are never joined, so the ids are 0 to the number of
 //! tablets.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
 use super::apply::Outcome;
@@ -126,7 +128,7 @@ impl MetaState {
         place.preferred_leader = leads_least(ring, &place.voters).unwrap_or(place.preferred_leader);
         ring.tablets.insert(at + 1, place);
         ring.version.0 += 1;
-        self.founded_tablets.insert(child);
+        Arc::make_mut(&mut self.founded_tablets).insert(child);
         Ok(MetaReply::Done)
     }
 

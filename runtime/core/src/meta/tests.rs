@@ -652,7 +652,7 @@ proptest::proptest! {
         proptest::prop_assume!(refused.is_empty());
         proptest::prop_assert_eq!(after.len(), members as usize + come.len() - leave.len());
         if change(&mut state, MemberChange::Merge) == "done" {
-            proptest::prop_assert_eq!(&state.merge().unwrap().target, &shown);
+            proptest::prop_assert_eq!(&*state.merge().unwrap().target, &shown);
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The meta state as one node shows it to others: everything that a decision about members needs.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -63,7 +64,7 @@ impl From<&MetaView> for MetaState {
         MetaState {
             ring: Some(ring.clone().into()),
             next_node_id: NodeId(last_id.unwrap_or(0) + 1),
-            founded_tablets: ring.tablets.iter().map(|place| place.tablet).collect(),
+            founded_tablets: Arc::new(ring.tablets.iter().map(|place| place.tablet).collect()),
             removed: view.removed.clone(),
             merge: view.merge.clone(),
             leaving: view.leaving.clone(),

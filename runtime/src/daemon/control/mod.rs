@@ -16,6 +16,7 @@ use futures::future::BoxFuture;
 use crate::config;
 use crate::control::{Handler, reloaded};
 use crate::daemon::server::Server;
+use crate::net::is_large;
 use crate::router::Router;
 
 pub use cut::page_of_salvaged;
@@ -113,9 +114,15 @@ impl ServerControl {
     }
 }
 
-/// Passes every new ring map to the router.
+/// Passes every new ring map to the router; in a large ring from its first request on, which at most servers
+/// never comes: a router keeps something for every server and tablet.
 pub async fn feed_router(server: Arc<Server>, router: Router) {
     let mut ring = server.ring().subscribe();
+    tokio::select! {
+        biased;
+        _ = ring.wait_for(|ring| ring.as_ref().is_some_and(|ring| !is_large(ring.nodes.len()))) => {}
+        () = router.wants_ring() => {}
+    }
     loop {
         if let Some(ring) = ring.borrow_and_update().clone() {
             router.set_ring(ring);

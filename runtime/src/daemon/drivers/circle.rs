@@ -45,9 +45,8 @@ impl CircleKeeper {
 
     /// Those that the ring map gives one of this server's tablets.
     fn placed_with(&self, ring: Option<&RingMap>) -> BTreeSet<NodeId> {
-        let places = ring.into_iter().flat_map(|ring| &ring.tablets);
-        let own = places.filter(|place| place.replicas().any(|node| node == self.meta.node()));
-        own.flat_map(|place| place.replicas()).collect()
+        let own = ring.map(|ring| self.meta.own_places(ring)).unwrap_or_default();
+        own.iter().flat_map(|place| place.replicas()).collect()
     }
 
     fn draw(&self, placed: &BTreeSet<NodeId>) {

@@ -20,11 +20,9 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Drops the replicas that the ring map does not assign to this node, and reports them.
 pub async fn drop_replicas(replicas: &Replicas, meta: &MetaGroup, state: &MetaState) {
     let Some(ring) = state.ring() else { return };
-    let held = replicas.on_disk();
-    for place in &ring.tablets {
-        if place.replicas().any(|node| node == meta.node()) || !held.contains(&place.tablet) {
-            continue;
-        }
+    let mut unwanted = replicas.on_disk();
+    meta.own_places(ring).iter().for_each(|place| _ = unwanted.remove(&place.tablet));
+    for place in unwanted.into_iter().filter_map(|tablet| ring.place_of(tablet)) {
         // A leader that lost its vote transfers its leadership by itself, or hears of a later one: not while
         // it hibernates, nor if its transfer was long ago, after which it sends nothing that is answered.
         let leads = |group: &Arc<Group>| group.is_leader() && !group.is_deserted();

@@ -86,13 +86,15 @@ impl MetaFollower {
     pub async fn adopt_ring_map(&self, state: &MetaState) {
         let Some(ring) = state.shared_ring() else { return };
         if self.ring.is_older_than(ring) {
-            self.transport.set_targets(targets(self.local.config(), Some(ring), self.local.id()));
+            if self.ring.map().is_none_or(|known| known.nodes != ring.nodes) {
+                self.transport.set_targets(targets(self.local.config(), Some(ring), self.local.id()));
+            }
             self.ring.replace(ring.clone());
             tracing::info!(version = %ring.version, nodes = ring.nodes.len(), tablets = ring.tablets.len(), "new ring map");
         }
-        let wanted = |place: &&TabletPlace| place.replicas().any(|node| node == self.local.id());
-        let wanted = ring.tablets.iter().filter(wanted).map(|place| (place.tablet, place.first_slot));
-        let wanted: BTreeMap<TabletId, SlotId> = wanted.collect();
+        let own = self.meta.own_places(ring);
+        let wanted: BTreeMap<TabletId, SlotId> =
+            own.iter().map(|place| (place.tablet, place.first_slot)).collect();
         self.open_kept(state, wanted.keys().copied()).await;
         // In the order of their ids: a tablet comes before those that were split off it.
         for (tablet, first_slot) in &wanted {
@@ -149,25 +151,29 @@ impl MetaFollower {
 
     /// At founding, a tablet's preferred leader initialises its group, and reports once it leads.
     async fn begin_tablets(&self, state: &MetaState) {
-        let Some(ring) = state.ring() else { return };
-        for tablet in state.unfounded_tablets() {
-            let Some(place) = ring.place_of(tablet) else { continue };
-            if place.preferred_leader != self.local.id() || place.epoch != FIRST_EPOCH {
-                continue;
-            }
+        let Some(ring) = state.ring().filter(|_| !state.is_founded()) else { return };
+        let is_unfounded = |place: &&TabletPlace| {
+            place.preferred_leader == self.local.id()
+                && place.epoch == FIRST_EPOCH
+                && !state.is_tablet_founded(place.tablet)
+        };
+        let mut led = Vec::new();
+        for TabletPlace { tablet, voters, .. } in self.meta.own_places(ring).iter().filter(is_unfounded) {
             let Some(group) = self.replicas.get(tablet.group()) else { continue };
-            if let Err(error) = group.initialise(&place.voters).await {
-                tracing::warn!(%tablet, %error, "tablet not initialised; will retry");
-                continue;
-            }
-            if group.leader().is_some() {
-                let report = MetaCommand::TabletFounded { tablet };
-                if let Err(error) = self.meta.propose(&report, REPORT_TIMEOUT).await {
-                    tracing::debug!(%tablet, ?error, "tablet not reported as founded; will retry");
-                    return;
-                }
+            match group.initialise(voters).await {
+                Ok(()) => led.extend(group.leader().map(|_| *tablet)),
+                Err(error) => tracing::warn!(%tablet, %error, "tablet not initialised; will retry"),
             }
         }
+        // Together, so that every server stores the state once for many of them.
+        let report = async |tablet: TabletId| {
+            if let Err(error) =
+                self.meta.propose(&MetaCommand::TabletFounded { tablet }, REPORT_TIMEOUT).await
+            {
+                tracing::debug!(%tablet, ?error, "tablet not reported as founded; will retry");
+            }
+        };
+        futures::future::join_all(led.into_iter().map(report)).await;
     }
 }
 

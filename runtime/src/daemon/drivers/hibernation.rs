@@ -254,14 +254,14 @@ impl Hibernator {
 
     fn may_rest(&self, group: &Group, absent: &BTreeSet<NodeId>) -> bool {
         let meta = self.meta.state();
-        let is_calm = meta.is_founded()
-            && match group.id.tablet() {
-                None => meta.merge().is_none() && meta.leaving().is_empty(),
-                Some(tablet) => {
-                    !meta.merge().is_some_and(|merge| merge.is_at_work_on(tablet))
-                        && meta.leaving().iter().all(|leaving| leaving.tablet != tablet)
-                }
-            };
+        let is_calm = match group.id.tablet() {
+            None => meta.is_founded() && meta.merge().is_none() && meta.leaving().is_empty(),
+            Some(tablet) => {
+                (meta.is_founded() || meta.is_tablet_founded(tablet))
+                    && !meta.merge().is_some_and(|merge| merge.is_at_work_on(tablet))
+                    && meta.leaving().iter().all(|leaving| leaving.tablet != tablet)
+            }
+        };
         let is_there = |node: &NodeId| self.liveness.is_up(*node) && !self.liveness.is_draining(*node);
         is_calm
             && self.leadership.is_willing()

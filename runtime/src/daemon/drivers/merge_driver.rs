@@ -266,10 +266,10 @@ impl MergeDriver {
     /// leftovers of an aborted merge.
     async fn remove_leftover_learners(&self, state: &MetaState) {
         let Some(ring) = state.ring() else { return };
-        let own = ring.tablets.iter().filter(|place| place.replicas().any(|node| node == self.local.id()));
+        let own = self.meta.own_places(ring);
         let moves = state.merge().into_iter().flat_map(|merge| &merge.moves);
         let moving: BTreeSet<TabletId> = moves.map(|one| one.tablet).collect();
-        for place in own.filter(|place| !moving.contains(&place.tablet)) {
+        for place in own.iter().filter(|place| !moving.contains(&place.tablet)) {
             let Some(group) = self.led(place.tablet) else { continue };
             let members = group.membership();
             let leftover: Vec<NodeId> = members

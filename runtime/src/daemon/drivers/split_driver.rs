@@ -101,13 +101,12 @@ impl SplitDriver {
     /// Asks for a split of the largest tablet that this node leads, if it is too large. Whatever forbids it
     /// at the moment (a merge, an operation) passes.
     async fn split_large(&self, state: &MetaState) {
-        let Some(ring) = may_split(state) else { return };
         let led = self.replicas.tablets().into_iter().filter(|group| group.is_leader());
         let largest = led.max_by_key(|group| group.machine.size_bytes());
         let Some(largest) = largest.filter(|group| group.machine.size_bytes() > SPLIT_FROM_BYTES) else {
             return;
         };
-        if let Some(tablet) = largest.id.tablet() {
+        if let (Some(ring), Some(tablet)) = (may_split(state), largest.id.tablet()) {
             tracing::info!(%tablet, bytes = largest.machine.size_bytes(), "asking for the split of a large tablet");
             self.ask_for_split(ring, tablet).await;
         }

@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dkc_core::ids::{GroupId, NodeId};
+use dkc_core::ids::{GroupId, NodeId, RingVersion};
 use dkc_core::meta::{MetaCommand, MetaReply, MetaState};
-use dkc_core::ring::ALL_SLOTS;
+use dkc_core::ring::{ALL_SLOTS, RingMap, TabletPlace};
 use dkc_core::wire::Kind;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -29,6 +30,8 @@ pub struct MetaGroup {
     node: NodeId,
     group: Arc<Group>,
     transport: Arc<Transport>,
+    /// See `own_places`.
+    own: Mutex<(RingVersion, Arc<[TabletPlace]>)>,
 }
 
 impl MetaGroup {
@@ -40,7 +43,12 @@ impl MetaGroup {
         let bounds = TabletBounds { value_max_bytes: 0, slots: ALL_SLOTS, node: context.node };
         let machine = Machine::open(GroupId::META, store.meta()?, bounds)?;
         let group = Group::open(context, machine, log.group(GroupId::META), None).await?;
-        Ok(MetaGroup { node: context.node, group: Arc::new(group), transport: context.transport.clone() })
+        Ok(MetaGroup {
+            node: context.node,
+            group: Arc::new(group),
+            transport: context.transport.clone(),
+            own: Mutex::new((RingVersion(0), Arc::default())),
+        })
     }
 
     /// This node.
@@ -63,6 +71,17 @@ impl MetaGroup {
 
     pub fn subscribe(&self) -> watch::Receiver<Arc<MetaState>> {
         self.group.machine.meta()
+    }
+
+    /// The tablets of which the map gives this node a replica, in its order. They are picked once for each map,
+    /// so that what an idle server looks at does not grow with the ring.
+    pub fn own_places(&self, ring: &RingMap) -> Arc<[TabletPlace]> {
+        let mut own = self.own.lock();
+        if own.0 != ring.version {
+            let is_own = |place: &&TabletPlace| place.replicas().any(|node| node == self.node);
+            *own = (ring.version, ring.tablets.iter().filter(is_own).cloned().collect());
+        }
+        own.1.clone()
     }
 
     /// Whether every server can apply the commands of this wire version.
