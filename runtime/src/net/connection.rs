@@ -283,10 +283,6 @@ impl FrameReader {
     }
 
     async fn read_more(&mut self) -> Result<(), NetError> {
-        // From its beginning again, unless a frame is still in use: pings alone would touch all its pages.
-        if self.buffer.is_empty() {
-            let _ = self.buffer.try_reclaim(READ_BYTES);
-        }
         // The decoder has reserved space for the rest of a large frame.
         if self.buffer.capacity() - self.buffer.len() < READ_MIN_BYTES {
             self.buffer.reserve(READ_BYTES);
@@ -306,6 +302,10 @@ impl FrameReader {
         self.sender.shared.reader.register(context.waker());
         if let Some(why) = self.sender.closed() {
             return Poll::Ready(Err(std::io::Error::other(why.to_string())));
+        }
+        // From its beginning again, unless a frame is still in use: pings alone would touch all its pages.
+        if self.buffer.is_empty() {
+            let _ = self.buffer.try_reclaim(READ_BYTES);
         }
         // This future holds no state between polls, so recreating it each time loses nothing.
         pin!(self.read.read_buf(&mut self.buffer)).poll(context)

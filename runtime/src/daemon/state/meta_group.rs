@@ -30,7 +30,7 @@ pub struct MetaGroup {
     node: NodeId,
     group: Arc<Group>,
     transport: Arc<Transport>,
-    /// See `own_places`.
+    /// The last answer of `own_places`, and the version of its map.
     own: Mutex<(RingVersion, Arc<[TabletPlace]>)>,
 }
 
@@ -73,8 +73,8 @@ impl MetaGroup {
         self.group.machine.meta()
     }
 
-    /// The tablets of which the map gives this node a replica, in its order. They are picked once for each map,
-    /// so that what an idle server looks at does not grow with the ring.
+    /// The tablets of which the map gives this node a replica, in its order. They are picked once for each
+    /// map, so that what an idle server looks at does not grow with the ring.
     pub fn own_places(&self, ring: &RingMap) -> Arc<[TabletPlace]> {
         let mut own = self.own.lock();
         if own.0 != ring.version {
