@@ -19,6 +19,11 @@ pub fn notify(state: NotifyState<'_>) {
     }
 }
 
+/// systemd has started this process.
+pub fn is_under_systemd() -> bool {
+    std::env::var_os("NOTIFY_SOCKET").is_some()
+}
+
 /// The daemon begins: what it waited for is no longer its status.
 pub fn begins() {
     notify(NotifyState::Status(""));

@@ -25,7 +25,7 @@ use rcgen::{BasicConstraints, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose, PK
 use crate::error::{CommandError, codes};
 
 pub use copy::{AuthorityCopy, COPY_MAX_BYTES, CopyError, Opener, Readers};
-pub use read::{days_left, view};
+pub use read::{days_left, days_until, view};
 pub use rotation::{begin_rotation, end_rotation, switch};
 pub use sign::Subject;
 

@@ -39,8 +39,12 @@ pub(super) fn authority(path: &Path, pem: &str) -> Result<Found, AuthorityError>
 /// Whole days until the first certificate of a PEM text expires; negative once it has.
 pub fn days_left(pem: &str) -> Option<i64> {
     let (_, pem) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).ok()?;
-    let end = pem.parse_x509().ok()?.validity().not_after.to_datetime();
-    Some((end - OffsetDateTime::now_utc()).whole_days())
+    days_until(pem.parse_x509().ok()?.validity().not_after.timestamp())
+}
+
+/// The same for an end in seconds since the Unix epoch.
+pub fn days_until(end_s: i64) -> Option<i64> {
+    Some((OffsetDateTime::from_unix_timestamp(end_s).ok()? - OffsetDateTime::now_utc()).whole_days())
 }
 
 /// A node's certificate with the issuer that signed it, if any.

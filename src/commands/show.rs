@@ -196,7 +196,7 @@ async fn instances(session: &mut Session, words: &InstanceWords) -> Result<Listi
     let (inventory, observed) = operation::observe_scope(session, scope).await?;
     let mut listing =
         Listing::new(&["instance", "role", "cluster", "config", "address", "version", "status", "why"]);
-    for report in nodes.iter().filter_map(|node| InstanceReport::of(&inventory, &observed, node)) {
+    for report in InstanceReport::all(&inventory, &observed, &nodes) {
         let row = vec![
             report.instance.clone(),
             report.role.to_owned(),

@@ -184,7 +184,7 @@ fn new_token(
     } else {
         Vec::new()
     };
-    let serving = nodes.unwrap_or_default().iter().filter(|node| Node::stays_in_service(node));
+    let serving = nodes.unwrap_or_default().iter().filter(|node| Node::stays(node));
     Ok(JoinToken {
         cluster: id_of(inventory, cluster)?,
         id: TokenId(uuid::Uuid::new_v4()),

@@ -74,8 +74,8 @@ impl Place {
     async fn look(&self, session: &mut Session) -> Result<Look, CommandError> {
         let inventory = session.inventory()?;
         let hosts = inventory.nodes_of(&self.name).into_iter().filter_map(|node| inventory.host_of(&node));
-        let scope = Scope::of(hosts, session.timeout());
-        let scope = Scope { down_limit: Some(DOWN_TIMEOUT.min(session.timeout())), ..scope };
+        let down_limit = Some(DOWN_TIMEOUT.min(session.timeout()));
+        let scope = Scope { down_limit, may_call_roll: true, ..Scope::of(hosts, session.timeout()) };
         let (inventory, observed) = operation::observe_scope(session, scope).await?;
         let at_ms = self.began.elapsed().as_millis() as u64;
         Look::of(&inventory, &observed, &self.name, at_ms).ok_or_else(|| {

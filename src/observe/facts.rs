@@ -241,7 +241,7 @@ impl NodeLines {
     }
 }
 
-fn nothing_known() -> HostFacts {
+pub fn nothing_known() -> HostFacts {
     HostFacts {
         architecture: String::new(),
         kernel: String::new(),

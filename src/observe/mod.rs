@@ -3,7 +3,9 @@
 
 mod daemons;
 mod facts;
+mod home;
 mod lost;
+mod roll;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,12 +16,14 @@ use dkc_core::config::Vocabulary;
 use dkc_core::ids::HostAddress;
 use dkc_core::versions::ProgramVersions;
 use dkc_inventory::check::wanted_reaches;
-use dkc_inventory::model::{Host as HostEntry, Inventory, NodeName, node_dir, this_machine};
+use dkc_inventory::model::{Host as HostEntry, Inventory, NodeName};
 use dkc_inventory::observed::{HostFacts, HostView, NodeView, Observed, Silence};
 use futures::StreamExt;
 
 use daemons::Daemons;
+pub use home::{home_of, open, root_of};
 use lost::Lost;
+use roll::{Heard, Roll};
 
 use crate::world::{Host, Input, Script, World, WorldError};
 
@@ -59,6 +63,9 @@ pub struct Scope {
     pub wants_unregistered: bool,
     /// Also ask each server of a large ring for all members, which the voters of its meta group tell anyway.
     pub wants_all_members: bool,
+    /// Only what `status` shows of nodes matters, so that those of a large ring may be heard by a roll call.
+    /// Of a host that has no others, nothing is known then but `nodes`.
+    pub may_call_roll: bool,
     /// Timeout of a daemon's reply.
     pub limit: Duration,
     /// Longest wait for hosts whose servers are DOWN in the ring. `None`: the same as for all hosts.
@@ -80,6 +87,7 @@ impl Scope {
             wants_programs: false,
             wants_unregistered: false,
             wants_all_members: false,
+            may_call_roll: false,
             limit,
             down_limit: None,
             on_view: None,
@@ -96,10 +104,15 @@ pub async fn observe(world: &World, inventory: &Inventory, scope: &Scope) -> Obs
     let reaches = Arc::new(reaches);
     let lost = &scope.down_limit.map(Lost::new);
     let daemons = &Daemons::new(scope.limit, !scope.wants_all_members);
+    let roll = Roll { world, inventory, limit: scope.limit };
+    let mut heard =
+        roll.call(|server| scope.may_call_roll && scope.hosts.contains(&server.address.host)).await;
     let questions = scope.hosts.iter().map(|address| {
         let reaches = reaches.clone();
+        let on_host = inventory.nodes_on(address);
+        let heard: Heard = on_host.iter().filter_map(|node| heard.remove_entry(node)).collect();
         async move {
-            let asking = ask_host(world, inventory, scope, address, &reaches, daemons);
+            let asking = ask_host(world, inventory, scope, address, &reaches, daemons, heard);
             let view = match lost {
                 None => asking.await,
                 Some(lost) => {
@@ -141,9 +154,21 @@ async fn ask_host(
     address: &HostAddress,
     reaches: &BTreeMap<HostAddress, BTreeSet<String>>,
     daemons: &Daemons,
+    heard: Heard,
 ) -> HostView {
-    match facts_of(world, inventory, scope, address, reaches, daemons).await {
-        Ok(facts) => HostView::Facts(Box::new(facts)),
+    let mut nodes = inventory.nodes_on(address);
+    nodes.retain(|node| !heard.contains_key(node));
+    let facts = if nodes.is_empty() && !heard.is_empty() {
+        Ok(facts::nothing_known())
+    } else {
+        facts_of(world, inventory, scope, address, reaches, daemons, nodes).await
+    };
+    match facts {
+        Ok(mut facts) => {
+            facts.other_nodes.retain(|name| !name.parse().is_ok_and(|node| heard.contains_key(&node)));
+            facts.nodes.extend(heard);
+            HostView::Facts(Box::new(facts))
+        }
         Err(error) => silence(error),
     }
 }
@@ -166,12 +191,12 @@ async fn facts_of(
     address: &HostAddress,
     reaches: &BTreeMap<HostAddress, BTreeSet<String>>,
     daemons: &Daemons,
+    mut nodes: Vec<NodeName>,
 ) -> Result<HostFacts, WorldError> {
     let silent =
         |message: String| WorldError::Silent { host: address.clone(), kind: Silence::Other, message };
     let entry = inventory.host(address).ok_or_else(|| silent("not in the inventory".into()))?;
     let host = world.host(address, &entry).await?;
-    let mut nodes = inventory.nodes_on(address);
     let removed = inventory.clusters.keys().flat_map(|cluster| inventory.removed_of(cluster));
     nodes.extend(removed.filter(|node| inventory.host_of(node).as_ref() == Some(address)));
     let service = match (scope.is_supervised, scope.wants_manager) {
@@ -268,49 +293,6 @@ async fn ask_programs(host: &Host, root: &str) -> Result<BTreeMap<String, Progra
         Some((digest.to_owned(), serde_json::from_str(json).ok()?))
     };
     Ok(text.lines().filter_map(told).collect())
-}
-
-/// Opens a host of the inventory.
-pub async fn open(world: &World, inventory: &Inventory, address: &HostAddress) -> Result<Host, WorldError> {
-    let unknown = || WorldError::Silent {
-        host: address.clone(),
-        kind: Silence::Other,
-        message: "not in the inventory".into(),
-    };
-    let entry = inventory.host(address).ok_or_else(unknown)?;
-    world.host(address, &entry).await
-}
-
-/// The root directory of a host's nodes, for commands that need no other fact.
-pub async fn root_of(
-    world: &World,
-    inventory: &Inventory,
-    address: &HostAddress,
-) -> Result<(Host, String), WorldError> {
-    let host = open(world, inventory, address).await?;
-    if let Some(root) = inventory.host(address).and_then(|entry| entry.data_dir.clone()) {
-        return Ok((host, root));
-    }
-    let script = Script {
-        what: "the probe",
-        text: concat!(include_str!("root.sh"), "printf '%s' \"$root\"\n"),
-        arguments: &["-"],
-        input: Input::Nothing,
-        limit: CLOCK_LIMIT,
-    };
-    let root = host.must(script).await?.text();
-    Ok((host, root))
-}
-
-/// Where a node is: its host and its directory there, for commands that need no other fact.
-pub async fn home_of(
-    world: &World,
-    inventory: &Inventory,
-    node: &NodeName,
-) -> Result<(Host, String), WorldError> {
-    let address = inventory.host_of(node).unwrap_or_else(this_machine);
-    let (host, root) = root_of(world, inventory, &address).await?;
-    Ok((host, node_dir(&root, node)))
 }
 
 /// The host's clock minus ours, assuming that its reply took half of the round trip.

@@ -82,6 +82,7 @@ impl Watch {
         let hosts = hosts.filter(|host| !self.refused.0.contains_key(host));
         let scope = Scope {
             down_limit: Some(DOWN_TIMEOUT),
+            may_call_roll: true,
             is_supervised: session.store.is_supervised(),
             ..Scope::of(hosts, session.timeout())
         };

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde_json::{Value, json};
 
 use crate::applications::{LIMIT, ask, slaves};
@@ -45,12 +47,72 @@ fn a_slave_serves_by_a_few_connections_while_servers_restart_in_waves() {
     here.ok("stop slave --id 0 --yes");
 }
 
+/// The directory of a server.
+fn home(here: &Here, number: usize) -> String {
+    let host = if number.is_multiple_of(4) { String::new() } else { format!("-{}", number % 4 + 1) };
+    format!("{}{host}/c0-{number}", here.data())
+}
+
+#[test]
+fn status_hears_servers_by_a_roll_call_and_looks_at_the_hosts_of_unusual_ones() {
+    let (here, _) = large(2);
+    let troubles = |form: &str| {
+        let report: Value =
+            serde_json::from_str(&here.ok(&format!("status cluster {form} -o json"))).unwrap();
+        let words =
+            |it: &Value| format!("{} {}", it["subject"].as_str().unwrap(), it["what"].as_str().unwrap());
+        Vec::from_iter(report[0]["troubles"].as_array().expect("its troubles").iter().map(words))
+    };
+    let wait_until_said = |form: &str, wanted: &[&str]| {
+        let is_said = |said: &[String], want: &&str| said.iter().any(|it| it.starts_with(want));
+        wait_for(&format!("status {form} says {wanted:?}"), LIMIT, || {
+            let said = troubles(form);
+            (said.len() == wanted.len() && wanted.iter().all(|want| is_said(&said, want))).then_some(())
+        });
+    };
+
+    // The fourth host, on which no server votes in the meta group, takes no login.
+    let path = here.stage.inventory().join("inventory.yaml");
+    let inventory = std::fs::read_to_string(&path).unwrap();
+    let mut closed: serde_yaml::Value = serde_yaml::from_str(&inventory).unwrap();
+    let fourth = &mut closed["hosts"]["127.0.0.4"];
+    (fourth["local"], fourth["port"]) = (false.into(), here.free_port().into());
+    std::fs::write(&path, serde_yaml::to_string(&closed).unwrap()).unwrap();
+    wait_until_said("", &[]);
+    wait_until_said(
+        "--long",
+        &["No.3 works, but", "No.7 works, but", "No.11 works, but", "No.15 works, but"],
+    );
+    std::fs::write(&path, &inventory).unwrap();
+
+    let file = |number: usize, name: &str| format!("{}/{name}", home(&here, number));
+    let read = |path: &str| std::fs::read_to_string(path).unwrap();
+    let kill =
+        |path: String| kill(Pid::from_raw(read(&path).trim().parse().unwrap()), Signal::SIGKILL).unwrap();
+    let config = read(&file(5, "node.yaml"));
+    assert!(config.contains("request_deadline_ms: 30000"), "{config}");
+    std::fs::write(file(5, "node.yaml"), config.replace("deadline_ms: 30000", "deadline_ms: 20000")).unwrap();
+    std::fs::remove_file(file(6, "node.yaml")).unwrap();
+    std::fs::remove_file(file(7, "tls/node.pem")).unwrap();
+    kill(file(8, "run/dkcd.pid"));
+    kill(file(9, "run/daemon.lock"));
+    let wanted = [
+        "No.5 its node.yaml was changed by hand",
+        "No.6 its node.yaml is gone",
+        "No.7 it has no readable certificate",
+        "No.8 its supervisor has ended",
+        "No.9 was killed once",
+    ];
+    wait_until_said("--long", &wanted);
+    wait_until_said("", &wanted);
+    here.ok("stop slave --id 0 --yes");
+}
+
 #[test]
 fn a_server_knows_of_all_others_and_is_connected_to_a_few() {
     let (here, port) = large(4);
     let said = |number: usize, request: &str| {
-        let host = if number.is_multiple_of(4) { String::new() } else { format!("-{}", number % 4 + 1) };
-        let status = here.ok(&format!("daemon ctl --dir {}{host}/c0-{number} '{request}'", here.data()));
+        let status = here.ok(&format!("daemon ctl --dir {} '{request}'", home(&here, number)));
         serde_json::from_str::<Value>(&status).unwrap()["status"]["role"]["server"].take()
     };
     let down = |number: usize| {

@@ -27,11 +27,10 @@ pub struct Look {
 impl Look {
     /// `None` if the cluster is not registered.
     pub fn of(inventory: &Inventory, observed: &Observed, name: &ClusterName, at_ms: u64) -> Option<Look> {
-        let of_this = inventory.slaves.iter().filter(|(_, slave)| slave.cluster == *name);
         Some(Look {
             at_ms,
             cluster: ClusterReport::of(inventory, observed, name)?,
-            slaves: of_this.filter_map(|(id, _)| SlaveReport::of(inventory, observed, *id)).collect(),
+            slaves: SlaveReport::all(inventory, observed, &inventory.slaves_of(name)),
             ring: RingFacts::of(inventory, observed, name).map(|facts| facts.view.ring.clone()),
         })
     }

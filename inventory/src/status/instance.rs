@@ -1,6 +1,8 @@
 //! One line for each node of all clusters: where it runs, what it belongs to, which release it is, and how it
 //! is.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 
 use crate::condition::{NodeCondition, State};
@@ -42,12 +44,29 @@ pub struct InstanceReport {
 }
 
 impl InstanceReport {
-    /// `None` for a node that is not registered.
-    pub fn of(inventory: &Inventory, observed: &Observed, node: &NodeName) -> Option<InstanceReport> {
+    /// Of those that are registered, in this order.
+    pub fn all(inventory: &Inventory, observed: &Observed, nodes: &[NodeName]) -> Vec<InstanceReport> {
+        let facts = |name| Some((name, RingFacts::of(inventory, observed, name)?));
+        let rings: BTreeMap<_, _> = inventory.clusters.keys().filter_map(facts).collect();
+        let is_detached = |node: &NodeName| match node {
+            NodeName::Server(name, number) => rings.get(name).is_some_and(|ring| ring.holds_nothing(*number)),
+            NodeName::Slave(..) => false,
+        };
+        nodes
+            .iter()
+            .filter_map(|node| InstanceReport::of(inventory, observed, node, is_detached(node)))
+            .collect()
+    }
+
+    fn of(
+        inventory: &Inventory,
+        observed: &Observed,
+        node: &NodeName,
+        is_detached: bool,
+    ) -> Option<InstanceReport> {
         let cluster = inventory.clusters.get(node.cluster())?;
         let host = inventory.host_of(node)?;
         let condition = NodeCondition::of(inventory, observed, node);
-        let is_detached = is_detached(inventory, observed, node);
         let (role, address) = match node {
             NodeName::Server(name, number) => {
                 ("server", inventory.server(name, *number)?.address.to_string())
@@ -67,10 +86,4 @@ impl InstanceReport {
             why: condition.why.or(is_detached.then(|| DETACHED.to_owned())).or(condition.notice),
         })
     }
-}
-
-/// A member that holds no data and will not, by what the ring says.
-fn is_detached(inventory: &Inventory, observed: &Observed, node: &NodeName) -> bool {
-    let NodeName::Server(name, number) = node else { return false };
-    RingFacts::of(inventory, observed, name).is_some_and(|facts| facts.holds_nothing(*number))
 }

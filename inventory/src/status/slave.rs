@@ -9,7 +9,7 @@ use crate::condition::{NodeCondition, State};
 use crate::duration::duration;
 use crate::model::Inventory;
 use crate::observed::Observed;
-use crate::troubles::{Severity, Trouble, link_trouble, troubles_of_slave};
+use crate::troubles::{Severity, Trouble, link_trouble, troubles_of_slaves};
 
 /// A slave's report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -40,8 +40,18 @@ pub struct SlaveReport {
 }
 
 impl SlaveReport {
-    /// `None` if the slave is not registered.
-    pub fn of(inventory: &Inventory, observed: &Observed, id: SlaveId) -> Option<SlaveReport> {
+    /// Of those that are registered, in this order. What the servers say is gathered once for all of them.
+    pub fn all(inventory: &Inventory, observed: &Observed, ids: &[SlaveId]) -> Vec<SlaveReport> {
+        let mut troubles = troubles_of_slaves(inventory, observed, ids);
+        ids.iter().filter_map(|id| SlaveReport::of(inventory, observed, *id, troubles.remove(id)?)).collect()
+    }
+
+    fn of(
+        inventory: &Inventory,
+        observed: &Observed,
+        id: SlaveId,
+        troubles: Vec<Trouble>,
+    ) -> Option<SlaveReport> {
         let entry = inventory.slaves.get(&id)?;
         let node = inventory.slave_node(id)?;
         let NodeCondition { state, why, notice, said, restarts } =
@@ -50,7 +60,6 @@ impl SlaveReport {
             RoleStatus::Slave(slave) => link_trouble(inventory, observed, &entry.cluster, slave),
             RoleStatus::Server(_) => None,
         });
-        let troubles = troubles_of_slave(inventory, observed, id);
         let hindered = troubles.iter().find(|trouble| trouble.severity <= Severity::Weak);
         let (status, why) = match (state, links) {
             (State::Running, Some(trouble)) => (State::Degraded, Some(trouble)),

@@ -11,7 +11,7 @@ mod silence;
 mod slave;
 mod slow;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_core::control::{Health, RoleStatus};
 use dkc_core::ids::{ClusterName, HostAddress, MemberNo, SlaveId};
@@ -99,7 +99,11 @@ struct Look<'a> {
     ring: Option<RingFacts<'a>>,
 }
 
-impl Look<'_> {
+impl<'a> Look<'a> {
+    fn of(inventory: &'a Inventory, observed: &'a Observed, cluster: &'a ClusterName) -> Look<'a> {
+        Look { inventory, observed, cluster, ring: RingFacts::of(inventory, observed, cluster) }
+    }
+
     /// Every tablet has servers enough that take a write.
     fn has_quorum(&self) -> bool {
         self.ring.as_ref().is_some_and(|ring| ring.tolerates().is_some() && ring.trouble().is_none())
@@ -133,18 +137,25 @@ impl Look<'_> {
     }
 }
 
-/// All that is wrong with one slave, the worst first; nothing if its host was not asked.
-pub fn troubles_of_slave(inventory: &Inventory, observed: &Observed, id: SlaveId) -> Vec<Trouble> {
-    let Some(slave) = inventory.slaves.get(&id) else { return Vec::new() };
-    let cluster = &slave.cluster;
-    let look = Look { inventory, observed, cluster, ring: RingFacts::of(inventory, observed, cluster) };
-    slave::slave(&look, id)
+/// All that is wrong with each of these slaves, the worst first; nothing if its host was not asked.
+pub fn troubles_of_slaves(
+    inventory: &Inventory,
+    observed: &Observed,
+    ids: &[SlaveId],
+) -> BTreeMap<SlaveId, Vec<Trouble>> {
+    let mut looks = BTreeMap::new();
+    let troubles = |id: &SlaveId| {
+        let cluster = &inventory.slaves.get(id)?.cluster;
+        let look = looks.entry(cluster).or_insert_with(|| Look::of(inventory, observed, cluster));
+        Some((*id, slave::slave(look, *id)))
+    };
+    ids.iter().filter_map(troubles).collect()
 }
 
 /// All that is wrong with a cluster, its servers and its slaves, the worst first. *Invariant:* only about
 /// hosts that were asked.
 pub fn troubles_of(inventory: &Inventory, observed: &Observed, cluster: &ClusterName) -> Vec<Trouble> {
-    let look = Look { inventory, observed, cluster, ring: RingFacts::of(inventory, observed, cluster) };
+    let look = Look::of(inventory, observed, cluster);
     let mut found = match cluster::at_rest(&look) {
         Some(rest) => vec![rest],
         None => {

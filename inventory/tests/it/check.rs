@@ -263,7 +263,7 @@ fn a_slave_that_is_cut_off_from_a_server_is_told() {
         let findings = check::check(&inventory, &observed, &hosts, &lab::deploy_request().program);
         let found = findings.into_iter().find(|finding| finding.topic == "slave");
         assert_eq!(found.map(|found| found.what), want.map(|want| format!("c0-slave0: {want}")));
-        let report = SlaveReport::of(&inventory, &observed, id).unwrap();
+        let report = SlaveReport::all(&inventory, &observed, &[id]).remove(0);
         let state = if want.is_some() { State::Degraded } else { State::Running };
         assert_eq!((report.status, report.why.as_deref()), (state, want));
     };

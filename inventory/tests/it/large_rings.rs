@@ -4,18 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_core::config::ServerEntry;
 use dkc_core::control::{MemberView, NodeStatus, RoleStatus};
-use dkc_core::ids::{HostAddress, NodeId};
+use dkc_core::ids::{HostAddress, NodeId, NodeUuid, SlaveId};
 use dkc_core::meta::{Founder, MetaCommand, MetaState, MetaView};
 use dkc_inventory::check::{self, Finding, Grade};
 use dkc_inventory::edit;
 use dkc_inventory::live::{Live, Look};
-use dkc_inventory::model::{Inventory, NodeName};
-use dkc_inventory::observed::{Observed, RunState};
+use dkc_inventory::model::{Inventory, NodeName, Slave};
+use dkc_inventory::observed::{NodeView, Observed, RunState};
 use dkc_inventory::plan::{self, HostAction, Plan, RestartRequest};
 use dkc_inventory::render;
 use dkc_inventory::ring_facts::RingFacts;
 use dkc_inventory::sides::{self, sides};
-use dkc_inventory::status::ClusterReport;
+use dkc_inventory::status::{ClusterReport, InstanceReport, SlaveReport, State};
 
 use crate::lab;
 
@@ -144,6 +144,29 @@ fn brief_answers_of_a_thousand_servers_tell_who_is_down() {
     assert_eq!((facts.tolerates(), facts.tablets_below_target()), (Some(0), 3));
     let report = ClusterReport::of(&inventory, &observed, &name).unwrap();
     assert_eq!(report.verdict(), "c0 is served, and tolerates 0 more failures");
+}
+
+#[test]
+fn each_of_a_thousand_servers_and_a_thousand_slaves_has_its_report() {
+    let (mut inventory, mut observed) = answering_briefly(1000, &[700]);
+    let (name, mut fresh) = ("c0".parse().unwrap(), lab::counter());
+    (0..2000).for_each(|_| _ = fresh());
+    let request = lab::slave_request("c0", Some("server-3"));
+    inventory = edit::register_slave(&inventory, &request, &mut fresh).unwrap().inventory;
+    let first = inventory.slaves[&SlaveId(0)].clone();
+    inventory
+        .slaves
+        .extend((1..1000).map(|id| (SlaveId(id), Slave { node_uuid: NodeUuid(fresh()), ..first.clone() })));
+    let (ids, nodes) = (inventory.slaves_of(&name), inventory.node_names());
+    let beside = &mut lab::facts_mut(&mut observed, "server-3").nodes;
+    beside.extend(
+        nodes.iter().filter(|node| !node.is_server()).map(|node| (node.clone(), NodeView::default())),
+    );
+    let slaves = SlaveReport::all(&inventory, &observed, &ids);
+    assert!(slaves.iter().map(|slave| slave.id).eq(ids));
+    assert!(slaves.iter().all(|slave| slave.troubles[0].what == "is not installed"));
+    let instances = InstanceReport::all(&inventory, &observed, &nodes);
+    assert_eq!(instances.iter().filter(|instance| instance.status == State::Running).count(), 999);
 }
 
 #[test]

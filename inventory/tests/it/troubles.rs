@@ -187,7 +187,7 @@ fn a_certificate_that_is_gone_or_has_ended_is_the_cause_of_a_slave_that_reaches_
         };
         servers.iter_mut().for_each(|link| link.is_connected = is_connected);
         assert_eq!(told(&inventory, &observed), want);
-        let report = SlaveReport::of(&inventory, &observed, SlaveId(0)).unwrap();
+        let report = SlaveReport::all(&inventory, &observed, &[SlaveId(0)]).remove(0);
         assert_eq!((report.status, report.troubles.len()), (State::Degraded, 1));
     };
     let ended = "its certificate has expired: new connections fail → deploy -n c0 --config-only";

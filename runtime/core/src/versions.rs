@@ -190,7 +190,7 @@ mod tests {
         assert_eq!(ProgramVersions::told_by(&told(&json)), Some(own));
         assert_eq!(
             json,
-            r#"{"release":"0.9.0","wire":[1,8],"state":[1,6],"log":[1,1],"meta":[1,5],"vocabulary":3}"#
+            r#"{"release":"0.9.0","wire":[1,9],"state":[1,6],"log":[1,1],"meta":[1,6],"vocabulary":3}"#
         );
         for silent in [&b""[..], b"#!/bin/sh\n", MARK_BACKWARDS, &told("{}"), &told("{\"release\":\"1\"")] {
             assert_eq!(ProgramVersions::told_by(silent), None);
@@ -222,6 +222,6 @@ mod tests {
         check(7, 1, 1, Some("the state on disk has format 7, and 0.9.0 reads 1 to 6"));
         check(0, 1, 1, Some("the state on disk has format 0, and 0.9.0 reads 1 to 6"));
         check(2, 2, 1, Some("the Raft log on disk has format 2, and 0.9.0 reads 1"));
-        check(2, 1, 6, Some("the meta state on disk has format 6, and 0.9.0 reads 1 to 5"));
+        check(2, 1, 7, Some("the meta state on disk has format 7, and 0.9.0 reads 1 to 6"));
     }
 }

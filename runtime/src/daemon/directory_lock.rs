@@ -13,6 +13,8 @@ use nix::fcntl::{Flock, FlockArg};
 /// Replaces the pid on a clean release: the process may exist for a moment longer, and a
 /// reader of the file must not take it for a running node.
 const LET_GO: &[u8] = b"-\n";
+/// The same if the holder ends with an error.
+const FAILED: &[u8] = b"!\n";
 /// Longest time without a pid in a locked file: between locking and writing it, or between clearing it and
 /// unlocking.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -29,6 +31,8 @@ pub enum LockError {
 /// Held as long as this lives.
 pub struct DirectoryLock {
     file: Flock<File>,
+    follows_failure: bool,
+    last_line: &'static [u8],
 }
 
 impl Drop for DirectoryLock {
@@ -36,8 +40,8 @@ impl Drop for DirectoryLock {
         // If this fails the pid stays, as after a crash: readers then check whether the process exists.
         let rewound = self.file.seek(io::SeekFrom::Start(0));
         let _ = rewound
-            .and_then(|_| self.file.write_all(LET_GO))
-            .and_then(|()| self.file.set_len(LET_GO.len() as u64));
+            .and_then(|_| self.file.write_all(self.last_line))
+            .and_then(|()| self.file.set_len(self.last_line.len() as u64));
     }
 }
 
@@ -57,10 +61,22 @@ impl DirectoryLock {
             }
             Err((_, errno)) => return Err(fail(errno.into())),
         };
+        let mut before = Vec::new();
+        file.read_to_end(&mut before).and_then(|_| file.rewind()).map_err(fail)?;
         // In place: on a full disk a truncated file could not be written again.
         let line = format!("{}\n", std::process::id());
         file.write_all(line.as_bytes()).and_then(|()| file.set_len(line.len() as u64)).map_err(fail)?;
-        Ok(DirectoryLock { file })
+        Ok(DirectoryLock { file, follows_failure: !before.is_empty() && before != LET_GO, last_line: LET_GO })
+    }
+
+    /// The holder before this one crashed, was killed, or noted a failure.
+    pub fn follows_failure(&self) -> bool {
+        self.follows_failure
+    }
+
+    /// For the next holder.
+    pub fn note_failure(&mut self) {
+        self.last_line = FAILED;
     }
 
     /// The process that holds the lock now.
@@ -117,5 +133,19 @@ mod tests {
         std::fs::write(&path, "12345678901\n").expect("written");
         let _lock = DirectoryLock::take(&path).expect("free");
         assert_eq!(DirectoryLock::holder(&path).expect("readable"), Some(mine));
+    }
+
+    #[test]
+    fn a_holder_knows_whether_the_one_before_has_failed() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("lock");
+        let take = || DirectoryLock::take(&path).expect("free");
+        assert!(!take().follows_failure(), "there was none");
+        assert!(!take().follows_failure(), "it has let go");
+        take().note_failure();
+        assert!(take().follows_failure());
+        assert!(!take().follows_failure());
+        std::fs::write(&path, "4711\n").expect("written");
+        assert!(take().follows_failure(), "it was killed");
     }
 }

@@ -31,6 +31,7 @@ mod holders;
 mod measuring;
 mod node_port;
 mod peer_control;
+mod roll_call;
 mod rollback_check;
 pub mod salvage;
 pub mod server;

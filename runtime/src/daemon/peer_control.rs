@@ -1,5 +1,5 @@
 //! Messages between servers apart from Raft: initialise the meta group, decline leadership, hibernate
-//! groups, take cuts, tell the time, what is remembered and who is down.
+//! groups, take cuts, tell the time, what is remembered and who is down, answer a roll call.
 
 use std::sync::Arc;
 
@@ -11,6 +11,7 @@ use super::cuts::Cuts;
 use super::drivers::founding::{BEGIN_META, Founding};
 use super::drivers::hearsay::Gossip;
 use super::drivers::hibernation::Hibernator;
+use super::roll_call::{Answering, ROLL_CALL};
 use super::rollback_check::Standing;
 use super::state::liveness::Liveness;
 use super::state::load::ServerLoads;
@@ -26,6 +27,7 @@ pub struct PeerControl {
     pub loads: Arc<ServerLoads>,
     pub standing: Arc<Standing>,
     pub clocks: Arc<Clocks>,
+    pub present: Answering,
 }
 
 impl PeerControl {
@@ -45,6 +47,9 @@ impl PeerControl {
         }
         if let Some(answer) = self.cuts.answer(body).await {
             return answer;
+        }
+        if body == ROLL_CALL {
+            return serde_json::to_vec(&(self.present)().await).unwrap_or_default().into();
         }
         if body == BEGIN_META {
             if let Err(error) = self.founding.begin_meta_if_voter().await {

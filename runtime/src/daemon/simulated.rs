@@ -61,5 +61,7 @@ async fn begin(config: NodeConfig) -> Result<Running, StartError> {
     let began = Instant::now();
     let disk = of_this_node(Disk::open(&directory, &config, &role)).await?;
     let (_, stopped) = watch::channel(false);
-    Running::start(Parts { directory, config, role, tls, listener, disk, began, stopped }).await
+    let has_failed_before = false;
+    Running::start(Parts { directory, config, role, tls, listener, disk, began, has_failed_before, stopped })
+        .await
 }

@@ -158,7 +158,19 @@ fn check_no_mark(path: PathBuf, refused: impl Fn(PathBuf, String) -> StartError)
 
 /// Runs the node until it is asked to stop. Returns after a clean shutdown.
 pub async fn run(directory: PathBuf, config: NodeConfig) -> Result<(), StartError> {
-    let _lock = DirectoryLock::take(&directory.join(layout::DAEMON_LOCK))?;
+    let mut lock = DirectoryLock::take(&directory.join(layout::DAEMON_LOCK))?;
+    let ended = run_locked(directory, config, lock.follows_failure()).await;
+    if ended.is_err() {
+        lock.note_failure();
+    }
+    ended
+}
+
+async fn run_locked(
+    directory: PathBuf,
+    config: NodeConfig,
+    has_failed_before: bool,
+) -> Result<(), StartError> {
     check_identity(&directory, config.node_uuid)?;
     check_not_removed(&directory)?;
     let (stop, stopped) = watch::channel(false);
@@ -173,7 +185,7 @@ pub async fn run(directory: PathBuf, config: NodeConfig) -> Result<(), StartErro
     match config.role.clone() {
         Role::Server(role) => {
             fatal::set_node(format!("{}-{}", config.cluster, role.number), directory.clone());
-            let ended = run_server(directory.clone(), config, role, ready, stopped).await;
+            let ended = run_server(directory.clone(), config, role, has_failed_before, ready, stopped).await;
             if let Err(error) = &ended
                 && error.is_damage()
             {
@@ -215,6 +227,7 @@ async fn run_server(
     directory: PathBuf,
     config: NodeConfig,
     role: ServerRole,
+    has_failed_before: bool,
     ready: impl FnOnce(),
     mut stopped: watch::Receiver<bool>,
 ) -> Result<(), StartError> {
@@ -237,6 +250,7 @@ async fn run_server(
         listener,
         disk,
         began,
+        has_failed_before,
         stopped: stopped.clone(),
     };
     let damaged = parts.directory.join(layout::DAMAGED);

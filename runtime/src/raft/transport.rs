@@ -144,6 +144,12 @@ impl Transport {
         self.oldest_wire() >= version
     }
 
+    /// The same without taking anything for granted, for what a server can do without.
+    pub fn all_are_known_to_speak(&self, version: u8) -> bool {
+        let spoken = |node: NodeId| self.link(node)?.wire_version();
+        self.circle().is_whole && self.others().into_iter().all(|node| spoken(node) >= Some(version))
+    }
+
     /// See `all_speak`.
     pub fn oldest_wire(&self) -> u8 {
         let circle = self.circle();

@@ -51,6 +51,7 @@ impl Handler for Slave {
                 | ControlRequest::RevokeToken { .. }
                 | ControlRequest::Tokens { .. }
                 | ControlRequest::Program
+                | ControlRequest::RollCall { .. }
                 | ControlRequest::Change { .. } => {
                     ControlReply::refusal("a slave does not change members; ask a server")
                 }

@@ -101,7 +101,7 @@ impl Slave {
                     address: node.address.clone(),
                     node: Some(node.uuid),
                 };
-                ring.nodes.iter().filter(|node| node.stays_in_service()).map(target).collect()
+                ring.nodes.iter().filter(|node| node.stays()).map(target).collect()
             }
             None => {
                 let target = |server: &dkc_core::config::ServerEntry| Target {

@@ -1,11 +1,11 @@
 //! Directories of landed formats: each starts with this program, has what was written, and takes more. What a
 //! later program has written is refused before anything is changed.
 //!
-//! `KEEP=node-8 cargo test -p dkcd --test cluster -- --ignored
-//! keeps_a_directory` made `tests/formats/node-8`: a server's data after writes, a split, a token (from
+//! `KEEP=node-9 cargo test -p dkcd --test cluster -- --ignored
+//! keeps_a_directory` made `tests/formats/node-9`: a server's data after writes, a split, a token (from
 //! `node-4` on), a stale record (5), a script with a stream (6), a user and a field that expires (7), a page
-//! of enrolled slaves (8), stopped by `kill -9`. A release that changes a format keeps one more, and leaves
-//! these as they are.
+//! of enrolled slaves (8), a planned merge (9), stopped by `kill -9`. A release that changes a format keeps
+//! one more, and leaves these as they are.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 
 use crate::lab::{Lab, Server, wait_for};
+use crate::membership::{remove, service_in, service_out};
 use crate::scripts::redis;
 
 /// In the data, too: a server's ring names it. No other test has an address on this part of loopback.
@@ -117,6 +118,21 @@ fn split(server: &Server) -> TabletId {
     child
 }
 
+/// The ring is large for the time of one merge, which is aborted.
+fn plan_a_merge(lab: &mut Lab) {
+    (0..dkcd::net::ALL_CONNECTED_MAX).for_each(|_| _ = lab.join(0));
+    let [server, others @ ..] = &lab.servers[..] else { panic!("no server") };
+    let change = |change| assert_eq!(server.change(change), ControlReply::Ok);
+    wait_for("all are up", || server.status().members.iter().all(|member| member.is_up));
+    change(MemberChange::SuspendMerge);
+    service_in(server, &others[0]);
+    change(MemberChange::Merge);
+    change(MemberChange::AbortMerge);
+    service_out(server, &others[0]);
+    wait_for("its replicas are dropped", || server.meta().leaving.is_empty());
+    others.iter().for_each(|other| remove(server, other));
+}
+
 fn issue_token(server: &Server) {
     let token = NewToken {
         id: TokenId(Uuid::new_v4()),
@@ -180,6 +196,7 @@ fn keeps_a_directory_of_the_present_format() {
     wait_for("the new tablet has records", || {
         server.status().tablets.iter().any(|tablet| tablet.tablet == child && tablet.records > 0)
     });
+    plan_a_merge(&mut lab);
     lab.kill_all();
     let to = kept(&name);
     assert!(!to.exists(), "{} is there: what is landed stays as it is", to.display());
@@ -196,6 +213,7 @@ fn a_directory_of_each_landed_format_starts_and_has_what_was_written() {
         ("node-6", DiskFormats { state: 5, log: 1, meta: 4 }, vec![TOKEN]),
         ("node-7", DiskFormats { state: 6, log: 1, meta: 4 }, vec![TOKEN]),
         ("node-8", DiskFormats { state: 6, log: 1, meta: 5 }, vec![TOKEN, "test", "test"]),
+        ("node-9", DiskFormats { state: 6, log: 1, meta: 6 }, vec![TOKEN, "test", "test"]),
     ];
     for (name, formats, labels) in landed {
         let mut lab = server_of(&kept(name));

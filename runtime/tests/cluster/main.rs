@@ -20,6 +20,8 @@ mod metrics;
 #[cfg(not(feature = "simulation"))]
 mod mixed;
 mod partial;
+#[cfg(not(feature = "simulation"))]
+mod plans;
 mod put_back;
 mod read_any;
 mod refusals;

@@ -26,7 +26,7 @@ pub fn service_in(at: &Server, who: &Server) {
 pub fn service_out(at: &Server, who: &Server) {
     assert_eq!(at.change(MemberChange::ServiceOut { node: who.entry.node_id }), ControlReply::Ok);
 }
-fn remove(at: &Server, who: &Server) {
+pub fn remove(at: &Server, who: &Server) {
     assert_eq!(at.change(MemberChange::RemoveNode { node: who.entry.node_id }), ControlReply::Ok);
 }
 

@@ -289,6 +289,7 @@ async fn play(servers: u32, tablets: u16, slaves: u32) {
     ring.change(MemberChange::RegisterNode { node_id: node, uuid, number, address, zone }).await;
     ring.cluster.deploy(entry).start().await;
     ring.serves(node, InRing::ServiceIn).await;
+    assert_eq!(server(&last).meta().state().format_version(), 6, "the leader has computed the placement");
     ring.counts(1).await;
     ring.routes(1).await;
     // Of the same zone.

@@ -168,7 +168,7 @@ pub async fn verdict(session: &mut Session, name: &ClusterName) -> Result<String
 /// service manager could run a node, so that a refresh does not try sudo.
 fn scope(session: &Session, hosts: BTreeSet<HostAddress>) -> Scope {
     let down_limit = Some(session.settings.timeout.unwrap_or(DOWN_TIMEOUT));
-    Scope { down_limit, ..Scope::of(hosts, session.timeout()) }
+    Scope { down_limit, may_call_roll: true, ..Scope::of(hosts, session.timeout()) }
 }
 
 async fn once(session: &mut Session, args: &Args) -> Result<(), CommandError> {
@@ -180,7 +180,8 @@ async fn once(session: &mut Session, args: &Args) -> Result<(), CommandError> {
     let on_view = waiting.clone().map(|waiting| -> OnView {
         Arc::new(move |address, view| waiting.answered(address.as_str(), &draw::view_words(view)))
     });
-    let scope = Scope { on_view, wants_all_members: args.long, ..scope(session, asked) };
+    let may_call_roll = !args.long && wanted.hosts.is_empty();
+    let scope = Scope { on_view, wants_all_members: args.long, may_call_roll, ..scope(session, asked) };
     let (inventory, observed) = operation::observe_scope(session, scope).await?;
     drop(waiting);
     let clusters: Vec<_> = wanted
@@ -189,8 +190,7 @@ async fn once(session: &mut Session, args: &Args) -> Result<(), CommandError> {
         .filter_map(|name| ClusterReport::of(&inventory, &observed, name))
         .map(|report| report.only(&wanted.numbers))
         .collect();
-    let slaves: Vec<_> =
-        wanted.slaves.iter().filter_map(|id| SlaveReport::of(&inventory, &observed, *id)).collect();
+    let slaves = SlaveReport::all(&inventory, &observed, &wanted.slaves);
     // A machine that comes and goes with its token decides about no exit status, unless it is named.
     let states = clusters.iter().map(|c| c.status).chain(slaves.iter().map(|s| s.status));
     let mut worst = states.max();
@@ -346,19 +346,15 @@ fn show(session: &Session, args: &Args, reports: &Reports, observed: &Observed, 
     if let Some(columns) = columns {
         draw::spare(&mut listing, columns);
     }
-    let above = listing.rows.len();
-    for slave in &reports.joined {
-        listing.push(draw::joined_row(slave), slave);
-    }
     // These come and go, so one that is not connected is nothing unusual.
-    let joined = listing.rows.split_off(above);
-    listing.rows.extend(listed(joined, "joined slaves", |_| true));
-    let above = listing.rows.len();
-    for slave in &reports.unknown {
-        listing.push(draw::unknown_row(slave), slave);
-    }
-    let unknown = listing.rows.split_off(above);
-    listing.rows.extend(listed(unknown, "unknown slaves", |_| true));
+    let mut passing = |noun: &str, add: &dyn Fn(&mut Listing)| {
+        let above = listing.rows.len();
+        add(&mut listing);
+        let rows = listing.rows.split_off(above);
+        listing.rows.extend(listed(rows, noun, |_| true));
+    };
+    passing("joined slaves", &|to| reports.joined.iter().for_each(|it| to.push(draw::joined_row(it), it)));
+    passing("unknown slaves", &|to| reports.unknown.iter().for_each(|it| to.push(draw::unknown_row(it), it)));
     session.show(usual, &listing);
 }
 

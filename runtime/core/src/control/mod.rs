@@ -42,6 +42,8 @@ pub const CONTROL_LINE_MAX_BYTES: usize = 96 * 1024 * 1024;
 /// Records of one `Import`, as the shell sends them; they are written at once, so that they share their
 /// rounds.
 pub const IMPORT_RECORDS: usize = 500;
+/// Servers of one `RollCall`, whose answers have some megabytes together.
+pub const ROLL_CALL_MAX: usize = 64;
 
 /// One line of JSON on the control socket; answered with one line, a `ControlReply`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -194,6 +196,11 @@ pub enum ControlRequest {
         /// What is changed.
         change: MemberChange,
     },
+    /// Asks other servers for their status, as far as this one is connected to them.
+    RollCall {
+        /// `ROLL_CALL_MAX` at most.
+        nodes: Vec<NodeId>,
+    },
 }
 
 impl ControlRequest {
@@ -265,6 +272,8 @@ pub enum ControlReply {
     History(Vec<Sample>),
     /// To `Tokens`.
     Tokens(Box<TokensView>),
+    /// To `RollCall`: those that have answered.
+    Roll(Vec<Present>),
     /// To `Program`.
     Program(ProgramView),
     /// A node was registered, or had been before.
@@ -310,6 +319,18 @@ pub struct TokensView {
     /// newer ones.
     #[serde(default)]
     pub certificates_until_s: BTreeMap<NodeUuid, i64>,
+}
+
+/// A server's answer to a roll call. It gives one only if it is kept running, did not fail the last time, and
+/// can use the certificate on its disk.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Present {
+    /// Brief, and without the configuration in use.
+    pub status: NodeStatus,
+    /// Brief.
+    pub tokens: TokensView,
+    /// SHA-256 of `node.yaml` as it is on the disk, in hex.
+    pub config_digest: String,
 }
 
 /// An executable.

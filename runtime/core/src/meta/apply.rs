@@ -50,6 +50,10 @@ impl MetaState {
                 self.check_operation(*operation)?;
                 self.change(change)
             }
+            MetaCommand::PlannedMerge { operation, plan } => {
+                self.check_operation(*operation)?;
+                self.start_merge(Some(plan))
+            }
             MetaCommand::MoveStarted { merge, tablet } => self.move_started(*merge, *tablet),
             MetaCommand::CaughtUp { merge, tablet } => self.caught_up(*merge, *tablet),
             MetaCommand::MoveDone { merge, tablet } => self.move_done(*merge, *tablet),
@@ -86,7 +90,7 @@ impl MetaState {
             }
             MemberChange::ServiceIn { node } => self.service_in(*node),
             MemberChange::ServiceOut { node } => self.service_out(*node),
-            MemberChange::Merge => self.start_merge(),
+            MemberChange::Merge => self.start_merge(None),
             MemberChange::CompleteMerge => self.complete_merge(),
             MemberChange::AbortMerge => self.abort_merge(),
             MemberChange::SuspendMerge => {

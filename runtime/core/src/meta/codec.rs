@@ -23,8 +23,11 @@ const STATE_WITH_TOKENS: u8 = 4;
 /// A state with pages of enrolled slaves: the range of their numbers follows, and each is a row of its own.
 const STATE_WITH_PAGES: u8 = 5;
 
+/// A state of a cluster whose leader has planned a merge; it holds what the one before does.
+const STATE_WITH_PLANS: u8 = 6;
+
 /// The newest version of a state.
-pub const META_STATE_NEWEST: u8 = STATE_WITH_PAGES;
+pub const META_STATE_NEWEST: u8 = STATE_WITH_PLANS;
 
 /// The row of group 0's keyspace that holds the state: some twenty bytes for each tablet.
 pub const META_ROW: &[u8] = b"meta";
@@ -85,7 +88,9 @@ impl MetaState {
     /// The lowest version that holds all there is: what follows the state stands in the order of the
     /// versions.
     pub fn format_version(&self) -> u8 {
-        if self.tokens.pages.last().is_some() {
+        if self.has_planned_merge {
+            STATE_WITH_PLANS
+        } else if self.tokens.pages.last().is_some() {
             STATE_WITH_PAGES
         } else if self.tokens != Tokens::default() {
             STATE_WITH_TOKENS
@@ -142,13 +147,14 @@ impl MetaState {
         row: impl Fn(&[u8]) -> Result<Option<Bytes>, String>,
     ) -> Result<Self, BadBytes> {
         let what = "meta snapshot";
-        let Some((&version @ STATE_WITH_REVOKED..=STATE_WITH_PAGES, body)) = bytes.split_first() else {
+        let Some((&version @ STATE_WITH_REVOKED..=META_STATE_NEWEST, body)) = bytes.split_first() else {
             return decode_versioned(what, bytes);
         };
         let damaged = |error: postcard::Error| BadBytes::Damaged { what, why: error.to_string() };
         let (mut state, rest) = postcard::take_from_bytes::<MetaState>(body).map_err(damaged)?;
         let (revoked, mut rest) = postcard::take_from_bytes(rest).map_err(damaged)?;
         state.revoked = revoked;
+        state.has_planned_merge = version >= STATE_WITH_PLANS;
         if version >= STATE_WITH_SPLITS {
             (state.splits, rest) = postcard::take_from_bytes(rest).map_err(damaged)?;
         }

@@ -10,6 +10,7 @@ use crate::ids::{
 };
 use crate::token::{SecretHash, TokenId};
 
+use super::plan::MergePlan;
 use super::tokens::NewToken;
 
 /// The id of a membership operation, chosen by who begins it, the same when they retry.
@@ -219,6 +220,13 @@ pub enum MetaCommand {
         /// The clock of the server that was asked.
         now_ms: u64,
     },
+    /// `MemberChange::Merge` with its placement. From `WIRE_VERSION_PLANS` on.
+    PlannedMerge {
+        /// As in `Change`.
+        operation: Option<OperationId>,
+        /// Of the meta group's leader.
+        plan: MergePlan,
+    },
 }
 
 /// What changes members: CHMPX's control words, registration and removal.
@@ -401,4 +409,10 @@ pub enum Refused {
         /// The rule.
         why: String,
     },
+    /// To `PlannedMerge`; the leader plans again.
+    #[error("the ring has changed since the merge was planned")]
+    PlanOutdated,
+    /// To `PlannedMerge`.
+    #[error("the placement that the leader has planned does not fit the ring")]
+    BadPlan,
 }

@@ -22,17 +22,24 @@ impl MetaState {
         tablets: u16,
         replicas: u32,
     ) -> Outcome {
-        let wanted = first_ring(cluster, founders, tablets, replicas)?;
+        let nodes = first_nodes(founders, tablets, replicas)?;
         if let Some(ring) = &self.ring {
-            return if is_same_founding(ring, &wanted, self.next_node_id, self.founding_tablets()) {
+            // A retry names no new node, although members may have come and gone since.
+            let is_known = |node: &Node| {
+                node.node_id < self.next_node_id
+                    && ring.node(node.node_id).is_none_or(|n| n.uuid == node.uuid)
+            };
+            let is_same =
+                (ring.cluster, self.founding_tablets(), ring.replicas) == (cluster, tablets, replicas);
+            return if is_same && nodes.iter().all(is_known) {
                 Ok(MetaReply::Done)
             } else {
                 Err(Refused::FoundedOtherwise { cluster: ring.cluster })
             };
         }
-        let highest = wanted.nodes.iter().map(|node| node.node_id.0).max().unwrap_or(0);
+        let highest = nodes.iter().map(|node| node.node_id.0).max().unwrap_or(0);
         self.next_node_id = NodeId(self.next_node_id.0.max(highest + 1));
-        self.ring = Some(wanted.into());
+        self.ring = Some(first_ring(cluster, nodes, tablets, replicas).into());
         Ok(MetaReply::Done)
     }
 
@@ -43,26 +50,15 @@ impl MetaState {
     }
 }
 
-/// Founding again is a retry as long as it is the same cluster in the same shape and names no new node.
-/// Members may have come and gone since.
-fn is_same_founding(ring: &RingMap, wanted: &RingMap, next: NodeId, founding_tablets: u16) -> bool {
-    let is_known =
-        |node: &Node| node.node_id < next && ring.node(node.node_id).is_none_or(|n| n.uuid == node.uuid);
-    ring.cluster == wanted.cluster
-        && usize::from(founding_tablets) == wanted.tablets.len()
-        && ring.replicas == wanted.replicas
-        && wanted.nodes.iter().all(is_known)
-}
-
-fn first_ring(
-    cluster: ClusterId,
-    founders: &[Founder],
-    tablets: u16,
-    replicas: u32,
-) -> Result<RingMap, Refused> {
+/// The members of the first ring map, or why there can be none.
+pub fn first_nodes(founders: &[Founder], tablets: u16, replicas: u32) -> Result<Vec<Node>, Refused> {
     check_founders(founders, tablets, replicas).map_err(|why| Refused::BadFounding { why })?;
     let mut nodes: Vec<Node> = founders.iter().map(first_node).collect();
     nodes.sort_by_key(|node| node.node_id);
+    Ok(nodes)
+}
+
+fn first_ring(cluster: ClusterId, nodes: Vec<Node>, tablets: u16, replicas: u32) -> RingMap {
     let place_nodes: Vec<PlaceNode> = nodes.iter().map(PlaceNode::from).collect();
     let assignment = place(&place_nodes, tablets, replicas, None);
     let first_place = |(tablet, assigned): (u16, Assigned)| {
@@ -78,7 +74,7 @@ fn first_ring(
         }
     };
     let tablets = (0..tablets).zip(assignment.tablets).map(first_place).collect();
-    Ok(RingMap { cluster, version: RingVersion(1), replicas, nodes, tablets })
+    RingMap { cluster, version: RingVersion(1), replicas, nodes, tablets }
 }
 
 fn first_node(founder: &Founder) -> Node {

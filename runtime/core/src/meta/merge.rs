@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::apply::Outcome;
 use super::service::notation;
-use super::{Leaving, MemberChange, MetaCommand, MetaReply, MetaState, Refused};
+use super::{Leaving, MemberChange, MergePlan, MetaCommand, MetaReply, MetaState, Refused};
 use crate::ids::{NodeId, RingVersion, TabletId};
 use crate::ring::{
     ActionProgress, Assigned, Assignment, InRing, MemberAction, Node, RingMap, placement_after,
@@ -123,7 +123,7 @@ impl Merge {
 }
 
 impl MetaState {
-    pub(super) fn start_merge(&mut self) -> Outcome {
+    pub(super) fn start_merge(&mut self, plan: Option<&MergePlan>) -> Outcome {
         self.check_nothing_splits("MERGE")?;
         if let Some(merge) = &self.merge {
             let next = match (merge.is_completing, merge.is_caught_up()) {
@@ -137,12 +137,17 @@ impl MetaState {
         if !ring.nodes.iter().any(|node| node.operate == ActionProgress::Pending) {
             return illegal("MERGE", "no member is [Pending]".into(), "SERVICEIN or SERVICEOUT");
         }
+        let target = match plan {
+            Some(plan) => plan.target(ring)?,
+            None => placement_after(ring, &[], &[]),
+        };
         ring.version.0 += 1;
-        let merge = plan_merge(ring);
+        let merge = merge_towards(ring, target);
         for node in ring.nodes.iter_mut().filter(|node| node.operate == ActionProgress::Pending) {
             node.operate = ActionProgress::Doing;
         }
         self.is_automerge_held = false;
+        self.has_planned_merge |= plan.is_some();
         self.merge = Some(merge);
         self.mark_done_nodes();
         Ok(MetaReply::Done)
@@ -399,9 +404,8 @@ impl MetaState {
     }
 }
 
-/// The placement over all members that stay or come, and what has to move for it.
-fn plan_merge(ring: &RingMap) -> Merge {
-    let target = placement_after(ring, &[], &[]);
+/// What has to move for this placement.
+fn merge_towards(ring: &RingMap, target: Assignment) -> Merge {
     let only_in = |these: &[NodeId], others: &[NodeId]| -> Vec<NodeId> {
         these.iter().copied().filter(|node| !others.contains(node)).collect()
     };

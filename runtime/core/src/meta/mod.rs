@@ -23,11 +23,14 @@ mod enrolled;
 mod found;
 mod merge;
 mod overdue;
+mod plan;
 mod revoke;
 mod service;
 mod split;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod tests_plan;
 #[cfg(test)]
 mod tests_split;
 #[cfg(test)]
@@ -40,7 +43,9 @@ pub use command::{
     Founder, HOLDER_SILENT_MS, HOLDER_SPEAKS_MS, MemberChange, MetaCommand, MetaReply, OperationId, Refused,
 };
 pub use enrolled::{ENROLLED_MAX, EnrolledSlave, PAGE_SLAVES};
+pub use found::first_nodes;
 pub use merge::{Merge, MergeStep, Move, MoveState};
+pub use plan::MergePlan;
 pub use revoke::REVOKED_MAX;
 pub use split::{Split, Splits, middle_of};
 pub use tokens::{
@@ -82,6 +87,9 @@ pub struct MetaState {
     /// Written like `revoked`, from the first token on.
     #[serde(skip)]
     tokens: Tokens,
+    /// The log may hold a `PlannedMerge`, which earlier releases cannot read. Only the format says so.
+    #[serde(skip)]
+    has_planned_merge: bool,
 }
 
 impl Default for MetaState {
@@ -100,6 +108,7 @@ impl Default for MetaState {
             revoked: BTreeMap::new(),
             splits: Splits::default(),
             tokens: Tokens::default(),
+            has_planned_merge: false,
         }
     }
 }

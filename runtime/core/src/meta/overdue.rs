@@ -26,7 +26,7 @@ impl MetaState {
         if is_busy {
             return None;
         }
-        let in_service: Vec<&Node> = ring.nodes.iter().filter(|node| node.stays_in_service()).collect();
+        let in_service: Vec<&Node> = ring.nodes.iter().filter(|node| node.stays()).collect();
         let mut quiet = in_service.iter().filter_map(|node| Some((node.node_id, silent(node.node_id)?)));
         let (dead, since) = quiet.next()?;
         let is_alone = quiet.next().is_none();

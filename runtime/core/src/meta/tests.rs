@@ -64,7 +64,7 @@ pub(super) fn node_in(n: u64) -> MemberChange {
     MemberChange::ServiceIn { node: NodeId(n) }
 }
 
-fn node_out(n: u64) -> MemberChange {
+pub(super) fn node_out(n: u64) -> MemberChange {
     MemberChange::ServiceOut { node: NodeId(n) }
 }
 

@@ -76,6 +76,7 @@ impl From<&MetaView> for MetaState {
             splits: view.splits.clone(),
             // A view has no hashes, and no change of members asks for them.
             tokens: Tokens::default(),
+            has_planned_merge: false,
         }
     }
 }

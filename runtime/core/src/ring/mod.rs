@@ -91,13 +91,6 @@ pub struct Node {
     pub operate: ActionProgress,
 }
 
-impl Node {
-    /// In service, and no change is pending that removes it.
-    pub fn stays_in_service(&self) -> bool {
-        self.in_ring == InRing::ServiceIn && self.action != MemberAction::Delete
-    }
-}
-
 /// A tablet's place on the ring.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TabletPlace {

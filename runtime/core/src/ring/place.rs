@@ -6,8 +6,8 @@
 //! random.
 //! *Invariant:* never two replicas of a tablet on one node; on one host or in one zone no more than the
 //! number of hosts and zones forces.
-//! *Invariant:* every server computes it for itself, so the result is that of every earlier release. A search
-//! is left out only where it would find nothing.
+//! *Invariant:* in a small ring every server computes it for itself, so the result is that of every earlier
+//! release. A search is left out only where it would find nothing.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -1,10 +1,9 @@
 //! Membership requests: CHMPX words and structured requests of the control socket become commands
 //! of the meta group, from any server. The meta group decides; its refusals are returned unchanged.
 
-use crate::daemon::node_port::PortConnections;
 use std::time::Duration;
 
-use dkc_core::control::{ControlReply, MetaView, TokensView};
+use dkc_core::control::{ControlReply, MetaView};
 use dkc_core::ids::{NodeAddress, NodeId, NodeUuid, SlaveId};
 use dkc_core::member::ControlWord;
 use dkc_core::meta::{MemberChange, MetaCommand, MetaReply, NewToken, OperationId};
@@ -44,23 +43,6 @@ impl MetaGroup {
 
     pub async fn revoke_token(&self, id: TokenId, by: String) -> ControlReply {
         self.propose_change(MetaCommand::RevokeToken { id, by }).await
-    }
-
-    pub fn tokens(&self, connections: &PortConnections, is_brief: bool) -> ControlReply {
-        let (state, connected) = (self.state(), connections.slaves());
-        let (tokens, enrolled) = if is_brief {
-            let enrolled = |uuid: &NodeUuid| Some((*uuid, state.enrolled_slave(*uuid)?.clone()));
-            (Vec::new(), connected.keys().filter_map(enrolled).collect())
-        } else {
-            (state.tokens(), state.enrolled().map(|(uuid, slave)| (*uuid, slave.clone())).collect())
-        };
-        let view = TokensView {
-            tokens,
-            enrolled,
-            connected,
-            certificates_until_s: connections.certificates_until_s(),
-        };
-        ControlReply::Tokens(Box::new(view))
     }
 
     pub async fn change_members(&self, operation: Option<OperationId>, change: MemberChange) -> ControlReply {

@@ -15,6 +15,7 @@ use futures::future::BoxFuture;
 
 use crate::config;
 use crate::control::{Handler, reloaded};
+use crate::daemon::roll_call;
 use crate::daemon::server::Server;
 use crate::net::is_large;
 use crate::router::Router;
@@ -78,8 +79,9 @@ impl Handler for ServerControl {
                 ControlRequest::IssueToken { token } => self.server.meta().issue_token(token).await,
                 ControlRequest::RevokeToken { id, by } => self.server.meta().revoke_token(id, by).await,
                 ControlRequest::Tokens { is_brief } => {
-                    self.server.meta().tokens(self.server.connections(), is_brief)
+                    ControlReply::Tokens(Box::new(self.server.tokens(is_brief)))
                 }
+                ControlRequest::RollCall { nodes } => roll_call::call(self.server.transport(), &nodes).await,
                 ControlRequest::Program => match self.server.program().view().await {
                     Ok(view) => ControlReply::Program(view),
                     Err(error) => {

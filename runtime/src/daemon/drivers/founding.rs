@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_core::ids::{GroupId, NodeId};
-use dkc_core::meta::{Founder, MetaCommand, MetaReply, MetaState};
+use dkc_core::meta::{Founder, MetaCommand, MetaReply, first_nodes};
 use dkc_core::ring::{RingMap, voters_of_meta};
 use dkc_core::wire::Kind;
 use tokio::time::Instant;
@@ -59,34 +59,34 @@ impl Founding {
     pub async fn found(&self) -> Result<(), FoundError> {
         let until = Instant::now() + FOUND_MAX;
         if self.meta.state().ring().is_none() {
-            let command = self.founding()?;
-            self.begin_meta(&self.first_voters(&command)?, until).await?;
-            self.make_ring(&command, until).await?;
+            self.begin_meta(&self.first_voters()?, until).await?;
+            self.make_ring(&self.founding(), until).await?;
         }
         self.wait_for_tablets(until).await
     }
 
-    fn founding(&self) -> Result<MetaCommand, FoundError> {
-        if !self.local.role().is_founder {
-            return Err(FoundError::NotAFounder);
-        }
-        let nodes: Vec<Founder> = self.local.config().servers.iter().map(Founder::from).collect();
-        // The wanted number of replicas may exceed the number of members: each then holds everything.
-        Ok(MetaCommand::Found {
-            cluster: self.local.config().cluster_id,
-            nodes,
-            tablets: self.local.role().tablets,
-            replicas: self.local.role().replicas,
-        })
+    fn founders(&self) -> Vec<Founder> {
+        self.local.config().servers.iter().map(Founder::from).collect()
     }
 
-    /// Computes the first ring as the meta group will, to know the voters of that group.
-    fn first_voters(&self, command: &MetaCommand) -> Result<Vec<NodeId>, FoundError> {
-        let mut state = MetaState::default();
-        match (state.apply(command), state.ring()) {
-            (MetaReply::Done, Some(ring)) => Ok(voters_of_meta(&ring.nodes)),
-            (reply, _) => Err(FoundError::BadFounders(format!("{reply:?}"))),
+    fn founding(&self) -> MetaCommand {
+        // The wanted number of replicas may exceed the number of members: each then holds everything.
+        MetaCommand::Found {
+            cluster: self.local.config().cluster_id,
+            nodes: self.founders(),
+            tablets: self.local.role().tablets,
+            replicas: self.local.role().replicas,
         }
+    }
+
+    /// Those that the meta group begins with.
+    fn first_voters(&self) -> Result<Vec<NodeId>, FoundError> {
+        let role = self.local.role();
+        if !role.is_founder {
+            return Err(FoundError::NotAFounder);
+        }
+        let nodes = first_nodes(&self.founders(), role.tablets, role.replicas);
+        Ok(voters_of_meta(&nodes.map_err(|why| FoundError::BadFounders(why.to_string()))?))
     }
 
     /// Initialises the meta group on one of its voters: here, or on the first that answers.
@@ -122,7 +122,7 @@ impl Founding {
 
     /// Serves another founder's request: initialises the meta group if this node votes in it.
     pub async fn begin_meta_if_voter(&self) -> Result<(), FoundError> {
-        let voters = self.first_voters(&self.founding()?)?;
+        let voters = self.first_voters()?;
         if voters.contains(&self.local.id()) { self.begin_meta_here(&voters).await } else { Ok(()) }
     }
 

@@ -257,7 +257,7 @@ impl Hibernator {
         let is_calm = match group.id.tablet() {
             None => meta.is_founded() && meta.merge().is_none() && meta.leaving().is_empty(),
             Some(tablet) => {
-                (meta.is_founded() || meta.is_tablet_founded(tablet))
+                meta.is_tablet_founded(tablet)
                     && !meta.merge().is_some_and(|merge| merge.is_at_work_on(tablet))
                     && meta.leaving().iter().all(|leaving| leaving.tablet != tablet)
             }

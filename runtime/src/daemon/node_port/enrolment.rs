@@ -62,7 +62,7 @@ impl Enroller {
         if state.cluster() != Some(request.cluster) {
             return Err(NotEnrolled::Refused("the token is of another cluster".into()));
         }
-        if !state.node(self.meta.node()).is_some_and(Node::stays_in_service) {
+        if !state.node(self.meta.node()).is_some_and(Node::stays) {
             return Err(NotEnrolled::NotNow("this server is not in service".into()));
         }
         let hash = SecretHash(Sha256::digest(request.secret.0).into());
@@ -102,7 +102,7 @@ impl Enroller {
         let chain = chain.map_err(|error| NotEnrolled::NotNow(error.to_string()))?;
         let state = self.meta.state();
         let nodes = state.ring().map(|ring| ring.nodes.as_slice()).unwrap_or_default();
-        let servers = nodes.iter().filter(|node| node.stays_in_service()).cloned().collect();
+        let servers = nodes.iter().filter(|node| node.stays()).cloned().collect();
         let cluster = self.local.config().cluster.clone();
         let parameters = self.local.parameters().to_yaml();
         Ok(Enrolment { cluster, node: newcomer.node, slave, namespaces, chain, servers, parameters })

@@ -35,6 +35,7 @@ use super::node_port::{
     self, Admission, NodePort, OwnProgram, PortConnections, Relays, Requests, learn_member_sources,
 };
 use super::peer_control::PeerControl;
+use super::roll_call::{Answering, Home};
 use super::rollback_check::Standing;
 use super::state::known_ring::KnownRing;
 use super::state::leadership::Leadership;
@@ -66,6 +67,8 @@ pub struct Parts {
     pub disk: Disk,
     /// No earlier process of this node ran after it.
     pub began: Instant,
+    /// The last one ended without being asked to.
+    pub has_failed_before: bool,
     /// True once the node is stopping.
     pub stopped: watch::Receiver<bool>,
 }
@@ -93,6 +96,7 @@ pub struct Server {
     connections: PortConnections,
     program: Arc<OwnProgram>,
     holders: Holders,
+    home: Home,
 }
 
 impl Server {
@@ -111,9 +115,9 @@ impl Server {
     }
 
     async fn open(parts: Parts) -> Result<(Server, Listener), ReplicaError> {
-        let Parts { directory, config, role, tls, listener, disk, began, stopped } = parts;
+        let Parts { directory, config, role, tls, listener, disk, began, has_failed_before, stopped } = parts;
         let local = Arc::new(LocalNode::new(&directory, config, role));
-        let certificates = Certificates::new(tls.clone(), directory);
+        let certificates = Certificates::new(tls.clone(), directory.clone());
         let (disk, ring) = (Arc::new(disk), Arc::new(KnownRing::default()));
         let transport = open_transport(&local, &ring, tls);
         let (takes_part, _) = watch::channel(false);
@@ -185,6 +189,7 @@ impl Server {
             connections: PortConnections::of(&listener),
             program,
             holders: Holders::default(),
+            home: Home { directory, has_failed_before },
         };
         Ok((server, listener))
     }
@@ -210,7 +215,15 @@ impl Server {
         }
     }
 
-    fn serve(&self, listener: Listener, tasks: &mut JoinSet<()>) {
+    fn answering(self: &Arc<Self>) -> Answering {
+        let server = Arc::downgrade(self);
+        Box::new(move || {
+            let server = server.upgrade();
+            Box::pin(async move { server?.present().await })
+        })
+    }
+
+    fn serve(self: &Arc<Self>, listener: Listener, tasks: &mut JoinSet<()>) {
         let sources = learn_member_sources(self.transport.clone(), self.ring.subscribe(), listener.members());
         let admission = Arc::new(Admission::new(
             self.local.clone(),
@@ -234,6 +247,7 @@ impl Server {
                 loads: self.loads.clone(),
                 standing: self.standing.clone(),
                 clocks: self.clocks.clone(),
+                present: self.answering(),
             },
             ring: self.ring.clone(),
             meta: self.meta.clone(),

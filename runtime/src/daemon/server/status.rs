@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use dkc_core::control::{
-    MemberView, NodeStatus, QuotaStatus, RoleStatus, Served, ServerStatus, StateSize, TabletStatus,
+    MemberView, NodeStatus, Present, QuotaStatus, RoleStatus, Served, ServerStatus, StateSize, TabletStatus,
+    TokensView,
 };
-use dkc_core::ids::{NodeId, TabletId};
+use dkc_core::ids::{NodeId, NodeUuid, TabletId};
 use dkc_core::ring::{Node, RingMap, TabletPlace};
 use dkc_core::versions::{DiskFormats, LOG_FORMAT};
 
@@ -20,6 +21,37 @@ impl Server {
 
     /// Brief only while a voter of the meta group is there to say the rest.
     pub fn status_as(&self, may_be_brief: bool) -> NodeStatus {
+        NodeStatus { config_in_use: self.local.in_use().text(), ..self.status_without_config(may_be_brief) }
+    }
+
+    /// The answer to a roll call.
+    pub(super) async fn present(&self) -> Option<Present> {
+        let (home, certificates) = (self.home.clone(), self.certificates.clone());
+        let reading =
+            crate::task::spawn_blocking(move || certificates.reload().ok().and(home.config_digest()));
+        let config_digest = reading.await.ok()??;
+        let (status, tokens) = (self.status_without_config(true), self.tokens(true));
+        Some(Present { status, tokens, config_digest })
+    }
+
+    /// Tokens and slaves; briefly, only the slaves that are connected here.
+    pub fn tokens(&self, is_brief: bool) -> TokensView {
+        let (state, connected) = (self.meta.state(), self.connections.slaves());
+        let (tokens, enrolled) = if is_brief {
+            let enrolled = |uuid: &NodeUuid| Some((*uuid, state.enrolled_slave(*uuid)?.clone()));
+            (Vec::new(), connected.keys().filter_map(enrolled).collect())
+        } else {
+            (state.tokens(), state.enrolled().map(|(uuid, slave)| (*uuid, slave.clone())).collect())
+        };
+        TokensView {
+            tokens,
+            enrolled,
+            connected,
+            certificates_until_s: self.connections.certificates_until_s(),
+        }
+    }
+
+    fn status_without_config(&self, may_be_brief: bool) -> NodeStatus {
         let is_brief =
             may_be_brief && !self.transport.circle().is_whole && self.liveness.by_hearsay(|_| ()).is_some();
         NodeStatus {
@@ -34,7 +66,7 @@ impl Server {
             memory_bytes: resident_bytes(),
             memory_max_bytes: self.local.parameters().memory_bytes,
             connections: self.connections.count(),
-            config_in_use: self.local.in_use().text(),
+            config_in_use: None,
             certificate: self.certificates.status(),
             program: Some(crate::versions::running(Some(self.disk_formats()))),
         }

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_core::ids::{GroupId, NodeId, RingVersion};
-use dkc_core::meta::{MetaCommand, MetaReply, MetaState};
+use dkc_core::meta::{MemberChange, MergePlan, MetaCommand, MetaReply, MetaState, Refused};
 use dkc_core::ring::{ALL_SLOTS, RingMap, TabletPlace};
-use dkc_core::wire::Kind;
+use dkc_core::wire::{Kind, WIRE_VERSION_PLANS};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use super::proposal_codec::{decode_proposed, encode_proposed};
 use super::replica_error::ReplicaError;
 use crate::log::SharedLog;
+use crate::net::is_large;
 use crate::raft::{Group, GroupContext, Machine, NotProposed, TabletBounds, Transport};
 use crate::storage::Storage;
 
@@ -25,6 +26,8 @@ const KNOWN_HERE_MAX: Duration = Duration::from_secs(1);
 const APPLIED_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Longest time that a forwarded meta command is retried here.
 const FORWARDED_TIMEOUT: Duration = Duration::from_secs(5);
+/// Up to so many, in a ring that is not large, a placement takes milliseconds.
+const FEW_TABLETS: usize = 256;
 
 pub struct MetaGroup {
     node: NodeId,
@@ -136,7 +139,31 @@ impl MetaGroup {
         command: &MetaCommand,
         timeout: Duration,
     ) -> Result<MetaReply, NotProposed> {
-        self.group.propose_meta(command, timeout).await
+        let MetaCommand::Change { operation, change: MemberChange::Merge } = *command else {
+            return self.group.propose_meta(command, timeout).await;
+        };
+        let until = Instant::now() + timeout;
+        loop {
+            let planned = self.plan().map(|plan| MetaCommand::PlannedMerge { operation, plan });
+            let left = until.saturating_duration_since(Instant::now());
+            match self.group.propose_meta(planned.as_ref().unwrap_or(command), left).await? {
+                MetaReply::Refused(Refused::PlanOutdated) if left.is_zero() => {
+                    return Err(NotProposed::Unknown);
+                }
+                MetaReply::Refused(Refused::PlanOutdated) => {}
+                reply => return Ok(reply),
+            }
+        }
+    }
+
+    /// The placement of the next merge. `None` where that is so cheap that every server computes it, which
+    /// keeps the way back to earlier releases open.
+    fn plan(&self) -> Option<MergePlan> {
+        let state = self.state();
+        let is_dear = |ring: &&RingMap| is_large(ring.nodes.len()) || ring.tablets.len() > FEW_TABLETS;
+        let ring = state.ring().filter(is_dear)?;
+        let is_of_use = self.group.is_leader() && self.transport.all_are_known_to_speak(WIRE_VERSION_PLANS);
+        is_of_use.then(|| crate::blocking::in_place(|| MergePlan::of(ring)))
     }
 
     /// The same if that node leads it.

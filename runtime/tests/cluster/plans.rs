@@ -1,0 +1,57 @@
+//! In a large ring the meta group's leader computes the placement, unless a server could not read its entry.
+
+use dkc_core::control::ControlReply;
+use dkc_core::ids::NodeId;
+use dkc_core::wire::WIRE_VERSION_RING_DIFFERS;
+use dkcd::net::ALL_CONNECTED_MAX;
+use dkcd::net::tls::TEST_WIRE_NEWEST;
+
+use crate::lab::{Lab, Server, wait_for};
+use crate::membership::{service_in, service_out};
+
+/// Of a meta state whose log may hold a planned merge.
+const PLANNED_FORMAT: u32 = 6;
+
+fn meta_format(server: &Server) -> Option<u32> {
+    Some(server.try_node_status()?.program?.disk?.meta)
+}
+
+/// Every server has these voters in its ring map, and that format.
+fn wait_until_all_agree(lab: &Lab, format: u32) -> Vec<NodeId> {
+    lab.wait_until_merged(0);
+    wait_for("all have the same ring map", || {
+        let ring = lab.servers[0].meta().ring;
+        lab.servers.iter().all(|server| server.try_meta().is_some_and(|meta| meta.ring == ring))
+    });
+    lab.servers.iter().for_each(|server| assert_eq!(meta_format(server), Some(format)));
+    lab.servers[0].meta().ring.tablets.into_iter().flat_map(|place| place.voters).collect()
+}
+
+#[test]
+fn a_large_ring_merges_with_a_server_of_an_earlier_release_and_plans_once_that_is_upgraded() {
+    let mut lab = Lab::new(ALL_CONNECTED_MAX + 1, 6, |parameters| parameters.request_deadline_ms = 30_000);
+    let (leaving, older) = (ALL_CONNECTED_MAX - 1, ALL_CONNECTED_MAX);
+    lab.servers[older]
+        .start_under(&["env", &format!("{TEST_WIRE_NEWEST}={}", WIRE_VERSION_RING_DIFFERS - 1)]);
+    lab.servers[..older].iter_mut().for_each(Server::start);
+    lab.servers.iter().for_each(Server::wait_until_it_answers);
+    lab.found();
+    let keys = || (0..20).map(|number| format!("key-{number}"));
+    keys().for_each(|key| assert!(matches!(lab.servers[older].set(&key, "kept"), ControlReply::Data(_))));
+    let node = lab.servers[leaving].entry.node_id;
+    assert!(wait_until_all_agree(&lab, 1).contains(&node));
+
+    service_out(&lab.servers[0], &lab.servers[leaving]);
+    assert!(!wait_until_all_agree(&lab, 1).contains(&node));
+
+    assert_eq!(lab.servers[older].stop(), 0);
+    let hears_older = |server: &Server, is_up: bool| {
+        server.try_status().is_some_and(|status| status.members[older].is_up == is_up)
+    };
+    wait_for("the voters miss it", || lab.servers[..3].iter().all(|voter| hears_older(voter, false)));
+    lab.servers[older].start();
+    wait_for("they hear it again", || lab.servers[..3].iter().all(|voter| hears_older(voter, true)));
+    service_in(&lab.servers[0], &lab.servers[leaving]);
+    assert!(wait_until_all_agree(&lab, PLANNED_FORMAT).contains(&node));
+    keys().for_each(|key| assert_eq!(lab.servers[leaving].get(&key).as_deref(), Some("kept")));
+}

@@ -1,0 +1,54 @@
+//! Where a node is, for commands that need no other fact of its host.
+
+use std::time::Duration;
+
+use dkc_core::ids::HostAddress;
+use dkc_inventory::model::{Inventory, NodeName, node_dir, this_machine};
+use dkc_inventory::observed::Silence;
+
+use crate::world::{Host, Input, Script, World, WorldError};
+
+const ROOT_LIMIT: Duration = Duration::from_secs(5);
+
+/// Opens a host of the inventory.
+pub async fn open(world: &World, inventory: &Inventory, address: &HostAddress) -> Result<Host, WorldError> {
+    let unknown = || WorldError::Silent {
+        host: address.clone(),
+        kind: Silence::Other,
+        message: "not in the inventory".into(),
+    };
+    let entry = inventory.host(address).ok_or_else(unknown)?;
+    world.host(address, &entry).await
+}
+
+/// The root directory of a host's nodes.
+pub async fn root_of(
+    world: &World,
+    inventory: &Inventory,
+    address: &HostAddress,
+) -> Result<(Host, String), WorldError> {
+    let host = open(world, inventory, address).await?;
+    if let Some(root) = inventory.host(address).and_then(|entry| entry.data_dir.clone()) {
+        return Ok((host, root));
+    }
+    let script = Script {
+        what: "the probe",
+        text: concat!(include_str!("root.sh"), "printf '%s' \"$root\"\n"),
+        arguments: &["-"],
+        input: Input::Nothing,
+        limit: ROOT_LIMIT,
+    };
+    let root = host.must(script).await?.text();
+    Ok((host, root))
+}
+
+/// Where a node is: its host and its directory there.
+pub async fn home_of(
+    world: &World,
+    inventory: &Inventory,
+    node: &NodeName,
+) -> Result<(Host, String), WorldError> {
+    let address = inventory.host_of(node).unwrap_or_else(this_machine);
+    let (host, root) = root_of(world, inventory, &address).await?;
+    Ok((host, node_dir(&root, node)))
+}
