@@ -3,6 +3,7 @@
 //! controls them too.
 
 pub mod agreed;
+pub mod grid;
 pub mod standstill;
 
 /// Milliseconds since the Unix epoch; 0 if the host's clock is before it.

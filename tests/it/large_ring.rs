@@ -143,6 +143,8 @@ fn a_server_knows_of_all_others_and_is_connected_to_a_few() {
     });
     here.ok(&format!("start cluster -n c0 --no {victim} --yes"));
     here.ok(&format!("grow -n c0 127.0.0.2:{} --yes", here.port(SERVERS)));
+    let status = here.ask(0, r#"{"do":"status"}"#);
+    assert_eq!(status["status"]["program"]["disk"]["meta"], 6, "the leader has computed the placement");
     // A voter of the meta group.
     here.ok("shrink -n c0 --no 0 --yes");
     wait_for("it hears of the new ring", LIMIT, || (down(watcher) == (SERVERS, vec![])).then_some(()));

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::state::replicas::Replicas;
 use crate::clock::agreed::AgreedClock;
+use crate::clock::grid;
 use crate::clock::now_ms;
 use crate::raft::Transport;
 
@@ -46,7 +47,7 @@ impl Clocks {
             futures::future::join_all(due.map(|node| self.ask(node, ASK_MAX))).await;
             replicas.tablets().iter().for_each(|group| self.agreed.note_logged(group.machine.clock_ms()));
             self.agreed.compare();
-            tokio::time::sleep(POLL_INTERVAL).await;
+            grid::pause(POLL_INTERVAL).await;
         }
     }
 

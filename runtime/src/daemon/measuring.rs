@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use super::disk::Disk;
 use super::state::local_node::LocalNode;
 use crate::clock::agreed::AgreedClock;
+use crate::clock::grid;
 use crate::names;
 use crate::raft::Transport;
 use crate::socket_table::half_open_to;
@@ -61,7 +62,7 @@ impl Measuring {
 
     async fn keep_looking_for_the_deaf(&self) {
         loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
+            grid::pause(POLL_INTERVAL).await;
             let target_if_silent = |node: &NodeId| {
                 let link = self.transport.link(*node).filter(|link| link.reached().unanswered.is_some())?;
                 Some((*node, link.target().clone()))

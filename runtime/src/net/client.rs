@@ -23,6 +23,7 @@ use super::quality::{Look, Quality};
 use super::stream;
 use super::target::Target;
 use super::tls::{Alpn, Tls, TlsError};
+use crate::clock::grid;
 
 /// Timeout of connect, handshake and Hello together.
 pub const CONNECT_MAX: Duration = Duration::from_secs(3);
@@ -384,8 +385,7 @@ fn accepted(body: &Bytes, peer: Identity) -> Result<Hello, NetError> {
 
 /// Delivers replies until the connection ends, then fails every request still in flight.
 async fn read_answers(mut frames: FrameReader, shared: Arc<Shared>, packets: stream::PacketCounts) {
-    let mut tick = tokio::time::interval(TICK);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut tick = grid::interval(TICK);
     let mut silence = IdleWatch::default();
     let (mut look, mut ticks) = (Look::default(), 0_u32);
     let end = loop {
@@ -396,6 +396,8 @@ async fn read_answers(mut frames: FrameReader, shared: Arc<Shared>, packets: str
                 Err(error) => break error,
             },
             _ = tick.tick() => {
+                // After a stall the peer gets its time to answer.
+                tick.reset_at(grid::next(TICK));
                 silence.look(&shared.sender);
                 shared.is_silent.store(silence.is_silent(), Ordering::Relaxed);
                 let counts = ticks.is_multiple_of(PACKETS_TICKS).then(|| packets.read()).flatten();

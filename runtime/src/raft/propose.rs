@@ -30,6 +30,7 @@ use super::respond::{Respond, bounded};
 use super::ring_version::RingVersionSource;
 use super::types::{Applied, Proposal, Types};
 use super::write_pause::Hold;
+use crate::clock::grid;
 use crate::histogram::Histogram;
 
 /// Writes per entry; with more a reader would wait for all of them.
@@ -98,8 +99,7 @@ impl Proposer {
     /// Runs until the queue's senders are dropped.
     pub async fn run(self, mut queue: mpsc::Receiver<Queued>) {
         let mut in_flight = FuturesUnordered::new();
-        let mut look = tokio::time::interval(EXPIRY_POLL_INTERVAL);
-        look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut look = grid::interval(EXPIRY_POLL_INTERVAL);
         let mut waiting: Vec<Queued> = Vec::new();
         let mut pace = Pace::new(Instant::now());
         let mut holds = self.hold.changes();

@@ -144,10 +144,14 @@ impl Transport {
         self.oldest_wire() >= version
     }
 
-    /// The same without taking anything for granted, for what a server can do without.
-    pub fn all_are_known_to_speak(&self, version: u8) -> bool {
-        let spoken = |node: NodeId| self.link(node)?.wire_version();
-        self.circle().is_whole && self.others().into_iter().all(|node| spoken(node) >= Some(version))
+    /// The same of one server, without taking anything for granted. One that was never connected, as a
+    /// newcomer, is tried now.
+    pub async fn is_known_to_speak(&self, node: NodeId, version: u8, timeout: Duration) -> bool {
+        let Some(link) = self.link(node) else { return false };
+        if link.wire_version().is_none() {
+            let _ = tokio::time::timeout(timeout, link.client_now()).await;
+        }
+        link.wire_version() >= Some(version)
     }
 
     /// See `all_speak`.

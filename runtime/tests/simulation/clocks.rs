@@ -12,7 +12,7 @@ use dkcd::simulation::{self, Mutant, set_active, world};
 use uuid::Uuid;
 
 use crate::clients::{Client, key};
-use crate::cluster::{CLOCK_ERROR_MS, Cluster};
+use crate::cluster::{CLOCK_ERROR_MS, Cluster, Member};
 use crate::leases::{
     SILENCE, campaign, cut, founded, leader, others, seeds_with, tablet_of, write, write_surely,
 };
@@ -102,10 +102,7 @@ async fn elected_before_it_has_asked() -> bool {
     clock_ms > simulation::now_ms() + CLOCK_ERROR_MS as u64 / 2
 }
 
-/// Whether a token has ended after such a server is elected by the meta group, just before it looks at them.
-async fn sweeps_before_it_has_asked() -> bool {
-    let cluster = founded().await;
-    let [first, wrong, other] = &cluster.all()[..] else { panic!("three servers") };
+async fn issue_token(at: &Member) {
     let token = NewToken {
         id: TokenId(Uuid::from_u128(1)),
         hash: SecretHash([1; 32]),
@@ -115,9 +112,34 @@ async fn sweeps_before_it_has_asked() -> bool {
         label: String::new(),
         by: "an operator".into(),
     };
-    let (process, server) = (first.process().expect("it runs"), first.server().expect("it runs"));
-    let issued = spawn_in(&process, async move { server.meta().issue_token(token).await }).await;
-    assert_eq!(issued.ok(), Some(ControlReply::Ok));
+    let server = at.server().expect("it runs");
+    assert_eq!(at.ask(async move { server.meta().issue_token(token).await }).await, Some(ControlReply::Ok));
+}
+
+/// Whether a token lives for years that such a server is asked for before it reaches another one.
+async fn issues_before_it_has_asked() -> bool {
+    let cluster = founded().await;
+    let [first, wrong, other] = &cluster.all()[..] else { panic!("three servers") };
+    tokio::time::sleep(FIRST_SWEEP).await;
+    wrong.end(CrashKind::Kill);
+    wrong.set_clock_error_ms(CLOCK_ERROR_MS);
+    [first, other].iter().for_each(|member| cut(wrong, member));
+    wrong.start().await;
+    let healing = async {
+        tokio::time::sleep(Duration::from_millis(world().draw(ELECTION_MS))).await;
+        world().network().heal();
+    };
+    futures::future::join(issue_token(wrong), healing).await;
+    tokio::time::sleep(SILENCE).await;
+    let [token] = &first.server().expect("it runs").meta().state().tokens()[..] else { panic!("one token") };
+    token.expires_at_ms > simulation::now_ms() + CLOCK_ERROR_MS as u64 / 2
+}
+
+/// Whether a token has ended after such a server is elected by the meta group, just before it looks at them.
+async fn sweeps_before_it_has_asked() -> bool {
+    let cluster = founded().await;
+    let [first, wrong, other] = &cluster.all()[..] else { panic!("three servers") };
+    issue_token(first).await;
     tokio::time::sleep(FIRST_SWEEP).await;
     [first, wrong].iter().for_each(|member| member.end(CrashKind::Kill));
     wrong.set_clock_error_ms(CLOCK_ERROR_MS);
@@ -194,5 +216,12 @@ fn a_candidate_writes_no_time_before_it_has_heard_another_one() {
 fn no_token_expires_by_one_clock() {
     let [with, without] =
         [None, Some(Mutant::TokensByOneClock)].map(|m| seeds_with(m, sweeps_before_it_has_asked));
+    assert!(with.is_empty() && !without.is_empty(), "seeds {with:?}; by its own clock {without:?}");
+}
+
+#[test]
+fn no_token_is_issued_by_one_clock() {
+    let [with, without] =
+        [None, Some(Mutant::TokensByOneClock)].map(|m| seeds_with(m, issues_before_it_has_asked));
     assert!(with.is_empty() && !without.is_empty(), "seeds {with:?}; by its own clock {without:?}");
 }

@@ -16,8 +16,8 @@ use crate::raft::NotProposed;
 
 /// How long a change is retried while the meta group has no leader: longer than an election.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Poll interval while a leaving node still votes.
-const VOTE_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// While a leaving node still votes, or no other clock was heard.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const SUCCEED: &str = "SUCCEED\n";
 
 impl MetaGroup {
@@ -38,7 +38,14 @@ impl MetaGroup {
     }
 
     pub async fn issue_token(&self, token: NewToken) -> ControlReply {
-        self.propose_change(MetaCommand::IssueToken { token, now_ms: self.now_ms() }).await
+        let until = Instant::now() + CHANGE_TIMEOUT;
+        while Instant::now() < until {
+            match self.agreed_now_ms() {
+                Some(now_ms) => return self.propose_change(MetaCommand::IssueToken { token, now_ms }).await,
+                None => tokio::time::sleep(POLL_INTERVAL).await,
+            }
+        }
+        ControlReply::refusal("this server has not heard the clock of another one; are enough members up?")
     }
 
     pub async fn revoke_token(&self, id: TokenId, by: String) -> ControlReply {
@@ -67,7 +74,7 @@ impl MetaGroup {
             if Instant::now() >= until {
                 return false;
             }
-            tokio::time::sleep(VOTE_POLL_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         true
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use dkc_core::ids::NodeId;
 use dkc_core::ring::RingMap;
 
+use crate::clock::grid;
 use crate::daemon::state::known_ring::KnownRing;
 use crate::daemon::state::liveness::Liveness;
 use crate::daemon::state::meta_group::MetaGroup;
@@ -36,7 +37,7 @@ impl CircleKeeper {
                     biased;
                     Ok(()) = ring.changed() => placed = self.placed_with(ring.borrow_and_update().as_deref()),
                     () = members.next() => {}
-                    () = tokio::time::sleep(POLL_INTERVAL) => {}
+                    () = grid::pause(POLL_INTERVAL) => {}
                 }
                 self.draw(&placed);
             }

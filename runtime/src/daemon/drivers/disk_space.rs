@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::clock::grid;
 use crate::daemon::disk::Disk;
 use crate::daemon::state::leadership::Leadership;
 use crate::daemon::state::liveness::Liveness;
@@ -24,8 +25,7 @@ pub async fn watch_disk(
     replicas: Arc<Replicas>,
 ) {
     let (mut declined_at, mut was_any_full) = (None, false);
-    let mut looks = tokio::time::interval(POLL_INTERVAL);
-    looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
+    let mut looks = grid::interval(POLL_INTERVAL);
     loop {
         looks.tick().await;
         disk.look();

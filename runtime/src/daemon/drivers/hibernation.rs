@@ -21,6 +21,7 @@ use dkc_core::wire::Kind;
 use tokio::time::Instant;
 
 use super::beats::Beats;
+use crate::clock::grid;
 use crate::daemon::state::leadership::Leadership;
 use crate::daemon::state::liveness::Liveness;
 use crate::daemon::state::local_node::LocalNode;
@@ -142,8 +143,7 @@ impl Hibernator {
         let timeout = self.draw_beat_timeout();
         // Twice in the shortest election timeout, and by default with the look at the disk: one wake-up for
         // both.
-        let mut beats = tokio::time::interval(heartbeat * 4 / 3);
-        beats.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
+        let mut beats = grid::interval(heartbeat * 4 / 3);
         let mut has_waited = false;
         for count in (0..BEATS_PER_ANSWER).cycle() {
             let is_late = beats.tick().await.elapsed() > heartbeat;
@@ -208,7 +208,7 @@ impl Hibernator {
         // The learners that were down when the meta group began to hibernate.
         let mut absent: BTreeSet<NodeId> = BTreeSet::new();
         loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
+            grid::pause(POLL_INTERVAL).await;
             if absent.iter().any(|node| self.liveness.is_up(*node)) {
                 absent.clear();
                 self.meta.group().hibernation.touch();

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use dkc_core::meta::{MemberChange, MetaCommand};
 
+use crate::clock::grid;
 use crate::daemon::state::liveness::Liveness;
 use crate::daemon::state::local_node::LocalNode;
 use crate::daemon::state::meta_group::MetaGroup;
@@ -20,7 +21,7 @@ const PROPOSE_MAX: Duration = Duration::from_secs(3);
 /// whole time again.
 pub async fn take_out_the_overdue(local: Arc<LocalNode>, meta: Arc<MetaGroup>, liveness: Arc<Liveness>) {
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        grid::pause(POLL_INTERVAL).await;
         let after_ms = local.parameters().serviceout_after_ms;
         if after_ms == 0 || !meta.group().is_leader() {
             continue;

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_core::meta::MetaCommand;
-use dkc_core::mutant::{self, Mutant};
 
 use crate::daemon::state::meta_group::MetaGroup;
 
@@ -22,11 +21,8 @@ const PROPOSE_MAX: Duration = Duration::from_secs(2);
 pub async fn keep_tokens_swept(meta: Arc<MetaGroup>) {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let group = meta.group();
-        let knows_time = group.clock.has_heard_majority(meta.node(), &group.voters())
-            || mutant::is_active(Mutant::TokensByOneClock);
-        let now_ms = meta.now_ms();
-        if !group.is_leader() || !knows_time || !meta.state().has_overdue_token(now_ms) {
+        let Some(now_ms) = meta.agreed_now_ms() else { continue };
+        if !meta.group().is_leader() || !meta.state().has_overdue_token(now_ms) {
             continue;
         }
         if let Err(error) = meta.propose_here(&MetaCommand::ExpireTokens { now_ms }, PROPOSE_MAX).await {

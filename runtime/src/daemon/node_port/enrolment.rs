@@ -71,7 +71,9 @@ impl Enroller {
         }
         let newcomer = self.certificates.newcomer(&request.request);
         let newcomer = newcomer.map_err(|error| NotEnrolled::NotNow(error.to_string()))?;
-        let (id, slave, now_ms) = (request.token, newcomer.node, self.meta.now_ms());
+        let no_time = || NotEnrolled::NotNow("this server has not heard the clock of another one yet".into());
+        let (id, slave, now_ms) =
+            (request.token, newcomer.node, self.meta.agreed_now_ms().ok_or_else(no_time)?);
         let command = if state.wants_pages() && self.meta.all_speak(WIRE_VERSION_PAGES) {
             MetaCommand::RedeemTokenToPage { id, hash, slave, now_ms }
         } else {

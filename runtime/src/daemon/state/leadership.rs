@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use super::known_ring::KnownRing;
 use super::liveness::Liveness;
 use super::replicas::Replicas;
+use crate::clock::grid;
 use crate::daemon::disk::Disk;
 use crate::raft::Group;
 
@@ -76,7 +77,7 @@ impl Leadership {
     pub async fn keep_balanced(self: Arc<Self>) {
         let mut skip = std::collections::BTreeMap::new();
         loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
+            grid::pause(POLL_INTERVAL).await;
             if !self.is_willing() {
                 continue;
             }

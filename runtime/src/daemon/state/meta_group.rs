@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dkc_core::ids::{GroupId, NodeId, RingVersion};
 use dkc_core::meta::{MemberChange, MergePlan, MetaCommand, MetaReply, MetaState, Refused};
+use dkc_core::mutant::{self, Mutant};
 use dkc_core::ring::{ALL_SLOTS, RingMap, TabletPlace};
 use dkc_core::wire::{Kind, WIRE_VERSION_PLANS};
 use parking_lot::Mutex;
@@ -28,6 +29,8 @@ const APPLIED_POLL_INTERVAL: Duration = Duration::from_millis(2);
 const FORWARDED_TIMEOUT: Duration = Duration::from_secs(5);
 /// Up to so many, in a ring that is not large, a placement takes milliseconds.
 const FEW_TABLETS: usize = 256;
+/// How long a merge waits for the first connection to a server, which tells what that can read.
+const NEWCOMER_MAX: Duration = Duration::from_secs(1);
 
 pub struct MetaGroup {
     node: NodeId,
@@ -63,9 +66,16 @@ impl MetaGroup {
         &self.group
     }
 
-    /// What time it is, for what is written into this group's log.
+    /// What time it is, as far as this server knows.
     pub fn now_ms(&self) -> u64 {
         self.group.clock.now_ms()
+    }
+
+    /// The same for what is written into this group's log, where it ends tokens for good. `None` until the
+    /// clocks of other voters were heard.
+    pub fn agreed_now_ms(&self) -> Option<u64> {
+        let is_agreed = self.group.clock.has_heard_majority(self.node, &self.group.voters());
+        (is_agreed || mutant::is_active(Mutant::TokensByOneClock)).then(|| self.now_ms())
     }
 
     pub fn state(&self) -> Arc<MetaState> {
@@ -144,7 +154,7 @@ impl MetaGroup {
         };
         let until = Instant::now() + timeout;
         loop {
-            let planned = self.plan().map(|plan| MetaCommand::PlannedMerge { operation, plan });
+            let planned = self.plan().await.map(|plan| MetaCommand::PlannedMerge { operation, plan });
             let left = until.saturating_duration_since(Instant::now());
             match self.group.propose_meta(planned.as_ref().unwrap_or(command), left).await? {
                 MetaReply::Refused(Refused::PlanOutdated) if left.is_zero() => {
@@ -158,12 +168,18 @@ impl MetaGroup {
 
     /// The placement of the next merge. `None` where that is so cheap that every server computes it, which
     /// keeps the way back to earlier releases open.
-    fn plan(&self) -> Option<MergePlan> {
+    async fn plan(&self) -> Option<MergePlan> {
         let state = self.state();
-        let is_dear = |ring: &&RingMap| is_large(ring.nodes.len()) || ring.tablets.len() > FEW_TABLETS;
-        let ring = state.ring().filter(is_dear)?;
-        let is_of_use = self.group.is_leader() && self.transport.all_are_known_to_speak(WIRE_VERSION_PLANS);
-        is_of_use.then(|| crate::blocking::in_place(|| MergePlan::of(ring)))
+        let ring =
+            state.ring().filter(|ring| is_large(ring.nodes.len()) || ring.tablets.len() > FEW_TABLETS)?;
+        if !self.group.is_leader() {
+            return None;
+        }
+        let others = ring.nodes.iter().map(|node| node.node_id).filter(|node| *node != self.node);
+        let asked =
+            others.map(|node| self.transport.is_known_to_speak(node, WIRE_VERSION_PLANS, NEWCOMER_MAX));
+        let can_all_read = futures::future::join_all(asked).await.into_iter().all(|can| can);
+        can_all_read.then(|| crate::blocking::in_place(|| MergePlan::of(ring)))
     }
 
     /// The same if that node leads it.
