@@ -33,6 +33,8 @@ pub const WIDTH: usize = 16;
 pub const DOWN_TIMEOUT: Duration = Duration::from_secs(1);
 /// The probe reads some files; unreachable ports take 3 s of it.
 const PROBE_LIMIT: Duration = Duration::from_secs(20);
+/// It starts two dozen processes for each node, beside all nodes of a busy host.
+const PROBE_LIMIT_PER_NODE: Duration = Duration::from_secs(1);
 const CLOCK_LIMIT: Duration = Duration::from_secs(5);
 
 const PROBE: &str =
@@ -264,7 +266,7 @@ impl Question<'_> {
             text: PROBE,
             arguments: &arguments,
             input: Input::Nothing,
-            limit: PROBE_LIMIT,
+            limit: PROBE_LIMIT + PROBE_LIMIT_PER_NODE * nodes.len().saturating_sub(1) as u32,
         };
         let text = host.must(script).await?.text();
         if let Some(verdict) = text.lines().find_map(|line| line.strip_prefix("sudo\t")) {

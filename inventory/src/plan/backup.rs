@@ -70,8 +70,7 @@ pub(super) fn serving<'a>(
 ) -> Result<RingFacts<'a>, Refused> {
     Target::Servers { cluster: cluster.clone(), numbers: Vec::new() }.nodes(inventory)?;
     let Some(facts) = RingFacts::of(inventory, observed, cluster) else {
-        let why = "no server with a founded ring answers".to_owned();
-        return Err(Refusal::ring_silent(cluster, &why).into());
+        return Err(Refusal::no_ring(inventory, observed, cluster).into());
     };
     if facts.lacks_leader() {
         let why = "a tablet has no leader".to_owned();

@@ -130,8 +130,7 @@ impl<'a> Membership<'a> {
         let coming: Vec<&Server> = request.come.iter().filter_map(server).collect();
         let leaving: Vec<&Server> = request.leave.iter().filter_map(server).collect();
         let Some(facts) = RingFacts::of(inventory, observed, name) else {
-            let why = "no server with a founded ring answers".to_owned();
-            return Err(Refusal::ring_silent(name, &why).into());
+            return Err(Refusal::no_ring(inventory, observed, name).into());
         };
         let places: Vec<PlaceNode> = coming.iter().map(|server| place_node(inventory, server)).collect();
         let leave: Vec<NodeId> = leaving.iter().map(|server| server.node_id).collect();

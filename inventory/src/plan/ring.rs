@@ -66,8 +66,7 @@ pub fn ring(inventory: &Inventory, observed: &Observed, request: &RingRequest) -
     let name = &request.cluster;
     Target::Servers { cluster: name.clone(), numbers: request.numbers.clone() }.nodes(inventory)?;
     let Some(facts) = RingFacts::of(inventory, observed, name) else {
-        let why = "no server with a founded ring answers".to_owned();
-        return Err(Refusal::ring_silent(name, &why).into());
+        return Err(Refusal::no_ring(inventory, observed, name).into());
     };
     let mut numbers = Vec::new();
     for number in &request.numbers {

@@ -3,8 +3,20 @@
 use dkc_core::ids::ClusterName;
 
 use super::Refusal;
+use crate::model::{Inventory, NodeName};
+use crate::observed::{HostView, Observed};
 
 impl Refusal {
+    /// Names the first host that has not answered: the servers may well run.
+    pub(crate) fn no_ring(inventory: &Inventory, observed: &Observed, cluster: &ClusterName) -> Refusal {
+        let silence = |node: &NodeName| match observed.hosts.get_key_value(&inventory.host_of(node)?)? {
+            (host, HostView::Silent { message, .. }) => Some(format!(" ({host}: {message})")),
+            (_, HostView::Facts(_)) => None,
+        };
+        let silence = inventory.servers_of(cluster).iter().find_map(silence).unwrap_or_default();
+        Refusal::ring_silent(cluster, &format!("no server with a founded ring answers{silence}"))
+    }
+
     pub(crate) fn ring_silent(cluster: &ClusterName, why: &str) -> Refusal {
         Refusal::new("DKC-E0440", format!("the ring of {cluster} is unreachable: {why}")).advise([format!(
             "start cluster -n {cluster}   (members change only while it runs), then run the command again"

@@ -218,8 +218,7 @@ pub fn revoke(inventory: &Inventory, observed: &Observed, request: &RevokeReques
         return Err(Refusal::unknown_name("slave", &request.slave.to_string(), &known).into());
     };
     let Some(facts) = RingFacts::of(inventory, observed, name) else {
-        let why = "no server with a founded ring answers".to_owned();
-        return Err(Refusal::ring_silent(name, &why).into());
+        return Err(Refusal::no_ring(inventory, observed, name).into());
     };
     let mut plan = Plan::new(inventory, &request.operation, Danger::Disruptive);
     plan.ring_version = Some(facts.view.ring.version);

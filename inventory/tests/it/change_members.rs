@@ -516,6 +516,9 @@ fn a_change_of_members_is_refused_where_data_or_quorum_would_be_lost() {
     let mut stopped = Stage::three().down(0).down(1).down(2);
     let silent = "Refused: the ring of c0 is unreachable: no server with a founded ring answers";
     check(&mut stopped, "10.77.0.14", &[2], silent);
+    let mut unanswered = Stage::three().down(0).down(1).down(2);
+    lab::silence(&mut unanswered.observed, "10.77.0.12");
+    check(&mut unanswered, "", &[2], &format!("{silent} (10.77.0.12: no reply within 5 s)"));
     check(
         &mut Stage::three().down(2),
         "10.77.0.14",
