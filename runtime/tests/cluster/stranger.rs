@@ -13,6 +13,7 @@ use dkc_core::kv::{
 };
 use dkc_core::wire::{Answer, FRAME_MAX_BYTES, Hello, Kind, Request};
 use dkcd::net::{Alpn, Client, NetError, Target, Tls};
+use tokio::sync::Semaphore;
 
 use super::lab::{Lab, Server, wait_for};
 
@@ -172,12 +173,15 @@ async fn stay_silent(address: String) {
 }
 
 /// One slave's certificate, and as many connections as it can get.
-async fn take_places(server: NodeAddress, tls: Arc<Tls>) {
+async fn take_places(server: NodeAddress, tls: Arc<Tls>, turns: Arc<Semaphore>) {
     let mut clients = Vec::new();
     loop {
         clients.retain(Client::is_open);
         let target = Target { address: server.clone(), node: None };
-        match Client::connect(&tls, Alpn::Slave, &target, &hello_of(&tls)).await {
+        let turn = turns.acquire().await;
+        let connected = Client::connect(&tls, Alpn::Slave, &target, &hello_of(&tls)).await;
+        drop(turn);
+        match connected {
             Ok(client) => clients.push(client),
             Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
         }
@@ -191,18 +195,23 @@ fn silent_connections_and_a_slaves_many_keep_no_restarted_server_out() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let slaves: Vec<Arc<Tls>> = (0..CONNECTIONS_MAX).map(|_| lab.stranger()).collect();
     lab.servers[2].kill();
+    // Few at a time until they have their places: on a busy machine their handshakes would evict each other.
+    let turns = Arc::new(Semaphore::new(8));
     for server in &lab.servers {
-        for _ in 0..SILENT {
-            runtime.spawn(stay_silent(server.entry.address.to_string()));
-        }
         for tls in &slaves {
-            runtime.spawn(take_places(server.entry.address.clone(), tls.clone()));
+            runtime.spawn(take_places(server.entry.address.clone(), tls.clone(), turns.clone()));
         }
     }
     for server in &lab.servers[..2] {
         wait_for("slaves have all places that one host may have", || {
             server.try_node_status().is_some_and(|status| status.connections >= CONNECTIONS_MAX * 3 / 8)
         });
+    }
+    turns.add_permits(lab.servers.len() * slaves.len());
+    for server in &lab.servers {
+        for _ in 0..SILENT {
+            runtime.spawn(stay_silent(server.entry.address.to_string()));
+        }
     }
     lab.servers[2].start();
     lab.servers[2].wait_until_it_answers();
