@@ -103,6 +103,9 @@ pub struct HostFacts {
     pub leftovers: Vec<String>,
     /// The host's clock minus ours, half the round trip subtracted.
     pub clock_offset_ms: i64,
+    /// How far that may be from the truth: half of the round trip and of the step of the host's `date`.
+    #[serde(default)]
+    pub clock_doubt_ms: i64,
     /// What starts and restarts nodes there.
     pub service: ServiceManager,
     /// Why nodes cannot have a system user of their own there although systemd keeps them. Empty where nobody
@@ -367,6 +370,11 @@ impl Observed {
 }
 
 impl HostFacts {
+    /// How far the host's clock is from ours for certain.
+    pub fn clock_is_off_by_ms(&self) -> i64 {
+        (self.clock_offset_ms.saturating_abs() - self.clock_doubt_ms).max(0)
+    }
+
     /// The node's observed state; a node that was not observed counts as absent.
     pub fn node(&self, node: &NodeName) -> NodeView {
         self.nodes.get(node).cloned().unwrap_or_default()

@@ -256,6 +256,7 @@ pub fn nothing_known() -> HostFacts {
         runtime_exposure: None,
         disk_free_bytes: 0,
         clock_offset_ms: 0,
+        clock_doubt_ms: 0,
         service: ServiceManager::Supervise,
         user_sandbox: None,
         login_user_only: None,

@@ -1,6 +1,7 @@
 //! Queries hosts and daemons and fills [`Observed`]. Read-only: it leaves nothing on hosts. Hosts are queried
 //! concurrently; one that does not answer costs its timeout once and is reported as silent, not as an error.
 
+mod clock;
 mod daemons;
 mod facts;
 mod home;
@@ -10,7 +11,7 @@ mod roll;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use dkc_core::config::Vocabulary;
 use dkc_core::ids::HostAddress;
@@ -35,7 +36,6 @@ pub const DOWN_TIMEOUT: Duration = Duration::from_secs(1);
 const PROBE_LIMIT: Duration = Duration::from_secs(20);
 /// It starts two dozen processes for each node, beside all nodes of a busy host.
 const PROBE_LIMIT_PER_NODE: Duration = Duration::from_secs(1);
-const CLOCK_LIMIT: Duration = Duration::from_secs(5);
 
 const PROBE: &str =
     concat!(include_str!("../world/alive.sh"), include_str!("root.sh"), include_str!("probe.sh"));
@@ -46,8 +46,6 @@ const PROGRAMS: &str = r#"for program in "$1"/bin/*/dkc; do
   printf '%s\t%s\n' "${digest##*/}" "$("$program" daemon version --json 2>/dev/null </dev/null | head -n 1)"
 done
 true"#;
-/// Nanoseconds since 1970; where `date` has no %N, seconds and a warning's worth of precision.
-const CLOCK: &str = r#"n=$(date +%s%N); [ ${#n} -ge 16 ] || n=$(date +%s)500000000; echo "$n""#;
 
 /// What to observe.
 pub struct Scope {
@@ -225,7 +223,7 @@ async fn facts_of(
         nodes.extend(others);
         facts = question.ask(&host, &nodes, "no").await?;
     }
-    facts.clock_offset_ms = clock_offset(&host).await?;
+    (facts.clock_offset_ms, facts.clock_doubt_ms) = clock::offset_and_doubt_ms(&host).await?;
     daemons.ask(&host, &mut facts).await;
     let is_untold = |view: &NodeView| view.program.is_some() && vocabulary_told(view).is_none();
     let is_asked = scope.wants_programs || facts.nodes.values().any(is_untold);
@@ -295,21 +293,6 @@ async fn ask_programs(host: &Host, root: &str) -> Result<BTreeMap<String, Progra
         Some((digest.to_owned(), serde_json::from_str(json).ok()?))
     };
     Ok(text.lines().filter_map(told).collect())
-}
-
-/// The host's clock minus ours, assuming that its reply took half of the round trip.
-async fn clock_offset(host: &Host) -> Result<i64, WorldError> {
-    let before = now_ns();
-    let script =
-        Script { what: "the clock", text: CLOCK, arguments: &[], input: Input::Nothing, limit: CLOCK_LIMIT };
-    let said = host.must(script).await?;
-    let theirs: i128 = said.text().trim().parse().map_err(|_| host.failed("the clock", 0, &said.stdout))?;
-    let middle = before + (now_ns() - before) / 2;
-    Ok(i64::try_from((theirs - middle) / 1_000_000).unwrap_or(i64::MAX))
-}
-
-fn now_ns() -> i128 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos() as i128)
 }
 
 #[cfg(test)]

@@ -13,6 +13,8 @@ use crate::system_user::runs_as;
 
 /// A larger clock offset gets a warning, although everything works.
 const CLOCK_OFFSET_WARN_MS: i64 = 500;
+/// A smaller doubt about the offset is not worth words.
+const CLOCK_DOUBT_TOLD_MS: i64 = 100;
 /// Below this a busy cluster may fill the disk before an operator notices.
 const DISK_FREE_WARN_BYTES: u64 = 2 * 1024 * 1024 * 1024;
 /// Below this a server cannot create its log.
@@ -46,13 +48,15 @@ pub(super) fn architecture_of(address: &HostAddress, facts: &HostFacts, program:
 
 pub(super) fn clock(address: &HostAddress, facts: &HostFacts) -> Finding {
     let offset_ms = facts.clock_offset_ms;
-    match offset_ms.abs() {
+    let detail = match facts.clock_doubt_ms {
+        ..CLOCK_DOUBT_TOLD_MS => format!("{offset_ms:+} ms from ours"),
+        doubt_ms => format!("{offset_ms:+} ms from ours, give or take {doubt_ms} ms"),
+    };
+    match facts.clock_is_off_by_ms() {
         n if n > CLOCK_OFFSET_MAX_MS => Finding::of(address, "clock", &Refusal::clock(address, offset_ms)),
-        n if n > CLOCK_OFFSET_WARN_MS => {
-            finding(address, Grade::Warn, "clock", format!("{offset_ms:+} ms from ours"))
-                .advise(format!("synchronise the clock of {address} (chrony or systemd-timesyncd)"))
-        }
-        _ => finding(address, Grade::Ok, "clock", format!("{offset_ms:+} ms from ours")),
+        n if n > CLOCK_OFFSET_WARN_MS => finding(address, Grade::Warn, "clock", detail)
+            .advise(format!("synchronise the clock of {address} (chrony or systemd-timesyncd)")),
+        _ => finding(address, Grade::Ok, "clock", detail),
     }
 }
 

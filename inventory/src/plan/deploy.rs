@@ -135,7 +135,7 @@ pub(super) fn host_refusals(
         } else if facts.disk_free_bytes < needed_bytes {
             refusals.push(Refusal::disk_space(host, &facts.root, facts.disk_free_bytes, needed_bytes));
         }
-        if facts.clock_offset_ms.abs() > CLOCK_OFFSET_MAX_MS {
+        if facts.clock_is_off_by_ms() > CLOCK_OFFSET_MAX_MS {
             refusals.push(Refusal::clock(host, facts.clock_offset_ms));
         }
     }

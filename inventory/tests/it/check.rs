@@ -47,6 +47,22 @@ fn a_fit_host_gets_one_line_a_topic() {
 }
 
 #[test]
+fn a_clock_is_blamed_only_for_what_a_slow_answer_or_whole_seconds_cannot_explain() {
+    let said = |offset_ms: i64, doubt_ms: i64| {
+        let mut observed = lab::bare_hosts(&three_servers());
+        let facts = lab::facts_mut(&mut observed, "10.77.0.11");
+        (facts.clock_offset_ms, facts.clock_doubt_ms) = (offset_ms, doubt_ms);
+        let text = text_of(&observed, "10.77.0.11");
+        text.lines().find(|line| line.contains("clock  ")).expect("a line of the clock").to_owned()
+    };
+    assert_eq!(said(502, 510), "  ok   clock        +502 ms from ours, give or take 510 ms");
+    assert_eq!(said(-1_011, 510), "  warn clock        -1011 ms from ours, give or take 510 ms");
+    assert_eq!(said(503, 2), "  warn clock        +503 ms from ours");
+    assert!(said(31_000, 2_000).starts_with("  warn"));
+    assert!(said(33_000, 2_000).starts_with("  FAIL"));
+}
+
+#[test]
 fn whatever_hinders_is_told_with_what_to_do() {
     let mut observed = lab::bare_hosts(&three_servers());
     lab::silence(&mut observed, "10.77.0.13");

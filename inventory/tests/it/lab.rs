@@ -98,6 +98,7 @@ pub fn bare_host() -> HostFacts {
         runtime_exposure: None,
         disk_free_bytes: 50_000_000_000,
         clock_offset_ms: 3,
+        clock_doubt_ms: 2,
         service: ServiceManager::Supervise,
         login_user_only: None,
         inodes_free: None,

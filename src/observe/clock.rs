@@ -1,0 +1,60 @@
+//! Compares a host's clock with ours.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use crate::world::{Host, Input, Script, WorldError};
+
+const LIMIT: Duration = Duration::from_secs(5);
+/// Nanoseconds since 1970, and how many later it may be: BusyBox's `date` has no %N.
+const CLOCK: &str = r#"n=$(date +%s%N); if [ ${#n} -ge 16 ]; then echo "$n 0"; else echo "$(date +%s)000000000 1000000000"; fi"#;
+
+/// The host's clock minus ours, and how far that may be from the truth.
+pub async fn offset_and_doubt_ms(host: &Host) -> Result<(i64, i64), WorldError> {
+    let asked_ns = now_ns();
+    let script =
+        Script { what: "the clock", text: CLOCK, arguments: &[], input: Input::Nothing, limit: LIMIT };
+    let said = host.must(script).await?;
+    compare(&said.text(), asked_ns, now_ns()).ok_or_else(|| host.failed("the clock", 0, &said.stdout))
+}
+
+/// The host read its clock at some moment between question and answer.
+fn compare(said: &str, asked_ns: i128, answered_ns: i128) -> Option<(i64, i64)> {
+    let (theirs, step) = said.trim().split_once(' ')?;
+    let (theirs, step) = (i128::from(theirs.parse::<u64>().ok()?), i128::from(step.parse::<u32>().ok()?));
+    let (least, most) = (theirs - answered_ns, theirs + step - asked_ns);
+    let half_in_ms = |ns: i128| i64::try_from(ns / 2_000_000).ok();
+    Some((half_in_ms(least + most)?, half_in_ms((most - least).abs())?))
+}
+
+fn now_ns() -> i128 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos() as i128)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: i128 = 1_000_000;
+
+    #[test]
+    fn a_right_clock_is_within_the_doubt_whenever_it_is_read() {
+        let second = 1_800_000_000_000 * MS;
+        for (asked_ms, read_ms, answered_ms) in
+            [(-6, 0, 2), (0, 999, 1_004), (0, 1_900, 2_000), (0, 1, 2_000)]
+        {
+            let at = |ms: i128| second + ms * MS;
+            let whole = at(read_ms / 1_000 * 1_000);
+            for said in [format!("{} 0\n", at(read_ms)), format!("{whole} 1000000000\n")] {
+                let (offset, doubt) = compare(&said, at(asked_ms), at(answered_ms)).unwrap();
+                assert!(offset.abs() <= doubt, "{said}: {offset} ± {doubt}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_wrong_clock_is_told_and_other_words_are_refused() {
+        assert_eq!(compare("9010000000 0\n", 5_000 * MS, 5_020 * MS), Some((4_000, 10)));
+        assert_eq!(compare("2000000000 1000000000\n", 5_000 * MS, 5_020 * MS), Some((-2_510, 510)));
+        assert_eq!(compare("date: not found", 0, 0), None);
+    }
+}
