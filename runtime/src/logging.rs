@@ -78,6 +78,15 @@ pub fn set_format(format: LogFormat) {
     IS_JSON.store(format == LogFormat::Json, Ordering::Relaxed);
 }
 
+/// Before the groups are closed: the consensus library calls each message to a closed one an error.
+pub fn end_of_groups(level: &str) {
+    if let (Some(exchange), Ok(filter)) =
+        (EXCHANGE.get(), EnvFilter::try_new(format!("{level},openraft=off")))
+    {
+        exchange(filter);
+    }
+}
+
 /// Changes the log level. An invalid one changes nothing.
 pub fn set_level(level: &str) -> Result<(), ParseError> {
     let filter = filter(level)?;

@@ -20,6 +20,7 @@ use super::drivers::eviction::keep_quotas;
 use super::drivers::key_events::publish_key_events;
 use super::drivers::merge_events::note_merges;
 use super::server::{Parts, Server};
+use super::state::known_ring::is_large_map;
 use super::state::replica_error::ReplicaError;
 use crate::certificates::Signer;
 use crate::config::ConfigError;
@@ -29,7 +30,7 @@ use crate::fatal;
 use crate::history::History;
 use crate::log::LogError;
 use crate::metrics_port;
-use crate::net::{Alpn, Identity, Listener, NodeRole, Tls, TlsError, is_large};
+use crate::net::{Alpn, Identity, Listener, NodeRole, Tls, TlsError};
 use crate::notify;
 use crate::router::{Router, RouterOptions};
 use crate::slave::SlaveError;
@@ -305,7 +306,7 @@ fn make_router(server: &Server, tls: &Arc<Tls>) -> Router {
         alpn: Alpn::Peer,
         node_id: server.local().id(),
         servers: server.local().config().servers.clone(),
-        ring: server.ring().map().filter(|ring| !is_large(ring.nodes.len())).map(Arc::unwrap_or_clone),
+        ring: server.ring().map().filter(|ring| !is_large_map(ring)).map(Arc::unwrap_or_clone),
         deadline: Duration::from_millis(server.local().parameters().request_deadline_ms),
         is_following: false,
         cache: None,
@@ -316,6 +317,7 @@ fn make_router(server: &Server, tls: &Arc<Tls>) -> Router {
 async fn close(server: Arc<Server>, mut tasks: JoinSet<()>, socket: &Path) -> Result<(), StartError> {
     server.leadership().transfer_all().await;
     tasks.shutdown().await;
+    crate::logging::end_of_groups(&server.local().parameters().log_level);
     server.close().await.map_err(DiskError::from)?;
     if let Err(error) = std::fs::remove_file(socket) {
         tracing::warn!(%error, "control socket not removed");

@@ -1,6 +1,6 @@
 //! The connecting side. Many requests are in flight at once, distinguished by their id; a reply goes to its
 //! `Receive` on the reader's task, without a task or a timer per request. A silent peer is detected within
-//! `SILENCE_MAX`, and every request in flight then fails.
+//! `SILENCE_TICKS_MAX` of a request, and every request in flight then fails.
 //!
 //! *Invariant:* every receiver is called exactly once.
 
@@ -398,6 +398,10 @@ async fn read_answers(mut frames: FrameReader, shared: Arc<Shared>, packets: str
             _ = tick.tick() => {
                 // After a stall the peer gets its time to answer.
                 tick.reset_at(grid::next(TICK));
+                if silence.is_excused(&shared) {
+                    shared.quality.heard();
+                    continue;
+                }
                 silence.look(&shared.sender);
                 shared.is_silent.store(silence.is_silent(), Ordering::Relaxed);
                 let counts = ticks.is_multiple_of(PACKETS_TICKS).then(|| packets.read()).flatten();
@@ -459,9 +463,24 @@ fn expire_overdue(shared: &Shared) {
 struct IdleWatch {
     seen_count: u64,
     ticks: u32,
+    /// Before those.
+    excused_ticks: u32,
 }
 
 impl IdleWatch {
+    /// Whether this tick is one of patience, and does not count.
+    fn is_excused(&mut self, shared: &Shared) -> bool {
+        if shared.sender.received_count() != self.seen_count {
+            self.excused_ticks = 0;
+            return false;
+        }
+        let is_excused = self.ticks == 0
+            && TICK * (self.excused_ticks + 1) <= shared.quality.patience()
+            && shared.pending().len() == 0;
+        self.excused_ticks += u32::from(is_excused);
+        is_excused
+    }
+
     fn is_silent(&self) -> bool {
         self.ticks >= SILENT_TICKS
     }

@@ -182,6 +182,11 @@ impl Link {
         self.is_used.store(true, Ordering::Relaxed);
     }
 
+    /// See `Quality::set_patience`.
+    pub fn set_patience(&self, patience: Duration) {
+        self.quality.set_patience(patience);
+    }
+
     /// Without a use since the last call the link becomes as it was before its first one. What is in flight
     /// is still answered.
     pub fn rest_if_unused(&self) {

@@ -2,7 +2,7 @@
 //! silence. Measured on what is sent anyway.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -39,6 +39,8 @@ pub struct Quality {
     state: Mutex<State>,
     /// The last attempt to connect got a connection from the other host, and no word from the server.
     hangs: AtomicBool,
+    /// See `set_patience`.
+    patience_ms: AtomicU64,
 }
 
 struct State {
@@ -61,11 +63,20 @@ impl Default for Quality {
     fn default() -> Self {
         let state =
             State { round_trips: Recent::default(), packets: VecDeque::new(), heard_at: Instant::now() };
-        Quality { state: Mutex::new(state), hangs: AtomicBool::new(false) }
+        Quality { state: Mutex::new(state), hangs: AtomicBool::new(false), patience_ms: AtomicU64::new(0) }
     }
 }
 
 impl Quality {
+    /// While nothing is asked of the server, it may be silent for so much longer before it is sent a Ping.
+    pub fn set_patience(&self, patience: Duration) {
+        self.patience_ms.store(patience.as_millis() as u64, Ordering::Relaxed);
+    }
+
+    pub fn patience(&self) -> Duration {
+        Duration::from_millis(self.patience_ms.load(Ordering::Relaxed))
+    }
+
     /// Something has come from the server.
     pub fn heard(&self) {
         self.hangs.store(false, Ordering::Relaxed);

@@ -1,6 +1,7 @@
 //! Two sides on loopback: who is admitted, what happens to foreign peers and garbage, and that replies reach
 //! their callers.
 
+use std::mem::ManuallyDrop;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,6 +17,7 @@ use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
 
+use super::quality::Quality;
 use super::testing::{AdmitAll, Authority, free_address, hello_of, target};
 use super::tls::{Alpn, Tls};
 use super::*;
@@ -374,6 +376,44 @@ async fn a_large_frame_on_a_slow_way_is_no_silence() {
     let body = vec![7; 10 * 1024 * 1024];
     let answer = client.request(Kind::Request, GroupId(3), &body, Duration::from_secs(60)).await.unwrap();
     assert!(answer.body == body);
+}
+
+/// A way that carries nothing any more once the task is aborted, and does not say so.
+async fn way_to_be_cut(server: SocketAddr) -> (SocketAddr, tokio::task::AbortHandle) {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let carrying = tokio::spawn(async move {
+        let (there, _) = listener.accept().await.unwrap();
+        let onward = TcpStream::connect(server).await.unwrap();
+        let (mut there, mut onward) = (ManuallyDrop::new(there), ManuallyDrop::new(onward));
+        tokio::io::copy_bidirectional(&mut *there, &mut *onward).await
+    });
+    (address, carrying.abort_handle())
+}
+
+#[tokio::test]
+async fn patience_with_a_silent_server_ends_by_itself_or_with_a_request() {
+    let authority = Authority::new();
+    let (server, tls) = (echo(authority.tls(NodeRole::Server), 9).await, authority.tls(NodeRole::Server));
+    let cut_off = async |patience: Duration| {
+        let ((address, carrying), quality) = (way_to_be_cut(server).await, Arc::<Quality>::default());
+        quality.set_patience(patience);
+        let (target, hello) = (target(address), hello_of(tls.identity()));
+        let client = Client::connect_measured(&tls, Alpn::Peer, &target, &hello, quality.clone()).await;
+        carrying.abort();
+        (client.unwrap(), quality)
+    };
+    let (patient, quality) = cut_off(Duration::from_secs(600)).await;
+    let (other, _) = cut_off(Duration::from_secs(1)).await;
+    let ending = async {
+        while other.is_open() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(6 * LIMIT, ending).await.expect("silence is noticed");
+    assert!(patient.is_open() && !patient.is_silent() && quality.reached().unanswered.is_none());
+    let lost = patient.request(Kind::Request, GroupId(3), b"x", 6 * LIMIT).await.unwrap_err();
+    assert!(lost.to_string().contains("nothing received from the peer"), "{lost}");
 }
 
 #[tokio::test]

@@ -3,10 +3,21 @@
 //! what they see (`daemon::state::hearsay`). Anybody else is connected to when there is something to send.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use dkc_core::ids::NodeId;
 
 use crate::net::{ALL_CONNECTED_MAX, is_large};
+
+/// See `patience`: for each `ALL_CONNECTED_MAX` servers beyond the first.
+const PATIENCE_STEP: Duration = Duration::from_millis(250);
+const PATIENCE_MAX: Duration = Duration::from_secs(3);
+
+/// How much longer than partners a voter and another server may be silent to each other in a ring of this
+/// size. Pings with everybody are most of what a voter does, and no key waits for what they find.
+pub fn patience(servers: usize) -> Duration {
+    (PATIENCE_STEP * (servers / ALL_CONNECTED_MAX).saturating_sub(1) as u32).min(PATIENCE_MAX)
+}
 
 /// None of its sets has this server.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -86,6 +97,12 @@ mod tests {
         );
         let voter = circle(1, 100, &[1, 2, 3], &[77]);
         assert_eq!((voter.partners, voter.watched, voter.is_whole), (ids([2, 3, 77]), ids(2..=100), true));
+    }
+
+    #[test]
+    fn patience_grows_with_the_ring_up_to_three_seconds() {
+        let in_ms = [1, 2, 4, 13, 64].map(|times| patience(times * ALL_CONNECTED_MAX).as_millis());
+        assert_eq!(in_ms, [0, 250, 750, 3_000, 3_000]);
     }
 
     #[test]

@@ -48,7 +48,7 @@ pub mod types;
 pub mod vote_floor;
 pub mod write_pause;
 
-pub use circle::Circle;
+pub use circle::{Circle, patience};
 pub use group::{Group, GroupContext, GroupError, GroupProgress, Members};
 pub use machine::{Machine, TabletBounds};
 pub use propose::{NotProposed, QueuedWrite};

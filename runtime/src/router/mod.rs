@@ -426,8 +426,11 @@ impl Shared {
         if ring.version.0 <= self.ring_version.load(Ordering::Relaxed) {
             return false;
         }
-        tracing::info!(version = ring.version.0, servers = ring.nodes.len(), "new ring map");
         let before = self.view().map(|view| view.ring.clone());
+        // A server has said it already, and a merge makes two maps for each tablet.
+        if self.is_following && before.as_ref().is_none_or(|before| before.nodes != ring.nodes) {
+            tracing::info!(version = ring.version.0, servers = ring.nodes.len(), "new ring map");
+        }
         let view = View::new(ring.clone(), before.as_deref(), &self.peers, &mut tablets);
         if self.is_following {
             view.connect();

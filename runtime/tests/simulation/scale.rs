@@ -36,7 +36,8 @@ const IDLE: Duration = Duration::from_secs(2);
 /// What one server may send in a second to each that it is connected to. Between partners these are beats,
 /// their answers and the time; between a voter and the rest pings, their answers and hearsay.
 const IDLE_MESSAGES_TO_PARTNER: u64 = 20;
-const IDLE_MESSAGES_TO_OTHER: u64 = 6;
+const IDLE_MESSAGES_TO_OTHER: u64 = 2;
+const IDLE_MESSAGES_TO_SLAVE: u64 = 6;
 const IDLE_BYTES_PER_MESSAGE: u64 = 64;
 /// What a slave is told of a replica that moves; the whole ring map has thousands of bytes.
 const BYTES_PER_MOVE_TO_SLAVE: u64 = 200;
@@ -216,7 +217,7 @@ impl Ring {
             assert_eq!(ring.map(|ring| ring.version), Some(version));
             most_bytes = most_bytes.max(slave.process().traffic().received_bytes - before);
         }
-        let idle_bytes = (began.elapsed().as_secs() + 1) * IDLE_MESSAGES_TO_OTHER * IDLE_BYTES_PER_MESSAGE;
+        let idle_bytes = (began.elapsed().as_secs() + 1) * IDLE_MESSAGES_TO_SLAVE * IDLE_BYTES_PER_MESSAGE;
         assert!(most_bytes <= idle_bytes + moved * BYTES_PER_MOVE_TO_SLAVE, "a slave got {most_bytes} bytes");
         self.say(&format!(
             "{count} slaves, {most} at one server at most, were told it in {most_bytes} bytes each"

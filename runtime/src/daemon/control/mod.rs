@@ -17,7 +17,7 @@ use crate::config;
 use crate::control::{Handler, reloaded};
 use crate::daemon::roll_call;
 use crate::daemon::server::Server;
-use crate::net::is_large;
+use crate::daemon::state::known_ring::is_large_map;
 use crate::router::Router;
 
 pub use cut::page_of_salvaged;
@@ -116,13 +116,13 @@ impl ServerControl {
     }
 }
 
-/// Passes every new ring map to the router; in a large ring from its first request on, which at most servers
+/// Passes every new ring map to the router; a large one from its first request on, which at most servers
 /// never comes: a router keeps something for every server and tablet.
 pub async fn feed_router(server: Arc<Server>, router: Router) {
     let mut ring = server.ring().subscribe();
     tokio::select! {
         biased;
-        _ = ring.wait_for(|ring| ring.as_ref().is_some_and(|ring| !is_large(ring.nodes.len()))) => {}
+        _ = ring.wait_for(|ring| ring.as_ref().is_some_and(|ring| !is_large_map(ring))) => {}
         () = router.wants_ring() => {}
     }
     loop {

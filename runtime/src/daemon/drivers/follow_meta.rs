@@ -10,6 +10,7 @@ use dkc_core::ids::{NodeId, TabletId};
 use dkc_core::meta::{MetaCommand, MetaState};
 use dkc_core::mutant::{self, Mutant};
 use dkc_core::ring::{RingMap, SlotId, TabletPlace, founding_slots};
+use parking_lot::Mutex;
 
 use super::drop_replicas::drop_replicas;
 use super::meta_voters::keep_meta_members;
@@ -48,6 +49,8 @@ pub struct MetaFollower {
     replicas: Arc<Replicas>,
     leadership: Arc<Leadership>,
     transport: Arc<Transport>,
+    /// Held while a ring map is adopted, so that an older one never follows.
+    adopting: Mutex<()>,
 }
 
 impl MetaFollower {
@@ -59,16 +62,30 @@ impl MetaFollower {
         leadership: Arc<Leadership>,
         transport: Arc<Transport>,
     ) -> MetaFollower {
-        MetaFollower { local, meta, ring, replicas, leadership, transport }
+        MetaFollower { local, meta, ring, replicas, leadership, transport, adopting: Mutex::default() }
     }
 
-    /// Applies every new meta state, for as long as it is polled.
-    pub async fn run(self) {
+    /// Adopts every new ring map, for as long as it is polled. For a task of its own: a request is refused
+    /// while its tablet has another epoch in this node's map, and `keep_groups` waits for the disk and for
+    /// the meta group.
+    pub async fn keep_ring_map(self: Arc<Self>) {
+        let mut meta = self.meta.subscribe();
+        loop {
+            let state = meta.borrow_and_update().clone();
+            self.adopt_ring_map(&state);
+            if meta.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Opens and drops groups as every new meta state asks, for as long as it is polled.
+    pub async fn keep_groups(self: Arc<Self>) {
         let (mut meta, mut births) = (self.meta.subscribe(), self.replicas.births());
         loop {
             births.borrow_and_update();
             let state = meta.borrow_and_update().clone();
-            self.adopt_ring_map(&state).await;
+            self.open_groups(&state).await;
             self.begin_tablets(&state).await;
             keep_meta_members(&self.meta, &self.leadership, &state).await;
             drop_replicas(&self.replicas, &self.meta, &state).await;
@@ -82,19 +99,28 @@ impl MetaFollower {
         }
     }
 
-    /// Updates routing, connections and open groups to match the ring map.
-    pub async fn adopt_ring_map(&self, state: &MetaState) {
-        let Some(ring) = state.shared_ring() else { return };
-        if self.ring.is_older_than(ring) {
-            if self.ring.map().is_none_or(|known| known.nodes != ring.nodes) {
-                self.transport.set_targets(targets(self.local.config(), Some(ring), self.local.id()));
-            }
-            self.ring.replace(ring.clone());
-            tracing::info!(version = %ring.version, nodes = ring.nodes.len(), tablets = ring.tablets.len(), "new ring map");
+    /// Updates routing and connections to match the ring map.
+    fn adopt_ring_map(&self, state: &MetaState) {
+        let _adopting = self.adopting.lock();
+        let Some(ring) = state.shared_ring().filter(|ring| self.ring.is_older_than(ring)) else { return };
+        let (version, nodes, tablets) = (ring.version, ring.nodes.len(), ring.tablets.len());
+        if self.ring.map().is_none_or(|known| known.nodes != ring.nodes) {
+            self.transport.set_targets(targets(self.local.config(), Some(ring), self.local.id()));
+            tracing::info!(%version, nodes, tablets, "new ring map");
+        } else {
+            tracing::debug!(%version, nodes, tablets, "new ring map");
         }
+        self.ring.replace(ring.clone());
+    }
+
+    /// Adopts the ring map and opens the groups that it gives this node.
+    pub async fn open_groups(&self, state: &MetaState) {
+        self.adopt_ring_map(state);
+        let Some(ring) = state.ring() else { return };
         let own = self.meta.own_places(ring);
+        let closed = own.iter().filter(|place| self.replicas.get(place.tablet.group()).is_none());
         let wanted: BTreeMap<TabletId, SlotId> =
-            own.iter().map(|place| (place.tablet, place.first_slot)).collect();
+            closed.map(|place| (place.tablet, place.first_slot)).collect();
         self.open_kept(state, wanted.keys().copied()).await;
         // In the order of their ids: a tablet comes before those that were split off it.
         for (tablet, first_slot) in &wanted {
@@ -113,14 +139,11 @@ impl MetaFollower {
         }
     }
 
-    /// Opens those that this node has on its disk, all at once: each applies the rest of its log, and so they
-    /// share the processors.
+    /// Of these closed ones, opens those that this node has on its disk, all at once: each applies the rest of
+    /// its log, and so they share the processors.
     async fn open_kept(&self, state: &MetaState, tablets: impl Iterator<Item = TabletId>) {
-        let is_kept = |tablet: &TabletId| {
-            self.replicas.get(tablet.group()).is_none() && self.replicas.is_on_disk(*tablet)
-        };
         let opening: Vec<_> = tablets
-            .filter(is_kept)
+            .filter(|tablet| self.replicas.is_on_disk(*tablet))
             .map(|tablet| {
                 crate::task::spawn_long(open_replica(
                     self.replicas.clone(),

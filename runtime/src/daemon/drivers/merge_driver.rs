@@ -7,7 +7,7 @@
 //! *Invariant:* a group's members are changed only after the meta group has confirmed the move, and only if
 //! they have not changed since this node read them: a node with a stale view does no harm.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use dkc_core::mutant::{self, Mutant};
 use futures::StreamExt;
 use tokio::time::Instant;
 
+use super::merge_turns::Turns;
 use crate::daemon::state::leadership::Leadership;
 use crate::daemon::state::liveness::Liveness;
 use crate::daemon::state::local_node::LocalNode;
@@ -35,9 +36,6 @@ const STEP_MAX: Duration = Duration::from_secs(10);
 /// Of one server. All servers apply what each step reports, and hundreds at once would delay their
 /// heartbeats.
 const STEPS_AT_ONCE: usize = 2;
-/// Between the changes of voters of two tablets, in the whole ring. Each wakes a group and changes the ring
-/// map; hundreds at once would stall the keys that wait for the new map.
-const COMPLETION_INTERVAL: Duration = Duration::from_millis(25);
 /// Timeout of a report to the meta group.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A learner that lags its leader by at most this many entries has caught up.
@@ -59,9 +57,6 @@ enum NotYet {
     #[error("not done within {} s", STEP_MAX.as_secs())]
     Slow,
 }
-
-/// When it is a tablet's turn to change its voters after COMPMERGE, by merge and tablet.
-type Turns = BTreeMap<(RingVersion, TabletId), Instant>;
 
 pub struct MergeDriver {
     local: Arc<LocalNode>,
@@ -85,14 +80,18 @@ impl MergeDriver {
     /// Performs the steps that the meta state requires of this node, for as long as it is polled.
     pub async fn run(self) {
         let mut meta = self.meta.subscribe();
-        let mut turns = Turns::new();
+        let (mut turns, mut tidy_at) = (Turns::default(), Instant::now());
         loop {
             let state = meta.borrow_and_update().clone();
             let look = if state.merge().is_some() { POLL_DOING } else { POLL_IDLE };
             if state.is_founded() && !self.leadership.is_stopping() {
                 self.keep_automerge(&state).await;
                 self.do_steps(&state, &mut turns).await;
-                self.remove_leftover_learners(&state).await;
+                // It looks at every group, and a merge changes the state many times a second.
+                if state.merge().is_none() || tidy_at <= Instant::now() {
+                    self.remove_leftover_learners(&state).await;
+                    tidy_at = Instant::now() + POLL_IDLE;
+                }
             }
             if let Ok(Err(_)) = tokio::time::timeout(look, meta.changed()).await {
                 return;
@@ -111,13 +110,10 @@ impl MergeDriver {
 
     async fn do_steps(&self, state: &MetaState, turns: &mut Turns) {
         let merge = state.merge().map_or(RingVersion(0), |merge| merge.id);
-        turns.retain(|(of, _), _| *of == merge);
         let (now, mut doing) = (Instant::now(), Vec::new());
-        for (place, step) in (0..).zip(state.steps(self.local.parameters().merge_incoming_max as usize)) {
-            let since = match &step {
-                MergeStep::ChangeVoters { tablet, .. } => {
-                    *turns.entry((merge, *tablet)).or_insert(now + COMPLETION_INTERVAL * place)
-                }
+        for step in state.steps(self.local.parameters().merge_incoming_max as usize) {
+            let since = match (&step, state.merge()) {
+                (MergeStep::ChangeVoters { tablet, .. }, Some(merge)) => turns.of(merge, *tablet, now),
                 _ => now,
             };
             if since <= now {

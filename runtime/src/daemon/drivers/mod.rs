@@ -13,6 +13,7 @@ pub mod hibernation;
 pub mod key_events;
 pub mod merge_driver;
 pub mod merge_events;
+mod merge_turns;
 pub mod meta_voters;
 pub mod persist;
 pub mod reclaim;

@@ -238,6 +238,9 @@ async fn raft(port: Arc<NodePort>, frame: Frame, sender: Sender) {
         Ok(body) => send(&sender, Kind::PeerAnswer, frame.id, frame.group, &body),
         // Logged once when it started; the sender notices by its own timeout.
         Err(receive::ReceiveError::ShortOfSpace | receive::ReceiveError::Hibernated) => {}
+        Err(error @ receive::ReceiveError::Stopped(_)) => {
+            tracing::debug!(group = %frame.group, kind = ?frame.kind, %error, "request failed")
+        }
         Err(error) => {
             tracing::warn!(group = %frame.group, kind = ?frame.kind, %error, "request failed")
         }

@@ -104,12 +104,13 @@ impl Server {
     pub async fn start(parts: Parts, tasks: &mut JoinSet<()>) -> Result<Arc<Server>, ReplicaError> {
         let (server, listener) = Server::open(parts).await?;
         let server = Arc::new(server);
-        let follower = server.meta_follower();
+        let follower = Arc::new(server.meta_follower());
         // Groups on disk are open before the first request can arrive.
-        follower.adopt_ring_map(&server.meta.state()).await;
+        follower.open_groups(&server.meta.state()).await;
         tasks.spawn(of_this_node(server.circle_keeper().start()));
         server.serve(listener, tasks);
-        tasks.spawn(of_this_node(follower.run()));
+        tasks.spawn(of_this_node(follower.clone().keep_ring_map()));
+        tasks.spawn(of_this_node(follower.keep_groups()));
         server.spawn_loops(tasks);
         Ok(server)
     }

@@ -10,8 +10,17 @@ use dkc_core::wire::Kind;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::net::is_large;
 use crate::raft::RingVersionSource;
 use crate::ring_answers::RingAnswers;
+
+/// With more, what each server does for every tablet of every map shows in the latency of writes.
+const FEW_TABLETS: usize = 256;
+
+/// Whether it has many servers or many tablets.
+pub fn is_large_map(ring: &RingMap) -> bool {
+    is_large(ring.nodes.len()) || ring.tablets.len() > FEW_TABLETS
+}
 
 pub struct KnownRing {
     map: watch::Sender<Option<Arc<RingMap>>>,

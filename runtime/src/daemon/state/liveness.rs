@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::hearsay::{Hearsay, Hindrance};
-use crate::raft::Transport;
+use crate::raft::{Circle, Transport, patience};
 
 /// Body of a `PeerControl`: the node with this id (u64) is about to stop, or cannot lead for another reason.
 const STOPPING: &[u8] = b"\x01stopping";
@@ -156,6 +156,7 @@ impl Liveness {
         for round in 0_usize.. {
             let circle = changes.borrow_and_update().clone();
             self.seen.lock().retain(|node, _| circle.watched.contains(node));
+            self.set_patience(&circle);
             let connected = circle.watched.iter().filter(|node| self.connect(**node)).count();
             // Its circle may have left the ring while this server was away, and it may have been removed.
             if connected == 0 && !circle.is_whole && round > 0 {
@@ -169,6 +170,14 @@ impl Liveness {
             }
             // A newcomer to the circle is connected to at once.
             let _ = tokio::time::timeout(POLL_INTERVAL, changes.changed()).await;
+        }
+    }
+
+    fn set_patience(&self, circle: &Circle) {
+        let with_others = patience(self.transport.others().len() + 1);
+        for node in &circle.watched {
+            let patience = if circle.partners.contains(node) { Duration::ZERO } else { with_others };
+            self.transport.link(*node).inspect(|link| link.set_patience(patience));
         }
     }
 

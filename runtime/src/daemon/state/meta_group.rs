@@ -13,10 +13,10 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::known_ring::is_large_map;
 use super::proposal_codec::{decode_proposed, encode_proposed};
 use super::replica_error::ReplicaError;
 use crate::log::SharedLog;
-use crate::net::is_large;
 use crate::raft::{Group, GroupContext, Machine, NotProposed, TabletBounds, Transport};
 use crate::storage::Storage;
 
@@ -27,8 +27,6 @@ const KNOWN_HERE_MAX: Duration = Duration::from_secs(1);
 const APPLIED_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Longest time that a forwarded meta command is retried here.
 const FORWARDED_TIMEOUT: Duration = Duration::from_secs(5);
-/// Up to so many, in a ring that is not large, a placement takes milliseconds.
-const FEW_TABLETS: usize = 256;
 /// How long a merge waits for the first connection to a server, which tells what that can read.
 const NEWCOMER_MAX: Duration = Duration::from_secs(1);
 
@@ -170,8 +168,7 @@ impl MetaGroup {
     /// keeps the way back to earlier releases open.
     async fn plan(&self) -> Option<MergePlan> {
         let state = self.state();
-        let ring =
-            state.ring().filter(|ring| is_large(ring.nodes.len()) || ring.tablets.len() > FEW_TABLETS)?;
+        let ring = state.ring().filter(|ring| is_large_map(ring))?;
         if !self.group.is_leader() {
             return None;
         }
