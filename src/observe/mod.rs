@@ -193,10 +193,8 @@ async fn facts_of(
     daemons: &Daemons,
     mut nodes: Vec<NodeName>,
 ) -> Result<HostFacts, WorldError> {
-    let silent =
-        |message: String| WorldError::Silent { host: address.clone(), kind: Silence::Other, message };
-    let entry = inventory.host(address).ok_or_else(|| silent("not in the inventory".into()))?;
-    let host = world.host(address, &entry).await?;
+    let host = open(world, inventory, address).await?;
+    let data_dir = inventory.host(address).and_then(|entry| entry.data_dir.clone());
     let removed = inventory.clusters.keys().flat_map(|cluster| inventory.removed_of(cluster));
     nodes.extend(removed.filter(|node| inventory.host_of(node).as_ref() == Some(address)));
     let service = match (scope.is_supervised, scope.wants_manager) {
@@ -206,7 +204,7 @@ async fn facts_of(
     };
     let nothing = BTreeSet::new();
     let reaches = reaches.get(address).unwrap_or(&nothing);
-    let question = Question { data_dir: entry.data_dir.as_deref().unwrap_or("-"), service, reaches };
+    let question = Question { data_dir: data_dir.as_deref().unwrap_or("-"), service, reaches };
     if let Host::Ssh(host) = &host
         && service == "any"
     {

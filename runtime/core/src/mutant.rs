@@ -100,6 +100,8 @@ pub enum Mutant {
     SkippedSplitIgnored,
     /// A leader that has begun to transfer its leadership hibernates its group.
     HibernatesInTransfer,
+    /// A server adopts no ring map while it drops replicas.
+    RingMapWaitsForDrops,
     /// A leader that never hears of its successor keeps a replica that has moved away.
     DesertedLeaderStays,
     /// A leader lets its group hibernate on when a member reconnects.
@@ -112,7 +114,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// For simulations that put back each of them.
-    pub const ALL: [Mutant; 51] = [
+    pub const ALL: [Mutant; 52] = [
         Mutant::AckBeforeFsync,
         Mutant::VoteNotPersisted,
         Mutant::AppliedOutsideBatch,
@@ -161,6 +163,7 @@ impl Mutant {
         Mutant::RehearsalSkipsWrites,
         Mutant::SkippedSplitIgnored,
         Mutant::HibernatesInTransfer,
+        Mutant::RingMapWaitsForDrops,
         Mutant::DesertedLeaderStays,
         Mutant::RestartWakesNoGroup,
         Mutant::RetryWithoutSession,

@@ -104,7 +104,7 @@ fn look(path: &Path) -> io::Result<Option<u32>> {
     }
 }
 
-fn read_pid(path: &Path) -> io::Result<u32> {
+pub(super) fn read_pid(path: &Path) -> io::Result<u32> {
     let mut text = String::new();
     File::open(path)?.read_to_string(&mut text)?;
     text.trim().parse().map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "contains no pid"))

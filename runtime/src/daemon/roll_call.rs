@@ -15,6 +15,7 @@ use dkc_core::wire::Kind;
 use futures::future::BoxFuture;
 use sha2::{Digest, Sha256};
 
+use super::directory_lock::read_pid;
 use crate::raft::Transport;
 
 /// Body of a `PeerControl`. The answer is a `Present` in JSON, or anything else.
@@ -59,8 +60,7 @@ impl Home {
 
 /// Its supervisor lives, or it has none and systemd has started it.
 fn is_kept(directory: &Path) -> bool {
-    let text = std::fs::read_to_string(directory.join(layout::PID_FILE)).unwrap_or_default();
-    match text.trim().parse::<u32>() {
+    match read_pid(&directory.join(layout::PID_FILE)) {
         Ok(supervisor) => supervisor == std::os::unix::process::parent_id(),
         Err(_) => crate::notify::is_under_systemd(),
     }

@@ -3,6 +3,8 @@
 use std::fs;
 
 use dkc_core::config::layout;
+use dkc_core::control::{ControlReply, ControlRequest, ROLL_CALL_MAX};
+use dkc_core::ids::NodeId;
 
 use crate::lab::{Lab, Server};
 
@@ -70,4 +72,15 @@ fn ctl_says_when_nobody_answers_and_when_the_answer_is_an_error() {
     check(&lab.servers[0], &["ctl", "VERSION"], 0, "Version");
     check(&lab.servers[0], &["ctl", "DANCE"], 1, "Unknown command(DANCE)");
     check(&lab.servers[0], &["ctl", "{\"do\":\"dance\"}"], 1, "invalid request");
+}
+
+#[test]
+fn a_roll_call_of_too_many_is_refused() {
+    let lab = Lab::founded(1, 1, |_| {});
+    let call = |count: usize| {
+        let nodes = (100..).map(NodeId).take(count).collect();
+        lab.servers[0].ask(&ControlRequest::RollCall { nodes })
+    };
+    assert_eq!(call(ROLL_CALL_MAX), ControlReply::Roll(Vec::new()));
+    assert_eq!(call(ROLL_CALL_MAX + 1), ControlReply::refusal("a roll call names 64 servers at most"));
 }

@@ -21,8 +21,9 @@ const NOT_NOTICED_YET: [Mutant; 3] =
     [Mutant::DropWithoutVoteFloor, Mutant::ReadWhileSplitting, Mutant::ValuesMovedOutOfTurn];
 
 /// Each has a test of its own, which plays the one case that it takes: `leases`, `clocks`, `catching_up`,
-/// `stalls`, `put_back`, `crowded`.
-const PLAYED: [Mutant; 14] = [
+/// `stalls`, `put_back`, `crowded`, `pauses`.
+const PLAYED: [Mutant; 15] = [
+    Mutant::RingMapWaitsForDrops,
     Mutant::RetryWithoutSession,
     Mutant::OthersForgotten,
     Mutant::SkippedSplitIgnored,

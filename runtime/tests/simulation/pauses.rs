@@ -6,8 +6,9 @@ use std::time::Duration;
 use dkc_core::control::ControlReply;
 use dkc_core::ids::TabletId;
 use dkc_core::kv::{Command, Write};
-use dkc_core::meta::MemberChange;
-use dkcd::simulation::{self, world};
+use dkc_core::meta::{MemberChange, MetaState};
+use dkc_core::ring::MemberAction;
+use dkcd::simulation::{self, Mutant, set_active, world};
 use tokio::time::{Instant, sleep};
 
 use crate::clients::{Client, key};
@@ -16,15 +17,17 @@ use crate::operators::newest_ring;
 
 const SEEDS: u64 = 20;
 const TABLETS: u16 = 6;
+/// More than a simulated ring has whose servers each compute a placement.
+const MANY_TABLETS: u16 = 36;
+const ROUND_TRIP: Duration = Duration::from_millis(10);
+const GROW_MAX: Duration = Duration::from_secs(60);
 const KEYS: u32 = 30;
 const PAUSE_MAX: Duration = Duration::from_millis(300);
 
-/// Every server leads two tablets, and all are split at once.
-async fn longest_write_during_splits() -> Duration {
-    let cluster = Cluster::of_size(3, TABLETS);
-    cluster.found().await.expect("it is founded");
+/// The longest write of any key while `change` runs.
+async fn longest_write(cluster: &Cluster, change: impl Future<Output = ()>) -> Duration {
     cluster.all().iter().for_each(|member| world().disk(member.host()).lock().is_never_full = true);
-    let client = Client::new(1, &cluster, cluster.founders.clone());
+    let client = Client::new(1, cluster, cluster.founders.clone());
     let (longest, is_over) = (Cell::new(Duration::ZERO), Cell::new(false));
     let write = async |number: u32| {
         while !is_over.get() {
@@ -35,9 +38,22 @@ async fn longest_write_during_splits() -> Duration {
             sleep(Duration::from_millis(10)).await;
         }
     };
-    let split = async {
+    let changing = async {
         sleep(Duration::from_secs(1)).await;
         longest.set(Duration::ZERO);
+        change.await;
+        is_over.set(true);
+    };
+    tokio::join!(biased; changing, futures::future::join_all((0..KEYS).map(write)));
+    assert_eq!(world().failure(), None);
+    longest.get()
+}
+
+/// Every server leads two tablets, and all are split at once.
+async fn longest_write_during_splits() -> Duration {
+    let cluster = Cluster::of_size(3, TABLETS);
+    cluster.found().await.expect("it is founded");
+    let split = async {
         for tablet in 0..TABLETS {
             let change =
                 MemberChange::SplitTablet { tablet: TabletId(tablet), child: TabletId(TABLETS + tablet) };
@@ -45,11 +61,60 @@ async fn longest_write_during_splits() -> Duration {
         }
         sleep(Duration::from_secs(3)).await;
         assert_eq!(newest_ring(&cluster).expect("a ring map").tablets.len(), 2 * usize::from(TABLETS));
-        is_over.set(true);
     };
-    tokio::join!(biased; split, futures::future::join_all((0..KEYS).map(write)));
-    assert_eq!(world().failure(), None);
-    longest.get()
+    longest_write(&cluster, split).await
+}
+
+/// A fourth server joins. The longest write, and the longest that a server has routed by an older ring map
+/// than its meta state has.
+async fn longest_write_and_lag_during_a_grow() -> (Duration, Duration) {
+    let cluster = Cluster::of_size(3, MANY_TABLETS);
+    cluster.found().await.expect("it is founded");
+    let (entry, first) = (cluster.fresh(), cluster.all()[0].clone());
+    let (node_id, uuid, number) = (entry.node_id, entry.node_uuid, entry.number);
+    let (address, zone) = (entry.address.clone(), entry.zone.clone());
+    first.change(None, MemberChange::RegisterNode { node_id, uuid, number, address, zone }).await;
+    cluster.deploy(entry).start().await;
+    cluster.all().iter().for_each(|member| world().disk(member.host()).lock().is_steady = true);
+    world().network().set_regions(4, ROUND_TRIP);
+    let servers = Vec::from_iter(cluster.all().iter().map(|member| member.server().expect("it runs")));
+    let lag = Cell::new(Duration::ZERO);
+    let grow = async {
+        assert_eq!(
+            first.change(None, MemberChange::ServiceIn { node: node_id }).await,
+            Some(ControlReply::Ok)
+        );
+        let (began, mut current) = (Instant::now(), vec![Instant::now(); servers.len()]);
+        let is_joined = |meta: &MetaState| {
+            meta.node(node_id).is_some_and(|it| it.action == MemberAction::None) && meta.leaving().is_empty()
+        };
+        while !is_joined(&servers[0].meta().state()) {
+            assert!(began.elapsed() < GROW_MAX, "not joined in time");
+            sleep(Duration::from_millis(2)).await;
+            for (server, current) in servers.iter().zip(&mut current) {
+                if server.meta().state().ring().is_none_or(|ring| ring.version == server.ring().version()) {
+                    *current = Instant::now();
+                }
+                lag.set(lag.get().max(current.elapsed()));
+            }
+        }
+        assert_eq!(servers[0].meta().state().format_version(), 6, "the leader plans for so many tablets");
+    };
+    (longest_write(&cluster, grow).await, lag.get())
+}
+
+#[test]
+fn a_server_that_drops_replicas_follows_the_ring_meanwhile_and_no_key_waits_long() {
+    for seed in 1..=2 {
+        let (write, lag) = simulation::run(seed, longest_write_and_lag_during_a_grow);
+        println!("seed {seed}: {write:?} {lag:?}");
+        assert!(write < PAUSE_MAX && lag < ROUND_TRIP, "seed {seed}: {write:?} {lag:?}");
+    }
+    set_active(Some(Mutant::RingMapWaitsForDrops));
+    let (write, lag) = simulation::run(1, longest_write_and_lag_during_a_grow);
+    set_active(None);
+    println!("RingMapWaitsForDrops: {write:?} {lag:?}");
+    assert!(lag > ROUND_TRIP);
 }
 
 #[test]

@@ -40,6 +40,9 @@ const LEADERS_SPREAD_MAX: Duration = Duration::from_secs(20);
 /// whether somebody changed it by hand or the inventory is newer. Ends with status 10 if there is drift and
 /// --exit-code or --quiet is given.
 ///
+/// Of a cluster with more than 16 servers most are heard through another server, and a host that only refuses
+/// your login goes unnoticed: --long and check log in to all.
+///
 /// With --watch, one cluster on a terminal fills the screen, as with top: q or Ctrl-C ends it, ? shows all
 /// keys. Several clusters, hosts, single members and other forms (--short, --long, -o) are printed anew each
 /// time, as all is without a terminal.

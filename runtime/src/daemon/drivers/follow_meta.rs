@@ -70,7 +70,7 @@ impl MetaFollower {
     /// the meta group.
     pub async fn keep_ring_map(self: Arc<Self>) {
         let mut meta = self.meta.subscribe();
-        loop {
+        while !mutant::is_active(Mutant::RingMapWaitsForDrops) {
             let state = meta.borrow_and_update().clone();
             self.adopt_ring_map(&state);
             if meta.changed().await.is_err() {

@@ -14,8 +14,9 @@ use crate::net::is_large;
 use crate::raft::RingVersionSource;
 use crate::ring_answers::RingAnswers;
 
-/// With more, what each server does for every tablet of every map shows in the latency of writes.
-const FEW_TABLETS: usize = 256;
+/// With more, what each server does for every tablet of every map shows in the latency of writes. Simulated
+/// rings are small.
+const FEW_TABLETS: usize = if cfg!(feature = "simulation") { 32 } else { 256 };
 
 /// Whether it has many servers or many tablets.
 pub fn is_large_map(ring: &RingMap) -> bool {

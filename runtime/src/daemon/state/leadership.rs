@@ -1,5 +1,5 @@
 //! Leadership: returns each tablet's leadership to its preferred leader once that node is up and has caught
-//! up, one tablet at a time, and transfers all of it away before this node stops.
+//! up, few tablets at a time, and transfers all of it away before this node stops.
 //!
 //! A server that stops announces that it declines leadership, and exits only once other servers lead. The
 //! announcement ends when it reconnects, not after a fixed time: the last server of a rolling restart would
@@ -20,8 +20,12 @@ use crate::clock::grid;
 use crate::daemon::disk::Disk;
 use crate::raft::Group;
 
-/// Interval of balancing; at most one leadership is transferred each time.
+/// Interval of balancing.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// One leadership is transferred each time for so many that are due, up to `TRANSFERS_MAX`: a group does not
+/// hibernate while it waits for that, and a server that has joined may lead a hundred of them.
+const DUE_PER_TRANSFER: usize = 8;
+const TRANSFERS_MAX: usize = 5;
 /// A follower that lags by at most this many entries can lead without a noticeable pause.
 const LAG_MAX_ENTRIES: u64 = 16;
 /// Intervals for which a tablet is skipped after a failed transfer.
@@ -85,14 +89,11 @@ impl Leadership {
                 *looks -= 1;
                 *looks > 0
             });
-            let next =
-                self.replicas.tablets().into_iter().filter(|group| !skip.contains_key(&group.id)).find_map(
-                    |group| {
-                        let to = self.better_leader(&group)?;
-                        Some((group, to))
-                    },
-                );
-            if let Some((group, to)) = next {
+            let tablets = self.replicas.tablets().into_iter().filter(|group| !skip.contains_key(&group.id));
+            let mut due: Vec<_> =
+                tablets.filter_map(|group| Some((self.better_leader(&group)?, group))).collect();
+            due.truncate(due.len().div_ceil(DUE_PER_TRANSFER).min(TRANSFERS_MAX));
+            for (to, group) in due {
                 tracing::info!(group = %group.id, %to, "transferring leadership to the preferred leader");
                 group.transfer_leader(to).await;
                 skip.insert(group.id, POLLS_TO_SKIP);
