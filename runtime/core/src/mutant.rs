@@ -102,6 +102,8 @@ pub enum Mutant {
     HibernatesInTransfer,
     /// A server adopts no ring map while it drops replicas.
     RingMapWaitsForDrops,
+    /// A move is reported as done before a leader that has lost its vote by it hands over.
+    RemovedLeaderLingers,
     /// A leader that never hears of its successor keeps a replica that has moved away.
     DesertedLeaderStays,
     /// A leader lets its group hibernate on when a member reconnects.
@@ -114,7 +116,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// For simulations that put back each of them.
-    pub const ALL: [Mutant; 52] = [
+    pub const ALL: [Mutant; 53] = [
         Mutant::AckBeforeFsync,
         Mutant::VoteNotPersisted,
         Mutant::AppliedOutsideBatch,
@@ -164,6 +166,7 @@ impl Mutant {
         Mutant::SkippedSplitIgnored,
         Mutant::HibernatesInTransfer,
         Mutant::RingMapWaitsForDrops,
+        Mutant::RemovedLeaderLingers,
         Mutant::DesertedLeaderStays,
         Mutant::RestartWakesNoGroup,
         Mutant::RetryWithoutSession,

@@ -22,7 +22,8 @@ const NOT_NOTICED_YET: [Mutant; 3] =
 
 /// Each has a test of its own, which plays the one case that it takes: `leases`, `clocks`, `catching_up`,
 /// `stalls`, `put_back`, `crowded`, `pauses`.
-const PLAYED: [Mutant; 15] = [
+const PLAYED: [Mutant; 16] = [
+    Mutant::RemovedLeaderLingers,
     Mutant::RingMapWaitsForDrops,
     Mutant::RetryWithoutSession,
     Mutant::OthersForgotten,

@@ -1,18 +1,21 @@
 //! How long a key goes unanswered while the ring changes, by the simulated clock.
 
 use std::cell::Cell;
+use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_core::control::ControlReply;
 use dkc_core::ids::TabletId;
 use dkc_core::kv::{Command, Write};
 use dkc_core::meta::{MemberChange, MetaState};
-use dkc_core::ring::MemberAction;
+use dkc_core::ring::{InRing, MemberAction, RingMap};
+use dkcd::simulation::process::CrashKind;
 use dkcd::simulation::{self, Mutant, set_active, world};
 use tokio::time::{Instant, sleep};
 
 use crate::clients::{Client, key};
 use crate::cluster::Cluster;
+use crate::leases::seeds_with;
 use crate::operators::newest_ring;
 
 const SEEDS: u64 = 20;
@@ -20,7 +23,7 @@ const TABLETS: u16 = 6;
 /// More than a simulated ring has whose servers each compute a placement.
 const MANY_TABLETS: u16 = 36;
 const ROUND_TRIP: Duration = Duration::from_millis(10);
-const GROW_MAX: Duration = Duration::from_secs(60);
+const CHANGE_MAX: Duration = Duration::from_secs(60);
 const KEYS: u32 = 30;
 const PAUSE_MAX: Duration = Duration::from_millis(300);
 
@@ -89,7 +92,7 @@ async fn longest_write_and_lag_during_a_grow() -> (Duration, Duration) {
             meta.node(node_id).is_some_and(|it| it.action == MemberAction::None) && meta.leaving().is_empty()
         };
         while !is_joined(&servers[0].meta().state()) {
-            assert!(began.elapsed() < GROW_MAX, "not joined in time");
+            assert!(began.elapsed() < CHANGE_MAX, "not joined in time");
             sleep(Duration::from_millis(2)).await;
             for (server, current) in servers.iter().zip(&mut current) {
                 if server.meta().state().ring().is_none_or(|ring| ring.version == server.ring().version()) {
@@ -101,6 +104,36 @@ async fn longest_write_and_lag_during_a_grow() -> (Duration, Duration) {
         assert_eq!(servers[0].meta().state().format_version(), 6, "the leader plans for so many tablets");
     };
     (longest_write(&cluster, grow).await, lag.get())
+}
+
+/// The last of four servers leaves, and ends as soon as it is out of service.
+async fn longest_write_during_a_shrink() -> Duration {
+    let cluster = Cluster::of_size(4, TABLETS);
+    cluster.found().await.expect("it is founded");
+    cluster.all().iter().for_each(|member| world().disk(member.host()).lock().is_steady = true);
+    let (first, last) = (cluster.all()[0].clone(), cluster.all()[3].clone());
+    let shrink = async {
+        let (began, node) = (Instant::now(), last.id());
+        assert_eq!(first.change(None, MemberChange::ServiceOut { node }).await, Some(ControlReply::Ok));
+        let is_out = |ring: Arc<RingMap>| ring.node(node).is_some_and(|it| it.in_ring == InRing::ServiceOut);
+        while !newest_ring(&cluster).is_some_and(is_out) {
+            assert!(began.elapsed() < CHANGE_MAX, "not out in time");
+            sleep(Duration::from_millis(2)).await;
+        }
+        sleep(ROUND_TRIP * 2).await;
+        last.end(CrashKind::Kill);
+        sleep(Duration::from_secs(2)).await;
+    };
+    longest_write(&cluster, shrink).await
+}
+
+#[test]
+fn a_server_that_leaves_has_handed_over_when_its_merge_ends() {
+    let stalls = || async { longest_write_during_a_shrink().await >= PAUSE_MAX };
+    let [sound, mutated] =
+        [None, Some(Mutant::RemovedLeaderLingers)].map(|mutant| seeds_with(mutant, stalls));
+    println!("RemovedLeaderLingers: seeds {mutated:?}");
+    assert!(sound.is_empty() && !mutated.is_empty(), "seeds {sound:?} stall");
 }
 
 #[test]

@@ -259,7 +259,7 @@ impl MetaState {
 
     /// Where the merge that runs puts a tablet. Its target is in the order of the ring map, which does not
     /// change meanwhile.
-    fn assigned(&self, tablet: TabletId) -> Option<&Assigned> {
+    pub fn assigned(&self, tablet: TabletId) -> Option<&Assigned> {
         let at = self.ring.as_ref()?.tablets.iter().position(|place| place.tablet == tablet)?;
         self.merge.as_ref()?.target.tablets.get(at)
     }

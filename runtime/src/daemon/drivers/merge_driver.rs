@@ -254,8 +254,21 @@ impl MergeDriver {
             self.report(&MetaCommand::ConfirmMove { merge, tablet }).await?;
             group.change_voters(voters, &members).await?;
             tracing::info!(%tablet, ?voters, "voters changed");
+            if !voters.contains(&self.local.id()) && !mutant::is_active(Mutant::RemovedLeaderLingers) {
+                self.hand_over(&group, tablet).await;
+            }
         }
         self.report(&MetaCommand::MoveDone { merge, tablet }).await
+    }
+
+    /// Before the move is reported: once the merge has ended this server may be removed and stopped, sooner
+    /// than the consensus library hands over by itself, and the tablet would wait for an election.
+    async fn hand_over(&self, group: &Group, tablet: TabletId) {
+        let preferred = self.meta.state().assigned(tablet).map(|assigned| assigned.preferred_leader);
+        let preferred = preferred.filter(|node| self.leadership.can_lead(group, *node));
+        if let Some(to) = preferred.or_else(|| self.leadership.successor(group)) {
+            group.transfer_leader(to).await;
+        }
     }
 
     /// Removes learners that neither the ring map nor a move needs from the groups that this node leads:

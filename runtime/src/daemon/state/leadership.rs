@@ -122,7 +122,8 @@ impl Leadership {
         better.find(|node| is_steady(*node) && self.can_lead(group, *node))
     }
 
-    fn can_lead(&self, group: &Group, node: NodeId) -> bool {
+    /// Whether it could take over from this node right now.
+    pub fn can_lead(&self, group: &Group, node: NodeId) -> bool {
         self.liveness.is_up(node)
             && !self.liveness.is_draining(node)
             && group.voters().contains(&node)
