@@ -139,8 +139,8 @@ impl MetaFollower {
         }
     }
 
-    /// Of these closed ones, opens those that this node has on its disk, all at once: each applies the rest of
-    /// its log, and so they share the processors.
+    /// Of these closed ones, opens those that this node has on its disk, all at once: each applies the rest
+    /// of its log, and so they share the processors.
     async fn open_kept(&self, state: &MetaState, tablets: impl Iterator<Item = TabletId>) {
         let opening: Vec<_> = tablets
             .filter(|tablet| self.replicas.is_on_disk(*tablet))
