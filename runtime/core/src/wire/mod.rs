@@ -28,7 +28,7 @@ pub use body::{
 pub use frame::{BadFrame, FrameDecoder, encode_with, header};
 
 /// The newest version of what nodes say to each other: frames, bodies, and what a kind means.
-pub const WIRE_VERSION: u8 = 9;
+pub const WIRE_VERSION: u8 = 10;
 /// The oldest version that is still spoken: that of the release before, so that a cluster changes its program
 /// node by node.
 pub const WIRE_VERSION_OLDEST: u8 = 1;
@@ -55,6 +55,8 @@ pub const WIRE_VERSION_RING_DIFFERS: u8 = 7;
 pub const WIRE_VERSION_PAGES: u8 = 8;
 /// From this version on servers know `MetaCommand::PlannedMerge`.
 pub const WIRE_VERSION_PLANS: u8 = 9;
+/// The first version whose servers enforce the budget of a log entry, compare replicas and skip entries.
+pub const WIRE_VERSION_SAFETY: u8 = 10;
 /// Most reads in one `Reads`: with bounded replies its answer has 2 MiB of values at most.
 pub const READS_MAX: usize = 32;
 /// Bytes before the body: length, version, kind, id, group.
