@@ -8,6 +8,7 @@
 //! ascend, or the process ends.
 
 use std::fs::{self, File};
+use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Weak};
@@ -26,6 +27,8 @@ use super::incarnation::Incarnations;
 use super::merging::{self, Moments, VALUES_DIRECTORY};
 use super::{StorageError, StorageOptions, takeover};
 
+/// The engine panics on a longer key, also in a read.
+const KEY_MAX_BYTES: usize = u16::MAX as usize;
 /// From here on a value read keeps the engine's memory instead of being copied.
 const COPY_BELOW_BYTES: usize = 4096;
 /// An ingestion waits while this many runs await compaction: each makes every read slower.
@@ -80,11 +83,11 @@ struct Fjall {
 
 impl View for Fjall {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        Ok(self.rows.get(key).map_err(StorageError::engine("read a row"))?.map(to_bytes))
+        look_up(key, |key| self.rows.get(key))
     }
 
     fn scan(&self, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {
-        visit_all(self.rows.range(from..to), visit)
+        visit_all(self.rows.range::<&[u8], _>(bounds(from, to)), visit)
     }
 }
 
@@ -102,12 +105,31 @@ impl Drop for Moment {
 
 impl View for Moment {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        Ok(self.snapshot.get(&self.rows, key).map_err(StorageError::engine("read a row"))?.map(to_bytes))
+        look_up(key, |key| self.snapshot.get(&self.rows, key))
     }
 
     fn scan(&self, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {
-        visit_all(self.snapshot.range(&self.rows, from..to), visit)
+        visit_all(self.snapshot.range::<&[u8], _>(&self.rows, bounds(from, to)), visit)
     }
+}
+
+/// A key that is too long to be stored is not there. The engine would panic if it were asked.
+fn look_up(
+    key: &[u8],
+    get: impl FnOnce(&[u8]) -> fjall::Result<Option<fjall::Slice>>,
+) -> Result<Option<Bytes>, StorageError> {
+    if key.len() > KEY_MAX_BYTES {
+        return Ok(None);
+    }
+    Ok(get(key).map_err(StorageError::engine("read a row"))?.map(to_bytes))
+}
+
+/// Bounds that the engine accepts and that select the same rows as `from..to`. No stored key lies between an
+/// overlong key and its longest storable prefix.
+fn bounds<'k>(from: &'k [u8], to: &'k [u8]) -> (Bound<&'k [u8]>, Bound<&'k [u8]>) {
+    let prefix = |key: &'k [u8]| (key.len() > KEY_MAX_BYTES).then(|| &key[..KEY_MAX_BYTES]);
+    let start = prefix(from).map_or(Bound::Included(from), Bound::Excluded);
+    (start, prefix(to).map_or(Bound::Excluded(to), Bound::Included))
 }
 
 fn visit_all(rows: fjall::Iter, visit: Visit<'_>) -> Result<(), StorageError> {

@@ -467,3 +467,35 @@ async fn work_on_a_million_rows_leaves_the_thread_of_the_runtime() {
     });
     assert!(work.await.unwrap());
 }
+
+#[test]
+fn rows_that_are_too_long_to_store_can_be_looked_up_and_scanned_from() {
+    let directory = tempfile::tempdir().unwrap();
+    let storage = open(directory.path());
+    let store = storage.tablet(TABLET).unwrap();
+    let row = |bytes| vec![b'm'; bytes];
+    let rows = [row(ROW_MAX_BYTES), b"z".to_vec()].map(|row| (row, Some(text(1))));
+    store.commit(rows.into(), text(1), None).unwrap();
+    ingest(&storage);
+    let snapshot = store.snapshot().unwrap();
+    for rows in [&store as &dyn Rows<Error = StorageError>, &snapshot] {
+        let lengths_from = |from: &[u8]| {
+            let mut lengths = Vec::new();
+            let mut visit = |row: &[u8], _: &[u8]| {
+                lengths.push(row.len());
+                true
+            };
+            rows.scan(from, &mut visit).unwrap();
+            lengths
+        };
+        assert_eq!(rows.get(&row(ROW_MAX_BYTES)).unwrap(), Some(text(1)));
+        assert_eq!(lengths_from(&row(ROW_MAX_BYTES)), [ROW_MAX_BYTES, 1]);
+        for bytes in [ROW_MAX_BYTES + 1, 66_000, 1 << 20] {
+            assert_eq!(rows.get(&row(bytes)).unwrap(), None);
+            assert_eq!(lengths_from(&row(bytes)), [1]);
+        }
+        assert_eq!(rows.get(b"").unwrap(), None);
+    }
+    let too_long = [(row(ROW_MAX_BYTES + 1), Some(text(2)))];
+    assert!(matches!(store.commit(too_long.into(), text(2), None), Err(StorageError::BadRow(_))));
+}
