@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_core::kv::operation::{Act, Content, KeyAct};
+use dkc_core::kv::quota::NO_SPACE;
 use dkc_core::kv::{Command, Expiry, Key, Operation, Operations, Reply, StoreMode, Value, Write};
 use dkc_core::ring::companion;
 
@@ -86,6 +87,11 @@ impl Upstream {
                     }
                 },
                 Ok(_) => unknown.push(wanted),
+                // For example, the key is larger than one write may be. Clients recognise `OOM` by its prefix.
+                Err(RouteError::Refused(why)) if !why.starts_with(NO_SPACE) => {
+                    add(&self.counters.upstream_failed, 1);
+                    brought.failed.insert(wanted.key, RouteError::Refused(self.not_taken(&why)));
+                }
                 Err(error) => drop(brought.failed.insert(wanted.key, error)),
             }
         }
