@@ -132,10 +132,8 @@ impl Interpreter {
 
     fn script(&self, script: &Script, host: &mut dyn Host) -> mlua::Result<Result<Function, String>> {
         let digest = self.lua.create_string(&script.digest)?;
-        let function = split_header(&script.source).and_then(|(only_reads, code)| {
-            if only_reads {
-                host.forbid_writes();
-            }
+        let function = split_header(&script.source).and_then(|(flags, code)| {
+            flags.iter().for_each(|flag| declare(flag, host));
             self.compiled.raw_get(&digest).or_else(|_| compile(&self.lua, code, self.environment.clone()))
         });
         if let Ok(function) = &function {
@@ -147,7 +145,7 @@ impl Interpreter {
     fn run_watched(&self, script: &Script, host: &mut dyn Host) -> mlua::Result<Value> {
         let lua = &self.lua;
         let (function, name) = match &script.caller.function {
-            Some(name) => (self.function(script, name)?, name.as_bytes()),
+            Some(name) => (self.function(script, name, host)?, name.as_bytes()),
             None => (self.script(script, host)?, &script.digest[..]),
         };
         let function = match function {
@@ -194,10 +192,19 @@ fn compile(lua: &Lua, code: &[u8], environment: Table) -> Result<Function, Strin
         .map_err(|error| format!("ERR Error compiling script (new function): {}", words_of(&error)))
 }
 
-/// Whether a first line `#!lua` says that the script only reads, and the code behind it.
-fn split_header(source: &[u8]) -> Result<(bool, &[u8]), String> {
+/// Tells the host about a flag of the script or function that is about to run.
+fn declare(flag: &str, host: &mut dyn Host) {
+    match flag {
+        "no-writes" => host.forbid_writes(),
+        "allow-oom" => host.allow_oom(),
+        _ => {}
+    }
+}
+
+/// The flags in a first line `#!lua`, and the code behind it.
+fn split_header(source: &[u8]) -> Result<(Vec<&'static str>, &[u8]), String> {
     if !source.starts_with(b"#!") {
-        return Ok((false, source));
+        return Ok((Vec::new(), source));
     }
     let (header, code) =
         source.split_at(source.iter().position(|byte| *byte == b'\n').ok_or("ERR Invalid script shebang")?);
@@ -206,18 +213,16 @@ fn split_header(source: &[u8]) -> Result<(bool, &[u8]), String> {
     if let Some(engine) = words.next().filter(|engine| *engine != "#!lua") {
         return Err(format!("ERR Unexpected engine in script shebang: {engine}"));
     }
-    let mut only_reads = false;
+    let mut given = Vec::new();
     for word in words {
         let flags =
             word.strip_prefix("flags=").ok_or_else(|| format!("ERR Unknown lua shebang option: {word}"))?;
         for flag in flags.split_terminator(',') {
-            if !FLAGS.contains(&flag) {
-                return Err(format!("ERR Unexpected flag in script shebang: {flag}"));
-            }
-            only_reads |= flag == "no-writes";
+            let known = FLAGS.into_iter().find(|known| *known == flag);
+            given.push(known.ok_or_else(|| format!("ERR Unexpected flag in script shebang: {flag}"))?);
         }
     }
-    Ok((only_reads, code))
+    Ok((given, code))
 }
 
 /// An error from the moment on at which the script has to end.

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use dkc_core::kv::operation::Script;
 use dkc_core::resp::settings::{self, Library};
+use dkc_core::tablet::rehearsal::Host;
 use mlua::{Function, Table};
 
-use super::{FLAGS, Interpreter, compile, digest};
+use super::{FLAGS, Interpreter, compile, declare, digest};
 
 /// As in Redis.
 const LOAD_TIMEOUT: Duration = Duration::from_millis(500);
@@ -89,7 +90,12 @@ impl Interpreter {
             .ok_or_else(|| format!("ERR Error registering functions: ERR {}", why.to_string_lossy())))
     }
 
-    pub(super) fn function(&self, script: &Script, name: &str) -> mlua::Result<Result<Function, String>> {
+    pub(super) fn function(
+        &self,
+        script: &Script,
+        name: &str,
+        host: &mut dyn Host,
+    ) -> mlua::Result<Result<Function, String>> {
         let digest = self.lua.create_string(&script.digest)?;
         let registered =
             match self.compiled.raw_get(&digest).map(Ok).or_else(|_| self.registered(&script.source))? {
@@ -97,8 +103,10 @@ impl Interpreter {
                 Err(why) => return Ok(Err(why)),
             };
         self.compiled.raw_set(digest, &registered)?;
-        let function =
-            registered.raw_get::<Table>(name.to_ascii_lowercase()).and_then(|function| function.raw_get(2));
-        Ok(function.map_err(|_| "ERR Function not found".into()))
+        let Ok(function) = registered.raw_get::<Table>(name.to_ascii_lowercase()) else {
+            return Ok(Err("ERR Function not found".into()));
+        };
+        function.raw_get::<Vec<String>>(4)?.iter().for_each(|flag| declare(flag, host));
+        function.raw_get(2).map(Ok)
     }
 }

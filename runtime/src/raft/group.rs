@@ -41,6 +41,7 @@ use super::quotas::Excess;
 use super::rehearser::Rehearser;
 use super::ring_version::RingVersionSource;
 use super::rivals::Rivals;
+use super::shortage::Space;
 use super::transport::{NetworkOfGroup, Transport};
 use super::tuning::{QUEUE_ROOM_MAX, Tuning};
 use super::types::{Applied, LogId, Proposal, Types, Vote};
@@ -108,9 +109,11 @@ pub struct Group {
     pub(super) overdue: Arc<Notify>,
     pub operations: Operations,
     /// Too many of its voters have a full disk.
-    pub is_full: AtomicBool,
+    pub is_full: Arc<AtomicBool>,
     /// The namespaces that are being evicted from.
-    pub excess: Mutex<BTreeMap<Namespace, Excess>>,
+    pub excess: Arc<Mutex<BTreeMap<Namespace, Excess>>>,
+    /// Shares `is_full` and `excess` with the rehearser.
+    pub(super) space: Space,
     /// What time it is, for whatever depends on the time of day.
     pub clock: Arc<AgreedClock>,
     pub(super) standstill: Arc<Standstill>,
@@ -264,6 +267,7 @@ impl Group {
         let hibernation = Arc::new(Hibernation::new(raft.clone(), context.node));
         let hold = Arc::new(Hold::default());
         let overdue = Arc::new(Notify::new());
+        let space = Space::default();
         if id != GroupId::META {
             let ring_version = context.ring_version.clone();
             let (raft, machine) = (raft.clone(), machine.clone());
@@ -271,8 +275,12 @@ impl Group {
             let latency = context.write_latency.clone();
             let overdue = overdue.clone();
             let clock = EntryClock::new(context.node, raft.clone(), context.clock.clone());
-            let rehearser =
-                Rehearser::new(machine.clone(), context.tuning.clone(), context.transport.clone());
+            let rehearser = Rehearser::new(
+                machine.clone(),
+                context.tuning.clone(),
+                context.transport.clone(),
+                space.clone(),
+            );
             let proposer = Proposer {
                 raft,
                 machine,
@@ -303,8 +311,9 @@ impl Group {
             overdue,
             operations: Operations::default(),
             rivals,
-            is_full: AtomicBool::new(false),
-            excess: Mutex::default(),
+            is_full: space.is_full.clone(),
+            excess: space.excess.clone(),
+            space,
             clock: context.clock.clone(),
             standstill: context.standstill.clone(),
             transport: context.transport.clone(),

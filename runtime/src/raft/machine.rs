@@ -20,7 +20,7 @@ use dkc_core::mutant::{self, Mutant};
 use dkc_core::ring::{SlotId, slot_of};
 use dkc_core::tablet::eviction::{Hand, Usage, Victims};
 use dkc_core::tablet::rehearsal::{Leader, Rehearsal, Rehearsed};
-use dkc_core::tablet::{Batch, Changes, Outcome, Rows, Split, Tablet, rows};
+use dkc_core::tablet::{Batch, Changes, EntryTerms, Outcome, Rows, Split, Tablet, rows};
 use futures::{Stream, TryStreamExt};
 use openraft::impls::EmptyNode;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
@@ -427,7 +427,7 @@ impl Machine {
         index: u64,
     ) -> Result<(Applied, Changes), MachineError> {
         let Kind::Tablet(tablet) = kind else { panic!("group {} is not a tablet", self.group) };
-        let (mut batch, value_max_bytes) = Batch::decode_with_limit(proposal).map_err(StorageError::from)?;
+        let (mut batch, terms) = Batch::decode_with_terms(proposal).map_err(StorageError::from)?;
         if mutant::is_active(Mutant::ExpiryByLocalClock) {
             batch.now_ms = crate::clock::now_ms();
         }
@@ -436,11 +436,12 @@ impl Machine {
             return Ok((Applied::Batch(vec![Outcome::NotHere; batch.items.len()]), Changes::new()));
         }
         let flushed = self.tracking.is_used().then(|| tablet.flushed());
-        tablet.set_value_max_bytes(value_max_bytes.unwrap_or(self.bounds.value_max_bytes));
+        let value_max_bytes = self.bounds.value_max_bytes;
+        tablet.set_terms(terms.unwrap_or(EntryTerms { value_max_bytes, has_budget: false }));
         let (outcomes, changes) =
             tablet.apply(&TimedRows::new(&self.store, WhenLong::LeaveRuntime), &batch)?;
         // For rehearsals, whose entries have this node's.
-        tablet.set_value_max_bytes(self.bounds.value_max_bytes);
+        tablet.set_value_max_bytes(value_max_bytes);
         match flushed {
             Some(before) if before != tablet.flushed() => self.tracking.changed_all(),
             Some(_) => self.tracking.changed(rows::changed_keys(&changes)),

@@ -35,6 +35,7 @@ pub mod respond;
 mod ring_version;
 mod rivals;
 pub mod salvage;
+mod shortage;
 pub mod snapshot;
 pub mod snapshot_receive;
 pub mod snapshot_sends;

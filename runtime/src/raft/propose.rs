@@ -124,7 +124,7 @@ impl Proposer {
             }
             let awaits_time = !waiting.is_empty() && self.clock.is_awaited();
             while held_until.is_none() && !awaits_time && pace.may_begin(waiting.len(), Instant::now()) {
-                let needs_rehearsal = waiting.iter().any(|queued| queued.write.item.write.needs_rehearsal());
+                let needs_rehearsal = waiting.iter().any(|queued| queued.write.item.needs_rehearsal());
                 if !in_flight.is_empty() && (is_alone || needs_rehearsal) {
                     break;
                 }
@@ -186,10 +186,10 @@ impl Proposer {
         }
         batch.now_ms = self.clock.now_ms();
         let began = Instant::now();
-        let mut large_answers = Vec::new();
-        if batch.items.iter().any(|item| item.write.needs_rehearsal()) {
+        let (terms, mut large_answers) = (self.rehearser.terms(), Vec::new());
+        if batch.items.iter().any(|item| item.needs_rehearsal()) {
             let first;
-            Rehearsed { first, batch, large_answers } = self.rehearser.rehearse(batch).await;
+            Rehearsed { first, batch, large_answers } = self.rehearser.rehearse(batch, terms).await;
             let behind = taken.split_off(first + batch.items.len());
             taken.drain(..first).chain(behind).for_each(|left_out| left_out.respond.send(Answer::Busy));
             if taken.is_empty() {
@@ -200,13 +200,18 @@ impl Proposer {
         let (count, mut large_answers) = (batch.items.len(), large_answers.into_iter());
         let deadline =
             taken.iter().map(|waiting| waiting.until).max().unwrap_or_else(|| Instant::now() + TICK_TIMEOUT);
-        let entry = Proposal(batch.encode_with_limit(self.machine.value_max_bytes()));
+        let entry = Proposal(batch.encode_with_terms(terms));
         let answers = match propose(&self.raft, entry, deadline).await {
             Ok(Applied::Batch(outcomes)) if outcomes.len() == count => {
                 self.latency.record(began.elapsed(), count as u64);
+                // The writes after the last applied one did not fit into the budget. This leader takes them again.
+                let last = outcomes.iter().rposition(|outcome| *outcome != Outcome::NotHere);
                 outcomes
                     .into_iter()
+                    .take(last.map_or(count, |last| last + 1))
                     .map(|outcome| self.answer(outcome, large_answers.next().flatten()))
+                    .chain(std::iter::repeat(Answer::Busy))
+                    .take(count)
                     .collect()
             }
             Ok(other) => panic!("unexpected outcome of a batch of {count} writes: {other:?}"),

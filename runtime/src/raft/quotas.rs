@@ -5,8 +5,8 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use dkc_core::ids::Namespace;
-use dkc_core::kv::quota::{Policy, Quota};
-use dkc_core::kv::{Key, Read, fingerprint};
+use dkc_core::kv::quota::{Policy, Quota, used_keys};
+use dkc_core::kv::{Key, Read, Write, fingerprint};
 use parking_lot::RwLock;
 use tokio::sync::Notify;
 
@@ -64,11 +64,24 @@ impl Quotas {
     pub fn note_read(&self, read: &Read, now_ms: u64) {
         match read {
             Read::Get { key: Key { namespace, bytes } } => self.note_use(namespace, bytes, now_ms),
-            Read::Operations(read) => read
-                .all
-                .iter()
-                .flat_map(|operation| operation.keys())
-                .for_each(|key| self.note_use(&read.key.namespace, key, now_ms)),
+            Read::Operations(read) if self.has_any.load(Ordering::Relaxed) => {
+                used_keys(read).for_each(|key| self.note_use(&read.key.namespace, key, now_ms))
+            }
+            _ => {}
+        }
+    }
+
+    /// Notes the keys that a write may use without changing them.
+    pub fn note_write(&self, write: &Write, now_ms: impl FnOnce() -> u64) {
+        if !self.has_any.load(Ordering::Relaxed) {
+            return;
+        }
+        let (namespace, now_ms) = (write.namespace(), now_ms());
+        match write {
+            Write::Touch { key, .. } | Write::GetAndTouch { key, .. } => {
+                self.note_use(namespace, &key.bytes, now_ms)
+            }
+            Write::Operations(all) => used_keys(all).for_each(|key| self.note_use(namespace, key, now_ms)),
             _ => {}
         }
     }

@@ -11,15 +11,16 @@ use dkc_core::ids::Namespace;
 use dkc_core::kv::channels::Message;
 use dkc_core::kv::operation::Script;
 use dkc_core::kv::{Feature, Value};
-use dkc_core::tablet::rehearsal::{Ended, Host, Leader, Rehearsed};
-use dkc_core::tablet::{Batch, Item};
-use dkc_core::wire::first_version_with;
+use dkc_core::tablet::rehearsal::{Ended, Host, Leader, Rehearsed, Shortage};
+use dkc_core::tablet::{Batch, EntryTerms, Item};
+use dkc_core::wire::{WIRE_VERSION_SAFETY, first_version_with};
 use dkc_script::{Interpreter, too_slow};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::limits::{BATCH_BYTES_MAX, ITEM_REST_MAX_BYTES};
 use super::machine::Machine;
+use super::shortage::{Space, Verdict};
 use super::transport::Transport;
 use super::tuning::Tuning;
 
@@ -41,13 +42,17 @@ pub struct Rehearser {
     machine: Arc<Machine>,
     transport: Arc<Transport>,
     tuning: Arc<Tuning>,
+    space: Space,
     interpreters: Interpreters,
 }
 
 /// One rehearsal.
 struct Turn {
     transport: Arc<Transport>,
+    tuning: Arc<Tuning>,
+    space: Space,
     batch: Batch,
+    terms: EntryTerms,
     machine: Arc<Machine>,
     interpreters: Interpreters,
     abandoned: usize,
@@ -59,14 +64,28 @@ struct Turn {
 }
 
 impl Rehearser {
-    pub fn new(machine: Arc<Machine>, tuning: Arc<Tuning>, transport: Arc<Transport>) -> Rehearser {
-        Rehearser { transport, machine, tuning, interpreters: Arc::default() }
+    pub fn new(
+        machine: Arc<Machine>,
+        tuning: Arc<Tuning>,
+        transport: Arc<Transport>,
+        space: Space,
+    ) -> Rehearser {
+        Rehearser { transport, machine, tuning, space, interpreters: Arc::default() }
+    }
+
+    /// The terms for the next entry, which its rehearsal must use too.
+    pub fn terms(&self) -> EntryTerms {
+        let has_budget = self.transport.all_speak(WIRE_VERSION_SAFETY);
+        EntryTerms { value_max_bytes: self.machine.value_max_bytes(), has_budget }
     }
 
     /// Without items if the state has changed meanwhile.
-    pub async fn rehearse(&self, batch: Batch) -> Rehearsed {
+    pub async fn rehearse(&self, batch: Batch, terms: EntryTerms) -> Rehearsed {
         let turn = Arc::new(Turn {
             batch,
+            terms,
+            tuning: self.tuning.clone(),
+            space: self.space.clone(),
             machine: self.machine.clone(),
             transport: self.transport.clone(),
             abandoned: Arc::strong_count(&self.interpreters) - 1,
@@ -142,6 +161,21 @@ impl Leader for Turn {
 
     fn receivers(&self, namespace: &Namespace, message: &Message) -> u64 {
         self.machine.channels.receivers(namespace, message)
+    }
+
+    fn has_budget(&self) -> bool {
+        self.terms.has_budget
+    }
+
+    fn shortage(&self, namespace: &Namespace) -> Option<Shortage> {
+        match self.space.judge(&self.machine, &self.tuning.quotas, namespace) {
+            Verdict::Short(shortage) => Some(shortage),
+            Verdict::Room | Verdict::Wait => None,
+        }
+    }
+
+    fn note_use(&self, namespace: &Namespace, key: &[u8]) {
+        self.tuning.quotas.note_use(namespace, key, self.batch.now_ms);
     }
 
     fn takes_more(&self, items: &[Item]) -> bool {

@@ -1,50 +1,41 @@
-//! Whether there is space for a write: on the disks of a majority, and in the quota of its namespace.
+//! Refuses writes for which there is no space (`shortage`).
 //!
-//! *Invariant:* what only frees space is never refused here.
+//! *Invariant:* a write that only frees space is never refused here. Nor is a script: the leader judges each
+//! command that it calls.
 
 use std::sync::atomic::Ordering;
 
 use dkc_core::kv::Write;
-use dkc_core::kv::quota::{NO_SPACE, Policy};
+use dkc_core::kv::operation::Act;
+use dkc_core::kv::quota::may_grow;
+use dkc_core::tablet::rehearsal::Shortage;
 use dkc_core::wire::Answer;
 
 use super::group::Group;
-use super::quotas::Excess;
+use super::shortage::{Verdict, disks_are_full_text};
 
 impl Group {
-    /// To a write that has no majority for want of space.
+    /// The answer to a write that has no majority because disks are full.
     pub fn disks_are_full(&self) -> Option<Answer> {
-        self.is_full.load(Ordering::Relaxed).then(|| {
-            Answer::Refused(format!(
-                "{NO_SPACE}the servers' disks are full; delete keys, free space or add servers"
-            ))
-        })
+        self.is_full.load(Ordering::Relaxed).then(|| Answer::Refused(disks_are_full_text()))
     }
 
-    /// The answer, if there is none.
+    /// The answer to a write for which there is no space.
     pub fn lacks_space(&self, write: &Write) -> Option<Answer> {
-        let (quotas, namespace) = (&self.tuning.quotas, write.namespace());
-        if let Write::Touch { key, .. } | Write::GetAndTouch { key, .. } = write {
-            quotas.note_use(namespace, &key.bytes, self.clock.now_ms());
-        }
+        let quotas = &self.tuning.quotas;
+        quotas.note_write(write, || self.clock.now_ms());
         if write.only_frees() {
             return None;
         }
-        self.disks_are_full().or_else(|| {
-            let quota = quotas.of(namespace)?;
-            let usage =
-                self.machine.usage(namespace, quota).filter(|usage| usage.bytes > usage.share_bytes)?;
-            match (quota.policy, self.excess.lock().get(namespace)) {
-                (Policy::Refuse, _) | (_, Some(Excess::Stuck)) => Some(Answer::Refused(format!(
-                    "{NO_SPACE}the namespace {namespace} has used its quota of {} bytes (parameter quotas)",
-                    quota.bytes_max
-                ))),
-                (_, Some(Excess::UpTo(bytes))) => (usage.bytes > *bytes).then_some(Answer::Busy),
-                (_, None) => {
-                    quotas.passed.notify_one();
-                    None
-                }
-            }
-        })
+        match self.space.judge(&self.machine, quotas, write.namespace()) {
+            Verdict::Room => None,
+            Verdict::Wait => Some(Answer::Busy),
+            Verdict::Short(_) if only_scripts_may_grow(write) => None,
+            Verdict::Short(Shortage::Quota(why) | Shortage::Disk(why)) => Some(Answer::Refused(why)),
+        }
     }
+}
+
+fn only_scripts_may_grow(write: &Write) -> bool {
+    matches!(write, Write::Operations(all) if !all.has(|act| may_grow(act) && !matches!(act, Act::Script(_))))
 }

@@ -3,10 +3,13 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::operation::stream::GroupAct;
-use super::operation::{Act, HashAct, KeyAct, ListAct, SetAct, SortedSetAct, StreamAct, StringAct};
+use super::operation::{
+    Act, HashAct, KeyAct, ListAct, Operation, Operations, SetAct, SortedSetAct, StreamAct, StringAct,
+};
 use crate::ids::Namespace;
 
 /// What a refusal for want of space begins with; it is Redis's word.
@@ -94,25 +97,119 @@ fn bytes_of(size: &str) -> Option<u64> {
     (bytes < (1_u64 << 60) as f64).then_some(bytes as u64)
 }
 
-/// False for reads, and for what empties a cache or works a queue off.
+/// Whether an act may add data, so that it is refused when space has run out. False for reads, and for the
+/// writes with which a cache is emptied or a queue is drained. The matches name every act, so that a new one
+/// does not compile without a decision.
 pub fn may_grow(act: &Act) -> bool {
-    let frees = match act {
-        Act::Key(act) => !matches!(act, KeyAct::Copy { .. } | KeyAct::Restore { .. }),
-        Act::String(act) => matches!(act, StringAct::GetAndDelete | StringAct::GetAndExpire { .. }),
-        Act::List(act) => !matches!(act, ListAct::Push { .. } | ListAct::Set { .. } | ListAct::Insert { .. }),
-        Act::Hash(act) => matches!(act, HashAct::Delete { .. }),
-        Act::Set(act) => !matches!(act, SetAct::Add { .. } | SetAct::CombineInto { .. }),
+    let grows = match act {
+        Act::Key(act) => {
+            use KeyAct::*;
+            match act {
+                Copy { .. } | Restore { .. } => true,
+                Delete { .. } | Expire { .. } | Persist | Rename { .. } | Evict { .. } => false,
+                Exists { .. } | Remaining { .. } | ExpiresAt { .. } | Type | Encoding | Version => false,
+                IdleTime | References | Frequency | Dump | Size | BadRestore(_) => false,
+            }
+        }
+        Act::String(act) => {
+            use StringAct::*;
+            match act {
+                Set { .. } | SetMany { .. } | Append { .. } | SetRange { .. } | Increment { .. } => true,
+                IncrementFloat { .. } | SetBit { .. } | BitOperation { .. } | BitFields { .. } => true,
+                GetAndDelete | GetAndExpire { .. } => false,
+                Get | GetMany { .. } | Length | GetRange { .. } | GetBit { .. } | BitCount { .. } => false,
+                BitPosition { .. } | LongestCommon { .. } | CommonRanges { .. } => false,
+            }
+        }
+        Act::List(act) => {
+            use ListAct::*;
+            match act {
+                Push { .. } | Set { .. } | Insert { .. } => true,
+                Pop { .. } | Trim { .. } | Remove { .. } | Move { .. } | PopFirst { .. } => false,
+                PopOne { .. } | Length | Range { .. } | Index { .. } | Position { .. } => false,
+            }
+        }
+        Act::Hash(act) => {
+            use HashAct::*;
+            match act {
+                Set { .. } | SetIfAbsent { .. } | Increment { .. } | IncrementFloat { .. } => true,
+                Delete { .. } | Get { .. } | GetMany { .. } | All | Fields | Values | Length => false,
+                Exists { .. } | ValueLength { .. } | Scan { .. } | Random { .. } => false,
+            }
+        }
+        Act::Set(act) => {
+            use SetAct::*;
+            match act {
+                Add { .. } | CombineInto { .. } => true,
+                Remove { .. } | Pop { .. } | Move { .. } | Contains { .. } | ContainsMany { .. } => false,
+                Members | Length | Random { .. } | Combine { .. } | IntersectionLength { .. } => false,
+                Scan { .. } => false,
+            }
+        }
         Act::SortedSet(act) => {
             use SortedSetAct::*;
-            !matches!(act, Add { .. } | IncrementBy { .. } | RangeInto { .. } | MergeInto { .. })
+            match act {
+                Add { .. } | IncrementBy { .. } | RangeInto { .. } | MergeInto { .. } => true,
+                Remove { .. } | RemoveRange { .. } | Pop { .. } | PopOne { .. } | PopFirst { .. } => false,
+                Score { .. } | Scores { .. } | Length | Count { .. } | Rank { .. } | Range { .. } => false,
+                Merged { .. } | IntersectionLength { .. } | Random { .. } | Scan { .. } => false,
+            }
         }
-        Act::Stream(StreamAct::Group { act, .. }) => !matches!(act, GroupAct::Create { .. }),
-        Act::Stream(act) => !matches!(act, StreamAct::Add { .. } | StreamAct::Import(_)),
-        Act::Script(script) => script.is_read_only,
-        Act::Fields(..) | Act::Namespace(_) | Act::Publish(_) => true,
-        Act::Geo(_) | Act::HyperLogLog(_) | Act::Sort(_) => false,
+        Act::Stream(act) => {
+            use StreamAct::*;
+            match act {
+                Add { .. } | Import(_) => true,
+                Group { act, .. } => group_may_grow(act),
+                Trim(_) | Delete(_) | SetId { .. } | ReadGroup { .. } | Length | Range { .. } => false,
+                Read { .. } | PendingSummary { .. } | Info { .. } | Groups | LastIds { .. } => false,
+                HasUndelivered { .. } | Export { .. } => false,
+            }
+        }
+        Act::Script(script) => !script.is_read_only,
+        Act::Geo(_) | Act::HyperLogLog(_) | Act::Sort(_) => true,
+        Act::Fields(..) | Act::Namespace(_) | Act::Publish(_) => false,
     };
-    act.is_write() && !frees
+    grows && act.is_write()
+}
+
+fn group_may_grow(act: &GroupAct) -> bool {
+    use GroupAct::*;
+    match act {
+        Create { .. } | CreateConsumer(_) => true,
+        SetId(_) | Destroy | DeleteConsumer(_) | Acknowledge(_) | Claim { .. } | AutoClaim { .. } => false,
+        Pending { .. } | Consumers => false,
+    }
+}
+
+/// Whether an act counts as a use of its keys under the policy `lru`. As in Redis, asking for a key's type,
+/// size or expiry does not. `EXISTS` does count, because `TOUCH` is the same act.
+pub fn is_use(act: &Act) -> bool {
+    use KeyAct::*;
+    !matches!(
+        act,
+        Act::Namespace(_)
+            | Act::Publish(_)
+            | Act::Key(
+                Remaining { .. }
+                    | ExpiresAt { .. }
+                    | Type
+                    | Encoding
+                    | Version
+                    | IdleTime
+                    | References
+                    | Frequency
+                    | Size
+                    | Evict { .. }
+            )
+    )
+}
+
+/// The keys that a command or transaction uses. A transaction that asks for a version comes from a listing,
+/// an export or another tool, because clients have no such command. It uses no key.
+pub fn used_keys(operations: &Operations) -> impl Iterator<Item = &Bytes> {
+    let is_inspection = operations.has(|act| matches!(act, Act::Key(KeyAct::Version)));
+    let uses = operations.all.iter().filter(move |operation| !is_inspection && is_use(&operation.act));
+    uses.flat_map(Operation::keys)
 }
 
 #[cfg(test)]

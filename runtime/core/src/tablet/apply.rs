@@ -3,12 +3,14 @@
 
 use bytes::Bytes;
 
+use super::budget::{ENTRY_FULL_BYTES, Meter, UNBUDGETED_ANSWERS_MAX_BYTES};
 use super::head::{Head, garbage_row, slot_of_row};
+use super::overlay::Overlay;
 use super::rows::{
     KIND_DATA, NamespaceState, RECOUNT_ROW, RecordHeader, STATE_ROW, SWEEP_ROW, encode_record, encode_sweep,
     expiry_row, feature_row,
 };
-use super::sessions::{CLOCK_STEP_MAX_MS, Verdict};
+use super::sessions::{CLOCK_STEP_MAX_MS, KEPT_VALUE_MAX_BYTES, Verdict};
 use super::view::{KeyRow, View};
 use super::{Changes, Item, Outcome, Rows, Tablet};
 use crate::ids::Namespace;
@@ -24,10 +26,31 @@ use crate::ring::slot_of;
 pub struct ApplyContext<'a, R: Rows> {
     pub tablet: &'a mut Tablet,
     pub rows: &'a R,
-    pub changes: Changes,
+    pub changes: Overlay,
+    /// Measures the running command.
+    pub meter: Meter,
+    /// The size of the answers to the items so far.
+    pub answer_bytes: usize,
+    /// The part of the running command's changes that removed expired data. It is not charged to the command.
+    pub expired_bytes: usize,
 }
 
-impl<R: Rows> ApplyContext<'_, R> {
+impl<'a, R: Rows> ApplyContext<'a, R> {
+    pub fn new(tablet: &'a mut Tablet, rows: &'a R) -> Self {
+        let (changes, meter) = (Overlay::default(), Meter::unenforced());
+        ApplyContext { tablet, rows, changes, meter, answer_bytes: 0, expired_bytes: 0 }
+    }
+
+    /// Whether the items so far have used up the budget of the entry.
+    pub fn is_full(&self) -> bool {
+        self.answer_bytes + self.changes.committed_bytes() >= ENTRY_FULL_BYTES
+    }
+
+    /// Whether an entry without a budget has more answers than it may hold in memory.
+    pub fn drops_answers(&self) -> bool {
+        !self.tablet.has_budget && self.answer_bytes > UNBUDGETED_ANSWERS_MAX_BYTES
+    }
+
     pub fn move_clock(&mut self, now_ms: u64) {
         let state = &mut self.tablet.state;
         let step_ms = now_ms.saturating_sub(state.clock_ms);
@@ -80,26 +103,32 @@ impl<R: Rows> ApplyContext<'_, R> {
             self.tablet.feature = feature;
             self.changes.extend(feature_row(feature));
         }
-        let reply = self.write(&item.write)?;
-        let outcome = match &item.write {
-            Write::Effects(effects) => {
-                effects.answer.clone().map(Reply::Value).map_or(Outcome::Unknown, Outcome::Reply)
-            }
-            _ => Outcome::Reply(reply),
-        };
+        let outcome = self.write(&item.write)?.map_or(Outcome::Unknown, Outcome::Reply);
         if item.session != 0 {
             self.tablet.sessions.keep(item, &outcome);
         }
         Ok(outcome)
     }
 
-    fn write(&mut self, write: &Write) -> Result<Reply, R::Error> {
-        if write.key().is_some_and(|key| key.bytes.len() > KEY_MAX_BYTES) {
-            return Ok(Reply::TooLarge);
-        }
-        // Operations do this for each of their keys.
-        let is_plain = !matches!(write, Write::Operations(_) | Write::Effects(_));
-        let Some(key) = write.key().filter(|_| is_plain) else { return self.carry_out(write) };
+    /// `None` if the write was carried out but its reply is not available.
+    fn write(&mut self, write: &Write) -> Result<Option<Reply>, R::Error> {
+        let reply = match write {
+            Write::Effects(effects) => {
+                self.apply_effects(&effects.operations)?;
+                return Ok(effects.answer.clone().map(Reply::Value));
+            }
+            _ if write.key().is_some_and(|key| key.bytes.len() > KEY_MAX_BYTES) => Reply::TooLarge,
+            Write::Operations(operations) => return self.operations(operations),
+            _ => self.plain_write(write)?,
+        };
+        let bytes = reply.value_bytes();
+        self.answer_bytes += bytes;
+        Ok(Some(reply).filter(|_| bytes <= KEPT_VALUE_MAX_BYTES || !self.drops_answers()))
+    }
+
+    /// A write of one record at most, which cannot exceed a budget.
+    fn plain_write(&mut self, write: &Write) -> Result<Reply, R::Error> {
+        let Some(key) = write.key() else { return self.carry_out(write) };
         self.settle(&key.namespace, &key.bytes)?;
         if !self.tablet.events(&key.namespace).is_on() {
             return self.carry_out(write);
@@ -137,8 +166,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                 self.flush(namespace, *after_ms);
                 Ok(Reply::Done)
             }
-            Write::Operations(operations) => self.operations(operations),
-            Write::Effects(effects) => self.operations(&effects.operations),
+            Write::Operations(_) | Write::Effects(_) => unreachable!("`write` carries out operations"),
             Write::Invalidate { key, version, expiry } => self.invalidate(key, *version, *expiry),
             Write::Win { key, version } => self.win(key, *version),
         }
@@ -348,7 +376,13 @@ impl<R: Rows> ApplyContext<'_, R> {
 
     /// What is there now, with what this batch did.
     pub fn view(&self) -> View<'_, R> {
-        View { tablet: self.tablet, rows: self.rows, changes: &self.changes, cursors: None }
+        View {
+            tablet: self.tablet,
+            rows: self.rows,
+            changes: &self.changes,
+            meter: &self.meter,
+            cursors: None,
+        }
     }
 
     pub fn find_row(&self, key: &Key) -> Result<KeyRow, R::Error> {
@@ -385,6 +419,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         value_bytes: u64,
         fields_due_ms: Option<u64>,
     ) {
+        self.tablet.absent_watches.note_write(&key_row.key);
         if self.is_over(header.expires_at_ms) {
             return self.remove_row(key_row);
         }
@@ -454,18 +489,21 @@ impl<R: Rows> ApplyContext<'_, R> {
         }
     }
 
-    pub fn write_state(&mut self) {
-        let Tablet { state, namespaces, sessions, recount, .. } = &mut *self.tablet;
-        sessions.write(&mut self.changes);
+    /// Adds the tablet's own rows, and returns all rows that the batch has changed.
+    pub fn finish(self) -> Changes {
+        let mut changes = self.changes.into_changes();
+        let Tablet { state, namespaces, sessions, recount, .. } = self.tablet;
+        sessions.write(&mut changes);
         if let Some(recount) = recount.as_mut().filter(|recount| recount.is_changed) {
             recount.is_changed = false;
-            self.changes.insert(RECOUNT_ROW.to_vec(), Some(recount.encode()));
+            changes.insert(RECOUNT_ROW.to_vec(), Some(recount.encode()));
         }
         for (namespace, state) in namespaces.iter_mut().filter(|(_, state)| state.is_changed) {
             state.is_changed = false;
-            self.changes.insert(NamespaceState::row(namespace), Some(state.encode()));
+            changes.insert(NamespaceState::row(namespace), Some(state.encode()));
         }
-        self.changes.insert(STATE_ROW.to_vec(), Some(state.encode()));
+        changes.insert(STATE_ROW.to_vec(), Some(state.encode()));
+        changes
     }
 }
 
@@ -519,7 +557,7 @@ fn kill_all(namespace: &mut NamespaceState, version: u64) {
 }
 
 /// From the beginning, also when a sweep is under way: it may have passed rows that died only now.
-fn begin_sweep(sweep_from: &mut Option<Vec<u8>>, changes: &mut Changes) {
+fn begin_sweep(sweep_from: &mut Option<Vec<u8>>, changes: &mut Overlay) {
     let start = vec![KIND_DATA];
     changes.insert(SWEEP_ROW.to_vec(), Some(encode_sweep(&start)));
     *sweep_from = Some(start);

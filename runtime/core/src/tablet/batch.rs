@@ -9,7 +9,7 @@
 //! The last item may name the leader's `value_max_bytes`, so that replicas refuse the same whatever their own
 //! files say (R1). It deletes a key only if that has a version that none ever gets, `LIMIT_MARK` and the
 //! limit: releases that do not know it apply it without effect, so that it hinders neither an upgrade nor its
-//! way back.
+//! way back. Its retry mark, which those releases ignore, says that the entry has a budget (`EntryTerms`).
 //!
 //! *Invariant:* as in `kv::codec`: bounds-checked, no copy of keys and values, no large allocation for a lie.
 
@@ -28,6 +28,16 @@ const MARK_SESSION: u8 = 2;
 const ITEM_MIN_BYTES: usize = 4;
 /// Room for an item's fields beside its key and value.
 const ITEM_TYPICAL_BYTES: usize = 64;
+
+/// The leader's settings that an entry carries, so that all replicas apply it alike (R1).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct EntryTerms {
+    /// The largest value that its writes may make.
+    pub value_max_bytes: usize,
+    /// Whether a command that needs too much memory is rolled back. Releases before wire version 10 carry out
+    /// such a command, so a leader sets this only when it knows of no such server.
+    pub has_budget: bool,
+}
 
 impl Batch {
     /// The bytes of a log entry; see the module.
@@ -50,18 +60,29 @@ impl Batch {
     }
 
     /// With the largest value that its writes may make.
-    pub fn encode_with_limit(mut self, value_max_bytes: usize) -> Bytes {
+    pub fn encode_with_limit(self, value_max_bytes: usize) -> Bytes {
+        self.encode_with_terms(EntryTerms { value_max_bytes, has_budget: false })
+    }
+
+    /// The bytes of a log entry that is applied under these terms.
+    pub fn encode_with_terms(mut self, EntryTerms { value_max_bytes, has_budget }: EntryTerms) -> Bytes {
         // One without items has another meaning.
         if !self.items.is_empty() {
             let key = Key { namespace: Default::default(), bytes: Bytes::from_static(LIMIT_KEY) };
             let write = Write::Delete { key, version: Some(LIMIT_MARK | value_max_bytes as u64) };
-            self.items.push(Item { session: 0, sequence: 0, answered_below: 0, is_retry: false, write });
+            self.items.push(Item { session: 0, sequence: 0, answered_below: 0, is_retry: has_budget, write });
         }
         self.encode()
     }
 
     /// The batch, and its limit if it names one.
     pub fn decode_with_limit(bytes: &Bytes) -> Result<(Batch, Option<usize>), BadBytes> {
+        let (batch, terms) = Batch::decode_with_terms(bytes)?;
+        Ok((batch, terms.map(|terms| terms.value_max_bytes)))
+    }
+
+    /// The batch, and its terms if it names them.
+    pub fn decode_with_terms(bytes: &Bytes) -> Result<(Batch, Option<EntryTerms>), BadBytes> {
         let mut reader = Reader::new(bytes, "batch");
         if reader.u8()? != FORMAT {
             return Err(reader.bad("unknown format version"));
@@ -81,8 +102,10 @@ impl Batch {
             }
             _ => None,
         };
-        items.pop_if(|_| limit.is_some());
-        Ok((Batch { now_ms, epoch, items }, limit.map(|limit| limit as usize)))
+        let terms = limit
+            .zip(items.pop_if(|_| limit.is_some()))
+            .map(|(limit, item)| EntryTerms { value_max_bytes: limit as usize, has_budget: item.is_retry });
+        Ok((Batch { now_ms, epoch, items }, terms))
     }
 }
 
@@ -176,6 +199,19 @@ mod tests {
         for cut in 0..bytes.len() {
             assert!(Batch::decode(&bytes.slice(..cut)).is_err(), "cut at {cut} was accepted");
         }
+    }
+
+    #[test]
+    fn the_budget_is_one_bit_in_the_item_that_names_the_limit() {
+        let encoded = [false, true].map(|has_budget| {
+            let terms = EntryTerms { value_max_bytes: 1024, has_budget };
+            let bytes = two_items().encode_with_terms(terms);
+            assert_eq!(Batch::decode_with_terms(&bytes), Ok((two_items(), Some(terms))));
+            bytes
+        });
+        let differences = encoded[0].iter().zip(&encoded[1]).map(|(one, other)| one ^ other);
+        assert_eq!(differences.filter(|bits| *bits != 0).collect::<Vec<_>>(), [MARK_RETRY]);
+        assert_eq!(encoded[0], two_items().encode_with_limit(1024));
     }
 
     #[test]

@@ -17,10 +17,12 @@
 
 mod apply;
 pub mod batch;
+mod budget;
 mod cursors;
 pub mod eviction;
 mod head;
 mod operations;
+mod overlay;
 mod own_rows;
 mod read;
 mod recount;
@@ -29,9 +31,11 @@ mod removal;
 pub mod rows;
 mod sessions;
 mod split;
+mod stop;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod view;
+mod watches;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -52,7 +56,8 @@ use rows::{
 };
 use sessions::Sessions;
 
-pub use operations::{ANSWER_MAX_BYTES, ELEMENTS_MAX};
+pub use batch::EntryTerms;
+pub use budget::{ANSWER_MAX_BYTES, ELEMENTS_MAX, WORK_MAX_BYTES};
 pub use own_rows::{OwnRows, is_own, slot_in};
 pub use removal::{EXPIRE_PER_BATCH_MAX, SWEEP_PER_BATCH_MAX};
 pub use sessions::{KEEP_MIN_MS, REPLIES_PER_SESSION_MAX, SESSIONS_MAX};
@@ -96,7 +101,7 @@ pub enum Outcome {
     /// Not applied, now or before: it would begin a session, and there is no room for one.
     NoSession,
     /// Not applied, because the key's slot or the epoch is not this tablet's (M5): the sender's ring map is
-    /// too old. Or the entry was void (S1).
+    /// too old. Or the entry was void (S1), or the commands before this one used up its budget.
     NotHere,
 }
 
@@ -119,6 +124,8 @@ pub type Changes = BTreeMap<Vec<u8>, Option<Bytes>>;
 #[derive(Debug)]
 pub struct Tablet {
     value_max_bytes: usize,
+    /// See `EntryTerms::has_budget`.
+    has_budget: bool,
     slots: RangeInclusive<SlotId>,
     /// What concerns the whole tablet has to be admitted under this epoch or a later one.
     since_epoch: u32,
@@ -138,6 +145,7 @@ pub struct Tablet {
     /// What a program must know to read its rows.
     feature: Feature,
     cursors: cursors::Cursors,
+    absent_watches: watches::AbsentWatches,
     /// By the last batch.
     published: Vec<Published>,
 }
@@ -153,6 +161,7 @@ impl Tablet {
     ) -> Result<Tablet, R::Error> {
         let mut tablet = Tablet {
             value_max_bytes,
+            has_budget: true,
             slots,
             since_epoch: 0,
             is_split: false,
@@ -165,6 +174,7 @@ impl Tablet {
             has_garbage: false,
             feature: Feature::Basic,
             cursors: Default::default(),
+            absent_watches: Default::default(),
             published: Vec::new(),
         };
         rows::try_scan(rows, &[KIND_SYSTEM], |row, value| match row.first() {
@@ -181,6 +191,11 @@ impl Tablet {
     /// For the batches that follow.
     pub fn set_value_max_bytes(&mut self, bytes: usize) {
         self.value_max_bytes = bytes;
+    }
+
+    /// Sets the terms under which the following batches are applied.
+    pub fn set_terms(&mut self, terms: EntryTerms) {
+        (self.value_max_bytes, self.has_budget) = (terms.value_max_bytes, terms.has_budget);
     }
 
     fn own<'r, R: Rows>(&self, rows: &'r R) -> OwnRows<'r, R::Error> {
@@ -233,7 +248,7 @@ impl Tablet {
 
     fn carry_out<R: Rows>(&mut self, rows: &R, batch: &Batch) -> Result<(Vec<Outcome>, Changes), R::Error> {
         let own = self.own(rows);
-        let mut context = ApplyContext { tablet: self, rows: &own, changes: Changes::new() };
+        let mut context = ApplyContext::new(self, &own);
         context.move_clock(batch.now_ms);
         context.begin_due_flushes();
         if batch.items.is_empty() {
@@ -243,15 +258,20 @@ impl Tablet {
             removal::remove_garbage(&mut context)?;
         }
         if !batch.items.is_empty() && !context.is_of_this_epoch(batch.epoch) {
-            context.write_state();
-            return Ok((vec![Outcome::NotHere; batch.items.len()], context.changes));
+            return Ok((vec![Outcome::NotHere; batch.items.len()], context.finish()));
         }
+        // The leader has measured a rehearsed entry, and its scripts saw the changes of every item in it.
+        let may_defer = context.tablet.has_budget
+            && !batch.items.iter().any(|item| matches!(item.write, Write::Effects(_)));
         let mut outcomes = Vec::with_capacity(batch.items.len());
         for item in &batch.items {
-            outcomes.push(context.item(item)?);
+            outcomes.push(if may_defer && context.is_full() {
+                Outcome::NotHere
+            } else {
+                context.item(item)?
+            });
         }
-        context.write_state();
-        Ok((outcomes, context.changes))
+        Ok((outcomes, context.finish()))
     }
 
     /// Answers a read from the rows by the replicated clock. The caller has made sure that it may, and by

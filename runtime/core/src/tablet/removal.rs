@@ -73,8 +73,8 @@ pub fn remove_expired<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), 
         }
     }
     // A hash has a new row for its next field.
-    let added =
-        context.changes.range(vec![KIND_EXPIRY]..vec![KIND_EXPIRY + 1]).find(|(_, value)| value.is_some());
+    let mut changed = context.changes.rows_from(&[KIND_EXPIRY]).take_while(|(row, _)| row[0] == KIND_EXPIRY);
+    let added = changed.find(|(_, value)| value.is_some());
     let added_ms = added.map(|(row, _)| split_expiry_row(row)).transpose()?.map(|(at_ms, _)| at_ms);
     context.tablet.expiry_not_before_ms = next_ms.into_iter().chain(added_ms).min();
     Ok(())
@@ -142,7 +142,7 @@ fn first_garbage<R: Rows>(rows: &R, count: usize) -> Result<Vec<Vec<u8>>, R::Err
 /// how many.
 pub fn remove_garbage<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), R::Error> {
     let (all, changes) = (first_garbage(context.rows, COLLECTIONS_PER_BATCH_MAX)?, &mut context.changes);
-    context.tablet.has_garbage = changes.keys().any(|row| row.first() == Some(&KIND_GARBAGE));
+    context.tablet.has_garbage = changes.rows_from(&[KIND_GARBAGE]).next().is_some();
     let (mut removed, mut is_more) = (0, false);
     context.tablet.has_garbage |= all.len() == COLLECTIONS_PER_BATCH_MAX;
     for garbage in all {

@@ -1,19 +1,21 @@
 //! The rows of a tablet with the changes of a batch over them: what reads look at, and what writes find.
 
-use std::collections::Bound;
-
 use bytes::Bytes;
 
+use super::budget::Meter;
 use super::cursors::Cursors;
 use super::head::Head;
+use super::overlay::Overlay;
 use super::rows::{FORMAT_HEAD, data_row, decode_record};
-use super::{Changes, Rows, Tablet};
+use super::stop::Ran;
+use super::{Rows, Tablet};
 use crate::kv::{Key, Record};
 
 pub struct View<'a, R: Rows> {
     pub tablet: &'a Tablet,
     pub rows: &'a R,
-    pub changes: &'a Changes,
+    pub changes: &'a Overlay,
+    pub meter: &'a Meter,
     pub cursors: Option<&'a Cursors>,
 }
 
@@ -88,15 +90,16 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// Rows with a prefix, from `prefix` and `from` on, without the prefix, until `visit` answers false.
+    /// Fails as soon as `visit` has loaded more than the meter allows.
     pub fn scan(
         &self,
         prefix: &[u8],
         from: &[u8],
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
-    ) -> Result<(), R::Error> {
+    ) -> Ran<(), R> {
+        let mut visit = |name: &[u8], value: &[u8]| visit(name, value) && !self.meter.is_exceeded();
         let from = [prefix, from].concat();
-        let bounds = (Bound::Included(from.as_slice()), Bound::Unbounded);
-        let changes = self.changes.range::<[u8], _>(bounds);
+        let changes = self.changes.rows_from(&from);
         let mut changes = changes.take_while(|(row, _)| row.starts_with(prefix)).peekable();
         let mut goes_on = true;
         self.rows.scan(&from, &mut |row, value| {
@@ -120,6 +123,6 @@ impl<R: Rows> View<'_, R> {
             let Some((changed, new)) = changes.next() else { break };
             goes_on = new.as_ref().is_none_or(|new| visit(&changed[prefix.len()..], new));
         }
-        Ok(())
+        self.meter.check()
     }
 }

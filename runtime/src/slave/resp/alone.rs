@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dkc_core::kv::operation::{Act, KeyAct};
 use dkc_core::kv::{Command, Operation, Operations, Value, Write};
 use dkc_core::resp::{Request, matching, write_error};
 
@@ -127,10 +126,9 @@ impl Resp {
         if !self.is_in_one_slot(before.into_iter().chain(&keys)) {
             return write_error(output.buffer(), self.cross_slot());
         }
-        let operations =
-            keys.iter().map(|key| Operation { key: key.clone(), act: Act::Key(KeyAct::Version) });
-        let commands: Vec<Command> = operations
-            .map(|operation| as_command(Operations::one(self.namespace.clone(), operation)))
+        let commands: Vec<Command> = keys
+            .iter()
+            .map(|key| as_command(Operations::watch(self.namespace.clone(), key.clone())))
             .collect();
         if let Some(upstream) = &self.service.upstream
             && let prepared = upstream.prepare(&commands.iter().collect::<Vec<_>>()).await
@@ -142,7 +140,9 @@ impl Resp {
         let outcomes = self.service.router.execute_all(calls.collect()).await;
         for (key, outcome) in keys.into_iter().zip(outcomes) {
             match value_of(outcome) {
-                Ok(Value::Integer(version)) => self.transaction.watched.push((key, version as u64)),
+                Ok(Value::Array(answers)) if let [Value::Integer(version)] = answers[..] => {
+                    self.transaction.watched.push((key, version as u64))
+                }
                 Ok(other) => return self.write(&other, output),
                 Err(error) => return self.fail(&error, output),
             }

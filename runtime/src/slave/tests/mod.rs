@@ -2,7 +2,9 @@
 //! the real state machine; the application's side is bytes, as they would be typed.
 
 mod binary;
+mod budget;
 mod differential;
+mod extremes;
 mod near;
 mod pairs;
 mod passwords;
@@ -10,22 +12,19 @@ mod recache;
 mod redis;
 mod redis_fixed;
 mod scan;
+mod store;
 mod upstream;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use dkc_core::config::{NodeConfig, Pair, Parameters, Protocol, Role, SlaveRole};
 use dkc_core::control::{ControlReply, RoleStatus};
 use dkc_core::ids::{NodeId, SlaveId, TabletId};
-use dkc_core::kv::codec::BadBytes;
-use dkc_core::kv::{Command, Reply, VALUE_MAX_BYTES_DEFAULT, Write};
-use dkc_core::ring::ALL_SLOTS;
-use dkc_core::tablet::{Batch, Item, Outcome, Rows, Tablet};
-use dkc_core::wire::{Answer, REPLY_BOUNDED_MAX_BYTES, Request};
+use dkc_core::kv::{Command, VALUE_MAX_BYTES_DEFAULT, Write};
+use dkc_core::wire::{Answer, Request};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
@@ -35,86 +34,11 @@ use tokio::task::JoinHandle;
 use super::*;
 use crate::net::testing::free_address;
 use crate::router::testing::{Act, Cluster};
+use store::Store;
 
 const LIMIT: Duration = Duration::from_secs(20);
 /// Now, for every command: nothing expires by itself in these tests.
 const NOW_MS: u64 = 1_700_000_000_000;
-
-#[derive(Default)]
-struct Map(BTreeMap<Vec<u8>, Bytes>);
-impl Rows for Map {
-    type Error = BadBytes;
-    fn get(&self, row: &[u8]) -> Result<Option<Bytes>, BadBytes> {
-        Ok(self.0.get(row).cloned())
-    }
-    fn scan(&self, from: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), BadBytes> {
-        for (row, value) in self.0.range(from.to_vec()..) {
-            if !visit(row, value) {
-                break;
-            }
-        }
-        Ok(())
-    }
-}
-
-/// Every tablet of a cluster, in one place and without replication.
-#[derive(Default)]
-struct Store {
-    tablets: Mutex<HashMap<TabletId, (Option<Tablet>, Map)>>,
-    /// Time goes on.
-    is_at_time_of_day: bool,
-}
-
-impl Store {
-    fn at_time_of_day() -> Store {
-        Store { is_at_time_of_day: true, ..Store::default() }
-    }
-
-    fn now_ms(&self) -> u64 {
-        if self.is_at_time_of_day { crate::clock::now_ms() } else { NOW_MS }
-    }
-
-    fn carry_out(&self, request: &Request, tablet: TabletId) -> Act {
-        let mut tablets = self.tablets.lock();
-        let (state, rows) = tablets.entry(tablet).or_default();
-        let state = state.get_or_insert_with(|| {
-            Tablet::open(&Map::default(), VALUE_MAX_BYTES_DEFAULT, ALL_SLOTS).unwrap()
-        });
-        let outcome = match &request.command {
-            Command::Read(read) => {
-                Outcome::Reply(state.read(rows, read, 1).unwrap().expect("the only tablet"))
-            }
-            Command::Write(write) => apply(state, rows, request, write, self.now_ms()),
-        };
-        Act::Answer(match outcome {
-            Outcome::Reply(reply) if is_too_large(request, &reply) => {
-                Answer::TooLarge { bytes: reply.value_bytes() }
-            }
-            Outcome::Reply(reply) => Answer::Reply(reply),
-            Outcome::Unknown => Answer::Unknown,
-            Outcome::NoSession => Answer::NoSession,
-            Outcome::NotHere => panic!("the only tablet has all slots"),
-        })
-    }
-}
-
-fn is_too_large(request: &Request, reply: &Reply) -> bool {
-    request.reply_is_bounded && reply.value_bytes() > REPLY_BOUNDED_MAX_BYTES
-}
-
-fn apply(state: &mut Tablet, rows: &mut Map, request: &Request, write: &Write, now_ms: u64) -> Outcome {
-    let Request { session, sequence, answered_below, is_retry, .. } = *request;
-    let item = Item { session, sequence, answered_below, is_retry, write: write.clone() };
-    let batch = Batch { now_ms, epoch: 1, items: vec![item] };
-    let (mut outcomes, changes) = state.apply(rows, &batch).unwrap();
-    for (row, value) in changes {
-        match value {
-            Some(value) => rows.0.insert(row, value),
-            None => rows.0.remove(&row),
-        };
-    }
-    outcomes.remove(0)
-}
 
 struct Running {
     cluster: Cluster,

@@ -15,6 +15,11 @@ const LATELY: usize = 12;
 const DIFFERENCES_MAX: usize = 30;
 /// A sorted set whose scores are all the same.
 const LEX_KEY: &str = "{t}lex";
+/// One in this many members and fields has the greatest length that can be stored.
+const LONG_MEMBER_EVERY: u64 = 200;
+/// One in this many commands adds `BULK_ELEMENTS` elements to a collection.
+const BULK_EVERY: u64 = 500;
+const BULK_ELEMENTS: u64 = 700;
 /// How far two servers' times of life may differ, in milliseconds.
 const LIFE_MAX_MS: i64 = 20_000;
 
@@ -267,6 +272,9 @@ impl Random {
     }
 
     fn member(&mut self) -> String {
+        if self.below(LONG_MEMBER_EVERY) == 0 {
+            return "m".repeat(dkc_core::kv::KEY_MAX_BYTES);
+        }
         self.word(&["a", "b", "c", "d", "e", "aa", "ab", "zz", "1", "2"])
     }
 
@@ -290,9 +298,27 @@ impl Random {
 }
 
 /// One random command.
+/// Makes a collection large, or looks up a name that is too long to be stored.
+fn bulk(random: &mut Random) -> (&'static str, Vec<String>) {
+    let name = random.of(&["rpush", "sadd", "hset", "zadd", "srem", "hdel", "zrem", "hget", "zscore"]);
+    let mut rest = vec![random.tagged()];
+    match name {
+        "rpush" | "sadd" => rest.extend((0..BULK_ELEMENTS).map(|_| format!("e{}", random.below(2_000)))),
+        "hset" | "zadd" => rest.extend((0..2 * BULK_ELEMENTS).map(|_| random.below(2_000).to_string())),
+        _ => rest.push("m".repeat(66_000)),
+    }
+    (name, rest)
+}
+
+/// Whether Redis has answered a scan with only a part of a collection. Cursors are not comparable.
+fn is_partial_scan(command: &[String], told: &Told) -> bool {
+    matches!(told, Told::All(_, all) if command[0].ends_with("scan") && all[0] != Told::Text(b"0".to_vec()))
+}
+
 fn command(random: &mut Random) -> Vec<String> {
     let kind = random.below(100);
     let (name, rest) = match kind {
+        _ if random.below(BULK_EVERY) == 0 => bulk(random),
         0..=29 => strings(random),
         30..=44 => keys(random),
         45..=59 => lists(random),
@@ -836,7 +862,8 @@ async fn compare(seed: u64, commands: usize, hello: &str) {
             let (got, want) = (ours.next().await, theirs.next().await);
             sent += 1;
             is_rounded |= got != want && is_float(&command);
-            if !is_same(&command, &got, &want) && differences.len() < DIFFERENCES_MAX {
+            let is_comparable = !is_partial_scan(&command, &want);
+            if is_comparable && !is_same(&command, &got, &want) && differences.len() < DIFFERENCES_MAX {
                 let before: Vec<&String> = lately.iter().collect();
                 differences
                     .push(format!("{sent}: {command:?}\nours  {got:?}\nredis {want:?}\nbefore {before:?}"));

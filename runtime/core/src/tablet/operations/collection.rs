@@ -61,7 +61,7 @@ impl<R: Rows> View<'_, R> {
         mark: u8,
         from: &[u8],
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
-    ) -> Result<(), R::Error> {
+    ) -> Ran<(), R> {
         self.scan(&open.row(mark, &[]), from, visit)
     }
 
@@ -70,18 +70,47 @@ impl<R: Rows> View<'_, R> {
         check_count(open.head.elements)?;
         let mut all = Vec::with_capacity(open.head.elements as usize);
         self.each(open, ELEMENT, &[], &mut |name, value| {
-            all.push((Bytes::copy_from_slice(name), Bytes::copy_from_slice(value)));
+            all.push(self.load_element(name, value));
             true
         })?;
         Ok(all)
     }
 
+    fn load_element(&self, name: &[u8], value: &[u8]) -> (Bytes, Bytes) {
+        self.meter.count_loaded(name.len() + value.len());
+        (Bytes::copy_from_slice(name), Bytes::copy_from_slice(value))
+    }
+
     /// All names; none if there is no such collection.
     pub fn names(&self, open: Option<&Open>) -> Ran<Vec<Bytes>, R> {
-        match open {
-            Some(open) => Ok(self.elements(open)?.into_iter().map(|(name, _)| name).collect()),
-            None => Ok(Vec::new()),
-        }
+        let Some(open) = open else { return Ok(Vec::new()) };
+        check_count(open.head.elements)?;
+        let mut all = Vec::with_capacity(open.head.elements as usize);
+        self.each(open, ELEMENT, &[], &mut |name, _| {
+            all.push(self.meter.load(name));
+            true
+        })?;
+        Ok(all)
+    }
+
+    /// Random names and values, as `Draw::some` chooses them. Only the chosen elements are loaded.
+    pub fn drawn(&self, open: Option<&Open>, seed: u64, count: i64) -> Ran<Vec<(Bytes, Bytes)>, R> {
+        let Some(open) = open else { return Ok(Vec::new()) };
+        check_count(open.head.elements)?;
+        let indexes = Draw::new(seed).some((0..open.head.elements as u32).collect(), count);
+        let mut distinct = indexes.clone();
+        distinct.sort_unstable();
+        distinct.dedup();
+        let (mut loaded, mut at) = (Vec::with_capacity(distinct.len()), 0);
+        self.each(open, ELEMENT, &[], &mut |name, value| {
+            if distinct.get(loaded.len()) == Some(&at) {
+                loaded.push(self.load_element(name, value));
+            }
+            at += 1;
+            loaded.len() < distinct.len()
+        })?;
+        let element = |index: &u32| loaded.get(distinct.binary_search(index).ok()?).cloned();
+        Ok(indexes.iter().filter_map(element).collect())
     }
 
     /// Every row of a collection, without the prefix before the mark.
@@ -90,6 +119,7 @@ impl<R: Rows> View<'_, R> {
         let mut all = Vec::new();
         let prefix = element_prefix(slot_of_row(&key_row.row), head.incarnation);
         self.scan(&prefix, &[], &mut |name, value| {
+            self.meter.count_loaded(name.len() + value.len());
             all.push((name.to_vec(), Bytes::copy_from_slice(value)));
             true
         })?;
@@ -171,6 +201,7 @@ impl<R: Rows> ApplyContext<'_, R> {
 
     /// Says what was there before.
     pub fn put_element(&mut self, open: &mut Open, name: &[u8], value: Bytes) -> Ran<Option<Bytes>, R> {
+        self.check_changes()?;
         let row = open.row(ELEMENT, name);
         let old = self.view().row(&row)?;
         match &old {
@@ -188,6 +219,7 @@ impl<R: Rows> ApplyContext<'_, R> {
 
     /// Says what was there.
     pub fn remove_element(&mut self, open: &mut Open, name: &[u8]) -> Ran<Option<Bytes>, R> {
+        self.check_changes()?;
         let row = open.row(ELEMENT, name);
         let old = self.view().row(&row)?;
         if let Some(old) = &old {

@@ -41,7 +41,7 @@ impl<R: Rows> View<'_, R> {
             CollectionKind::SortedSet => (SORTED_SET_LISTPACK_MAX_ELEMENTS, "listpack", "skiplist"),
             CollectionKind::Set => (INTSET_MAX_ELEMENTS, "intset", "hashtable"),
         };
-        if head.elements > elements_max {
+        if head.elements > elements_max || head.bytes > head.elements * 2 * LISTPACK_MAX_BYTES as u64 {
             return Ok(large);
         }
         let rows = self.all_rows(key_row, head)?;

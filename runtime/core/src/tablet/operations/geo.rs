@@ -104,7 +104,7 @@ impl<R: Rows> View<'_, R> {
                 let place = Point::of_score(score);
                 if is_inside(*shape, centre, place) {
                     all.push(Found {
-                        member: Bytes::copy_from_slice(member),
+                        member: self.meter.load(member),
                         score,
                         distance: centre.distance_m(place) / unit_m.0,
                     });

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use super::collection::{Draw, Open};
-use super::{Ran, fault};
+use super::collection::Open;
+use super::{Ran, fault, misrouted};
 use crate::kv::decimal::{self, NoSum};
 use crate::kv::number::{self, Delta, NotCounted};
 use crate::kv::operation::HashAct;
@@ -19,11 +19,18 @@ impl<R: Rows> View<'_, R> {
         Ok(match act {
             HashAct::Get { field } => Value::of(self.field(open.as_ref(), field)?),
             HashAct::GetMany { fields } => {
-                let each = fields.iter().map(|field| self.field(open.as_ref(), field).map(Value::of));
+                let each = fields.iter().map(|field| self.answer_with(self.field(open.as_ref(), field)?));
                 Value::Array(each.collect::<Result<_, _>>()?)
             }
-            HashAct::All => Value::Map(pairs(self.all_fields(open)?)),
-            HashAct::Fields => Value::texts(self.all_fields(open)?.into_iter().map(|(field, _)| field)),
+            HashAct::All => {
+                self.meter.reserve_answer(open.as_ref().map_or(0, |open| open.head.bytes as usize))?;
+                Value::Map(pairs(self.all_fields(open)?))
+            }
+            HashAct::Fields => {
+                let Some(open) = open else { return Ok(Value::Array(Vec::new())) };
+                let fields = self.names(Some(&open))?.into_iter().map(|field| (field, Bytes::new()));
+                Value::texts(self.in_order(&open, fields.collect())?.into_iter().map(|(field, _)| field))
+            }
             HashAct::Values => Value::texts(self.all_fields(open)?.into_iter().map(|(_, value)| value)),
             HashAct::Length => Value::Integer(open.map_or(0, |open| open.head.elements as i64)),
             HashAct::Exists { field } => Value::flag(self.field(open.as_ref(), field)?.is_some()),
@@ -41,18 +48,16 @@ impl<R: Rows> View<'_, R> {
                 Value::Array(vec![Value::Text(next), Value::Array(pairs(found))])
             }
             HashAct::Random { count, with_values, seed } => {
-                let all = self.all_fields(open)?;
-                let mut draw = Draw::new(*seed);
-                let Some(count) = count else {
-                    return Ok(Value::of(draw.some(all, 1).pop().map(|(field, _)| field)));
-                };
-                let some = draw.some(all, *count);
+                let mut some = self.drawn(open.as_ref(), *seed, count.unwrap_or(1))?;
+                if count.is_none() {
+                    return Ok(Value::of(some.pop().map(|(field, _)| field)));
+                }
                 match with_values {
                     true => Value::Pairs(pairs(some)),
                     false => Value::texts(some.into_iter().map(|(field, _)| field)),
                 }
             }
-            _ => unreachable!("an act that writes was taken for one that reads"),
+            _ => return misrouted(),
         })
     }
 
@@ -130,7 +135,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                 self.set_field(key, field, sum.clone())?;
                 Ok(Value::Text(sum))
             }
-            _ => unreachable!("an act that reads was taken for one that writes"),
+            _ => misrouted(),
         }
     }
 

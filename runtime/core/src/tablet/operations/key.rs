@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Ran, fault, key_of};
+use super::{Ran, fault, key_of, misrouted};
 use crate::kv::operation::{ExpireCondition, KeyAct};
 use crate::kv::{Expiry, Fault, Key, Value};
 use crate::tablet::Rows;
@@ -65,7 +65,7 @@ impl<R: Rows> View<'_, R> {
             KeyAct::BadRestore(_) if self.version(key)? != 0 => return fault(Fault::BusyKey),
             KeyAct::BadRestore(why) => Value::error(why),
             KeyAct::Version => Value::Integer(self.version(key)? as i64),
-            _ => unreachable!("an act that writes was taken for one that reads"),
+            _ => return misrouted(),
         })
     }
 
@@ -113,7 +113,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             }
             KeyAct::Restore { content, expiry, replaces } => self.restore(key, content, *expiry, *replaces),
             KeyAct::Copy { to, replaces } => self.copy(key, &key_of(&key.namespace, to), *replaces),
-            _ => unreachable!("an act that reads was taken for one that writes"),
+            _ => misrouted(),
         }
     }
 
@@ -174,6 +174,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             copied.incarnation,
         );
         for (suffix, value) in elements {
+            self.check_changes()?;
             self.changes.insert([&prefix, &suffix[..]].concat(), Some(value));
         }
         self.put_head(target, &header, copied);

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use super::collection::{ELEMENT, Open, check_count};
-use super::{Ran, fault, key_of};
+use super::{Ran, fault, key_of, misrouted};
 use crate::kv::operation::{End, ListAct, Span};
 use crate::kv::{Fault, Key, Value};
 use crate::tablet::Rows;
@@ -37,47 +37,71 @@ impl<R: Rows> View<'_, R> {
                 Value::of(self.element(&open, &open.position(index))?)
             }
             ListAct::Range { span } => match open {
-                Some(open) => Value::texts(self.list_elements(&open, *span)?),
+                Some(open) => {
+                    let count_answer = |element: &[u8]| self.meter.count_answer(element.len());
+                    Value::texts(self.list_elements(&open, *span, count_answer)?)
+                }
                 None => Value::Array(Vec::new()),
             },
             ListAct::Position { element, rank, count, look_at_max } => {
-                let all = match open {
-                    Some(open) => self.list_elements(&open, Span { start: 0, end: -1 })?,
-                    None => Vec::new(),
-                };
-                positions(&all, element, *rank, *count, *look_at_max)
+                let Some(open) = open else { return Ok(positions(&[], 0, *rank, *count, 0)) };
+                positions(&self.indexes_of(&open, element)?, open.head.elements, *rank, *count, *look_at_max)
             }
-            _ => unreachable!("an act that writes was taken for one that reads"),
+            _ => return misrouted(),
         })
     }
 
-    fn list_elements(&self, open: &Open, span: Span) -> Ran<Vec<Bytes>, R> {
+    fn list_elements(&self, open: &Open, span: Span, on_load: impl Fn(&[u8])) -> Ran<Vec<Bytes>, R> {
         let Some(range) = span.of_elements(open.head.elements) else { return Ok(Vec::new()) };
         let wanted = range.end - range.start;
         check_count(wanted)?;
         let mut all = Vec::new();
         self.each(open, ELEMENT, &open.position(range.start), &mut |_, element| {
-            all.push(Bytes::copy_from_slice(element));
+            on_load(element);
+            all.push(self.meter.load(element));
             (all.len() as u64) < wanted
         })?;
         Ok(all)
     }
+
+    /// The elements from this index to the end of the list.
+    fn list_tail(&self, open: &Open, start: u64) -> Ran<Vec<Bytes>, R> {
+        self.list_elements(open, Span { start: start as i64, end: -1 }, |_| {})
+    }
+
+    /// The indexes at which the list has this element, in ascending order. No element is loaded.
+    fn indexes_of(&self, open: &Open, element: &[u8]) -> Ran<Vec<u64>, R> {
+        check_count(open.head.elements)?;
+        let (mut found, mut index) = (Vec::new(), 0);
+        self.each(open, ELEMENT, &open.position(0), &mut |_, present| {
+            found.extend((present == element).then_some(index));
+            index += 1;
+            index < open.head.elements
+        })?;
+        Ok(found)
+    }
 }
 
-fn positions(all: &[Bytes], element: &Bytes, rank: i64, count: Option<u64>, look_at_max: u64) -> Value {
-    let limit =
-        if look_at_max == 0 { usize::MAX } else { usize::try_from(look_at_max).unwrap_or(usize::MAX) };
+/// The answer of `LPOS`, from the indexes of all matches in a list of this length.
+fn positions(matches: &[u64], length: u64, rank: i64, count: Option<u64>, look_at_max: u64) -> Value {
+    let limit = if look_at_max == 0 { u64::MAX } else { look_at_max };
     let skipped = (rank.unsigned_abs() as usize).saturating_sub(1);
     let wanted = match count {
         None => 1,
         Some(0) => usize::MAX,
         Some(count) => usize::try_from(count).unwrap_or(usize::MAX),
     };
-    let is_it = |index: &usize| all[*index] == element;
+    let (matches, value) = (matches.iter(), |index: &u64| Value::Integer(*index as i64));
     let found: Vec<Value> = if rank >= 0 {
-        (0..all.len()).take(limit).filter(is_it).skip(skipped).take(wanted).map(Value::count).collect()
+        matches.filter(|index| **index < limit).skip(skipped).take(wanted).map(value).collect()
     } else {
-        (0..all.len()).rev().take(limit).filter(is_it).skip(skipped).take(wanted).map(Value::count).collect()
+        matches
+            .rev()
+            .filter(|index| length - **index <= limit)
+            .skip(skipped)
+            .take(wanted)
+            .map(value)
+            .collect()
     };
     match count {
         Some(_) => Value::Array(found),
@@ -117,7 +141,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                 self.close(open);
                 Ok(Value::Array(vec![Value::Text(key), Value::of(elements.pop())]))
             }
-            _ => unreachable!("an act that reads was taken for one that writes"),
+            _ => misrouted(),
         }
     }
 
@@ -170,14 +194,22 @@ impl<R: Rows> ApplyContext<'_, R> {
         check_count(wanted)?;
         let mut taken = Vec::with_capacity(wanted as usize);
         for _ in 0..wanted {
-            let index = if end == End::Left { 0 } else { open.head.elements - 1 };
-            let name = open.position(index);
-            taken.extend(self.remove_element(open, &name)?);
-            if end == End::Left {
-                open.head.first = open.head.first.wrapping_add(1);
-            }
+            let element = self.remove_end(open, end)?;
+            self.meter.reserve_answer(element.as_ref().map_or(0, Bytes::len))?;
+            taken.extend(element);
         }
         Ok(taken)
+    }
+
+    /// Removes the first or last element of a list that is not empty.
+    fn remove_end(&mut self, open: &mut Open, end: End) -> Ran<Option<Bytes>, R> {
+        let index = if end == End::Left { 0 } else { open.head.elements - 1 };
+        let name = open.position(index);
+        let element = self.remove_element(open, &name)?;
+        if end == End::Left {
+            open.head.first = open.head.first.wrapping_add(1);
+        }
+        Ok(element)
     }
 
     fn pop(&mut self, key: &Key, end: End, count: Option<u64>) -> Ran<Value, R> {
@@ -214,52 +246,47 @@ impl<R: Rows> ApplyContext<'_, R> {
         };
         let behind = open.head.elements - range.end;
         check_count::<R::Error>(range.start + behind)?;
-        self.take_elements(&mut open, End::Left, range.start)?;
-        self.take_elements(&mut open, End::Right, behind)?;
+        for (end, count) in [(End::Left, range.start), (End::Right, behind)] {
+            (0..count).try_for_each(|_| self.remove_end(&mut open, end).map(drop))?;
+        }
         self.close(open);
         Ok(Value::OKAY)
     }
 
     fn remove_from_list(&mut self, key: &Key, count: i64, element: &Bytes) -> Ran<Value, R> {
         let Some(open) = self.view().open(key, CollectionKind::List)? else { return Ok(Value::Integer(0)) };
-        let all = self.view().list_elements(&open, Span { start: 0, end: -1 })?;
-        let limit = if count == 0 { usize::MAX } else { count.unsigned_abs() as usize };
-        let is_it = |index: &usize| all[*index] == element;
-        let removed: std::collections::BTreeSet<usize> = if count >= 0 {
-            (0..all.len()).filter(is_it).take(limit).collect()
-        } else {
-            (0..all.len()).rev().filter(is_it).take(limit).collect()
-        };
-        if removed.is_empty() {
-            return Ok(Value::Integer(0));
-        }
-        let kept = all.iter().enumerate().filter(|(index, _)| !removed.contains(index));
+        let matches = self.view().indexes_of(&open, element)?;
+        let wanted = if count == 0 { usize::MAX } else { count.unsigned_abs() as usize }.min(matches.len());
+        let removed = if count >= 0 { &matches[..wanted] } else { &matches[matches.len() - wanted..] };
+        let Some(&start) = removed.first() else { return Ok(Value::Integer(0)) };
+        let tail = self.view().list_tail(&open, start)?;
+        let kept = (start..).zip(&tail).filter(|(index, _)| removed.binary_search(index).is_err());
         let kept = kept.map(|(_, element)| element.clone()).collect::<Vec<_>>();
-        self.rewrite(open, &all, &kept)?;
+        self.rewrite(open, start, &tail, &kept)?;
         Ok(Value::count(removed.len()))
     }
 
     fn insert(&mut self, key: &Key, is_before: bool, pivot: &Bytes, element: &Bytes) -> Ran<Value, R> {
         let Some(open) = self.view().open(key, CollectionKind::List)? else { return Ok(Value::Integer(0)) };
         self.check_element(&[], element)?;
-        let all = self.view().list_elements(&open, Span { start: 0, end: -1 })?;
-        let Some(at) = all.iter().position(|present| present == pivot) else { return Ok(Value::Integer(-1)) };
-        let mut new = all.clone();
-        new.insert(if is_before { at } else { at + 1 }, element.clone());
-        self.rewrite(open, &all, &new)?;
-        Ok(Value::count(new.len()))
+        let Some(&at) = self.view().indexes_of(&open, pivot)?.first() else { return Ok(Value::Integer(-1)) };
+        let (start, length) = (at + u64::from(!is_before), open.head.elements + 1);
+        let tail = self.view().list_tail(&open, start)?;
+        let new: Vec<Bytes> = std::iter::once(element).chain(&tail).cloned().collect();
+        self.rewrite(open, start, &tail, &new)?;
+        Ok(Value::Integer(length as i64))
     }
 
-    /// Other elements for a list; those that stay in their place are not written.
-    fn rewrite(&mut self, mut open: Open, old: &[Bytes], new: &[Bytes]) -> Ran<(), R> {
+    /// Replaces the elements from index `start` on. Elements that stay in their place are not written.
+    fn rewrite(&mut self, mut open: Open, start: u64, old: &[Bytes], new: &[Bytes]) -> Ran<(), R> {
         for (index, element) in
             new.iter().enumerate().filter(|(index, element)| old.get(*index) != Some(*element))
         {
-            let name = open.position(index as u64);
+            let name = open.position(start + index as u64);
             self.put_element(&mut open, &name, element.clone())?;
         }
         for index in new.len()..old.len() {
-            let name = open.position(index as u64);
+            let name = open.position(start + index as u64);
             self.remove_element(&mut open, &name)?;
         }
         self.close(open);

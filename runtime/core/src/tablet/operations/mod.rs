@@ -1,7 +1,7 @@
 //! Carrying out operations (`kv::operation`): one file for each type of value.
 //!
-//! *Invariant:* an operation that ends in a fault has changed nothing: everything is checked before the first
-//! change.
+//! *Invariant:* a command that answers an error has changed nothing. Operations check their arguments before
+//! their first change. If one fails later, or exceeds the budget, `transaction` rolls the command back.
 
 mod bit_fields;
 mod bits;
@@ -27,38 +27,23 @@ mod stream;
 mod string;
 #[cfg(test)]
 mod tests;
+mod transaction;
 
 use bytes::Bytes;
 
 use super::apply::ApplyContext;
+use super::budget::{ANSWER_MAX_BYTES, ELEMENTS_MAX, Meter};
+use super::overlay::Overlay;
+use super::stop::{Ran, Stop};
 use super::view::View;
-use super::{Changes, Rows, Tablet};
+use super::{Rows, Tablet};
 use crate::ids::Namespace;
 use crate::kv::channels::Published;
-use crate::kv::operation::{Act, FieldAct, GeoAct, HyperLogLogAct, Operation, Operations};
+use crate::kv::operation::{Act, FieldAct, GeoAct, HyperLogLogAct, KeyAct, Operation, Operations};
 use crate::kv::{Fault, Feature, Key, Reply, Value};
 use crate::ring::slot_of;
 
-/// Elements that one operation reads or changes at most, so that no entry holds up its tablet for long.
-pub const ELEMENTS_MAX: usize = 1_000_000;
-/// Bytes in one answer.
-pub const ANSWER_MAX_BYTES: usize = 32 * 1024 * 1024;
-
-/// Why an operation ends early.
-pub enum Stop<E> {
-    Fault(Fault),
-    /// A fault in words of its own.
-    Refused(String),
-    Rows(E),
-}
-
-impl<E> From<E> for Stop<E> {
-    fn from(error: E) -> Stop<E> {
-        Stop::Rows(error)
-    }
-}
-
-pub type Ran<T, R> = Result<T, Stop<<R as Rows>::Error>>;
+pub use transaction::{Step, abort_text};
 
 fn fault<T, E>(fault: Fault) -> Result<T, Stop<E>> {
     Err(Stop::Fault(fault))
@@ -68,27 +53,61 @@ fn refuse<T, E>(words: impl Into<String>) -> Result<T, Stop<E>> {
     Err(Stop::Refused(words.into()))
 }
 
-/// A fault is an answer.
-fn answer<E>(ran: Result<Value, Stop<E>>) -> Result<Value, E> {
-    match ran {
-        Ok(value) if value.size_bytes() > ANSWER_MAX_BYTES => Ok(Value::Fault(Fault::AnswerTooLarge)),
-        Ok(value) => Ok(value),
-        Err(Stop::Fault(fault)) => Ok(Value::Fault(fault)),
-        Err(Stop::Refused(words)) => Ok(Value::error(words)),
-        Err(Stop::Rows(error)) => Err(error),
-    }
+/// For an act whose `is_write` disagrees with the code that carries it out.
+fn misrouted<T, E>() -> Result<T, Stop<E>> {
+    refuse("ERR internal error: a read was taken for a write, or a write for a read; please report this")
 }
 
-/// Answers operations that change nothing.
+/// Answers operations that change nothing. Once their answers exceed the budget, the rest get an error.
 pub fn read<R: Rows>(tablet: &Tablet, rows: &R, operations: &Operations) -> Result<Reply, R::Error> {
-    let changes = Changes::new();
-    let view = View { tablet, rows, changes: &changes, cursors: Some(&tablet.cursors) };
+    let (changes, meter) = (Overlay::default(), Meter::enforced(tablet.value_max_bytes));
+    let view = View { tablet, rows, changes: &changes, meter: &meter, cursors: Some(&tablet.cursors) };
     if !is_in_one_slot(operations) {
         return Ok(Reply::Value(Value::Fault(Fault::CrossSlot)));
     }
     let namespace = &operations.key.namespace;
-    let each = operations.all.iter().map(|operation| answer(view.operation(namespace, operation)));
-    Ok(Reply::Value(joined(operations, each.collect::<Result<_, _>>()?)))
+    if let Some(key) = operations.key_to_watch() {
+        let key = key_of(namespace, key);
+        let version = match view.version(&key)? {
+            0 => tablet.absent_watches.watch(&key, tablet.position()),
+            version => version,
+        };
+        return Ok(Reply::Value(joined(operations, vec![Value::Integer(version as i64)])));
+    }
+    let (mut answers, mut bytes) = (Vec::with_capacity(operations.all.len()), 0);
+    for operation in &operations.all {
+        let mut answer = Value::Fault(Fault::AnswerTooLarge);
+        if bytes <= meter.answer_max_bytes {
+            meter.reset();
+            let value = meter.answer(view.operation(namespace, operation))?;
+            bytes += if meter.is_exceeded() { meter.answer_max_bytes + 1 } else { value.size_bytes() };
+            if bytes <= meter.answer_max_bytes || meter.is_exceeded() {
+                answer = value;
+            }
+        }
+        answers.push(answer);
+    }
+    Ok(Reply::Value(joined(operations, answers)))
+}
+
+impl Operations {
+    /// The read with which `WATCH` asks for the version of a key. It lists the key as watched, so that an
+    /// absent key gets a token (`watches`). Servers of earlier releases ignore the list and answer 0.
+    pub fn watch(namespace: Namespace, key: Bytes) -> Operations {
+        let watched = Some(vec![(key.clone(), 0)]);
+        Operations {
+            watched,
+            ..Operations::one(namespace, Operation { key, act: Act::Key(KeyAct::Version) })
+        }
+    }
+
+    /// The key, if this read was made by `watch`.
+    fn key_to_watch(&self) -> Option<&Bytes> {
+        match (self.watched.as_deref(), &self.all[..]) {
+            (Some([(key, _)]), [Operation { act: Act::Key(KeyAct::Version), .. }]) => Some(key),
+            _ => None,
+        }
+    }
 }
 
 /// The answers of all operations as one.
@@ -113,46 +132,18 @@ fn key_of(namespace: &Namespace, bytes: &Bytes) -> Key {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    pub fn operations(&mut self, operations: &Operations) -> Result<Reply, R::Error> {
-        if let Some(refusal) = self.refusal(operations)? {
-            return Ok(refusal);
-        }
-        let mut answers = Vec::with_capacity(operations.all.len());
-        for operation in &operations.all {
-            answers.push(self.answer(&operations.key.namespace, operation)?);
-        }
-        Ok(Reply::Value(joined(operations, answers)))
-    }
-
-    /// Why none of them is carried out.
-    pub fn refusal(&mut self, operations: &Operations) -> Result<Option<Reply>, R::Error> {
-        if !is_in_one_slot(operations) {
-            return Ok(Some(Reply::Value(Value::Fault(Fault::CrossSlot))));
-        }
-        if operations.check_limits().is_err() {
-            return Ok(Some(Reply::TooLarge));
-        }
-        for (key, version) in operations.watched.iter().flatten() {
-            self.settle(&operations.key.namespace, key)?;
-            if self.view().version(&key_of(&operations.key.namespace, key))? != *version {
-                return Ok(Some(Reply::Value(Value::NilArray)));
-            }
-        }
-        Ok(None)
-    }
-
-    /// Carries out one operation.
-    pub fn answer(&mut self, namespace: &Namespace, operation: &Operation) -> Result<Value, R::Error> {
-        operation.keys().try_for_each(|key| self.settle(namespace, key))?;
+    /// Carries out one operation whose keys are settled, and publishes its key events.
+    fn answer_settled(&mut self, namespace: &Namespace, operation: &Operation) -> Result<Value, R::Error> {
         if !operation.act.is_write() {
-            return answer(self.view().operation(namespace, operation));
+            return self.meter.answer(self.view().operation(namespace, operation));
         }
         let glances = if self.tablet.events(namespace).is_on() {
             self.glances(namespace, operation)?
         } else {
             Vec::new()
         };
-        let value = answer(self.operation(namespace, operation))?;
+        let ran = self.operation(namespace, operation);
+        let value = self.meter.answer(ran)?;
         // Each key of an `MSET` is a command of its own.
         for glances in glances.chunks(if matches!(operation.act, Act::String(_)) { 1 } else { usize::MAX }) {
             glances
@@ -174,7 +165,15 @@ impl<R: Rows> ApplyContext<'_, R> {
         let key = key_of(namespace, key);
         let found = self.find_row(&key)?;
         match found.present.as_ref().filter(|present| present.due_ms().is_some_and(|at_ms| at_ms <= now_ms)) {
-            Some(present) if present.is_live => drop(answer(self.remove_due_fields(&key))?),
+            Some(present) if present.is_live => {
+                // Expiry must succeed however many fields are due, so it has no budget.
+                let meter = std::mem::replace(&mut self.meter, Meter::unenforced());
+                let before = self.changes.pending_bytes();
+                let ran = self.remove_due_fields(&key);
+                self.expired_bytes += self.changes.pending_bytes().saturating_sub(before);
+                self.meter = meter;
+                self.meter.answer(ran)?;
+            }
             Some(present) => {
                 if present.is_counted {
                     self.notify(&key, 'x', "expired");
@@ -215,9 +214,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                 self.flush(namespace, 0);
                 Ok(Value::OKAY)
             }
-            Act::Geo(_) | Act::HyperLogLog(_) => {
-                unreachable!("an act that reads was taken for one that writes")
-            }
+            Act::Geo(_) | Act::HyperLogLog(_) => misrouted(),
         }
     }
 }
@@ -244,9 +241,7 @@ impl<R: Rows> View<'_, R> {
                 self.field_times(&key, fields, *is_absolute, *in_seconds)
             }
             Act::Namespace(act) => self.namespace(namespace, act),
-            Act::Publish(_) | Act::Script(_) | Act::HyperLogLog(_) | Act::Fields(..) => {
-                unreachable!("an act that writes was taken for one that reads")
-            }
+            Act::Publish(_) | Act::Script(_) | Act::HyperLogLog(_) | Act::Fields(..) => misrouted(),
         }
     }
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::collection::check_count;
-use super::{ELEMENTS_MAX, Ran, key_of};
+use super::{ELEMENTS_MAX, Ran, key_of, misrouted};
 use crate::ids::Namespace;
 use crate::kv::operation::NamespaceAct;
 use crate::kv::{KEY_MAX_BYTES, Value};
@@ -27,7 +27,7 @@ impl<R: Rows> View<'_, R> {
                 if *is_scan { Value::Array(vec![Value::Text("0".into()), keys]) } else { keys }
             }
             NamespaceAct::Events => Value::Text(self.tablet.events(namespace).to_string().into()),
-            NamespaceAct::Flush => unreachable!("an act that writes was taken for one that reads"),
+            NamespaceAct::Flush => return misrouted(),
         })
     }
 
@@ -37,7 +37,7 @@ impl<R: Rows> View<'_, R> {
         let (mut matching, mut seen) = (Vec::new(), 0);
         self.scan(&data_row(&key_of(namespace, &Bytes::new())), fixed, &mut |name, _| {
             if matches(pattern, name) {
-                matching.push(Bytes::copy_from_slice(name));
+                matching.push(self.meter.load(name));
             }
             seen += 1;
             name.starts_with(fixed) && seen <= ELEMENTS_MAX

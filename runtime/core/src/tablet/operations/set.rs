@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::collection::{Draw, check_count};
-use super::{Ran, key_of};
+use super::collection::{Open, check_count};
+use super::{Ran, key_of, misrouted};
 use crate::kv::operation::{Combination, SetAct};
 use crate::kv::{Key, Value};
 use crate::tablet::Rows;
@@ -41,15 +41,14 @@ impl<R: Rows> View<'_, R> {
             SetAct::ContainsMany { members } => {
                 Value::Array(members.iter().map(contains).collect::<Result<_, _>>()?)
             }
-            SetAct::Members => Value::Set(self.names(open.as_ref())?.into_iter().map(Value::Text).collect()),
+            SetAct::Members => {
+                self.meter.reserve_answer(open.as_ref().map_or(0, |open| open.head.bytes as usize))?;
+                Value::Set(self.names(open.as_ref())?.into_iter().map(Value::Text).collect())
+            }
             SetAct::Length => Value::Integer(open.map_or(0, |open| open.head.elements as i64)),
             SetAct::Random { count, seed } => {
-                let all = self.names(open.as_ref())?;
-                let mut draw = Draw::new(*seed);
-                match count {
-                    None => Value::of(draw.some(all, 1).pop()),
-                    Some(count) => Value::texts(draw.some(all, *count)),
-                }
+                let mut some = self.drawn_members(open.as_ref(), *seed, count.unwrap_or(1))?;
+                if count.is_some() { Value::texts(some) } else { Value::of(some.pop()) }
             }
             SetAct::Scan { after, count } => {
                 let (found, next) = match open {
@@ -59,8 +58,12 @@ impl<R: Rows> View<'_, R> {
                 let members = Value::texts(found.into_iter().map(|(member, _)| member));
                 Value::Array(vec![Value::Text(next), members])
             }
-            _ => unreachable!("an act that writes was taken for one that reads"),
+            _ => return misrouted(),
         })
+    }
+
+    fn drawn_members(&self, open: Option<&Open>, seed: u64, count: i64) -> Ran<Vec<Bytes>, R> {
+        Ok(self.drawn(open, seed, count)?.into_iter().map(|(member, _)| member).collect())
     }
 
     fn combine<'k>(
@@ -76,13 +79,15 @@ impl<R: Rows> View<'_, R> {
         check_count(opens.iter().flatten().map(|open| open.head.elements).sum())?;
         let mut result: Option<BTreeSet<Bytes>> = None;
         for open in &opens {
-            let members = self.names(open.as_ref())?.into_iter().collect();
-            result = Some(match (result, combination) {
-                (None, _) => members,
-                (Some(result), Combination::Union) => &result | &members,
-                (Some(result), Combination::Intersection) => &result & &members,
-                (Some(result), Combination::Difference) => &result - &members,
-            });
+            let members: BTreeSet<Bytes> = self.names(open.as_ref())?.into_iter().collect();
+            match (&mut result, combination) {
+                (None, _) => result = Some(members),
+                (Some(result), Combination::Union) => result.extend(members),
+                (Some(result), Combination::Intersection) => result.retain(|it| members.contains(it)),
+                (Some(result), Combination::Difference) => {
+                    members.iter().for_each(|it| _ = result.remove(it))
+                }
+            }
         }
         Ok(result.unwrap_or_default())
     }
@@ -120,9 +125,8 @@ impl<R: Rows> ApplyContext<'_, R> {
                 let Some(mut open) = self.view().open(key, CollectionKind::Set)? else {
                     return Ok(if count.is_some() { Value::Set(Vec::new()) } else { Value::Nil });
                 };
-                let all = self.view().names(Some(&open))?;
                 let wanted = i64::try_from(count.unwrap_or(1)).unwrap_or(i64::MAX);
-                let mut taken = Draw::new(*seed).some(all, wanted);
+                let mut taken = self.view().drawn_members(Some(&open), *seed, wanted)?;
                 if self.remove_all(&mut open, &taken)? > 0 {
                     self.close(open);
                 }
@@ -141,7 +145,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                 self.close(open);
                 Ok(Value::count(members.len()))
             }
-            _ => unreachable!("an act that reads was taken for one that writes"),
+            _ => misrouted(),
         }
     }
 

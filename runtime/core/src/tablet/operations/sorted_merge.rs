@@ -53,7 +53,7 @@ impl<R: Rows> View<'_, R> {
         let mut scores = Scores::new();
         self.each(&open, ELEMENT, &[], &mut |member, score| {
             let score = if open.head.kind == CollectionKind::Set { 1.0 } else { score_of(score) };
-            scores.insert(Bytes::copy_from_slice(member), score);
+            scores.insert(self.meter.load(member), score);
             true
         })?;
         Ok(scores)

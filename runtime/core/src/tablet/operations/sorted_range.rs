@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 
-use super::Ran;
 use super::collection::{Open, check_count};
 use super::sorted_set::{BY_SCORE, score_of};
+use super::{ELEMENTS_MAX, Ran};
 use crate::kv::operation::{LexBound, Part, ScoreBound, Span, Which};
 use crate::tablet::Rows;
 use crate::tablet::head::ordered;
@@ -19,13 +19,14 @@ impl<R: Rows> View<'_, R> {
             Which::Ranks(span) if is_reverse => Which::Ranks(from_the_end(*span, open.head.elements)),
             which => which.clone(),
         };
-        let mut elements = self.which(open, &which)?;
-        if is_reverse {
-            elements.reverse();
+        let count = part.count.unwrap_or(u64::MAX);
+        if !is_reverse {
+            return self.window(open, &which, part.offset, count);
         }
-        let offset = usize::try_from(part.offset).unwrap_or(usize::MAX);
-        let count = part.count.map_or(usize::MAX, |count| usize::try_from(count).unwrap_or(usize::MAX));
-        Ok(elements.into_iter().skip(offset).take(count).collect())
+        let end = self.count_in_range(open, &which)?.saturating_sub(part.offset);
+        let mut elements = self.window(open, &which, end.saturating_sub(count), count.min(end))?;
+        elements.reverse();
+        Ok(elements)
     }
 
     /// The lowest or the highest ones, from there on.
@@ -40,76 +41,64 @@ impl<R: Rows> View<'_, R> {
 
     /// From the lowest to the highest.
     pub(super) fn which(&self, open: &Open, which: &Which) -> Ran<Elements, R> {
-        match which {
-            Which::Ranks(span) => {
-                let Some(range) = span.of_elements(open.head.elements) else { return Ok(Vec::new()) };
-                check_count(range.end - range.start)?;
-                let mut at = 0;
-                self.select(open, &[], |_, _| {
-                    at += 1;
-                    if at > range.end {
-                        Seen::Behind
-                    } else if at > range.start {
-                        Seen::Wanted
-                    } else {
-                        Seen::Before
-                    }
-                })
-            }
-            Which::Scores { min, max } => {
-                let from = ordered(min.score.0);
-                self.select(open, &from, |score, _| {
-                    match (min.allows_above(score), max.allows_below(score)) {
-                        (false, _) => Seen::Before,
-                        (true, true) => Seen::Wanted,
-                        (true, false) => Seen::Behind,
-                    }
-                })
-            }
-            Which::Lex { min, max } => self.select(open, &[], |_, member| {
-                match (min.allows_above(member), max.allows_below(member)) {
-                    (false, _) => Seen::Before,
-                    (true, true) => Seen::Wanted,
-                    (true, false) => Seen::Behind,
-                }
-            }),
-        }
+        self.window(open, which, 0, u64::MAX)
     }
 
-    fn select(
-        &self,
-        open: &Open,
-        from: &[u8],
-        mut judge: impl FnMut(f64, &[u8]) -> Seen,
-    ) -> Ran<Elements, R> {
-        let mut found = Vec::new();
-        self.each(open, BY_SCORE, from, &mut |name, _| {
-            let Some((score, member)) = name.split_first_chunk::<8>() else { return true };
-            let score = unordered(*score);
-            match judge(score, member) {
-                Seen::Before => true,
-                Seen::Behind => false,
-                Seen::Wanted => {
-                    found.push(Bytes::copy_from_slice(member));
-                    true
-                }
-            }
+    /// Counts the elements of a range without loading them.
+    pub(super) fn count_in_range(&self, open: &Open, which: &Which) -> Ran<u64, R> {
+        if let Which::Ranks(span) = which {
+            return Ok(span.of_elements(open.head.elements).map_or(0, |range| range.end - range.start));
+        }
+        let mut count = 0;
+        self.walk(open, which, |_, _| {
+            count += 1;
+            true
         })?;
-        check_count::<R::Error>(found.len() as u64)?;
-        let mut elements = Vec::with_capacity(found.len());
-        for member in found {
-            // The score as it was given: minus zero is in the place of zero.
-            let score = self.element(open, &member)?.map_or(0.0, |score| score_of(&score));
-            elements.push((member, score));
+        Ok(count)
+    }
+
+    /// Loads up to `count` elements of a range in ascending order, after skipping `offset` of them.
+    fn window(&self, open: &Open, which: &Which, mut offset: u64, count: u64) -> Ran<Elements, R> {
+        if let Which::Ranks(_) = which {
+            check_count(self.count_in_range(open, which)?.saturating_sub(offset).min(count))?;
+        }
+        let (mut elements, most) = (Vec::new(), count.min(ELEMENTS_MAX as u64 + 1) as usize);
+        self.walk(open, which, |score, member| {
+            if offset > 0 {
+                offset -= 1;
+            } else if most > 0 {
+                elements.push((self.meter.load(member), score));
+            }
+            elements.len() < most
+        })?;
+        check_count(elements.len() as u64)?;
+        // The index does not distinguish -0 from 0, but the member's own row does.
+        for (member, score) in elements.iter_mut().filter(|(_, score)| *score == 0.0 || score.is_nan()) {
+            *score = self.element(open, member)?.map_or(0.0, |score| score_of(&score));
         }
         Ok(elements)
     }
-}
 
-enum Seen {
-    Before,
-    Wanted,
-    Behind,
+    /// Visits the scores and members of a range in ascending order, until `visit` answers false.
+    fn walk(&self, open: &Open, which: &Which, mut visit: impl FnMut(f64, &[u8]) -> bool) -> Ran<(), R> {
+        let (from, ranks) = match which {
+            Which::Ranks(span) => (Vec::new(), span.of_elements(open.head.elements).unwrap_or_default()),
+            Which::Scores { min, .. } => (ordered(min.score.0).to_vec(), 0..0),
+            Which::Lex { .. } => (Vec::new(), 0..0),
+        };
+        let mut rank = 0;
+        self.each(open, BY_SCORE, &from, &mut |name, _| {
+            let Some((score, member)) = name.split_first_chunk::<8>() else { return true };
+            let score = unordered(*score);
+            let (has_begun, is_within) = match which {
+                Which::Ranks(_) => (rank >= ranks.start, rank < ranks.end),
+                Which::Scores { min, max } => (min.allows_above(score), max.allows_below(score)),
+                Which::Lex { min, max } => (min.allows_above(member), max.allows_below(member)),
+            };
+            rank += 1;
+            !has_begun || is_within && visit(score, member)
+        })
+    }
 }
 
 pub fn unordered(bytes: [u8; 8]) -> f64 {

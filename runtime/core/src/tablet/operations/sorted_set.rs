@@ -4,8 +4,8 @@
 
 use bytes::Bytes;
 
-use super::collection::{Draw, Open};
-use super::{Ran, fault};
+use super::collection::{Open, check_count};
+use super::{Ran, fault, misrouted};
 use crate::kv::operation::{AddHow, Condition, SortedSetAct};
 use crate::kv::{Fault, Key, Score, Value};
 use crate::tablet::Rows;
@@ -62,7 +62,7 @@ impl<R: Rows> View<'_, R> {
                 self.rank(&open, member, *is_reverse)?
             }
             SortedSetAct::Count { which } => match open {
-                Some(open) => Value::count(self.which(&open, which)?.len()),
+                Some(open) => Value::Integer(self.count_in_range(&open, which)? as i64),
                 None => Value::Integer(0),
             },
             SortedSetAct::Range { which, is_reverse, part, with_scores } => match open {
@@ -70,12 +70,12 @@ impl<R: Rows> View<'_, R> {
                 None => Value::Array(Vec::new()),
             },
             SortedSetAct::Random { count, with_scores, seed } => {
-                let all = open.map_or(Ok(Vec::new()), |open| self.elements(&open))?;
-                let all = all.into_iter().map(|(member, score)| (member, score_of(&score))).collect();
-                let mut draw = Draw::new(*seed);
+                let some = self.drawn(open.as_ref(), *seed, count.unwrap_or(1))?;
+                let mut some: Vec<_> =
+                    some.into_iter().map(|(member, score)| (member, score_of(&score))).collect();
                 match count {
-                    None => Value::of(draw.some(all, 1).pop().map(|(member, _)| member)),
-                    Some(count) => answer(draw.some(all, *count), *with_scores),
+                    None => Value::of(some.pop().map(|(member, _)| member)),
+                    Some(_) => answer(some, *with_scores),
                 }
             }
             SortedSetAct::Scan { after, count } => {
@@ -88,7 +88,7 @@ impl<R: Rows> View<'_, R> {
                     found.iter().flat_map(|(member, score)| [Value::Text(member.clone()), text(score)]);
                 Value::Array(vec![Value::Text(next), Value::Array(pairs.collect())])
             }
-            _ => unreachable!("an act that writes was taken for one that reads"),
+            _ => return misrouted(),
         })
     }
 
@@ -175,7 +175,11 @@ impl<R: Rows> ApplyContext<'_, R> {
             SortedSetAct::RangeInto { source, which, is_reverse, part } => {
                 let source = super::key_of(&key.namespace, source);
                 let elements = match self.view().open(&source, CollectionKind::SortedSet)? {
-                    Some(open) => self.view().range(&open, which, *is_reverse, *part)?,
+                    Some(open) => {
+                        // Replicas of earlier releases refuse this even with a small `LIMIT` (R1).
+                        check_count(self.view().count_in_range(&open, which)?)?;
+                        self.view().range(&open, which, *is_reverse, *part)?
+                    }
                     None => Vec::new(),
                 };
                 self.write_anew(key, elements)
@@ -184,7 +188,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                 let elements = self.view().merged(key, merge)?;
                 self.write_anew(key, elements)
             }
-            _ => unreachable!("an act that reads was taken for one that writes"),
+            _ => misrouted(),
         }
     }
 

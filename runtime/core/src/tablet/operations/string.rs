@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Ran, Stop, bit_fields, bits, common, fault};
+use super::{Ran, Stop, bit_fields, bits, common, fault, misrouted};
 use crate::kv::decimal::{self, NoSum};
 use crate::kv::number::{self, Delta, NotCounted};
 use crate::kv::operation::{Condition, SetAnswer, Span, StringAct};
@@ -54,7 +54,7 @@ impl<R: Rows> View<'_, R> {
                 let mut text = self.text(key)?.unwrap_or_default().to_vec();
                 Value::Array(acts.iter().map(|act| bit_fields::carry_out(&mut text, act)).collect())
             }
-            _ => unreachable!("an act that writes was taken for one that reads"),
+            _ => return misrouted(),
         })
     }
 
@@ -73,14 +73,22 @@ impl<R: Rows> View<'_, R> {
         if one.len().saturating_mul(other.len()) > COMPARISONS_MAX {
             fault(Fault::TooManyElements)
         } else {
-            Ok((one, other))
+            // The table of `common` has a row and a column more than the strings have bytes.
+            self.meter.count_loaded((one.len() + 1) * (other.len() + 1) * size_of::<u32>());
+            self.meter.check().map(|()| (one, other))
         }
+    }
+
+    /// One of the many values that make up an answer.
+    pub(super) fn answer_with(&self, text: Option<Bytes>) -> Ran<Value, R> {
+        self.meter.reserve_answer(text.as_ref().map_or(0, Bytes::len))?;
+        Ok(Value::of(text))
     }
 
     fn text_or_nil(&self, key: &Key) -> Ran<Value, R> {
         match self.text(key) {
             Err(Stop::Fault(_)) => Ok(Value::Nil),
-            text => Ok(Value::of(text?)),
+            text => self.answer_with(text?),
         }
     }
 }
@@ -169,7 +177,10 @@ impl<R: Rows> ApplyContext<'_, R> {
             StringAct::BitOperation { operator, sources } => {
                 let mut texts = Vec::new();
                 for source in sources {
-                    texts.push(self.view().text(&super::key_of(&key.namespace, source))?.unwrap_or_default());
+                    let text = self.view().text(&super::key_of(&key.namespace, source))?.unwrap_or_default();
+                    self.meter.count_loaded(text.len());
+                    self.meter.check()?;
+                    texts.push(text);
                 }
                 let result = bits::operate(*operator, &texts);
                 let length = result.len();
@@ -181,7 +192,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                 }
                 Ok(Value::count(length))
             }
-            _ => unreachable!("an act that reads was taken for one that writes"),
+            _ => misrouted(),
         }
     }
 

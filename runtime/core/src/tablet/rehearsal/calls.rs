@@ -3,24 +3,27 @@
 
 use bytes::Bytes;
 
-use super::{Ended, Host, Leader};
+use super::{Ended, Host, Leader, Shortage};
 use crate::kv::channels::Message;
 use crate::kv::operation::{Act, OPERATIONS_MAX, Script};
+use crate::kv::quota::{is_use, may_grow};
 use crate::kv::{
-    Feature, KEY_MAX_BYTES, Key, NOT_EVERYWHERE, OPERATIONS_ROOM_BYTES, Operation, VALUE_MAX_BYTES_LIMIT,
-    Value,
+    Feature, KEY_MAX_BYTES, Key, NOT_EVERYWHERE, OPERATIONS_ROOM_BYTES, Operation, Operations,
+    VALUE_MAX_BYTES_LIMIT, Value,
 };
 use crate::resp::acl::{Denied, User};
 use crate::resp::{self, Request};
 use crate::ring::slot_of;
-use crate::tablet::apply::ApplyContext;
-
 use crate::tablet::Rows;
+use crate::tablet::apply::ApplyContext;
+use crate::tablet::operations::{Step, abort_text};
 
 /// Bytes of the commands with which one script writes, unless one value may be larger.
 const WRITTEN_MAX_BYTES: usize = 4 * 1024 * 1024;
 /// What they may add to the tablet: a short `SETRANGE` or `COPY` makes much.
 const GROWTH_MAX_BYTES: u64 = 2 * VALUE_MAX_BYTES_LIMIT as u64;
+/// The same while the disks are full: enough for the lock and the event that a queue writes with a pop.
+const FULL_DISK_GROWTH_MAX_BYTES: u64 = 64 * 1024;
 
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 const UNDECLARED: &str = "ERR on a pair with an upstream a script may use only the keys that it declares";
@@ -28,8 +31,8 @@ const OTHER_SLOT: &str = "CROSSSLOT the script uses a key outside the slot of it
 
 pub struct Calls<'c, 'a, R: Rows> {
     context: &'c mut ApplyContext<'a, R>,
-    /// Names the namespace and the slot.
-    key: &'c Key,
+    /// The command or transaction. Its key names the namespace and the slot.
+    command: &'c Operations,
     leader: &'c dyn Leader,
     written: Vec<Operation>,
     written_bytes: usize,
@@ -38,9 +41,13 @@ pub struct Calls<'c, 'a, R: Rows> {
 }
 
 impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
-    pub fn new(context: &'c mut ApplyContext<'a, R>, key: &'c Key, leader: &'c dyn Leader) -> Self {
+    pub fn new(
+        context: &'c mut ApplyContext<'a, R>,
+        command: &'c Operations,
+        leader: &'c dyn Leader,
+    ) -> Self {
         let bytes_before = context.tablet.size_bytes();
-        Calls { context, key, leader, written: Vec::new(), written_bytes: 0, bytes_before, failure: None }
+        Calls { context, command, leader, written: Vec::new(), written_bytes: 0, bytes_before, failure: None }
     }
 
     pub fn written(self) -> Result<Vec<Operation>, R::Error> {
@@ -48,8 +55,10 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
     }
 
     pub fn script(&mut self, script: &Script) -> Result<Value, Ended> {
-        let (leader, key) = (self.leader, self.key);
+        let (leader, key) = (self.leader, &self.command.key);
         let mut running = Running {
+            shortage: leader.shortage(&key.namespace),
+            may_grow: false,
             calls: self,
             script,
             may_write: !script.is_read_only,
@@ -62,10 +71,14 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
     }
 
     pub fn operation(&mut self, operation: Operation) -> Result<Value, Ended> {
-        let answer = self.context.answer(&self.key.namespace, &operation);
-        let mut answer = self.read(answer)?;
+        let step = self.context.step(&self.command.key.namespace, &operation);
+        let mut answer = match self.read(step)? {
+            // Replicas repeat writes without a budget, so a write that has exceeded it must not be logged.
+            Step::Answer(answer) if !operation.act.is_write() || !self.context.meter.is_exceeded() => answer,
+            Step::Answer(error) | Step::Abort(error) => return Err(Ended(abort_text(self.command, &error))),
+        };
         if let Act::Publish(message) = &operation.act {
-            answer = Value::Integer(self.leader.receivers(&self.key.namespace, message) as i64);
+            answer = Value::Integer(self.leader.receivers(&self.command.key.namespace, message) as i64);
         }
         if operation.act.is_write() {
             self.count(&operation)?;
@@ -103,6 +116,9 @@ struct Running<'r, 'c, 'a, R: Rows> {
     calls: &'r mut Calls<'c, 'a, R>,
     script: &'r Script,
     may_write: bool,
+    shortage: Option<Shortage>,
+    /// Whether the script may add data in spite of the shortage.
+    may_grow: bool,
     user: Option<User>,
     seed: u64,
     unpublished: Vec<Message>,
@@ -134,7 +150,7 @@ impl<R: Rows> Host for Running<'_, '_, '_, R> {
             Request::Connection(command) if command.name == "time" => resp::time(now_ms),
             other => match other.on_namespace() {
                 Some(_) if self.script.caller.has_upstream => Value::error(UNDECLARED),
-                Some(_) if self.calls.key.namespace.tag().is_none() => Value::error(OTHER_SLOT),
+                Some(_) if self.calls.command.key.namespace.tag().is_none() => Value::error(OTHER_SLOT),
                 Some(operation) => self.operation(operation)?,
                 None => Value::error(NOT_ALLOWED),
             },
@@ -161,6 +177,10 @@ impl<R: Rows> Host for Running<'_, '_, '_, R> {
     fn forbid_writes(&mut self) {
         self.may_write = false;
     }
+
+    fn allow_oom(&mut self) {
+        self.may_grow = true;
+    }
 }
 
 impl<R: Rows> Running<'_, '_, '_, R> {
@@ -168,7 +188,7 @@ impl<R: Rows> Running<'_, '_, '_, R> {
         if operation.act.is_write() && !self.may_write {
             return Ok(Value::error("ERR Write commands are not allowed from read-only scripts."));
         }
-        let Key { namespace, bytes } = self.calls.key;
+        let Key { namespace, bytes } = &self.calls.command.key;
         let slot = slot_of(namespace, bytes);
         let is_here = operation.keys().all(|key| slot_of(namespace, key) == slot);
         match &operation.act {
@@ -190,8 +210,39 @@ impl<R: Rows> Running<'_, '_, '_, R> {
             {
                 Ok(Value::error(UNDECLARED))
             }
-            _ => self.calls.operation(operation),
+            _ => self.operation_within_space(operation),
         }
+    }
+
+    /// As in Redis, a shortage refuses a command that adds data only if it is the script's first write. A
+    /// script that starts by taking a job from a queue can therefore finish, and the queue can drain.
+    ///
+    /// Full disks are stricter, because scripts must not use up the reserve: the first write must really
+    /// change something, and the script as a whole may add only a little.
+    fn operation_within_space(&mut self, operation: Operation) -> Result<Value, Ended> {
+        if is_use(&operation.act) {
+            operation
+                .keys()
+                .for_each(|key| self.calls.leader.note_use(&self.calls.command.key.namespace, key));
+        }
+        let Some(shortage) = &self.shortage else { return self.calls.operation(operation) };
+        let (Shortage::Quota(error) | Shortage::Disk(error)) = shortage;
+        if may_grow(&operation.act) && !self.may_grow {
+            return Ok(Value::error(error));
+        }
+        let (is_write, writes_before) = (operation.act.is_write(), self.calls.context.changes.writes());
+        let answer = self.calls.operation(operation)?;
+        let context = &self.calls.context;
+        match shortage {
+            Shortage::Quota(_) => self.may_grow |= is_write,
+            Shortage::Disk(_)
+                if context.tablet.size_bytes() > self.calls.bytes_before + FULL_DISK_GROWTH_MAX_BYTES =>
+            {
+                return Err(Ended(error.clone()));
+            }
+            Shortage::Disk(_) => self.may_grow |= is_write && context.changes.writes() > writes_before,
+        }
+        Ok(answer)
     }
 
     fn check(&self, words: &[Bytes], request: &Request) -> Result<(), Denied> {

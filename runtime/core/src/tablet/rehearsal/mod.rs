@@ -17,9 +17,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::apply::ApplyContext;
-use super::operations::{ANSWER_MAX_BYTES, joined};
+use super::operations::{abort_text, joined};
 use super::sessions::{KEPT_VALUE_MAX_BYTES, Verdict};
-use super::{Batch, Changes, Item, Outcome, Rows, Tablet};
+use super::watches::is_token;
+use super::{Batch, Item, Outcome, Rows, Tablet};
 use crate::ids::Namespace;
 use crate::kv::channels::Message;
 use crate::kv::operation::{Act, Script};
@@ -44,6 +45,8 @@ pub trait Host {
     fn call(&mut self, words: &[Bytes]) -> Result<Value, Ended>;
     /// The script says of itself that it only reads.
     fn forbid_writes(&mut self);
+    /// The script has the flag `allow-oom`: it may add data when space has run out.
+    fn allow_oom(&mut self) {}
     /// `redis.acl_check_cmd`: true, false or an error.
     fn may_call(&self, words: &[Bytes]) -> Value;
 }
@@ -58,6 +61,25 @@ pub trait Leader {
     fn receivers(&self, namespace: &Namespace, message: &Message) -> u64;
     /// Whether the entry takes one more item, behind these that it has.
     fn takes_more(&self, items: &[Item]) -> bool;
+    /// Whether the entry will be proposed with a budget (`EntryTerms::has_budget`).
+    fn has_budget(&self) -> bool {
+        true
+    }
+    /// Why the namespace takes no more data, if that is the case.
+    fn shortage(&self, _namespace: &Namespace) -> Option<Shortage> {
+        None
+    }
+    /// A script has used this key, which counts against its eviction.
+    fn note_use(&self, _namespace: &Namespace, _key: &[u8]) {}
+}
+
+/// A lack of space. Each variant holds the error for a command that would add data.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Shortage {
+    /// The namespace has used up its quota.
+    Quota(String),
+    /// The disks of the servers are full.
+    Disk(String),
 }
 
 /// A batch that can be proposed.
@@ -87,6 +109,33 @@ impl Batch {
 }
 
 impl Item {
+    /// Whether the leader must rehearse the item: it has a script or a message, or watches an absent key.
+    pub fn needs_rehearsal(&self) -> bool {
+        self.write.needs_rehearsal() || self.absent_watches().next().is_some()
+    }
+
+    fn absent_watches(&self) -> impl Iterator<Item = Key> {
+        let watched = match &self.write {
+            Write::Operations(operations) => operations.watched.as_deref().unwrap_or_default(),
+            _ => &[],
+        };
+        let absent = watched.iter().filter(|(_, version)| is_token(*version));
+        absent.map(|(key, _)| Key { namespace: self.write.namespace().clone(), bytes: key.clone() })
+    }
+
+    /// The same item with plain versions in place of the tokens for absent keys.
+    fn with_watches_resolved(&self, tablet: &Tablet) -> Item {
+        let mut item = self.clone();
+        if let Write::Operations(operations) = &mut item.write {
+            let Operations { key: Key { namespace, .. }, watched, .. } = &mut **operations;
+            for (key, version) in watched.iter_mut().flatten().filter(|(_, version)| is_token(*version)) {
+                let key = Key { namespace: namespace.clone(), bytes: key.clone() };
+                *version = tablet.absent_watches.resolve(&key, *version);
+            }
+        }
+        item
+    }
+
     /// The same item as what it came to.
     pub fn with_effects(&self, index: u64, key: &Key, all: Vec<Operation>, answer: Option<Value>) -> Item {
         let operations = Operations { key: key.clone(), watched: None, all };
@@ -97,6 +146,7 @@ impl Item {
 impl Rehearsal {
     /// `index`: that of the entry behind the last one which the tablet has applied.
     pub fn new(tablet: &Tablet, batch: &Batch, index: u64) -> Rehearsal {
+        let watched = batch.items.iter().flat_map(Item::absent_watches);
         let tablet = Tablet {
             slots: tablet.slots.clone(),
             namespaces: tablet.namespaces.clone(),
@@ -105,6 +155,7 @@ impl Rehearsal {
             recount: tablet.recount.clone(),
             published: Vec::new(),
             cursors: Default::default(),
+            absent_watches: tablet.absent_watches.copy_for(watched, tablet.position()),
             ..*tablet
         };
         Rehearsal { tablet, index }
@@ -118,17 +169,19 @@ impl Rehearsal {
         leader: &dyn Leader,
     ) -> Result<Rehearsed, R::Error> {
         let own = self.tablet.own(rows);
-        let mut context = ApplyContext { tablet: &mut self.tablet, rows: &own, changes: Changes::new() };
+        self.tablet.has_budget = leader.has_budget();
+        let mut context = ApplyContext::new(&mut self.tablet, &own);
         context.move_clock(batch.now_ms);
         context.begin_due_flushes();
         // A flush goes by the epoch. A batch of an old one is refused when it is applied.
         context.is_of_this_epoch(batch.epoch);
-        let (mut items, mut large_answers, mut large_bytes) = (Vec::new(), Vec::new(), 0);
+        let (mut items, mut large_answers) = (Vec::new(), Vec::new());
         for (place, item) in batch.items.iter().enumerate() {
-            if large_bytes > ANSWER_MAX_BYTES || !leader.takes_more(&items) {
+            if context.is_full() || !leader.takes_more(&items) {
                 break;
             }
             large_answers.push(None);
+            let item = &item.with_watches_resolved(context.tablet);
             let operations = match &item.write {
                 Write::Operations(operations) if item.write.needs_rehearsal() => operations,
                 _ => {
@@ -147,7 +200,7 @@ impl Rehearsal {
             context.tablet.sessions.keep(item, &Outcome::Unknown);
             match rehearse(&mut context, operations, leader)? {
                 Ok((written, answer)) if answer.size_bytes() > KEPT_VALUE_MAX_BYTES => {
-                    large_bytes += answer.size_bytes();
+                    context.answer_bytes += answer.size_bytes();
                     large_answers[place] = Some(answer);
                     items.push(effects(written, None));
                 }
@@ -175,7 +228,9 @@ fn rehearse<R: Rows>(
         let answer = if let Reply::Value(value) = refusal { value } else { Value::Fault(Fault::TooLarge) };
         return Ok(Ok((Vec::new(), answer)));
     }
-    let mut calls = Calls::new(context, &operations.key, leader);
+    context.begin_command();
+    let answer_max_bytes = context.meter.answer_max_bytes;
+    let mut calls = Calls::new(context, operations, leader);
     let (mut bytes, mut sources) = (0, BTreeMap::new());
     let answers = operations.all.iter().map(|operation| {
         let answer = match &operation.act {
@@ -186,9 +241,17 @@ fn rehearse<R: Rows>(
             _ => calls.operation(operation.clone())?,
         };
         bytes += answer.size_bytes();
-        if bytes > ANSWER_MAX_BYTES { Err(Ended::because("has too large an answer")) } else { Ok(answer) }
+        match (&operation.act, Value::Fault(Fault::AnswerTooLarge)) {
+            (Act::Script(_), _) if bytes > answer_max_bytes => Err(Ended::because("has too large an answer")),
+            (_, error) if bytes > answer_max_bytes || answer == error => {
+                Err(Ended(abort_text(operations, &error)))
+            }
+            _ => Ok(answer),
+        }
     });
     let answers: Result<Vec<Value>, Ended> = answers.collect();
     let written = calls.written()?;
+    // After an error the rehearsal ends, so the changes need no rollback.
+    context.changes.commit();
     Ok(answers.map(|answers| (written, joined(operations, answers))))
 }

@@ -45,6 +45,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             GroupAct::Destroy => {
                 for mark in [CONSUMER, PENDING] {
                     for (row, ()) in self.view().named(&stream.row_in(mark, name, &[]))? {
+                        self.check_changes()?;
                         self.changes.insert(stream.row_in(mark, name, &row), None);
                     }
                 }
@@ -84,6 +85,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                 let mut taken = Vec::new();
                 for id in ids {
                     if let Claimed::Taken(entry) = self.claim(&stream, name, *id, claim)? {
+                        self.meter.reserve_answer(entry.size_bytes())?;
                         taken.push(entry);
                     }
                 }
@@ -213,7 +215,9 @@ impl<R: Rows> ApplyContext<'_, R> {
                 id,
                 Some(Pending { deliveries: before.deliveries.saturating_add(1), ..delivery.clone() }),
             )?;
-            entries.push(entry_value(entry));
+            let entry = entry_value(entry);
+            self.meter.reserve_answer(entry.size_bytes())?;
+            entries.push(entry);
         }
         Ok(Value::Array(entries))
     }

@@ -9,7 +9,7 @@ mod transfer;
 
 use bytes::Bytes;
 
-use super::{Ran, key_of};
+use super::{Ran, key_of, misrouted};
 use crate::kv::codec::pack;
 use crate::kv::operation::StreamAct;
 use crate::kv::operation::stream::{IdRange, StreamId};
@@ -65,7 +65,7 @@ impl<R: Rows> View<'_, R> {
             StreamAct::Info { full } => self.stream_info(key, *full)?,
             StreamAct::Groups => self.groups_info(key)?,
             StreamAct::Export { from } => self.export_stream(key, from)?,
-            _ => unreachable!("an act that writes was taken for one that reads"),
+            _ => return misrouted(),
         })
     }
 }
@@ -87,7 +87,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             }
             StreamAct::Group { group, act } => self.on_group(key, group, act),
             StreamAct::Import(parts) => self.import_stream(key, parts),
-            _ => unreachable!("an act that reads was taken for one that writes"),
+            _ => misrouted(),
         }
     }
 }

@@ -164,7 +164,7 @@ impl<R: Rows> View<'_, R> {
     pub(super) fn named<T: DeserializeOwned>(&self, prefix: &[u8]) -> Ran<Vec<(Bytes, T)>, R> {
         let mut all = Vec::new();
         self.each_typed(prefix, &[], &mut |name, value| {
-            all.push((Bytes::copy_from_slice(name), value));
+            all.push((self.meter.load(name), value));
             true
         })?;
         Ok(all)
@@ -184,6 +184,7 @@ impl<R: Rows> View<'_, R> {
                 let id = id_of(name);
                 if id <= range.end && is_wanted(&value) {
                     bytes += bytes_of(&value);
+                    self.meter.count_loaded(bytes_of(&value));
                     all.push((id, value));
                 }
                 id < range.end && (all.len() as u64) < range.count && bytes <= ANSWER_MAX_BYTES
@@ -257,7 +258,14 @@ impl<R: Rows> View<'_, R> {
         range: IdRange,
         is_wanted: &dyn Fn(&Pending) -> bool,
     ) -> Ran<Vec<(StreamId, Pending)>, R> {
-        self.by_id(&stream.row_in(PENDING, group, &[]), range, is_wanted, |_| size_of::<StreamId>())
+        let is_loaded = |pending: &Pending| {
+            let is_wanted = is_wanted(pending);
+            if is_wanted {
+                self.meter.count_loaded(pending.consumer.len());
+            }
+            is_wanted
+        };
+        self.by_id(&stream.row_in(PENDING, group, &[]), range, &is_loaded, |_| size_of::<StreamId>())
     }
 
     pub(super) fn consumers(&self, stream: &Stream, group: &[u8]) -> Ran<Vec<(Bytes, Consumer)>, R> {
@@ -343,6 +351,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         id: StreamId,
         new: Option<Pending>,
     ) -> Ran<bool, R> {
+        self.check_changes()?;
         let row = stream.row_in(PENDING, group, &name_of(id));
         let old: Option<Pending> = self.view().typed(&row)?;
         if let Some(old) = &old {

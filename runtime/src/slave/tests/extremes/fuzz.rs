@@ -1,0 +1,54 @@
+//! Fuzzing on the real storage engine. Here the data accumulates, so that extreme values meet each other.
+
+use super::super::differential::Random;
+use super::redis::{Client, Way, examples, fixture, needs_own_connection};
+use super::*;
+
+const COMMANDS: usize = 8_000;
+/// The data starts over after this many commands, because few examples succeed once their keys are gone.
+const ROUND: usize = 200;
+
+#[tokio::test]
+async fn random_commands_with_several_extreme_arguments_are_safe() {
+    let number = |name, default| std::env::var(name).map_or(default, |text| text.parse().expect("a number"));
+    let (mut client, mut random) = (Client::with_fixture().await, Random(number("SEED", 1) as u64));
+    let (mut examples, extremes) = (examples(), extreme_arguments());
+    let is_about_scripts = |words: &[String]| ["function", "script"].contains(&words[0].as_str());
+    examples.retain(|words| !needs_own_connection(words) && !is_about_scripts(words));
+    for sent in 1..=number("FUZZ_COMMANDS", COMMANDS) {
+        let mut words = examples[random.below(examples.len() as u64) as usize].clone();
+        for _ in 0..random.below(3).min(words.len() as u64 - 1) {
+            let at = 1 + random.below(words.len() as u64 - 1) as usize;
+            words[at].clone_from(&extremes[random.below(extremes.len() as u64) as usize]);
+        }
+        // A blocking command does not wait in a transaction or a script.
+        client.fails(&words, [Way::Transaction, Way::Script][random.below(2) as usize]).await;
+        if sent % ROUND == 0 {
+            client.fails(&["flushall".to_owned()], Way::Direct).await;
+            for words in fixture().iter().filter(|words| !is_about_scripts(words)) {
+                assert!(!client.fails(words, Way::Direct).await, "{}", shown(words));
+            }
+        }
+    }
+}
+
+/// The coverage-guided fuzzers keep their rows in a map, because the engine would take minutes more to build
+/// with coverage. `tests/run` replays the inputs that they kept here.
+#[tokio::test]
+#[ignore = "needs FUZZ_CORPUS, the directory that tests/fuzz writes"]
+async fn the_inputs_of_the_fuzzers_are_safe_on_the_real_engine() {
+    let corpus = std::path::PathBuf::from(std::env::var("FUZZ_CORPUS").expect("FUZZ_CORPUS is set"));
+    let (slave, store) = small_slave().await;
+    for (target, listen) in [("redis", &slave.redis), ("memcache", &slave.listen)] {
+        let files: Vec<_> =
+            std::fs::read_dir(corpus.join(target)).unwrap().map(|it| it.unwrap().path()).collect();
+        assert!(!files.is_empty(), "no inputs for {target}");
+        for file in files {
+            let (input, observer) = (std::fs::read(&file).unwrap(), Observer::before(&store));
+            // The first byte is the size of the pieces. An input may block, for example with `BLPOP`.
+            let conversation = converse(listen, input.get(1..).unwrap_or_default());
+            tokio::time::timeout(Duration::from_millis(200), conversation).await.ok();
+            observer.check(false, || file.display().to_string());
+        }
+    }
+}
