@@ -57,6 +57,8 @@ pub static LIMITS: &[Limit] = &[
     bytes("One Redis transaction, unless `value_max_bytes` is larger", kv::VALUE_MAX_BYTES_DEFAULT),
     count("Elements that one Redis command reads or changes", tablet::ELEMENTS_MAX as u64, "elements"),
     bytes("One Redis answer; that of `KEYS` past 100,000 keys", tablet::ANSWER_MAX_BYTES),
+    bytes("Data that one Redis command loads", tablet::WORK_MAX_BYTES),
+    bytes("Rows that one Redis command, transaction or script changes", tablet::WORK_MAX_BYTES),
     bytes("Name of a cluster or a namespace", ids::NAME_MAX_BYTES),
     bytes("Name of a host", ids::HOST_MAX_BYTES),
     count("Servers of a cluster", ring::SERVERS_MAX as u64, "servers"),
