@@ -204,7 +204,8 @@ impl Proposer {
         let answers = match propose(&self.raft, entry, deadline).await {
             Ok(Applied::Batch(outcomes)) if outcomes.len() == count => {
                 self.latency.record(began.elapsed(), count as u64);
-                // The writes after the last applied one did not fit into the budget. This leader takes them again.
+                // The writes after the last applied one did not fit into the budget. This leader takes them
+                // again.
                 let last = outcomes.iter().rposition(|outcome| *outcome != Outcome::NotHere);
                 outcomes
                     .into_iter()

@@ -87,7 +87,8 @@ impl Upstream {
                     }
                 },
                 Ok(_) => unknown.push(wanted),
-                // For example, the key is larger than one write may be. Clients recognise `OOM` by its prefix.
+                // For example, the key is larger than one write may be. Clients recognise `OOM` by its
+                // prefix.
                 Err(RouteError::Refused(why)) if !why.starts_with(NO_SPACE) => {
                     add(&self.counters.upstream_failed, 1);
                     brought.failed.insert(wanted.key, RouteError::Refused(self.not_taken(&why)));
