@@ -26,19 +26,21 @@ pub mod acl;
 mod command;
 mod cursor;
 mod encode;
+#[cfg(any(test, feature = "testing"))]
+mod examples;
 mod glob;
 mod inline;
 mod parse;
 pub mod settings;
-mod table;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]
 mod tests;
 
 pub use command::{
-    Blocking, ConnectionCommand, Gather, Replies, Request, SCAN_COUNT_DEFAULT, Scan, Subscription, gathered,
-    key_uses, matching, named, next_seed, request, request_of_script, time, whole_name,
+    Access, Blocking, COMMANDS, CommandInfo, ConnectionCommand, Gather, Replies, Request, SCAN_COUNT_DEFAULT,
+    Scan, Subcommand, Subscription, find, find_whole, gathered, key_uses, matching, named, next_seed,
+    request, request_of_script, rows, time, whole_name,
 };
 pub use cursor::Cursor;
 pub use encode::{
@@ -46,4 +48,3 @@ pub use encode::{
 };
 pub use glob::{matches, topics_of};
 pub use parse::{ARGUMENTS_MAX, COMMAND_MAX_BYTES, Parsed, Parser};
-pub use table::{COMMANDS, CommandInfo, find};

@@ -2,6 +2,7 @@
 
 use bytes::BytesMut;
 
+pub use super::examples::{EXAMPLES, words_of};
 use super::{Parsed, Parser};
 
 /// Everything that comes of these bytes when they arrive in pieces of this size.

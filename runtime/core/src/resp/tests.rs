@@ -97,23 +97,6 @@ fn what_cannot_be_understood_is_refused_before_it_goes_anywhere() {
 }
 
 #[test]
-fn the_table_is_in_order_and_every_command_is_understood() {
-    assert!(COMMANDS.is_sorted_by(|one, other| one.name < other.name));
-    for command in COMMANDS {
-        assert_eq!(find(command.name), Some(command));
-        let least = command.arity.unsigned_abs() as usize;
-        let words: Vec<Bytes> = std::iter::once(command.name)
-            .chain(std::iter::repeat("1"))
-            .take(least)
-            .map(Bytes::from)
-            .collect();
-        if let Err(why) = request(&words, 1) {
-            assert!(!why.starts_with("ERR unknown command"), "{}: {why}", command.name);
-        }
-    }
-}
-
-#[test]
 fn resp2_has_no_doubles_sets_and_maps() {
     let told = |value: &Value, version| {
         let mut out = BytesMut::new();

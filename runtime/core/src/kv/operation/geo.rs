@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::kv::Score;
+use super::usage::{OtherKeys, Usage};
+use crate::kv::{Feature, Score};
 
 /// On a sorted set of places.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,6 +17,24 @@ pub enum GeoAct {
     Distance(Bytes, Bytes, Score),
     /// `GEOSEARCH`, `GEORADIUS` and their like.
     Search(Box<Search>),
+}
+
+impl GeoAct {
+    pub(super) fn usage(&self) -> Usage {
+        use GeoAct::*;
+        match self {
+            Search(search) => Usage { is_write: search.into.is_some(), feature: Feature::Settings },
+            Positions(..) | Hashes(..) | Distance(..) => Usage::read(Feature::Settings),
+        }
+    }
+
+    pub(super) fn other_keys(&self) -> OtherKeys<'_> {
+        use GeoAct::*;
+        match self {
+            Search(search) => OtherKeys::list(search.into.as_slice()),
+            Positions(..) | Hashes(..) | Distance(..) => OtherKeys::NONE,
+        }
+    }
 }
 
 /// Where a search begins.

@@ -5,7 +5,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::key::ExpireCondition;
-use crate::kv::Expiry;
+use super::usage::{OtherKeys, Usage};
+use crate::kv::{Expiry, Feature};
 
 /// On hashes. A hash that becomes empty ceases to exist.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,12 +91,44 @@ pub enum HashAct {
 }
 
 impl HashAct {
-    pub(super) fn is_write(&self) -> bool {
+    pub(super) fn usage(&self) -> Usage {
         use HashAct::*;
-        matches!(
-            self,
-            Set { .. } | SetIfAbsent { .. } | Delete { .. } | Increment { .. } | IncrementFloat { .. }
-        )
+        match self {
+            Set { .. } | SetIfAbsent { .. } | Delete { .. } | Increment { .. } | IncrementFloat { .. } => {
+                Usage::write(Feature::Basic)
+            }
+            Get { .. }
+            | GetMany { .. }
+            | All
+            | Fields
+            | Values
+            | Length
+            | Exists { .. }
+            | ValueLength { .. }
+            | Scan { .. }
+            | Random { .. } => Usage::read(Feature::Basic),
+        }
+    }
+
+    pub(super) fn other_keys(&self) -> OtherKeys<'_> {
+        use HashAct::*;
+        match self {
+            Set { .. }
+            | SetIfAbsent { .. }
+            | Get { .. }
+            | GetMany { .. }
+            | All
+            | Fields
+            | Values
+            | Length
+            | Delete { .. }
+            | Exists { .. }
+            | ValueLength { .. }
+            | Increment { .. }
+            | IncrementFloat { .. }
+            | Scan { .. }
+            | Random { .. } => OtherKeys::NONE,
+        }
     }
 }
 
@@ -113,4 +146,14 @@ pub enum FieldAct {
         /// Otherwise milliseconds.
         in_seconds: bool,
     },
+}
+
+impl FieldAct {
+    pub(super) fn usage(&self) -> Usage {
+        use FieldAct::*;
+        match self {
+            Time { .. } => Usage::read(Feature::Settings),
+            Expire(..) | Persist => Usage::write(Feature::Settings),
+        }
+    }
 }

@@ -5,7 +5,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::stream::StreamPart;
-use crate::kv::{Expiry, Score};
+use super::usage::{OtherKeys, Usage};
+use crate::kv::{Expiry, Feature, Score};
 
 /// When `EXPIRE` takes effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -135,18 +136,59 @@ pub enum Content {
     Stream(Vec<StreamPart<Bytes>>),
 }
 
+impl Content {
+    fn feature(&self) -> Feature {
+        use Content::*;
+        match self {
+            String(_) | List(_) | Hash(_) | Set(_) | SortedSet(_) => Feature::Basic,
+            Stream(_) => Feature::Settings,
+        }
+    }
+}
+
 impl KeyAct {
-    pub(super) fn is_write(&self) -> bool {
+    pub(super) fn usage(&self) -> Usage {
         use KeyAct::*;
-        matches!(
-            self,
-            Delete { .. }
-                | Expire { .. }
-                | Persist
-                | Rename { .. }
-                | Copy { .. }
-                | Restore { .. }
-                | Evict { .. }
-        )
+        match self {
+            Delete { .. } | Expire { .. } | Persist | Rename { .. } | Copy { .. } => {
+                Usage::write(Feature::Basic)
+            }
+            Restore { content, .. } => Usage::write(content.feature()),
+            Evict { .. } => Usage::write(Feature::Settings),
+            Size | BadRestore(..) => Usage::read(Feature::Settings),
+            Exists { .. }
+            | Remaining { .. }
+            | ExpiresAt { .. }
+            | Type
+            | Encoding
+            | Version
+            | IdleTime
+            | References
+            | Frequency
+            | Dump => Usage::read(Feature::Basic),
+        }
+    }
+
+    pub(super) fn other_keys(&self) -> OtherKeys<'_> {
+        use KeyAct::*;
+        match self {
+            Exists { others } | Delete { others } => OtherKeys::list(others),
+            Rename { to, .. } | Copy { to, .. } => OtherKeys::one(to),
+            Expire { .. }
+            | Persist
+            | Remaining { .. }
+            | ExpiresAt { .. }
+            | Type
+            | Encoding
+            | Version
+            | IdleTime
+            | References
+            | Frequency
+            | Dump
+            | Restore { .. }
+            | Size
+            | BadRestore(..)
+            | Evict { .. } => OtherKeys::NONE,
+        }
     }
 }

@@ -5,6 +5,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::Span;
+use super::usage::{OtherKeys, Usage};
+use crate::kv::Feature;
 
 /// An end of a list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -113,8 +115,37 @@ pub enum ListAct {
 }
 
 impl ListAct {
-    pub(super) fn is_write(&self) -> bool {
+    pub(super) fn usage(&self) -> Usage {
         use ListAct::*;
-        !matches!(self, Length | Range { .. } | Index { .. } | Position { .. })
+        match self {
+            Length | Range { .. } | Index { .. } | Position { .. } => Usage::read(Feature::Basic),
+            Push { .. }
+            | Pop { .. }
+            | Set { .. }
+            | Trim { .. }
+            | Remove { .. }
+            | Insert { .. }
+            | Move { .. }
+            | PopFirst { .. }
+            | PopOne { .. } => Usage::write(Feature::Basic),
+        }
+    }
+
+    pub(super) fn other_keys(&self) -> OtherKeys<'_> {
+        use ListAct::*;
+        match self {
+            PopFirst { others, .. } | PopOne { others, .. } => OtherKeys::list(others),
+            Move { to, .. } => OtherKeys::one(to),
+            Push { .. }
+            | Pop { .. }
+            | Length
+            | Range { .. }
+            | Index { .. }
+            | Set { .. }
+            | Trim { .. }
+            | Remove { .. }
+            | Insert { .. }
+            | Position { .. } => OtherKeys::NONE,
+        }
     }
 }

@@ -3,6 +3,11 @@
 //! carries it out.
 //!
 //! Written with postcard: variants and fields are only ever added at the end of their lists.
+//!
+//! *Invariant:* the matches that classify acts name every variant, so a new variant does not compile until it
+//! says whether it writes, which feature it needs and which keys it uses.
+
+#![deny(clippy::wildcard_enum_match_arm)]
 
 pub mod geo;
 mod hash;
@@ -15,6 +20,7 @@ mod sort;
 mod sorted_set;
 pub mod stream;
 mod string;
+mod usage;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
@@ -34,6 +40,7 @@ pub use sort::Sort;
 pub use sorted_set::{AddHow, Aggregate, LexBound, Merge, Part, ScoreBound, SortedSetAct, Which};
 pub use stream::StreamAct;
 pub use string::{BitField, BitFieldAct, BitOperator, HyperLogLogAct, Overflow, SetAnswer, StringAct};
+use usage::{OtherKeys, Usage};
 
 /// Operations of one command or of one transaction.
 pub const OPERATIONS_MAX: usize = 65_536;
@@ -124,41 +131,46 @@ pub enum Combination {
 impl Act {
     /// Goes through the log; the others are answered by a read.
     pub fn is_write(&self) -> bool {
-        match self {
-            Act::String(act) => act.is_write(),
-            Act::Key(act) => act.is_write(),
-            Act::List(act) => act.is_write(),
-            Act::Hash(act) => act.is_write(),
-            Act::Set(act) => act.is_write(),
-            Act::SortedSet(act) => act.is_write(),
-            Act::Stream(act) => act.is_write(),
-            Act::Publish(_) | Act::Script(_) => true,
-            Act::Geo(act) => matches!(act, GeoAct::Search(search) if search.into.is_some()),
-            Act::HyperLogLog(act) => !matches!(act, HyperLogLogAct::Count(_)),
-            Act::Sort(sort) => sort.into.is_some(),
-            Act::Fields(_, act) => matches!(act, FieldAct::Expire(..) | FieldAct::Persist),
-            Act::Namespace(act) => *act == NamespaceAct::Flush,
-        }
+        self.usage().is_write
     }
 
     /// What a program must know to read it.
     pub fn feature(&self) -> Feature {
+        self.usage().feature
+    }
+
+    fn usage(&self) -> Usage {
         match self {
-            Act::Geo(_)
-            | Act::HyperLogLog(_)
-            | Act::Sort(_)
-            | Act::Fields(..)
-            | Act::Namespace(_)
-            | Act::Key(
-                KeyAct::Size
-                | KeyAct::BadRestore(_)
-                | KeyAct::Evict { .. }
-                | KeyAct::Restore { content: Content::Stream(_), .. },
-            ) => Feature::Settings,
-            Act::Stream(_) | Act::Script(_) | Act::Publish(_) => Feature::Scripts,
-            Act::String(_) | Act::Key(_) | Act::List(_) | Act::Hash(_) | Act::Set(_) | Act::SortedSet(_) => {
-                Feature::Basic
-            }
+            Act::String(act) => act.usage(),
+            Act::Key(act) => act.usage(),
+            Act::List(act) => act.usage(),
+            Act::Hash(act) => act.usage(),
+            Act::Set(act) => act.usage(),
+            Act::SortedSet(act) => act.usage(),
+            Act::Stream(act) => act.usage(),
+            Act::Geo(act) => act.usage(),
+            Act::HyperLogLog(act) => act.usage(),
+            Act::Fields(_, act) => act.usage(),
+            Act::Namespace(act) => act.usage(),
+            Act::Publish(_) | Act::Script(_) => Usage::write(Feature::Scripts),
+            Act::Sort(sort) => Usage { is_write: sort.into.is_some(), feature: Feature::Settings },
+        }
+    }
+
+    fn other_keys(&self) -> OtherKeys<'_> {
+        match self {
+            Act::String(act) => act.other_keys(),
+            Act::Key(act) => act.other_keys(),
+            Act::List(act) => act.other_keys(),
+            Act::Hash(act) => act.other_keys(),
+            Act::Set(act) => act.other_keys(),
+            Act::SortedSet(act) => act.other_keys(),
+            Act::Stream(act) => act.other_keys(),
+            Act::Geo(act) => act.other_keys(),
+            Act::HyperLogLog(act) => act.other_keys(),
+            Act::Sort(sort) => OtherKeys::list(sort.into.as_slice()),
+            Act::Script(script) => OtherKeys::list(script.keys.get(1..).unwrap_or_default()),
+            Act::Publish(_) | Act::Fields(..) | Act::Namespace(_) => OtherKeys::NONE,
         }
     }
 
@@ -168,48 +180,32 @@ impl Act {
     }
 }
 
+macro_rules! into_act {
+    ($($variant:ident($act:ty)),*) => {
+        $(impl From<$act> for Act {
+            fn from(act: $act) -> Act {
+                Act::$variant(act)
+            }
+        })*
+    };
+}
+
+into_act!(
+    String(StringAct),
+    Key(KeyAct),
+    List(ListAct),
+    Hash(HashAct),
+    Set(SetAct),
+    SortedSet(SortedSetAct),
+    Stream(StreamAct),
+    Geo(GeoAct),
+    HyperLogLog(HyperLogLogAct)
+);
+
 impl Operation {
     /// Every key that it reads or writes.
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
-        let (one, many, pairs): (Option<&Bytes>, &[Bytes], &[(Bytes, Bytes)]) = match &self.act {
-            Act::String(StringAct::GetMany { others })
-            | Act::Stream(
-                StreamAct::Read { others, .. }
-                | StreamAct::ReadGroup { others, .. }
-                | StreamAct::HasUndelivered { others, .. }
-                | StreamAct::LastIds { others },
-            )
-            | Act::Key(KeyAct::Exists { others } | KeyAct::Delete { others })
-            | Act::List(ListAct::PopFirst { others, .. } | ListAct::PopOne { others, .. })
-            | Act::Set(SetAct::Combine { others, .. } | SetAct::IntersectionLength { others, .. })
-            | Act::SortedSet(
-                SortedSetAct::PopOne { others, .. }
-                | SortedSetAct::PopFirst { others, .. }
-                | SortedSetAct::IntersectionLength { others, .. },
-            ) => (None, others, &[]),
-            Act::String(StringAct::BitOperation { sources, .. })
-            | Act::Set(SetAct::CombineInto { sources, .. })
-            | Act::SortedSet(
-                SortedSetAct::Merged { merge: Merge { sources, .. }, .. }
-                | SortedSetAct::MergeInto { merge: Merge { sources, .. } },
-            ) => (None, sources, &[]),
-            Act::String(StringAct::SetMany { others, .. }) => (None, &[], others),
-            Act::String(StringAct::LongestCommon { other, .. } | StringAct::CommonRanges { other, .. }) => {
-                (Some(other), &[], &[])
-            }
-            Act::Key(KeyAct::Rename { to, .. } | KeyAct::Copy { to, .. })
-            | Act::List(ListAct::Move { to, .. })
-            | Act::Set(SetAct::Move { to, .. }) => (Some(to), &[], &[]),
-            Act::SortedSet(SortedSetAct::RangeInto { source, .. }) => (Some(source), &[], &[]),
-            Act::HyperLogLog(HyperLogLogAct::Count(others) | HyperLogLogAct::Merge(others)) => {
-                (None, others, &[])
-            }
-            Act::Sort(sort) => (sort.into.as_ref(), &[], &[]),
-            Act::Geo(GeoAct::Search(search)) => (search.into.as_ref(), &[], &[]),
-            Act::Script(script) => (None, script.keys.get(1..).unwrap_or_default(), &[]),
-            _ => (None, &[], &[]),
-        };
-        std::iter::once(&self.key).chain(one).chain(many).chain(pairs.iter().map(|(key, _)| key))
+        std::iter::once(&self.key).chain(self.act.other_keys().all())
     }
 }
 

@@ -3,6 +3,9 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::usage::Usage;
+use crate::kv::Feature;
+
 /// What a transaction or a script does with all keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NamespaceAct {
@@ -21,4 +24,14 @@ pub enum NamespaceAct {
     },
     /// The letters of `notify-keyspace-events`, which every tablet knows of any namespace.
     Events,
+}
+
+impl NamespaceAct {
+    pub(super) fn usage(&self) -> Usage {
+        use NamespaceAct::*;
+        match self {
+            Flush => Usage::write(Feature::Settings),
+            Count | Keys { .. } | Events => Usage::read(Feature::Settings),
+        }
+    }
 }

@@ -5,6 +5,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::Combination;
+use super::usage::{OtherKeys, Usage};
+use crate::kv::Feature;
 
 /// On sets. A set that becomes empty ceases to exist.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,8 +87,39 @@ pub enum SetAct {
 }
 
 impl SetAct {
-    pub(super) fn is_write(&self) -> bool {
+    pub(super) fn usage(&self) -> Usage {
         use SetAct::*;
-        matches!(self, Add { .. } | Remove { .. } | Pop { .. } | Move { .. } | CombineInto { .. })
+        match self {
+            Add { .. } | Remove { .. } | Pop { .. } | Move { .. } | CombineInto { .. } => {
+                Usage::write(Feature::Basic)
+            }
+            Contains { .. }
+            | ContainsMany { .. }
+            | Members
+            | Length
+            | Random { .. }
+            | Combine { .. }
+            | IntersectionLength { .. }
+            | Scan { .. } => Usage::read(Feature::Basic),
+        }
+    }
+
+    pub(super) fn other_keys(&self) -> OtherKeys<'_> {
+        use SetAct::*;
+        match self {
+            Combine { others, .. }
+            | IntersectionLength { others, .. }
+            | CombineInto { sources: others, .. } => OtherKeys::list(others),
+            Move { to, .. } => OtherKeys::one(to),
+            Add { .. }
+            | Remove { .. }
+            | Contains { .. }
+            | ContainsMany { .. }
+            | Members
+            | Length
+            | Pop { .. }
+            | Random { .. }
+            | Scan { .. } => OtherKeys::NONE,
+        }
     }
 }

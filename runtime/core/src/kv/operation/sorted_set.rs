@@ -4,7 +4,9 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::usage::{OtherKeys, Usage};
 use super::{Combination, Condition, Span};
+use crate::kv::Feature;
 use crate::kv::value::Score;
 
 /// An end of a range of scores.
@@ -232,19 +234,52 @@ pub enum SortedSetAct {
 }
 
 impl SortedSetAct {
-    pub(super) fn is_write(&self) -> bool {
+    pub(super) fn usage(&self) -> Usage {
         use SortedSetAct::*;
-        matches!(
-            self,
+        match self {
             Add { .. }
-                | IncrementBy { .. }
-                | Remove { .. }
-                | RangeInto { .. }
-                | RemoveRange { .. }
-                | Pop { .. }
-                | PopOne { .. }
-                | PopFirst { .. }
-                | MergeInto { .. }
-        )
+            | IncrementBy { .. }
+            | Remove { .. }
+            | RangeInto { .. }
+            | RemoveRange { .. }
+            | Pop { .. }
+            | PopOne { .. }
+            | PopFirst { .. }
+            | MergeInto { .. } => Usage::write(Feature::Basic),
+            Score { .. }
+            | Scores { .. }
+            | Length
+            | Count { .. }
+            | Rank { .. }
+            | Range { .. }
+            | Merged { .. }
+            | IntersectionLength { .. }
+            | Random { .. }
+            | Scan { .. } => Usage::read(Feature::Basic),
+        }
+    }
+
+    pub(super) fn other_keys(&self) -> OtherKeys<'_> {
+        use SortedSetAct::*;
+        match self {
+            PopOne { others, .. } | PopFirst { others, .. } | IntersectionLength { others, .. } => {
+                OtherKeys::list(others)
+            }
+            Merged { merge, .. } | MergeInto { merge } => OtherKeys::list(&merge.sources),
+            RangeInto { source, .. } => OtherKeys::one(source),
+            Add { .. }
+            | IncrementBy { .. }
+            | Remove { .. }
+            | Score { .. }
+            | Scores { .. }
+            | Length
+            | Count { .. }
+            | Rank { .. }
+            | Range { .. }
+            | RemoveRange { .. }
+            | Pop { .. }
+            | Random { .. }
+            | Scan { .. } => OtherKeys::NONE,
+        }
     }
 }

@@ -9,7 +9,8 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::kv::OPERATIONS_ROOM_BYTES;
+use super::usage::{OtherKeys, Usage};
+use crate::kv::{Feature, OPERATIONS_ROOM_BYTES};
 
 /// Longest name of a group or a consumer: both stand in the key of one row.
 pub const NAME_MAX_BYTES: usize = 16 * 1024;
@@ -140,6 +141,24 @@ pub enum GroupAct {
     Consumers,
 }
 
+impl GroupAct {
+    pub(super) fn usage(&self) -> Usage {
+        use GroupAct::*;
+        match self {
+            Create { .. }
+            | SetId(..)
+            | Destroy
+            | CreateConsumer(..)
+            | DeleteConsumer(..)
+            | Acknowledge(..)
+            | Claim { .. }
+            | AutoClaim { .. }
+            | Pending { .. }
+            | Consumers => Usage::write(Feature::Scripts),
+        }
+    }
+}
+
 /// On streams. Unlike other collections, one without entries goes on existing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StreamAct {
@@ -213,12 +232,45 @@ pub enum StreamAct {
 }
 
 impl StreamAct {
-    pub(super) fn is_write(&self) -> bool {
+    pub(super) fn usage(&self) -> Usage {
         use StreamAct::*;
-        matches!(
-            self,
-            Add { .. } | Trim(_) | Delete(_) | SetId { .. } | ReadGroup { .. } | Group { .. } | Import(_)
-        )
+        match self {
+            Add { .. } | Trim(..) | Delete(..) | SetId { .. } | ReadGroup { .. } | Import(..) => {
+                Usage::write(Feature::Scripts)
+            }
+            Group { act, .. } => act.usage(),
+            Length
+            | Range { .. }
+            | Read { .. }
+            | PendingSummary { .. }
+            | Info { .. }
+            | Groups
+            | LastIds { .. }
+            | HasUndelivered { .. }
+            | Export { .. } => Usage::read(Feature::Scripts),
+        }
+    }
+
+    pub(super) fn other_keys(&self) -> OtherKeys<'_> {
+        use StreamAct::*;
+        match self {
+            Read { others, .. }
+            | ReadGroup { others, .. }
+            | HasUndelivered { others, .. }
+            | LastIds { others } => OtherKeys::list(others),
+            Add { .. }
+            | Trim(..)
+            | Delete(..)
+            | SetId { .. }
+            | Length
+            | Range { .. }
+            | PendingSummary { .. }
+            | Info { .. }
+            | Groups
+            | Group { .. }
+            | Export { .. }
+            | Import(..) => OtherKeys::NONE,
+        }
     }
 }
 

@@ -4,8 +4,9 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::usage::{OtherKeys, Usage};
 use super::{Condition, Span};
-use crate::kv::Expiry;
+use crate::kv::{Expiry, Feature};
 
 /// What `SET` and its relatives answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -201,22 +202,56 @@ impl BitFieldAct {
 }
 
 impl StringAct {
-    pub(super) fn is_write(&self) -> bool {
+    pub(super) fn usage(&self) -> Usage {
         use StringAct::*;
-        if let BitFields { acts } = self {
-            return acts.iter().any(|act| act.field().0);
+        match self {
+            Get
+            | GetMany { .. }
+            | Length
+            | GetRange { .. }
+            | GetBit { .. }
+            | BitCount { .. }
+            | BitPosition { .. }
+            | LongestCommon { .. }
+            | CommonRanges { .. } => Usage::read(Feature::Basic),
+            BitFields { acts } => {
+                Usage { is_write: acts.iter().any(|act| act.field().0), feature: Feature::Basic }
+            }
+            Set { .. }
+            | SetMany { .. }
+            | GetAndExpire { .. }
+            | GetAndDelete
+            | Append { .. }
+            | SetRange { .. }
+            | Increment { .. }
+            | IncrementFloat { .. }
+            | SetBit { .. }
+            | BitOperation { .. } => Usage::write(Feature::Basic),
         }
-        !matches!(
-            self,
-            Get | GetMany { .. }
-                | Length
-                | GetRange { .. }
-                | GetBit { .. }
-                | BitCount { .. }
-                | BitPosition { .. }
-                | LongestCommon { .. }
-                | CommonRanges { .. }
-        )
+    }
+
+    pub(super) fn other_keys(&self) -> OtherKeys<'_> {
+        use StringAct::*;
+        match self {
+            GetMany { others } | BitOperation { sources: others, .. } => OtherKeys::list(others),
+            SetMany { others, .. } => OtherKeys::paired(others),
+            LongestCommon { other, .. } | CommonRanges { other, .. } => OtherKeys::one(other),
+            Get
+            | Set { .. }
+            | GetAndExpire { .. }
+            | GetAndDelete
+            | Length
+            | Append { .. }
+            | GetRange { .. }
+            | SetRange { .. }
+            | Increment { .. }
+            | IncrementFloat { .. }
+            | SetBit { .. }
+            | GetBit { .. }
+            | BitCount { .. }
+            | BitPosition { .. }
+            | BitFields { .. } => OtherKeys::NONE,
+        }
     }
 }
 
@@ -229,4 +264,22 @@ pub enum HyperLogLogAct {
     Count(Vec<Bytes>),
     /// `PFMERGE`, with its sources.
     Merge(Vec<Bytes>),
+}
+
+impl HyperLogLogAct {
+    pub(super) fn usage(&self) -> Usage {
+        use HyperLogLogAct::*;
+        match self {
+            Count(..) => Usage::read(Feature::Settings),
+            Add(..) | Merge(..) => Usage::write(Feature::Settings),
+        }
+    }
+
+    pub(super) fn other_keys(&self) -> OtherKeys<'_> {
+        use HyperLogLogAct::*;
+        match self {
+            Count(others) | Merge(others) => OtherKeys::list(others),
+            Add(..) => OtherKeys::NONE,
+        }
+    }
 }

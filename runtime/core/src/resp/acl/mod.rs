@@ -9,11 +9,12 @@ use std::fmt;
 
 use bytes::Bytes;
 
+pub use super::command::CATEGORIES;
 use super::command::{Request, whole_name};
 use crate::config::PasswordHash;
 use crate::kv::Value;
 use crate::kv::channels::Topic;
-pub use categories::{CATEGORIES, commands_in};
+pub use categories::commands_in;
 pub use selector::Denied;
 use selector::Selector;
 

@@ -2,10 +2,59 @@
 
 use bytes::Bytes;
 
+use super::row::*;
+use super::subcommands::{bad_syntax, help};
 use super::words::Words;
-use super::{Refused, Request, on, subcommands};
-use crate::kv::channels::{self, Message, Question, TopicKind};
+use super::{Parse, Request, on};
+use crate::kv::channels::TopicKind::{self, Channel, Pattern, Shard};
+use crate::kv::channels::{self, Message, Question};
 use crate::kv::operation::Act;
+
+#[rustfmt::skip]
+pub const ROWS: &[CommandInfo] = &group("pubsub", [
+    row("psubscribe", -2, NoData, Scripts, NO_KEYS, PUBSUB | SLOW,
+        |words| subscription(words, Pattern, false)),
+    row("publish", 3, Publishes, Scripts, NO_KEYS, PUBSUB | FAST, |words| publish(words, false)),
+    container("pubsub", NO_KEYS, QUESTIONS),
+    row("punsubscribe", -1, NoData, Scripts, NO_KEYS, PUBSUB | SLOW,
+        |words| subscription(words, Pattern, true)),
+    row("spublish", 3, Publishes, Scripts, NO_KEYS, PUBSUB | FAST, |words| publish(words, true)),
+    row("ssubscribe", -2, NoData, Scripts, NO_KEYS, PUBSUB | SLOW, |words| subscription(words, Shard, false)),
+    row("subscribe", -2, NoData, Scripts, NO_KEYS, PUBSUB | SLOW,
+        |words| subscription(words, Channel, false)),
+    row("sunsubscribe", -1, NoData, Scripts, NO_KEYS, PUBSUB | SLOW,
+        |words| subscription(words, Shard, true)),
+    row("unsubscribe", -1, NoData, Scripts, NO_KEYS, PUBSUB | SLOW,
+        |words| subscription(words, Channel, true)),
+]);
+
+#[rustfmt::skip]
+const QUESTIONS: &[Subcommand] = &[
+    subcommand(
+        row("pubsub|channels", -2, NoData, Scripts, NO_KEYS, PUBSUB | SLOW, |words| names(words, Channel)),
+        &["CHANNELS [<pattern>]", "    List the channels that have subscribers."],
+    ),
+    subcommand(
+        row("pubsub|numpat", 2, NoData, Scripts, NO_KEYS, PUBSUB | SLOW,
+            |_| Ok(Request::Channels(Question::Patterns))),
+        &["NUMPAT", "    Count the patterns that have subscribers."],
+    ),
+    subcommand(
+        row("pubsub|numsub", -2, NoData, Scripts, NO_KEYS, PUBSUB | SLOW,
+            |words| subscribers(words, Channel)),
+        &["NUMSUB [<channel> ...]", "    Count the subscribers of channels."],
+    ),
+    subcommand(
+        row("pubsub|shardchannels", -2, NoData, Scripts, NO_KEYS, PUBSUB | SLOW, |words| names(words, Shard)),
+        &["SHARDCHANNELS [<pattern>]", "    List the shard channels that have subscribers."],
+    ),
+    subcommand(
+        row("pubsub|shardnumsub", -2, NoData, Scripts, NO_KEYS, PUBSUB | SLOW,
+            |words| subscribers(words, Shard)),
+        &["SHARDNUMSUB [<channel> ...]", "    Count the subscribers of shard channels."],
+    ),
+    help("pubsub|help", SLOW),
+];
 
 /// A change of what a connection is subscribed to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,36 +69,21 @@ pub struct Subscription {
     pub is_ending: bool,
 }
 
-pub fn request(words: &mut Words<'_>) -> Result<Request, Refused> {
-    let verb = words.name;
-    let kind = match verb {
-        "pubsub" => return question(words),
-        "publish" | "spublish" => {
-            let message =
-                Message { channel: words.next()?, payload: words.next()?, is_sharded: verb == "spublish" };
-            return Ok(Request::Operation(on(channels::KEY, Act::Publish(message))));
-        }
-        "psubscribe" | "punsubscribe" => TopicKind::Pattern,
-        "ssubscribe" | "sunsubscribe" => TopicKind::Shard,
-        _ => TopicKind::Channel,
-    };
-    Ok(Request::Subscription(Subscription {
-        verb,
-        kind,
-        names: words.rest(),
-        is_ending: verb.ends_with("unsubscribe"),
-    }))
+fn subscription(words: &mut Words<'_>, kind: TopicKind, is_ending: bool) -> Parse {
+    Ok(Request::Subscription(Subscription { verb: words.name, kind, names: words.rest(), is_ending }))
 }
 
-fn question(words: &mut Words<'_>) -> Result<Request, Refused> {
-    let name = subcommands::subcommand(words.name, words.all)?;
-    words.next()?;
-    let kind = if name.contains("shard") { TopicKind::Shard } else { TopicKind::Channel };
-    Ok(Request::Channels(match name {
-        "pubsub|help" => return Ok(Request::Known(subcommands::help(words.name))),
-        "pubsub|numpat" => Question::Patterns,
-        "pubsub|numsub" | "pubsub|shardnumsub" => Question::Subscribers(kind, words.rest()),
-        _ if words.left() > 1 => return Err(subcommands::bad_syntax(words.name, words.all)),
-        _ => Question::Names(kind, words.next().ok()),
-    }))
+fn publish(words: &mut Words<'_>, is_sharded: bool) -> Parse {
+    on(channels::KEY, Act::Publish(Message { channel: words.next()?, payload: words.next()?, is_sharded }))
+}
+
+fn names(words: &mut Words<'_>, kind: TopicKind) -> Parse {
+    if words.left() > 1 {
+        return Err(bad_syntax(words));
+    }
+    Ok(Request::Channels(Question::Names(kind, words.next().ok())))
+}
+
+fn subscribers(words: &mut Words<'_>, kind: TopicKind) -> Parse {
+    Ok(Request::Channels(Question::Subscribers(kind, words.rest())))
 }

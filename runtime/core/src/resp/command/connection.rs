@@ -1,12 +1,108 @@
-//! Commands about the connection, the server and transactions. What they answer depends on what the slave
-//! knows.
+//! Commands about the connection and its transaction.
 
 use bytes::Bytes;
 
+use super::row::*;
+use super::subcommands::help;
 use super::words::Words;
-use super::{Refused, Request, has_arity, key_uses, named, on, subcommands, whole_name, wrong_number};
+use super::{Parse, Request, SYNTAX, wrong_number};
 use crate::kv::Value;
-use crate::kv::operation::{Act, KeyAct};
+
+#[rustfmt::skip]
+pub const ROWS: &[CommandInfo] = &group("connection", [
+    row("auth", -2, NoData, Basic, NO_KEYS, CONNECTION | FAST, for_slave),
+    container("client", NO_KEYS, CLIENT),
+    row("echo", 2, NoData, Basic, NO_KEYS, CONNECTION | FAST,
+        |words| Ok(Request::Known(Value::Text(words.next()?)))),
+    row("hello", -1, NoData, Basic, NO_KEYS, CONNECTION | FAST, for_slave),
+    row("ping", -1, NoData, Basic, NO_KEYS, CONNECTION | FAST, ping),
+    row("quit", -1, NoData, Basic, NO_KEYS, CONNECTION | FAST, |_| Ok(Request::Quit)),
+    row("reset", 1, NoData, Basic, NO_KEYS, CONNECTION | FAST, |_| Ok(Request::Reset)),
+    row("select", 2, NoData, Basic, NO_KEYS, CONNECTION | FAST, for_slave),
+]);
+
+#[rustfmt::skip]
+pub const TRANSACTION_ROWS: &[CommandInfo] = &group("transactions", [
+    row("discard", 1, NoData, Basic, NO_KEYS, TRANSACTION | FAST, |_| Ok(Request::Discard)),
+    row("exec", 1, NoData, Basic, NO_KEYS, TRANSACTION | SLOW, |_| Ok(Request::Exec)),
+    row("multi", 1, NoData, Basic, NO_KEYS, TRANSACTION | FAST, |_| Ok(Request::Multi)),
+    row("unwatch", 1, NoData, Basic, NO_KEYS, TRANSACTION | FAST, |_| Ok(Request::Unwatch)),
+    row("watch", -2, NoData, Basic, all(INSPECT, INSPECT), TRANSACTION | FAST,
+        |words| Ok(Request::Watch { keys: words.rest() })),
+]);
+
+#[rustfmt::skip]
+const CLIENT: &[Subcommand] = &[
+    subcommand(
+        row("client|getname", 2, NoData, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+        &["GETNAME", "    Return the name of the current connection."],
+    ),
+    subcommand(
+        row("client|id", 2, NoData, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+        &["ID", "    Return the ID of the current connection."],
+    ),
+    subcommand(
+        row("client|info", 2, NoData, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+        &["INFO", "    Return information about the current client connection."],
+    ),
+    subcommand(
+        row("client|list", -2, NoData, Basic, NO_KEYS, CONNECTION | SLOW | ADMIN, for_slave),
+        &["LIST [options ...]", "    Return information about client connections."],
+    ),
+    subcommand(
+        row("client|reply", 3, NoData, Basic, NO_KEYS, CONNECTION | SLOW, replies),
+        &["REPLY (ON|OFF|SKIP)", "    Control the replies sent to the current connection."],
+    ),
+    subcommand(
+        row("client|setname", 3, NoData, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+        &["SETNAME <name>", "    Assign the name <name> to the current connection."],
+    ),
+    subcommand(
+        row("client|no-evict", 3, NoData, Basic, NO_KEYS, CONNECTION | SLOW | ADMIN, ignored_switch),
+        &["NO-EVICT (ON|OFF)", "    Protect current client connection from eviction."],
+    ),
+    subcommand(
+        row("client|no-touch", 3, NoData, Basic, NO_KEYS, CONNECTION | SLOW, ignored_switch),
+        &[],
+    ),
+    subcommand(
+        row("client|setinfo", 4, NoData, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+        &[],
+    ),
+    subcommand(
+        row("client|caching", 3, NoData, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+        &["CACHING (YES|NO)", "    Enable/disable tracking of the keys for next command"],
+    ),
+    subcommand(
+        row("client|getredir", 2, NoData, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+        &["GETREDIR", "    Return the client ID we are redirecting to"],
+    ),
+    subcommand(
+        row("client|kill", -3, NoData, Basic, NO_KEYS, CONNECTION | SLOW | ADMIN, for_slave),
+        &["KILL <option> <value>", "    Kill connections."],
+    ),
+    subcommand(
+        row("client|pause", -3, NoData, Basic, NO_KEYS, CONNECTION | SLOW | ADMIN, for_slave),
+        &["PAUSE <timeout> [WRITE|ALL]", "    Suspend all, or just write, clients"],
+    ),
+    subcommand(
+        row("client|unpause", 2, NoData, Basic, NO_KEYS, CONNECTION | SLOW | ADMIN, for_slave),
+        &["UNPAUSE", "    Stop the current client pause"],
+    ),
+    subcommand(
+        row("client|unblock", -3, NoData, Basic, NO_KEYS, CONNECTION | SLOW | ADMIN, for_slave),
+        &["UNBLOCK <clientid> [TIMEOUT|ERROR]", "    Unblock the specified blocked client."],
+    ),
+    subcommand(
+        row("client|tracking", -3, NoData, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+        &["TRACKING (ON|OFF) [REDIRECT <id>]", "    Control server assisted client side caching."],
+    ),
+    subcommand(
+        row("client|trackinginfo", 2, NoData, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+        &["TRACKINGINFO", "    Report tracking status"],
+    ),
+    help("client|help", CONNECTION | SLOW),
+];
 
 /// A command whose answer only the slave knows.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,103 +124,26 @@ pub enum Replies {
     Skip,
 }
 
-pub fn request(words: &mut Words<'_>) -> Result<Request, Refused> {
-    Ok(match words.name {
-        "ping" if words.left() > 1 => return Err(wrong_number("ping")),
-        "ping" if words.left() == 1 => Request::Known(Value::Text(words.next()?)),
-        "ping" => Request::Known(Value::Word(Bytes::from_static(b"PONG"))),
-        "echo" => Request::Known(Value::Text(words.next()?)),
-        "multi" => Request::Multi,
-        "exec" => Request::Exec,
-        "discard" => Request::Discard,
-        "watch" => Request::Watch { keys: words.rest() },
-        "unwatch" => Request::Unwatch,
-        "quit" => Request::Quit,
-        "reset" => Request::Reset,
-        "dbsize" => Request::Count,
-        "flushdb" | "flushall" => {
-            if words.left() > 1 || words.left() == 1 && !words.takes("async") && !words.takes("sync") {
-                return Err(super::SYNTAX);
-            }
-            Request::Flush
-        }
-        "role" => {
-            let master = Value::Text(Bytes::from_static(b"master"));
-            Request::Known(Value::Array(vec![master, Value::Integer(0), Value::Array(Vec::new())]))
-        }
-        "swapdb" => return Err("ERR SWAPDB is not supported: databases lie on different servers".into()),
-        "acl" | "client" | "config" | "latency" | "memory" | "slowlog" => return with_subcommand(words),
-        "command" if words.left() > 0 => return with_subcommand(words),
-        name => Request::Connection(ConnectionCommand { name, words: words.rest() }),
-    })
+/// The parser of a command that the slave answers from its own state. The slave checks the arguments.
+pub fn for_slave(words: &mut Words<'_>) -> Parse {
+    Ok(Request::Connection(ConnectionCommand { name: words.name, words: words.rest() }))
 }
 
-/// The answer of `TIME`.
-pub fn time(now_ms: u64) -> Value {
-    Value::texts([(now_ms / 1000).to_string().into(), (now_ms % 1000 * 1000).to_string().into()])
+fn ping(words: &mut Words<'_>) -> Parse {
+    match words.left() {
+        0 => Ok(Request::Known(Value::Word(Bytes::from_static(b"PONG")))),
+        1 => Ok(Request::Known(Value::Text(words.next()?))),
+        _ => Err(wrong_number(words.name)),
+    }
 }
 
-fn with_subcommand(words: &mut Words<'_>) -> Result<Request, Refused> {
-    let name = subcommands::subcommand(words.name, words.all)?;
-    words.next()?;
-    Ok(match name {
-        _ if name.ends_with("|help") => Request::Known(subcommands::help(words.name)),
-        // No command is logged for being slow, and `CONFIG GET` says so.
-        "slowlog|get" | "latency|latest" | "latency|history" => Request::Known(Value::Array(Vec::new())),
-        "slowlog|len" | "latency|reset" => Request::Known(Value::Integer(0)),
-        "slowlog|reset" | "acl|save" => Request::Known(Value::OKAY),
-        "client|reply" => Request::Replies(replies(words)?),
-        "client|no-evict" | "client|no-touch" => {
-            // No client is evicted, and reads do not count for `OBJECT IDLETIME`.
-            if !words.takes("on") && !words.takes("off") {
-                return Err(super::SYNTAX);
-            }
-            Request::Known(Value::OKAY)
-        }
-        "latency|histogram" => Request::Known(Value::Map(Vec::new())),
-        "latency|doctor" => {
-            Request::Known(Value::Text("Latencies are told by `dkc top` and `dkc metrics`.\n".into()))
-        }
-        "memory|usage" => {
-            let key = words.next()?;
-            if words.takes("samples") {
-                words.integer()?;
-            }
-            words.end()?;
-            Request::Operation(on(key, Act::Key(KeyAct::Size)))
-        }
-        "command|getkeys" | "command|getkeysandflags" => {
-            Request::Known(keys(&words.rest(), name.ends_with("flags"))?)
-        }
-        name => Request::Connection(ConnectionCommand { name, words: words.rest() }),
-    })
-}
-
-fn replies(words: &mut Words<'_>) -> Result<Replies, Refused> {
+fn replies(words: &mut Words<'_>) -> Parse {
     let all = [("on", Replies::On), ("off", Replies::Off), ("skip", Replies::Skip)];
     let found = all.into_iter().find(|(word, _)| words.takes(word));
-    found.map(|(_, replies)| replies).ok_or(super::SYNTAX)
+    found.map(|(_, replies)| Request::Replies(replies)).ok_or(SYNTAX)
 }
 
-/// The keys of a whole command. It is understood for that, as if it were to be carried out.
-fn keys(words: &[Bytes], with_flags: bool) -> Result<Value, Refused> {
-    const NONE: Refused = Refused::Borrowed("ERR The command has no key arguments");
-    let command = named(&words[0]).ok_or("ERR Invalid command specified")?;
-    // Checked first: a `COMMAND GETKEYS` may hold thousands of itself.
-    if matches!(command.group, "connection" | "server" | "pubsub") && command.name != "memory" {
-        return Err(NONE);
-    }
-    if !has_arity(command.arity, words) {
-        return Err("ERR Invalid number of arguments specified for command".into());
-    }
-    let request = super::request(words, 0).map_err(|_| "ERR Invalid arguments specified for command")?;
-    let uses = key_uses(whole_name(words), &request);
-    if uses.is_empty() && !matches!(request, Request::Script { .. }) {
-        return Err(NONE);
-    }
-    let told = uses.into_iter().map(|(key, flags)| {
-        let (key, flags) = (Value::Text(key.clone()), flags.split(' ').map(|flag| Value::Word(flag.into())));
-        if with_flags { Value::Array(vec![key, Value::Set(flags.collect())]) } else { key }
-    });
-    Ok(Value::Array(told.collect()))
+/// No client is evicted, and reads do not count for `OBJECT IDLETIME`.
+fn ignored_switch(words: &mut Words<'_>) -> Parse {
+    words.takes_any(&["on", "off"]).map(|_| Request::Known(Value::OKAY)).ok_or(SYNTAX)
 }

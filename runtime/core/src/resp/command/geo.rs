@@ -1,30 +1,52 @@
 //! Commands on places.
 
-use bytes::Bytes;
-
+use super::row::*;
 use super::words::Words;
-use super::{Refused, Request, SYNTAX, on};
+use super::{Parse, Refused, SYNTAX, on};
 use crate::kv::Score;
 use crate::kv::geo::Point;
 use crate::kv::operation::geo::{Centre, GeoAct, Search, SearchOptions, Shape};
-use crate::kv::operation::{Act, AddHow, Condition, SortedSetAct};
+use crate::kv::operation::{AddHow, Condition, SortedSetAct};
 
-pub fn request(words: &mut Words<'_>) -> Result<Request, Refused> {
-    let into = (words.name == "geosearchstore").then(|| words.next()).transpose()?;
-    let key = words.next()?;
-    let act = match words.name {
-        "geoadd" => return Ok(Request::Operation(on(key, Act::SortedSet(add(words)?)))),
-        "geopos" => GeoAct::Positions(words.rest()),
-        "geohash" => GeoAct::Hashes(words.rest()),
-        "geodist" if words.left() > 3 => return Err(SYNTAX),
-        "geodist" => GeoAct::Distance(
-            words.next()?,
-            words.next()?,
-            Score(if words.left() > 0 { unit_m(words)? } else { 1.0 }),
-        ),
-        _ => GeoAct::Search(Box::new(search(words, into)?)),
-    };
-    Ok(Request::Operation(on(key, Act::Geo(act))))
+#[rustfmt::skip]
+pub const ROWS: &[CommandInfo] = &group("geo", [
+    row("geoadd", -5, Grows, Basic, one(UPDATE), GEO | SLOW, |words| on(words.next()?, add(words)?)),
+    row("geodist", -4, Reads, Settings, one(READ), GEO | SLOW, distance),
+    row("geohash", -2, Reads, Settings, one(READ), GEO | SLOW,
+        |words| on(words.next()?, GeoAct::Hashes(words.rest()))),
+    row("geopos", -2, Reads, Settings, one(READ), GEO | SLOW,
+        |words| on(words.next()?, GeoAct::Positions(words.rest()))),
+    row("georadius", -6, Grows, Settings, one_and(READ, REPLACE), GEO | SLOW,
+        |words| search(words, Form::Radius { by_member: false, may_store: true })),
+    row("georadius_ro", -6, Reads, Settings, one(READ), GEO | SLOW,
+        |words| search(words, Form::Radius { by_member: false, may_store: false })),
+    row("georadiusbymember", -5, Grows, Settings, one_and(READ, REPLACE), GEO | SLOW,
+        |words| search(words, Form::Radius { by_member: true, may_store: true })),
+    row("georadiusbymember_ro", -5, Reads, Settings, one(READ), GEO | SLOW,
+        |words| search(words, Form::Radius { by_member: true, may_store: false })),
+    row("geosearch", -7, Reads, Settings, one(READ), GEO | SLOW, |words| search(words, Form::Search)),
+    row("geosearchstore", -8, Grows, Settings, two(READ, REPLACE), GEO | SLOW,
+        |words| search(words, Form::SearchStore)),
+]);
+
+/// The commands that search an area.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Form {
+    /// `GEORADIUS` and its variants, which have the centre and the radius at fixed positions.
+    Radius {
+        by_member: bool,
+        may_store: bool,
+    },
+    Search,
+    SearchStore,
+}
+
+fn distance(words: &mut Words<'_>) -> Parse {
+    let (key, from, to) = (words.next()?, words.next()?, words.next()?);
+    if words.left() > 1 {
+        return Err(SYNTAX);
+    }
+    on(key, GeoAct::Distance(from, to, Score(if words.left() > 0 { unit_m(words)? } else { 1.0 })))
 }
 
 fn add(words: &mut Words<'_>) -> Result<SortedSetAct, Refused> {
@@ -80,11 +102,12 @@ fn shape(words: &mut Words<'_>, is_box: bool) -> Result<(Shape, f64), Refused> {
     Ok((if is_box { Shape::Box(first, second) } else { Shape::Circle(first) }, unit_m))
 }
 
-fn search(words: &mut Words<'_>, mut into: Option<Bytes>) -> Result<Search, Refused> {
-    let (name, mut options) = (words.name, SearchOptions::default());
+fn search(words: &mut Words<'_>, form: Form) -> Parse {
+    let mut into = (form == Form::SearchStore).then(|| words.next()).transpose()?;
+    let (key, mut options) = (words.next()?, SearchOptions::default());
     let (mut from, mut by) = (None, None);
-    if name.starts_with("georadius") {
-        (from, by) = (Some(centre(words, name.contains("member"))?), Some(shape(words, false)?));
+    if let Form::Radius { by_member, .. } = form {
+        (from, by) = (Some(centre(words, by_member)?), Some(shape(words, false)?));
     }
     while let Ok(option) = words.next() {
         match (&option.to_ascii_lowercase()[..], words.left()) {
@@ -101,8 +124,10 @@ fn search(words: &mut Words<'_>, mut into: Option<Bytes>) -> Result<Search, Refu
                         .ok_or("ERR COUNT must be > 0")?,
                 )
             }
-            (b"storedist", _) if name == "geosearchstore" => options.stores_distance = true,
-            (store @ (b"store" | b"storedist"), 1..) if matches!(name, "georadius" | "georadiusbymember") => {
+            (b"storedist", _) if form == Form::SearchStore => options.stores_distance = true,
+            (store @ (b"store" | b"storedist"), 1..)
+                if matches!(form, Form::Radius { may_store: true, .. }) =>
+            {
                 (into, options.stores_distance) = (Some(words.next()?), store != b"store")
             }
             (b"frommember", 1..) if from.is_none() => from = Some(centre(words, true)?),
@@ -113,7 +138,7 @@ fn search(words: &mut Words<'_>, mut into: Option<Bytes>) -> Result<Search, Refu
         }
     }
     if into.is_some() && (options.with_distance || options.with_score || options.with_position) {
-        let what = if name == "geosearchstore" { "GEOSEARCHSTORE" } else { "STORE option in GEORADIUS" };
+        let what = if form == Form::SearchStore { "GEOSEARCHSTORE" } else { "STORE option in GEORADIUS" };
         return Err(
             format!("ERR {what} is not compatible with WITHDIST, WITHHASH and WITHCOORD options").into()
         );
@@ -126,12 +151,7 @@ fn search(words: &mut Words<'_>, mut into: Option<Bytes>) -> Result<Search, Refu
     if options.takes_any && options.count.is_none() {
         return Err("ERR the ANY argument requires COUNT argument".into());
     }
-    Ok(Search {
-        centre,
-        shape,
-        unit_m: Score(unit_m),
-        options,
-        into,
-        is_old_form: name.starts_with("georadius"),
-    })
+    let is_old_form = matches!(form, Form::Radius { .. });
+    let search = Search { centre, shape, unit_m: Score(unit_m), options, into, is_old_form };
+    on(key, GeoAct::Search(Box::new(search)))
 }

@@ -2,55 +2,77 @@
 
 use bytes::Bytes;
 
+use super::row::*;
 use super::words::Words;
-use super::{Refused, Request, SYNTAX, keys, on, wrong_number};
+use super::{Parse, Refused, SYNTAX, on, scans};
 use crate::kv::Expiry;
 use crate::kv::decimal::parse_float;
-use crate::kv::operation::{Act, ExpireCondition, FieldAct, HashAct};
+use crate::kv::operation::HashAct::*;
+use crate::kv::operation::{Act, ExpireCondition, FieldAct};
 
-pub fn request(words: &mut Words<'_>) -> Result<Request, Refused> {
-    let key = words.next()?;
-    if words.name == "hscan" {
-        let after = keys::cursor(words)?;
-        let options = keys::scan_options(words)?;
-        let act = Act::Hash(HashAct::Scan { after, count: options.count });
-        return Ok(scanned(key, act, options.pattern, true));
-    }
-    let act = match field_act(words)? {
-        Some(act) => Act::Fields(counted_fields(words)?, act),
-        None => Act::Hash(act(words)?),
-    };
-    Ok(Request::Operation(on(key, act)))
-}
+#[rustfmt::skip]
+pub const ROWS: &[CommandInfo] = &group("hash", [
+    row("hdel", -3, Writes, Basic, one(DELETE), HASH | FAST,
+        |words| on(words.next()?, Delete { fields: words.rest() })),
+    row("hexists", 3, Reads, Basic, one(INSPECT), HASH | FAST,
+        |words| on(words.next()?, Exists { field: words.next()? })),
+    row("hexpire", -6, Writes, Settings, one(UPDATE), HASH | FAST,
+        |words| expire(words, 1000, Expiry::After)),
+    row("hexpireat", -6, Writes, Settings, one(UPDATE), HASH | FAST, |words| expire(words, 1000, Expiry::At)),
+    row("hexpiretime", -5, Reads, Settings, one(READ), HASH | FAST,
+        |words| on_fields(words, FieldAct::Time { is_absolute: true, in_seconds: true })),
+    row("hget", 3, Reads, Basic, one(READ), HASH | FAST,
+        |words| on(words.next()?, Get { field: words.next()? })),
+    row("hgetall", 2, Reads, Basic, one(READ), HASH | SLOW, |words| on(words.next()?, All)),
+    row("hincrby", 4, Grows, Basic, one(READ_UPDATE), HASH | FAST,
+        |words| on(words.next()?, Increment { field: words.next()?, by: words.integer()? })),
+    row("hincrbyfloat", 4, Grows, Basic, one(READ_UPDATE), HASH | FAST, increment_float),
+    row("hkeys", 2, Reads, Basic, one(READ), HASH | SLOW, |words| on(words.next()?, Fields)),
+    row("hlen", 2, Reads, Basic, one(INSPECT), HASH | FAST, |words| on(words.next()?, Length)),
+    row("hmget", -3, Reads, Basic, one(READ), HASH | FAST,
+        |words| on(words.next()?, GetMany { fields: words.rest() })),
+    row("hmset", -4, Grows, Basic, one(UPDATE), HASH | FAST,
+        |words| on(words.next()?, Set { pairs: words.pairs()?, says_okay: true })),
+    row("hpersist", -5, Writes, Settings, one(UPDATE), HASH | FAST,
+        |words| on_fields(words, FieldAct::Persist)),
+    row("hpexpire", -6, Writes, Settings, one(UPDATE), HASH | FAST, |words| expire(words, 1, Expiry::After)),
+    row("hpexpireat", -6, Writes, Settings, one(UPDATE), HASH | FAST, |words| expire(words, 1, Expiry::At)),
+    row("hpexpiretime", -5, Reads, Settings, one(READ), HASH | FAST,
+        |words| on_fields(words, FieldAct::Time { is_absolute: true, in_seconds: false })),
+    row("hpttl", -5, Reads, Settings, one(READ), HASH | FAST,
+        |words| on_fields(words, FieldAct::Time { is_absolute: false, in_seconds: false })),
+    row("hrandfield", -2, Reads, Basic, one(READ), HASH | SLOW, random),
+    row("hscan", -3, Reads, Basic, one(READ), HASH | SLOW,
+        |words| scans::of_collection(words, true, |after, count| Scan { after, count })),
+    row("hset", -4, Grows, Basic, one(UPDATE), HASH | FAST,
+        |words| on(words.next()?, Set { pairs: words.pairs()?, says_okay: false })),
+    row("hsetnx", 4, Grows, Basic, one(INSERT), HASH | FAST,
+        |words| on(words.next()?, SetIfAbsent { field: words.next()?, value: words.next()? })),
+    row("hstrlen", 3, Reads, Basic, one(INSPECT), HASH | FAST,
+        |words| on(words.next()?, ValueLength { field: words.next()? })),
+    row("httl", -5, Reads, Settings, one(READ), HASH | FAST,
+        |words| on_fields(words, FieldAct::Time { is_absolute: false, in_seconds: true })),
+    row("hvals", 2, Reads, Basic, one(READ), HASH | SLOW, |words| on(words.next()?, Values)),
+]);
 
 /// Redis keeps the time of a field in 46 bits.
 const FIELD_TIME_MAX_MS: u64 = (1 << 46) - 1;
 
-fn field_act(words: &mut Words<'_>) -> Result<Option<FieldAct>, Refused> {
+fn expire(words: &mut Words<'_>, unit_ms: u64, expiry: fn(u64) -> Expiry) -> Parse {
     use ExpireCondition::*;
-    let (name, in_seconds) = (words.name, !words.name.starts_with("hp"));
-    Ok(Some(match name {
-        "hpersist" => FieldAct::Persist,
-        "httl" | "hpttl" | "hexpiretime" | "hpexpiretime" => {
-            FieldAct::Time { is_absolute: name.ends_with("time"), in_seconds }
-        }
-        "hexpire" | "hpexpire" | "hexpireat" | "hpexpireat" => {
-            let time =
-                u64::try_from(words.integer()?).map_err(|_| "ERR invalid expire time, must be >= 0")?;
-            let ms = time.saturating_mul(if in_seconds { 1000 } else { 1 });
-            if ms > FIELD_TIME_MAX_MS {
-                return Err(words.bad_expiry());
-            }
-            let condition = [("nx", Never), ("xx", Expires), ("gt", Later), ("lt", Sooner)]
-                .into_iter()
-                .find(|(word, _)| words.takes(word));
-            FieldAct::Expire(
-                if name.ends_with("at") { Expiry::At(ms) } else { Expiry::After(ms) },
-                condition.map(|(_, condition)| condition),
-            )
-        }
-        _ => return Ok(None),
-    }))
+    let key = words.next()?;
+    let time = u64::try_from(words.integer()?).map_err(|_| "ERR invalid expire time, must be >= 0")?;
+    let ms = time.saturating_mul(unit_ms);
+    if ms > FIELD_TIME_MAX_MS {
+        return Err(words.bad_expiry());
+    }
+    let all = [("nx", Never), ("xx", Expires), ("gt", Later), ("lt", Sooner)];
+    let condition = all.into_iter().find(|(word, _)| words.takes(word)).map(|(_, condition)| condition);
+    on(key, Act::Fields(counted_fields(words)?, FieldAct::Expire(expiry(ms), condition)))
+}
+
+fn on_fields(words: &mut Words<'_>, act: FieldAct) -> Parse {
+    on(words.next()?, Act::Fields(counted_fields(words)?, act))
 }
 
 fn counted_fields(words: &mut Words<'_>) -> Result<Vec<Bytes>, Refused> {
@@ -64,47 +86,18 @@ fn counted_fields(words: &mut Words<'_>) -> Result<Vec<Bytes>, Refused> {
     }
 }
 
-/// A scan of a collection, with or without a pattern.
-pub fn scanned(key: Bytes, act: Act, pattern: Option<Bytes>, in_pairs: bool) -> Request {
-    match pattern {
-        Some(pattern) => Request::Matching { operation: on(key, act), pattern, in_pairs },
-        None => Request::Operation(on(key, act)),
+fn increment_float(words: &mut Words<'_>) -> Parse {
+    let (key, field, by) = (words.next()?, words.next()?, words.next()?);
+    match parse_float(&by) {
+        None => Err("ERR value is not a valid float".into()),
+        Some(number) if !number.is_finite() => Err("ERR value is NaN or Infinity".into()),
+        Some(_) => on(key, IncrementFloat { field, by }),
     }
 }
 
-fn act(words: &mut Words<'_>) -> Result<HashAct, Refused> {
-    Ok(match words.name {
-        "hset" | "hmset" => HashAct::Set { pairs: words.pairs()?, says_okay: words.name == "hmset" },
-        "hsetnx" => {
-            let field = words.next()?;
-            HashAct::SetIfAbsent { field, value: words.next()? }
-        }
-        "hget" => HashAct::Get { field: words.next()? },
-        "hmget" => HashAct::GetMany { fields: words.rest() },
-        "hgetall" => HashAct::All,
-        "hkeys" => HashAct::Fields,
-        "hvals" => HashAct::Values,
-        "hlen" => HashAct::Length,
-        "hdel" => HashAct::Delete { fields: words.rest() },
-        "hexists" => HashAct::Exists { field: words.next()? },
-        "hstrlen" => HashAct::ValueLength { field: words.next()? },
-        "hincrby" => {
-            let field = words.next()?;
-            HashAct::Increment { field, by: words.integer()? }
-        }
-        "hincrbyfloat" => {
-            let (field, by) = (words.next()?, words.next()?);
-            match parse_float(&by) {
-                None => return Err("ERR value is not a valid float".into()),
-                Some(number) if !number.is_finite() => return Err("ERR value is NaN or Infinity".into()),
-                Some(_) => HashAct::IncrementFloat { field, by },
-            }
-        }
-        _ => {
-            let (count, with_values) = drawn(words, "withvalues")?;
-            HashAct::Random { count, with_values, seed: words.seed }
-        }
-    })
+fn random(words: &mut Words<'_>) -> Parse {
+    let (key, (count, with_values)) = (words.next()?, drawn(words, "withvalues")?);
+    on(key, Random { count, with_values, seed: words.seed })
 }
 
 /// How many are drawn by chance, and whether with what belongs to them.
@@ -115,7 +108,7 @@ pub fn drawn(words: &mut Words<'_>, with: &str) -> Result<(Option<i64>, bool), R
     let count = words.integer()?;
     let is_with = words.left() > 0;
     if is_with && !words.takes(with) || words.left() > 0 {
-        return Err(if words.name == "srandmember" { wrong_number(words.name) } else { SYNTAX });
+        return Err(SYNTAX);
     }
     if !(-i64::MAX / 2..=i64::MAX / 2).contains(&count) {
         return Err("ERR value is out of range".into());

@@ -1,64 +1,13 @@
-//! The keys of a command and what it does with each, in the flags of `COMMAND GETKEYSANDFLAGS`. Rights go
-//! by them.
+//! The keys of a request and what it does with each, in the flags of `COMMAND GETKEYSANDFLAGS`. ACL key
+//! patterns are checked against them.
 
 use bytes::Bytes;
 
-use super::Request;
-use crate::kv::operation::{Act, SetAnswer, SortedSetAct, StringAct};
+use super::row::{READ, READ_UPDATE};
+use super::{Request, find_whole};
+use crate::kv::operation::{Act, GeoAct, SetAnswer, SortedSetAct, StringAct};
 
-const READS: &str = "RO access";
-const REPLACES: &str = "OW update";
-const TAKES: &str = "RW access delete";
-const COUNTS: &str = "RW access update";
-
-/// Commands, the flags of the key that they are routed by, and those of their other keys. Any other command
-/// reads, or updates what it does not tell.
-const FLAGS: [(&str, &str, &str); 15] = [
-    (
-        "append hsetnx linsert lpush lpushx pfadd rpush rpushx sadd xgroup|create xgroup|createconsumer",
-        "RW insert",
-        "",
-    ),
-    (
-        "bitop sdiffstore sinterstore sunionstore zdiffstore zinterstore zrangestore zunionstore",
-        REPLACES,
-        READS,
-    ),
-    ("blmove brpoplpush lmove rpoplpush smove", TAKES, "RW insert"),
-    (
-        "blmpop blpop brpop bzmpop bzpopmax bzpopmin getdel lmpop lpop rpop spop zmpop zpopmax zpopmin",
-        TAKES,
-        TAKES,
-    ),
-    ("copy georadius georadiusbymember geosearchstore sort", READS, REPLACES),
-    (
-        "decr decrby eval evalsha fcall getex getset hincrby hincrbyfloat incr incrby incrbyfloat setbit \
-         zincrby",
-        COUNTS,
-        COUNTS,
-    ),
-    ("del unlink", "RM delete", "RM delete"),
-    (
-        "exists hexists hlen hstrlen llen memory|usage object|encoding object|freq object|idletime \
-         object|refcount scard sismember strlen touch type watch xlen zcard",
-        "RO",
-        "RO",
-    ),
-    (
-        "hdel lrem ltrim srem xautoclaim xdel xgroup|delconsumer xgroup|destroy xtrim zrem zremrangebylex \
-         zremrangebyrank zremrangebyscore",
-        "RW delete",
-        "",
-    ),
-    ("mset psetex restore set setex", REPLACES, REPLACES),
-    ("msetnx setnx", "OW insert", "OW insert"),
-    ("pfmerge", "RW access insert", READS),
-    ("rename", TAKES, REPLACES),
-    ("renamenx", TAKES, "OW insert"),
-    ("xinfo|consumers xpending xreadgroup", READS, READS),
-];
-
-/// As often as the command names them. `name` has its subcommand.
+/// Lists a key as often as the command names it. `name` includes the subcommand.
 pub fn key_uses<'r>(name: &str, request: &'r Request) -> Vec<(&'r Bytes, &'static str)> {
     let act = request.operation().map(|operation| &operation.act);
     let keys: Vec<&Bytes> = match (request, request.operation()) {
@@ -71,21 +20,16 @@ pub fn key_uses<'r>(name: &str, request: &'r Request) -> Vec<(&'r Bytes, &'stati
         }
         _ => return Vec::new(),
     };
-    let (first, others) =
-        match (act, FLAGS.iter().find(|(names, ..)| names.split(' ').any(|known| known == name))) {
-            (
-                Some(Act::String(
-                    StringAct::Set { answer: SetAnswer::Old, .. } | StringAct::BitFields { .. },
-                )),
-                _,
-            ) if request.is_write() => (COUNTS, ""),
-            (_, Some((_, first, others))) => (*first, *others),
-            _ if request.is_write() => ("RW update", "RW update"),
-            _ => (READS, READS),
-        };
+    // As in Redis, the flags of `SET` and `BITFIELD` depend on their options.
+    let (first, others) = match act {
+        Some(Act::String(StringAct::Set { answer: SetAnswer::Old, .. })) => (READ_UPDATE, READ_UPDATE),
+        Some(Act::String(StringAct::BitFields { .. })) if !request.is_write() => (READ, READ),
+        _ => find_whole(name).map_or((READ_UPDATE, READ_UPDATE), |command| command.key_flags),
+    };
     let mut all: Vec<_> =
         keys.into_iter().zip([first].into_iter().chain(std::iter::repeat(others))).collect();
-    if name == "geosearchstore" {
+    // `GEOSEARCHSTORE` names its destination first, but is routed by its source.
+    if matches!(act, Some(Act::Geo(GeoAct::Search(search))) if !search.is_old_form) {
         all.reverse();
     }
     all

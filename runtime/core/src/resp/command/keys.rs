@@ -1,54 +1,111 @@
 //! Commands on keys, whatever they hold.
 
-use bytes::Bytes;
-
-use super::words::Words;
-use super::{NOT_AN_INTEGER, Refused, Request, SCAN_COUNT_DEFAULT, SYNTAX, Scan, on};
+use super::row::*;
+use super::subcommands::help;
+use super::words::{MILLISECONDS, SECONDS, Words};
+use super::{NOT_AN_INTEGER, Parse, Refused, Request, SYNTAX, on, scans};
 use crate::kv::number::parse_exact;
 use crate::kv::operation::{Act, ExpireCondition, KeyAct, Sort};
-use crate::kv::{Expiry, Value, rdb};
+use crate::kv::{Expiry, rdb};
 
-pub fn request(words: &mut Words<'_>) -> Result<Request, Refused> {
-    match words.name {
-        "scan" => return scan(words).map(Request::Scan),
-        "keys" => return Ok(Request::Keys { pattern: words.next()? }),
-        "randomkey" => return Ok(Request::RandomKey),
-        "object" => return object(words),
-        "sort" | "sort_ro" => {
-            return Ok(Request::Operation(on(words.next()?, Act::Sort(Box::new(sort(words)?)))));
-        }
-        "move" => {
-            return Err(
-                "ERR MOVE is not supported: databases lie on different servers; use DUMP and RESTORE".into(),
-            );
-        }
-        _ => {}
-    }
-    let key = words.next()?;
-    let act = match words.name {
-        "exists" | "touch" => KeyAct::Exists { others: words.rest() },
-        "del" | "unlink" => KeyAct::Delete { others: words.rest() },
-        "expire" => expire(words, 1000, false)?,
-        "pexpire" => expire(words, 1, false)?,
-        "expireat" => expire(words, 1000, true)?,
-        "pexpireat" => expire(words, 1, true)?,
-        "persist" => KeyAct::Persist,
-        "ttl" => KeyAct::Remaining { in_seconds: true },
-        "pttl" => KeyAct::Remaining { in_seconds: false },
-        "expiretime" => KeyAct::ExpiresAt { in_seconds: true },
-        "pexpiretime" => KeyAct::ExpiresAt { in_seconds: false },
-        "dump" => KeyAct::Dump,
-        "restore" => restore(words)?,
-        "type" => KeyAct::Type,
-        "rename" => KeyAct::Rename { to: words.next()?, only_if_absent: false },
-        "renamenx" => KeyAct::Rename { to: words.next()?, only_if_absent: true },
-        _ => copy(words, &key)?,
-    };
-    Ok(Request::Operation(on(key, Act::Key(act))))
+#[rustfmt::skip]
+pub const ROWS: &[CommandInfo] = &group("generic", [
+    row("copy", -3, Grows, Basic, two(READ, REPLACE), KEYSPACE | SLOW, copy),
+    row("del", -2, Writes, Basic, all(REMOVE, REMOVE), KEYSPACE | SLOW, delete),
+    row("dump", 2, Reads, Basic, one(READ), KEYSPACE | SLOW, |words| on(words.next()?, KeyAct::Dump)),
+    row("exists", -2, Reads, Basic, all(INSPECT, INSPECT), KEYSPACE | FAST, exists),
+    row("expire", -3, Writes, Basic, one(UPDATE), KEYSPACE | FAST, |words| expire(words, SECONDS, false)),
+    row("expireat", -3, Writes, Basic, one(UPDATE), KEYSPACE | FAST, |words| expire(words, SECONDS, true)),
+    row("expiretime", 2, Reads, Basic, one(READ), KEYSPACE | FAST,
+        |words| on(words.next()?, KeyAct::ExpiresAt { in_seconds: true })),
+    row("keys", 2, Reads, Settings, NO_KEYS, KEYSPACE | SLOW | DANGEROUS,
+        |words| Ok(Request::Keys { pattern: words.next()? })),
+    row("move", 3, Writes, Basic, one(UPDATE), KEYSPACE | FAST, |_| Err(NO_MOVE.into())),
+    container("object", second(INSPECT), OBJECT),
+    row("persist", 2, Writes, Basic, one(UPDATE), KEYSPACE | FAST,
+        |words| on(words.next()?, KeyAct::Persist)),
+    row("pexpire", -3, Writes, Basic, one(UPDATE), KEYSPACE | FAST,
+        |words| expire(words, MILLISECONDS, false)),
+    row("pexpireat", -3, Writes, Basic, one(UPDATE), KEYSPACE | FAST,
+        |words| expire(words, MILLISECONDS, true)),
+    row("pexpiretime", 2, Reads, Basic, one(READ), KEYSPACE | FAST,
+        |words| on(words.next()?, KeyAct::ExpiresAt { in_seconds: false })),
+    row("pttl", 2, Reads, Basic, one(READ), KEYSPACE | FAST,
+        |words| on(words.next()?, KeyAct::Remaining { in_seconds: false })),
+    row("randomkey", 1, Reads, Basic, NO_KEYS, KEYSPACE | SLOW, |_| Ok(Request::RandomKey)),
+    row("rename", 3, Writes, Basic, two(TAKE, REPLACE), KEYSPACE | SLOW, |words| rename(words, false)),
+    row("renamenx", 3, Writes, Basic, two(TAKE, CREATE), KEYSPACE | FAST, |words| rename(words, true)),
+    row("restore", -4, Grows, Settings, one(REPLACE), KEYSPACE | SLOW | DANGEROUS,
+        |words| on(words.next()?, restore(words)?)),
+    row("scan", -2, Reads, Settings, NO_KEYS, KEYSPACE | SLOW, scans::of_keys),
+    row("sort", -2, Grows, Settings, one_and(READ, REPLACE), SET | ZSET | LIST | SLOW | DANGEROUS,
+        |words| sort(words, true)),
+    row("sort_ro", -2, Reads, Settings, one(READ), SET | ZSET | LIST | SLOW | DANGEROUS,
+        |words| sort(words, false)),
+    row("touch", -2, Reads, Basic, all(INSPECT, INSPECT), KEYSPACE | FAST, exists),
+    row("ttl", 2, Reads, Basic, one(READ), KEYSPACE | FAST,
+        |words| on(words.next()?, KeyAct::Remaining { in_seconds: true })),
+    row("type", 2, Reads, Basic, one(INSPECT), KEYSPACE | FAST, |words| on(words.next()?, KeyAct::Type)),
+    row("unlink", -2, Writes, Basic, all(REMOVE, REMOVE), KEYSPACE | FAST, delete),
+]);
+
+#[rustfmt::skip]
+const OBJECT: &[Subcommand] = &[
+    subcommand(
+        row("object|encoding", 3, Reads, Basic, second(INSPECT), KEYSPACE | SLOW,
+            |words| on(words.next()?, KeyAct::Encoding)),
+        &[
+            "ENCODING <key>",
+            "    Return the kind of internal representation used in order to store the value",
+            "    associated with a <key>.",
+        ],
+    ),
+    subcommand(
+        row("object|freq", 3, Reads, Basic, second(INSPECT), KEYSPACE | SLOW,
+            |words| on(words.next()?, KeyAct::Frequency)),
+        &[
+            "FREQ <key>",
+            "    Return the access frequency index of the <key>. The returned integer is",
+            "    proportional to the logarithm of the recent access frequency of the key.",
+        ],
+    ),
+    subcommand(
+        row("object|idletime", 3, Reads, Basic, second(INSPECT), KEYSPACE | SLOW,
+            |words| on(words.next()?, KeyAct::IdleTime)),
+        &[
+            "IDLETIME <key>",
+            "    Return the idle time of the <key>, that is the approximated number of",
+            "    seconds elapsed since the last access to the key.",
+        ],
+    ),
+    subcommand(
+        row("object|refcount", 3, Reads, Basic, second(INSPECT), KEYSPACE | SLOW,
+            |words| on(words.next()?, KeyAct::References)),
+        &[
+            "REFCOUNT <key>",
+            "    Return the number of references of the value associated with the specified",
+            "    <key>.",
+        ],
+    ),
+    help("object|help", KEYSPACE | SLOW),
+];
+
+const NO_MOVE: &str = "ERR MOVE is not supported: databases lie on different servers; use DUMP and RESTORE";
+
+fn delete(words: &mut Words<'_>) -> Parse {
+    on(words.next()?, KeyAct::Delete { others: words.rest() })
 }
 
-fn expire(words: &mut Words<'_>, unit_ms: i64, is_absolute: bool) -> Result<KeyAct, Refused> {
-    let number = words.next()?;
+fn exists(words: &mut Words<'_>) -> Parse {
+    on(words.next()?, KeyAct::Exists { others: words.rest() })
+}
+
+fn rename(words: &mut Words<'_>, only_if_absent: bool) -> Parse {
+    on(words.next()?, KeyAct::Rename { to: words.next()?, only_if_absent })
+}
+
+fn expire(words: &mut Words<'_>, unit_ms: i64, is_absolute: bool) -> Parse {
+    let (key, number) = (words.next()?, words.next()?);
     let (mut nx, mut xx, mut gt, mut lt) = (false, false, false, false);
     while words.left() > 0 {
         let all = [("nx", &mut nx), ("xx", &mut xx), ("gt", &mut gt), ("lt", &mut lt)];
@@ -74,7 +131,7 @@ fn expire(words: &mut Words<'_>, unit_ms: i64, is_absolute: bool) -> Result<KeyA
         (xx, ExpireCondition::Expires),
     ];
     let condition = all.into_iter().find(|(is, _)| *is).map(|(_, condition)| condition);
-    Ok(KeyAct::Expire { expiry, condition })
+    on(key, KeyAct::Expire { expiry, condition })
 }
 
 /// `IDLETIME` and `FREQ` are looked at and forgotten: nothing here goes by them.
@@ -112,26 +169,26 @@ fn restore(words: &mut Words<'_>) -> Result<KeyAct, Refused> {
     }
 }
 
-fn sort(words: &mut Words<'_>) -> Result<Sort, Refused> {
-    let mut sort = Sort::default();
+fn sort(words: &mut Words<'_>, may_store: bool) -> Parse {
+    let (key, mut sort) = (words.next()?, Sort::default());
     while let Ok(option) = words.next() {
         match &option.to_ascii_lowercase()[..] {
             order @ (b"asc" | b"desc") => sort.is_descending = order == b"desc",
             b"alpha" => sort.by_bytes = true,
             b"by" => sort.by = Some(words.next()?),
             b"get" => sort.gets.push(words.next()?),
-            b"store" if words.name == "sort" => sort.into = Some(words.next()?),
+            b"store" if may_store => sort.into = Some(words.next()?),
             b"limit" if words.left() > 1 => {
                 (sort.offset, sort.count) = (words.integer()?.max(0) as u64, words.integer()?.try_into().ok())
             }
             _ => return Err(SYNTAX),
         }
     }
-    Ok(sort)
+    on(key, Act::Sort(Box::new(sort)))
 }
 
-fn copy(words: &mut Words<'_>, key: &Bytes) -> Result<KeyAct, Refused> {
-    let to = words.next()?;
+fn copy(words: &mut Words<'_>) -> Parse {
+    let (key, to) = (words.next()?, words.next()?);
     let mut replaces = false;
     while words.left() > 0 {
         if words.takes("replace") {
@@ -142,95 +199,8 @@ fn copy(words: &mut Words<'_>, key: &Bytes) -> Result<KeyAct, Refused> {
             return Err(SYNTAX);
         }
     }
-    if to == *key {
+    if to == key {
         return Err("ERR source and destination objects are the same".into());
     }
-    Ok(KeyAct::Copy { to, replaces })
-}
-
-/// What `OBJECT HELP` answers, in Redis's words.
-const OBJECT_HELP: [&str; 15] = [
-    "OBJECT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    "ENCODING <key>",
-    "    Return the kind of internal representation used in order to store the value",
-    "    associated with a <key>.",
-    "FREQ <key>",
-    "    Return the access frequency index of the <key>. The returned integer is",
-    "    proportional to the logarithm of the recent access frequency of the key.",
-    "IDLETIME <key>",
-    "    Return the idle time of the <key>, that is the approximated number of",
-    "    seconds elapsed since the last access to the key.",
-    "REFCOUNT <key>",
-    "    Return the number of references of the value associated with the specified",
-    "    <key>.",
-    "HELP",
-    "    Prints this help.",
-];
-
-fn object(words: &mut Words<'_>) -> Result<Request, Refused> {
-    let all = [
-        ("encoding", KeyAct::Encoding),
-        ("freq", KeyAct::Frequency),
-        ("idletime", KeyAct::IdleTime),
-        ("refcount", KeyAct::References),
-    ];
-    if words.takes("help") && words.left() == 0 {
-        let line = |line: &&'static str| Value::Word(Bytes::from_static(line.as_bytes()));
-        return Ok(Request::Known(Value::Array(OBJECT_HELP.iter().map(line).collect())));
-    }
-    let word = String::from_utf8_lossy(&words.all[1]).into_owned();
-    match all.into_iter().find(|(name, _)| word.eq_ignore_ascii_case(name)) {
-        Some((_, act)) if words.all.len() == 3 => {
-            Ok(Request::Operation(on(words.all[2].clone(), Act::Key(act))))
-        }
-        None if !word.eq_ignore_ascii_case("help") => {
-            Err(format!("ERR unknown subcommand '{word}'. Try OBJECT HELP.").into())
-        }
-        _ => Err(super::wrong_number(&format!("object|{}", word.to_ascii_lowercase()))),
-    }
-}
-
-/// Cursors are decimal numbers.
-pub fn cursor(words: &mut Words<'_>) -> Result<u64, Refused> {
-    let word = words.next()?;
-    let cursor = std::str::from_utf8(&word).ok().and_then(|word| word.parse().ok());
-    cursor.ok_or("ERR invalid cursor".into())
-}
-
-/// The words behind a cursor.
-pub struct ScanOptions {
-    pub pattern: Option<Bytes>,
-    pub count: u32,
-    pub kind: Option<Bytes>,
-}
-
-pub fn scan_options(words: &mut Words<'_>) -> Result<ScanOptions, Refused> {
-    let mut options = ScanOptions { pattern: None, count: SCAN_COUNT_DEFAULT, kind: None };
-    while words.left() > 0 {
-        let is_pattern = words.takes("match");
-        let is_count = !is_pattern && words.takes("count");
-        let is_kind = !is_pattern && !is_count && words.name == "scan" && words.takes("type");
-        if !(is_pattern || is_count || is_kind) || words.left() == 0 {
-            return Err(SYNTAX);
-        }
-        let word = words.next()?;
-        if is_pattern {
-            options.pattern = Some(word).filter(|pattern| pattern != "*");
-        } else if is_kind {
-            options.kind = Some(word.to_ascii_lowercase().into());
-        } else {
-            let count = parse_exact(&word).ok_or(NOT_AN_INTEGER)?;
-            if count < 1 {
-                return Err(SYNTAX);
-            }
-            options.count = u32::try_from(count).unwrap_or(u32::MAX);
-        }
-    }
-    Ok(options)
-}
-
-fn scan(words: &mut Words<'_>) -> Result<Scan, Refused> {
-    let cursor = cursor(words)?;
-    let ScanOptions { pattern, count, kind } = scan_options(words)?;
-    Ok(Scan { cursor, pattern, count, kind })
+    on(key, KeyAct::Copy { to, replaces })
 }

@@ -1,83 +1,88 @@
 //! Commands on lists.
 
+use bytes::Bytes;
+
+use super::row::*;
 use super::words::Words;
-use super::{Blocking, NOT_AN_INTEGER, Refused, Request, SYNTAX, on};
-use crate::kv::Value;
+use super::{NOT_AN_INTEGER, Parse, Refused, Request, SYNTAX, blocking, on, operation, wrong_number};
 use crate::kv::decimal::parse_float;
 use crate::kv::number::parse_exact;
-use crate::kv::operation::{Act, End, ListAct, Operation};
+use crate::kv::operation::End::{self, Left, Right};
+use crate::kv::operation::{ListAct, Operation};
 
-pub fn request(words: &mut Words<'_>) -> Result<Request, Refused> {
-    match words.name {
-        "blpop" => return pop_from_any(words, End::Left),
-        "brpop" => return pop_from_any(words, End::Right),
-        "blmpop" => {
-            let timeout_ms = timeout_ms(words)?;
-            let operation = pop_first(words)?;
-            return Ok(Request::Blocking(Blocking { operation, timeout_ms, nothing: Value::NilArray }));
-        }
-        "lmpop" => return pop_first(words).map(Request::Operation),
-        _ => {}
-    }
-    let key = words.next()?;
-    let operation = on(key, Act::List(act(words)?));
-    if !matches!(words.name, "blmove" | "brpoplpush") {
-        return Ok(Request::Operation(operation));
-    }
-    let timeout_ms = timeout_ms(words)?;
-    Ok(Request::Blocking(Blocking { operation, timeout_ms, nothing: Value::NilArray }))
+#[rustfmt::skip]
+pub const ROWS: &[CommandInfo] = &group("list", [
+    row("blmove", 6, Writes, Basic, two(TAKE, INSERT), LIST | SLOW | BLOCKING,
+        |words| blocking(move_element(words)?, timeout_ms(words)?)),
+    row("blmpop", -5, Writes, Basic, movable(TAKE), LIST | SLOW | BLOCKING, blocking_pop_first),
+    row("blpop", -3, Writes, Basic, but_last(TAKE), LIST | SLOW | BLOCKING,
+        |words| blocking_pop(words, Left)),
+    row("brpop", -3, Writes, Basic, but_last(TAKE), LIST | SLOW | BLOCKING,
+        |words| blocking_pop(words, Right)),
+    row("brpoplpush", 4, Writes, Basic, two(TAKE, INSERT), LIST | SLOW | BLOCKING,
+        |words| blocking(move_right_to_left(words)?, timeout_ms(words)?)),
+    row("lindex", 3, Reads, Basic, one(READ), LIST | SLOW,
+        |words| on(words.next()?, ListAct::Index { index: words.integer()? })),
+    row("linsert", 5, Grows, Basic, one(INSERT), LIST | SLOW, insert),
+    row("llen", 2, Reads, Basic, one(INSPECT), LIST | FAST, |words| on(words.next()?, ListAct::Length)),
+    row("lmove", 5, Writes, Basic, two(TAKE, INSERT), LIST | SLOW,
+        |words| move_element(words).map(Request::Operation)),
+    row("lmpop", -4, Writes, Basic, movable(TAKE), LIST | SLOW,
+        |words| pop_first(words).map(Request::Operation)),
+    row("lpop", -2, Writes, Basic, one(TAKE), LIST | FAST, |words| pop(words, Left)),
+    row("lpos", -3, Reads, Basic, one(READ), LIST | SLOW, |words| on(words.next()?, position(words)?)),
+    row("lpush", -3, Grows, Basic, one(INSERT), LIST | FAST, |words| push(words, Left, false)),
+    row("lpushx", -3, Grows, Basic, one(INSERT), LIST | FAST, |words| push(words, Left, true)),
+    row("lrange", 4, Reads, Basic, one(READ), LIST | SLOW,
+        |words| on(words.next()?, ListAct::Range { span: words.span()? })),
+    row("lrem", 4, Writes, Basic, one(DELETE), LIST | SLOW,
+        |words| on(words.next()?, ListAct::Remove { count: words.integer()?, element: words.next()? })),
+    row("lset", 4, Grows, Basic, one(UPDATE), LIST | SLOW,
+        |words| on(words.next()?, ListAct::Set { index: words.integer()?, element: words.next()? })),
+    row("ltrim", 4, Writes, Basic, one(DELETE), LIST | SLOW,
+        |words| on(words.next()?, ListAct::Trim { span: words.span()? })),
+    row("rpop", -2, Writes, Basic, one(TAKE), LIST | FAST, |words| pop(words, Right)),
+    row("rpoplpush", 3, Writes, Basic, two(TAKE, INSERT), LIST | SLOW,
+        |words| move_right_to_left(words).map(Request::Operation)),
+    row("rpush", -3, Grows, Basic, one(INSERT), LIST | FAST, |words| push(words, Right, false)),
+    row("rpushx", -3, Grows, Basic, one(INSERT), LIST | FAST, |words| push(words, Right, true)),
+]);
+
+fn push(words: &mut Words<'_>, end: End, only_if_present: bool) -> Parse {
+    on(words.next()?, ListAct::Push { end, elements: words.rest(), only_if_present })
 }
 
-fn act(words: &mut Words<'_>) -> Result<ListAct, Refused> {
-    Ok(match words.name {
-        "lpush" | "rpush" | "lpushx" | "rpushx" => ListAct::Push {
-            end: if words.name.starts_with('l') { End::Left } else { End::Right },
-            elements: words.rest(),
-            only_if_present: words.name.ends_with('x'),
-        },
-        "lpop" | "rpop" => {
-            if words.left() > 1 {
-                return Err(super::wrong_number(words.name));
-            }
-            let count = if words.left() > 0 { Some(words.positive()?) } else { None };
-            ListAct::Pop { end: if words.name == "lpop" { End::Left } else { End::Right }, count }
-        }
-        "llen" => ListAct::Length,
-        "lrange" => ListAct::Range { span: words.span()? },
-        "lindex" => ListAct::Index { index: words.integer()? },
-        "lset" => {
-            let index = words.integer()?;
-            ListAct::Set { index, element: words.next()? }
-        }
-        "ltrim" => ListAct::Trim { span: words.span()? },
-        "lrem" => {
-            let count = words.integer()?;
-            ListAct::Remove { count, element: words.next()? }
-        }
-        "linsert" => {
-            let is_before = words.takes("before");
-            if !is_before && !words.takes("after") {
-                return Err(SYNTAX);
-            }
-            let pivot = words.next()?;
-            ListAct::Insert { is_before, pivot, element: words.next()? }
-        }
-        "lpos" => position(words)?,
-        "rpoplpush" | "brpoplpush" => {
-            ListAct::Move { to: words.next()?, from_end: End::Right, to_end: End::Left }
-        }
-        _ => {
-            let to = words.next()?;
-            ListAct::Move { to, from_end: end(words)?, to_end: end(words)? }
-        }
-    })
+fn pop(words: &mut Words<'_>, end: End) -> Parse {
+    let key = words.next()?;
+    if words.left() > 1 {
+        return Err(wrong_number(words.name));
+    }
+    let count = if words.left() > 0 { Some(words.positive()?) } else { None };
+    on(key, ListAct::Pop { end, count })
+}
+
+fn insert(words: &mut Words<'_>) -> Parse {
+    let (key, is_before) = (words.next()?, words.takes("before"));
+    if !is_before && !words.takes("after") {
+        return Err(SYNTAX);
+    }
+    on(key, ListAct::Insert { is_before, pivot: words.next()?, element: words.next()? })
+}
+
+fn move_element(words: &mut Words<'_>) -> Result<Operation, Refused> {
+    let (from, to) = (words.next()?, words.next()?);
+    Ok(operation(from, ListAct::Move { to, from_end: end(words)?, to_end: end(words)? }))
+}
+
+fn move_right_to_left(words: &mut Words<'_>) -> Result<Operation, Refused> {
+    Ok(operation(words.next()?, ListAct::Move { to: words.next()?, from_end: Right, to_end: Left }))
 }
 
 fn end(words: &mut Words<'_>) -> Result<End, Refused> {
     if words.takes("left") {
-        return Ok(End::Left);
+        return Ok(Left);
     }
-    if words.takes("right") { Ok(End::Right) } else { Err(SYNTAX) }
+    if words.takes("right") { Ok(Right) } else { Err(SYNTAX) }
 }
 
 fn position(words: &mut Words<'_>) -> Result<ListAct, Refused> {
@@ -119,14 +124,21 @@ pub fn timeout_ms(words: &mut Words<'_>) -> Result<Option<u64>, Refused> {
     Ok((seconds > 0.0).then_some((seconds * 1000.0).ceil() as u64))
 }
 
-fn pop_from_any(words: &mut Words<'_>, end: End) -> Result<Request, Refused> {
-    let last = words.all.len() - 1;
-    let mut behind = Words { name: words.name, all: words.all, at: last, seed: 0 };
-    let timeout_ms = timeout_ms(&mut behind)?;
+/// The first key, the other keys, and the timeout that follows them.
+pub fn keys_and_timeout(words: &mut Words<'_>) -> Result<(Bytes, Vec<Bytes>, Option<u64>), Refused> {
     let key = words.next()?;
-    let others = words.all[words.at..last].to_vec();
-    let operation = on(key, Act::List(ListAct::PopOne { others, end }));
-    Ok(Request::Blocking(Blocking { operation, timeout_ms, nothing: Value::NilArray }))
+    let others = (1..words.left()).map(|_| words.next()).collect::<Result<_, _>>()?;
+    Ok((key, others, timeout_ms(words)?))
+}
+
+fn blocking_pop(words: &mut Words<'_>, end: End) -> Parse {
+    let (key, others, timeout_ms) = keys_and_timeout(words)?;
+    blocking(operation(key, ListAct::PopOne { others, end }), timeout_ms)
+}
+
+fn blocking_pop_first(words: &mut Words<'_>) -> Parse {
+    let timeout_ms = timeout_ms(words)?;
+    blocking(pop_first(words)?, timeout_ms)
 }
 
 fn pop_first(words: &mut Words<'_>) -> Result<Operation, Refused> {
@@ -134,7 +146,7 @@ fn pop_first(words: &mut Words<'_>) -> Result<Operation, Refused> {
     let end = end(words)?;
     let count = count(words)?;
     let key = keys.remove(0);
-    Ok(on(key, Act::List(ListAct::PopFirst { others: keys, end, count })))
+    Ok(operation(key, ListAct::PopFirst { others: keys, end, count }))
 }
 
 /// `COUNT n` or nothing, and then the end.

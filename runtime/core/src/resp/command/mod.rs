@@ -1,20 +1,31 @@
 //! Words to operations. A command that cannot be understood is refused here, in Redis's words, before it goes
 //! anywhere.
+//!
+//! Each command is one row (`row`) in the file of its group, and `table` collects the rows.
 
+mod bits;
 mod channels;
 mod connection;
 mod geo;
 mod hashes;
+mod hyperloglog;
 mod key_uses;
 mod keys;
 mod lists;
+mod ranges;
+mod row;
+mod scans;
 mod scripts;
+mod server;
 mod sets;
 mod sorted_sets;
 mod split;
 mod streams;
 mod strings;
 mod subcommands;
+mod table;
+#[cfg(test)]
+mod tests;
 mod words;
 
 use std::borrow::Cow;
@@ -22,16 +33,17 @@ use std::borrow::Cow;
 use bytes::Bytes;
 
 use super::glob::matches;
-use super::table::{self, CommandInfo};
 use crate::kv::channels::Question;
-use crate::kv::operation::{Act, HyperLogLogAct, NamespaceAct, Operation, Script};
+use crate::kv::operation::{Act, NamespaceAct, Operation, Script};
 use crate::kv::{Score, Value};
 
 pub use channels::Subscription;
-pub use connection::{ConnectionCommand, Replies, time};
+pub use connection::{ConnectionCommand, Replies};
 pub use key_uses::key_uses;
+pub use row::{Access, CATEGORIES, CommandInfo, Subcommand};
+pub use server::time;
 pub use split::{Gather, gathered};
-pub use subcommands::names as subcommand_names;
+pub use table::{COMMANDS, find, find_whole, rows};
 use words::Words;
 
 /// `COUNT` of a `SCAN` without one.
@@ -43,6 +55,9 @@ const TOLD_MAX_BYTES: usize = 128;
 
 /// The error that the application gets.
 pub type Refused = Cow<'static, str>;
+
+/// The result of a command's parser.
+type Parse = Result<Request, Refused>;
 
 /// What a command asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -125,7 +140,7 @@ impl Request {
             },
             _ => return None,
         };
-        Some(on(Bytes::new(), Act::Namespace(act)))
+        Some(operation(Bytes::new(), Act::Namespace(act)))
     }
 
     /// What it does with keys, unless it is a script.
@@ -204,21 +219,13 @@ pub fn named(name: &Bytes) -> Option<&'static CommandInfo> {
     let lower = lower.get_mut(..name.len())?;
     lower.copy_from_slice(name);
     lower.make_ascii_lowercase();
-    std::str::from_utf8(lower).ok().and_then(table::find)
+    std::str::from_utf8(lower).ok().and_then(find)
 }
 
 /// The name of a command that was understood, with its subcommand: `client|id`.
 pub fn whole_name(words: &[Bytes]) -> &'static str {
-    match words.first().and_then(named) {
-        // One that begins with a key has none.
-        Some(command) if words.len() > 1 && command.keys.0 != 1 => subcommand_names()
-            .find(|whole| {
-                let sub = whole.strip_prefix(command.name).and_then(|rest| rest.strip_prefix('|'));
-                sub.is_some_and(|sub| words[1].eq_ignore_ascii_case(sub.as_bytes()))
-            })
-            .unwrap_or(command.name),
-        command => command.map_or("", |command| command.name),
-    }
+    let Some(command) = words.first().and_then(named) else { return "" };
+    words.get(1).and_then(|word| command.subcommand(word)).unwrap_or(command).name
 }
 
 /// The answer to `Request::Matching`, from that of its operation.
@@ -241,29 +248,16 @@ fn has_arity(arity: i32, words: &[Bytes]) -> bool {
     }
 }
 
-fn understand(command: &CommandInfo, words: &[Bytes], seed: u64) -> Result<Request, Refused> {
-    let mut words = Words { name: command.name, all: words, at: 1, seed };
-    match command.group {
-        "connection" | "server" | "transactions" => connection::request(&mut words),
-        "generic" => keys::request(&mut words),
-        "string" | "bitmap" => strings::operation(&mut words).map(Request::Operation),
-        "geo" => geo::request(&mut words),
-        "hyperloglog" => {
-            let act = match command.name {
-                "pfadd" => HyperLogLogAct::Add,
-                "pfcount" => HyperLogLogAct::Count,
-                _ => HyperLogLogAct::Merge,
-            };
-            Ok(Request::Operation(on(words.next()?, Act::HyperLogLog(act(words.rest())))))
-        }
-        "list" => lists::request(&mut words),
-        "hash" => hashes::request(&mut words),
-        "set" => sets::request(&mut words),
-        "stream" => streams::request(&mut words),
-        "pubsub" => channels::request(&mut words),
-        "scripting" => scripts::request(&mut words),
-        _ => sorted_sets::request(&mut words),
+/// Runs the parser of a command whose arity was checked, or the parser of its subcommand.
+fn understand(command: &CommandInfo, all: &[Bytes], seed: u64) -> Parse {
+    let Some(word) = all.get(1).filter(|_| !command.subcommands.is_empty()) else {
+        return (command.parser)(&mut Words { name: command.name, all, at: 1, seed });
+    };
+    let subcommand = command.subcommand(word).ok_or_else(|| subcommands::unknown(command.name, word))?;
+    if !has_arity(subcommand.arity, all) {
+        return Err(wrong_number(subcommand.name));
     }
+    (subcommand.parser)(&mut Words { name: subcommand.name, all, at: 2, seed })
 }
 
 fn unknown(words: &[Bytes]) -> Refused {
@@ -287,8 +281,18 @@ const SYNTAX: Refused = Cow::Borrowed("ERR syntax error");
 const NOT_AN_INTEGER: Refused = Cow::Borrowed("ERR value is not an integer or out of range");
 const NOT_POSITIVE: Refused = Cow::Borrowed("ERR value is out of range, must be positive");
 
-fn on(key: Bytes, act: Act) -> Operation {
-    Operation { key, act }
+fn operation(key: Bytes, act: impl Into<Act>) -> Operation {
+    Operation { key, act: act.into() }
+}
+
+/// The request for one act on a key.
+fn on(key: Bytes, act: impl Into<Act>) -> Parse {
+    Ok(Request::Operation(operation(key, act)))
+}
+
+/// The request for an operation that waits for data.
+fn blocking(operation: Operation, timeout_ms: Option<u64>) -> Parse {
+    Ok(Request::Blocking(Blocking { operation, timeout_ms, nothing: Value::NilArray }))
 }
 
 fn score(number: f64) -> Score {

@@ -1,14 +1,101 @@
 //! `EVAL` and its like, `SCRIPT` and `FUNCTION`.
 
-use super::connection::ConnectionCommand;
+use super::connection::for_slave;
+use super::row::*;
+use super::subcommands::help;
 use super::words::Words;
-use super::{Refused, Request, subcommands};
+use super::{Parse, Request};
 use crate::kv::operation::Script;
 
-pub fn request(words: &mut Words<'_>) -> Result<Request, Refused> {
-    if matches!(words.name, "script" | "function") {
-        return subcommand(words);
-    }
+#[rustfmt::skip]
+pub const ROWS: &[CommandInfo] = &group("scripting", [
+    row("eval", -3, RunsScript, Scripts, movable(READ_UPDATE), SCRIPTING | SLOW,
+        |words| call(words, By::Source, false)),
+    row("eval_ro", -3, RunsReader, Scripts, movable(READ), SCRIPTING | SLOW,
+        |words| call(words, By::Source, true)),
+    row("evalsha", -3, RunsScript, Scripts, movable(READ_UPDATE), SCRIPTING | SLOW,
+        |words| call(words, By::Digest, false)),
+    row("evalsha_ro", -3, RunsReader, Scripts, movable(READ), SCRIPTING | SLOW,
+        |words| call(words, By::Digest, true)),
+    row("fcall", -3, RunsScript, Scripts, movable(READ_UPDATE), SCRIPTING | SLOW,
+        |words| call(words, By::Function, false)),
+    row("fcall_ro", -3, RunsReader, Scripts, movable(READ), SCRIPTING | SLOW,
+        |words| call(words, By::Function, true)),
+    container("function", NO_KEYS, FUNCTION),
+    container("script", NO_KEYS, SCRIPT),
+]);
+
+#[rustfmt::skip]
+const FUNCTION: &[Subcommand] = &[
+    subcommand(
+        row("function|delete", 3, Writes, Settings, NO_KEYS, SCRIPTING | SLOW, for_slave),
+        &["DELETE <library>", "    Remove a library."],
+    ),
+    subcommand(
+        row("function|dump", 2, NoData, Settings, NO_KEYS, SCRIPTING | SLOW, for_slave),
+        &["DUMP", "    Pack all libraries for RESTORE."],
+    ),
+    subcommand(
+        row("function|flush", -2, Writes, Settings, NO_KEYS, SCRIPTING | SLOW,
+            |words| flush(words, "ERR FUNCTION FLUSH only supports SYNC|ASYNC option")),
+        &["FLUSH [ASYNC|SYNC]", "    Remove all libraries."],
+    ),
+    subcommand(
+        row("function|kill", 2, NoData, Basic, NO_KEYS, SCRIPTING | SLOW, |_| Err(NOT_BUSY.into())),
+        &["KILL", "    Not needed: a function is ended after script_timeout_ms."],
+    ),
+    subcommand(
+        row("function|list", -2, NoData, Settings, NO_KEYS, SCRIPTING | SLOW, for_slave),
+        &["LIST [LIBRARYNAME <pattern>] [WITHCODE]", "    Describe the libraries."],
+    ),
+    subcommand(
+        row("function|load", -3, Grows, Settings, NO_KEYS, SCRIPTING | SLOW, for_slave),
+        &["LOAD [REPLACE] <code>", "    Keep a library in the cluster."],
+    ),
+    subcommand(
+        row("function|restore", -3, Grows, Settings, NO_KEYS, SCRIPTING | SLOW, for_slave),
+        &["RESTORE <payload> [FLUSH|APPEND|REPLACE]", "    Load what DUMP has packed."],
+    ),
+    subcommand(
+        row("function|stats", 2, NoData, Settings, NO_KEYS, SCRIPTING | SLOW, for_slave),
+        &["STATS", "    Count libraries and functions."],
+    ),
+    help("function|help", SCRIPTING | SLOW),
+];
+
+#[rustfmt::skip]
+const SCRIPT: &[Subcommand] = &[
+    subcommand(
+        row("script|exists", -3, NoData, Basic, NO_KEYS, SCRIPTING | SLOW, for_slave),
+        &["EXISTS <sha1> [<sha1> ...]", "    Tell which of these scripts this slave knows."],
+    ),
+    subcommand(
+        row("script|flush", -2, NoData, Basic, NO_KEYS, SCRIPTING | SLOW,
+            |words| flush(words, "ERR SCRIPT FLUSH only support SYNC|ASYNC option")),
+        &["FLUSH [ASYNC|SYNC]", "    Forget all scripts."],
+    ),
+    subcommand(
+        row("script|kill", 2, NoData, Basic, NO_KEYS, SCRIPTING | SLOW, |_| Err(NOT_BUSY.into())),
+        &["KILL", "    Not needed: a script is ended after script_timeout_ms."],
+    ),
+    subcommand(
+        row("script|load", 3, NoData, Basic, NO_KEYS, SCRIPTING | SLOW, for_slave),
+        &["LOAD <script>", "    Remember a script for EVALSHA."],
+    ),
+    help("script|help", SCRIPTING | SLOW),
+];
+
+const NOT_BUSY: &str = "NOTBUSY No scripts in execution right now.";
+
+/// How a call names the code to run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum By {
+    Source,
+    Digest,
+    Function,
+}
+
+fn call(words: &mut Words<'_>, by: By, is_read_only: bool) -> Parse {
     let named = words.next()?;
     let count = usize::try_from(words.integer()?).map_err(|_| "ERR Number of keys can't be negative")?;
     if count > words.left() {
@@ -16,40 +103,17 @@ pub fn request(words: &mut Words<'_>) -> Result<Request, Refused> {
     }
     let mut keys = words.rest();
     let arguments = keys.split_off(count);
-    let mut script = Script {
-        keys,
-        arguments,
-        is_read_only: words.name.ends_with("_ro"),
-        seed: words.seed,
-        ..Script::default()
-    };
-    let is_by_digest = words.name.starts_with("evalsha");
-    if words.name.starts_with("fcall") {
-        script.caller.function = Some(String::from_utf8_lossy(&named).into());
-    } else if is_by_digest {
-        script.digest = named.to_ascii_lowercase().into();
-    } else {
-        script.source = named;
+    let mut script = Script { keys, arguments, is_read_only, seed: words.seed, ..Script::default() };
+    match by {
+        By::Source => script.source = named,
+        By::Digest => script.digest = named.to_ascii_lowercase().into(),
+        By::Function => script.caller.function = Some(String::from_utf8_lossy(&named).into()),
     }
-    Ok(Request::Script { script: Box::new(script), is_by_digest })
+    Ok(Request::Script { script: Box::new(script), is_by_digest: by == By::Digest })
 }
 
-fn subcommand(words: &mut Words<'_>) -> Result<Request, Refused> {
-    let name = subcommands::subcommand(words.name, words.all)?;
-    words.next()?;
-    match name {
-        "script|help" | "function|help" => Ok(Request::Known(subcommands::help(words.name))),
-        "script|kill" | "function|kill" => Err("NOTBUSY No scripts in execution right now.".into()),
-        "script|flush" | "function|flush"
-            if words.left() > 1 || words.left() == 1 && !words.takes("async") && !words.takes("sync") =>
-        {
-            let what = if words.name == "script" {
-                "SCRIPT FLUSH only support"
-            } else {
-                "FUNCTION FLUSH only supports"
-            };
-            Err(format!("ERR {what} SYNC|ASYNC option").into())
-        }
-        name => Ok(Request::Connection(ConnectionCommand { name, words: words.rest() })),
-    }
+fn flush(words: &mut Words<'_>, bad_option: &'static str) -> Parse {
+    words.takes_any(&["async", "sync"]);
+    words.end().map_err(|_| bad_option)?;
+    for_slave(words)
 }

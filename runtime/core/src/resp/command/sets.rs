@@ -1,68 +1,68 @@
 //! Commands on sets.
 
+use super::row::*;
 use super::words::Words;
-use super::{NOT_POSITIVE, Refused, Request, SYNTAX, hashes, keys, on};
+use super::{Parse, Refused, SYNTAX, hashes, on, scans};
 use crate::kv::number::parse_exact;
-use crate::kv::operation::{Act, Combination, SetAct};
+use crate::kv::operation::Combination::{self, Difference, Intersection, Union};
+use crate::kv::operation::SetAct::*;
 
-pub fn request(words: &mut Words<'_>) -> Result<Request, Refused> {
-    if words.name == "sintercard" {
-        let mut keys = words.counted_keys()?;
-        let limit = limit(words)?;
-        let key = keys.remove(0);
-        let act = SetAct::IntersectionLength { others: keys, limit };
-        return Ok(Request::Operation(on(key, Act::Set(act))));
-    }
+#[rustfmt::skip]
+pub const ROWS: &[CommandInfo] = &group("set", [
+    row("sadd", -3, Grows, Basic, one(INSERT), SET | FAST,
+        |words| on(words.next()?, Add { members: words.rest() })),
+    row("scard", 2, Reads, Basic, one(INSPECT), SET | FAST, |words| on(words.next()?, Length)),
+    row("sdiff", -2, Reads, Basic, all(READ, READ), SET | SLOW, |words| combine(words, Difference)),
+    row("sdiffstore", -3, Grows, Basic, all(REPLACE, READ), SET | SLOW, |words| store(words, Difference)),
+    row("sinter", -2, Reads, Basic, all(READ, READ), SET | SLOW, |words| combine(words, Intersection)),
+    row("sintercard", -3, Reads, Basic, movable(READ), SET | SLOW, intersection_length),
+    row("sinterstore", -3, Grows, Basic, all(REPLACE, READ), SET | SLOW, |words| store(words, Intersection)),
+    row("sismember", 3, Reads, Basic, one(INSPECT), SET | FAST,
+        |words| on(words.next()?, Contains { member: words.next()? })),
+    row("smembers", 2, Reads, Basic, one(READ), SET | SLOW, |words| on(words.next()?, Members)),
+    row("smismember", -3, Reads, Basic, one(READ), SET | FAST,
+        |words| on(words.next()?, ContainsMany { members: words.rest() })),
+    row("smove", 4, Writes, Basic, two(TAKE, INSERT), SET | FAST,
+        |words| on(words.next()?, Move { to: words.next()?, member: words.next()? })),
+    row("spop", -2, Writes, Basic, one(TAKE), SET | FAST, pop),
+    row("srandmember", -2, Reads, Basic, one(READ), SET | SLOW, random),
+    row("srem", -3, Writes, Basic, one(DELETE), SET | FAST,
+        |words| on(words.next()?, Remove { members: words.rest() })),
+    row("sscan", -3, Reads, Basic, one(READ), SET | SLOW,
+        |words| scans::of_collection(words, false, |after, count| Scan { after, count })),
+    row("sunion", -2, Reads, Basic, all(READ, READ), SET | SLOW, |words| combine(words, Union)),
+    row("sunionstore", -3, Grows, Basic, all(REPLACE, READ), SET | SLOW, |words| store(words, Union)),
+]);
+
+fn combine(words: &mut Words<'_>, combination: Combination) -> Parse {
+    on(words.next()?, Combine { combination, others: words.rest() })
+}
+
+fn store(words: &mut Words<'_>, combination: Combination) -> Parse {
+    on(words.next()?, CombineInto { combination, sources: words.rest() })
+}
+
+fn intersection_length(words: &mut Words<'_>) -> Parse {
+    let mut keys = words.counted_keys()?;
+    on(keys.remove(0), IntersectionLength { others: keys, limit: limit(words)? })
+}
+
+fn pop(words: &mut Words<'_>) -> Parse {
     let key = words.next()?;
-    if words.name == "sscan" {
-        let after = keys::cursor(words)?;
-        let options = keys::scan_options(words)?;
-        let act = Act::Set(SetAct::Scan { after, count: options.count });
-        return Ok(hashes::scanned(key, act, options.pattern, false));
+    if words.left() > 1 {
+        return Err(SYNTAX);
     }
-    Ok(Request::Operation(on(key, Act::Set(act(words)?))))
+    let count = if words.left() > 0 { Some(words.positive()?) } else { None };
+    on(key, Pop { count, seed: words.seed })
 }
 
-fn act(words: &mut Words<'_>) -> Result<SetAct, Refused> {
-    Ok(match words.name {
-        "sadd" => SetAct::Add { members: words.rest() },
-        "srem" => SetAct::Remove { members: words.rest() },
-        "sismember" => SetAct::Contains { member: words.next()? },
-        "smismember" => SetAct::ContainsMany { members: words.rest() },
-        "smembers" => SetAct::Members,
-        "scard" => SetAct::Length,
-        "spop" => match words.left() {
-            0 => SetAct::Pop { count: None, seed: words.seed },
-            1 => {
-                let count = parse_exact(&words.next()?).and_then(|count| u64::try_from(count).ok());
-                SetAct::Pop { count: Some(count.ok_or(NOT_POSITIVE)?), seed: words.seed }
-            }
-            _ => return Err(SYNTAX),
-        },
-        "srandmember" => {
-            if words.left() > 1 {
-                return Err(SYNTAX);
-            }
-            let (count, _) = hashes::drawn(words, "")?;
-            SetAct::Random { count, seed: words.seed }
-        }
-        "smove" => {
-            let to = words.next()?;
-            SetAct::Move { to, member: words.next()? }
-        }
-        "sunion" | "sinter" | "sdiff" => {
-            SetAct::Combine { combination: combination(words.name), others: words.rest() }
-        }
-        name => SetAct::CombineInto { combination: combination(name), sources: words.rest() },
-    })
-}
-
-pub fn combination(name: &str) -> Combination {
-    match &name[1..2] {
-        "u" => Combination::Union,
-        "i" => Combination::Intersection,
-        _ => Combination::Difference,
+fn random(words: &mut Words<'_>) -> Parse {
+    let key = words.next()?;
+    if words.left() > 1 {
+        return Err(SYNTAX);
     }
+    let (count, _) = hashes::drawn(words, "")?;
+    on(key, Random { count, seed: words.seed })
 }
 
 /// `LIMIT n` or nothing; 0 is none.

@@ -8,7 +8,13 @@ use crate::kv::decimal::parse_float;
 use crate::kv::number::parse_exact;
 use crate::kv::operation::Span;
 
+/// Units of time, in milliseconds.
+pub const SECONDS: i64 = 1000;
+pub const MILLISECONDS: i64 = 1;
+
 pub struct Words<'a> {
+    /// The name in the command's row. It is for messages and for the slave: a parser that serves several rows
+    /// gets their differences as arguments.
     pub name: &'static str,
     pub all: &'a [Bytes],
     pub at: usize,
@@ -16,6 +22,11 @@ pub struct Words<'a> {
 }
 
 impl Words<'_> {
+    /// The name without its subcommand.
+    pub fn command(&self) -> &'static str {
+        self.name.split_once('|').map_or(self.name, |(command, _)| command)
+    }
+
     pub fn left(&self) -> usize {
         self.all.len() - self.at
     }

@@ -1,5 +1,9 @@
 //! Key events: what an operation has done to its keys, in Redis's names. They are found by comparing the keys
 //! before and after it, which only a namespace pays for that asks for events.
+//!
+//! *Invariant:* the functions that name events list every act, so a new act does not compile without one.
+
+#![deny(clippy::wildcard_enum_match_arm)]
 
 use bytes::Bytes;
 
@@ -8,8 +12,8 @@ use crate::ids::Namespace;
 use crate::kv::channels::Published;
 use crate::kv::operation::stream::GroupAct;
 use crate::kv::operation::{
-    Act, Combination, End, FieldAct, GeoAct, HashAct, KeyAct, ListAct, SetAct, SortedSetAct, StreamAct,
-    StringAct, Which,
+    Act, Combination, End, FieldAct, GeoAct, HashAct, HyperLogLogAct, KeyAct, ListAct, SetAct, SortedSetAct,
+    StreamAct, StringAct, Which,
 };
 use crate::kv::{Expiry, Key, Operation, StoreMode, Write};
 use crate::tablet::Rows;
@@ -109,9 +113,10 @@ impl<R: Rows> ApplyContext<'_, R> {
         self.notify_change(key, before, &|after| {
             let is_first = key.bytes == operation.key;
             let count = |glance: Option<Glance>| glance.map_or(0, |glance| glance.elements);
-            let event = match &operation.act {
-                Act::Fields(..) if count(after) < count(before) => Some(('h', "hdel")),
-                act => event_of(act, is_first, after.is_some()),
+            let event = if matches!(operation.act, Act::Fields(..)) && count(after) < count(before) {
+                Some(('h', "hdel"))
+            } else {
+                event_of(&operation.act, is_first, after.is_some())
             };
             match (&operation.act, event) {
                 (Act::Key(KeyAct::Rename { .. } | KeyAct::Evict { .. }) | Act::Namespace(_), _) => {
@@ -153,43 +158,120 @@ impl<R: Rows> ApplyContext<'_, R> {
 
 /// What replaces a key has no event of its own when it leaves none.
 fn event_of(act: &Act, is_first: bool, exists: bool) -> Option<Event> {
-    Some(match act {
-        Act::Key(KeyAct::Rename { .. }) => ('g', if is_first { "rename_from" } else { "rename_to" }),
-        Act::Key(KeyAct::Evict { .. }) => ('e', "evicted"),
+    match act {
+        Act::Key(act) => of_key(act, is_first, exists),
+        Act::String(act) => of_string(act).filter(|_| exists),
         Act::List(act) => of_list(act, is_first),
-        Act::Hash(HashAct::Delete { .. }) => ('h', "hdel"),
-        Act::Hash(HashAct::Increment { .. }) => ('h', "hincrby"),
-        Act::Hash(HashAct::IncrementFloat { .. }) => ('h', "hincrbyfloat"),
-        Act::Hash(_) => ('h', "hset"),
-        Act::Fields(_, FieldAct::Persist) => ('h', "hpersist"),
-        Act::Fields(..) => ('h', "hexpire"),
-        Act::Set(SetAct::Pop { .. }) => ('s', "spop"),
-        Act::Set(SetAct::Remove { .. } | SetAct::Move { .. }) if is_first => ('s', "srem"),
-        Act::SortedSet(act) => ('z', of_sorted_set(act, exists)?),
-        Act::Stream(act) => ('t', of_stream(act)?),
-        _ if !exists => return None,
-        Act::Set(SetAct::CombineInto { combination, .. }) => {
-            ('s', of(*combination, ["sunionstore", "sinterstore", "sdiffstore"]))
+        Act::Hash(act) => Some(('h', of_hash(act)?)),
+        Act::Set(act) => Some(('s', of_set(act, is_first, exists)?)),
+        Act::SortedSet(act) => Some(('z', of_sorted_set(act, exists)?)),
+        Act::Stream(act) => Some(('t', of_stream(act)?)),
+        Act::Fields(_, FieldAct::Persist) => Some(('h', "hpersist")),
+        Act::Fields(_, FieldAct::Expire(..)) => Some(('h', "hexpire")),
+        Act::HyperLogLog(HyperLogLogAct::Add(_) | HyperLogLogAct::Merge(_)) => {
+            exists.then_some(('$', "pfadd"))
         }
-        Act::Set(_) => ('s', "sadd"),
-        Act::Key(KeyAct::Persist) | Act::String(StringAct::GetAndExpire { expiry: Some(Expiry::Never) }) => {
-            PERSIST
+        Act::Sort(_) => exists.then_some(('l', "sortstore")),
+        Act::Geo(GeoAct::Search(search)) => {
+            exists.then_some(('z', if search.is_old_form { "georadiusstore" } else { "geosearchstore" }))
         }
-        Act::Key(KeyAct::Expire { .. }) | Act::String(StringAct::GetAndExpire { .. }) => EXPIRE,
-        Act::Key(KeyAct::Copy { .. }) => ('g', "copy_to"),
-        Act::Key(_) => ('g', "restore"),
-        Act::String(StringAct::Append { .. }) => ('$', "append"),
-        Act::String(StringAct::SetRange { .. }) => ('$', "setrange"),
-        Act::String(StringAct::Increment { .. }) => ('$', "incrby"),
-        Act::String(StringAct::IncrementFloat { .. }) => ('$', "incrbyfloat"),
-        Act::String(StringAct::SetBit { .. } | StringAct::BitFields { .. }) => ('$', "setbit"),
-        Act::String(_) => SET,
-        Act::HyperLogLog(_) => ('$', "pfadd"),
-        Act::Sort(_) => ('l', "sortstore"),
-        Act::Geo(GeoAct::Search(search)) if search.is_old_form => ('z', "georadiusstore"),
-        Act::Geo(_) => ('z', "geosearchstore"),
-        Act::Publish(_) | Act::Script(_) | Act::Namespace(_) => return None,
+        Act::Fields(_, FieldAct::Time { .. })
+        | Act::HyperLogLog(HyperLogLogAct::Count(_))
+        | Act::Geo(GeoAct::Positions(_) | GeoAct::Hashes(_) | GeoAct::Distance(..))
+        | Act::Publish(_)
+        | Act::Script(_)
+        | Act::Namespace(_) => None,
+    }
+}
+
+fn of_key(act: &KeyAct, is_first: bool, exists: bool) -> Option<Event> {
+    use KeyAct::*;
+    match act {
+        Rename { .. } => Some(('g', if is_first { "rename_from" } else { "rename_to" })),
+        Evict { .. } => Some(('e', "evicted")),
+        Persist => exists.then_some(PERSIST),
+        Expire { .. } => exists.then_some(EXPIRE),
+        Copy { .. } => exists.then_some(('g', "copy_to")),
+        Restore { .. } => exists.then_some(('g', "restore")),
+        Exists { .. }
+        | Delete { .. }
+        | Remaining { .. }
+        | ExpiresAt { .. }
+        | Type
+        | Encoding
+        | Version
+        | IdleTime
+        | References
+        | Frequency
+        | Dump
+        | Size
+        | BadRestore(..) => None,
+    }
+}
+
+fn of_string(act: &StringAct) -> Option<Event> {
+    use StringAct::*;
+    Some(match act {
+        Set { .. } | SetMany { .. } | BitOperation { .. } => SET,
+        GetAndExpire { expiry: Some(Expiry::Never) } => PERSIST,
+        GetAndExpire { .. } => EXPIRE,
+        Append { .. } => ('$', "append"),
+        SetRange { .. } => ('$', "setrange"),
+        Increment { .. } => ('$', "incrby"),
+        IncrementFloat { .. } => ('$', "incrbyfloat"),
+        SetBit { .. } | BitFields { .. } => ('$', "setbit"),
+        Get
+        | GetMany { .. }
+        | GetAndDelete
+        | Length
+        | GetRange { .. }
+        | GetBit { .. }
+        | BitCount { .. }
+        | BitPosition { .. }
+        | LongestCommon { .. }
+        | CommonRanges { .. } => return None,
     })
+}
+
+fn of_hash(act: &HashAct) -> Option<&'static str> {
+    use HashAct::*;
+    Some(match act {
+        Set { .. } | SetIfAbsent { .. } => "hset",
+        Delete { .. } => "hdel",
+        Increment { .. } => "hincrby",
+        IncrementFloat { .. } => "hincrbyfloat",
+        Get { .. }
+        | GetMany { .. }
+        | All
+        | Fields
+        | Values
+        | Length
+        | Exists { .. }
+        | ValueLength { .. }
+        | Scan { .. }
+        | Random { .. } => return None,
+    })
+}
+
+fn of_set(act: &SetAct, is_first: bool, exists: bool) -> Option<&'static str> {
+    use SetAct::*;
+    match act {
+        Pop { .. } => Some("spop"),
+        Remove { .. } => Some("srem"),
+        Move { .. } if is_first => Some("srem"),
+        Add { .. } | Move { .. } => exists.then_some("sadd"),
+        CombineInto { combination, .. } => {
+            exists.then_some(of(*combination, ["sunionstore", "sinterstore", "sdiffstore"]))
+        }
+        Contains { .. }
+        | ContainsMany { .. }
+        | Members
+        | Length
+        | Random { .. }
+        | Combine { .. }
+        | IntersectionLength { .. }
+        | Scan { .. } => None,
+    }
 }
 
 fn of(combination: Combination, [union, intersection, difference]: [&'static str; 3]) -> &'static str {
@@ -204,9 +286,9 @@ fn push(end: End) -> Event {
     ('l', if end == End::Left { "lpush" } else { "rpush" })
 }
 
-fn of_list(act: &ListAct, is_first: bool) -> Event {
+fn of_list(act: &ListAct, is_first: bool) -> Option<Event> {
     use ListAct::*;
-    match act {
+    Some(match act {
         Push { end, .. } => push(*end),
         Move { to_end, .. } if !is_first => push(*to_end),
         Pop { end, .. } | PopOne { end, .. } | PopFirst { end, .. } | Move { from_end: end, .. } => {
@@ -215,8 +297,9 @@ fn of_list(act: &ListAct, is_first: bool) -> Event {
         Set { .. } => ('l', "lset"),
         Trim { .. } => ('l', "ltrim"),
         Remove { .. } => ('l', "lrem"),
-        _ => ('l', "linsert"),
-    }
+        Insert { .. } => ('l', "linsert"),
+        Length | Range { .. } | Index { .. } | Position { .. } => return None,
+    })
 }
 
 fn of_sorted_set(act: &SortedSetAct, exists: bool) -> Option<&'static str> {
@@ -237,21 +320,55 @@ fn of_sorted_set(act: &SortedSetAct, exists: bool) -> Option<&'static str> {
         }
         RangeInto { .. } if exists => "zrangestore",
         MergeInto { merge } if exists => of(merge.combination, ["zunionstore", "zinterstore", "zdiffstore"]),
-        _ => return None,
+        Score { .. }
+        | Scores { .. }
+        | Length
+        | Count { .. }
+        | Rank { .. }
+        | Range { .. }
+        | RangeInto { .. }
+        | Merged { .. }
+        | MergeInto { .. }
+        | IntersectionLength { .. }
+        | Random { .. }
+        | Scan { .. } => return None,
     })
 }
 
 fn of_stream(act: &StreamAct) -> Option<&'static str> {
-    Some(match act {
-        StreamAct::Add { .. } => "xadd",
-        StreamAct::Trim(_) => "xtrim",
-        StreamAct::Delete(_) => "xdel",
-        StreamAct::SetId { .. } => "xsetid",
-        StreamAct::Group { act: GroupAct::Create { .. }, .. } => "xgroup-create",
-        StreamAct::Group { act: GroupAct::SetId(_), .. } => "xgroup-setid",
-        StreamAct::Group { act: GroupAct::Destroy, .. } => "xgroup-destroy",
+    use StreamAct::*;
+    match act {
+        Add { .. } => Some("xadd"),
+        Trim(_) => Some("xtrim"),
+        Delete(_) => Some("xdel"),
+        SetId { .. } => Some("xsetid"),
+        Group { act, .. } => of_group(act),
+        Length
+        | Range { .. }
+        | Read { .. }
+        | ReadGroup { .. }
+        | PendingSummary { .. }
+        | Info { .. }
+        | Groups
+        | LastIds { .. }
+        | HasUndelivered { .. }
+        | Export { .. }
+        | Import(..) => None,
+    }
+}
 
-        StreamAct::Group { act: GroupAct::DeleteConsumer(_), .. } => "xgroup-delconsumer",
-        _ => return None,
+fn of_group(act: &GroupAct) -> Option<&'static str> {
+    use GroupAct::*;
+    Some(match act {
+        Create { .. } => "xgroup-create",
+        SetId(_) => "xgroup-setid",
+        Destroy => "xgroup-destroy",
+        DeleteConsumer(_) => "xgroup-delconsumer",
+        CreateConsumer(..)
+        | Acknowledge(..)
+        | Claim { .. }
+        | AutoClaim { .. }
+        | Pending { .. }
+        | Consumers => return None,
     })
 }

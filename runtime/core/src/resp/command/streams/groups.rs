@@ -1,6 +1,6 @@
 //! Commands on a consumer group, from the word behind its name on.
 
-use super::{all_ids, ids, option};
+use super::{ids, option};
 use crate::kv::operation::stream::{Claim, GroupAct, IdRange, Progress};
 use crate::resp::command::words::Words;
 use crate::resp::command::{Refused, SYNTAX, subcommands};
@@ -8,22 +8,7 @@ use crate::resp::command::{Refused, SYNTAX, subcommands};
 /// `COUNT` of `XAUTOCLAIM`.
 const CLAIM_COUNT_DEFAULT: u64 = 100;
 
-pub fn act(name: &str, words: &mut Words<'_>) -> Result<GroupAct, Refused> {
-    Ok(match name {
-        "xgroup|create" => set_id(words, true)?,
-        "xgroup|setid" => set_id(words, false)?,
-        "xgroup|destroy" => GroupAct::Destroy,
-        "xgroup|createconsumer" => GroupAct::CreateConsumer(words.next()?),
-        "xgroup|delconsumer" => GroupAct::DeleteConsumer(words.next()?),
-        "xinfo|consumers" => GroupAct::Consumers,
-        "xack" => GroupAct::Acknowledge(all_ids(words)?),
-        "xclaim" => claim(words)?,
-        "xautoclaim" => claim_from(words)?,
-        _ => pending(words)?,
-    })
-}
-
-fn set_id(words: &mut Words<'_>, is_new: bool) -> Result<GroupAct, Refused> {
+pub fn set_id(words: &mut Words<'_>, is_new: bool) -> Result<GroupAct, Refused> {
     let (id, mut entries_read, mut makes_stream) = (words.next()?, None, false);
     while words.left() > 0 {
         if is_new && words.takes("mkstream") {
@@ -35,7 +20,7 @@ fn set_id(words: &mut Words<'_>, is_new: bool) -> Result<GroupAct, Refused> {
             }
             entries_read = u64::try_from(number).ok();
         } else {
-            return Err(subcommands::bad_syntax(words.name, words.all));
+            return Err(subcommands::bad_syntax(words));
         }
     }
     let id = match &id[..] {
@@ -63,7 +48,7 @@ fn claimant(words: &mut Words<'_>) -> Result<Box<Claim>, Refused> {
     }))
 }
 
-fn claim(words: &mut Words<'_>) -> Result<GroupAct, Refused> {
+pub fn claim(words: &mut Words<'_>) -> Result<GroupAct, Refused> {
     let mut claim = claimant(words)?;
     let ids: Vec<_> = words.all[words.at..].iter().map_while(|word| ids::exact(word).ok()).collect();
     words.at += ids.len();
@@ -91,7 +76,7 @@ fn claim(words: &mut Words<'_>) -> Result<GroupAct, Refused> {
     Ok(GroupAct::Claim { claim, ids })
 }
 
-fn claim_from(words: &mut Words<'_>) -> Result<GroupAct, Refused> {
+pub fn claim_from(words: &mut Words<'_>) -> Result<GroupAct, Refused> {
     let (mut claim, start, mut count) = (claimant(words)?, ids::start(&words.next()?)?, CLAIM_COUNT_DEFAULT);
     while words.left() > 0 {
         if option(words, "count") {
@@ -105,7 +90,7 @@ fn claim_from(words: &mut Words<'_>) -> Result<GroupAct, Refused> {
     Ok(GroupAct::AutoClaim { claim, start, count })
 }
 
-fn pending(words: &mut Words<'_>) -> Result<GroupAct, Refused> {
+pub fn pending(words: &mut Words<'_>) -> Result<GroupAct, Refused> {
     let idle_min_ms = if option(words, "idle") { words.integer()?.max(0) as u64 } else { 0 };
     let (start, end, count) = (words.next()?, words.next()?, words.integer()?.max(0) as u64);
     let range = Box::new(IdRange { start: ids::start(&start)?, end: ids::end(&end)?, count });

@@ -3,43 +3,104 @@
 mod groups;
 mod ids;
 
+use super::row::*;
+use super::subcommands::{bad_syntax, help};
 use super::words::Words;
-use super::{Blocking, Refused, Request, SYNTAX, on, subcommands, wrong_number};
-use crate::kv::Value;
-use crate::kv::operation::stream::{IdRange, Keep, NewId, StreamId, Trim};
-use crate::kv::operation::{Act, StreamAct};
+use super::{Parse, Refused, SYNTAX, blocking, on, operation, wrong_number};
+use crate::kv::operation::StreamAct;
+use crate::kv::operation::stream::{GroupAct, IdRange, Keep, NewId, StreamId, Trim};
+
+#[rustfmt::skip]
+pub const ROWS: &[CommandInfo] = &group("stream", [
+    row("xack", -4, Writes, Scripts, one(UPDATE), STREAM | FAST,
+        |words| on_group(words, |words| all_ids(words).map(GroupAct::Acknowledge))),
+    row("xadd", -5, Grows, Scripts, one(UPDATE), STREAM | FAST, |words| on(words.next()?, add(words)?)),
+    row("xautoclaim", -6, Writes, Scripts, one(DELETE), STREAM | FAST,
+        |words| on_group(words, groups::claim_from)),
+    row("xclaim", -6, Writes, Scripts, one(UPDATE), STREAM | FAST, |words| on_group(words, groups::claim)),
+    row("xdel", -3, Writes, Scripts, one(DELETE), STREAM | FAST,
+        |words| on(words.next()?, StreamAct::Delete(all_ids(words)?))),
+    container("xgroup", second(UPDATE), XGROUP),
+    container("xinfo", second(READ), XINFO),
+    row("xlen", 2, Reads, Scripts, one(INSPECT), STREAM | FAST, |words| on(words.next()?, StreamAct::Length)),
+    row("xpending", -3, ReadsViaLog, Scripts, one(READ), STREAM | SLOW, pending),
+    row("xrange", -4, Reads, Scripts, one(READ), STREAM | SLOW,
+        |words| on(words.next()?, range(words, false)?)),
+    row("xread", -4, Reads, Scripts, movable(READ), STREAM | SLOW | BLOCKING, |words| read(words, false)),
+    row("xreadgroup", -7, Writes, Scripts, movable(READ), STREAM | SLOW | BLOCKING,
+        |words| read(words, true)),
+    row("xrevrange", -4, Reads, Scripts, one(READ), STREAM | SLOW,
+        |words| on(words.next()?, range(words, true)?)),
+    row("xsetid", -3, Writes, Scripts, one(UPDATE), STREAM | FAST, |words| on(words.next()?, set_id(words)?)),
+    row("xtrim", -4, Writes, Scripts, one(DELETE), STREAM | SLOW,
+        |words| on(words.next()?, StreamAct::Trim(options(words, false)?.0.ok_or(SYNTAX)?))),
+]);
+
+#[rustfmt::skip]
+const XGROUP: &[Subcommand] = &[
+    subcommand(
+        row("xgroup|create", -5, Grows, Scripts, second(INSERT), STREAM | SLOW,
+            |words| on_group(words, |words| groups::set_id(words, true))),
+        &["CREATE <key> <group> <id|$> [MKSTREAM] [ENTRIESREAD <n>]", "    Make a consumer group."],
+    ),
+    subcommand(
+        row("xgroup|createconsumer", 5, Writes, Scripts, second(INSERT), STREAM | SLOW,
+            |words| on_group(words, |words| words.next().map(GroupAct::CreateConsumer))),
+        &["CREATECONSUMER <key> <group> <consumer>", "    Add a consumer."],
+    ),
+    subcommand(
+        row("xgroup|delconsumer", 5, Writes, Scripts, second(DELETE), STREAM | SLOW,
+            |words| on_group(words, |words| words.next().map(GroupAct::DeleteConsumer))),
+        &["DELCONSUMER <key> <group> <consumer>", "    Remove a consumer."],
+    ),
+    subcommand(
+        row("xgroup|destroy", 4, Writes, Scripts, second(DELETE), STREAM | SLOW,
+            |words| on_group(words, |_| Ok(GroupAct::Destroy))),
+        &["DESTROY <key> <group>", "    Remove a group."],
+    ),
+    subcommand(
+        row("xgroup|setid", -5, Writes, Scripts, second(UPDATE), STREAM | SLOW,
+            |words| on_group(words, |words| groups::set_id(words, false))),
+        &["SETID <key> <group> <id|$> [ENTRIESREAD <n>]", "    Set how far a group has read."],
+    ),
+    help("xgroup|help", STREAM | SLOW),
+];
+
+#[rustfmt::skip]
+const XINFO: &[Subcommand] = &[
+    subcommand(
+        row("xinfo|consumers", 4, ReadsViaLog, Scripts, second(READ), STREAM | SLOW,
+            |words| on_group(words, |_| Ok(GroupAct::Consumers))),
+        &["CONSUMERS <key> <group>", "    List the consumers of a group."],
+    ),
+    subcommand(
+        row("xinfo|groups", 3, Reads, Scripts, second(READ), STREAM | SLOW,
+            |words| on(words.next()?, StreamAct::Groups)),
+        &["GROUPS <key>", "    List the groups of a stream."],
+    ),
+    subcommand(
+        row("xinfo|stream", -3, Reads, Scripts, second(READ), STREAM | SLOW,
+            |words| on(words.next()?, info(words)?)),
+        &["STREAM <key> [FULL [COUNT <count>]]", "    Describe a stream."],
+    ),
+    help("xinfo|help", STREAM | SLOW),
+];
 
 /// `LIMIT` of trimming with `~`, as in Redis.
 const TRIM_LIMIT_DEFAULT: u64 = 10_000;
 /// `COUNT` of `XINFO STREAM FULL`.
 const FULL_COUNT_DEFAULT: u64 = 10;
 
-pub fn request(words: &mut Words<'_>) -> Result<Request, Refused> {
-    let name = match words.name {
-        "xread" | "xreadgroup" => return read(words),
-        "xgroup" | "xinfo" => {
-            words.next()?;
-            subcommands::subcommand(words.name, words.all)?
-        }
-        name => name,
-    };
-    if name.ends_with("|help") {
-        return Ok(Request::Known(subcommands::help(words.name)));
+/// A command whose first arguments are a key and a consumer group. `act` parses the others.
+fn on_group(words: &mut Words<'_>, act: fn(&mut Words<'_>) -> Result<GroupAct, Refused>) -> Parse {
+    on(words.next()?, StreamAct::Group { group: words.next()?, act: act(words)? })
+}
+
+fn pending(words: &mut Words<'_>) -> Parse {
+    match words.left() {
+        2 => on(words.next()?, StreamAct::PendingSummary { group: words.next()? }),
+        _ => on_group(words, groups::pending),
     }
-    let key = words.next()?;
-    let act = match name {
-        "xadd" => add(words)?,
-        "xtrim" => StreamAct::Trim(options(words)?.0.ok_or(SYNTAX)?),
-        "xdel" => StreamAct::Delete(all_ids(words)?),
-        "xlen" => StreamAct::Length,
-        "xrange" | "xrevrange" => range(words)?,
-        "xsetid" => set_id(words)?,
-        "xinfo|groups" => StreamAct::Groups,
-        "xinfo|stream" => info(words)?,
-        "xpending" if words.left() == 1 => StreamAct::PendingSummary { group: words.next()? },
-        _ => StreamAct::Group { group: words.next()?, act: groups::act(name, words)? },
-    };
-    Ok(Request::Operation(on(key, Act::Stream(act))))
 }
 
 /// Takes this word if it is next and a value follows.
@@ -60,7 +121,7 @@ fn all_ids(words: &mut Words<'_>) -> Result<Vec<StreamId>, Refused> {
 }
 
 /// Of `XADD` and `XTRIM`: how to trim, and `NOMKSTREAM`.
-fn options(words: &mut Words<'_>) -> Result<(Option<Trim>, bool), Refused> {
+fn options(words: &mut Words<'_>, is_add: bool) -> Result<(Option<Trim>, bool), Refused> {
     let (mut keep, mut is_rough, mut limit, mut only_if_present) = (None, false, None, false);
     loop {
         let is_length = option(words, "maxlen");
@@ -78,13 +139,13 @@ fn options(words: &mut Words<'_>) -> Result<(Option<Trim>, bool), Refused> {
             });
         } else if option(words, "limit") {
             limit = Some(zero_is_all(unsigned(words, "ERR The LIMIT argument must be >= 0.")?));
-        } else if words.name == "xadd" && words.takes("nomkstream") {
+        } else if is_add && words.takes("nomkstream") {
             only_if_present = true;
         } else {
             break;
         }
     }
-    if words.name == "xtrim" {
+    if !is_add {
         words.end()?;
     }
     if limit.is_some() && !is_rough {
@@ -96,7 +157,7 @@ fn options(words: &mut Words<'_>) -> Result<(Option<Trim>, bool), Refused> {
 }
 
 fn add(words: &mut Words<'_>) -> Result<StreamAct, Refused> {
-    let (trim, only_if_present) = options(words)?;
+    let (trim, only_if_present) = options(words, true)?;
     let id = ids::new(&words.next().map_err(|_| wrong_number("xadd"))?)?;
     let fields = words.rest();
     if fields.is_empty() || fields.len() % 2 == 1 {
@@ -108,8 +169,7 @@ fn add(words: &mut Words<'_>) -> Result<StreamAct, Refused> {
     Ok(StreamAct::Add { id, fields, trim, only_if_present })
 }
 
-fn range(words: &mut Words<'_>) -> Result<StreamAct, Refused> {
-    let is_reversed = words.name == "xrevrange";
+fn range(words: &mut Words<'_>, is_reversed: bool) -> Result<StreamAct, Refused> {
     let (one, other) = (words.next()?, words.next()?);
     let (start, end) = if is_reversed { (other, one) } else { (one, other) };
     let mut range = IdRange { start: ids::start(&start)?, end: ids::end(&end)?, count: u64::MAX };
@@ -142,12 +202,11 @@ fn info(words: &mut Words<'_>) -> Result<StreamAct, Refused> {
     if full.is_some() && option(words, "count") {
         full = u64::try_from(words.integer()?).ok().map(zero_is_all).or(full);
     }
-    words.end().map_err(|_| subcommands::bad_syntax(words.name, words.all))?;
+    words.end().map_err(|_| bad_syntax(words))?;
     Ok(StreamAct::Info { full })
 }
 
-fn read(words: &mut Words<'_>) -> Result<Request, Refused> {
-    let in_group = words.name == "xreadgroup";
+fn read(words: &mut Words<'_>, in_group: bool) -> Parse {
     let (mut count, mut block_ms, mut reader, mut needs_ack) = (u64::MAX, None, None, true);
     while !option(words, "streams") {
         if option(words, "count") {
@@ -187,13 +246,8 @@ fn read(words: &mut Words<'_>) -> Result<Request, Refused> {
         Some(reader) => StreamAct::ReadGroup { others, after, count, reader, needs_ack },
         None => StreamAct::Read { others, after, count },
     };
-    let operation = on(key, Act::Stream(act));
-    Ok(match block_ms {
-        Some(ms) => Request::Blocking(Blocking {
-            operation,
-            timeout_ms: (ms > 0).then_some(ms),
-            nothing: Value::NilArray,
-        }),
-        None => Request::Operation(operation),
-    })
+    match block_ms {
+        Some(ms) => blocking(operation(key, act), (ms > 0).then_some(ms)),
+        None => on(key, act),
+    }
 }

@@ -1,0 +1,95 @@
+//! The table of all Redis commands. Each row stands beside its parser, in the file of its group. The compiler
+//! joins and sorts the rows, and rejects a name that is defined twice.
+
+use super::row::CommandInfo;
+use super::{
+    bits, channels, connection, geo, hashes, hyperloglog, keys, lists, scripts, server, sets, sorted_sets,
+    streams, strings,
+};
+
+const GROUPS: &[&[CommandInfo]] = &[
+    bits::ROWS,
+    channels::ROWS,
+    connection::ROWS,
+    connection::TRANSACTION_ROWS,
+    geo::ROWS,
+    hashes::ROWS,
+    hyperloglog::ROWS,
+    keys::ROWS,
+    lists::ROWS,
+    scripts::ROWS,
+    server::ROWS,
+    sets::ROWS,
+    sorted_sets::ROWS,
+    streams::ROWS,
+    strings::ROWS,
+];
+
+/// All commands, sorted by name. Subcommands are in the rows of their commands.
+pub const COMMANDS: &[CommandInfo] = &sorted::<{ count() }>();
+
+/// The command of that name, in lower case.
+pub fn find(name: &str) -> Option<&'static CommandInfo> {
+    COMMANDS.binary_search_by(|command| command.name.cmp(name)).ok().map(|at| &COMMANDS[at])
+}
+
+/// The command or subcommand of that name, in lower case: `get` or `client|id`.
+pub fn find_whole(name: &str) -> Option<&'static CommandInfo> {
+    match name.split_once('|') {
+        Some((command, subcommand)) => find(command)?.subcommand(subcommand.as_bytes()),
+        None => find(name),
+    }
+}
+
+/// All commands, each followed by its subcommands.
+pub fn rows() -> impl Iterator<Item = &'static CommandInfo> {
+    COMMANDS.iter().flat_map(|command| {
+        std::iter::once(command).chain(command.subcommands.iter().map(|subcommand| &subcommand.command))
+    })
+}
+
+const fn count() -> usize {
+    let (mut count, mut group) = (0, 0);
+    while group < GROUPS.len() {
+        count += GROUPS[group].len();
+        group += 1;
+    }
+    count
+}
+
+/// An insertion sort with a binary search, because the standard library cannot sort at compile time.
+const fn sorted<const N: usize>() -> [CommandInfo; N] {
+    let (mut all, mut filled, mut group) = ([GROUPS[0][0]; N], 0, 0);
+    while group < GROUPS.len() {
+        let mut rest = GROUPS[group];
+        while let [row, later @ ..] = rest {
+            let (mut low, mut high) = (0, filled);
+            while low < high {
+                let middle = (low + high) / 2;
+                if is_before(row.name.as_bytes(), all[middle].name.as_bytes()) {
+                    high = middle;
+                } else {
+                    low = middle + 1;
+                }
+            }
+            let mut at = filled;
+            while at > low {
+                all[at] = all[at - 1];
+                at -= 1;
+            }
+            all[low] = *row;
+            (filled, rest) = (filled + 1, later);
+        }
+        group += 1;
+    }
+    all
+}
+
+const fn is_before(one: &[u8], other: &[u8]) -> bool {
+    match (one, other) {
+        ([], []) => panic!("two commands have the same name"),
+        ([first, one @ ..], [second, other @ ..]) if *first == *second => is_before(one, other),
+        ([first, ..], [second, ..]) => *first < *second,
+        _ => one.is_empty(),
+    }
+}
