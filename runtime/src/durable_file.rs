@@ -9,14 +9,24 @@ use std::path::{Path, PathBuf};
 /// Replaces a file. After success the new content survives a power cut; on failure the old content remains.
 /// The file is created with its final mode, so that a secret is never readable by others.
 pub fn replace(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
+    write_and_rename(path, content, mode)?;
+    sync_directory_of(path)
+}
+
+/// Like `replace`, for a file of a backup. See `sync_backup_directory`.
+pub fn replace_in_backup(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
+    write_and_rename(path, content, mode)?;
+    sync_backup_directory_of(path)
+}
+
+fn write_and_rename(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     let unfinished = beside(path);
     let written = write_new(&unfinished, content, mode).and_then(|()| fs::rename(&unfinished, path));
-    if let Err(error) = written {
+    if written.is_err() {
         // Best-effort cleanup: the next writer removes it too.
         let _ = fs::remove_file(&unfinished);
-        return Err(error);
     }
-    sync_directory_of(path)
+    written
 }
 
 /// Syncs the directory of a file: without it a power cut may undo what was created or renamed there.
@@ -28,10 +38,24 @@ pub fn sync_directory_of(path: &Path) -> io::Result<()> {
     }
 }
 
-/// `EINVAL` is no failure, as in PostgreSQL: some network shares have no such call for directories. No
-/// server runs on one: its log insists on the call (`log/segment.rs`).
+/// Fails on a file system that cannot sync directories, because a rename there may not be durable.
 pub fn sync_directory(directory: &Path) -> io::Result<()> {
-    match File::open(directory)?.sync_all() {
+    File::open(directory)?.sync_all()
+}
+
+/// Syncs a directory that holds backups. Backups often go to network shares, and some of those answer
+/// `EINVAL` because they cannot sync directories. That answer is accepted here and nowhere else.
+pub fn sync_backup_directory(directory: &Path) -> io::Result<()> {
+    accept_unsupported(sync_directory(directory))
+}
+
+/// Like `sync_backup_directory`, for the directory that contains `path`.
+pub fn sync_backup_directory_of(path: &Path) -> io::Result<()> {
+    accept_unsupported(sync_directory_of(path))
+}
+
+fn accept_unsupported(synced: io::Result<()>) -> io::Result<()> {
+    match synced {
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
         synced => synced,
     }
@@ -76,6 +100,17 @@ mod tests {
         assert_eq!(fs::read(&path).unwrap(), b"two");
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+    }
+
+    /// Like some network shares, procfs answers `EINVAL` to the sync of a directory.
+    #[test]
+    fn only_backups_accept_a_directory_that_cannot_be_synced() {
+        let (directory, file) = (Path::new("/proc"), Path::new("/proc/version"));
+        assert_eq!(sync_directory(directory).unwrap_err().kind(), io::ErrorKind::InvalidInput);
+        assert_eq!(sync_directory_of(file).unwrap_err().kind(), io::ErrorKind::InvalidInput);
+        sync_backup_directory(directory).unwrap();
+        sync_backup_directory_of(file).unwrap();
+        sync_backup_directory(Path::new("/proc/missing")).unwrap_err();
     }
 
     #[test]

@@ -191,7 +191,7 @@ fn rename(part: &Path, whole: &Path) -> Result<(), ArchiveError> {
         return Err(ArchiveError::Exists { path: whole.into() });
     }
     fs::rename(part, whole)
-        .and_then(|()| durable_file::sync_directory_of(whole))
+        .and_then(|()| durable_file::sync_backup_directory_of(whole))
         .map_err(ArchiveError::file("name", whole))
 }
 

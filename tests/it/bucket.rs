@@ -36,6 +36,17 @@ impl Objects for S3Server {
     }
 }
 
+/// Hides the developer's own AWS settings, which could send the requests elsewhere.
+fn point_at(command: &mut Command, port: u16) {
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("AWS_")) {
+        command.env_remove(name);
+    }
+    command
+        .env("AWS_ENDPOINT_URL", format!("http://127.0.0.1:{port}"))
+        .env("AWS_CONFIG_FILE", "/nonexistent")
+        .env("AWS_SHARED_CREDENTIALS_FILE", "/nonexistent");
+}
+
 struct Bucketed {
     two: Two,
     server: S3Server,
@@ -44,11 +55,8 @@ struct Bucketed {
 impl Bucketed {
     fn command(&self, line: &str, key: &str) -> Command {
         let mut command = self.two.here.stage.program();
-        command
-            .args(shlex::split(line).expect("words"))
-            .env("AWS_ENDPOINT_URL", format!("http://127.0.0.1:{}", self.server.port))
-            .env("AWS_SHARED_CREDENTIALS_FILE", "/nonexistent")
-            .env_remove("AWS_PROFILE");
+        command.args(shlex::split(line).expect("words"));
+        point_at(&mut command, self.server.port);
         if !key.is_empty() {
             command.env("AWS_ACCESS_KEY_ID", key).env("AWS_SECRET_ACCESS_KEY", ACCOUNT);
         }
@@ -147,7 +155,7 @@ fn a_bucket_takes_a_backup_whose_shell_was_killed_and_gives_it_to_another_cluste
     drop(server);
     let mut list = two.here.stage.program();
     list.args(["backup", "list", "--from", "s3://backups/dkc"]);
-    list.env("AWS_ENDPOINT_URL", format!("http://127.0.0.1:{port}"));
+    point_at(&mut list, port);
     list.env("AWS_ACCESS_KEY_ID", ACCOUNT).env("AWS_SECRET_ACCESS_KEY", ACCOUNT);
     let said = list.output().expect("it runs");
     assert_eq!(said.status.code(), Some(1));

@@ -3,8 +3,12 @@
 
 use std::fmt::Write as _;
 use std::fs;
+use std::io::{BufRead as _, BufReader};
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 
 use crate::backup::Two;
 use crate::export::content;
@@ -150,6 +154,7 @@ fn a_schedule_is_a_timer_and_a_service_that_systemd_takes() {
     let service = fs::read_to_string(units.join("dkc-backup-c0.service")).unwrap();
     let commands: Vec<&str> = service.lines().filter_map(|line| line.strip_prefix("ExecStart=")).collect();
     assert_eq!(commands.len(), 2, "{service}");
+    assert!(commands[0].contains("--retries 3"), "{service}");
     for (command, status, says) in [(commands[0], 4, "DKC-E0440"), (commands[1], 0, "nothing to remove")] {
         let (program, words) = command.split_once(' ').unwrap();
         assert!(Path::new(program).exists());
@@ -165,4 +170,39 @@ fn a_schedule_is_a_timer_and_a_service_that_systemd_takes() {
     here.exits(&line("remove -n c1 --yes"), 3);
     here.ok(&line("remove -n c0 --yes"));
     assert_eq!(fs::read_dir(&units).unwrap().count(), 0);
+}
+
+#[test]
+fn a_failed_backup_is_retried_a_bounded_number_of_times() {
+    let here = Here::registered(1);
+    here.ok("deploy --yes");
+    here.ok("start cluster -n c0 --yes");
+    // A file is in the place of the directory for backups.
+    let obstacle = here.stage.state().join("share");
+    fs::write(&obstacle, "").unwrap();
+    let create =
+        |words: &str| format!("backup create -n c0 --name b --to {} --yes {words}", obstacle.display());
+    assert!(!here.exits(&create(""), 1).contains("retry"));
+    let failed = here.exits(&create("--retries 2 --retry-pause 1ms"), 1);
+    assert_eq!(failed.matches("error[").count(), 3, "{failed}");
+
+    let after_first_failure = |words: &str, action: &dyn Fn(u32)| {
+        let mut command = here.stage.program();
+        command.args(shlex::split(&create(words)).unwrap()).stdout(Stdio::null()).stderr(Stdio::piped());
+        let mut shell = command.spawn().unwrap();
+        let mut lines = BufReader::new(shell.stderr.take().unwrap()).lines().map(Result::unwrap);
+        assert!(lines.any(|line| line.contains("retry 1 of")));
+        action(shell.id());
+        lines.for_each(drop);
+        shell.wait().unwrap().code()
+    };
+    let stop = |pid: u32| kill(Pid::from_raw(pid as i32), Signal::SIGINT).unwrap();
+    assert_eq!(after_first_failure("--retries 1", &stop), Some(130));
+    let repair = |_| fs::remove_file(&obstacle).unwrap();
+    assert_eq!(after_first_failure("--retries 100 --retry-pause 500ms", &repair), Some(0));
+    here.ok(&format!("backup verify b --from {}", obstacle.display()));
+    assert!(
+        !here.exits(&create("--retries 1 --retry-pause 1ms"), 4).contains("retry 1"),
+        "a refusal is final"
+    );
 }

@@ -1,6 +1,13 @@
 //! The prompt, typed at as a person would: shortened words, clearing a line, pastes, leaving, being ended.
 
+use std::fs;
+use std::io::Write as _;
+use std::net::TcpListener;
+use std::process::Stdio;
+use std::time::Duration;
+
 use crate::support::terminal::Terminal;
+use crate::support::wait_for;
 use crate::transcripts::Stage;
 
 /// The prompt over an inventory, with its own state directory.
@@ -149,6 +156,39 @@ fn a_sigterm_leaves_the_prompt_and_one_inside_of_it_and_nothing_stays_behind() {
     terminal.terminate();
     assert_eq!(terminal.ends(), 130);
     assert!(!std::path::Path::new(place).exists());
+}
+
+/// The address of the slave in the playground of a process, once its ports are chosen.
+fn slave_address(pid: u32) -> Option<String> {
+    let mut open = fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten();
+    let marker =
+        open.find_map(|file| fs::read_link(file.path()).ok().filter(|to| to.ends_with(".dkc-playground")))?;
+    let inventory = fs::read_to_string(marker.with_file_name("inventory/inventory.yaml")).ok()?;
+    let (_, listen) = inventory.split_once("listen:")?;
+    Some(listen.lines().next()?.trim_matches([' ', '"', '\'']).to_owned())
+}
+
+#[test]
+fn a_playground_whose_port_is_taken_while_it_starts_tries_other_ports() {
+    let stage = Stage::empty();
+    // The test can lose the race for the port, although the slave is the last node to start.
+    for _ in 0..5 {
+        let mut command = stage.program();
+        command.args(["playground", "--servers", "1"]);
+        let command = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut shell = command.spawn().unwrap();
+        let address = wait_for("the ports", Duration::from_secs(60), || slave_address(shell.id()));
+        let taken = TcpListener::bind(&address);
+        shell.stdin.take().unwrap().write_all(b"data set k v\n").unwrap();
+        let ended = shell.wait_with_output().unwrap();
+        let said = String::from_utf8([ended.stdout, ended.stderr].concat()).unwrap();
+        assert!(ended.status.success() && said.contains("stored"), "{said}");
+        if taken.is_ok() {
+            assert!(said.contains("trying other ports"), "{said}");
+            return;
+        }
+    }
+    panic!("the test never got the port");
 }
 
 #[test]

@@ -460,3 +460,40 @@ fn whoever_names_a_living_token_and_the_program_gets_it_and_nobody_else_anything
     assert_eq!(lab.servers[0].ask(&revoke), ControlReply::Ok);
     assert!(fetch(&lab, true, &path).is_empty(), "a dead token opens nothing");
 }
+
+#[test]
+fn no_token_is_redeemed_or_refused_by_one_clock() {
+    let mut lab = Lab::founded(3, 1, |_| {});
+    lab.wait_for_leaders();
+    let token = issue(&lab, |_| {});
+    let ControlReply::Program(program) = lab.servers[0].ask(&ControlRequest::Program) else {
+        panic!("no program")
+    };
+    let download = format!("/dkc/{}/{}", token.id, program.digest);
+    assert_eq!(lab.servers[0].stop(), 0);
+    lab.kill_all();
+    let clock = lab.servers[0].directory.with_file_name("clock-error");
+    let start_alone = |lab: &mut Lab, ahead_ms: u64| {
+        fs::write(&clock, (ahead_ms / 1_000).to_string()).expect("written");
+        lab.servers[0].start_under(&["env", &format!("DKCD_TEST_CLOCK_OFF={}", clock.display())]);
+        lab.servers[0].wait_until_it_answers();
+        wait_for("it has read its log", || view(lab).tokens.len() == 1);
+    };
+
+    // The token is valid by the server's own clock, but that clock could be behind.
+    start_alone(&mut lab, 0);
+    assert!(fetch(&lab, true, &download).is_empty());
+    assert!(refusal(&token, 0).contains("has not heard the clock"));
+    lab.kill_all();
+
+    // By the server's own clock the token has expired. That answer would be final for the joining machine.
+    start_alone(&mut lab, 2 * HOUR_MS);
+    let key = KeyPair::generate().expect("a key");
+    let alone = try_enrol(&token, 0, &key).expect_err("no other clock was heard");
+    assert!(!alone.is_final() && alone.to_string().contains("has not heard the clock"), "{alone}");
+    lab.servers[1..].iter_mut().for_each(|server| server.start());
+    wait_for("the server with the wrong clock enrols the slave", || match try_enrol(&token, 0, &key) {
+        Err(error) if error.is_final() => panic!("{error}"),
+        enrolled => enrolled.is_ok(),
+    });
+}

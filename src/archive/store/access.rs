@@ -1,127 +1,254 @@
-//! How a bucket is reached, from where the AWS tools take it: `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`,
-//! `AWS_SESSION_TOKEN`, or the profile `AWS_PROFILE` of `~/.aws/credentials`; `AWS_REGION`,
-//! `AWS_ENDPOINT_URL` and `AWS_CA_BUNDLE`.
+//! Resolves the keys and the address of an S3 server from the environment and from the AWS tools' files.
+//! `docs/src/operations/buckets.md` lists the supported settings. Nothing here uses the network.
 //! *Invariant:* keys stay in this process: they are in no plan, journal, argument or message.
+//! *Invariant:* a configuration file that cannot be read or parsed is an error. Skipping it could send
+//! requests for a private server to Amazon.
 
-use std::path::PathBuf;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
-use rusty_s3::Credentials;
+use rusty_s3::{Bucket, Credentials, UrlStyle};
+use ureq::http::Uri;
 
-/// Where a server of one's own usually ignores it.
+use super::aws_files::{AwsFile, Section};
+use super::credential_process;
+use super::retry::RetryPolicy;
+
+/// Private servers usually accept this region.
 const DEFAULT_REGION: &str = "us-east-1";
 const DEFAULT_PROFILE: &str = "default";
+/// Settings that select a source of keys that dkc does not implement.
+const UNSUPPORTED_SOURCES: [&str; 4] = ["role_arn", "sso_session", "sso_start_url", "login_session"];
+const ATTEMPTS_LIMIT: u32 = 100;
+
+/// Not `Debug`, because a command line may contain secrets.
+#[derive(Clone)]
+pub enum Keys {
+    Fixed(Credentials),
+    /// The command line of a `credential_process`.
+    Process(String),
+}
+
+impl Keys {
+    /// The keys for the next request. Those of a process can change during a backup.
+    pub fn current(&self) -> Result<Credentials, String> {
+        match self {
+            Keys::Fixed(credentials) => Ok(credentials.clone()),
+            Keys::Process(command) => credential_process::credentials(command, SystemTime::now()),
+        }
+    }
+}
 
 pub struct Access {
-    pub credentials: Credentials,
-    /// Of a server that is not Amazon's.
+    pub keys: Keys,
+    /// `None` means Amazon's server for the region.
     pub endpoint: Option<String>,
     pub region: String,
+    /// `None` chooses the style from the endpoint and the bucket's name.
+    pub style: Option<UrlStyle>,
     /// A file with the authorities to trust, instead of the well-known ones.
     pub ca_bundle: Option<PathBuf>,
+    pub retry: RetryPolicy,
 }
+
+type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
+/// Returns the text of a file, or `None` if it does not exist.
+type Files<'a> = &'a dyn Fn(&str) -> std::io::Result<Option<String>>;
 
 impl Access {
     pub fn of_environment() -> Result<Access, String> {
         let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-        let file = |path: &str| std::fs::read_to_string(path).ok();
+        let file = |path: &str| {
+            let bytes = Path::new(path).exists().then(|| std::fs::read(path)).transpose()?;
+            Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
+        };
         Access::of(&variable, &file)
     }
 
-    fn of(
-        variable: &dyn Fn(&str) -> Option<String>,
-        file: &dyn Fn(&str) -> Option<String>,
-    ) -> Result<Access, String> {
-        let region = variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION"));
+    pub(super) fn of(variable: Variables<'_>, file: Files<'_>) -> Result<Access, String> {
+        let environment_keys = keys_of_environment(variable)?;
+        let profile = Profile::load(variable, file, environment_keys.is_some())?;
+        let setting = |variables: &[&str], name: &str| {
+            variables.iter().find_map(|name| variable(name)).or_else(|| profile.get(name))
+        };
+        let ignores_endpoint =
+            setting(&["AWS_IGNORE_CONFIGURED_ENDPOINT_URLS"], "ignore_configured_endpoint_urls");
+        let endpoint = match variable("AWS_ENDPOINT_URL_S3").or_else(|| variable("AWS_ENDPOINT_URL")) {
+            _ if ignores_endpoint.is_some_and(|value| value.eq_ignore_ascii_case("true")) => None,
+            Some(endpoint) => Some(endpoint),
+            None => profile.endpoint()?,
+        };
+        let style = match profile.get("s3.addressing_style").map(|style| style.to_lowercase()).as_deref() {
+            None | Some("auto") => None,
+            Some("path") => Some(UrlStyle::Path),
+            Some("virtual") => Some(UrlStyle::VirtualHost),
+            Some(other) => return Err(format!("addressing_style is '{other}'; use path, virtual or auto")),
+        };
+        let mut retry = RetryPolicy::default();
+        if let Some(text) = setting(&["AWS_MAX_ATTEMPTS"], "max_attempts") {
+            let count = text.trim().parse().ok().filter(|count| (1..=ATTEMPTS_LIMIT).contains(count));
+            retry.attempts_max = count.ok_or_else(|| {
+                format!("AWS_MAX_ATTEMPTS or max_attempts is '{text}'; use 1 to {ATTEMPTS_LIMIT}")
+            })?;
+        }
+        let region = setting(&["AWS_REGION", "AWS_DEFAULT_REGION"], "region");
         Ok(Access {
-            credentials: credentials(variable, file)?,
-            endpoint: variable("AWS_ENDPOINT_URL_S3").or_else(|| variable("AWS_ENDPOINT_URL")),
+            keys: environment_keys.map_or_else(|| profile.keys(), Ok)?,
+            endpoint,
             region: region.unwrap_or_else(|| DEFAULT_REGION.into()),
-            ca_bundle: variable("AWS_CA_BUNDLE").map(PathBuf::from),
+            style,
+            ca_bundle: setting(&["AWS_CA_BUNDLE"], "ca_bundle")
+                .map(|path| expand_home(variable, path).into()),
+            retry,
         })
     }
+
+    /// The address of a bucket on this server.
+    pub fn bucket(&self, name: &str) -> Result<Bucket, String> {
+        let region = &self.region;
+        let endpoint = match &self.endpoint {
+            Some(endpoint) => endpoint.clone(),
+            None if !region.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') => {
+                return Err(format!("'{region}' is not an AWS region such as {DEFAULT_REGION}"));
+            }
+            None if region.starts_with("cn-") => format!("https://s3.{region}.amazonaws.com.cn"),
+            None => format!("https://s3.{region}.amazonaws.com"),
+        };
+        let invalid = |why: &dyn std::fmt::Display| {
+            format!(
+                "AWS_ENDPOINT_URL or endpoint_url is {endpoint}, not a URL such as https://HOST:PORT ({why})"
+            )
+        };
+        let is_address =
+            |uri: Uri| uri.host().is_some_and(|host| host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok());
+        let style = match self.style {
+            _ if endpoint.parse().is_ok_and(is_address) => UrlStyle::Path,
+            Some(style) => style,
+            // Amazon's certificate does not cover a name with dots, and private servers often have no DNS
+            // names for their buckets.
+            None if self.endpoint.is_none() && !name.contains('.') => UrlStyle::VirtualHost,
+            None => UrlStyle::Path,
+        };
+        let url = endpoint.parse().map_err(|error| invalid(&error))?;
+        Bucket::new(url, style, name.to_owned(), region.clone()).map_err(|error| invalid(&error))
+    }
 }
 
-fn credentials(
-    variable: &dyn Fn(&str) -> Option<String>,
-    file: &dyn Fn(&str) -> Option<String>,
-) -> Result<Credentials, String> {
-    let made = |key: String, secret: String, token: Option<String>| match token {
+fn fixed_keys(key: String, secret: String, token: Option<String>) -> Keys {
+    Keys::Fixed(match token {
         Some(token) => Credentials::new_with_token(key, secret, token),
         None => Credentials::new(key, secret),
-    };
+    })
+}
+
+fn keys_of_environment(variable: Variables<'_>) -> Result<Option<Keys>, String> {
     match (variable("AWS_ACCESS_KEY_ID"), variable("AWS_SECRET_ACCESS_KEY")) {
-        (Some(key), Some(secret)) => return Ok(made(key, secret, variable("AWS_SESSION_TOKEN"))),
-        (None, None) => {}
-        (Some(_), None) => return Err("AWS_ACCESS_KEY_ID is set, but AWS_SECRET_ACCESS_KEY is not".into()),
-        (None, Some(_)) => return Err("AWS_SECRET_ACCESS_KEY is set, but AWS_ACCESS_KEY_ID is not".into()),
-    }
-    let profile = variable("AWS_PROFILE").unwrap_or_else(|| DEFAULT_PROFILE.into());
-    let home = || Some(format!("{}/.aws/credentials", variable("HOME")?));
-    let path = variable("AWS_SHARED_CREDENTIALS_FILE").or_else(home).unwrap_or_default();
-    let text = file(&path).unwrap_or_default();
-    let value = |name: &str| value_of(&text, &profile, name);
-    match (value("aws_access_key_id"), value("aws_secret_access_key")) {
-        (Some(key), Some(secret)) => Ok(made(key, secret, value("aws_session_token"))),
-        _ => Err(format!(
-            "no credentials: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY are not set, and profile {profile} is not in {path}"
-        )),
+        (Some(key), Some(secret)) => Ok(Some(fixed_keys(key, secret, variable("AWS_SESSION_TOKEN")))),
+        (None, None) => Ok(None),
+        (Some(_), None) => Err("AWS_ACCESS_KEY_ID is set, but AWS_SECRET_ACCESS_KEY is not".into()),
+        (None, Some(_)) => Err("AWS_SECRET_ACCESS_KEY is set, but AWS_ACCESS_KEY_ID is not".into()),
     }
 }
 
-/// `name = value` below `[profile]`.
-fn value_of(text: &str, profile: &str, name: &str) -> Option<String> {
-    let mut section = "";
-    for line in text.lines().map(str::trim) {
-        if let Some(title) = line.strip_prefix('[').and_then(|line| line.strip_suffix(']')) {
-            section = title.trim();
-        } else if section == profile
-            && let Some((key, value)) = line.split_once('=')
-            && key.trim() == name
-        {
-            return Some(value.trim().to_owned());
-        }
-    }
-    None
+fn keys_of_section(section: &Section) -> Option<Keys> {
+    let value = |name: &str| section.get(name).cloned();
+    Some(fixed_keys(value("aws_access_key_id")?, value("aws_secret_access_key")?, value("aws_session_token")))
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+fn expand_home(variable: Variables<'_>, path: String) -> String {
+    match (path.strip_prefix("~/"), variable("HOME")) {
+        (Some(rest), Some(home)) => format!("{home}/{rest}"),
+        _ => path,
+    }
+}
 
-    const FILE: &str = "# keys\n[default]\naws_access_key_id = one\naws_secret_access_key=first\n\n[team]\n\
-                        aws_access_key_id = two\naws_secret_access_key = second\naws_session_token = t\n";
+/// The selected profile in both files.
+struct Profile {
+    name: String,
+    config: AwsFile,
+    config_path: String,
+    credentials: AwsFile,
+    credentials_path: String,
+}
 
-    fn access(set: &[(&str, &str)]) -> Result<Access, String> {
-        let variable = |name: &str| {
-            let found = set.iter().find(|(set, _)| *set == name);
-            found.map(|(_, value)| (*value).to_owned())
+impl Profile {
+    fn load(variable: Variables<'_>, file: Files<'_>, has_keys: bool) -> Result<Profile, String> {
+        let path = |name: &str, default: &str| {
+            expand_home(variable, variable(name).unwrap_or_else(|| default.into()))
         };
-        Access::of(&variable, &|path| (path == "/home/me/.aws/credentials").then(|| FILE.to_owned()))
+        let read = |path: &str| match file(path) {
+            Ok(text) => Ok(AwsFile::parse(&text.unwrap_or_default())),
+            Err(error) => Err(format!("cannot read {path}: {error}")),
+        };
+        let config_path = path("AWS_CONFIG_FILE", "~/.aws/config");
+        let config = read(&config_path)?;
+        if let Some(line) = config.invalid_line {
+            return Err(format!("{config_path}, line {line}: expected [SECTION], or NAME = VALUE below one"));
+        }
+        let credentials_path = path("AWS_SHARED_CREDENTIALS_FILE", "~/.aws/credentials");
+        let credentials = match read(&credentials_path) {
+            Err(_) if has_keys => AwsFile::default(),
+            read => read?,
+        };
+        let name = variable("AWS_PROFILE").or_else(|| variable("AWS_DEFAULT_PROFILE"));
+        let name = name.unwrap_or_else(|| DEFAULT_PROFILE.into());
+        Ok(Profile { name, config, config_path, credentials, credentials_path })
     }
 
-    #[test]
-    fn keys_come_from_where_the_aws_tools_take_them() {
-        let home = ("HOME", "/home/me");
-        let key = ("AWS_ACCESS_KEY_ID", "k");
-        let of = |set: &[(&str, &str)]| access(set).map(|access| access.credentials);
-        assert_eq!(of(&[key, ("AWS_SECRET_ACCESS_KEY", "s"), home]), Ok(Credentials::new("k", "s")));
-        assert_eq!(of(&[home]), Ok(Credentials::new("one", "first")));
-        assert_eq!(
-            of(&[home, ("AWS_PROFILE", "team")]),
-            Ok(Credentials::new_with_token("two", "second", "t"))
-        );
-        assert!(of(&[home, key]).unwrap_err().contains("AWS_SECRET_ACCESS_KEY is not"));
-        assert!(of(&[home, ("AWS_PROFILE", "none")]).unwrap_err().contains("profile none is not in"));
-        assert!(of(&[]).is_err());
+    fn in_credentials(&self) -> Option<&Section> {
+        self.credentials.section(&self.name)
     }
 
-    #[test]
-    fn a_server_of_ones_own_is_named_by_its_url() {
-        let found =
-            access(&[("HOME", "/home/me"), ("AWS_ENDPOINT_URL", "http://h:9"), ("AWS_REGION", "eu-x")])
-                .unwrap();
-        assert_eq!((found.endpoint.as_deref(), found.region.as_str()), (Some("http://h:9"), "eu-x"));
-        let found = access(&[("HOME", "/home/me")]).unwrap();
-        assert_eq!((found.endpoint, found.region.as_str()), (None, DEFAULT_REGION));
+    fn in_config(&self) -> Option<&Section> {
+        let default = || self.config.section(DEFAULT_PROFILE).filter(|_| self.name == DEFAULT_PROFILE);
+        self.config.section(&format!("profile {}", self.name)).or_else(default)
+    }
+
+    /// As in the AWS tools, any setting may be in either file, and the credentials file wins.
+    fn get(&self, name: &str) -> Option<String> {
+        self.in_credentials()
+            .into_iter()
+            .chain(self.in_config())
+            .find_map(|section| section.get(name).cloned())
+    }
+
+    fn endpoint(&self) -> Result<Option<String>, String> {
+        let Profile { name, config_path, .. } = self;
+        // The AWS tools ignore a section without `profile` in its title. That is harmless unless it names a
+        // private server.
+        let names_server = |setting: &String| setting.ends_with("endpoint_url") || setting == "services";
+        let ignored = self.config.section(name).filter(|_| self.in_config().is_none());
+        if ignored.is_some_and(|section| section.keys().any(names_server)) {
+            return Err(format!("{config_path} has a section [{name}]; rename it to [profile {name}]"));
+        }
+        let services = self.get("services").map(|services| {
+            let title = format!("services {services}");
+            self.config.section(&title).ok_or(format!("profile {name} needs [{title}] in {config_path}"))
+        });
+        let of_services = services.transpose()?.and_then(|section| section.get("s3.endpoint_url").cloned());
+        // The guides of several providers put the endpoint into the profile's `s3` group.
+        Ok(of_services.or_else(|| self.get("s3.endpoint_url")).or_else(|| self.get("endpoint_url")))
+    }
+
+    fn keys(&self) -> Result<Keys, String> {
+        let Profile { name, config_path, credentials_path, .. } = self;
+        let keys = self.in_credentials().and_then(keys_of_section);
+        let keys = keys.or_else(|| self.get("credential_process").map(Keys::Process));
+        if let Some(keys) = keys.or_else(|| self.in_config().and_then(keys_of_section)) {
+            return Ok(keys);
+        }
+        if let Some(setting) = UNSUPPORTED_SOURCES.iter().find(|setting| self.get(setting).is_some()) {
+            return Err(format!(
+                "profile {name} uses {setting}, which dkc does not support; select another profile that has \
+                 credential_process = aws configure export-credentials --profile {name} --format process"
+            ));
+        }
+        let exists = self.in_credentials().or(self.in_config()).is_some();
+        let fault = if exists { "has no keys" } else { "is not" };
+        Err(format!(
+            "no credentials: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY are not set, and profile {name} {fault} \
+             in {credentials_path} or {config_path}"
+        ))
     }
 }

@@ -9,7 +9,7 @@ use rusty_s3::actions::ListObjectsV2;
 use super::super::ArchiveError;
 use super::access::Access;
 use super::object::{ObjectReader, ObjectWriter};
-use super::remote::{Remote, good, text_of, unexpected};
+use super::remote::{Remote, unexpected};
 use super::{NewFile, Store, join_path};
 
 /// Pages of a list, of up to a thousand names.
@@ -33,13 +33,7 @@ impl BucketStore {
     }
 
     fn page(&self, token: Option<&str>) -> std::io::Result<(Vec<String>, Option<String>)> {
-        let mut list = self.remote.bucket.list_objects_v2(Some(&self.remote.credentials));
-        list.with_prefix(self.prefix.as_str());
-        list.with_delimiter("/");
-        if let Some(token) = token {
-            list.with_continuation_token(token);
-        }
-        let text = text_of(self.remote.get(&list, 0)?)?;
+        let text = self.remote.list(&self.prefix, token)?;
         let page = ListObjectsV2::parse_response(&text).map_err(unexpected)?;
         let keys = page.contents.into_iter().map(|object| object.key);
         let keys = keys.chain(page.common_prefixes.into_iter().map(|common| common.prefix));
@@ -86,10 +80,8 @@ impl Store for BucketStore {
     }
 
     fn remove(&self, file: &str) -> Result<(), ArchiveError> {
-        let key = self.key(file);
-        let delete = self.remote.bucket.delete_object(Some(&self.remote.credentials), &key);
-        let deleted = self.remote.delete(&delete).and_then(good);
-        deleted.map(drop).map_err(ArchiveError::file("remove", &self.path(file)))
+        let deleted = self.remote.delete(&self.key(file)).map_err(std::io::Error::from);
+        deleted.map_err(ArchiveError::file("remove", &self.path(file)))
     }
 
     /// An object is durable when its upload was acknowledged.

@@ -69,7 +69,7 @@ impl Store for DirectoryStore {
     fn replace(&self, file: &str, bytes: &[u8]) -> Result<(), ArchiveError> {
         self.make()?;
         let path = self.path(file);
-        durable_file::replace(&path, bytes, FILE_MODE).map_err(ArchiveError::file("write", &path))
+        durable_file::replace_in_backup(&path, bytes, FILE_MODE).map_err(ArchiveError::file("write", &path))
     }
 
     fn names(&self) -> Result<Vec<String>, ArchiveError> {
@@ -96,6 +96,6 @@ impl Store for DirectoryStore {
     }
 
     fn sync(&self) -> Result<(), ArchiveError> {
-        durable_file::sync_directory(&self.path).map_err(ArchiveError::file("sync", &self.path))
+        durable_file::sync_backup_directory(&self.path).map_err(ArchiveError::file("sync", &self.path))
     }
 }

@@ -3,11 +3,16 @@
 //! their names. *Invariant:* nothing secret is part of a place.
 
 mod access;
+#[cfg(test)]
+mod access_tests;
+mod aws_files;
 mod bucket;
+mod credential_process;
 mod directory;
 mod host;
 mod object;
 mod remote;
+mod retry;
 #[cfg(test)]
 #[path = "tests.rs"]
 mod with_a_server;

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use ureq::BodyReader;
 
 use super::NewFile;
-use super::remote::{ATTEMPTS_MAX, Remote, element, good, refusal, text_of, unexpected};
+use super::remote::{Remote, Upload, header, unexpected};
+use super::retry::{Backoff, Failure, FailureKind};
 
 /// Of an upload in parts; S3 takes 10,000 of at least 5 MiB.
 const PART_BYTES: usize = 16 * 1024 * 1024;
@@ -18,56 +19,25 @@ pub struct ObjectWriter {
     remote: Arc<Remote>,
     key: String,
     buffer: Vec<u8>,
-    /// The id of an upload in parts, once there is more than one.
-    upload: Option<String>,
-    etags: Vec<String>,
+    /// Begun when the object outgrows one part.
+    upload: Option<Upload>,
 }
 
 impl ObjectWriter {
     pub fn new(remote: Arc<Remote>, key: String) -> ObjectWriter {
-        ObjectWriter { remote, key, buffer: Vec::new(), upload: None, etags: Vec::new() }
+        ObjectWriter { remote, key, buffer: Vec::new(), upload: None }
     }
 
     fn send_part(&mut self) -> io::Result<()> {
-        let Remote { bucket, credentials, .. } = &*self.remote;
-        if self.etags.len() == PARTS_MAX {
+        let upload = match &mut self.upload {
+            Some(upload) => upload,
+            none => none.insert(self.remote.begin_upload(&self.key)?),
+        };
+        if upload.etags.len() == PARTS_MAX {
             return Err(io::Error::other(format!("the object would have more than {PARTS_MAX} parts")));
         }
-        let upload = match &self.upload {
-            Some(upload) => upload.clone(),
-            None => {
-                let create = bucket.create_multipart_upload(Some(credentials), &self.key);
-                let text = text_of(self.remote.post(&create, &[])?)?;
-                let begun =
-                    element(&text, "UploadId").ok_or_else(|| unexpected("an upload without an id"))?;
-                self.upload.insert(begun.to_owned()).clone()
-            }
-        };
-        let number = self.etags.len() as u16 + 1;
-        let part = bucket.upload_part(Some(credentials), &self.key, number, &upload);
-        let answer = good(self.remote.put(part, &self.buffer)?)?;
-        let etag = answer.headers().get("etag").and_then(|etag| etag.to_str().ok());
-        self.etags.push(etag.ok_or_else(|| unexpected("a part without an etag"))?.to_owned());
+        self.remote.put_part(&self.key, upload, &self.buffer)?;
         self.buffer.clear();
-        Ok(())
-    }
-
-    fn send_whole(&mut self) -> io::Result<()> {
-        let Remote { bucket, credentials, .. } = &*self.remote;
-        let put = bucket.put_object(Some(credentials), &self.key);
-        good(self.remote.put(put, &self.buffer)?).map(drop)
-    }
-
-    fn complete(&mut self, upload: &str) -> io::Result<()> {
-        let Remote { bucket, credentials, .. } = &*self.remote;
-        let etags = || self.etags.iter().map(String::as_str);
-        let complete = || bucket.complete_multipart_upload(Some(credentials), &self.key, upload, etags());
-        let text = text_of(self.remote.post(&complete(), complete().body().as_bytes())?)?;
-        // An error after the beginning of the answer has status 200.
-        if element(&text, "ETag").is_none() {
-            return Err(unexpected(element(&text, "Message").unwrap_or("an upload that did not end")));
-        }
-        self.upload = None;
         Ok(())
     }
 }
@@ -89,14 +59,15 @@ impl Write for ObjectWriter {
 
 impl NewFile for ObjectWriter {
     fn finish(mut self: Box<Self>) -> io::Result<()> {
-        if self.upload.is_none() {
-            return self.send_whole();
-        }
-        if !self.buffer.is_empty() {
+        if self.upload.is_some() && !self.buffer.is_empty() {
             self.send_part()?;
         }
-        let upload = self.upload.clone().unwrap_or_default();
-        self.complete(&upload)
+        match &self.upload {
+            None => self.remote.put(&self.key, &self.buffer)?,
+            Some(upload) => self.remote.complete_upload(&self.key, upload)?,
+        }
+        self.upload = None;
+        Ok(())
     }
 }
 
@@ -104,9 +75,7 @@ impl Drop for ObjectWriter {
     /// Parts of an upload that nobody ends cost money.
     fn drop(&mut self) {
         if let Some(upload) = self.upload.take() {
-            let Remote { bucket, credentials, .. } = &*self.remote;
-            let abort = bucket.abort_multipart_upload(Some(credentials), &self.key, &upload);
-            let _ = self.remote.delete(&abort);
+            let _ = self.remote.abort_upload(&self.key, &upload);
         }
     }
 }
@@ -117,36 +86,39 @@ pub struct ObjectReader {
     body: BodyReader<'static>,
     /// Not every server says it for an empty object.
     bytes: Option<u64>,
+    etag: Option<String>,
     read: u64,
 }
 
 impl ObjectReader {
     /// `None` if there is no such object.
     pub fn open(remote: Arc<Remote>, key: String) -> io::Result<Option<ObjectReader>> {
-        let answer = remote.get(&remote.bucket.get_object(Some(&remote.credentials), &key), 0)?;
-        if !answer.status().is_success() {
-            let (code, error) = refusal(answer);
-            return if code == "NoSuchKey" { Ok(None) } else { Err(error) };
-        }
-        let bytes = answer.body().content_length();
-        let body = answer.into_body().into_reader();
-        Ok(Some(ObjectReader { remote, key, body, bytes, read: 0 }))
+        let response = match remote.get(&key, 0) {
+            Err(failure) if failure.code == "NoSuchKey" => return Ok(None),
+            response => response?,
+        };
+        let (bytes, etag) = (response.body().content_length(), header(&response, "etag").map(str::to_owned));
+        let body = response.into_body().into_reader();
+        Ok(Some(ObjectReader { remote, key, body, bytes, etag, read: 0 }))
     }
 
-    fn go_on(&mut self) -> io::Result<()> {
-        let get = self.remote.bucket.get_object(Some(&self.remote.credentials), &self.key);
-        let answer = good(self.remote.get(&get, self.read)?)?;
-        if self.read > 0 && answer.status().as_u16() != 206 {
+    fn reconnect(&mut self) -> io::Result<()> {
+        let response = self.remote.get(&self.key, self.read)?;
+        if self.read > 0 && response.status().as_u16() != 206 {
             return Err(unexpected("the server does not continue in the middle of an object"));
         }
-        self.body = answer.into_body().into_reader();
+        if header(&response, "etag").zip(self.etag.as_deref()).is_some_and(|(now, before)| now != before) {
+            return Err(io::Error::other("the object was replaced while it was read"));
+        }
+        self.body = response.into_body().into_reader();
         Ok(())
     }
 }
 
 impl Read for ObjectReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        for attempt in 1.. {
+        let mut backoff = Backoff::default();
+        loop {
             let why = match self.body.read(into) {
                 // The end, or nothing was wanted.
                 Ok(0) if self.bytes.is_none_or(|bytes| bytes == self.read) || into.is_empty() => {
@@ -159,11 +131,8 @@ impl Read for ObjectReader {
                 }
                 Err(error) => error,
             };
-            if attempt == ATTEMPTS_MAX {
-                return Err(why);
-            }
-            self.go_on()?;
+            backoff.wait(self.remote.retry, Failure::new(FailureKind::Transient, why))?;
+            self.reconnect()?;
         }
-        unreachable!("the last attempt returns")
     }
 }

@@ -1,108 +1,194 @@
-//! Requests to an S3 server: signed, repeated where a repetition may help, and bounded in time. Every request
-//! here may be repeated: it leaves the same object behind.
+//! The requests that dkc sends to an S3 server: signed, retried and bounded in time. Every request here is
+//! safe to repeat. Each attempt is signed again, because the keys may have been renewed.
 
 use std::io::{self, Read as _};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use md5::{Digest as _, Md5};
-use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle};
+use rusty_s3::{Bucket, Credentials, S3Action};
 use ureq::http::Response;
 use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, parse_pem};
 use ureq::{Agent, Body};
 
-use super::access::Access;
+use super::access::{Access, Keys};
+use super::retry::{Backoff, Failure, FailureKind, RetryPolicy};
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(10);
 /// Without a byte; a whole part may take as long as the line needs.
 const SILENCE_LIMIT: Duration = Duration::from_secs(60);
 /// A signed URL is used at once, but clocks differ.
 const SIGNATURE_LIMIT: Duration = Duration::from_secs(3600);
-pub const ATTEMPTS_MAX: u32 = 5;
-/// Before the second attempt; doubles.
-const FIRST_PAUSE: Duration = Duration::from_millis(200);
+/// Attempts while the server has never responded. The address is probably wrong, so the error comes soon.
+const FIRST_CONTACT_ATTEMPTS: u32 = 5;
+/// Attempts to abort an upload. It follows a failure whose message should not be delayed.
+const ABORT_ATTEMPTS: u32 = 2;
 /// Of answers that are read as a whole: lists of a thousand names, errors.
 const ANSWER_MAX_BYTES: u64 = 8 * 1024 * 1024;
-const AMAZON: &str = "amazonaws.com";
 /// The namespace of S3's answers, and how some servers spell it.
 const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 const NAMESPACE_OF_OTHERS: &str = "http://doc.s3.amazonaws.com/2006-03-01/";
+/// The metadata header that holds `Upload::marker`.
+const MARKER_HEADER: &str = "x-amz-meta-dkc-upload";
 
 pub struct Remote {
     agent: Agent,
-    pub bucket: Bucket,
-    pub credentials: Credentials,
+    bucket: Bucket,
+    keys: Keys,
+    pub retry: RetryPolicy,
+    has_responded: AtomicBool,
+}
+
+/// A multipart upload in progress.
+pub struct Upload {
+    id: String,
+    /// A random value in the object's metadata. It distinguishes the result of this upload from an older
+    /// object of the same name, which the size and the ETag cannot do on every server.
+    marker: String,
+    /// One for each part that the server has accepted.
+    pub etags: Vec<String>,
 }
 
 impl Remote {
     pub fn new(access: &Access, bucket: &str) -> Result<Remote, String> {
-        let amazon = || format!("https://s3.{}.{AMAZON}", access.region);
-        let endpoint = access.endpoint.clone().unwrap_or_else(amazon);
-        let url =
-            endpoint.parse().map_err(|error| format!("AWS_ENDPOINT_URL {endpoint} is no URL: {error}"))?;
-        // A certificate for *.amazonaws.com has no second level, and a server of one's own often has no such
-        // names.
-        let style = if access.endpoint.is_none() && !bucket.contains('.') {
-            UrlStyle::VirtualHost
-        } else {
-            UrlStyle::Path
-        };
-        let bucket = Bucket::new(url, style, bucket.to_owned(), access.region.clone())
-            .map_err(|error| format!("AWS_ENDPOINT_URL {endpoint}: {error}"))?;
-        Ok(Remote { agent: agent(access)?, bucket, credentials: access.credentials.clone() })
+        let (bucket, agent) = (access.bucket(bucket)?, agent(access)?);
+        // A failing `credential_process` is reported as a problem of access, before any request.
+        access.keys.current()?;
+        let has_responded = AtomicBool::new(false);
+        Ok(Remote { agent, bucket, keys: access.keys.clone(), retry: access.retry, has_responded })
     }
 
-    pub fn get<'a>(&self, action: &impl S3Action<'a>, from_byte: u64) -> io::Result<Response<Body>> {
-        self.repeat(|| {
-            let request = self.agent.get(action.sign(SIGNATURE_LIMIT).as_str());
+    /// One page of the names directly below a prefix, as XML.
+    pub fn list(&self, prefix: &str, token: Option<&str>) -> Result<String, Failure> {
+        self.retrying(self.retry, |keys| {
+            let mut list = self.bucket.list_objects_v2(Some(keys));
+            list.with_prefix(prefix);
+            list.with_delimiter("/");
+            if let Some(token) = token {
+                list.with_continuation_token(token);
+            }
+            document(self.successful(self.agent.get(signed(&list)).call())?, "ListBucketResult")
+        })
+    }
+
+    /// The caller reads the body, and asks again from a later byte if the connection breaks.
+    pub fn get(&self, key: &str, from_byte: u64) -> Result<Response<Body>, Failure> {
+        self.retrying(self.retry, |keys| {
+            let request = self.agent.get(signed(&self.bucket.get_object(Some(keys), key)));
             let request =
                 if from_byte > 0 { request.header("range", format!("bytes={from_byte}-")) } else { request };
-            request.call()
+            self.successful(request.call())
         })
     }
 
-    /// A bucket with object lock takes nothing without its MD5.
-    pub fn put<'a>(&self, mut action: impl S3Action<'a>, bytes: &[u8]) -> io::Result<Response<Body>> {
+    pub fn put(&self, key: &str, bytes: &[u8]) -> Result<(), Failure> {
+        self.retrying(self.retry, |keys| self.send(self.bucket.put_object(Some(keys), key), bytes).map(drop))
+    }
+
+    pub fn delete(&self, key: &str) -> Result<(), Failure> {
+        self.retrying(self.retry, |keys| {
+            let delete = self.bucket.delete_object(Some(keys), key);
+            self.successful(self.agent.delete(signed(&delete)).call()).map(drop)
+        })
+    }
+
+    pub fn begin_upload(&self, key: &str) -> io::Result<Upload> {
+        let marker = uuid::Uuid::new_v4().simple().to_string();
+        let text = self.retrying(self.retry, |keys| {
+            let mut create = self.bucket.create_multipart_upload(Some(keys), key);
+            create.headers_mut().insert(MARKER_HEADER, marker.as_str());
+            let sent = self.agent.post(signed(&create)).header(MARKER_HEADER, &marker).send(&[][..]);
+            document(self.successful(sent)?, "UploadId")
+        })?;
+        let id = element(&text, "UploadId").ok_or_else(|| unexpected("an upload without an id"))?;
+        Ok(Upload { id: id.into(), marker, etags: Vec::new() })
+    }
+
+    pub fn put_part(&self, key: &str, upload: &mut Upload, bytes: &[u8]) -> io::Result<()> {
+        let number = upload.etags.len() as u16 + 1;
+        let response = self.retrying(self.retry, |keys| {
+            self.send(self.bucket.upload_part(Some(keys), key, number, &upload.id), bytes)
+        })?;
+        let etag = header(&response, "etag").ok_or_else(|| unexpected("a part without an etag"))?;
+        upload.etags.push(etag.into());
+        Ok(())
+    }
+
+    pub fn complete_upload(&self, key: &str, upload: &Upload) -> Result<(), Failure> {
+        let completed = self.retrying(self.retry, |keys| {
+            let etags = upload.etags.iter().map(String::as_str);
+            let complete = self.bucket.complete_multipart_upload(Some(keys), key, &upload.id, etags);
+            let sent = self.agent.post(signed(&complete)).send(complete.body().as_bytes());
+            document(self.successful(sent)?, "ETag").map(drop)
+        });
+        match completed {
+            // An earlier attempt may have succeeded although its response was lost.
+            Err(failure) if failure.code == "NoSuchUpload" && self.is_stored(key, upload) => Ok(()),
+            completed => completed,
+        }
+    }
+
+    fn is_stored(&self, key: &str, upload: &Upload) -> bool {
+        let head = self.retrying(self.retry, |keys| {
+            self.successful(self.agent.head(signed(&self.bucket.head_object(Some(keys), key))).call())
+        });
+        head.is_ok_and(|response| header(&response, MARKER_HEADER) == Some(&upload.marker))
+    }
+
+    pub fn abort_upload(&self, key: &str, upload: &Upload) -> Result<(), Failure> {
+        self.retrying(self.retry.at_most(ABORT_ATTEMPTS), |keys| {
+            let abort = self.bucket.abort_multipart_upload(Some(keys), key, &upload.id);
+            self.successful(self.agent.delete(signed(&abort)).call()).map(drop)
+        })
+    }
+
+    /// Sends a PUT with its MD5, which a bucket with object lock requires.
+    fn send<'a>(&self, mut action: impl S3Action<'a>, bytes: &[u8]) -> Result<Response<Body>, Failure> {
         let digest = BASE64_STANDARD.encode(Md5::digest(bytes));
         action.headers_mut().insert("content-md5", digest.clone());
-        self.repeat(|| {
-            self.agent.put(action.sign(SIGNATURE_LIMIT).as_str()).header("content-md5", &digest).send(bytes)
-        })
+        self.successful(self.agent.put(signed(&action)).header("content-md5", &digest).send(bytes))
     }
 
-    pub fn post<'a>(&self, action: &impl S3Action<'a>, bytes: &[u8]) -> io::Result<Response<Body>> {
-        self.repeat(|| self.agent.post(action.sign(SIGNATURE_LIMIT).as_str()).send(bytes))
-    }
-
-    pub fn delete<'a>(&self, action: &impl S3Action<'a>) -> io::Result<Response<Body>> {
-        self.repeat(|| self.agent.delete(action.sign(SIGNATURE_LIMIT).as_str()).call())
-    }
-
-    fn repeat(
+    fn retrying<T>(
         &self,
-        mut ask: impl FnMut() -> Result<Response<Body>, ureq::Error>,
-    ) -> io::Result<Response<Body>> {
-        let mut pause = FIRST_PAUSE;
-        for attempt in 1.. {
-            let answer = ask();
-            let may_help = match &answer {
-                Ok(answer) => answer.status().is_server_error() || answer.status().as_u16() == 429,
-                Err(error) => is_passing(error),
-            };
-            if !may_help || attempt == ATTEMPTS_MAX {
-                return answer.map_err(|error| io::Error::other(error.to_string()));
+        policy: RetryPolicy,
+        attempt: impl Fn(&Credentials) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let mut backoff = Backoff::default();
+        loop {
+            let keys = self.keys.current().map_err(|why| Failure::new(FailureKind::Permanent, why))?;
+            match attempt(&keys) {
+                Ok(result) => return Ok(result),
+                Err(failure) if self.has_responded.load(Ordering::Relaxed) => {
+                    backoff.wait(policy, failure)?
+                }
+                Err(failure) => backoff.wait(policy.at_most(FIRST_CONTACT_ATTEMPTS), failure)?,
             }
-            std::thread::sleep(pause);
-            pause *= 2;
         }
-        unreachable!("the last attempt returns")
+    }
+
+    /// Turns a network error, or a response with an error status, into a failure.
+    fn successful(&self, sent: Result<Response<Body>, ureq::Error>) -> Result<Response<Body>, Failure> {
+        use ureq::Error::{ConnectProxyFailed, ConnectionFailed, HostNotFound, Io, Protocol, Timeout};
+        let mut response = sent.map_err(|error| match error {
+            ConnectProxyFailed(_) | ConnectionFailed | HostNotFound | Io(_) | Protocol(_) | Timeout(_) => {
+                Failure::new(FailureKind::Transient, error)
+            }
+            _ => Failure::new(FailureKind::Permanent, error),
+        })?;
+        self.has_responded.store(true, Ordering::Relaxed);
+        if response.status().is_success() {
+            return Ok(response);
+        }
+        let text = body_text(&mut response)?;
+        Err(error_response(&response, &text))
     }
 }
 
-fn is_passing(error: &ureq::Error) -> bool {
-    use ureq::Error::{ConnectionFailed, HostNotFound, Io, Protocol, Timeout};
-    matches!(error, ConnectionFailed | HostNotFound | Io(_) | Protocol(_) | Timeout(_))
+fn signed<'a>(action: &impl S3Action<'a>) -> String {
+    action.sign(SIGNATURE_LIMIT).into()
 }
 
 fn agent(access: &Access) -> Result<Agent, String> {
@@ -118,7 +204,7 @@ fn agent(access: &Access) -> Result<Agent, String> {
     let config = match &access.ca_bundle {
         None => config,
         Some(path) => {
-            let unusable = |why: String| format!("AWS_CA_BUNDLE {}: {why}", path.display());
+            let unusable = |why: String| format!("AWS_CA_BUNDLE or ca_bundle {}: {why}", path.display());
             let text = std::fs::read(path).map_err(|error| unusable(error.to_string()))?;
             let items: Result<Vec<_>, _> = parse_pem(&text).collect();
             let items = items.map_err(|error| unusable(error.to_string()))?;
@@ -139,37 +225,53 @@ fn agent(access: &Access) -> Result<Agent, String> {
     Ok(config.build().new_agent())
 }
 
-/// The whole text of a good answer.
-pub fn text_of(answer: Response<Body>) -> io::Result<String> {
-    let mut answer = good(answer)?;
-    let mut text = String::new();
-    answer.body_mut().as_reader().take(ANSWER_MAX_BYTES).read_to_string(&mut text)?;
-    Ok(text.replace(NAMESPACE_OF_OTHERS, NAMESPACE))
+pub fn header<'r>(response: &'r Response<Body>, name: &str) -> Option<&'r str> {
+    response.headers().get(name)?.to_str().ok()
 }
 
-/// What S3 says is wrong, as an error.
-pub fn good(answer: Response<Body>) -> io::Result<Response<Body>> {
-    if answer.status().is_success() { Ok(answer) } else { Err(refusal(answer).1) }
-}
-
-/// S3's own code of an error, and the error.
-pub fn refusal(mut answer: Response<Body>) -> (String, io::Error) {
-    let status = answer.status();
-    let mut text = String::new();
-    let read = answer.body_mut().as_reader().take(ANSWER_MAX_BYTES).read_to_string(&mut text);
-    let code = element(&text, "Code").unwrap_or_default().to_owned();
-    let words = match (read, code.as_str(), element(&text, "Message")) {
-        (Ok(_), code, Some(message)) if !code.is_empty() => {
-            format!("the server says {code}: {message} (status {status})")
+fn body_text(response: &mut Response<Body>) -> Result<String, Failure> {
+    let mut bytes = Vec::new();
+    match response.body_mut().as_reader().take(ANSWER_MAX_BYTES).read_to_end(&mut bytes) {
+        Ok(_) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+        Err(error) => {
+            let message = format!("the response with status {} broke off: {error}", response.status());
+            Err(Failure::new(FailureKind::Transient, message))
         }
-        _ => format!("the server says {status}"),
+    }
+}
+
+/// The XML of a response with a status of success. S3 may send that status before it has done the work, so
+/// the body can still be an error, or end before the `expected` element.
+fn document(mut response: Response<Body>, expected: &str) -> Result<String, Failure> {
+    let text = body_text(&mut response)?;
+    if text.contains("</Error>") {
+        Err(error_response(&response, &text))
+    } else if text.contains(&format!("</{expected}>")) {
+        Ok(text.replace(NAMESPACE_OF_OTHERS, NAMESPACE))
+    } else {
+        Err(Failure::new(FailureKind::Transient, unexpected(format!("it has no {expected}"))))
+    }
+}
+
+fn error_response(response: &Response<Body>, text: &str) -> Failure {
+    let (status, code) = (response.status(), element(text, "Code").unwrap_or_default());
+    let message = match (code, element(text, "Message")) {
+        ("", _) => format!("the server says {status}"),
+        (code, None) => format!("the server says {code} (status {status})"),
+        (code, Some(message)) => format!("the server says {code}: {message} (status {status})"),
     };
-    (code, io::Error::other(words))
+    let retry_after = header(response, "retry-after").and_then(|seconds| seconds.parse().ok());
+    Failure {
+        kind: FailureKind::of_response(status.as_u16(), code),
+        code: code.into(),
+        message,
+        retry_after: retry_after.map(Duration::from_secs),
+    }
 }
 
 /// The text of an element without attributes; not every server gives its answers the namespace that a strict
 /// reader wants.
-pub fn element<'t>(text: &'t str, name: &str) -> Option<&'t str> {
+fn element<'t>(text: &'t str, name: &str) -> Option<&'t str> {
     let (_, rest) = text.split_once(&format!("<{name}>"))?;
     rest.split_once(&format!("</{name}>")).map(|(inner, _)| inner)
 }

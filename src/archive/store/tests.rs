@@ -2,18 +2,26 @@
 
 use std::io::{Read as _, Write as _};
 use std::path::Path;
+use std::time::Duration;
 
 use rusty_s3::Credentials;
 
-use super::access::Access;
+use super::access::{Access, Keys};
 use super::bucket::BucketStore;
+use super::retry::RetryPolicy;
 use super::{Store, folders};
 
 #[allow(dead_code, reason = "only the tests of the whole program look into its directory")]
 #[path = "../../../tests/it/support/s3.rs"]
 mod s3;
 
+#[path = "faults_tests.rs"]
+mod faults;
+
 use s3::{ACCOUNT, S3Server};
+
+/// The real pauses are tested by value.
+const PAUSE: Duration = Duration::from_millis(1);
 
 fn store(server: &S3Server, bucket: &str, key: &str) -> BucketStore {
     store_at(server.port, bucket, key)
@@ -21,10 +29,12 @@ fn store(server: &S3Server, bucket: &str, key: &str) -> BucketStore {
 
 fn store_at(port: u16, bucket: &str, key: &str) -> BucketStore {
     let access = Access {
-        credentials: Credentials::new(key, ACCOUNT),
+        keys: Keys::Fixed(Credentials::new(key, ACCOUNT)),
         endpoint: Some(format!("http://127.0.0.1:{port}")),
         region: "us-east-1".into(),
+        style: None,
         ca_bundle: None,
+        retry: RetryPolicy { first_pause: PAUSE, first_throttled_pause: PAUSE, ..RetryPolicy::default() },
     };
     let shown = format!("s3://{bucket}/a/b");
     BucketStore::new(&access, bucket, "a/b", Path::new(&shown)).unwrap()

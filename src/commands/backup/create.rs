@@ -1,5 +1,7 @@
 //! `backup create`: a plan of one step.
 
+mod retry;
+
 use std::path::PathBuf;
 
 use dkc_core::ids::ClusterName;
@@ -7,6 +9,7 @@ use dkc_inventory::plan::{self, BackupRequest, Target};
 use time::OffsetDateTime;
 use time::macros::format_description;
 
+use self::retry::RetryArgs;
 use super::{DEFAULT_DIRECTORY, archive_error, from_words, location, parent, place_text, text_of, words};
 use crate::archive::{self, ArchiveError, Backup, Place, seal};
 use crate::arguments::{CLUSTER, OfCluster};
@@ -28,9 +31,9 @@ const BLOCKS_KEY_FILE: &str = "backup-blocks.key";
                   description stay readable. Recipients are public: the machine that writes backups needs no secret. Without \
                   --encrypt-to, the recipients are those in backup-recipients.txt beside the inventory, if it is there. backup key \
                   makes a key. Without the key nobody reads the backup, you included: keep it, and not beside the backups.\n\n\
-                  BUCKETS\n  s3://BUCKET/PREFIX is reached as the AWS tools do it: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN or \
-                  the profile AWS_PROFILE of ~/.aws/credentials, AWS_REGION, AWS_ENDPOINT_URL for a server of your own, and \
-                  AWS_CA_BUNDLE. resume needs them again: they are stored nowhere.\n\n\
+                  BUCKETS\n  s3://BUCKET/PREFIX uses AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN, AWS_REGION, AWS_ENDPOINT_URL \
+                  and AWS_CA_BUNDLE, or the profile AWS_PROFILE in ~/.aws/config and ~/.aws/credentials. The manual's page on \
+                  buckets lists all supported settings. resume needs them again: they are stored nowhere.\n\n\
                   OTHER HOSTS\n  ssh://[USER@]HOST[:PORT]/DIR is reached by your own ssh, without questions: if `ssh HOST true` works, it does. The host \
                   needs no dkc.\n\n\
                   INCREMENTS\n  With --incremental or --parent, records that have not changed since an earlier backup are not stored again. All records are \
@@ -53,6 +56,8 @@ pub struct CreateArgs {
     /// Store only what has changed since this backup, in the same place
     #[arg(long, value_name = "BACKUP", value_parser = archive::check_name, conflicts_with = "incremental")]
     pub parent: Option<String>,
+    #[command(flatten)]
+    pub retry: RetryArgs,
 }
 
 // Where backups go, and who can read them.
@@ -114,10 +119,19 @@ impl EncryptTo {
 }
 
 pub async fn run(session: &mut Session, args: CreateArgs) -> Result<(), CommandError> {
+    let mut attempt = 1;
+    while let Err(error) = create(session, &args).await {
+        args.retry.wait(session, attempt, error).await?;
+        attempt += 1;
+    }
+    Ok(())
+}
+
+async fn create(session: &mut Session, args: &CreateArgs) -> Result<(), CommandError> {
     let cluster = session.cluster_name(args.of.name.as_ref())?;
     let encrypt_to = recipients(session, &args.how)?;
-    let name = match args.backup {
-        Some(name) => name,
+    let name = match &args.backup {
+        Some(name) => name.clone(),
         None => default_name(&cluster)?,
     };
     let directory = new_place(session, args.how.to.as_ref(), &name)?;
@@ -132,7 +146,7 @@ pub async fn run(session: &mut Session, args: CreateArgs) -> Result<(), CommandE
         operation: operation::begin(session),
         cluster,
         name,
-        description: args.description,
+        description: args.description.clone(),
         directory: directory.clone(),
         encrypt_to,
         parent,

@@ -24,6 +24,8 @@ use crate::session::Session;
 use crate::ui::{Format, Listing};
 
 const UNIT_MODE: u32 = 0o644;
+/// With the default pause, the retries of an hourly backup end long before the next one is due.
+const RETRIES: u32 = 3;
 /// Of all users' units, and below a user's directory of configuration.
 const SYSTEM_UNITS: &str = "/etc/systemd/system";
 const USER_UNITS: &str = "systemd/user";
@@ -35,6 +37,7 @@ const USER_UNITS: &str = "systemd/user";
     after_help = "Units of the system if you are root, otherwise of your user; those run while you are logged in, or always after loginctl \
                   enable-linger. A backup is named after its cluster and its time. Old ones are removed only if a --keep option says what stays, \
                   and only when the new one is whole. Keys of an S3 server belong into /etc/dkc/backup-CLUSTER.env, or ~/.config/dkc/ for a user. \
+                  A failed backup is retried three times, five minutes apart; then the service fails. \
                   journalctl -u dkc-backup-CLUSTER shows what happened.\n\n\
                   EXAMPLES\n  backup schedule -n c0 --every daily --keep-daily 7 --keep-weekly 5\n  \
                   backup schedule -n c0 --every 'Mon..Fri 02:30' --to s3://backups/production --encrypt-to team.txt --keep-last 30\n  \
@@ -256,7 +259,7 @@ fn commands(
     if args.how.incremental {
         create.push("--incremental".into());
     }
-    create.push("--yes".into());
+    create.extend(["--retries".into(), RETRIES.to_string(), "--yes".into()]);
     let rules = args.keep.rules();
     if rules == Rules::default() {
         return Ok(vec![create]);

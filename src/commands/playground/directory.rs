@@ -16,6 +16,7 @@ use nix::fcntl::{Flock, FlockArg};
 const MARKER: &str = ".dkc-playground";
 const INVENTORY_DIR: &str = "inventory";
 const DATA_DIR: &str = "data";
+const MAKE_ATTEMPTS_MAX: u32 = 10;
 
 #[derive(Debug, thiserror::Error)]
 pub enum PlaygroundDirError {
@@ -41,9 +42,8 @@ fn failed<'a>(what: &'static str, path: &'a Path) -> impl FnOnce(io::Error) -> P
 
 impl PlaygroundDir {
     pub fn make() -> Result<Self, PlaygroundDirError> {
-        let dir = make_parent()?.join(&uuid::Uuid::new_v4().simple().to_string()[..4]);
+        let dir = make_unique()?;
         let make = |path: &Path| DirBuilder::new().mode(0o700).create(path);
-        make(&dir).map_err(failed("make", &dir))?;
         let marker = dir.join(MARKER);
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&marker);
         let file = file.map_err(failed("make", &marker))?;
@@ -153,6 +153,23 @@ fn stop(dir: &Path) -> Result<(), PlaygroundDirError> {
 
 fn parent() -> PathBuf {
     std::env::temp_dir().join(format!("dkc-play-{}", nix::unistd::geteuid()))
+}
+
+/// Retries if the random name is taken, or if another playground ends and removes the empty parent.
+fn make_unique() -> Result<PathBuf, PlaygroundDirError> {
+    let make = || {
+        let dir = make_parent()?.join(&uuid::Uuid::new_v4().simple().to_string()[..4]);
+        DirBuilder::new().mode(0o700).create(&dir).map_err(failed("make", &dir))?;
+        Ok(dir)
+    };
+    for _ in 1..MAKE_ATTEMPTS_MAX {
+        match make() {
+            Err(PlaygroundDirError::File { source, .. })
+                if matches!(source.kind(), io::ErrorKind::AlreadyExists | io::ErrorKind::NotFound) => {}
+            made => return made,
+        }
+    }
+    make()
 }
 
 fn make_parent() -> Result<PathBuf, PlaygroundDirError> {

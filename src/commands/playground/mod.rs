@@ -21,6 +21,7 @@ use crate::ui::{Format, Listing};
 const FIRST_PORT: u16 = 18_020;
 /// Ports to try before giving up.
 const PORTS_TRIED_MAX: u16 = 2_000;
+const START_ATTEMPTS_MAX: u32 = 5;
 const CLUSTER: &str = "c0";
 const HOST: &str = "127.0.0.1";
 
@@ -72,29 +73,8 @@ async fn up(session: &mut Session, args: &Args) -> Result<(), CommandError> {
     if session.is_playground {
         return Err(CommandError::new(&codes::REFUSED, "already inside a playground").now("nothing changed"));
     }
-    let mut place = PlaygroundDir::make().map_err(playground_error)?;
-    if args.keep {
-        place.keep();
-    }
-    let store = Store::at(place.inventory_dir());
-    let mut settings = session.defaults.clone();
-    settings.yes = true;
-    let (ui, interrupt) = (session.ui.clone(), session.interrupt.clone());
-    let mut inner =
-        Session::new(store, ui, settings, interrupt, session.is_interactive, session.command_loop);
-    inner.is_playground = true;
-    inner.shows_plans = false;
-    let made = make(&mut inner, &place, args).await;
-    let exit = match made {
-        Ok(()) => play(session, &mut inner, &place, args).await,
-        Err(error) => {
-            inner.close().await;
-            // A playground that failed to start is not worth keeping.
-            place.remove_now().map_err(playground_error)?;
-            let exit = if session.interrupt.is_requested() { Exit::Interrupted } else { error.exit };
-            return Err(error.now("the playground was removed").next("playground").exit(exit));
-        }
-    };
+    let (mut inner, mut place) = start(session, args).await?;
+    let exit = play(session, &mut inner, &place, args).await;
     inner.close().await;
     if !args.keep {
         session.ui.say("playground: stopping and removing it");
@@ -103,10 +83,62 @@ async fn up(session: &mut Session, args: &Args) -> Result<(), CommandError> {
     if exit == Exit::Done { Ok(()) } else { Err(CommandError::silent(exit)) }
 }
 
+/// Starts a playground. A port is free for some seconds between its choice and the start of its node. Another
+/// program can take it then, for example a playground of another user, so a conflict is retried.
+async fn start(session: &Session, args: &Args) -> Result<(Session, PlaygroundDir), CommandError> {
+    let (mut attempt, mut port_offset) = (1, 0);
+    loop {
+        let mut place = PlaygroundDir::make().map_err(playground_error)?;
+        if args.keep {
+            place.keep();
+        }
+        let mut inner = inner_session(session, &place);
+        let Err(error) = make(&mut inner, &place, args, port_offset).await else { return Ok((inner, place)) };
+        inner.close().await;
+        // A playground that failed to start is not worth keeping.
+        place.remove_now().map_err(playground_error)?;
+        let is_interrupted = session.interrupt.is_requested();
+        if is_interrupted || attempt == START_ATTEMPTS_MAX || !is_port_conflict(&error) {
+            let exit = if is_interrupted { Exit::Interrupted } else { error.exit };
+            return Err(error.now("the playground was removed").next("playground").exit(exit));
+        }
+        session.ui.say("playground: another program took one of its ports; trying other ports");
+        // The offset is random, so that two playgrounds that collided do not collide again.
+        port_offset = (dkcd::chance::unique_u64() % u64::from(PORTS_TRIED_MAX)) as u16;
+        attempt += 1;
+    }
+}
+
+fn inner_session(outer: &Session, place: &PlaygroundDir) -> Session {
+    let store = Store::at(place.inventory_dir());
+    let mut settings = outer.defaults.clone();
+    settings.yes = true;
+    let (ui, interrupt) = (outer.ui.clone(), outer.interrupt.clone());
+    let mut inner = Session::new(store, ui, settings, interrupt, outer.is_interactive, outer.command_loop);
+    inner.is_playground = true;
+    inner.shows_plans = false;
+    inner
+}
+
+/// The plan refuses a port that is taken already. A port that is taken later shows in the node's log lines.
+fn is_port_conflict(error: &CommandError) -> bool {
+    let in_use = std::io::Error::from(nix::errno::Errno::EADDRINUSE).to_string();
+    *error.code == codes::PORT_TAKEN
+        || error
+            .cause
+            .iter()
+            .any(|cause| cause.contains(&in_use) || cause.contains("in use by another program"))
+}
+
 /// Registers, deploys and starts, as an operator would.
-async fn make(inner: &mut Session, place: &PlaygroundDir, args: &Args) -> Result<(), CommandError> {
+async fn make(
+    inner: &mut Session,
+    place: &PlaygroundDir,
+    args: &Args,
+    port_offset: u16,
+) -> Result<(), CommandError> {
     let choosing = place.lock_all().map_err(playground_error)?;
-    let ports = free_ports(args.servers + args.slaves).ok_or_else(|| {
+    let ports = free_ports(args.servers + args.slaves, port_offset).ok_or_else(|| {
         CommandError::new(&codes::PLAYGROUND, format!("no free ports from {FIRST_PORT} upwards"))
             .now("nothing changed")
     })?;
@@ -179,10 +211,12 @@ fn registered_addresses() -> Vec<String> {
     addresses
 }
 
-/// Keeps all ports bound until enough are found, so none is returned twice.
-fn free_ports(count: u16) -> Option<Vec<u16>> {
+/// Keeps all ports bound until enough are found, so none is returned twice. The search starts at `offset` in
+/// the range of ports and wraps around.
+fn free_ports(count: u16, offset: u16) -> Option<Vec<u16>> {
     let of_others = registered_addresses();
-    let candidates = (FIRST_PORT..FIRST_PORT + PORTS_TRIED_MAX)
+    let candidates = (offset..offset + PORTS_TRIED_MAX)
+        .map(|index| FIRST_PORT + index % PORTS_TRIED_MAX)
         .filter(|port| !of_others.contains(&format!("{HOST}:{port}")));
     let open = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok();
     let held: Vec<TcpListener> = candidates.filter_map(open).take(usize::from(count)).collect();

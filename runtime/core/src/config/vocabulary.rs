@@ -52,10 +52,21 @@ const SECOND: &[&str] = &[
     "restart_pause_s",
     "stop_max_s",
 ];
+/// Parameters that the third release added.
+const THIRD: &[&str] = &["round_trip_ms", "leader_zone", "script_timeout_ms", "quotas"];
 /// What the first release says of a pair.
 const PAIR_FIRST: &[&str] = &["listen", "protocol", "namespace"];
 /// What the second release added to that.
 const PAIR_SECOND: &[&str] = &["upstream", "staleness_max_ms", "cache", "password_sha256"];
+/// Fields of a pair that the third release added.
+const PAIR_THIRD: &[&str] = &["upstream_access"];
+/// The sections inside a pair, each with its fields as of the third release. The second release has the same
+/// fields in the sections that it knows.
+const PAIR_SECTIONS: &[(&str, &[&str])] = &[
+    ("upstream", &["address", "writes"]),
+    ("upstream_access", &["user", "password_file", "ca_file", "database", "sentinel", "cluster"]),
+    ("cache", &["bytes", "ttl_ms"]),
+];
 
 /// A parameter that only the first release has.
 const CACHE_BYTES: &str = "cache_bytes";
@@ -69,17 +80,36 @@ impl Vocabulary {
     pub const FIRST: Vocabulary = Vocabulary(1);
     /// Of the release that says which versions it speaks, but not this one.
     pub const SECOND: Vocabulary = Vocabulary(2);
+    /// Of the first release that reports its vocabulary.
+    pub const THIRD: Vocabulary = Vocabulary(3);
     /// Of this program.
-    pub const NEWEST: Vocabulary = Vocabulary(3);
+    pub const NEWEST: Vocabulary = Vocabulary(4);
 
-    fn has(self, first: &[&str], second: &[&str], word: &str) -> bool {
-        self >= Vocabulary::NEWEST
-            || first.contains(&word)
-            || (self == Vocabulary::SECOND && second.contains(&word))
+    /// `added` lists the words that each release added, oldest first.
+    fn has(self, added: &[&[&str]], word: &str) -> bool {
+        self >= Vocabulary::NEWEST || added.iter().take(self.0 as usize).any(|words| words.contains(&word))
+    }
+
+    /// The fields of a pair that this program does not know, such as `cache` or `upstream.address`.
+    fn unknown_fields(self, pair: &Value) -> Vec<String> {
+        let names = |section: &Value| -> Vec<String> {
+            let keys = section.as_mapping().into_iter().flat_map(|fields| fields.keys());
+            keys.map(|key| key.as_str().unwrap_or_default().to_owned()).collect()
+        };
+        let mut unknown = Vec::new();
+        for name in names(pair) {
+            if !self.has(&[PAIR_FIRST, PAIR_SECOND, PAIR_THIRD], &name) {
+                unknown.push(name);
+            } else if let Some((_, known)) = PAIR_SECTIONS.iter().find(|(section, _)| *section == name) {
+                let inner = names(&pair[&name]).into_iter().filter(|field| !self.has(&[known], field));
+                unknown.extend(inner.map(|field| format!("{name}.{field}")));
+            }
+        }
+        unknown
     }
 
     fn has_parameter(self, name: &str) -> bool {
-        self.has(FIRST, SECOND, name) || (self == Vocabulary::FIRST && name == CACHE_BYTES)
+        self.has(&[FIRST, SECOND, THIRD], name) || (self == Vocabulary::FIRST && name == CACHE_BYTES)
     }
 
     /// Whether a file has no other words.
@@ -90,15 +120,13 @@ impl Vocabulary {
             fields.is_none_or(|fields| fields.keys().all(|name| name.as_str().is_some_and(is_known)))
         };
         let pairs = file.get("role").and_then(|role| role.get("slave")?.get("pairs")?.as_sequence());
-        let is_known = |word: &str| self.has(PAIR_FIRST, PAIR_SECOND, word);
         let is_resp =
             |pair: &Value| pair.get("protocol").and_then(Value::as_str) != Some(Protocol::Redis.name());
         has_only(file.get("parameters"), &|name| self.has_parameter(name))
-            && (self >= Vocabulary::NEWEST || file.get("moved").is_none())
-            && pairs
-                .into_iter()
-                .flatten()
-                .all(|pair| has_only(Some(pair), &is_known) && (self > Vocabulary::FIRST || is_resp(pair)))
+            && (self >= Vocabulary::THIRD || file.get("moved").is_none())
+            && pairs.into_iter().flatten().all(|pair| {
+                self.unknown_fields(pair).is_empty() && (self > Vocabulary::FIRST || is_resp(pair))
+            })
     }
 }
 
@@ -107,7 +135,7 @@ impl NodeConfig {
     /// left out: it could not go by them. What a pair has beyond its words cannot be left out, and is named:
     /// without its password a pair would be open to everybody.
     pub fn in_words_of(&self, vocabulary: Vocabulary) -> Result<Value, String> {
-        if vocabulary < Vocabulary::NEWEST && !self.moved.is_empty() {
+        if vocabulary < Vocabulary::THIRD && !self.moved.is_empty() {
             return Err("changed addresses of servers".into());
         }
         let mut said = self.clone();
@@ -136,9 +164,8 @@ impl NodeConfig {
 }
 
 fn pair_in_words_of(vocabulary: Vocabulary, pair: &mut Value) -> Result<(), String> {
+    let unknown = vocabulary.unknown_fields(pair);
     let Value::Mapping(fields) = pair else { return Ok(()) };
-    let is_unknown = |word: &&str| !vocabulary.has(PAIR_FIRST, PAIR_SECOND, word);
-    let unknown: Vec<&str> = fields.keys().filter_map(Value::as_str).filter(is_unknown).collect();
     if !unknown.is_empty() {
         return Err(format!("{} of a pair", unknown.join(", ")));
     }
@@ -193,6 +220,26 @@ mod tests {
         assert_eq!(reads(Vocabulary::FIRST), [true, false, false]);
         assert_eq!(reads(Vocabulary::SECOND), [true, true, false]);
         assert_eq!(reads(Vocabulary::NEWEST), [true, true, true]);
+    }
+
+    #[test]
+    fn the_third_release_reads_its_own_words_and_no_later_ones() {
+        let third = slave(redis()).in_words_of(Vocabulary::THIRD).unwrap();
+        assert_eq!(third["parameters"].as_mapping().unwrap().len(), FIRST.len() + SECOND.len() + THIRD.len());
+        let text = serde_yaml::to_string(&third).unwrap();
+        assert!(Vocabulary::THIRD.reads(&text) && !Vocabulary::SECOND.reads(&text));
+
+        let readers = |file: &str| {
+            [Vocabulary::SECOND, Vocabulary::THIRD, Vocabulary::NEWEST].map(|words| words.reads(file))
+        };
+        let with_pair = |pair: &str| readers(&format!("role: {{slave: {{pairs: [{pair}]}}}}"));
+        assert_eq!(readers("moved: {}"), [false, true, true]);
+        assert_eq!(readers("parameters: {later: 1}"), [false, false, true]);
+        assert_eq!(with_pair("{upstream: {address: a}}"), [true, true, true]);
+        assert_eq!(with_pair("{upstream_access: {sentinel: a}}"), [false, true, true]);
+        assert_eq!(with_pair("{upstream_access: {later: a}}"), [false, false, true]);
+        let mut pair: Value = serde_yaml::from_str("upstream: {address: a, later: b}").unwrap();
+        assert_eq!(pair_in_words_of(Vocabulary::THIRD, &mut pair).unwrap_err(), "upstream.later of a pair");
     }
 
     #[test]

@@ -44,7 +44,7 @@ impl OwnProgram {
     pub async fn at(&self, path: &str) -> Option<Download> {
         let (token, digest) = path.strip_prefix("/dkc/")?.split_once('/')?;
         let token: TokenId = token.parse().ok()?;
-        if !self.meta.state().is_token_alive(token, self.meta.now_ms()) {
+        if !self.meta.state().is_token_alive(token, self.meta.agreed_now_ms()?) {
             return None;
         }
         let view =

@@ -64,16 +64,11 @@ impl MetaGroup {
         &self.group
     }
 
-    /// What time it is, as far as this server knows.
-    pub fn now_ms(&self) -> u64 {
-        self.group.clock.now_ms()
-    }
-
-    /// The same for what is written into this group's log, where it ends tokens for good. `None` until the
-    /// clocks of other voters were heard.
+    /// The time that decides whether a token is valid. It is `None` until this server has heard the clocks of
+    /// a majority of the voters, so that one wrong clock can neither end a token nor prolong it.
     pub fn agreed_now_ms(&self) -> Option<u64> {
         let is_agreed = self.group.clock.has_heard_majority(self.node, &self.group.voters());
-        (is_agreed || mutant::is_active(Mutant::TokensByOneClock)).then(|| self.now_ms())
+        (is_agreed || mutant::is_active(Mutant::TokensByOneClock)).then(|| self.group.clock.now_ms())
     }
 
     pub fn state(&self) -> Arc<MetaState> {

@@ -79,11 +79,7 @@ impl Schedule<'_> {
             let _ = writeln!(text, "{COMMAND}{}", words.join(" "));
         }
         text.push_str(
-            "# Again only where nothing was begun: another operator holds the lock, or a host does not answer.\n\
-             Restart=on-failure\n\
-             RestartSec=10min\n\
-             RestartPreventExitStatus=1 2 3 4 5 8 9 70\n\
-             # As Ctrl-C: it ends at the next safe point.\n\
+            "# Like Ctrl-C, this stops the backup at the next safe point.\n\
              KillSignal=SIGINT\n\
              NoNewPrivileges=yes\n",
         );
@@ -174,6 +170,7 @@ mod tests {
         assert!(!schedule.service().contains("User="));
         assert!(Schedule { is_of_system: true, ..schedule }.service().contains("User=root\n"));
         assert_eq!(word("a\nb\\", true), "\"a\\x0ab\\\\\"");
+        assert!(!schedule.service().contains("Restart"), "systemd 239 refuses it with Type=oneshot");
         assert_eq!(word("", true), "\"\"");
     }
 
