@@ -4,6 +4,7 @@
 //!
 //! *Invariant:* every receiver is called exactly once.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -11,7 +12,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use dkc_core::ids::GroupId;
-use dkc_core::wire::{Frame, Hello, Kind, Refusal};
+use dkc_core::wire::{Frame, Hello, Kind, Progress, Refusal, WIRE_VERSION_PROGRESS};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -19,6 +20,7 @@ use tokio::time::Instant;
 use super::NetError;
 use super::connection::{self, FrameReader, HelloError, Sender};
 use super::identity::Identity;
+use super::progress::{Confirmations, ExtensionLimits};
 use super::quality::{Look, Quality};
 use super::stream;
 use super::target::Target;
@@ -49,6 +51,17 @@ const SLOT_MASK: u64 = 0xffff_ffff;
 /// Receives the reply to one request. Runs on the task that reads the connection, so it must not block.
 pub trait Receive: Send {
     fn receive(self: Box<Self>, answer: Result<Frame, NetError>);
+
+    /// Lets the request wait beyond its timeout while the server confirms that it leads (`progress`).
+    fn extension_limits(&self) -> Option<ExtensionLimits> {
+        None
+    }
+
+    /// Called just before `receive` gets a timeout. `is_leading` says that the server has recently confirmed
+    /// that it leads. May return another receiver, which waits for the late reply until the given time.
+    fn timed_out(&mut self, _is_leading: bool) -> Option<(Box<dyn Receive>, Instant)> {
+        None
+    }
 }
 
 impl Receive for oneshot::Sender<Result<Frame, NetError>> {
@@ -69,8 +82,11 @@ pub trait Unrequested: Send + Sync {
 
 struct Waiting {
     receiver: Box<dyn Receive>,
+    group: GroupId,
     since: Instant,
     deadline: Instant,
+    /// The server has been asked for its progress because of this request.
+    is_queried: bool,
 }
 
 /// Requests in flight, one slot each: the slot's number is the low half of the id, its use count the high
@@ -80,6 +96,15 @@ struct Pending {
     slots: Vec<(u32, Option<Waiting>)>,
     free: Vec<u32>,
     is_over: bool,
+    confirmations: Confirmations,
+}
+
+/// What one tick finds among the requests in flight.
+#[derive(Default)]
+struct Review {
+    timed_out: Vec<Waiting>,
+    /// The groups that have slow requests.
+    to_query: BTreeSet<GroupId>,
 }
 
 impl Pending {
@@ -114,14 +139,33 @@ impl Pending {
         self.slots.len() - self.free.len()
     }
 
-    fn remove_overdue(&mut self, now: Instant) -> Vec<Waiting> {
-        let is_overdue = |waiting: &Waiting| waiting.deadline <= now;
-        let slots = self.slots.iter().enumerate();
-        let overdue: Vec<u64> = slots
-            .filter(|(_, (_, waiting))| waiting.as_ref().is_some_and(is_overdue))
-            .map(|(slot, (uses, _))| (u64::from(*uses) << 32) | slot as u64)
-            .collect();
-        overdue.into_iter().filter_map(|id| self.remove(id)).collect()
+    /// Removes the requests that have timed out. `may_query`: the server knows `Kind::ProgressQuery`.
+    fn review(&mut self, now: Instant, may_query: bool) -> Review {
+        let mut review = Review::default();
+        self.confirmations.remove_expired(now);
+        for (slot, (_, entry)) in self.slots.iter_mut().enumerate() {
+            let Some(waiting) = entry else { continue };
+            let mut keeps_waiting = now < waiting.deadline;
+            if may_query && let Some(limits) = waiting.receiver.extension_limits() {
+                // Before a request fails for good, the server gets one tick to confirm.
+                keeps_waiting |= !waiting.is_queried && limits.leading <= now;
+                keeps_waiting |= self.confirmations.extends(waiting.group, limits, now);
+                if keeps_waiting && (waiting.since + TICK <= now || waiting.deadline <= now + TICK) {
+                    waiting.is_queried = true;
+                    review.to_query.insert(waiting.group);
+                }
+            }
+            if keeps_waiting {
+                continue;
+            }
+            let late = waiting.receiver.timed_out(self.confirmations.is_leading(waiting.group));
+            let late = late.map(|(receiver, deadline)| Waiting { receiver, deadline, ..*waiting });
+            review.timed_out.extend(std::mem::replace(entry, late));
+            if entry.is_none() {
+                self.free.push(slot as u32);
+            }
+        }
+        review
     }
 }
 
@@ -226,7 +270,8 @@ impl Client {
         // The lock is held until the receiver is in its slot, so that no reply can arrive before.
         let id = pending.reserve();
         match self.shared.sender.send_with(kind, id, group, |out| body(&receiver, out)) {
-            Ok(()) => pending.fill(id, Waiting { receiver, since: Instant::now(), deadline }),
+            Ok(()) => pending
+                .fill(id, Waiting { receiver, group, since: Instant::now(), deadline, is_queried: false }),
             Err(error) => {
                 pending.release(id);
                 drop(pending);
@@ -433,6 +478,11 @@ fn dispatch(shared: &Shared, batch: Vec<Frame>) {
                 invalidated.push(frame.body);
                 None
             }
+            Kind::ProgressIs => {
+                let progress = Progress::decode(&frame.body).unwrap_or(Progress::NotLeading);
+                pending.confirmations.note(frame.group, progress, Instant::now());
+                None
+            }
             _ => Some((pending.remove(frame.id)?, frame)),
         };
         batch.into_iter().filter_map(answered).collect()
@@ -451,8 +501,13 @@ fn dispatch(shared: &Shared, batch: Vec<Frame>) {
 
 fn expire_overdue(shared: &Shared) {
     let now = Instant::now();
-    let overdue = shared.pending().remove_overdue(now);
-    for waiting in overdue {
+    let may_query = shared.sender.wire_version() >= WIRE_VERSION_PROGRESS;
+    let Review { timed_out, to_query } = shared.pending().review(now, may_query);
+    for group in to_query {
+        // A failed send is noticed at the next read.
+        let _ = shared.sender.send(Kind::ProgressQuery, 0, group, &[]);
+    }
+    for waiting in timed_out {
         let after_ms = now.duration_since(waiting.since).as_millis() as u64;
         waiting.receiver.receive(Err(NetError::NoAnswer { after_ms }));
     }

@@ -18,6 +18,7 @@ mod newcomer;
 mod packets;
 pub mod peers;
 mod places;
+mod progress;
 pub mod quality;
 #[cfg(not(feature = "simulation"))]
 mod stream;
@@ -45,6 +46,7 @@ pub use identity::{Identity, IdentityError, NodeRole, Peer};
 pub use listener::{Admit, Listener};
 pub use peers::{ALL_CONNECTED_MAX, Link, LinkState, Peers, is_large};
 pub use places::ConnectedSlaves;
+pub use progress::ExtensionLimits;
 pub use quality::Reached;
 pub use target::Target;
 pub use tls::{Alpn, Tls, TlsError};

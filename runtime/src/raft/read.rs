@@ -13,7 +13,8 @@
 //!
 //! Expiry is decided by the clock that the log carries. A read that finds what has expired by the servers'
 //! clocks has an entry made that moves that one, and waits for it: so nobody reads a record after its time,
-//! and none comes back with a slower clock.
+//! and none comes back with a slower clock. The read keeps the time of its first try, because in a hash whose
+//! fields expire all the time, another field would be due at every later time.
 //!
 //! A split is the one entry whose effect others may show before this leader has applied it: see
 //! `is_splitting`.
@@ -25,7 +26,7 @@ use dkc_core::ids::NodeId;
 use dkc_core::kv::{Read, Reply};
 use dkc_core::mutant::{self, Mutant};
 use dkc_core::ring::{SlotId, slot_of};
-use dkc_core::wire::Answer;
+use dkc_core::wire::{Answer, Progress};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ForwardReason, LinearizableReadError, RaftError};
 use openraft::raft::ReadPolicy as Policy;
@@ -40,6 +41,12 @@ use super::types::{LogId, Types};
 
 /// Pause before a check is repeated that a new leader could not pass yet.
 pub(super) const AGAIN_PAUSE: Duration = Duration::from_millis(5);
+
+/// Longest pause before a slow read is repeated. The entry that it waits for is applied during the pause.
+const SLOW_READ_PAUSE_MAX: Duration = Duration::from_millis(100);
+/// A leader confirms its progress until a majority has been silent for this many leases. That is shorter than
+/// the router's first attempt, so the confirmations of a leader that is cut off do not delay a failover.
+const CONFIRMING_LEASES: u32 = 3;
 
 /// A lease is remembered for such a part of its length, if that much of it is left.
 const HELD_PARTS: u32 = 16;
@@ -71,6 +78,8 @@ enum NotReadable {
     NotLeader(Option<NodeId>),
     /// This node leads, or is about to: retry.
     NotYet,
+    /// This node leads, and an entry must first remove expired data: retry.
+    Overdue,
 }
 
 impl Group {
@@ -92,20 +101,31 @@ impl Group {
 
     /// The answers to the first of these reads, at least to one.
     pub(super) async fn answers(&self, reads: &[QueuedRead]) -> Vec<Answer> {
-        let Some(until) = reads.iter().map(|read| read.until).max() else { return Vec::new() };
+        let Some(mut until) = reads.iter().map(|read| read.until).max() else { return Vec::new() };
         let mut has_read = false;
+        let mut now_ms = u64::MAX;
         loop {
+            let began = Instant::now();
+            now_ms = now_ms.min(self.clock.now_ms());
             // Large reads are not repeated before this node leads for certain: the lease that they wait for
             // needs the same processor. Without leases that would only cost another round to the majority.
             let awaits_lease = has_read && self.tuning.read_policy() != ReadPolicy::Index;
             let leads = if awaits_lease { self.check_leadership().await.map(drop) } else { Ok(()) };
-            has_read = true;
             let answers = match leads {
-                Ok(()) => self.try_read(reads).await,
+                Ok(()) => self.try_read(reads, now_ms).await,
                 Err(why) => Err(why),
             };
+            let took = if answers.is_ok() { Duration::ZERO } else { began.elapsed() };
+            // The sender still waits for a slow read, so the read keeps its time for further tries.
+            if !std::mem::replace(&mut has_read, true) && matches!(answers, Err(NotReadable::Overdue)) {
+                until += 2 * took;
+            }
             match answers {
                 Ok(answers) => return answers,
+                Err(NotReadable::Overdue) if Instant::now() < until => {
+                    tokio::time::sleep(took.clamp(AGAIN_PAUSE, SLOW_READ_PAUSE_MAX)).await;
+                }
+                Err(NotReadable::Overdue) => return vec![Answer::Busy; reads.len()],
                 Err(NotReadable::NotYet) if Instant::now() < until => tokio::time::sleep(AGAIN_PAUSE).await,
                 Err(NotReadable::NotYet) => return vec![self.not_leader(None); reads.len()],
                 Err(NotReadable::NotLeader(leader)) => return vec![self.not_leader(leader); reads.len()],
@@ -113,10 +133,9 @@ impl Group {
         }
     }
 
-    async fn try_read(&self, reads: &[QueuedRead]) -> Result<Vec<Answer>, NotReadable> {
+    async fn try_read(&self, reads: &[QueuedRead], now_ms: u64) -> Result<Vec<Answer>, NotReadable> {
         self.check_is_leader()?;
         self.hibernation.touch();
-        let now_ms = self.clock.now_ms();
         reads.iter().for_each(|read| self.tuning.quotas.note_read(&read.read, now_ms));
         let routed = reads.iter().map(QueuedRead::routed);
         let ReadState { replies, applied, last_slot, is_overdue } =
@@ -130,7 +149,7 @@ impl Group {
             _ if self.is_splitting(last_slot, reads) => Err(NotReadable::NotYet),
             _ if is_overdue => {
                 self.overdue.notify_one();
-                Err(NotReadable::NotYet)
+                Err(NotReadable::Overdue)
             }
             Some(LogId { leader_id, .. }) if leader_id.term == leading_term => {
                 let answer = |(reply, read): (Option<Reply>, &QueuedRead)| match reply {
@@ -222,6 +241,25 @@ impl Group {
     /// The term in which this node certainly leads at this moment; `None` if that is not certain.
     pub(super) async fn term_if_leader(&self) -> Option<u64> {
         self.check_leadership().await.ok()
+    }
+
+    /// What this node reports to the sender of a slow request. This is only a hint, so it needs no lease. It
+    /// does not lock the tablet's state, which the slow request may hold.
+    pub fn request_progress(&self) -> Progress {
+        if !self.is_leader() {
+            return Progress::NotLeading;
+        }
+        // A group that hibernated during a long command would stop hearing from its majority.
+        self.hibernation.touch();
+        let metrics = self.metrics.borrow_watched();
+        let silence_max = self.read_lease * CONFIRMING_LEASES;
+        if metrics.last_quorum_acked.is_none_or(|at| *at + silence_max < Types::now()) {
+            Progress::NotLeading
+        } else if metrics.local_committed.map(|id| id.index) < metrics.last_log_index {
+            Progress::Replicating
+        } else {
+            Progress::Executing
+        }
     }
 
     pub fn not_leader(&self, leader: Option<NodeId>) -> Answer {

@@ -6,17 +6,18 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dkc_core::ids::{NodeId, NodeUuid, RingVersion, TabletId};
-use dkc_core::kv::{Command, Reply};
+use dkc_core::kv::{Command, Read, Reply};
 use dkc_core::mutant::{self, Mutant};
 use dkc_core::wire::{Answer, BadBody, Frame, Kind, ReadAny, Relay, Request, WIRE_VERSION_TRACKING};
 use tokio::time::Instant;
 
 use super::batch::ReplyBatch;
+use super::late_reply::LateReply;
 use super::routes::View;
 use super::session::{Session, TabletState};
-use super::{Call, RouteError, Shared, nearest_replica, relay};
+use super::{Call, RouteError, Shared, TOO_SLOW, nearest_replica, relay};
 use crate::activity::refused;
-use crate::net::{Client, Link, NetError, Receive};
+use crate::net::{Client, ExtensionLimits, Link, NetError, Receive};
 
 /// Backoff before the second retry; it doubles up to the maximum.
 const BACKOFF_MIN: Duration = Duration::from_millis(2);
@@ -31,8 +32,11 @@ const REDIRECTIONS_AT_ONCE_MAX: u32 = 2;
 const UNKNOWN_ANSWERS_MAX: u32 = 16;
 /// Timeout of the first attempt, doubled for every further one: a leader that is partitioned from
 /// the other servers still answers pings but commits nothing, while another replica already leads. Longer
-/// than an election; a cluster that is only slow is not flooded with retries.
+/// than an election. An attempt does not time out while its leader confirms that it still leads.
 pub(super) const ATTEMPT_MIN: Duration = Duration::from_secs(1);
+/// How long after its deadline a write waits for a leader that is still executing commands. Giving up would
+/// leave the outcome unknown. This is longer than the largest `script_timeout_ms`.
+const WRITE_OVERTIME_MAX: Duration = Duration::from_secs(30);
 /// Attempts that may find the connection not open yet (30 ms in all) before another replica is tried.
 const CONNECTING_FAILURES_MAX: u32 = 4;
 
@@ -64,6 +68,14 @@ pub(super) struct InFlight {
     unknown_answers: u32,
     /// Attempts that timed out.
     timeouts: u32,
+    /// When the server stops accepting the last attempt.
+    start_by: Instant,
+    /// An attempt has expired in the leader's queue, so further attempts may queue until the deadline.
+    has_queued_too_long: bool,
+    /// The last attempt timed out although its leader had just confirmed that it leads.
+    is_leader_slow: bool,
+    /// Set once an attempt has timed out.
+    late_reply: Option<LateReply>,
     /// An attempt got no definite reply, so the write may have been applied.
     is_ambiguous: bool,
     last_error: LastError,
@@ -82,6 +94,7 @@ enum LastError {
     NoLeader(NodeId),
     NotHere(NodeId),
     Busy(NodeId),
+    Slow(NodeId),
     Unknown(NodeId),
     BadAnswer(NodeId, String),
 }
@@ -126,6 +139,10 @@ impl InFlight {
             redirections: 0,
             unknown_answers: 0,
             timeouts: 0,
+            start_by: deadline,
+            has_queued_too_long: false,
+            is_leader_slow: false,
+            late_reply: None,
             is_ambiguous: false,
             last_error: LastError::None,
             batch,
@@ -136,6 +153,9 @@ impl InFlight {
 
     /// Sends it to the presumed leader, or schedules a retry.
     pub fn send(mut self: Box<Self>) {
+        if let Some(outcome) = self.late_reply.as_ref().and_then(LateReply::take) {
+            return self.finish(outcome);
+        }
         let shared = self.shared.clone();
         let Some(view) = shared.view() else {
             shared.ask_for_first_ring();
@@ -214,11 +234,12 @@ impl InFlight {
         is_wanted.then(|| relay::through(view, self.node, voters)).flatten()
     }
 
-    /// The deadline of this attempt. The request carries it: the server starts nothing after it.
+    /// When this attempt times out. Also sets the time after which the server does not start it.
     fn attempt_until(&mut self) -> Instant {
         let now = if self.state.is_none() { self.began } else { Instant::now() };
         let until = self.deadline.min(now + ATTEMPT_MIN.saturating_mul(1 << self.timeouts.min(10)));
-        self.request.timeout_ms = until.saturating_duration_since(now).as_millis().max(1) as u32;
+        self.start_by = if self.has_queued_too_long { self.deadline } else { until };
+        self.request.timeout_ms = self.start_by.saturating_duration_since(now).as_millis().max(1) as u32;
         until
     }
 
@@ -230,7 +251,7 @@ impl InFlight {
         self.request.is_retry = self.is_ambiguous;
         match self.state.replace(state.clone()) {
             None => {
-                if matches!(self.request.command, Command::Write(_)) && !state.is_crowded(self.began) {
+                if self.is_write() && !state.is_crowded(self.began) {
                     let ticket = state.begin();
                     self.request.session = ticket.session.id;
                     self.request.sequence = ticket.sequence;
@@ -252,6 +273,14 @@ impl InFlight {
 
     /// Handles a reply: finishes the command or retries it.
     fn judge(&mut self, answer: Result<Frame, NetError>) -> Next {
+        if let Some(outcome) = self.late_reply.as_ref().and_then(LateReply::take) {
+            return Next::Done(outcome);
+        }
+        if std::mem::take(&mut self.is_leader_slow) {
+            self.is_ambiguous = true;
+            self.last_error = LastError::Slow(self.node);
+            return Next::Later;
+        }
         if let Some(asked) = self.asked_any.take() {
             return self.judge_any(asked, answer);
         }
@@ -289,7 +318,12 @@ impl InFlight {
                 self.leave_session();
                 return Next::AtOnce;
             }
-            Ok(Answer::Busy | Answer::NoSession) => self.last_error = LastError::Busy(node),
+            Ok(Answer::Busy | Answer::NoSession) => {
+                self.has_queued_too_long |= Instant::now() >= self.start_by;
+                self.last_error = LastError::Busy(node);
+            }
+            // A read has no outcome to lose. The server had no room for the reply, or closed the tablet.
+            Ok(Answer::Unknown) if !self.is_write() => self.last_error = LastError::Busy(node),
             Ok(Answer::Unknown) => {
                 self.is_ambiguous = true;
                 self.last_error = LastError::Unknown(node);
@@ -315,9 +349,13 @@ impl InFlight {
         (self.request.session, self.request.sequence, self.request.answered_below) = (0, 0, 0);
     }
 
+    fn is_write(&self) -> bool {
+        matches!(self.request.command, Command::Write(_))
+    }
+
     /// A write without a session, which would be applied as often as it arrives.
     fn is_sent_once(&self) -> bool {
-        self.session.is_none() && matches!(self.request.command, Command::Write(_))
+        self.session.is_none() && self.is_write()
     }
 
     /// What a replica does not answer the leader is asked for.
@@ -393,7 +431,7 @@ impl InFlight {
 
     fn may_have_happened(&self) -> bool {
         let is_told = !mutant::is_active(Mutant::UnknownReportedAsFailed);
-        is_told && self.is_ambiguous && matches!(self.request.command, Command::Write(_))
+        is_told && self.is_ambiguous && self.is_write()
     }
 
     fn unknown(&self, why: String) -> RouteError {
@@ -427,7 +465,7 @@ impl InFlight {
             self.shared.cache.iter().for_each(|cache| cache.note_untracked());
         }
         // What a write took away exists nowhere else.
-        let is_kept = matches!(self.request.command, Command::Write(_)) && !self.request.reply_is_bounded;
+        let is_kept = self.is_write() && !self.request.reply_is_bounded;
         self.batch.complete(self.index, outcome, is_kept);
     }
 
@@ -446,7 +484,8 @@ impl InFlight {
             }
             LastError::NoLeader(node) => format!("{} knows no leader", name(node)),
             LastError::NotHere(node) => format!("{} does not hold the tablet", name(node)),
-            LastError::Busy(node) => format!("{} is busy", name(node)),
+            LastError::Busy(node) => format!("{TOO_SLOW}: {} is busy", name(node)),
+            LastError::Slow(node) => format!("{TOO_SLOW}: {} is still working on it", name(node)),
             LastError::Unknown(node) => format!("{} does not know the outcome", name(node)),
             LastError::BadAnswer(node, why) => format!("{} sent an invalid reply: {why}", name(node)),
         }
@@ -460,5 +499,23 @@ impl Receive for InFlight {
             Next::AtOnce => self.send(),
             Next::Later => self.later(),
         }
+    }
+
+    fn extension_limits(&self) -> Option<ExtensionLimits> {
+        // A relay cannot confirm anything for the leader, and a poll for messages is always slow.
+        let is_poll = matches!(self.request.command, Command::Read(Read::Channels(_)));
+        let overtime = if self.is_write() { WRITE_OVERTIME_MAX } else { Duration::ZERO };
+        let limits = ExtensionLimits { leading: self.deadline, executing: self.deadline + overtime };
+        (self.relay.is_none() && !is_poll).then_some(limits)
+    }
+
+    fn timed_out(&mut self, is_leading: bool) -> Option<(Box<dyn Receive>, Instant)> {
+        let has_time = Instant::now() < self.deadline;
+        self.is_leader_slow = is_leading && !has_time && self.relay.is_none();
+        // Whether a reply is tracked depends on the attempt, so a cached read takes only the latest reply.
+        if !has_time || self.is_cached {
+            return None;
+        }
+        Some((Box::new(self.late_reply.get_or_insert_default().clone()), self.deadline))
     }
 }

@@ -5,6 +5,7 @@
 //! a retry is marked as one if an earlier attempt may have arrived.
 //! *Invariant:* `RouteError::Unreachable` and `Refused` mean that the command was not applied and never will
 //! be; every other error is `Unknown`.
+//! *Invariant:* a command is not sent again while its leader confirms that it still leads (`net::progress`).
 //!
 //! The ring map here is a hint: safety depends on the leader's check and on the epoch check when the write is
 //! applied.
@@ -12,6 +13,7 @@
 mod batch;
 mod cached_reads;
 mod in_flight;
+mod late_reply;
 mod latency;
 mod nearest_replica;
 mod read_batch;
@@ -25,6 +27,8 @@ pub(crate) mod testing;
 mod tests;
 #[cfg(test)]
 mod tests_of_large_rings;
+#[cfg(test)]
+mod tests_of_slow_commands;
 mod watch;
 
 use std::collections::HashSet;
@@ -58,6 +62,9 @@ const TRY_AGAIN_MAX: Duration = Duration::from_secs(1);
 /// How often a request that waits for a ring map looks whether there will ever be one.
 const REVOKED_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// Begins the reason of `RouteError::Unreachable` when the leader was alive but did not finish in time.
+const TOO_SLOW: &str = "too slow for request_deadline_ms";
+
 /// Why a command got no reply.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RouteError {
@@ -78,6 +85,11 @@ pub enum RouteError {
 impl RouteError {
     pub fn is_outcome_unknown(&self) -> bool {
         matches!(self, RouteError::Unknown { .. })
+    }
+
+    /// The command was not carried out because its leader was slow or busy. No server has failed.
+    pub fn is_too_slow(&self) -> bool {
+        matches!(self, RouteError::Unreachable { why, .. } if why.starts_with(TOO_SLOW))
     }
 
     /// Nothing has changed, and nothing will.

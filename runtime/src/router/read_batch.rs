@@ -15,8 +15,9 @@ use super::batch::ReplyBatch;
 use super::in_flight::{ATTEMPT_MIN, InFlight};
 use super::routes::{Route, View};
 use super::session::TabletState;
-use super::{Call, RouteError, Shared, relay};
-use crate::net::{Client, NetError, Receive};
+use super::{Call, RouteError, Shared, TOO_SLOW, relay};
+use crate::activity::refused;
+use crate::net::{Client, ExtensionLimits, NetError, Receive};
 
 /// A call and its place among those that were started together.
 pub(super) type Numbered = (usize, Call);
@@ -28,6 +29,9 @@ struct ReadsInFlight {
     /// Whom they were sent to.
     node: NodeId,
     began: Instant,
+    deadline: Instant,
+    /// The deadline has passed although the leader had just confirmed that it leads.
+    is_leader_slow: bool,
     batch: Arc<ReplyBatch>,
 }
 
@@ -65,7 +69,17 @@ pub(super) fn send(
                 while calls.peek().is_some() {
                     let some = calls.by_ref().take(READS_MAX).collect();
                     let (shared, state, batch) = (shared.clone(), route.state.clone(), batch.clone());
-                    let together = ReadsInFlight { shared, calls: some, state, node, began, batch };
+                    let deadline = began + shared.deadline();
+                    let together = ReadsInFlight {
+                        shared,
+                        calls: some,
+                        state,
+                        node,
+                        began,
+                        deadline,
+                        is_leader_slow: false,
+                        batch,
+                    };
                     together.submit(&client, &route);
                 }
             }
@@ -110,6 +124,19 @@ impl ReadsInFlight {
 impl Receive for ReadsInFlight {
     fn receive(mut self: Box<Self>, answer: Result<Frame, NetError>) {
         let calls = std::mem::take(&mut self.calls);
+        if self.is_leader_slow {
+            let after_ms = self.began.elapsed().as_millis() as u64;
+            let why = format!("{TOO_SLOW}: node {} is still working on it", self.node);
+            for (index, _) in calls {
+                refused("no server in time");
+                self.batch.complete(
+                    index,
+                    Err(RouteError::Unreachable { after_ms, why: why.clone() }),
+                    false,
+                );
+            }
+            return;
+        }
         let answers = match answer {
             Ok(frame) => decode_answers(frame.body).unwrap_or_default(),
             Err(_) => {
@@ -130,5 +157,14 @@ impl Receive for ReadsInFlight {
                 _ => self.alone((index, call)),
             }
         }
+    }
+
+    fn extension_limits(&self) -> Option<ExtensionLimits> {
+        Some(ExtensionLimits { leading: self.deadline, executing: self.deadline })
+    }
+
+    fn timed_out(&mut self, is_leading: bool) -> Option<(Box<dyn Receive>, Instant)> {
+        self.is_leader_slow = is_leading && Instant::now() >= self.deadline;
+        None
     }
 }

@@ -9,8 +9,8 @@ use dkc_core::config::ServerEntry;
 use dkc_core::ids::{GroupId, MemberNo, NodeAddress, NodeId, NodeUuid, RingVersion, TabletId};
 use dkc_core::ring::{ActionProgress, InRing, MemberAction, Node, RingMap, TabletPlace, tablet_ranges};
 use dkc_core::wire::{
-    Answer, Certified, Frame, Kind, ReadAny, Reads, Relay, Request, decode_ring_watch, encode_answers,
-    encode_invalidate,
+    Answer, Certified, Frame, Kind, Progress, ReadAny, Reads, Relay, Request, decode_ring_watch,
+    encode_answers, encode_invalidate,
 };
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -23,6 +23,10 @@ use crate::ring_answers::RingAnswers;
 /// What a scripted server does with a request.
 pub enum Act {
     Answer(Answer),
+    /// Answers after this time, and serves other requests meanwhile.
+    Slow(Duration, Answer),
+    /// Answers just before the next answer on this connection.
+    Late(Answer),
     /// Never answers.
     Silence,
     /// Closes the connection without an answer.
@@ -48,6 +52,8 @@ struct Stop {
     is_down: AtomicBool,
     senders: Mutex<Vec<Sender>>,
     watches: Watches,
+    /// The answer to queries for progress. Without one, they are ignored.
+    progress: Mutex<Option<Progress>>,
 }
 
 /// How watches of the ring were answered.
@@ -119,6 +125,11 @@ impl Cluster {
         if is_down {
             stop.senders.lock().drain(..).for_each(|sender| sender.close("down"));
         }
+    }
+
+    /// The node reports this about every tablet when a request is slow.
+    pub fn set_progress(&self, node: NodeId, progress: Progress) {
+        *self.stops[node.0 as usize - 1].progress.lock() = Some(progress);
     }
 
     /// The node says on its connections that these keys have changed.
@@ -195,6 +206,7 @@ async fn serve(
     stop: Arc<Stop>,
     relayed: Relayed,
 ) {
+    let mut replies = Replies { sender: connection.sender.clone(), late: Vec::new() };
     while let Ok(batch) = connection.frames.next_batch().await {
         for frame in batch {
             if stop.is_down.load(Ordering::SeqCst) {
@@ -206,15 +218,18 @@ async fn serve(
                     let refused = Certified::Refused("a script signs nothing".into()).encode();
                     let _ = connection.sender.send(Kind::CertifyAnswer, frame.id, frame.group, &refused);
                 }
+                Kind::ProgressQuery => {
+                    if let Some(progress) = *stop.progress.lock() {
+                        let _ = connection.sender.send(Kind::ProgressIs, 0, frame.group, &progress.encode());
+                    }
+                }
                 Kind::RingWatch => {
                     answer_watch(&connection.sender, frame, ring.clone(), stop.watches.clone())
                 }
                 Kind::ReadAny => {
                     let ReadAny { request, .. } = ReadAny::decode(frame.body.clone()).unwrap();
-                    match script(node, &request, frame.group.tablet().unwrap()) {
-                        Act::Answer(answer) => send(&connection.sender, &frame, &answer),
-                        Act::Silence => {}
-                        Act::Hang => return,
+                    if !replies.act(script(node, &request, frame.group.tablet().unwrap()), frame) {
+                        return;
                     }
                 }
                 Kind::Reads => match together(&frame, |request, tablet| script(node, request, tablet)) {
@@ -236,15 +251,42 @@ async fn serve(
                             (leader, request)
                         }
                     };
-                    match script(answering, &request, frame.group.tablet().unwrap()) {
-                        Act::Answer(answer) => send(&connection.sender, &frame, &answer),
-                        Act::Silence => {}
-                        Act::Hang => return,
+                    if !replies.act(script(answering, &request, frame.group.tablet().unwrap()), frame) {
+                        return;
                     }
                 }
                 other => panic!("{other:?} was not expected"),
             }
         }
+    }
+}
+
+/// Sends the answers on one connection.
+struct Replies {
+    sender: Sender,
+    late: Vec<(Frame, Answer)>,
+}
+
+impl Replies {
+    /// Returns false if the connection is to be closed.
+    fn act(&mut self, act: Act, frame: Frame) -> bool {
+        match act {
+            Act::Answer(answer) => {
+                self.late.drain(..).for_each(|(frame, answer)| send(&self.sender, &frame, &answer));
+                send(&self.sender, &frame, &answer);
+            }
+            Act::Slow(delay, answer) => {
+                let sender = self.sender.clone();
+                tokio::spawn(async move {
+                    tokio::time::sleep(delay).await;
+                    send(&sender, &frame, &answer);
+                });
+            }
+            Act::Late(answer) => self.late.push((frame, answer)),
+            Act::Silence => {}
+            Act::Hang => return false,
+        }
+        true
     }
 }
 

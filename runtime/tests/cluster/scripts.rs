@@ -83,6 +83,50 @@ fn reads_and_other_tablets_go_on_while_a_script_does_not_end() {
 }
 
 #[test]
+fn a_script_may_run_for_longer_than_the_deadline_of_requests() {
+    let lab = Lab::founded(1, 1, |parameters| parameters.script_timeout_ms = 4_000);
+    let (_slave, listen) = lab.slave_of(Protocol::Redis, |all| all.request_deadline_ms = 2_000, None);
+    let mut application = Application::connect(&listen);
+    wait_for("a leader", || application.line("SET n 1\r\n") == "+OK\r\n");
+    application.check(
+        "EVAL \"redis.call('incr', 'n') while true do end\" 1 n\r\n",
+        "-ERR the script ran for more than 4000 ms (script_timeout_ms); it was ended and has changed nothing\r\n",
+    );
+    application.check("GET n\r\n", "$1\r\n1\r\n");
+}
+
+#[test]
+fn a_write_behind_a_slow_script_gets_its_large_answer() {
+    let lab = Lab::founded(1, 1, |parameters| parameters.script_timeout_ms = 1_800);
+    let (_slave, listen) = lab.slave_of(Protocol::Redis, |all| all.request_deadline_ms = 30_000, None);
+    let mut application = Application::connect(&listen);
+    let job = "j".repeat(2_000);
+    application.check(&format!("RPUSH jobs {job}\r\n"), ":1\r\n");
+    // Both commands usually share one log entry, so the pop is carried out and answered after 1.8 s.
+    application.check(
+        "LPOP jobs\r\nEVAL \"while true do end\" 1 other\r\n",
+        &format!("$2000\r\n{job}\r\n-ERR the script ran for more than 1800 ms"),
+    );
+}
+
+#[test]
+fn a_hash_can_be_read_while_its_fields_keep_expiring() {
+    const FIELDS: u64 = 3_000;
+    let lab = Lab::founded(1, 1, |_| {});
+    let (_slave, mut application) = redis(&lab);
+    application.check("HSET h stays v\r\n", ":1\r\n");
+    // One field expires every two milliseconds, for six seconds.
+    let fill = format!(
+        "for n = 1, {FIELDS} do redis.call('hset', 'h', n, 1) redis.call('hpexpire', 'h', 2 * n, 'FIELDS', 1, n) end"
+    );
+    lab.servers[0].reconfigure(|parameters| parameters.script_timeout_ms = 20_000);
+    lab.servers[0].ask(&ControlRequest::Reload);
+    application.check(&format!("EVAL \"{fill} return 1\" 1 h\r\n"), ":1\r\n");
+    let left = application.line("HLEN h\r\n");
+    assert!(left.starts_with(':') && left != ":1\r\n", "the read has waited for the last field: {left}");
+}
+
+#[test]
 fn a_script_that_does_not_end_changes_nothing_and_its_tablet_goes_on() {
     let lab = Lab::founded(1, 1, |parameters| parameters.script_timeout_ms = 500);
     let (_slave, mut application) = redis(&lab);

@@ -14,6 +14,7 @@
 //! answers    for each: u32 length | answer
 //! read index u64 index, or nothing
 //! invalidate u64 fingerprint of each key (`kv::fingerprint`), or nothing
+//! progress   u8 0 = not leading, 1 = replicating, 2 = executing
 //! RingWatch  u64 ring version: asks for the map once it is newer than this
 //! ```
 //!
@@ -25,7 +26,8 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::{
-    Answer, Certified, Enrol, EnrolAnswer, Hello, READS_MAX, ReadAny, Reads, Refusal, Relay, Request,
+    Answer, Certified, Enrol, EnrolAnswer, Hello, Progress, READS_MAX, ReadAny, Reads, Refusal, Relay,
+    Request,
 };
 use crate::ids::{NodeId, RingVersion};
 use crate::kv::{Command, codec};
@@ -230,6 +232,21 @@ pub fn encode_read_index(index: Option<u64>) -> Bytes {
 /// The index of a leader.
 pub fn decode_read_index(body: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(body.try_into().ok()?))
+}
+
+impl Progress {
+    /// The body of `ProgressIs`.
+    pub fn encode(self) -> [u8; 1] {
+        [self as u8]
+    }
+
+    /// Reads the body of `ProgressIs`.
+    pub fn decode(body: &[u8]) -> Result<Progress, BadBody> {
+        [Progress::NotLeading, Progress::Replicating, Progress::Executing]
+            .into_iter()
+            .find(|progress| progress.encode() == body)
+            .ok_or(BadBody::Layout { what: "progress", rule: "it is one byte from 0 to 2" })
+    }
 }
 
 /// Appends the body of `Invalidate`.

@@ -50,7 +50,7 @@ pub enum BadFrame {
 
 impl Kind {
     /// Every kind there is.
-    pub const ALL: [Kind; 27] = [
+    pub const ALL: [Kind; 29] = [
         Kind::Hello,
         Kind::HelloAccepted,
         Kind::Refused,
@@ -78,6 +78,8 @@ impl Kind {
         Kind::Pong,
         Kind::Invalidate,
         Kind::RingDiffers,
+        Kind::ProgressQuery,
+        Kind::ProgressIs,
     ];
 
     /// `None` for numbers that this release does not know.

@@ -57,6 +57,8 @@ pub const WIRE_VERSION_PAGES: u8 = 8;
 pub const WIRE_VERSION_PLANS: u8 = 9;
 /// The first version whose servers enforce the budget of a log entry, compare replicas and skip entries.
 pub const WIRE_VERSION_SAFETY: u8 = 10;
+/// The first version with `Kind::ProgressQuery`.
+pub const WIRE_VERSION_PROGRESS: u8 = WIRE_VERSION_SAFETY;
 /// Most reads in one `Reads`: with bounded replies its answer has 2 MiB of values at most.
 pub const READS_MAX: usize = 32;
 /// Bytes before the body: length, version, kind, id, group.
@@ -144,6 +146,23 @@ pub enum Kind {
     /// The answer to `RingWatch` of a server that still has the asker's map: a `RingDifference`. Since wire
     /// version 7.
     RingDiffers = 33,
+    /// Asks whether the server still leads the group, because a request to it is slow. It has no body and no
+    /// id. Since wire version 10.
+    ProgressQuery = 34,
+    /// The answer to `ProgressQuery`: a `Progress`. Since wire version 10.
+    ProgressIs = 35,
+}
+
+/// What a server reports about a group for which a request is slow.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Progress {
+    /// The server does not lead the group, or a majority has stopped answering it.
+    NotLeading = 0,
+    /// The server leads, and is waiting for a majority to store log entries.
+    Replicating = 1,
+    /// The server leads, and its whole log is committed. Any delay is the time that commands take to run.
+    Executing = 2,
 }
 
 /// A unit on the wire. Encoded it takes `HEADER_BYTES` plus its body.
@@ -271,7 +290,8 @@ pub struct Request {
     /// The sender keeps the record that it reads, and is to be told once when that changes. Since wire
     /// version 4.
     pub is_tracked: bool,
-    /// How long the sender waits, so that work without a waiting caller is not started.
+    /// The server does not start the command after this time. The sender may wait longer for a command that
+    /// has started (`Kind::ProgressQuery`).
     pub timeout_ms: u32,
     /// Its key decides the slot, which the server checks.
     pub command: Command,

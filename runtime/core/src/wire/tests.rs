@@ -62,10 +62,20 @@ fn the_number_of_each_kind_never_changes() {
         numbers,
         [
             1, 2, 3, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31,
-            32, 33
+            32, 33, 34, 35
         ]
     );
     assert!(Kind::ALL.iter().all(|kind| Kind::from_number(*kind as u8) == Some(*kind)));
+}
+
+#[test]
+fn the_byte_of_each_progress_never_changes() {
+    for (progress, byte) in [(Progress::NotLeading, 0), (Progress::Replicating, 1), (Progress::Executing, 2)]
+    {
+        assert_eq!(progress.encode(), [byte]);
+        assert_eq!(Progress::decode(&[byte]), Ok(progress));
+    }
+    assert!([&[][..], &[3], &[1, 0]].iter().all(|body| Progress::decode(body).is_err()));
 }
 
 #[test]

@@ -164,6 +164,9 @@ fn take_batch(
                     begin(work, async move { group.read_any(read, staleness_max).await });
                 }
             }
+            Kind::ProgressQuery if connection.sender.wire_version() >= wire::WIRE_VERSION_PROGRESS => {
+                port.requests.report_progress(frame.group, connection);
+            }
             Kind::Certify => certify(port, frame, connection),
             Kind::RingWatch => begin(work, ring_watch(port.clone(), frame, connection.sender.clone())),
             _ if connection.alpn != Alpn::Peer => {
@@ -184,10 +187,12 @@ fn take_batch(
         }
     }
     for (group, mut reads) in reads.into_values() {
-        // These wait for messages, each by itself.
+        // These wait for messages, each in a task of its own. They can block on the tablet's state behind a
+        // slow command, and this task must keep answering pings meanwhile.
         for read in reads.extract_if(.., |read| matches!(read.read, Read::Channels(_))) {
             let group = group.clone();
-            begin(work, async move { group.answer_inquiry(read).await });
+            let answering = crate::task::spawn(async move { group.answer_inquiry(read).await });
+            begin(work, async move { drop(answering.await) });
         }
         begin(work, async move { group.read(reads).await });
     }

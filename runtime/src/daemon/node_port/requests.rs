@@ -13,7 +13,7 @@ use dkc_core::meta::middle_of;
 use dkc_core::mutant::{self, Mutant};
 use dkc_core::ring::slot_of;
 use dkc_core::tablet::Item;
-use dkc_core::wire::{self, Answer, BadBody, Frame, ReadAny, Request};
+use dkc_core::wire::{self, Answer, BadBody, Frame, Kind, Progress, ReadAny, Request};
 use tokio::time::Instant;
 
 use crate::daemon::disk::Disk;
@@ -159,6 +159,13 @@ impl Requests {
         let Request { epoch, reply_is_bounded, .. } = request;
         let read = QueuedRead { read, epoch, reply_is_bounded, until, respond };
         Some((group, read, Duration::from_millis(u64::from(staleness_max_ms))))
+    }
+
+    /// Tells the sender of a slow request whether this server still leads the request's tablet.
+    pub fn report_progress(&self, id: GroupId, connection: &Connection) {
+        let progress = self.replicas.get(id).map_or(Progress::NotLeading, |group| group.request_progress());
+        // A failed send is noticed at the next read.
+        let _ = connection.sender.send(Kind::ProgressIs, 0, id, &progress.encode());
     }
 
     fn route(

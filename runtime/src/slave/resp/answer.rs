@@ -147,6 +147,7 @@ pub(super) fn words_of(error: &RouteError) -> String {
             "UNKNOWN outcome unknown: the write may or may not have been carried out".to_owned()
         }
         RouteError::NoRoom { .. } => NO_ROOM.to_owned(),
+        RouteError::Unreachable { .. } if error.is_too_slow() => format!("ERR {error}"),
         RouteError::Unreachable { .. } => format!("CLUSTERDOWN {error}"),
         RouteError::Refused(why) if why.starts_with(NO_SPACE) => why.clone(),
         RouteError::Refused(_) => format!("ERR {error}"),
