@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use dkc_core::control::ExportedRecord;
 use dkc_core::ids::{ClusterName, Namespace, TabletId};
+use dkc_core::kv::VALUE_MAX_BYTES_LIMIT;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -36,7 +37,7 @@ pub struct Chunk {
     /// Lines; a large collection has several.
     pub records: u64,
     pub keys: u64,
-    /// Keys that expire at some time.
+    /// Keys that may be gone at some time, because they or their hash fields expire.
     pub expiring: u64,
     /// As it is on disk.
     pub bytes: u64,
@@ -284,6 +285,14 @@ impl<'c> ChunkReader<'c> {
     /// Of the file, once it has ended without an error.
     pub fn pieces(&self) -> Pieces {
         self.total.lock().noted.pieces()
+    }
+
+    /// Refuses the record that was read last if no cluster could store it.
+    pub fn check(&self, record: &ExportedRecord) -> Result<(), ArchiveError> {
+        match record.writes(&self.chunk.namespace, false, VALUE_MAX_BYTES_LIMIT) {
+            Ok(_) => Ok(()),
+            Err(why) => Err(self.damaged(format!("line {} cannot be restored: {why}", self.number))),
+        }
     }
 
     fn damaged(&self, why: impl Into<String>) -> ArchiveError {

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use dkc_core::ids::{ClusterId, ClusterName, Namespace, RingVersion};
+use dkc_inventory::model::{Inventory, Overrides};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
@@ -40,6 +41,9 @@ pub struct Manifest {
     /// Of an increment: the backup before it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<String>,
+    /// The cluster's parameters that were set in the inventory. Backups of earlier releases have `None`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parameters: Option<Overrides>,
     /// In the order in which they are restored.
     pub chunks: Vec<Chunk>,
 }
@@ -53,6 +57,9 @@ struct OnlyFormat {
 struct Seal {
     sha256: String,
 }
+
+/// A command line may contain a secret, and the manifest is never encrypted.
+const UNRECORDED_PARAMETER: &str = "before_start_command";
 
 impl Manifest {
     /// Rises when a reader of before would misread what a writer of now writes. 2: chunks are encrypted. 3:
@@ -69,6 +76,13 @@ impl Manifest {
             ([], None) => Manifest::FORMAT_PLAIN,
             _ => Manifest::FORMAT_ENCRYPTED,
         }
+    }
+
+    /// The parameters that a backup of this cluster records.
+    pub fn parameters_of(inventory: &Inventory, cluster: &ClusterName) -> Option<Overrides> {
+        let mut parameters = inventory.overrides_of(inventory.clusters.get(cluster)?);
+        parameters.remove(UNRECORDED_PARAMETER);
+        Some(parameters)
     }
 
     pub fn read(store: &dyn Store) -> Result<Manifest, ArchiveError> {
@@ -179,6 +193,7 @@ mod tests {
             recovered: Vec::new(),
             encrypted_to: Vec::new(),
             parent: None,
+            parameters: Some([("quotas".into(), "a:1GB:lru".parse().unwrap())].into()),
             chunks: vec![chunk("00000-00000.jsonl.zst", 4, 1), chunk("00000-00001.jsonl.zst", 3, 0)],
         }
     }

@@ -15,9 +15,11 @@ pub struct Selection<'s> {
 }
 
 impl Selection<'_> {
-    /// Whether the chunk may have such records.
+    /// Whether the chunk may have such records. A whole namespace includes its users and functions.
     pub fn is_in(&self, chunk: &Chunk) -> bool {
-        self.namespace.is_none_or(|only| *only == chunk.namespace)
+        self.namespace.is_none_or(|only| {
+            *only == chunk.namespace || self.prefixes.is_empty() && only.settings() == chunk.namespace
+        })
     }
 
     pub fn has(&self, record: &ExportedRecord) -> bool {
@@ -32,7 +34,7 @@ pub struct Counted {
     /// Lines; a large collection has several.
     pub records: u64,
     pub keys: u64,
-    /// Keys that expire at some time.
+    /// Keys that may be gone at some time, because they expire or their hash fields do.
     pub expiring: u64,
     pub largest_value_bytes: usize,
 }
@@ -43,7 +45,7 @@ impl Counted {
         self.largest_value_bytes = self.largest_value_bytes.max(record.content.largest_value_bytes());
         if !record.continues {
             self.keys += 1;
-            self.expiring += u64::from(record.expires_at_ms.is_some());
+            self.expiring += u64::from(record.expires());
         }
     }
 }
@@ -63,6 +65,41 @@ mod tests {
     use dkc_core::kv::Recache;
 
     use super::*;
+
+    #[test]
+    fn a_hash_whose_fields_all_expire_may_be_missing_after_a_restore() {
+        let expiring = |times: &[Option<u64>]| {
+            let text = || Blob::Text("x".into());
+            let content =
+                ExportedContent::ExpiringHash(times.iter().map(|at| (text(), text(), *at)).collect());
+            let (mut counted, recache) = (Counted::default(), Recache::default());
+            let key = text();
+            counted.take(&ExportedRecord {
+                key,
+                content,
+                flags: 0,
+                expires_at_ms: None,
+                continues: false,
+                recache,
+            });
+            counted.expiring
+        };
+        assert_eq!((expiring(&[Some(1), Some(2)]), expiring(&[Some(1), None])), (1, 0));
+    }
+
+    #[test]
+    fn a_whole_namespace_includes_its_users_and_functions() {
+        let is_in = |prefixes: &[String], of_chunk: &str| {
+            let chunk = serde_json::json!({
+                "file": "", "tablet": 0, "namespace": of_chunk, "records": 1, "keys": 1, "expiring": 0,
+                "bytes": 1, "sha256": ""
+            });
+            let namespace = "app".parse().unwrap();
+            Selection { namespace: Some(&namespace), prefixes }.is_in(&serde_json::from_value(chunk).unwrap())
+        };
+        assert!(is_in(&[], "app") && is_in(&[], "app.settings") && !is_in(&[], "other.settings"));
+        assert!(!is_in(&["u".into()], "app.settings"));
+    }
 
     #[test]
     fn keys_are_chosen_by_their_bytes_and_by_any_of_several_beginnings() {

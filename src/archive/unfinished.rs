@@ -216,6 +216,7 @@ mod tests {
             recovered: Vec::new(),
             encrypted_to: Vec::new(),
             parent: None,
+            parameters: None,
             chunks: Vec::new(),
         };
         Progress { cut: 7, parts: Vec::new(), done: vec![TabletId(2)], manifest }

@@ -116,15 +116,56 @@ impl Backup {
         Ok(self.read(chunk, selection)?.0)
     }
 
-    /// Reads the records of a chunk to their end: counts those of the selection, and notes the pieces of the
-    /// file.
+    /// Reads all records of a chunk, checks and counts the selected ones, and notes the pieces of the file.
+    /// `backup verify` and `restore` both use this, so they refuse the same backups.
     pub fn read(&self, chunk: &Chunk, selection: Selection<'_>) -> Result<(Counted, Pieces), ArchiveError> {
         let (mut counted, mut reader) = (Counted::default(), self.chunk(chunk, None)?);
         while let Some((record, _)) = reader.next_record()? {
             if selection.is_in(chunk) && selection.has(&record) {
+                reader.check(&record)?;
                 counted.take(&record);
             }
         }
         Ok((counted, reader.pieces()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dkc_core::ids::TabletId;
+
+    use super::super::blocks::{Block, NEVER};
+    use super::super::chunk::ChunkWriter;
+    use super::*;
+
+    #[test]
+    fn a_record_that_no_cluster_can_store_fails_the_check_although_the_checksums_are_right() {
+        let directory = tempfile::tempdir().unwrap();
+        let place = Place::Directory(directory.path().into());
+        let (store, cluster, namespace) = (place.open().unwrap(), "c0".parse().unwrap(), Default::default());
+        let mut block = Block::default();
+        for line in [
+            r#"{"key":{"text":""},"type":"string","value":{"text":"v"}}"#,
+            r#"{"key":{"text":"list"},"type":"list","value":[{"text":"v"}]}"#,
+            r#"{"key":{"text":"list"},"type":"list","value":[],"continues":true}"#,
+            r#"{"key":{"text":"scores"},"type":"sorted_set","value":[[{"text":"m"},"NaN"]]}"#,
+        ] {
+            block.push(&serde_json::from_str(line).unwrap());
+        }
+        let mut writer = ChunkWriter::create(&*store, TabletId(0), 0, &cluster, &namespace, &[]).unwrap();
+        writer.block(&block, NEVER).unwrap();
+        let (chunk, _) = writer.finish().unwrap();
+        let manifest = serde_json::json!({
+            "format": 1, "name": "n", "cluster": "c0", "cluster_id": "11111111-2222-4333-8444-555555555555",
+            "release": "0.1.0", "operation": "op-1", "servers": 1, "ring_version": 1, "taken_at_ms": 1,
+            "chunks": [chunk]
+        });
+        serde_json::from_value::<Manifest>(manifest).unwrap().write(&*store).unwrap();
+
+        let backup = Backup::open(&place).unwrap();
+        let error = backup.check(&chunk, Selection::default()).unwrap_err().to_string();
+        assert!(error.contains("line 5 cannot be restored: key \"scores\": 'NaN' is not a score"), "{error}");
+        let others = Selection { namespace: None, prefixes: &["list".into()] };
+        assert_eq!(backup.check(&chunk, others).unwrap().records, 2);
     }
 }

@@ -2,6 +2,7 @@
 
 pub mod create;
 mod key;
+mod parameters;
 mod parent;
 mod prune;
 mod schedule;
@@ -9,6 +10,7 @@ mod source;
 
 use std::path::{Path, PathBuf};
 
+use dkc_core::kv::VALUE_MAX_BYTES_DEFAULT;
 use serde::Serialize;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -17,7 +19,7 @@ use self::create::CreateArgs;
 use self::key::KeyArgs;
 use self::prune::PruneArgs;
 use self::schedule::ScheduleArgs;
-pub use self::source::Source;
+pub use self::source::{Checked, Source};
 use crate::archive::{self, ArchiveError, Backup, Counted, Manifest, Place, Selection};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
@@ -45,7 +47,7 @@ pub enum Args {
     },
     /// Show what a backup says of itself
     Show(Existing),
-    /// Read a whole backup and compare it with its checksums
+    /// Read a whole backup, and check its checksums and that every record can be restored
     #[command(
         after_help = "Without --identity, the files of an encrypted backup are compared with their checksums, but their records are not read.\n\n\
                       EXAMPLES\n  backup verify before-upgrade\n  backup verify nightly --from /mnt/backups --identity key.txt"
@@ -249,8 +251,11 @@ fn show(session: &Session, existing: &Existing) -> Result<(), CommandError> {
 fn verify(session: &Session, args: &VerifyArgs) -> Result<(), CommandError> {
     let mut backup = open(session, &args.existing.backup, args.existing.at.from.as_ref())?;
     unlock(&mut backup, &args.key)?;
-    check_whole(session, &backup, Selection::default())?;
+    let largest = check_whole(session, &backup, Selection::default())?.largest_value_bytes;
     let manifest = &backup.manifest;
+    if largest > VALUE_MAX_BYTES_DEFAULT {
+        session.ui.say(&format!("a restore needs a cluster whose value_max_bytes is at least {largest}"));
+    }
     let unread = if backup.is_readable() { "" } else { "; its records were not read: that takes --identity" };
     session.ui.data_line(&format!("{}: whole, {}{unread}", manifest.name, words(manifest)));
     Ok(())

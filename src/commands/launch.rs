@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use dkc_core::ids::{ClusterName, DEFAULT_NODE_PORT, HostAddress};
 use dkc_inventory::edit::{self, Edited, LaunchCluster};
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::{self, LaunchRequest, Restoration, Target};
+use dkc_inventory::plan::{self, LaunchRequest, Target};
 use uuid::Uuid;
 
-use super::backup::{Source, Unlock};
+use super::backup::{Checked, Source, Unlock};
 use super::register::parse_config;
 use super::{deploy, status};
 use crate::archive::{self, Place, Selection};
@@ -92,7 +92,7 @@ pub async fn carry_out(
     verb: &str,
     name: &ClusterName,
     edited: Edited,
-    restore: Option<Restoration>,
+    restore: Option<Checked>,
 ) -> Result<(), CommandError> {
     let target = Target::Servers { cluster: name.clone(), numbers: Vec::new() };
     let hosts = target.hosts(&edited.inventory).map_err(operation::refused(verb))?;
@@ -100,6 +100,7 @@ pub async fn carry_out(
     let (edited, observed) = operation::observe_planned(session, verb, edited, scope).await?;
     let inventory = &edited.inventory;
     let past = if restore.is_some() { operation::past(&session.store.journal_dir()) } else { Vec::new() };
+    let (restore, notes) = restore.map(|checked| (checked.records, checked.notes)).unzip();
     let launch = LaunchRequest {
         operation: operation::begin(session),
         cluster: name.clone(),
@@ -111,6 +112,7 @@ pub async fn carry_out(
     };
     let mut plan = plan::launch(inventory, &observed, &launch).map_err(operation::refused(verb))?;
     plan.impact.extend(edited.lines.iter().cloned());
+    plan.impact.extend(notes.into_iter().flatten());
     let is_done_for_real = !plan.is_empty() && !session.settings.dry_run;
     let record = InventoryChanges { first: Some(edited), ..InventoryChanges::of_plan(&plan) };
     operation::carry_out(session, plan, record).await?;

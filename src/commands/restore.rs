@@ -6,7 +6,7 @@ use dkc_inventory::edit::{self, RegisterCluster};
 use dkc_inventory::plan::{self, RestoreRequest, Target};
 use uuid::Uuid;
 
-use super::backup::{Source, Unlock};
+use super::backup::{Checked, Source, Unlock};
 use super::launch;
 use super::register::parse_config;
 use crate::archive::{self, Place, Selection};
@@ -24,6 +24,9 @@ use crate::session::Session;
 /// The whole backup is checked before anything changes, and the records are counted at the end. If a restore
 /// was interrupted, resume, or run the same command again. An encrypted backup needs the key of one of its
 /// recipients. Let applications in when it has ended.
+///
+/// Parameters, such as quotas, are not changed. The plan lists those that the backed-up cluster had and this
+/// one lacks, with the command that sets them.
 #[derive(Debug, clap::Args)]
 #[command(
     mut_arg("replicas", |arg| arg.requires("servers")),
@@ -46,7 +49,7 @@ pub struct Args {
     /// inventory)
     #[arg(long, value_name = "PLACE", value_parser = Place::parse)]
     pub from: Option<Place>,
-    /// Only this namespace
+    /// Only this namespace, with its users and functions
     #[arg(long, value_name = "NS")]
     pub namespace: Option<Namespace>,
     /// Only keys with this prefix; repeatable
@@ -77,10 +80,11 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     }
     let everyone = Target::Servers { cluster: cluster.clone(), numbers: Vec::new() };
     let hosts = everyone.hosts(&session.inventory()?).map_err(operation::refused("restore"))?;
-    let records = source.check(session, &session.inventory()?, &cluster)?;
+    let Checked { records, notes } = source.check(session, &session.inventory()?, &cluster)?;
     let (inventory, observed) = operation::observe(session, hosts).await?;
     let past = operation::past(&session.store.journal_dir());
     let request = RestoreRequest { operation: operation::begin(session), cluster, records, past };
-    let plan = plan::restore(&inventory, &observed, &request).map_err(operation::refused("restore"))?;
+    let mut plan = plan::restore(&inventory, &observed, &request).map_err(operation::refused("restore"))?;
+    plan.impact.extend(notes);
     operation::carry_out(session, plan, InventoryChanges::default()).await
 }

@@ -1,6 +1,9 @@
 //! `backup` and `restore`: every record of one moment comes back in a cluster of another size, whatever is
 //! interrupted; and what is damaged, foreign or taken is refused before anything changes.
 
+mod client;
+mod round_trip;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::TcpListener;

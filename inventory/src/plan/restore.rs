@@ -47,7 +47,7 @@ pub fn restore(
     let earlier = Earlier::of(past, records, &endpoints(inventory, observed, cluster));
     let present = present_records(&facts);
     if present > 0 && earlier != Earlier::Begun {
-        return Err(refuse_not_empty(cluster, present).into());
+        return Err(refuse_not_empty(cluster, present, records).into());
     }
     let mut plan = Plan::new(inventory, operation, Danger::Disruptive);
     plan.ring_version = Some(facts.view.ring.version);
@@ -80,7 +80,7 @@ pub(super) fn is_left(
             };
             match present_records(&facts) {
                 0 => Ok(true),
-                records => Err(refuse_not_empty(cluster, records)),
+                present => Err(refuse_not_empty(cluster, present, records)),
             }
         }
     }
@@ -131,9 +131,15 @@ fn present_records(facts: &RingFacts<'_>) -> u64 {
     facts.view.ring.tablets.iter().map(|place| of_tablet(place.tablet)).sum()
 }
 
-fn refuse_not_empty(cluster: &ClusterName, records: u64) -> Refusal {
-    Refusal::new("DKC-E0451", format!("{cluster} is not empty: it has {records} records")).advise([
-                "restore into a new cluster: launch cluster --backup BACKUP, or restore -n NEW --backup BACKUP HOST:PORT…".into(),
-                format!("or remove its records first: data keys -n {cluster}, data rm"),
-            ])
+/// The cluster may be in use, so the advice never suggests removing its records.
+fn refuse_not_empty(cluster: &ClusterName, present: u64, wanted: &Restoration) -> Refusal {
+    let namespace = wanted.namespace.as_ref().map_or("NS".into(), ToString::to_string);
+    let prefix = if wanted.prefixes.is_empty() { "" } else { " --prefix TEXT" };
+    Refusal::new("DKC-E0451", format!("{cluster} is not empty: it has {present} records")).advise([
+        "restore into a new cluster: launch cluster --backup BACKUP, or restore -n NEW --backup BACKUP HOST:PORT…".into(),
+        format!(
+            "to bring keys back into {cluster}, copy them from there: data export -n NEW --namespace {namespace}{prefix} \
+             --to FILE, then data import -n {cluster} --namespace {namespace} --keep-existing FILE"
+        ),
+    ])
 }

@@ -15,6 +15,8 @@
 //! Rejected: a time that leaders stamp on entries, which is only as good as the clocks; and a barrier through
 //! the meta group, which writes to every log for what a read can prove.
 
+pub mod snapshots;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -27,6 +29,7 @@ use dkc_core::wire::Kind;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use self::snapshots::Snapshots;
 use super::state::known_ring::KnownRing;
 use super::state::local_node::LocalNode;
 use super::state::replicas::Replicas;
@@ -89,6 +92,7 @@ pub struct Cuts {
     replicas: Arc<Replicas>,
     transport: Arc<Transport>,
     kept: Mutex<Option<Kept>>,
+    snapshots: Snapshots,
 }
 
 impl Cuts {
@@ -98,7 +102,13 @@ impl Cuts {
         replicas: Arc<Replicas>,
         transport: Arc<Transport>,
     ) -> Cuts {
-        Cuts { local, ring, replicas, transport, kept: Mutex::default() }
+        let snapshots = Snapshots::new(replicas.clone(), transport.clone());
+        Cuts { local, ring, replicas, transport, kept: Mutex::default(), snapshots }
+    }
+
+    /// Snapshots of single tablets, for exports.
+    pub fn snapshots(&self) -> &Snapshots {
+        &self.snapshots
     }
 
     /// Takes a cut of the whole cluster: its id, and which node keeps which tablet.
@@ -182,7 +192,7 @@ impl Cuts {
 
     /// Answers another server.
     pub async fn answer(self: &Arc<Cuts>, body: &[u8]) -> Option<Bytes> {
-        let (step, id) = decode(body)?;
+        let Some((step, id)) = decode(body) else { return self.snapshots.answer(body).await };
         Some(encode_answer(&self.carry_out(step, id).await))
     }
 
@@ -263,6 +273,7 @@ impl Cuts {
             tokio::time::sleep(IDLE_POLL_INTERVAL).await;
             let Some(cuts) = cuts.upgrade() else { return };
             cuts.kept.lock().take_if(|kept| kept.used_at.elapsed() > IDLE_MAX);
+            cuts.snapshots.drop_idle();
         }
     }
 }

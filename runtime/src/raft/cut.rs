@@ -48,6 +48,15 @@ impl Group {
         Ok(applied.map(|applied| TabletCut { snapshot, applied, bounds }))
     }
 
+    /// Takes the current state without holding writes back. It has every write that this tablet acknowledged
+    /// before the call. `None` if this node does not lead.
+    pub async fn snapshot_if_leader(&self) -> Result<Option<TabletCut>, StorageError> {
+        if !self.leads_for_certain().await {
+            return Ok(None);
+        }
+        Ok(TabletCut::of(&self.machine)?.filter(|cut| !self.awaits_split(*cut.bounds.slots.end())))
+    }
+
     /// Ends the hold. Whether the state of the cut is the newest one still.
     pub async fn is_still(&self, cut: &TabletCut) -> bool {
         let is_still = self.leads_for_certain().await

@@ -5,7 +5,7 @@ use dkc_core::ids::{ClusterName, Namespace};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::Restoration;
 
-use super::{Unlock, absolute_text, archive_error, check_whole, open, place_text, unlock};
+use super::{Unlock, absolute_text, archive_error, check_whole, open, parameters, place_text, unlock};
 use crate::archive::{Backup, Place, Selection};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
@@ -21,6 +21,13 @@ pub struct Source<'a> {
 pub struct Opened<'a> {
     source: Source<'a>,
     backup: Backup,
+}
+
+/// A backup that was read completely and fits the target cluster.
+pub struct Checked {
+    pub records: Restoration,
+    /// Lines for the plan about the parameters of the two clusters.
+    pub notes: Vec<String>,
 }
 
 impl<'a> Source<'a> {
@@ -50,7 +57,7 @@ impl Opened<'_> {
         session: &Session,
         inventory: &Inventory,
         into: &ClusterName,
-    ) -> Result<Restoration, CommandError> {
+    ) -> Result<Checked, CommandError> {
         let Source { backup: name, key, selection, .. } = &self.source;
         let counted = check_whole(session, &self.backup, *selection)?;
         if counted.records == 0 && !selection.prefixes.is_empty() {
@@ -58,21 +65,30 @@ impl Opened<'_> {
             return Err(CommandError::new(&codes::NO_BACKUP, what).now("nothing changed"));
         }
         let largest = counted.largest_value_bytes;
-        let parameters =
-            inventory.clusters.get(into).and_then(|cluster| inventory.parameters_of(cluster).ok());
-        if let Some(most) = parameters.map(|all| all.value_max_bytes as usize).filter(|most| *most < largest)
+        let target = inventory.clusters.get(into).and_then(|cluster| inventory.parameters_of(cluster).ok());
+        if let Some(most) =
+            target.as_ref().map(|all| all.value_max_bytes as usize).filter(|most| *most < largest)
         {
             let what = format!("{name} has a value of {largest} bytes, and {into} takes {most}");
             let next = format!("restore into a new cluster with --config value_max_bytes={largest}");
             return Err(CommandError::new(&codes::REFUSED, what).now("nothing changed").next(next));
         }
-        Ok(Restoration {
+        let records = Restoration {
             directory: place_text(self.backup.place())?,
             digest: self.backup.manifest.digest(),
             records: counted.records,
             namespace: selection.namespace.cloned(),
             prefixes: selection.prefixes.to_vec(),
             identity: key.identity.as_deref().map(absolute_text).transpose()?,
-        })
+        };
+        let manifest = &self.backup.manifest;
+        let chunks = manifest.chunks.iter().filter(|chunk| selection.is_in(chunk));
+        let namespaces = chunks.map(|chunk| &chunk.namespace).collect();
+        let notes = target.map(|target| {
+            let mut notes = parameters::differences(manifest.parameters.as_ref(), &target, into);
+            notes.extend(parameters::active_quotas(&target, &namespaces, into));
+            notes
+        });
+        Ok(Checked { records, notes: notes.unwrap_or_default() })
     }
 }

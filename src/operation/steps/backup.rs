@@ -10,6 +10,7 @@ use dkc_core::control::{
 };
 use dkc_core::ids::{ClusterName, Namespace, NodeId, TabletId};
 use dkc_core::kv::Reply;
+use dkc_core::kv::quota::Policy;
 use dkc_inventory::plan::{Endpoint, Restoration};
 
 use super::StepError;
@@ -135,6 +136,7 @@ impl Servers<'_> {
             recovered: Vec::new(),
             encrypted_to: backup.encrypt_to.to_vec(),
             parent: backup.parent.map(str::to_owned),
+            parameters: Manifest::parameters_of(self.inventory, backup.cluster),
             chunks: Vec::new(),
         };
         let progress = Progress { cut, parts, done: Vec::new(), manifest };
@@ -248,6 +250,10 @@ impl Servers<'_> {
                 if !selection.has(&record) {
                     continue;
                 }
+                // A very large record travels alone, so that the request stays within the line limit.
+                if bytes >= BATCH_BYTES {
+                    restored.store(&chunk.namespace, std::mem::take(&mut batch)).await?;
+                }
                 batch.push(record);
                 batch_bytes += bytes;
                 if batch.len() >= BATCH_RECORDS_MAX || batch_bytes >= BATCH_BYTES {
@@ -257,16 +263,24 @@ impl Servers<'_> {
             }
             restored.store(&chunk.namespace, batch).await?;
         }
+        let evicting = self.evicting_namespaces().await?;
         for (namespace, counted) in counted {
-            self.check_count(namespace, counted).await?;
+            let least = if evicting.contains(namespace) { 0 } else { counted.keys - counted.expiring };
+            self.check_count(namespace, least, counted.keys).await?;
         }
         Ok(())
     }
 
+    /// The namespaces whose quota may evict any key, also during a restore.
+    async fn evicting_namespaces(&self) -> Result<Vec<Namespace>, StepError> {
+        let RoleStatus::Server(server) = self.any_status().await?.role else { return Ok(Vec::new()) };
+        let evicting = server.quotas.into_iter().filter(|status| status.quota.policy == Policy::Lru);
+        Ok(evicting.map(|status| status.namespace).collect())
+    }
+
     /// Keys may have expired by now. A tablet that has just split counts anew, so a wrong number may become
     /// right.
-    async fn check_count(&self, namespace: &Namespace, wanted: Counted) -> Result<(), StepError> {
-        let (least, most) = (wanted.keys - wanted.expiring, wanted.keys);
+    async fn check_count(&self, namespace: &Namespace, least: u64, most: u64) -> Result<(), StepError> {
         let request = ControlRequest::Data(DataRequest::Count { namespace: namespace.clone() });
         for attempt in 1.. {
             self.stop_if_asked()?;

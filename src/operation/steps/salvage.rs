@@ -4,6 +4,7 @@
 use dkc_core::control::{ControlReply, ControlRequest, CutPart};
 use dkc_core::ids::{ClusterId, ClusterName, RingVersion};
 use dkc_core::salvage::SalvagePart;
+use dkc_inventory::model::Inventory;
 use dkc_inventory::plan::{Endpoint, SalvageSource};
 
 use super::StepError;
@@ -31,7 +32,7 @@ impl Servers<'_> {
             let mut progress = match unfinished.progress()? {
                 Some(begun) => begun,
                 None => {
-                    let progress = begin(&salvage, self.endpoints.len());
+                    let progress = begin(&salvage, self.endpoints.len(), self.inventory);
                     unfinished.save(&progress)?;
                     progress
                 }
@@ -131,7 +132,7 @@ impl Servers<'_> {
 }
 
 /// The tablets are of different moments: the backup has the time of the newest.
-fn begin(salvage: &Salvage<'_>, servers: usize) -> Progress {
+fn begin(salvage: &Salvage<'_>, servers: usize, inventory: &Inventory) -> Progress {
     let parts = salvage.sources.iter().map(|source| &source.part);
     let manifest = Manifest {
         format: Manifest::format_of(&[], None),
@@ -147,6 +148,7 @@ fn begin(salvage: &Salvage<'_>, servers: usize) -> Progress {
         recovered: salvage.missing.to_vec(),
         encrypted_to: Vec::new(),
         parent: None,
+        parameters: Manifest::parameters_of(inventory, salvage.cluster),
         chunks: Vec::new(),
     };
     let parts = parts.map(|part| CutPart { tablet: part.tablet, node: part.node }).collect();

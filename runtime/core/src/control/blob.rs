@@ -6,17 +6,44 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::Blob;
 
+/// `Blob::compact` leaves text of this length alone, whatever its characters.
+const SHORT_BYTES: usize = 256;
+/// Escaped text up to this length fits into a line of the control socket, and so does any value as base64.
+const ESCAPED_MAX_BYTES: usize = crate::kv::VALUE_MAX_BYTES_LIMIT;
+
+/// The length of text inside a JSON string.
+fn escaped_bytes(text: &[u8]) -> usize {
+    let of_byte = |byte: &u8| match byte {
+        b'"' | b'\\' | b'\n' | b'\r' | b'\t' | 0x08 | 0x0c => 2,
+        ..0x20 => 6,
+        _ => 1,
+    };
+    text.iter().map(of_byte).sum()
+}
+
 /// Text that is not base64.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("not base64: {0}")]
 pub struct BadBase64(#[from] base64::DecodeError);
 
 impl Blob {
-    /// Text if the bytes are UTF-8.
+    /// Text if the bytes are UTF-8, unless JSON's escapes would make it too long to send.
     pub fn from_bytes(bytes: &[u8]) -> Blob {
         match std::str::from_utf8(bytes) {
-            Ok(text) => Blob::Text(text.to_owned()),
-            Err(_) => Blob::Base64(STANDARD.encode(bytes)),
+            Ok(text) if bytes.len() <= ESCAPED_MAX_BYTES / 6 || escaped_bytes(bytes) <= ESCAPED_MAX_BYTES => {
+                Blob::Text(text.to_owned())
+            }
+            _ => Blob::Base64(STANDARD.encode(bytes)),
+        }
+    }
+
+    /// Like `from_bytes`, but also uses base64 if escapes would more than double the length. A bitmap of zero
+    /// bytes is valid UTF-8, and takes six times its size as JSON text.
+    pub fn compact(bytes: &[u8]) -> Blob {
+        if bytes.len() > SHORT_BYTES && escaped_bytes(bytes) > 2 * bytes.len() {
+            Blob::Base64(STANDARD.encode(bytes))
+        } else {
+            Blob::from_bytes(bytes)
         }
     }
 
@@ -62,6 +89,16 @@ mod tests {
     fn text_stays_readable_and_the_rest_does_not_get_lost() {
         assert_eq!(Blob::from_bytes("Grüße\n".as_bytes()), Blob::Text("Grüße\n".into()));
         assert_eq!(Blob::from_bytes(&[0xff, 0xfe]), Blob::Base64("//4=".into()));
+    }
+
+    #[test]
+    fn control_characters_do_not_make_a_value_too_long_for_a_line() {
+        let is_text = |blob: Blob| matches!(blob, Blob::Text(_));
+        assert!(is_text(Blob::compact(&[0; SHORT_BYTES])) && !is_text(Blob::compact(&[0; SHORT_BYTES + 1])));
+        assert!(is_text(Blob::compact(&[b'"'; 1000])) && is_text(Blob::from_bytes(&[0; 1000])));
+        assert!(!is_text(Blob::from_bytes(&vec![0; ESCAPED_MAX_BYTES / 6 + 1])));
+        let ascii: String = (0..128_u8).map(char::from).collect();
+        assert_eq!(escaped_bytes(ascii.as_bytes()) + 2, serde_json::to_string(&ascii).unwrap().len());
     }
 
     proptest! {

@@ -1,6 +1,8 @@
 //! Keys with all that they hold, as lines of JSON: what an export writes and an import reads. The spelling
 //! never changes; a later release only adds to it.
 
+mod writes;
+
 use serde::{Deserialize, Serialize};
 
 use super::Blob;
@@ -64,6 +66,18 @@ impl ExportedContent {
         )
     }
 
+    /// Whether this is a collection, or a part of one, without elements.
+    pub fn is_empty(&self) -> bool {
+        match self {
+            ExportedContent::String(_) => false,
+            ExportedContent::List(all) | ExportedContent::Set(all) => all.is_empty(),
+            ExportedContent::Hash(all) => all.is_empty(),
+            ExportedContent::ExpiringHash(all) => all.is_empty(),
+            ExportedContent::SortedSet(all) => all.is_empty(),
+            ExportedContent::Stream(all) => all.is_empty(),
+        }
+    }
+
     /// What `value_max_bytes` has to be at least for it.
     pub fn largest_value_bytes(&self) -> usize {
         let bytes = |blob: &Blob| match blob {
@@ -87,7 +101,7 @@ impl ExportedContent {
     pub fn of_stream(parts: &[StreamPart<bytes::Bytes>]) -> ExportedContent {
         let Ok(parts) = parts
             .iter()
-            .map(|part| part.spelled(|bytes| Ok::<_, std::convert::Infallible>(Blob::from_bytes(bytes))))
+            .map(|part| part.spelled(|bytes| Ok::<_, std::convert::Infallible>(Blob::compact(bytes))))
             .collect();
         ExportedContent::Stream(parts)
     }
@@ -124,21 +138,33 @@ fn pieces<T>(
     bytes_of: impl Fn(&T) -> usize,
     content: fn(Vec<T>) -> ExportedContent,
 ) -> Vec<ExportedContent> {
+    split(all, bytes_max, bytes_of).into_iter().map(content).collect()
+}
+
+/// Splits elements into one or more pieces, each with a single element or with at most `bytes_max`.
+fn split<T>(all: Vec<T>, bytes_max: usize, bytes_of: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
     let (mut pieces, mut piece, mut bytes) = (Vec::new(), Vec::new(), 0);
     for element in all {
         let more = bytes_of(&element);
         if bytes + more > bytes_max && !piece.is_empty() {
-            pieces.push(content(std::mem::take(&mut piece)));
+            pieces.push(std::mem::take(&mut piece));
             bytes = 0;
         }
         bytes += more;
         piece.push(element);
     }
-    pieces.push(content(piece));
+    pieces.push(piece);
     pieces
 }
 
 impl ExportedRecord {
+    /// Whether everything in this record expires at some time. A hash disappears with its last field, even if
+    /// the key itself has no expiry.
+    pub fn expires(&self) -> bool {
+        self.expires_at_ms.is_some()
+            || matches!(&self.content, ExportedContent::ExpiringHash(all) if all.iter().all(|field| field.2.is_some()))
+    }
+
     /// Not less than a write of its key and content carries.
     pub fn size_bytes(&self) -> usize {
         blob_bytes(&self.key)

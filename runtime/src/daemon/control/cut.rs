@@ -3,12 +3,12 @@
 
 use dkc_core::control::{ControlReply, CutPage, ExportedRecord};
 use dkc_core::ids::{Namespace, TabletId};
-use dkc_core::kv::{Read, Reply};
+use dkc_core::kv::{Key, Read, Reply};
 use dkc_core::ring::slot_of;
 use dkc_core::salvage::SlotRange;
 
 use super::ServerControl;
-use super::export::{Keys, PAGE_KEYS_MAX, Place};
+use super::export::{End, Found, Keys, PAGE_KEYS_MAX, Place};
 use super::kv::{Cursor, Failed, SCANS_MAX, failed, not_given_out};
 use crate::daemon::cuts::CutError;
 use crate::raft::cut::OpenCut;
@@ -104,7 +104,8 @@ async fn page(
     Place { mut at, within }: Place,
 ) -> Result<(Vec<dkc_core::control::ExportedRecord>, Option<Place>), Failed> {
     if let Some(within) = within {
-        return keys.page_within(namespace, at, within).await;
+        let key = Key { namespace: namespace.clone(), bytes: within.key.clone().into() };
+        return page_of_part(Vec::new(), keys.part(&key, Some(&within)).await?, at);
     }
     for _ in 0..SCANS_MAX {
         let after = std::mem::take(&mut at.after).into();
@@ -113,8 +114,10 @@ async fn page(
             return Err(Failed::Bad("unexpected reply to a scan".into()));
         };
         let (records, end) = keys.read_all(tablet, namespace, found).await?;
-        if end.is_some() {
-            return Ok((records, end));
+        match end {
+            Some(End { at, large: Some((_, first)) }) => return page_of_part(records, first, at),
+            Some(End { at, large: None }) => return Ok((records, Some(Place { at, within: None }))),
+            None => {}
         }
         let Some(next) = next else { return Ok((records, None)) };
         at = Cursor { tablet, after: next.to_vec() };
@@ -123,4 +126,18 @@ async fn page(
         }
     }
     Ok((Vec::new(), Some(Place { at, within: None })))
+}
+
+/// Ends a page with a part of a collection.
+fn page_of_part(
+    mut records: Vec<ExportedRecord>,
+    part: Found,
+    at: Cursor,
+) -> Result<(Vec<ExportedRecord>, Option<Place>), Failed> {
+    if let Found::Changed = part {
+        return Err(Failed::Bad("a collection changed although the backup reads a snapshot".into()));
+    }
+    let (part, next) = part.into_page(at);
+    records.extend(part);
+    Ok((records, next))
 }

@@ -1,10 +1,13 @@
-//! Pages of an export: keys with all that they hold, tablet by tablet. Each key is as of one moment, also a
-//! collection that takes several pages: when it changes meanwhile it is sent again from its beginning.
-//! Different keys are of different moments.
+//! Pages of an export: keys with their contents, tablet by tablet. Each key is read at one moment, and
+//! different keys at different moments.
+//!
+//! A collection that needs several pages is read from a snapshot of its tablet, so applications can keep
+//! changing it. If that snapshot is lost, the collection is sent again from its beginning. If no snapshot can
+//! be taken, the live collection is read, and each change starts it over.
 
 use bytes::Bytes;
 use dkc_core::control::{Blob, ControlReply, ExportedContent, ExportedRecord};
-use dkc_core::ids::{Namespace, TabletId};
+use dkc_core::ids::{Namespace, NodeId, TabletId};
 use dkc_core::kv::codec::unpack;
 use dkc_core::kv::operation::stream::StreamPage;
 use dkc_core::kv::operation::{
@@ -16,6 +19,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 
 use super::ServerControl;
 use super::kv::{Cursor, Failed, SCANS_MAX, failed, not_given_out, shown};
+use crate::daemon::cuts::snapshots::{SnapshotId, Snapshots};
 use crate::raft::cut::OpenCut;
 use crate::router::{RouteError, Router};
 
@@ -27,7 +31,7 @@ const PAGE_BYTES: usize = 4 * 1024 * 1024;
 const READ_AT_ONCE: usize = 16;
 /// Elements of one part of a collection.
 const PART_ELEMENTS: u32 = 10_000;
-/// A collection that changes while it is read is begun again so often.
+/// Limit of restarts for one collection, after it changed or after its snapshot was lost.
 const ATTEMPTS_MAX: u32 = 20;
 
 /// Where an export goes on: behind a key, and within that key if it is a large collection. Opaque to callers.
@@ -39,10 +43,12 @@ pub(super) struct Place {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Within {
-    key: Vec<u8>,
+    pub key: Vec<u8>,
     version: u64,
     position: Position,
     attempts: u32,
+    /// The snapshot that the earlier parts came from, if any.
+    snapshot: Option<SnapshotId>,
 }
 
 /// Where a part of a collection begins.
@@ -54,7 +60,17 @@ struct Position {
     row: Bytes,
 }
 
-type Found = Option<(ExportedRecord, Option<Within>)>;
+/// The result of reading a key, or the next part of a collection.
+pub(super) enum Found {
+    /// With the start of the next part, if there may be one.
+    Record(ExportedRecord, Option<Within>),
+    /// The key does not exist.
+    Nothing,
+    /// The collection changed between two reads, so they do not belong together.
+    Changed,
+}
+
+type Page = (Vec<ExportedRecord>, Option<Place>);
 
 impl ServerControl {
     pub async fn export(&self, namespace: Namespace, prefix: &Blob, cursor: Option<&str>) -> ControlReply {
@@ -74,10 +90,11 @@ impl ServerControl {
         namespace: &Namespace,
         prefix: &[u8],
         Place { mut at, within }: Place,
-    ) -> Result<(Vec<ExportedRecord>, Option<Place>), Failed> {
+    ) -> Result<Page, Failed> {
         let keys = Keys::Now(&self.router);
         if let Some(within) = within {
-            return keys.page_within(namespace, at, within).await;
+            let key = Key { namespace: namespace.clone(), bytes: within.key.clone().into() };
+            return Ok(self.next_part(&key, within).await?.into_page(at));
         }
         let tablets = self.router.tablets().await?;
         for _ in 0..SCANS_MAX {
@@ -85,9 +102,13 @@ impl ServerControl {
                 return Ok((Vec::new(), None));
             };
             let wanted = scanned.keys.into_iter().filter(|key| key.starts_with(prefix)).collect();
-            let (records, end) = keys.read_all(scanned.tablet, namespace, wanted).await?;
-            if let Some(end) = end {
-                return Ok((records, Some(end)));
+            let (mut records, end) = keys.read_all(scanned.tablet, namespace, wanted).await?;
+            if let Some(End { at, large }) = end {
+                let Some((key, _)) = large else { return Ok((records, Some(Place { at, within: None }))) };
+                // The live read is discarded, because all parts have to come from the same snapshot.
+                let (first, next) = self.first_part(&key, 0).await?.into_page(at);
+                records.extend(first);
+                return Ok((records, next));
             }
             at = scanned.next;
             if !records.is_empty() {
@@ -95,6 +116,80 @@ impl ServerControl {
             }
         }
         Ok((Vec::new(), Some(Place { at, within: None })))
+    }
+
+    /// Starts reading a collection that is large or changes quickly, from a snapshot if possible.
+    async fn first_part(&self, key: &Key, attempts: u32) -> Result<Found, Failed> {
+        for attempts in attempts..ATTEMPTS_MAX {
+            let snapshot = match self.server.ring().map() {
+                Some(ring) => self.server.cuts().snapshots().take(&ring, key).await,
+                None => None,
+            };
+            match self.read_from(snapshot, attempts, key, None).await? {
+                Found::Changed => {}
+                found => return Ok(found),
+            }
+        }
+        Err(Failed::Bad(format!(
+            "{} changes faster than it can be read, and the leader of its tablet keeps no snapshot of it; \
+             upgrade all servers, or make a backup instead",
+            shown(&key.bytes)
+        )))
+    }
+
+    async fn next_part(&self, key: &Key, within: Within) -> Result<Found, Failed> {
+        let Within { snapshot, attempts, .. } = within;
+        match self.read_from(snapshot, attempts, key, Some(&within)).await? {
+            // The parts that were sent already must not pass for the whole collection.
+            Found::Changed => match self.first_part(key, attempts + 1).await? {
+                Found::Nothing => Err(Failed::Bad(format!(
+                    "{} was deleted after a part of it was exported; run the export again",
+                    shown(&key.bytes)
+                ))),
+                found => Ok(found),
+            },
+            found => Ok(found),
+        }
+    }
+
+    /// Reads one part from the snapshot, or from the live cluster if there is none. Releases the snapshot
+    /// after the last part.
+    async fn read_from(
+        &self,
+        snapshot: Option<SnapshotId>,
+        attempts: u32,
+        key: &Key,
+        from: Option<&Within>,
+    ) -> Result<Found, Failed> {
+        let snapshots = self.server.cuts().snapshots();
+        let keys = snapshot.map_or(Keys::Now(&self.router), |id| Keys::Snapshot(snapshots, id));
+        let found = match from {
+            None => keys.record(key).await,
+            Some(_) => keys.part(key, from).await,
+        };
+        if let Ok(Found::Record(record, Some(next))) = found {
+            return Ok(Found::Record(record, Some(Within { snapshot, attempts, ..next })));
+        }
+        if let Some(id) = snapshot {
+            snapshots.release(id).await;
+        }
+        match found {
+            Err(Failed::Route(RouteError::Unreachable { .. })) if snapshot.is_some() => Ok(Found::Changed),
+            found => found,
+        }
+    }
+}
+
+impl Found {
+    /// `at` is the cursor behind the key.
+    pub fn into_page(self, at: Cursor) -> Page {
+        match self {
+            // A list whose length is a multiple of the part size ends with an empty part.
+            Found::Record(record, within) if !record.content.is_empty() => {
+                (vec![record], Some(Place { at, within }))
+            }
+            _ => (Vec::new(), Some(Place { at, within: None })),
+        }
     }
 }
 
@@ -104,6 +199,16 @@ pub(super) enum Keys<'a> {
     Now(&'a Router),
     /// In the state of a tablet at an earlier moment.
     Cut(&'a OpenCut),
+    /// In a snapshot that this server or another one keeps.
+    Snapshot(&'a Snapshots, SnapshotId),
+}
+
+/// Why and where `Keys::read_all` stopped early.
+pub(super) struct End {
+    /// The cursor behind the last key that was looked at.
+    pub at: Cursor,
+    /// That key and its first part, if it is a collection that the caller has to read part by part.
+    pub large: Option<(Key, Found)>,
 }
 
 impl Keys<'_> {
@@ -111,44 +216,46 @@ impl Keys<'_> {
         match self {
             Keys::Now(router) => Ok(router.execute(Command::Read(read)).await?),
             Keys::Cut(cut) => cut.read(&read).map_err(|error| Failed::Bad(error.to_string())),
+            Keys::Snapshot(snapshots, id) => snapshots.read(*id, read).await.ok_or_else(|| {
+                Failed::Route(RouteError::Unreachable { after_ms: 0, why: "the snapshot is lost".into() })
+            }),
         }
     }
 
-    /// The next part of a collection.
-    pub async fn page_within(
-        &self,
-        namespace: &Namespace,
-        at: Cursor,
-        within: Within,
-    ) -> Result<(Vec<ExportedRecord>, Option<Place>), Failed> {
-        let key = Key { namespace: namespace.clone(), bytes: within.key.clone().into() };
-        let (record, within) = self.part(&key, Some(within)).await?.unzip();
-        Ok((record.into_iter().collect(), Some(Place { at, within: within.flatten() })))
-    }
-
-    /// The records of these keys in their order, until a page is full or a collection needs more than one:
-    /// then also where to go on.
+    /// Reads these keys in order, until the page is full or a collection cannot be read in one step.
     pub async fn read_all(
         &self,
         tablet: TabletId,
         namespace: &Namespace,
         keys: Vec<Bytes>,
-    ) -> Result<(Vec<ExportedRecord>, Option<Place>), Failed> {
+    ) -> Result<(Vec<ExportedRecord>, Option<End>), Failed> {
         let key_of = |bytes| Key { namespace: namespace.clone(), bytes };
         let reads = keys.into_iter().map(|bytes| {
             let key = key_of(bytes);
             async move { self.record(&key).await.map(|found| (key, found)) }
         });
         let mut found = stream::iter(reads).buffered(READ_AT_ONCE);
-        let (mut records, mut bytes) = (Vec::new(), 0);
+        let (mut records, mut bytes, mut last) = (Vec::new(), 0, None);
+        let behind = |key: &Key| Cursor { tablet, after: data_row(key)[1..].to_vec() };
         while let Some((key, found)) = found.try_next().await? {
-            let Some((record, within)) = found else { continue };
-            bytes += record.size_bytes();
-            records.push(record);
-            if within.is_some() || bytes >= PAGE_BYTES {
-                let at = Cursor { tablet, after: data_row(&key)[1..].to_vec() };
-                return Ok((records, Some(Place { at, within })));
+            let size = match &found {
+                Found::Nothing => continue,
+                Found::Record(record, _) => record.size_bytes(),
+                Found::Changed => 0,
+            };
+            // A very large record gets a page of its own, so that the reply stays within the line limit.
+            if let Some(last) = last.filter(|_| size > PAGE_BYTES) {
+                return Ok((records, Some(End { at: behind(&last), large: None })));
             }
+            let Found::Record(record, None) = found else {
+                return Ok((records, Some(End { at: behind(&key), large: Some((key, found)) })));
+            };
+            bytes += size;
+            records.push(record);
+            if bytes >= PAGE_BYTES {
+                return Ok((records, Some(End { at: behind(&key), large: None })));
+            }
+            last = Some(key);
         }
         Ok((records, None))
     }
@@ -156,7 +263,7 @@ impl Keys<'_> {
     async fn record(&self, key: &Key) -> Result<Found, Failed> {
         match self.read(Read::Get { key: key.clone() }).await? {
             Reply::Record(record) => {
-                let content = ExportedContent::String(Blob::from_bytes(&record.value));
+                let content = ExportedContent::String(Blob::compact(&record.value));
                 let record = ExportedRecord {
                     key: Blob::from_bytes(&key.bytes),
                     content,
@@ -165,43 +272,38 @@ impl Keys<'_> {
                     continues: false,
                     recache: record.recache,
                 };
-                Ok(Some((record, None)))
+                Ok(Found::Record(record, None))
             }
-            Reply::NotFound => Ok(None),
+            Reply::NotFound => Ok(Found::Nothing),
             Reply::WrongType => self.part(key, None).await,
             other => Err(Failed::Bad(format!("unexpected reply to a read: {other:?}"))),
         }
     }
 
-    /// Elements of a collection from its beginning, or from where an earlier part ended if it is the same
-    /// since.
-    async fn part(&self, key: &Key, mut from: Option<Within>) -> Result<Found, Failed> {
-        let attempts = from.as_ref().map_or(0, |within| within.attempts);
-        for attempt in attempts..ATTEMPTS_MAX {
-            let Some(kind) = self.kind(key).await? else { return Ok(None) };
-            let position = from.as_ref().map(|within| within.position.clone()).unwrap_or_default();
-            let Some(read) = self.read_part(key, kind, &position).await? else { continue };
-            if from.as_ref().is_some_and(|within| within.version != read.version) {
-                from = None;
-                continue;
-            }
-            let within = read.next.map(|position| Within {
-                key: key.bytes.to_vec(),
-                version: read.version,
-                position,
-                attempts: attempt,
-            });
-            let record = ExportedRecord {
-                key: Blob::from_bytes(&key.bytes),
-                content: read.content,
-                flags: 0,
-                expires_at_ms: read.expires_at_ms,
-                continues: from.is_some(),
-                recache: Recache::default(),
-            };
-            return Ok(Some((record, within)));
-        }
-        Err(Failed::Bad(format!("{} changes faster than it can be read", shown(&key.bytes))))
+    /// Reads elements of a collection, from its beginning or from where the previous part ended.
+    pub async fn part(&self, key: &Key, from: Option<&Within>) -> Result<Found, Failed> {
+        let Some(kind) = self.kind(key).await? else { return Ok(Found::Changed) };
+        let position = from.map(|within| within.position.clone()).unwrap_or_default();
+        let read = self.read_part(key, kind, &position).await?;
+        let Some(read) = read.filter(|read| from.is_none_or(|within| within.version == read.version)) else {
+            return Ok(Found::Changed);
+        };
+        let next = read.next.map(|position| Within {
+            key: key.bytes.to_vec(),
+            version: read.version,
+            position,
+            attempts: 0,
+            snapshot: None,
+        });
+        let record = ExportedRecord {
+            key: Blob::from_bytes(&key.bytes),
+            content: read.content,
+            flags: 0,
+            expires_at_ms: read.expires_at_ms,
+            continues: from.is_some(),
+            recache: Recache::default(),
+        };
+        Ok(Found::Record(record, next))
     }
 
     async fn kind(&self, key: &Key) -> Result<Option<Kind>, Failed> {
@@ -374,7 +476,7 @@ fn stream_content(page: &[u8]) -> Option<(ExportedContent, Option<Position>)> {
 
 fn blob(value: &Value) -> Option<Blob> {
     match value {
-        Value::Text(bytes) => Some(Blob::from_bytes(bytes)),
+        Value::Text(bytes) => Some(Blob::compact(bytes)),
         _ => None,
     }
 }
@@ -399,10 +501,13 @@ impl Place {
     /// The cursor, and behind it the place within a collection.
     pub fn text(&self) -> String {
         let mut text = self.at.text();
-        if let Some(Within { key, version, position, attempts }) = &self.within {
+        if let Some(Within { key, version, position, attempts, snapshot }) = &self.within {
             text += &format!(":{}:{version}:{}:{attempts}", hex::encode(key), position.number);
             if !position.row.is_empty() {
                 text += &format!("/{}", hex::encode(&position.row));
+            }
+            if let Some(SnapshotId { node, number }) = snapshot {
+                text += &format!("@{}.{number}", node.0);
             }
         }
         text
@@ -421,6 +526,13 @@ impl Place {
 
 impl Within {
     fn parse(text: &str) -> Option<Within> {
+        let (text, snapshot) = match text.split_once('@') {
+            Some((text, snapshot)) => {
+                let (node, number) = snapshot.split_once('.')?;
+                (text, Some(SnapshotId { node: NodeId(node.parse().ok()?), number: number.parse().ok()? }))
+            }
+            None => (text, None),
+        };
         let (text, row) = text.split_once('/').unwrap_or((text, ""));
         let [key, version, position, attempts] = text.split(':').collect::<Vec<_>>()[..] else { return None };
         Some(Within {
@@ -428,6 +540,7 @@ impl Within {
             version: version.parse().ok()?,
             position: Position { number: position.parse().ok()?, row: hex::decode(row).ok()?.into() },
             attempts: attempts.parse().ok()?,
+            snapshot,
         })
     }
 }
@@ -443,6 +556,7 @@ mod tests {
             version: 7,
             position: Position { number: 10_000, row: row.into() },
             attempts: 1,
+            snapshot: (!row.is_empty()).then_some(SnapshotId { node: NodeId(2), number: u64::MAX }),
         };
         for within in [None, Some(within("")), Some(within("e1"))] {
             let place = Place { at: Cursor { tablet: TabletId(3), after: vec![1, 2] }, within };

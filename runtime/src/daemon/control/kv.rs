@@ -174,12 +174,12 @@ fn check_key(command: &Command) -> Result<(), Failed> {
     check_key_bytes(command.key().map_or(&[], |key| &key.bytes))
 }
 
-/// Checked before routing: an empty or oversized key has no tablet.
-pub(super) fn check_key_bytes(key: &[u8]) -> Result<(), Failed> {
+/// The empty key is valid, as in Redis.
+fn check_key_bytes(key: &[u8]) -> Result<(), Failed> {
     let bytes = key.len();
     match bytes {
-        1..=KEY_MAX_BYTES => Ok(()),
-        _ => Err(Failed::Bad(format!("a key has 1 to {KEY_MAX_BYTES} bytes, this one has {bytes}"))),
+        0..=KEY_MAX_BYTES => Ok(()),
+        _ => Err(Failed::Bad(format!("a key has at most {KEY_MAX_BYTES} bytes, this one has {bytes}"))),
     }
 }
 
@@ -239,8 +239,10 @@ mod tests {
         check(&["FLUSHALL"], None, "FLUSHALL is not a command on keys");
         check(&["BLPOP q 0"], None, "BLPOP is not a command on keys");
         check(&["LPOP"], None, "wrong number of arguments");
-        check(&["GET "], None, "a key has 1 to");
-        check(&["GET k"], Some(vec![(Bytes::new(), 0)]), "a key has 1 to");
+        let too_long = "k".repeat(KEY_MAX_BYTES + 1);
+        check(&["GET "], None, "read");
+        check(&[&format!("GET {too_long}")], None, "a key has at most");
+        check(&["GET k"], Some(vec![(too_long.into(), 0)]), "a key has at most");
     }
 
     #[test]

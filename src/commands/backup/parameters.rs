@@ -1,0 +1,91 @@
+//! What the plan of a restore says about parameters. A restore lists the parameters in the backup and never
+//! sets them: a quota that is in force while the records arrive would evict or refuse some of them, and ports
+//! or zones may not suit the new cluster.
+
+use std::collections::BTreeSet;
+
+use dkc_core::config::{Parameter, Parameters, Setting};
+use dkc_core::ids::{ClusterName, Namespace};
+use dkc_core::kv::quota::Policy;
+use dkc_inventory::model::Overrides;
+
+/// This parameter cannot change once a cluster has started.
+const FIXED: &str = "value_max_bytes";
+
+/// Lists the recorded parameters that have another value in the target cluster, and says how to set them.
+pub fn differences(recorded: Option<&Overrides>, target: &Parameters, cluster: &ClusterName) -> Vec<String> {
+    let Some(recorded) = recorded else {
+        return vec![format!(
+            "this backup does not record parameters: check that {cluster} has the quotas and limits that you need"
+        )];
+    };
+    let (mut lines, mut words) = (Vec::new(), Vec::new());
+    for (name, value) in recorded {
+        // A parameter of another release cannot be set here.
+        let Some(present) = Parameter::named(name).map(|parameter| parameter.value_in(target)) else {
+            continue;
+        };
+        match value {
+            _ if present == *value => {}
+            _ if name == FIXED => lines.push(format!(
+                "the backed-up cluster had {name}={value}, and {cluster} has {present}; it is fixed once a \
+                 cluster has started, so give a new cluster --config {name}={value}"
+            )),
+            Setting::Number(number) => words.push(format!("{name}={number}")),
+            Setting::Text(text) => {
+                words.push(format!("{name}={}", shlex::try_quote(text).unwrap_or_default()))
+            }
+        }
+    }
+    if !words.is_empty() {
+        lines.push(format!(
+            "parameters are not restored; to set those of the backed-up cluster afterwards: modify config -c \
+             {cluster} {}, then apply config -n {cluster}",
+            words.join(" ")
+        ));
+    }
+    lines
+}
+
+/// Warns of each quota of the target cluster that applies to restored records.
+pub fn active_quotas(
+    target: &Parameters,
+    restored: &BTreeSet<&Namespace>,
+    cluster: &ClusterName,
+) -> Vec<String> {
+    let quotas = target.quotas().unwrap_or_default();
+    let active = quotas.iter().filter(|(namespace, _)| restored.contains(namespace));
+    active
+        .map(|(namespace, quota)| {
+            let effect = match quota.policy {
+                Policy::Lru => "keys are evicted",
+                Policy::Ttl => "keys are evicted or the restore stops",
+                Policy::Refuse => "the restore stops",
+            };
+            format!(
+                "{cluster} has a quota of {} bytes for {namespace}: if the records exceed it, {effect}",
+                quota.bytes_max
+            )
+        })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_parameters_that_differ_are_listed() {
+        let overrides = |words: &[(&str, &str)]| -> Overrides {
+            words.iter().map(|(name, value)| ((*name).to_owned(), value.parse().unwrap())).collect()
+        };
+        let cluster = "c1".parse().unwrap();
+        let target = Parameters::with_overrides(&overrides(&[("log_level", "debug")])).unwrap();
+        let lines = |words| differences(Some(&overrides(words)), &target, &cluster).join("\n");
+        assert_eq!(lines(&[("log_level", "debug"), ("of_a_later_release", "1")]), "");
+        let said = lines(&[("quotas", "{a}:1GB:lru"), ("script_timeout_ms", "0"), (FIXED, "2048")]);
+        assert!(said.contains("-c c1 quotas='{a}:1GB:lru' script_timeout_ms=0, then"), "{said}");
+        assert!(said.contains("--config value_max_bytes=2048"), "{said}");
+        assert!(differences(None, &target, &cluster)[0].contains("does not record parameters"));
+    }
+}
