@@ -68,7 +68,12 @@ pub fn parse(text: &str, file_name: &str) -> Result<Inventory, YamlError> {
     // Parsed twice: only parsing into a plain value detects duplicate keys.
     let mut value: serde_yaml::Value = serde_yaml::from_str(text).map_err(|e| at.yaml_error(&e))?;
     check_version(&at, &value)?;
-    let read = if text.contains(MERGE) {
+    // Generators often write the version as "1" or 1.0.
+    let is_respelled = value.get("version").is_some_and(|version| !version.is_u64());
+    if let Some(version) = value.get_mut("version") {
+        *version = INVENTORY_VERSION.into();
+    }
+    let read = if is_respelled || text.contains(MERGE) {
         value.apply_merge().and_then(|()| serde_yaml::from_value(value))
     } else {
         serde_yaml::from_str(text)
@@ -92,14 +97,16 @@ pub fn fault_of(inventory: &Inventory) -> Option<String> {
 
 /// Checks the version first: a newer format has fields that would look like mistakes.
 fn check_version(at: &Source, value: &serde_yaml::Value) -> Result<(), YamlError> {
-    match value.get("version").map(|v| v.as_u64()) {
-        Some(Some(version)) if version == u64::from(INVENTORY_VERSION) => Ok(()),
+    let number = |version: &serde_yaml::Value| version.as_f64().or_else(|| version.as_str()?.trim().parse().ok());
+    match value.get("version").map(number) {
+        Some(Some(version)) if version == f64::from(INVENTORY_VERSION) => Ok(()),
         Some(Some(version)) => {
             let message = format!("unknown format version {version}; this dkc supports {INVENTORY_VERSION}");
             Err(at.error(at.find(&["version:"]), message))
         }
-        _ => Err(match at.odd_blank() {
+        found => Err(match at.odd_blank() {
             Some((place, what)) => at.error(place, what.into()),
+            None if found.is_some() => at.error(at.find(&["version:"]), format!("the version is not a number; write 'version: {INVENTORY_VERSION}'")),
             None => at.error((1, 1), format!("'version: {INVENTORY_VERSION}' is missing")),
         }),
     }
@@ -276,4 +283,20 @@ fn uuid_fault(inventory: &Inventory) -> Option<Fault> {
     let twice = nodes.find(|node| inventory.uuid_of(node).is_some_and(|uuid| !seen.insert(uuid)))?;
     let uuid = inventory.uuid_of(&twice)?;
     Some(fault([uuid.to_string()], format!("{}: duplicate node_uuid {uuid}", twice.spoken())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_version_may_be_quoted_or_have_a_decimal_point() {
+        let read = |version: &str| parse(&format!("version: {version}\ngeneration: 3\n"), "inventory.yaml");
+        for version in ["\"1\"", "'1'", "1.0"] {
+            assert_eq!(read(version).unwrap(), read("1").unwrap(), "{version}");
+        }
+        for (version, cause) in [("\"2\"", "version 2;"), ("1.5", "version 1.5;"), ("null", "not a number")] {
+            assert!(read(version).unwrap_err().message.contains(cause), "{version}");
+        }
+    }
 }

@@ -71,9 +71,7 @@ impl Lines {
         if line.is_empty() {
             return Ok(None);
         }
-        if self.has_end {
-            return Err(format!("line {number}: something follows the end of the export"));
-        }
+        self.check_open(number)?;
         let bad = |error: serde_json::Error| {
             // Its own words end with the place, which counts lines from this one.
             let text = error.to_string();
@@ -81,30 +79,47 @@ impl Lines {
             format!("line {number}, column {}: {why}", error.column())
         };
         if line.starts_with(b"{\"dkc_export\"") {
-            return self.take_header(number, serde_json::from_slice(line).map_err(bad)?).map(|()| None);
+            let HeaderLine { dkc_export } = serde_json::from_slice(line).map_err(bad)?;
+            return self.take_header(number, dkc_export).map(|()| None);
         }
         if line.starts_with(b"{\"end\"") {
             let EndLine { end: End { records } } = serde_json::from_slice(line).map_err(bad)?;
-            if records != self.records {
-                let found = self.records;
-                return Err(format!("line {number}: the export has {records} records, but {found} are here"));
-            }
-            self.has_end = true;
-            return Ok(None);
+            return self.take_end(number, records).map(|()| None);
         }
-        self.records += 1;
+        self.count_record();
         serde_json::from_slice(line).map(Some).map_err(bad)
     }
 
-    fn take_header(&mut self, number: u64, header: HeaderLine) -> Result<(), String> {
-        let format = header.dkc_export.format;
+    /// Fails if the export has ended before line `number`.
+    pub fn check_open(&self, number: u64) -> Result<(), String> {
+        if self.has_end { Err(format!("line {number}: something follows the end of the export")) } else { Ok(()) }
+    }
+
+    /// Counts a record that the caller has parsed.
+    pub fn count_record(&mut self) {
+        self.records += 1;
+    }
+
+    /// Checks the number of records that the last line states.
+    pub fn take_end(&mut self, number: u64, records: u64) -> Result<(), String> {
+        if records != self.records {
+            let found = self.records;
+            return Err(format!("line {number}: the export has {records} records, but {found} are here"));
+        }
+        self.has_end = true;
+        Ok(())
+    }
+
+    /// Checks that the header comes first and that this release reads its format.
+    pub fn take_header(&mut self, number: u64, header: Header) -> Result<(), String> {
+        let format = header.format;
         if format > FORMAT {
             return Err(format!("format {format} is of a newer release; this one reads up to {FORMAT}"));
         }
         if self.header.is_some() || self.records > 0 {
             return Err(format!("line {number}: a second export begins"));
         }
-        self.header = Some(header.dkc_export);
+        self.header = Some(header);
         Ok(())
     }
 

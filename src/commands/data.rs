@@ -11,9 +11,9 @@ mod keys;
 mod outcome;
 mod prompt;
 mod queue;
-mod saved;
 mod sealed;
 mod server;
+mod stream_export;
 mod sub;
 mod user;
 mod values;
@@ -37,6 +37,7 @@ use server::Server;
 pub use sub::TREE_KEYS_MAX;
 use values::{Given, Style};
 
+const DEFAULT_NAMESPACE: &str = "default";
 /// Keys per request.
 const KEYS_PAGE: u32 = 1000;
 
@@ -54,9 +55,9 @@ pub struct Args {
     pub command: Option<DataCommand>,
     #[command(flatten)]
     pub of: OfCluster,
-    /// Namespace
-    #[arg(long, value_name = "NS", global = true, default_value = "default")]
-    pub namespace: Namespace,
+    /// Namespace (default: default)
+    #[arg(long, value_name = "NS", global = true)]
+    pub namespace: Option<Namespace>,
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -196,7 +197,7 @@ pub enum DataCommand {
     Count,
     /// Write all keys with what they hold, as lines of JSON
     Export(export::Args),
-    /// Store the keys of an export, or of an RDB file of Redis or Valkey
+    /// Store the keys of an export, or of an RDB or append-only file of Redis or Valkey
     Import(import::Args),
     #[command(subcommand)]
     User(user::UserCommand),
@@ -252,11 +253,16 @@ impl Args {
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let cluster = session.cluster_name(args.of.name.as_ref())?;
-    let Some(command) = args.command else { return prompt::open(session, cluster, args.namespace).await };
-    let mut server = Server::find(session, cluster.clone(), args.namespace).await?;
+    let default: Namespace = DEFAULT_NAMESPACE.parse().map_err(|_| CommandError::bug("invalid default namespace"))?;
+    // The data prompt adds its namespace to every line, also if the operator did not choose one.
+    let is_namespace_chosen =
+        args.namespace.as_ref().is_some_and(|named| session.data_prompt.is_none() || *named != default);
+    let namespace = args.namespace.unwrap_or(default);
+    let Some(command) = args.command else { return prompt::open(session, cluster, namespace).await };
+    let mut server = Server::find(session, cluster.clone(), namespace).await?;
     match command {
         DataCommand::Export(args) => export::run(session, &mut server, &cluster, args).await,
-        DataCommand::Import(args) => import::run(session, &mut server, &cluster, args).await,
+        DataCommand::Import(args) => import::run(session, &mut server, &cluster, args, is_namespace_chosen).await,
         DataCommand::Keys { prefix, limit } => keys::list(session, &mut server, prefix, limit).await,
         DataCommand::User(command) => user::run(session, &mut server, command).await,
         DataCommand::Sub(command) => sub::run(session, &mut server, command).await,

@@ -7,11 +7,12 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use dkc_core::control::{Blob, ControlReply, ControlRequest, DataRequest, ExportedRecord};
+use dkc_core::control::{BadBase64, Blob, ControlReply, ControlRequest, DataRequest, ExportedRecord};
 use dkc_core::ids::ClusterName;
 use dkc_core::kv::Reply;
 use dkcd::durable_file;
 
+use super::stream_export::{RedisCommands, STREAM_MAX_BYTES};
 use super::{Server, forms};
 use crate::archive::lines;
 use crate::error::{CommandError, codes};
@@ -75,10 +76,11 @@ pub async fn run(
         progress.begin(&task, total(server).await?);
     }
     let (mut records, mut left_out, mut cursor) = (0, 0, None);
+    let mut redis = RedisCommands::new(STREAM_MAX_BYTES);
     loop {
         let (page, next) = page(server, &args.prefix, cursor.take()).await?;
         for record in page {
-            match bytes_of(&record, args.format)? {
+            match bytes_of(record, args.format, &mut redis)? {
                 Some(bytes) => sink.write(&bytes)?,
                 None => left_out += 1,
             }
@@ -95,9 +97,20 @@ pub async fn run(
     if args.format == Form::Json {
         sink.write(lines::end_line(records).as_bytes())?;
     }
+    sink.write(&redis.finish().map_err(invalid_record)?)?;
     sink.finish()?;
     if let Some(progress) = &progress {
         progress.end(&task, &format!("{} records", records - left_out), true);
+    }
+    if redis.with_flags > 0 {
+        let count = redis.with_flags;
+        session.ui.warn(&format!("Redis has no client flags, so the flags of {count} records are not exported"));
+    }
+    if !redis.lost.is_empty() {
+        let error = CommandError::new(&codes::DATA_REFUSED, "pending entries of large streams are left out")
+            .now("everything else is exported")
+            .next("data export --format json     (everything)");
+        return Err(redis.lost.into_iter().fold(error, CommandError::cause));
     }
     match left_out {
         0 => Ok(()),
@@ -133,13 +146,17 @@ async fn page(
 }
 
 /// `None` for what the format has no words for.
-fn bytes_of(record: &ExportedRecord, format: Form) -> Result<Option<Vec<u8>>, CommandError> {
+fn bytes_of(record: ExportedRecord, format: Form, redis: &mut RedisCommands) -> Result<Option<Vec<u8>>, CommandError> {
     let bytes = match format {
-        Form::Json => Ok(Some(lines::record_line(record).into_bytes())),
-        Form::Redis => forms::redis(record).map(Some),
-        Form::Memcached => forms::memcached(record),
+        Form::Json => Ok(Some(lines::record_line(&record).into_bytes())),
+        Form::Redis => redis.add(record).map(Some),
+        Form::Memcached => forms::memcached(&record),
     };
-    bytes.map_err(|error| CommandError::bug(format!("a server sent what it cannot have: {error}")))
+    bytes.map_err(invalid_record)
+}
+
+fn invalid_record(error: BadBase64) -> CommandError {
+    CommandError::bug(format!("a server sent an invalid record: {error}"))
 }
 
 /// Where records go. A file gets its name when it is whole and synced.

@@ -116,14 +116,15 @@ fn put_stream_part(key: &[u8], part: StreamPart<Vec<u8>>, out: &mut Vec<u8>) {
 /// not a word.
 pub fn memcached(record: &ExportedRecord) -> Result<Option<Vec<u8>>, BadBase64> {
     let key = record.key.to_bytes()?;
-    let is_word = key.iter().all(|byte| *byte > b' ' && *byte != 0x7f);
+    let is_word = !key.is_empty() && key.iter().all(|byte| *byte > b' ' && *byte != 0x7f);
     let ExportedContent::String(value) = &record.content else { return Ok(None) };
     if !is_word || key.len() > memcache::KEY_MAX_BYTES {
         return Ok(None);
     }
     let value = value.to_bytes()?;
-    // Whole seconds of the Unix epoch; 0 is never.
-    let expires_at_s = record.expires_at_ms.map_or(0, |ms| ms.div_ceil(1000).max(1));
+    // Whole seconds of the Unix epoch; 0 is never. memcached reads 32 signed bits, so that a time after 2038
+    // would lie in the past.
+    let expires_at_s = record.expires_at_ms.map_or(0, |ms| ms.div_ceil(1000).clamp(1, i32::MAX as u64));
     let mut out = [b"set ", &key[..]].concat();
     out.extend_from_slice(format!(" {} {expires_at_s} {} noreply\r\n", record.flags, value.len()).as_bytes());
     out.extend_from_slice(&value);
@@ -176,6 +177,9 @@ mod tests {
         assert_eq!(memcached(&string).unwrap().unwrap(), b"set k 7 2 1 noreply\r\nv\r\n");
         let none = |record: ExportedRecord| assert_eq!(memcached(&record).unwrap(), None);
         none(record(ExportedContent::Set(vec![text("m")])));
+        none(ExportedRecord { key: text(""), ..string.clone() });
+        let late = ExportedRecord { expires_at_ms: Some(4_102_444_800_000), ..string.clone() };
+        assert_eq!(memcached(&late).unwrap().unwrap(), b"set k 7 2147483647 1 noreply\r\nv\r\n");
         none(ExportedRecord { key: text("two words"), ..string.clone() });
         none(ExportedRecord { key: text(&"k".repeat(251)), ..string });
     }

@@ -1,20 +1,32 @@
-//! `data import`: stores the records of an export or of an RDB file. A file is read twice: whole and valid,
-//! or nothing is changed.
+//! `data import`: stores the records of an export, of an RDB file, or of append-only files.
+//!
+//! *Invariants:* a file is checked to its end before the first record is stored. Data that is not stored is
+//! always reported.
 
-use std::fs::File;
-use std::io::{BufRead, BufReader, Read as _};
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+mod aof;
+mod database;
+mod input;
+mod json;
+mod json_record;
+mod manifest;
+mod replay;
+mod saved;
+mod source;
+mod step;
+#[cfg(test)]
+mod tests;
+
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use dkc_core::control::{Blob, ControlReply, ControlRequest, ExportedRecord, IMPORT_RECORDS};
-use dkc_core::ids::ClusterName;
-use dkc_core::kv::rdb;
+use dkc_core::ids::{ClusterName, Namespace};
 
-use super::Server;
-use super::saved::{ImportLimits, SavedRecords};
-use crate::archive::lines::{LINE_MAX_BYTES, Lines};
+use super::{DEFAULT_NAMESPACE, Server};
 use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
+use saved::ImportLimits;
+use source::{Files, Source};
 
 /// For one batch, also on slow disks and over a slow line.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(60);
@@ -23,18 +35,20 @@ const BATCH_BYTES: usize = 2 * 1024 * 1024;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "A file is checked as a whole before the first record is stored. An import that was interrupted can be repeated.\n\n\
+    after_help = "A file is checked as a whole before the first record is stored. An import that was interrupted can be repeated. \
+                  Files may be compressed with gzip or zstd.\n\n\
                   From one cluster to another, in a pipe: dkc data export -n c0 | dkc data import -n c1 -\n\n\
-                  EXAMPLES\n  data import -n c1 c0.jsonl\n  data import -n c1 --keep-existing c0.jsonl\n  data import -n c1 dump.rdb"
+                  EXAMPLES\n  data import -n c1 c0.jsonl\n  data import -n c1 --keep-existing c0.jsonl\n  data import -n c1 dump.rdb.gz\n  \
+                  data import -n c1 /var/lib/redis/appendonlydir"
 )]
 pub struct Args {
-    /// An export, or the RDB file of a SAVE; - reads standard input
+    /// An export, an RDB file, an append-only file or its directory; - reads standard input
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Leave keys alone that exist; otherwise they are replaced
     #[arg(long)]
     keep_existing: bool,
-    /// The database of an RDB file (default: 0)
+    /// The database of an RDB or append-only file (default: 0)
     #[arg(long, value_name = "NUMBER")]
     database: Option<u64>,
 }
@@ -44,22 +58,29 @@ pub async fn run(
     server: &mut Server,
     cluster: &ClusterName,
     args: Args,
+    is_namespace_chosen: bool,
 ) -> Result<(), CommandError> {
-    let (path, is_dry) = (&args.file, session.settings.dry_run);
-    let open = || File::open(path).map(BufReader::new).map_err(|error| cannot_read(path, &error));
-    let wanted = ImportLimits { database: args.database, value_max_bytes: server.value_max_bytes };
-    let is_file = path != Path::new("-") && path.metadata().is_ok_and(|found| found.is_file());
-    let mut from: Box<dyn BufRead> =
-        if path == Path::new("-") { Box::new(BufReader::new(std::io::stdin())) } else { Box::new(open()?) };
-    let mut source = Source::new(path, &mut *from, wanted)?;
-    if is_dry {
-        let total = source.count()?;
-        source.left_out().iter().for_each(|line| session.ui.say(&format!("would leave out {line}")));
-        return show_dry(session, cluster, &args, total);
+    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
+    let limits = ImportLimits { database: args.database, value_max_bytes: server.value_max_bytes, now_ms };
+    let mut files = Files::open(&args.file, limits).map_err(nothing_changed)?;
+    let total = files.check().map_err(nothing_changed)?;
+    files.notes.iter().for_each(|note| session.ui.warn(note));
+    let mut reader = files.reader().map_err(nothing_changed)?;
+    let mut source = files.source(&mut *reader);
+    let origin = source.namespace().map_err(nothing_changed)?;
+    if let Some(origin) = origin.as_ref().filter(|origin| !is_namespace_chosen && **origin != server.namespace) {
+        confirm_namespace(session, origin, &server.namespace)?;
     }
-    // A pipe can be read once.
-    let total = if is_file { Source::new(path, &mut open()?, wanted)?.count()? } else { 0 };
-    store(session, server, &args, &mut source, total).await?;
+    let target = target_text(&server.namespace, origin.as_ref());
+    if session.settings.dry_run {
+        return show_dry(session, &format!("{cluster}, {target}"), &args, &mut source);
+    }
+    // A round trip within the default namespace leaves nothing to explain.
+    let is_usual = origin.as_ref() == Some(&server.namespace) && server.namespace.as_str() == DEFAULT_NAMESPACE;
+    let place = if is_usual { String::new() } else { format!(" in {target}") };
+    let stored = store(session, server, &args, &mut source, total, &place).await;
+    source.warnings().iter().for_each(|warning| session.ui.warn(warning));
+    stored?;
     let left_out = source.left_out();
     if left_out.is_empty() {
         return Ok(());
@@ -69,9 +90,38 @@ pub async fn run(
     Err(left_out.into_iter().fold(error, CommandError::cause))
 }
 
-fn show_dry(session: &Session, cluster: &ClusterName, args: &Args, total: u64) -> Result<(), CommandError> {
+/// Scripts rely on the default namespace, so only an operator at a terminal is asked.
+fn confirm_namespace(session: &Session, origin: &Namespace, target: &Namespace) -> Result<(), CommandError> {
+    session.ui.warn(&format!(
+        "this is an export of namespace {origin}, but its records go into namespace {target}; \
+         to keep the namespace, add --namespace {origin}"
+    ));
+    if session.is_interactive && !session.settings.dry_run {
+        session.confirm(&format!("Import into namespace {target}?"))?;
+    }
+    Ok(())
+}
+
+fn target_text(target: &Namespace, origin: Option<&Namespace>) -> String {
+    match origin.filter(|origin| *origin != target) {
+        Some(origin) => format!("namespace {target} (exported from {origin})"),
+        None => format!("namespace {target}"),
+    }
+}
+
+fn expired_text(source: &Source<'_>) -> String {
+    match source.expired {
+        0 => String::new(),
+        count => format!(", {count} of them already expired"),
+    }
+}
+
+fn show_dry(session: &Session, place: &str, args: &Args, source: &mut Source<'_>) -> Result<(), CommandError> {
+    let total = source.count().map_err(nothing_changed)?;
+    source.warnings().iter().for_each(|warning| session.ui.warn(warning));
+    source.left_out().iter().for_each(|line| session.ui.say(&format!("would leave out {line}")));
     let except = if args.keep_existing { ", except keys that exist" } else { "" };
-    session.ui.say(&format!("would store {total} records in {cluster}{except}"));
+    session.ui.say(&format!("would store {total} records in {place}{}{except}", expired_text(source)));
     if session.settings.exit_code && total > 0 { Err(CommandError::silent(Exit::Pending)) } else { Ok(()) }
 }
 
@@ -81,6 +131,7 @@ async fn store(
     args: &Args,
     source: &mut Source<'_>,
     total: u64,
+    place: &str,
 ) -> Result<(), CommandError> {
     let progress = session.ui.progress(session.settings.output);
     progress.begin("import", total);
@@ -105,10 +156,8 @@ async fn store(
     // What was read before a bad line belongs to the import.
     import.store(batch).await?;
     let (stored, kept) = (import.stored, import.kept);
-    let words = match kept {
-        0 => format!("{stored} records"),
-        _ => format!("{stored} records, {kept} kept as they were"),
-    };
+    let kept = if kept == 0 { String::new() } else { format!(", {kept} kept as they were") };
+    let words = format!("{stored} records{place}{kept}{}", expired_text(source));
     progress.end("import", &words, outcome.is_ok());
     outcome.map(|_| ()).map_err(|error| error.now(format!("{stored} records are stored")))
 }
@@ -149,82 +198,6 @@ impl Import<'_> {
                 .next("repeat the import     (what is stored already stays the same)")),
         }
     }
-}
-
-/// A file, one record after the other.
-struct Source<'r> {
-    path: &'r Path,
-    form: Form<'r>,
-}
-
-enum Form<'r> {
-    Lines { from: &'r mut dyn BufRead, lines: Lines, number: u64 },
-    Saved(SavedRecords<'r>),
-}
-
-impl<'r> Source<'r> {
-    fn new(
-        path: &'r Path,
-        from: &'r mut dyn BufRead,
-        wanted: ImportLimits,
-    ) -> Result<Source<'r>, CommandError> {
-        let form = match rdb::file::is_one(from.fill_buf().map_err(|error| cannot_read(path, &error))?) {
-            true => Form::Saved(SavedRecords::new(from, wanted)),
-            false if wanted.database.is_some() => {
-                return Err(CommandError::new(
-                    &codes::USAGE,
-                    "--database is for RDB files, and this is none",
-                ));
-            }
-            false => Form::Lines { from, lines: Lines::default(), number: 0 },
-        };
-        Ok(Source { path, form })
-    }
-
-    /// Reads everything; only a whole file has a number of records.
-    fn count(&mut self) -> Result<u64, CommandError> {
-        std::iter::from_fn(|| self.next().transpose())
-            .try_fold(0, |count, record| record.map(|_| count + 1))
-            .map_err(nothing_changed)
-    }
-
-    fn left_out(&self) -> Vec<String> {
-        if let Form::Saved(saved) = &self.form { saved.left_out() } else { Vec::new() }
-    }
-
-    /// `None` at the end of a whole file.
-    fn next(&mut self) -> Result<Option<ExportedRecord>, CommandError> {
-        let bad = |why| bad(self.path, why);
-        let (from, lines, number) = match &mut self.form {
-            Form::Saved(saved) => return saved.next().map_err(bad),
-            Form::Lines { from, lines, number } => (from, lines, number),
-        };
-        loop {
-            let mut line = Vec::new();
-            *number += 1;
-            match from
-                .take(LINE_MAX_BYTES + 1)
-                .read_until(b'\n', &mut line)
-                .map_err(|error| cannot_read(self.path, &error))? as u64
-            {
-                0 => return lines.end().map(|_| None).map_err(bad),
-                1..=LINE_MAX_BYTES => {}
-                _ => return Err(bad(format!("line {number} is longer than {LINE_MAX_BYTES} bytes"))),
-            }
-            if let Some(record) = lines.take(*number, &line).map_err(bad)? {
-                return Ok(Some(record));
-            }
-        }
-    }
-}
-
-fn bad(path: &Path, why: String) -> CommandError {
-    let name = if path == Path::new("-") { "standard input".into() } else { path.display().to_string() };
-    CommandError::new(&codes::NOT_AN_EXPORT, format!("{name} is not a whole export")).cause(why)
-}
-
-fn cannot_read(path: &Path, error: &std::io::Error) -> CommandError {
-    CommandError::new(&codes::EXPORT_FILE, format!("cannot read {}", path.display())).cause(error.to_string())
 }
 
 fn nothing_changed(error: CommandError) -> CommandError {

@@ -16,6 +16,7 @@ const MODULE: u8 = 7;
 const VALKEY_EXPIRING_HASH: u8 = 22;
 const REDIS_EXPIRING_HASH: u8 = 24;
 const REDIS_EXPIRING_LISTPACK: u8 = 25;
+const REDIS_ARRAY: u8 = 28;
 const SLOT_INFO: u8 = 244;
 const MODULE_AUX: u8 = 247;
 const IDLE: u8 = 248;
@@ -27,6 +28,9 @@ const EXPIRES_S: u8 = 253;
 const DATABASE: u8 = 254;
 const END: u8 = 255;
 
+/// Files of earlier versions end without a checksum.
+const VERSION_WITH_CHECKSUM: u64 = 5;
+
 /// Fields of a hash, and when they expire.
 pub type FieldExpiries = Vec<(Bytes, u64)>;
 
@@ -37,7 +41,7 @@ pub struct Saved {
     pub database: u64,
     /// Any bytes.
     pub key: Bytes,
-    /// `None`: of a module's type.
+    /// `None` for a type that dkc does not have: a module's type, or an array of Redis 8.8.
     pub content: Option<Content>,
     /// Milliseconds since the Unix epoch.
     pub expires_at_ms: Option<u64>,
@@ -50,10 +54,23 @@ pub fn is_one(beginning: &[u8]) -> bool {
     beginning.starts_with(b"REDIS") || beginning.starts_with(b"VALKEY")
 }
 
+/// Why the server wrote a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// A complete snapshot.
+    Snapshot,
+    /// The beginning of an append-only file of Redis 6 or earlier. Commands may follow in the same file.
+    Preamble,
+    /// The base file of an append-only directory. The later commands are in other files.
+    Base,
+}
+
 /// A file that is being read.
 pub struct SaveFile<'r> {
     from: Source<'r>,
     is_of_valkey: bool,
+    version: u64,
+    purpose: Purpose,
     database: u64,
     unknown: Option<u8>,
     /// Libraries of functions so far.
@@ -63,7 +80,18 @@ pub struct SaveFile<'r> {
 impl<'r> SaveFile<'r> {
     /// At its beginning.
     pub fn new(from: &'r mut dyn io::Read) -> SaveFile<'r> {
-        SaveFile { from: Source::new(from), is_of_valkey: false, database: 0, unknown: None, libraries: 0 }
+        SaveFile { from: Source::new(from), is_of_valkey: false, version: 0, purpose: Purpose::Snapshot, database: 0, unknown: None, libraries: 0 }
+    }
+
+    /// Known after the first call of `next_key`.
+    pub fn purpose(&self) -> Purpose {
+        self.purpose
+    }
+
+    /// The number of bytes read so far, and the unread bytes. After the last key these are the commands of an
+    /// append-only file, so a caller must not ignore them.
+    pub fn rest(&mut self) -> (u64, &mut dyn io::Read) {
+        (self.from.at, self.from.rest())
     }
 
     /// `None` at the end, if the checksum is right. The error is for people.
@@ -72,21 +100,31 @@ impl<'r> SaveFile<'r> {
             (Some(error), ..) if error.kind() == io::ErrorKind::UnexpectedEof => "it is cut short".to_owned(),
             (Some(error), ..) => error.to_string(),
             (_, Some(kind), at) => {
-                format!("byte {at}: a value of type {kind}, which this release can neither read nor skip")
+                format!("byte {at}: this release can neither read nor skip type {kind} of RDB version {}", self.version)
             }
             _ if bad == BadDump::Footer => "its checksum is wrong".to_owned(),
             (.., at) => format!("it is damaged before byte {at}"),
         })
     }
 
+    fn read_header(&mut self) -> Read<()> {
+        let header = self.from.array::<9>()?;
+        self.is_of_valkey = header.starts_with(b"VALKEY");
+        let digits = header.strip_prefix(b"REDIS").or(header.strip_prefix(b"VALKEY"));
+        let version = digits.and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
+        self.version = version.ok_or(BadDump::Content)?;
+        Ok(())
+    }
+
     fn read_key(&mut self) -> Read<Option<Saved>> {
         if self.from.at == 0 {
-            self.is_of_valkey = self.from.array::<9>()?.starts_with(b"VALKEY");
+            self.read_header()?;
         }
         let mut expires_at_ms = None;
         loop {
             let from = &mut self.from;
             match from.byte()? {
+                END if self.version < VERSION_WITH_CHECKSUM => return Ok(None),
                 END => {
                     // With `rdbchecksum no` it is 0.
                     let right = [0, from.crc];
@@ -97,10 +135,15 @@ impl<'r> SaveFile<'r> {
                     };
                 }
                 DATABASE => self.database = from.number()?,
-                EXPIRES_S => expires_at_ms = Some(u64::from(u32::from_le_bytes(from.array()?)) * 1000),
-                EXPIRES_MS => expires_at_ms = Some(from.time_ms()?),
+                EXPIRES_S => expires_at_ms = Some((u64::from(u32::from_le_bytes(from.array()?)) * 1000).max(1)),
+                // The time is signed, and a stored time of 0 would mean that the key never expires.
+                EXPIRES_MS => expires_at_ms = Some((from.time_ms()? as i64).max(1) as u64),
                 SIZES => from.skip_numbers(2)?,
-                AUX => drop((from.text()?, from.text()?)),
+                AUX => match (&from.text()?[..], &from.text()?[..]) {
+                    (b"aof-preamble", b"1") => self.purpose = Purpose::Preamble,
+                    (b"aof-base", b"1") => self.purpose = Purpose::Base,
+                    _ => {}
+                },
                 FREQUENCY => drop(from.byte()?),
                 IDLE => from.skip_numbers(1)?,
                 SLOT_INFO => from.skip_numbers(3)?,
@@ -121,9 +164,9 @@ impl<'r> SaveFile<'r> {
 
     fn read_value(&mut self, kind: u8, expires_at_ms: Option<u64>) -> Read<Saved> {
         let is_known = match kind {
-            0..=5 | MODULE | 10..=21 => true,
+            0..=5 | MODULE | 9..=21 => true,
             VALKEY_EXPIRING_HASH => self.is_of_valkey,
-            REDIS_EXPIRING_HASH..=kind::STREAM_5 => !self.is_of_valkey,
+            REDIS_EXPIRING_HASH..=REDIS_ARRAY => !self.is_of_valkey,
             _ => false,
         };
         if !is_known {
@@ -134,6 +177,7 @@ impl<'r> SaveFile<'r> {
         let (key, mut field_expiries) = (from.text()?, Vec::new());
         let content = match kind {
             MODULE => skip_module(from).map(|()| None)?,
+            REDIS_ARRAY => skip_array(from).map(|()| None)?,
             VALKEY_EXPIRING_HASH..=REDIS_EXPIRING_LISTPACK => {
                 let fields = expiring_hash(kind, from)?;
                 field_expiries.extend(
@@ -185,4 +229,21 @@ fn skip_module(from: &mut Source<'_>) -> Read<()> {
             _ => return Err(BadDump::Content),
         }
     }
+}
+
+/// A count, an optional insert position, then the index, the type and the value of each element.
+fn skip_array(from: &mut Source<'_>) -> Read<()> {
+    let count = from.length()?;
+    if from.length()? != 0 {
+        from.skip_numbers(1)?;
+    }
+    for _ in 0..count {
+        from.skip_numbers(1)?;
+        match from.length()? {
+            0 | 3 => drop(from.text()?),
+            1 | 2 => drop(from.array::<8>()?),
+            _ => return Err(BadDump::Content),
+        }
+    }
+    Ok(())
 }

@@ -148,3 +148,23 @@ pub fn ziplist(bytes: &Bytes) -> Read<Vec<Bytes>> {
         at += length;
     }
 }
+
+/// A u8 count, fields with their values, and 0xff. A value's length is followed by the number of unused bytes
+/// behind the value.
+pub fn zipmap(bytes: &Bytes) -> Read<Vec<(Bytes, Bytes)>> {
+    // A length, and the position behind it.
+    let length = |at: usize| match unsigned(bytes, at, 1)? {
+        0xff => Err(BadDump::Content),
+        0xfe => Ok((unsigned(bytes, at + 1, 4)?, at + 5)),
+        short => Ok((short, at + 1)),
+    };
+    let (mut at, mut all) = (1, Vec::new());
+    while unsigned(bytes, at, 1)? != 0xff {
+        let (field_bytes, field_at) = length(at)?;
+        let field = text(bytes, field_at, field_bytes)?;
+        let (value_bytes, unused_at) = length(field_at + field_bytes)?;
+        all.push((field, text(bytes, unused_at + 1, value_bytes)?));
+        at = unused_at + 1 + value_bytes + unsigned(bytes, unused_at, 1)?;
+    }
+    if at + 1 == bytes.len() { Ok(all) } else { Err(BadDump::Content) }
+}

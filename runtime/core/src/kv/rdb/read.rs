@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::packed::{intset, listpack, ziplist};
+use super::packed::{intset, listpack, ziplist, zipmap};
 use super::source::Source;
 use super::{BadDump, FOOTER_BYTES, Read, VERSION, crc64, kind, stream};
 use crate::kv::Score;
@@ -79,6 +79,7 @@ pub fn content(kind: u8, from: &mut Source<'_>) -> Read<Content> {
         kind::SET_INTSET => Content::Set(intset(&from.text()?)?),
         kind::SET_LISTPACK => Content::Set(listpack(&from.text()?)?),
         kind::LIST_ZIPLIST => Content::List(ziplist(&from.text()?)?),
+        kind::HASH_ZIPMAP => Content::Hash(zipmap(&from.text()?)?),
         kind::HASH_ZIPLIST => Content::Hash(pairs(ziplist(&from.text()?)?)?),
         kind::HASH_LISTPACK => Content::Hash(pairs(listpack(&from.text()?)?)?),
         kind::SORTED_SET_ZIPLIST => scored(ziplist(&from.text()?)?)?,

@@ -35,6 +35,11 @@ impl<'r> Source<'r> {
         Source { from, at: 0, crc: 0, failure: None }
     }
 
+    /// The bytes that have not been read yet.
+    pub fn rest(&mut self) -> &mut dyn io::Read {
+        self.from
+    }
+
     fn note(&mut self, read: io::Result<()>, bytes: &[u8]) -> Read<()> {
         (self.at, self.crc, self.failure) =
             (self.at + bytes.len() as u64, crc64(self.crc, bytes), read.err());

@@ -1,0 +1,144 @@
+//! Opens a file or a pipe for an import, decompresses it, and recognises its format by its first bytes.
+//!
+//! *Invariant:* every pass over a file reads the same bytes, even if Redis appends to it or replaces it.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Cursor, Read, Seek as _};
+use std::path::Path;
+
+use dkc_core::kv::rdb::file::{self, Purpose, SaveFile};
+
+use crate::error::{CommandError, codes};
+
+/// Enough to hold the auxiliary fields at the beginning of an RDB file, and the header of a tar archive.
+const HEAD_BYTES: u64 = 1024;
+
+/// Formats that an import does not read: an offset, the bytes there, and advice.
+const FOREIGN_FORMATS: &[(usize, &[u8], &str)] = &[
+    (0, b"\xfd7zXZ", "it is compressed with xz; decompress it first"),
+    (0, b"BZh", "it is compressed with bzip2; decompress it first"),
+    (0, b"\x04\x22\x4d\x18", "it is compressed with lz4; decompress it first"),
+    (0, b"\x1f\x8b", "it is compressed twice; decompress it first"),
+    (0, b"PK\x03\x04", "it is a zip archive; unpack it first"),
+    (0, b"age-encryption.org/", "it is encrypted; decrypt it with `age -d` first"),
+    (0, b"\xff\xfe", "it is encoded as UTF-16; save it as UTF-8"),
+    (0, b"\xfe\xff", "it is encoded as UTF-16; save it as UTF-8"),
+    (257, b"ustar", "it is a tar archive; unpack it first"),
+];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Format {
+    Json,
+    /// An RDB file. Commands may follow it.
+    Snapshot(Purpose),
+    /// An append-only file without an RDB preamble.
+    Commands,
+}
+
+pub struct Input {
+    /// The path, for messages.
+    pub name: String,
+    pub format: Format,
+    /// The file and its length when it was opened. `None` for a pipe, which can be read only once.
+    file: Option<(File, u64)>,
+    unread: Option<Box<dyn BufRead>>,
+}
+
+impl Input {
+    pub fn open(path: &Path) -> Result<Input, CommandError> {
+        if path == Path::new("-") {
+            return Input::new("standard input".into(), Box::new(io::stdin()), None);
+        }
+        let name = path.display().to_string();
+        let opened = File::open(path).and_then(|file| Ok((file.metadata()?, file)));
+        let (metadata, file) = opened.map_err(|error| cannot_read(&name, &error))?;
+        if !metadata.is_file() {
+            return Input::new(name, Box::new(file), None);
+        }
+        let from = rewound(&file, metadata.len()).map_err(|error| cannot_read(&name, &error))?;
+        Input::new(name, from, Some((file, metadata.len())))
+    }
+
+    pub fn new(name: String, from: Box<dyn Read>, file: Option<(File, u64)>) -> Result<Input, CommandError> {
+        let (head, from) = decompressed(from).and_then(with_head).map_err(|error| read_error(&name, &error))?;
+        let format = format_of(&head).map_err(|why| invalid(&name, why))?;
+        Ok(Input { name, format, file, unread: Some(Box::new(BufReader::new(from))) })
+    }
+
+    pub fn is_file(&self) -> bool {
+        self.file.is_some()
+    }
+
+    /// Starts a pass over the decompressed bytes. The pass before it must have ended.
+    pub fn read(&mut self) -> Result<Box<dyn BufRead>, CommandError> {
+        match (self.unread.take(), &self.file) {
+            (Some(unread), _) => Ok(unread),
+            (None, Some((file, length))) => match rewound(file, *length).and_then(decompressed) {
+                Ok(from) => Ok(Box::new(BufReader::new(from))),
+                Err(error) => Err(read_error(&self.name, &error)),
+            },
+            (None, None) => Ok(Box::new(io::empty())),
+        }
+    }
+}
+
+fn rewound(file: &File, length: u64) -> io::Result<Box<dyn Read>> {
+    let mut file = file.try_clone()?;
+    file.rewind()?;
+    Ok(Box::new(file.take(length)))
+}
+
+/// The first bytes, and a reader that still begins with them.
+fn with_head(mut from: Box<dyn Read>) -> io::Result<(Vec<u8>, Box<dyn Read>)> {
+    let mut head = Vec::new();
+    from.by_ref().take(HEAD_BYTES).read_to_end(&mut head)?;
+    Ok((head.clone(), Box::new(Cursor::new(head).chain(from))))
+}
+
+fn decompressed(from: Box<dyn Read>) -> io::Result<Box<dyn Read>> {
+    let (head, from) = with_head(from)?;
+    Ok(match head[..] {
+        [0x1f, 0x8b, ..] => Box::new(flate2::read::MultiGzDecoder::new(from)),
+        // pzstd begins with a skippable frame.
+        [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Box::new(zstd::Decoder::new(from)?),
+        _ => from,
+    })
+}
+
+fn format_of(mut head: &[u8]) -> Result<Format, String> {
+    if file::is_one(head) {
+        let mut file = SaveFile::new(&mut head);
+        // The head usually ends inside a key. Damage is reported when the whole file is read.
+        let _ = file.next_key();
+        return Ok(Format::Snapshot(file.purpose()));
+    }
+    if head.starts_with(b"*") || head.starts_with(b"#TS:") {
+        return Ok(Format::Commands);
+    }
+    if head.starts_with(b"{") {
+        return Ok(Format::Json);
+    }
+    let has = |at: usize, magic: &[u8]| head.get(at..).is_some_and(|rest| rest.starts_with(magic));
+    match FOREIGN_FORMATS.iter().find(|(at, magic, _)| has(*at, magic)) {
+        Some((.., advice)) => Err((*advice).into()),
+        None => Ok(Format::Json),
+    }
+}
+
+/// The cause of a failed read, which may come from a decompressor.
+pub fn read_failure(error: &io::Error) -> String {
+    if error.kind() == io::ErrorKind::UnexpectedEof { "it is cut short".into() } else { error.to_string() }
+}
+
+/// Distinguishes an error of the system from damaged compressed data.
+fn read_error(name: &str, error: &io::Error) -> CommandError {
+    if error.raw_os_error().is_some() { cannot_read(name, error) } else { invalid(name, read_failure(error)) }
+}
+
+pub fn invalid(name: &str, why: String) -> CommandError {
+    CommandError::new(&codes::NOT_AN_EXPORT, format!("{name} cannot be imported")).cause(why)
+}
+
+pub fn cannot_read(name: &str, error: &io::Error) -> CommandError {
+    CommandError::new(&codes::EXPORT_FILE, format!("cannot read {name}")).cause(error.to_string())
+}

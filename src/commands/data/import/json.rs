@@ -1,0 +1,226 @@
+//! Reads JSON records as people and other programs write them: one on each line, spread over several lines, or
+//! in an array. Only one record is in memory at a time.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io::BufRead;
+
+use dkc_core::control::ExportedRecord;
+use dkc_core::ids::Namespace;
+use serde::de::{Deserializer as _, IgnoredAny, MapAccess, Visitor};
+use serde_json::Value;
+
+use super::input::read_failure;
+use super::json_record::{self, Fields};
+use crate::archive::lines::{Header, LINE_MAX_BYTES, Lines};
+
+const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+/// The number of different ignored fields that are named.
+const IGNORED_MAX: usize = 20;
+
+/// Where the reader is between two objects.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Position {
+    OutsideArray,
+    InsideArray,
+}
+
+pub struct JsonRecords<'r> {
+    from: &'r mut dyn BufRead,
+    /// The line of the next unread byte.
+    line: u64,
+    position: Position,
+    lines: Lines,
+    /// An object that `namespace` has read ahead, with its line.
+    ahead: Option<(u64, Fields)>,
+    /// The first line of each ignored field.
+    ignored: BTreeMap<String, u64>,
+}
+
+impl<'r> JsonRecords<'r> {
+    pub fn new(from: &'r mut dyn BufRead) -> JsonRecords<'r> {
+        JsonRecords {
+            from,
+            line: 1,
+            position: Position::OutsideArray,
+            lines: Lines::default(),
+            ahead: None,
+            ignored: BTreeMap::new(),
+        }
+    }
+
+    /// The namespace in the header, if the file begins with one.
+    pub fn namespace(&mut self) -> Result<Option<Namespace>, String> {
+        self.ahead = self.object()?;
+        let header = self.ahead.as_ref().and_then(|(_, fields)| fields.get("dkc_export"));
+        Ok(header.and_then(|header| header["namespace"].as_str()?.parse().ok()))
+    }
+
+    pub fn warnings(&self) -> Vec<String> {
+        self.ignored.iter().map(|(field, line)| format!("line {line}: the field \"{field}\" is ignored")).collect()
+    }
+
+    /// A record with its line. `None` at the end of a complete file.
+    pub fn next(&mut self) -> Result<Option<(u64, ExportedRecord)>, String> {
+        while let Some((line, mut fields)) = self.object()? {
+            let in_line = |why: String| format!("line {line}: {why}");
+            self.lines.check_open(line)?;
+            if let Some(header) = fields.remove("dkc_export") {
+                self.lines.take_header(line, header_of(header).map_err(in_line)?)?;
+            } else if let Some(end) = fields.get("end").filter(|_| !fields.contains_key("key")) {
+                self.lines.take_end(line, json_record::integer(&end["records"], "records").map_err(in_line)?)?;
+            } else {
+                self.lines.count_record();
+                let record = json_record::take_record(&mut fields).map_err(in_line)?;
+                for field in fields.into_keys() {
+                    if self.ignored.len() < IGNORED_MAX {
+                        self.ignored.entry(field).or_insert(line);
+                    }
+                }
+                if let Some(record) = record {
+                    return Ok(Some((line, record)));
+                }
+            }
+        }
+        self.lines.end().map(|_| None)
+    }
+
+    fn object(&mut self) -> Result<Option<(u64, Fields)>, String> {
+        if self.ahead.is_some() {
+            return Ok(self.ahead.take());
+        }
+        if !self.skip_to_object()? {
+            return Ok(None);
+        }
+        let line = self.line;
+        let text = self.object_text()?;
+        let syntax = |error: serde_json::Error| {
+            let message = error.to_string();
+            let why = message.split(" at line ").next().unwrap_or(&message);
+            let why = match why {
+                _ if error.is_eof() => "it is cut short",
+                "invalid unicode code point" => "the text is not UTF-8; write other bytes as {\"base64\":\"…\"}",
+                why => why,
+            };
+            format!("line {}, column {}: {why}", line + error.line().saturating_sub(1) as u64, error.column())
+        };
+        serde_json::from_slice::<IgnoredAny>(&text).map_err(syntax)?;
+        let text = with_quoted_numbers(&text);
+        let fields = serde_json::Deserializer::from_slice(&text).deserialize_map(UniqueFields).map_err(syntax)?;
+        Ok(Some((line, fields)))
+    }
+
+    /// Returns false at the end of the file.
+    fn skip_to_object(&mut self) -> Result<bool, String> {
+        loop {
+            let next = self.from.fill_buf().map_err(|error| read_failure(&error))?.first().copied();
+            match (next, self.position) {
+                (Some(b'{'), _) => return Ok(true),
+                (None, Position::OutsideArray) => return Ok(false),
+                (None, Position::InsideArray) => return Err("it is cut short: the array is not closed".into()),
+                (Some(b'\n'), _) => self.line += 1,
+                (Some(b'['), Position::OutsideArray) => self.position = Position::InsideArray,
+                (Some(b']'), Position::InsideArray) => self.position = Position::OutsideArray,
+                (Some(b' ' | b'\t' | b'\r' | b','), _) => {}
+                (Some(byte), _) if BYTE_ORDER_MARK.contains(&byte) => {}
+                _ => {
+                    return Err(format!(
+                        "line {}: expected a JSON object; the file must be an export, an RDB file or an append-only file",
+                        self.line
+                    ));
+                }
+            }
+            self.from.consume(1);
+        }
+    }
+
+    /// The bytes up to the brace that closes the object. An invalid object may end earlier.
+    fn object_text(&mut self) -> Result<Vec<u8>, String> {
+        let (line, mut text, mut strings, mut depth) = (self.line, Vec::new(), Strings::default(), 0_u64);
+        loop {
+            let buffer = self.from.fill_buf().map_err(|error| read_failure(&error))?;
+            let end = buffer.iter().position(|&byte| {
+                let is_in_string = strings.contains(byte);
+                match byte {
+                    b'{' if !is_in_string => depth += 1,
+                    b'}' if !is_in_string => depth -= 1,
+                    b'\n' => self.line += 1,
+                    _ => {}
+                }
+                depth == 0 || is_in_string && byte == b'\n'
+            });
+            let bytes = end.map_or(buffer.len(), |end| end + 1);
+            text.extend_from_slice(&buffer[..bytes]);
+            self.from.consume(bytes);
+            if end.is_some() || bytes == 0 {
+                return Ok(text);
+            }
+            if text.len() as u64 > LINE_MAX_BYTES {
+                return Err(format!("line {line}: the record is longer than {LINE_MAX_BYTES} bytes, or is not closed"));
+            }
+        }
+    }
+}
+
+fn header_of(mut header: Value) -> Result<Header, String> {
+    let format = json_record::integer(&header["format"], "format")?;
+    if let Some(field) = header.get_mut("format") {
+        *field = format.into();
+    }
+    serde_json::from_value(header).map_err(|error| format!("invalid header: {error}"))
+}
+
+/// Follows the strings of a JSON text byte by byte.
+#[derive(Default)]
+struct Strings {
+    is_open: bool,
+    is_escaped: bool,
+}
+
+impl Strings {
+    /// Whether the next byte belongs to a string, including its quotes.
+    fn contains(&mut self, byte: u8) -> bool {
+        let was_open = self.is_open;
+        self.is_open ^= byte == b'"' && !self.is_escaped;
+        self.is_escaped = was_open && byte == b'\\' && !self.is_escaped;
+        was_open || self.is_open
+    }
+}
+
+/// Turns each number of a valid JSON text into a string. This keeps its digits, which the JSON library would
+/// round, and makes `12` and `"12"` the same.
+fn with_quoted_numbers(text: &[u8]) -> Vec<u8> {
+    let (mut out, mut strings, mut was_number) = (Vec::with_capacity(text.len()), Strings::default(), false);
+    for &byte in text {
+        let is_number = !strings.contains(byte)
+            && (matches!(byte, b'0'..=b'9' | b'-') || was_number && matches!(byte, b'.' | b'e' | b'E' | b'+'));
+        if is_number != was_number {
+            out.push(b'"');
+        }
+        out.push(byte);
+        was_number = is_number;
+    }
+    out
+}
+
+/// Refuses an object with a duplicate field, one of whose values would be lost.
+struct UniqueFields;
+
+impl<'de> Visitor<'de> for UniqueFields {
+    type Value = Fields;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Fields, A::Error> {
+        let mut fields = Fields::new();
+        while let Some((name, value)) = map.next_entry::<String, Value>()? {
+            if fields.contains_key(&name) {
+                return Err(serde::de::Error::custom(format!("duplicate field \"{name}\"")));
+            }
+            fields.insert(name, value);
+        }
+        Ok(fields)
+    }
+}

@@ -1,0 +1,338 @@
+//! Replays append-only files in the shell's memory, to find the state that Redis would load from them.
+//!
+//! Only the keys that the commands name are held in memory. A first pass over the files finds these keys. All
+//! other keys of the base snapshot are read from the file again when they are stored.
+//!
+//! *Invariant:* a key whose value depends on a command that could not be replayed is never imported with a
+//! wrong value. It is marked as lost and reported, unless a later command overwrites or deletes it.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, HashSet};
+use std::hash::{BuildHasher as _, RandomState};
+use std::io::BufReader;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use dkc_core::kv::operation::{
+    Act, GeoAct, HyperLogLogAct, KeyAct, SetAct, SortedSetAct, StringAct,
+};
+use dkc_core::kv::rdb::file::{SaveFile, Saved};
+use dkc_core::kv::{Expiry, Operation};
+
+use super::aof::{Command, Commands};
+use super::database::Database;
+use super::input::{Format, Input, invalid};
+use super::saved::{FOREIGN_TYPE, ImportLimits};
+use super::step::{self, Step};
+use crate::error::CommandError;
+
+/// A key with its content, or a lost key: its database, its name and the reason.
+pub type Replayed = Result<Saved, (u64, Bytes, String)>;
+
+/// The keys that are held in memory, in any database.
+enum HeldKeys {
+    All,
+    /// Hashes of names. A collision only holds one more key than necessary.
+    Named(RandomState, HashSet<u64>),
+}
+
+impl HeldKeys {
+    fn contains(&self, key: &Bytes) -> bool {
+        match self {
+            HeldKeys::All => true,
+            HeldKeys::Named(hasher, hashes) => hashes.contains(&hasher.hash_one(key)),
+        }
+    }
+
+    fn add(&mut self, step: &Step) {
+        if matches!(step, Step::Run(operation) if operation.act.has_patterns()) {
+            *self = HeldKeys::All;
+        } else if let HeldKeys::Named(hasher, hashes) = self {
+            hashes.extend(step.keys().into_iter().map(|key| hasher.hash_one(key)));
+        }
+    }
+}
+
+struct Keyspace {
+    database: Database,
+    /// The keys whose values are unknown, with the reason.
+    lost: BTreeMap<Bytes, Rc<str>>,
+    /// The database of the snapshot whose keys belong here. `None` after a flush.
+    origin: Option<u64>,
+}
+
+pub struct Replay {
+    limits: ImportLimits,
+    held: HeldKeys,
+    keyspaces: BTreeMap<u64, Keyspace>,
+    selected: u64,
+    is_snapshot_flushed: bool,
+    /// The new number of each database of the snapshot that has a keyspace.
+    destinations: BTreeMap<u64, u64>,
+    pub libraries: u64,
+    /// Describes the unfinished end of the last file.
+    pub truncation: Option<String>,
+}
+
+/// The contents of append-only files, in their order.
+enum Event {
+    File,
+    Key(Saved),
+    Libraries(u64),
+    Command(Command),
+}
+
+impl Replay {
+    pub fn run(inputs: &mut [Input], limits: ImportLimits) -> Result<Replay, CommandError> {
+        let mut held = HeldKeys::All;
+        if inputs.iter().all(Input::is_file) && matches!(inputs[0].format, Format::Snapshot(_)) {
+            held = HeldKeys::Named(RandomState::new(), HashSet::new());
+            read(inputs, &mut |event| {
+                if let Event::Command(command) = event {
+                    step::steps(&command)?.iter().for_each(|step| held.add(step));
+                }
+                Ok(())
+            })?;
+        }
+        let mut replay = Replay {
+            limits,
+            held,
+            keyspaces: BTreeMap::new(),
+            selected: 0,
+            is_snapshot_flushed: false,
+            destinations: BTreeMap::new(),
+            libraries: 0,
+            truncation: None,
+        };
+        replay.truncation = read(inputs, &mut |event| replay.take(event))?;
+        let origins = replay.keyspaces.iter().filter_map(|(number, keyspace)| Some((keyspace.origin?, *number)));
+        replay.destinations = origins.collect();
+        Ok(replay)
+    }
+
+    /// Whether the snapshot may have keys that `keys` does not return.
+    pub fn needs_snapshot(&self) -> bool {
+        !matches!(self.held, HeldKeys::All)
+    }
+
+    /// The database in which a key of the snapshot ends up. `None` if it was flushed or is held in memory.
+    pub fn destination(&self, saved: &Saved) -> Option<u64> {
+        if self.is_snapshot_flushed || self.held.contains(&saved.key) {
+            return None;
+        }
+        if !self.keyspaces.contains_key(&saved.database) {
+            return Some(saved.database);
+        }
+        self.destinations.get(&saved.database).copied()
+    }
+
+    /// The keys that are held in memory.
+    pub fn keys(&self) -> impl Iterator<Item = Replayed> {
+        self.keyspaces.iter().flat_map(|(&number, Keyspace { database, lost, .. })| {
+            let mut cursor = Some(Bytes::new());
+            let pages = std::iter::from_fn(move || {
+                Some(match database.keys(cursor.take()?) {
+                    Ok((keys, next)) => {
+                        cursor = next;
+                        keys.into_iter().map(Ok).collect()
+                    }
+                    Err(why) => vec![Err((number, Bytes::new(), why))],
+                })
+            });
+            let found = pages.flatten().map(move |key| {
+                let key = key?;
+                database.load(number, &key).map_err(|why| (number, key, format!("that cannot be read back ({why})")))
+            });
+            found.chain(lost.iter().map(move |(key, why)| Err((number, key.clone(), why.to_string()))))
+        })
+    }
+
+    fn keyspace(&mut self, number: u64) -> Result<&mut Keyspace, String> {
+        Ok(match self.keyspaces.entry(number) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => entry.insert(Keyspace::new(self.limits, Some(number))?),
+        })
+    }
+
+    fn take(&mut self, event: Event) -> Result<(), String> {
+        match event {
+            Event::File => self.selected = 0,
+            Event::Libraries(count) => self.libraries += count,
+            Event::Key(saved) if self.held.contains(&saved.key) => self.keyspace(saved.database)?.store(saved),
+            Event::Key(_) => {}
+            Event::Command(command) => {
+                for step in step::steps(&command)? {
+                    self.step(step, &command)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn step(&mut self, step: Step, command: &[Bytes]) -> Result<(), String> {
+        let selected = self.selected;
+        let failed = |why: String| format!("changed by {}, which failed here ({why})", step::name_of(command));
+        match step {
+            Step::Select(number) => self.selected = number,
+            Step::LoadLibrary => self.libraries += 1,
+            Step::FlushAll => (self.keyspaces, self.is_snapshot_flushed) = (BTreeMap::new(), true),
+            Step::FlushDatabase => *self.keyspace(selected)? = Keyspace::new(self.limits, None)?,
+            Step::Swap(one, other) => {
+                let mut moving = Keyspace::new(self.limits, None)?;
+                for number in [one, other, one].into_iter().filter(|_| one != other) {
+                    std::mem::swap(self.keyspace(number)?, &mut moving);
+                }
+            }
+            Step::Run(operation) => self.keyspace(selected)?.run(operation, failed),
+            Step::Restore { key, content, expiry } => {
+                let keyspace = self.keyspace(selected)?;
+                keyspace.lost.remove(&key);
+                if let Err(why) = keyspace.database.store(&key, content, expiry, Vec::new()) {
+                    keyspace.lose(&key, failed(why).into());
+                }
+            }
+            Step::SetFieldsKeepingExpiry { key, pairs } => {
+                let keyspace = self.keyspace(selected)?;
+                if !keyspace.lost.contains_key(&key)
+                    && let Err(why) = keyspace.database.set_fields_keeping_expiry(&key, pairs)
+                {
+                    keyspace.lose(&key, failed(why).into());
+                }
+            }
+            Step::Unsupported { key } => {
+                let why = format!("changed by a form of {} that dkc does not have", step::name_of(command));
+                self.keyspace(selected)?.lose(&key, why.into());
+            }
+            Step::Transfer { key, to, database, replaces, removes } => {
+                if !self.keyspace(selected)?.contains(&key) || !replaces && self.keyspace(database)?.contains(&to) {
+                    return Ok(());
+                }
+                let source = self.keyspace(selected)?;
+                let value = match source.lost.get(&key) {
+                    Some(why) => Err(why.clone()),
+                    None => source.database.load(database, &key).map_err(|why| failed(why).into()),
+                };
+                if removes {
+                    source.delete(&key);
+                }
+                let target = self.keyspace(database)?;
+                target.delete(&to);
+                match value {
+                    Ok(saved) => target.store(Saved { key: to, ..saved }),
+                    Err(why) => target.lose(&to, why),
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Keyspace {
+    fn new(limits: ImportLimits, origin: Option<u64>) -> Result<Keyspace, String> {
+        let database = Database::new(limits.now_ms, limits.value_max_bytes)?;
+        Ok(Keyspace { database, lost: BTreeMap::new(), origin })
+    }
+
+    fn contains(&self, key: &Bytes) -> bool {
+        self.lost.contains_key(key) || self.database.contains(key)
+    }
+
+    fn delete(&mut self, key: &Bytes) -> Option<Rc<str>> {
+        // This fails only for a name that is too long to have been stored.
+        let _ = self.database.run(step::delete(key));
+        self.lost.remove(key)
+    }
+
+    /// The first reason is kept.
+    fn lose(&mut self, key: &Bytes, why: Rc<str>) {
+        let why = self.delete(key).unwrap_or(why);
+        self.lost.insert(key.clone(), why);
+    }
+
+    fn store(&mut self, Saved { key, content, expires_at_ms, field_expiries, .. }: Saved) {
+        let Some(content) = content else { return self.lose(&key, FOREIGN_TYPE.into()) };
+        let expiry = expires_at_ms.map_or(Expiry::Never, Expiry::At);
+        if let Err(why) = self.database.store(&key, content, expiry, field_expiries) {
+            self.lose(&key, format!("that dkc cannot store ({why})").into());
+        }
+    }
+
+    fn run(&mut self, operation: Operation, failed: impl Fn(String) -> String) {
+        let key = &operation.key;
+        match &operation.act {
+            Act::Key(KeyAct::Delete { .. }) => return drop(self.delete(key)),
+            Act::Key(KeyAct::Rename { to, .. }) if to != key => {
+                self.lost.remove(to);
+                if let Some(why) = self.lost.remove(key) {
+                    return self.lose(to, why);
+                }
+            }
+            // The new value does not depend on the old one.
+            Act::String(StringAct::Set { condition: None, expiry: Some(_), .. }) => drop(self.lost.remove(key)),
+            act if !act.is_write() => return,
+            _ => {}
+        }
+        let targets = targets(&operation);
+        let lost_input = match operation.act.has_patterns() {
+            true => self.lost.values().next(),
+            false => operation.keys().find_map(|key| self.lost.get(key)),
+        };
+        let why = match lost_input {
+            Some(why) => Some(why.clone()),
+            None => self.database.run(operation).err().map(|why| failed(why).into()),
+        };
+        if let Some(why) = why {
+            targets.iter().for_each(|key| self.lose(key, why.clone()));
+        }
+    }
+}
+
+/// The keys that a write may change.
+fn targets(operation: &Operation) -> Vec<Bytes> {
+    match &operation.act {
+        Act::String(StringAct::BitOperation { .. })
+        | Act::Set(SetAct::CombineInto { .. })
+        | Act::SortedSet(SortedSetAct::MergeInto { .. } | SortedSetAct::RangeInto { .. })
+        | Act::HyperLogLog(HyperLogLogAct::Merge(_)) => vec![operation.key.clone()],
+        Act::Key(KeyAct::Copy { .. }) | Act::Sort(_) | Act::Geo(GeoAct::Search(_)) => {
+            operation.keys().skip(1).cloned().collect()
+        }
+        _ => operation.keys().cloned().collect(),
+    }
+}
+
+/// Reads all files once. As in Redis, only the last one may be cut short, which the result describes.
+fn read(
+    inputs: &mut [Input],
+    visit: &mut dyn FnMut(Event) -> Result<(), String>,
+) -> Result<Option<String>, CommandError> {
+    let last = inputs.len() - 1;
+    for (index, input) in inputs.iter_mut().enumerate() {
+        let has_snapshot = index == 0 && matches!(input.format, Format::Snapshot(_));
+        match read_file(&mut input.read()?, has_snapshot, visit) {
+            Ok(None) => {}
+            Ok(Some(truncation)) if index == last => return Ok(Some(format!("{}: {truncation}", input.name))),
+            Ok(Some(why)) | Err(why) => return Err(invalid(&input.name, why)),
+        }
+    }
+    Ok(None)
+}
+
+fn read_file(
+    from: &mut dyn std::io::Read,
+    has_snapshot: bool,
+    visit: &mut dyn FnMut(Event) -> Result<(), String>,
+) -> Result<Option<String>, String> {
+    visit(Event::File)?;
+    let mut file = SaveFile::new(from);
+    while has_snapshot && let Some(saved) = file.next_key()? {
+        visit(Event::Key(saved))?;
+    }
+    visit(Event::Libraries(file.libraries))?;
+    let (at, rest) = file.rest();
+    let mut commands = Commands::new(BufReader::new(rest), at);
+    while let Some(command) = commands.next()? {
+        visit(Event::Command(command))?;
+    }
+    Ok(commands.truncation())
+}

@@ -1,0 +1,210 @@
+//! The records of an import, whatever the format of its files.
+
+use std::io::{BufRead, BufReader};
+use std::path::Path;
+
+use dkc_core::control::ExportedRecord;
+use dkc_core::ids::Namespace;
+use dkc_core::kv::rdb::file::{Purpose, SaveFile};
+
+use super::aof::Commands;
+use super::input::{Format, Input, invalid};
+use super::json::JsonRecords;
+use super::manifest;
+use super::replay::{Replay, Replayed};
+use super::saved::{Converter, ImportLimits};
+use crate::error::{CommandError, codes};
+
+/// One file or pipe, or the files that a manifest lists.
+pub struct Files {
+    /// There is at least one.
+    inputs: Vec<Input>,
+    limits: ImportLimits,
+    replay: Option<Replay>,
+    /// The input is one file of an append-only directory, without the others.
+    is_incomplete: bool,
+    /// Warnings about the files as a whole.
+    pub notes: Vec<String>,
+}
+
+impl Files {
+    pub fn open(path: &Path, limits: ImportLimits) -> Result<Files, CommandError> {
+        let manifest = if path == Path::new("-") { None } else { manifest::find(path)? };
+        let Some(manifest) = manifest else {
+            let mut files = Files::of(Input::open(path)?, limits)?;
+            files.is_incomplete |= manifest::is_part(path);
+            return Ok(files);
+        };
+        let mut inputs = manifest::open(&manifest)?;
+        let replay = Some(Replay::run(&mut inputs, limits)?);
+        let note = (!path.is_dir() && path != manifest)
+            .then(|| format!("{} is only a part of the data; reading all files that {} lists", path.display(), manifest.display()));
+        Ok(Files { inputs, limits, replay, is_incomplete: false, notes: note.into_iter().collect() })
+    }
+
+    pub fn of(input: Input, limits: ImportLimits) -> Result<Files, CommandError> {
+        let format = input.format;
+        if format == Format::Json && limits.database.is_some() {
+            let what = "--database is for RDB files and append-only files, and this is neither";
+            return Err(CommandError::new(&codes::USAGE, what));
+        }
+        let mut inputs = vec![input];
+        let replay = match format {
+            Format::Commands | Format::Snapshot(Purpose::Preamble) => Some(Replay::run(&mut inputs, limits)?),
+            _ => None,
+        };
+        let is_incomplete = format == Format::Snapshot(Purpose::Base);
+        Ok(Files { inputs, limits, replay, is_incomplete, notes: Vec::new() })
+    }
+
+    /// Reads everything that can be read twice, and returns the number of records. It is 0 for a pipe.
+    pub fn check(&mut self) -> Result<u64, CommandError> {
+        let mut total = 0;
+        if self.inputs[0].is_file() {
+            let mut reader = self.reader()?;
+            let mut source = self.source(&mut *reader);
+            let counted = source.count();
+            let has_commands = source.has_commands;
+            drop(source);
+            // Redis also appends commands to a snapshot that was copied into the place of its append-only file.
+            if has_commands {
+                self.replay = Some(Replay::run(&mut self.inputs, self.limits)?);
+                self.is_incomplete = false;
+                return self.check();
+            }
+            total = counted?;
+        }
+        let truncation = self.replay.as_ref().and_then(|replay| replay.truncation.as_ref());
+        self.notes.extend(truncation.map(|text| format!("{text}; they are ignored, as Redis does after a crash")));
+        Ok(total)
+    }
+
+    /// Starts a pass, for `source`.
+    pub fn reader(&mut self) -> Result<Box<dyn BufRead>, CommandError> {
+        self.inputs[0].read()
+    }
+
+    pub fn source<'r>(&'r self, from: &'r mut dyn BufRead) -> Source<'r> {
+        let (mut json, mut snapshot) = (None, None);
+        match &self.replay {
+            None if self.inputs[0].format == Format::Json => json = Some(JsonRecords::new(from)),
+            Some(replay) if !replay.needs_snapshot() => {}
+            _ => snapshot = Some(SaveFile::new(from)),
+        }
+        Source {
+            files: self,
+            json,
+            snapshot,
+            replayed: Box::new(self.replay.iter().flat_map(Replay::keys)),
+            converter: Converter::new(self.limits),
+            pieces: Default::default(),
+            libraries: self.replay.as_ref().map_or(0, |replay| replay.libraries),
+            has_commands: false,
+            expired: 0,
+        }
+    }
+}
+
+/// One pass over the records.
+pub struct Source<'r> {
+    files: &'r Files,
+    json: Option<JsonRecords<'r>>,
+    /// `None` after its last key.
+    snapshot: Option<SaveFile<'r>>,
+    replayed: Box<dyn Iterator<Item = Replayed> + 'r>,
+    converter: Converter,
+    /// Records that were read and not returned yet.
+    pieces: std::vec::IntoIter<ExportedRecord>,
+    libraries: u64,
+    /// Commands that were not replayed follow the snapshot.
+    has_commands: bool,
+    /// The number of records so far whose expiry time has passed.
+    pub expired: u64,
+}
+
+impl Source<'_> {
+    /// The namespace that an export names in its header. Call this before `next`.
+    pub fn namespace(&mut self) -> Result<Option<Namespace>, CommandError> {
+        let Some(json) = &mut self.json else { return Ok(None) };
+        json.namespace().map_err(|why| invalid(&self.files.inputs[0].name, why))
+    }
+
+    /// Reads all remaining records.
+    pub fn count(&mut self) -> Result<u64, CommandError> {
+        std::iter::from_fn(|| self.next().transpose()).try_fold(0, |count, record| record.map(|_| count + 1))
+    }
+
+    /// `None` at the end of a valid file.
+    pub fn next(&mut self) -> Result<Option<ExportedRecord>, CommandError> {
+        let Files { inputs, limits, .. } = self.files;
+        let name = &inputs[0].name;
+        let record = match &mut self.json {
+            None => self.next_of_redis().map_err(|why| invalid(name, why))?,
+            Some(json) => {
+                let Some((line, record)) = json.next().map_err(|why| invalid(name, why))? else { return Ok(None) };
+                if let Some(why) = limits.refusal(&record) {
+                    let error = CommandError::new(&codes::DATA_REFUSED, format!("{name} cannot be imported"));
+                    return Err(error.cause(format!("line {line}: a key {why}")));
+                }
+                Some(record)
+            }
+        };
+        let expires_at_ms = record.as_ref().and_then(|record| record.expires_at_ms);
+        self.expired += u64::from(expires_at_ms.is_some_and(|at_ms| at_ms <= limits.now_ms));
+        Ok(record)
+    }
+
+    fn next_of_redis(&mut self) -> Result<Option<ExportedRecord>, String> {
+        while self.pieces.as_slice().is_empty() {
+            let Some(key) = self.next_key()? else { break };
+            match key {
+                Ok(saved) => self.pieces = self.converter.records(saved).into_iter(),
+                Err((database, key, why)) => self.converter.lose(database, &key, why),
+            }
+        }
+        Ok(self.pieces.next())
+    }
+
+    fn next_key(&mut self) -> Result<Option<Replayed>, String> {
+        while let Some(snapshot) = &mut self.snapshot {
+            match (snapshot.next_key()?, &self.files.replay) {
+                (Some(saved), None) => return Ok(Some(Ok(saved))),
+                (Some(mut saved), Some(replay)) => {
+                    if let Some(database) = replay.destination(&saved) {
+                        saved.database = database;
+                        return Ok(Some(Ok(saved)));
+                    }
+                }
+                (None, Some(_)) => self.snapshot = None,
+                (None, None) => {
+                    self.libraries = snapshot.libraries;
+                    let (at, rest) = snapshot.rest();
+                    let mut commands = Commands::new(BufReader::new(rest), at);
+                    self.has_commands = commands.next()?.is_some() || commands.truncation().is_some();
+                    if self.has_commands {
+                        return Err(format!("byte {at}: commands follow the snapshot; import it from a file, not from a pipe"));
+                    }
+                    self.snapshot = None;
+                }
+            }
+        }
+        Ok(self.replayed.next())
+    }
+
+    /// Describes the fields that were ignored so far.
+    pub fn warnings(&self) -> Vec<String> {
+        self.json.as_ref().map(JsonRecords::warnings).unwrap_or_default()
+    }
+
+    /// Describes the data that is not imported, with a line for each reason.
+    pub fn left_out(&self) -> Vec<String> {
+        let mut lines = self.converter.left_out();
+        if self.libraries > 0 {
+            lines.push(format!("{} of its libraries: move them with FUNCTION DUMP and FUNCTION RESTORE", self.libraries));
+        }
+        if self.files.is_incomplete {
+            lines.push("the changes in the other files of its append-only directory: import the directory with its manifest".into());
+        }
+        lines
+    }
+}

@@ -1,0 +1,197 @@
+//! Translates a command of an append-only file into the steps that replay it.
+//!
+//! Redis logs a command only if it changed something. So a condition that dkc does not know, such as `IFEQ`,
+//! was met, and the replay can omit it.
+
+use bytes::Bytes;
+use dkc_core::kv::number::parse_exact;
+use dkc_core::kv::operation::{Act, Content, KeyAct};
+use dkc_core::kv::{Expiry, Operation, rdb};
+use dkc_core::resp;
+
+/// How much of a command's name a message repeats.
+const NAME_MAX_BYTES: usize = 32;
+/// The options that a time follows.
+const EXPIRY_OPTIONS: [&str; 4] = ["ex", "px", "exat", "pxat"];
+
+pub enum Step {
+    Select(u64),
+    Swap(u64, u64),
+    FlushDatabase,
+    FlushAll,
+    /// `FUNCTION LOAD` or `FUNCTION RESTORE`.
+    LoadLibrary,
+    Run(Operation),
+    Restore { key: Bytes, content: Content, expiry: Expiry },
+    /// `HSETEX` with `KEEPTTL`.
+    SetFieldsKeepingExpiry { key: Bytes, pairs: Vec<(Bytes, Bytes)> },
+    /// `MOVE`, or `COPY` with `DB`.
+    Transfer { key: Bytes, to: Bytes, database: u64, replaces: bool, removes: bool },
+    /// A command that dkc does not have has changed this key.
+    Unsupported { key: Bytes },
+}
+
+impl Step {
+    /// The keys that the step reads or writes by name.
+    pub fn keys(&self) -> Vec<&Bytes> {
+        match self {
+            Step::Run(operation) => operation.keys().collect(),
+            Step::Transfer { key, to, .. } => vec![key, to],
+            Step::Restore { key, .. } | Step::SetFieldsKeepingExpiry { key, .. } | Step::Unsupported { key } => {
+                vec![key]
+            }
+            Step::Select(_) | Step::Swap(..) | Step::FlushDatabase | Step::FlushAll | Step::LoadLibrary => Vec::new(),
+        }
+    }
+}
+
+/// The name of a command in capitals.
+pub fn name_of(command: &[Bytes]) -> String {
+    let name = command.first().map_or(&[][..], |name| &name[..name.len().min(NAME_MAX_BYTES)]);
+    String::from_utf8_lossy(name).to_ascii_uppercase()
+}
+
+/// Fails if the effect of the command is not limited to keys that it names.
+pub fn steps(command: &[Bytes]) -> Result<Vec<Step>, String> {
+    let name = name_of(command);
+    let arguments = command.get(1..).unwrap_or_default();
+    let database = |word: &Bytes| number(word).ok_or_else(|| format!("{name} has an invalid database number"));
+    let steps = match (name.as_str(), arguments) {
+        ("SELECT", [number]) => Some(vec![Step::Select(database(number)?)]),
+        ("SWAPDB", [one, other]) => Some(vec![Step::Swap(database(one)?, database(other)?)]),
+        ("FLUSHDB", _) => Some(vec![Step::FlushDatabase]),
+        ("FLUSHALL", _) => Some(vec![Step::FlushAll]),
+        ("FUNCTION", [verb, ..]) if is_any(verb, &["load", "restore"]) => Some(vec![Step::LoadLibrary]),
+        ("FUNCTION" | "SCRIPT" | "PUBLISH" | "SPUBLISH" | "PING", _) => Some(Vec::new()),
+        // These only configure the detection of duplicates by `XADD IDMP`.
+        ("XCFGSET" | "XIDMPRECORD", _) => Some(Vec::new()),
+        ("EVAL" | "EVALSHA" | "FCALL" | "SELECT" | "SWAPDB", _) | (_, []) => {
+            return Err(format!("dkc cannot replay {name}; load the file into Redis, run SAVE, and import the RDB file"));
+        }
+        ("MOVE", [key, number]) => {
+            let (key, to, database) = (key.clone(), key.clone(), database(number)?);
+            Some(vec![Step::Transfer { key, to, database, replaces: false, removes: true }])
+        }
+        ("COPY", [key, to, options @ ..]) if options.iter().any(|option| is_any(option, &["db"])) => {
+            copy(key, to, options)
+        }
+        // Key by key, so that a key that cannot be stored does not affect the others.
+        ("DEL" | "UNLINK", keys) => Some(keys.iter().map(|key| Step::Run(delete(key))).collect()),
+        ("MSET", pairs) => set_each(pairs, &[]),
+        ("MSETEX", [count, rest @ ..]) => {
+            counted_pairs(count, rest).and_then(|(pairs, options)| set_each(pairs, options))
+        }
+        ("SET", [key, value, options @ ..]) => {
+            let conditions = ["ifeq", "ifne", "ifdeq", "ifdne"];
+            let options = match options.iter().position(|option| is_any(option, &conditions)) {
+                Some(at) => [&options[..at], options.get(at + 2..).unwrap_or_default()].concat(),
+                None => options.to_vec(),
+            };
+            run("SET", &[&[key.clone(), value.clone()], &options]).map(|step| vec![step])
+        }
+        ("HSETEX", [key, rest @ ..]) => set_fields(key, rest),
+        ("HGETDEL", [_, _, _, fields @ ..]) => run("HDEL", &[&arguments[..1], fields]).map(|step| vec![step]),
+        ("XADD" | "XTRIM", [_, rest @ ..]) => {
+            run(&name, &[&arguments[..1], &without_new_stream_options(rest)]).map(|step| vec![step])
+        }
+        ("RESTORE" | "RESTORE-ASKING", [key, time, payload, options @ ..]) => restore(key, time, payload, options),
+        _ => run(&name, &[arguments]).map(|step| vec![step]),
+    };
+    Ok(steps.unwrap_or_else(|| {
+        let key_at = usize::from(matches!(name.as_str(), "BITOP" | "XGROUP" | "PFDEBUG" | "MSETEX"));
+        vec![Step::Unsupported { key: arguments.get(key_at).cloned().unwrap_or_default() }]
+    }))
+}
+
+pub fn delete(key: &Bytes) -> Operation {
+    Operation { key: key.clone(), act: Act::Key(KeyAct::Delete { others: Vec::new() }) }
+}
+
+fn is_any(word: &Bytes, names: &[&str]) -> bool {
+    names.iter().any(|name| word.eq_ignore_ascii_case(name.as_bytes()))
+}
+
+fn number(word: &Bytes) -> Option<u64> {
+    parse_exact(word)?.try_into().ok()
+}
+
+/// Parses a command as a slave does.
+fn run(name: &str, arguments: &[&[Bytes]]) -> Option<Step> {
+    let mut words = vec![Bytes::copy_from_slice(name.as_bytes())];
+    words.extend(arguments.iter().copied().flatten().cloned());
+    resp::request(&words, 0).ok()?.operation().cloned().map(Step::Run)
+}
+
+/// Splits off `count` pairs.
+fn counted_pairs<'w>(count: &Bytes, words: &'w [Bytes]) -> Option<(&'w [Bytes], &'w [Bytes])> {
+    words.split_at_checked(usize::try_from(number(count)?).ok()?.checked_mul(2)?)
+}
+
+fn set_each(pairs: &[Bytes], options: &[Bytes]) -> Option<Vec<Step>> {
+    pairs.chunks(2).map(|pair| run("SET", &[pair, options])).collect()
+}
+
+fn copy(key: &Bytes, to: &Bytes, options: &[Bytes]) -> Option<Vec<Step>> {
+    let database = number(options.get(options.iter().rposition(|option| is_any(option, &["db"]))? + 1)?)?;
+    let replaces = options.iter().any(|option| is_any(option, &["replace"]));
+    Some(vec![Step::Transfer { key: key.clone(), to: to.clone(), database, replaces, removes: false }])
+}
+
+fn restore(key: &Bytes, time: &Bytes, payload: &Bytes, options: &[Bytes]) -> Option<Vec<Step>> {
+    let expiry = match number(time)? {
+        0 => Expiry::Never,
+        ms if options.iter().any(|option| is_any(option, &["absttl"])) => Expiry::At(ms),
+        ms => Expiry::After(ms),
+    };
+    Some(vec![Step::Restore { key: key.clone(), content: rdb::decode_any(payload).ok()?, expiry }])
+}
+
+/// `HSETEX`, whose options may come before or after its fields.
+fn set_fields(key: &Bytes, mut rest: &[Bytes]) -> Option<Vec<Step>> {
+    let (mut pairs, mut expiry, mut keeps_expiry) = (&[][..], None, false);
+    while let Some(option) = rest.split_off_first() {
+        if is_any(option, &["fields"]) {
+            (pairs, rest) = counted_pairs(rest.first()?, &rest[1..])?;
+        } else if let Some(unit) = EXPIRY_OPTIONS.iter().position(|name| is_any(option, &[name])) {
+            expiry = Some((["HEXPIRE", "HPEXPIRE", "HEXPIREAT", "HPEXPIREAT"][unit], rest.split_off_first()?));
+        } else if is_any(option, &["keepttl"]) {
+            keeps_expiry = true;
+        } else if !is_any(option, &["fnx", "fxx", "nx", "xx"]) {
+            return None;
+        }
+    }
+    if keeps_expiry && !pairs.is_empty() {
+        let pairs = pairs.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect();
+        return Some(vec![Step::SetFieldsKeepingExpiry { key: key.clone(), pairs }]);
+    }
+    let mut steps = vec![run("HSET", &[std::slice::from_ref(key), pairs])?];
+    if let Some((name, time)) = expiry {
+        let fields: Vec<Bytes> = pairs.iter().step_by(2).cloned().collect();
+        let head = [key.clone(), time.clone(), "FIELDS".into(), fields.len().to_string().into()];
+        steps.push(run(name, &[&head, &fields])?);
+    }
+    Some(steps)
+}
+
+/// Removes the options of Redis 8 that do not change which entries a stream has.
+fn without_new_stream_options(mut rest: &[Bytes]) -> Vec<Bytes> {
+    let mut kept = Vec::new();
+    while let Some(option) = rest.first() {
+        let has_operator = rest.get(1).is_some_and(|next| is_any(next, &["=", "~"]));
+        let (words, is_kept) = match &option.to_ascii_lowercase()[..] {
+            b"maxlen" | b"minid" => (2 + usize::from(has_operator), true),
+            b"limit" => (2, true),
+            b"nomkstream" => (1, true),
+            b"keepref" => (1, false),
+            b"idmpauto" => (2, false),
+            b"idmp" => (3, false),
+            _ => break,
+        };
+        let Some(words) = rest.split_off(..words) else { break };
+        if is_kept {
+            kept.extend_from_slice(words);
+        }
+    }
+    kept.extend_from_slice(rest);
+    kept
+}
