@@ -4,6 +4,8 @@
 use dkc_core::kv::VALUE_MAX_BYTES_LIMIT;
 use mlua::{Error, FromLua, IntoLua, Lua, LuaString, Result, Table, Value};
 
+use crate::watch::check_time;
+
 /// Tables inside of tables that are encoded or decoded. Each is a call of C, of which Lua nests 200.
 pub const DEPTH_MAX: usize = 128;
 
@@ -75,7 +77,9 @@ pub fn number_of(value: &Value) -> Option<f64> {
 }
 
 /// How many keys a table has, and the greatest if all of them are whole numbers from 1 on.
-pub fn shape(table: &Table) -> Result<(usize, Option<usize>)> {
+pub fn shape(lua: &Lua, table: &Table) -> Result<(usize, Option<usize>)> {
+    // A table that was emptied takes long to walk but adds nothing to the output, so no size limit helps.
+    check_time(lua)?;
     let (mut count, mut greatest) = (0, Some(0));
     table.for_each(|key: Value, _: Value| {
         let index = number_of(&key).filter(|index| *index >= 1.0 && index.fract() == 0.0);
@@ -89,6 +93,13 @@ pub fn shape(table: &Table) -> Result<(usize, Option<usize>)> {
 /// What Rust builds does not count for Lua's memory, and a table may hold one large string many times.
 pub fn check_size(bytes: usize) -> Result<()> {
     if bytes > VALUE_MAX_BYTES_LIMIT { Err(Error::MemoryError(String::new())) } else { Ok(()) }
+}
+
+/// Appends bytes if the result stays within the limit of `check_size`.
+pub fn append(out: &mut Vec<u8>, bytes: &[u8]) -> Result<()> {
+    check_size(out.len() + bytes.len())?;
+    out.extend_from_slice(bytes);
+    Ok(())
 }
 
 pub fn fail<T>(words: impl std::fmt::Display) -> Result<T> {

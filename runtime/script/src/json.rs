@@ -25,11 +25,11 @@ const ESCAPES: [(u8, u8); 8] = [
 
 fn encode(lua: &Lua, all: &Arguments) -> Result<Value> {
     let mut out = Vec::new();
-    put(&all.value(1)?, 1, &mut out)?;
+    put(lua, &all.value(1)?, 1, &mut out)?;
     lua.create_string(out).map(Value::String)
 }
 
-fn put(value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<()> {
+fn put(lua: &Lua, value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<()> {
     match (value, number_of(value)) {
         (_, Some(number)) if number.is_finite() => out.extend(float_text(number, DIGITS).bytes()),
         (_, Some(_)) => return fail("Cannot serialise number: must not be NaN or Inf"),
@@ -39,20 +39,20 @@ fn put(value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<()> {
         (Value::Table(_), _) if depth > DEPTH_MAX => {
             return fail(format_args!("Cannot serialise, excessive nesting ({depth})"));
         }
-        (Value::Table(table), _) => put_table(table, depth + 1, out)?,
+        (Value::Table(table), _) => put_table(lua, table, depth + 1, out)?,
         _ => return fail(format_args!("Cannot serialise {}: type not supported", value.type_name())),
     }
     check_size(out.len())
 }
 
-fn put_table(table: &Table, depth: usize, out: &mut Vec<u8>) -> Result<()> {
-    if let (count, Some(length @ 1..)) = shape(table)? {
+fn put_table(lua: &Lua, table: &Table, depth: usize, out: &mut Vec<u8>) -> Result<()> {
+    if let (count, Some(length @ 1..)) = shape(lua, table)? {
         if length > SPARSE_SAFE.max(2 * count) {
             return fail("Cannot serialise table: excessively sparse array");
         }
         for index in 1..=length {
             out.push(if index == 1 { b'[' } else { b',' });
-            put(&table.raw_get(index)?, depth, out)?;
+            put(lua, &table.raw_get(index)?, depth, out)?;
         }
         out.push(b']');
         return Ok(());
@@ -70,7 +70,7 @@ fn put_table(table: &Table, depth: usize, out: &mut Vec<u8>) -> Result<()> {
             }
         }
         out.push(b':');
-        put(&value, depth, out)?;
+        put(lua, &value, depth, out)?;
         out.push(b',');
         Ok(())
     })?;
@@ -80,15 +80,15 @@ fn put_table(table: &Table, depth: usize, out: &mut Vec<u8>) -> Result<()> {
 }
 
 fn put_text(text: &[u8], out: &mut Vec<u8>) -> Result<()> {
+    check_size(out.len() + text.len())?;
     out.push(b'"');
     for &byte in text {
         if !matches!(byte, ..b' ' | 0x7f | b'"' | b'\\' | b'/') {
             out.push(byte);
-            continue;
-        }
-        match ESCAPES.iter().find(|(escaped, _)| *escaped == byte) {
-            Some((_, letter)) => out.extend([b'\\', *letter]),
-            None => out.extend(format!("\\u{byte:04x}").bytes()),
+        } else if let Some((_, letter)) = ESCAPES.iter().find(|(escaped, _)| *escaped == byte) {
+            out.extend([b'\\', *letter]);
+        } else {
+            out.extend(format!("\\u{byte:04x}").bytes());
         }
         check_size(out.len())?;
     }

@@ -4,6 +4,8 @@
 //! *Invariant:* a script reaches no file, loads no code, and cannot catch its own end.
 //! *Invariant:* Rust holds a bounded number of Lua's values at once, because mlua panics at 8,000: lists
 //! cross as tables.
+//! *Invariant:* memory that Rust allocates for a script is outside Lua's limit, so its size is checked before
+//! the allocation.
 
 mod arguments;
 mod bit;
@@ -14,9 +16,10 @@ mod packing;
 #[cfg(test)]
 mod tests;
 mod values;
+mod watch;
 
 use std::cell::RefCell;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use dkc_core::kv::Value;
@@ -27,6 +30,8 @@ use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Vm
 
 use arguments::{Arguments, Native};
 pub use library::library;
+pub use watch::too_slow;
+use watch::{Watch, check_time, end};
 
 /// The stack of a thread that runs scripts: Lua nests 200 calls of C with a buffer each, and patterns and
 /// JSON nest on top.
@@ -64,13 +69,6 @@ pub struct Interpreter {
     compiled: Table,
 }
 
-/// Of the script that runs.
-struct Watch {
-    began: Instant,
-    timeout: Duration,
-    ended: Option<Ended>,
-}
-
 impl Interpreter {
     pub fn new() -> Result<Interpreter, Ended> {
         Interpreter::with_sandbox().map_err(failure)
@@ -94,7 +92,8 @@ impl Interpreter {
                 table.set(
                     name,
                     lua.create_function(move |lua, (all, count)| {
-                        native(lua, &Arguments { name, all, count })
+                        check_time(lua)?;
+                        raised_by_lua(lua, native(lua, &Arguments { name, all, count }))
                     })?,
                 )?;
             }
@@ -122,7 +121,7 @@ impl Interpreter {
     }
 
     fn watched<T>(&self, timeout: Duration, work: impl FnOnce() -> mlua::Result<T>) -> Result<T, Ended> {
-        self.lua.set_app_data(Watch { began: Instant::now(), timeout, ended: None });
+        self.lua.set_app_data(Watch::start(timeout));
         let returned = work();
         match self.lua.remove_app_data::<Watch>().and_then(|watch| watch.ended) {
             Some(ended) => Err(ended),
@@ -157,12 +156,13 @@ impl Interpreter {
         let (returned, is_resp3): (mlua::Value, bool) = lua.scope(|scope| {
             let call = scope.create_function(|lua, (all, count, is_resp3, only_asks)| {
                 check_time(lua)?;
-                let answer = match values::command(&Arguments { name: "call", all, count })? {
-                    Ok(words) if only_asks => host.borrow().may_call(&words),
-                    Ok(words) => host.borrow_mut().call(&words).map_err(|ended| end(lua, ended))?,
-                    Err(why) => Value::error(why),
+                let answer = match values::command(&Arguments { name: "call", all, count }) {
+                    Ok(Ok(words)) if only_asks => host.borrow().may_call(&words),
+                    Ok(Ok(words)) => host.borrow_mut().call(&words).map_err(|ended| end(lua, ended))?,
+                    Ok(Err(why)) => Value::error(why),
+                    Err(error) => return raised_by_lua(lua, Err(error)),
                 };
-                values::to_lua(lua, answer, is_resp3)
+                raised_by_lua(lua, values::to_lua(lua, answer, is_resp3))
             })?;
             self.run.call((
                 function,
@@ -173,7 +173,7 @@ impl Interpreter {
                 script.caller.function.is_some(),
             ))
         })?;
-        values::from_lua(returned, is_resp3)
+        values::from_lua(lua, returned, is_resp3)
     }
 }
 
@@ -225,26 +225,21 @@ fn split_header(source: &[u8]) -> Result<(Vec<&'static str>, &[u8]), String> {
     Ok((given, code))
 }
 
-/// An error from the moment on at which the script has to end.
-fn check_time(lua: &Lua) -> mlua::Result<()> {
-    let over = lua
-        .app_data_ref::<Watch>()
-        .filter(|watch| watch.ended.is_some() || watch.began.elapsed() > watch.timeout)
-        .map(|watch| watch.timeout);
-    over.map_or(Ok(()), |timeout| Err(end(lua, too_slow(timeout))))
-}
-
-/// The end of a script that has used its time up.
-pub fn too_slow(timeout: Duration) -> Ended {
-    Ended::because(format_args!("ran for more than {} ms (script_timeout_ms)", timeout.as_millis()))
-}
-
-/// The first reason counts.
-fn end(lua: &Lua, ended: Ended) -> mlua::Error {
-    if let Some(mut watch) = lua.app_data_mut::<Watch>() {
-        watch.ended.get_or_insert(ended);
-    }
-    mlua::Error::runtime("ended")
+/// Returns an error as a second result, for `sandbox.lua` to raise. An error that mlua raises keeps a
+/// traceback in Rust's memory until Lua collects it, and a script can make both the size and the delay large.
+fn raised_by_lua(
+    lua: &Lua,
+    result: mlua::Result<mlua::Value>,
+) -> mlua::Result<(mlua::Value, Option<String>)> {
+    let error = match result {
+        Ok(value) => return Ok((value, None)),
+        Err(error) => words_of(&error),
+    };
+    let error = match line(lua) {
+        Some(line) if error != NO_MEMORY => format!("user_script:{line}: {error}"),
+        _ => error,
+    };
+    Ok((mlua::Value::Nil, Some(error)))
 }
 
 fn failure(error: mlua::Error) -> Ended {

@@ -5,12 +5,15 @@ use std::time::Duration;
 use dkc_core::kv::operation::Script;
 use dkc_core::resp::settings::{self, Library};
 use dkc_core::tablet::rehearsal::Host;
-use mlua::{Function, Table};
+use mlua::{Function, LuaString, Table};
 
+use super::arguments::fail;
 use super::{FLAGS, Interpreter, compile, declare, digest};
 
 /// As in Redis.
 const LOAD_TIMEOUT: Duration = Duration::from_millis(500);
+/// The total size of the names, descriptions and flags of one library.
+const DESCRIBED_MAX_BYTES: usize = 4 * 1024 * 1024;
 const BAD_NAME: &str = "Library names can only contain letters, numbers, or underscores(_) and must be at least one character long";
 
 fn is_name(name: &str) -> bool {
@@ -40,6 +43,21 @@ fn split_header(source: &[u8]) -> Result<(&str, &str), String> {
     }
 }
 
+/// Copies one registration out of Lua and adds its size to `bytes`. Lua stores a string only once, however
+/// many functions or flags refer to it, so Lua's memory limit does not bound the copies.
+fn described(function: &Table, bytes: &mut usize) -> mlua::Result<settings::Function> {
+    let mut copy = |text: LuaString| {
+        *bytes += size_of::<String>() + text.as_bytes().len();
+        if *bytes > DESCRIBED_MAX_BYTES { fail("too large") } else { Ok(text.to_str()?.to_owned()) }
+    };
+    let flags: Table = function.raw_get(4)?;
+    Ok(settings::Function {
+        name: copy(function.raw_get(1)?)?,
+        description: function.raw_get::<Option<LuaString>>(3)?.map(&mut copy).transpose()?,
+        flags: flags.sequence_values().map(|flag| copy(flag?)).collect::<mlua::Result<_>>()?,
+    })
+}
+
 /// The name of a library and what it registers, or what its client is told. Runs its code.
 pub fn library(source: &[u8]) -> Result<(String, Library), String> {
     let name = split_header(source)?.0.to_owned();
@@ -47,17 +65,14 @@ pub fn library(source: &[u8]) -> Result<(String, Library), String> {
     let registered = interpreter
         .watched(LOAD_TIMEOUT, || interpreter.registered(source))
         .map_err(|_| "ERR FUNCTION LOAD timeout")??;
-    let described = |function: Table| {
-        Ok(settings::Function {
-            name: function.raw_get(1)?,
-            description: function.raw_get(3)?,
-            flags: function.raw_get(4)?,
-        })
-    };
+    let mut bytes = 0;
     let functions: mlua::Result<Vec<_>> =
-        registered.sequence_values().map(|function| described(function?)).collect();
-    let refused = |why| Err(format!("ERR Error registering functions: ERR {why}"));
+        registered.sequence_values().map(|function| described(&function?, &mut bytes)).collect();
+    let refused = |why: &str| Err(format!("ERR Error registering functions: ERR {why}"));
     match functions {
+        Err(_) if bytes > DESCRIBED_MAX_BYTES => {
+            refused(&format!("names, descriptions and flags have more than {DESCRIBED_MAX_BYTES} bytes"))
+        }
         Err(_) => refused("description and flags must be strings"),
         Ok(all) if all.is_empty() => Err("ERR No functions registered".into()),
         Ok(all) if !all.iter().all(|function| is_name(&function.name)) => refused(BAD_NAME),
@@ -85,7 +100,7 @@ impl Interpreter {
             Ok(code) => code,
             Err(why) => return Ok(Err(why.replacen("script (new function)", "function", 1))),
         };
-        let (registered, why): (Option<Table>, mlua::LuaString) = self.register.call(code)?;
+        let (registered, why): (Option<Table>, LuaString) = self.register.call(code)?;
         Ok(registered
             .ok_or_else(|| format!("ERR Error registering functions: ERR {}", why.to_string_lossy())))
     }

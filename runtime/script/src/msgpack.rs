@@ -2,7 +2,7 @@
 
 use mlua::{Error, Lua, Result, Value};
 
-use crate::arguments::{Arguments, DEPTH_MAX, Native, Results, check_size, fail, number_of, shape};
+use crate::arguments::{Arguments, DEPTH_MAX, Native, Results, append, check_size, fail, number_of, shape};
 
 pub const NATIVES: &[(&str, Native)] = &[
     ("pack", pack),
@@ -19,11 +19,11 @@ fn pack(lua: &Lua, all: &Arguments) -> Result<Value> {
         return Err(all.bad(0, "MessagePack pack needs input."));
     }
     let mut out = Vec::new();
-    (1..=all.count).try_for_each(|place| put(&all.value(place)?, 0, &mut out))?;
+    (1..=all.count).try_for_each(|place| put(lua, &all.value(place)?, 0, &mut out))?;
     lua.create_string(out).map(Value::String)
 }
 
-fn put(value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<()> {
+fn put(lua: &Lua, value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<()> {
     match (value, number_of(value)) {
         (_, Some(number)) => put_number(number, out),
         (Value::Boolean(is), _) => out.push(0xc2 + u8::from(*is)),
@@ -33,10 +33,10 @@ fn put(value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<()> {
                 length @ ..32 => out.push(0xa0 | length as u8),
                 length => put_unsigned(0xd9, 0, length as u64, out),
             }
-            out.extend_from_slice(&text);
+            append(out, &text)?;
         }
         (Value::Table(table), _) if depth < PACKED_DEPTH_MAX => {
-            let (count, greatest) = shape(table)?;
+            let (count, greatest) = shape(lua, table)?;
             let is_array = greatest == Some(count);
             let (short, long) = if is_array { (0x90, 0xdc) } else { (0x80, 0xde) };
             if count < 16 {
@@ -44,7 +44,7 @@ fn put(value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<()> {
             } else {
                 put_unsigned(long, 1, count as u64, out);
             }
-            let mut put = |value: Value| put(&value, depth + 1, out);
+            let mut put = |value: Value| put(lua, &value, depth + 1, out);
             if is_array {
                 table.sequence_values().try_for_each(|value| put(value?))?;
             } else {

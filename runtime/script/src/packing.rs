@@ -2,7 +2,7 @@
 
 use mlua::{Lua, Result, Value};
 
-use crate::arguments::{Arguments, Native, Results, check_size, fail, number_of};
+use crate::arguments::{Arguments, Native, Results, append, check_size, fail, number_of};
 
 pub const NATIVES: &[(&str, Native)] = &[("pack", pack), ("unpack", unpack), ("size", size)];
 
@@ -80,11 +80,12 @@ fn pack(lua: &Lua, all: &Arguments) -> Result<Value> {
             b'c' | b's' => {
                 let text = all.text(place)?;
                 let text = text.as_bytes();
-                out.extend(if bytes == 0 {
+                let text = if bytes == 0 {
                     &text[..]
                 } else {
                     text.get(..bytes).ok_or_else(|| all.bad(place, "string too short"))?
-                });
+                };
+                append(&mut out, text)?;
                 out.extend((letter == b's').then_some(0));
                 continue;
             }

@@ -5,6 +5,10 @@ local libraries, null, check_time, words_of, line = ...
 local PATTERN_MAX_BYTES = 4096
 -- `unpack` counts in 32 bits.
 local INDEX_MAX = 2 ^ 29
+-- `table.insert` takes one step for each index between a negative position and the end, without any hook.
+local POSITION_MIN = -2 ^ 16
+-- A longer error of a library is cut.
+local ERROR_MAX_BYTES = 4096
 local NO_MEMORY = "not enough memory"
 
 -- Of the script that runs.
@@ -18,12 +22,19 @@ end
 string.dump, string.gfind = nil, nil
 getmetatable("").__metatable = false
 
+-- Rust's functions return an error as their second result.
+local function checked(result, problem)
+  if problem then error(problem, 0) end
+  return result
+end
+
 for name, library in pairs(libraries) do
   globals[name] = library
   for verb, native in pairs(library) do
     local has_many_results = verb:find("^unpack")
     library[verb] = function(...)
-      local result = native({ ... }, select("#", ...))
+      local result, problem = native({ ... }, select("#", ...))
+      if problem then error(problem, 0) end
       if has_many_results then return unpack(result, 1, result.n) end
       return result
     end
@@ -55,10 +66,10 @@ redis.LOG_DEBUG, redis.LOG_VERBOSE, redis.LOG_NOTICE, redis.LOG_WARNING = 0, 1, 
 redis.REPL_NONE, redis.REPL_AOF, redis.REPL_SLAVE, redis.REPL_REPLICA, redis.REPL_ALL = 0, 1, 2, 2, 3
 redis.REDIS_VERSION, redis.REDIS_VERSION_NUM = "7.0.15", 0x07000f
 
-function redis.pcall(...) return call({ ... }, select("#", ...), is_resp3) end
+function redis.pcall(...) return checked(call({ ... }, select("#", ...), is_resp3)) end
 
 function redis.call(...)
-  local answer = call({ ... }, select("#", ...), is_resp3)
+  local answer = checked(call({ ... }, select("#", ...), is_resp3))
   if type(answer) == "table" and answer.err then error(answer) end
   return answer
 end
@@ -80,7 +91,7 @@ function redis.setresp(version)
 end
 
 function redis.acl_check_cmd(...)
-  local answer = call({ ... }, select("#", ...), true, true)
+  local answer = checked(call({ ... }, select("#", ...), true, true))
   if type(answer) == "table" then error(answer) end
   return answer
 end
@@ -147,6 +158,37 @@ function globals.rawset(target, name, value)
   return rawset(target, name, value)
 end
 
+-- Besides `rawset`, only this function adds to a table without asking its metatable. `table.remove` and
+-- `table.sort` find a frozen table empty.
+local insert, select, tonumber = table.insert, select, tonumber
+function table.insert(...)
+  local list, position, value = ...
+  if is_frozen[list] then refuse_change() end
+  if value ~= nil or select("#", ...) == 3 then
+    position = tonumber(position) or 1
+    if not (position > POSITION_MIN and position < INDEX_MAX) then
+      error("bad argument #2 to 'insert' (position out of bounds)")
+    end
+  end
+  insert(...)
+end
+
+-- The collector's settings belong to the interpreter, so they are reset before the next script.
+local is_collector_changed
+local PAUSE_DEFAULT, STEP_MULTIPLIER_DEFAULT = 200, 200
+
+function globals.collectgarbage(...)
+  is_collector_changed = is_collector_changed or ... ~= "count"
+  return (collectgarbage(...))
+end
+
+local function reset_collector()
+  collectgarbage("setpause", PAUSE_DEFAULT)
+  collectgarbage("setstepmul", STEP_MULTIPLIER_DEFAULT)
+  collectgarbage("restart")
+  is_collector_changed = false
+end
+
 for name, value in pairs(globals) do
   if type(value) == "table" then globals[name] = frozen(value) end
 end
@@ -167,10 +209,11 @@ local function register(library)
   registered = {}
   local all, is_ok, problem = registered, caught(pcall(library))
   registered = nil
-  return is_ok and all or nil, tostring(problem)
+  return is_ok and all or nil, tostring(problem):sub(1, ERROR_MAX_BYTES)
 end
 
 local function run(script, digest, keys, arguments, host, is_function)
+  if is_collector_changed then reset_collector() end
   globals.KEYS, globals.ARGV, call, is_resp3, failed_at = keys, arguments, host, false, nil
   local is_ok, result = xpcall(is_function and function() return script(keys, arguments) end or script, locate)
   globals.KEYS, globals.ARGV, call = nil, nil, nil

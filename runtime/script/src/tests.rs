@@ -54,6 +54,8 @@ fn memory_is_bounded_in_lua_and_beside_it() {
         ("return cmsgpack.pack(t)", "bytes of memory"),
         ("return redis.call(unpack(t))", "bytes of memory"),
         ("return t", "answer is too large"),
+        ("return table.concat(t, '', 1, 33)", "answer is too large"),
+        ("return {err = table.concat(t, '', 1, 33)}", "answer is too large"),
     ] {
         let source = format!("local s, t = ('x'):rep(2^20), {{}} for i = 1, 5000 do t[i] = s end {rest}");
         let Err(Ended(why)) = run(&source, vec![], LONG) else { panic!("{rest} was not ended") };
@@ -105,6 +107,119 @@ fn what_leaves_the_sandbox_or_the_stack_is_an_error() {
     check("cjson.decode(('['):rep(1e5))", "too many nested");
     check("local t = {} t.t = t cjson.encode(t)", "excessive nesting");
     check("cmsgpack.unpack(('\\145'):rep(1e5))", "Bad data format");
+}
+
+/// Runs scripts one after the other in the same interpreter, and returns their results.
+fn run_together<const N: usize>(sources: [&str; N]) -> [Value; N] {
+    let interpreter = Interpreter::new().unwrap();
+    sources.map(|source| {
+        let (digest, source) = (digest(source.as_bytes()), source.to_owned().into());
+        interpreter.run(&Script { source, digest, ..Script::default() }, LONG, &mut Echo).unwrap()
+    })
+}
+
+fn is_error(value: &Value, want: &str) -> bool {
+    matches!(value, Value::Error(words) if String::from_utf8_lossy(words).contains(want))
+}
+
+#[test]
+fn no_route_changes_a_library() {
+    for library in "_G redis cjson cmsgpack struct bit string table math coroutine".split(' ') {
+        for (change, want) in [
+            ("table.insert(L, 'x')", "readonly table"),
+            ("table.insert(L, 1, 'x')", "readonly table"),
+            ("rawset(L, 1, 'x')", "readonly table"),
+            ("L[1] = 'x'", "readonly table"),
+            ("setmetatable({}, {__newindex = L})[1] = 'x'", "readonly table"),
+            ("setmetatable(L, {__index = {'x'}})", "protected metatable"),
+            ("getmetatable(L).__index[1] = 'x'", "attempt to index"),
+            ("getmetatable('').__index[1] = 'x'", "attempt to index"),
+            ("table.setn(L, 1)", "obsolete"),
+            ("table.remove(L) table.sort(L) error('unchanged')", "unchanged"),
+        ] {
+            let change = format!("local L = {library} {change}");
+            let [changed, seen] = run_together([&change, &format!("return next({library}) == nil")]);
+            assert!(is_error(&changed, want), "{change}: {changed:?}");
+            assert_eq!(seen, Value::Integer(1), "{change}");
+        }
+    }
+}
+
+#[test]
+fn table_insert_works_as_in_lua_within_its_bounds() {
+    let [list, few, wrong, far, wrapped] = run_together([
+        "local t = {} table.insert(t, 2) table.insert(t, 1, 1) table.insert(t, '3', 3) table.insert(t, nil)
+        table.insert(t, -1e9) return t",
+        "table.insert({})",
+        "table.insert(nil, 1)",
+        "table.insert({}, -2^31, nil)",
+        "table.insert({}, 2^31, 1)",
+    ]);
+    assert_eq!(list, Value::Array([1, 2, 3, -1_000_000_000].map(Value::Integer).to_vec()));
+    assert!(is_error(&few, "user_script:1: wrong number of arguments to 'insert'"), "{few:?}");
+    assert!(is_error(&wrong, "#1 to 'insert' (table expected, got nil)"), "{wrong:?}");
+    assert!(is_error(&far, "out of bounds") && is_error(&wrapped, "out of bounds"));
+}
+
+#[test]
+fn the_collectors_settings_do_not_reach_the_next_script() {
+    let [_, grown] = run_together([
+        "collectgarbage('setpause', 1e6) collectgarbage('stop')",
+        "for n = 1, 1e5 do local t = {n} end return {gcinfo() < 2000, collectgarbage('setpause', 200)}",
+    ]);
+    assert_eq!(grown, Value::Array(vec![Value::Integer(1), Value::Integer(200)]));
+}
+
+#[test]
+fn a_walk_over_emptied_tables_is_ended() {
+    let interpreter = Interpreter::new().unwrap();
+    let lua = &interpreter.lua;
+    let source = "local emptied, all = {}, {}
+        for n = 1, 2^18 do emptied[n] = n end
+        local set = {set = emptied}
+        for n = 1, 2^18 do emptied[n], all[n] = nil, set end
+        return all";
+    let all: mlua::Value = lua.load(source).eval().unwrap();
+    let timeout = Duration::from_millis(20);
+    let returned = interpreter.watched(timeout, || values::from_lua(lua, all.clone(), false));
+    assert_eq!(returned, Err(too_slow(timeout)));
+    for (name, native) in [json::NATIVES[0], msgpack::NATIVES[0]] {
+        let arguments = Arguments { name, all: lua.create_sequence_from([&all]).unwrap(), count: 1 };
+        assert_eq!(
+            interpreter.watched(timeout, || native(lua, &arguments)),
+            Err(too_slow(timeout)),
+            "{name}"
+        );
+    }
+}
+
+#[test]
+fn a_library_cannot_multiply_a_string_outside_of_lua() {
+    let load = |rest: &str| {
+        let source = format!(
+            "#!lua name=l\nlocal s, t = 'x', {{}} for _ = 1, 16 do s = s .. s end
+            for n = 1, 500 do t[n] = s end {rest}"
+        );
+        library(source.as_bytes()).map(|(_, library)| library.functions.len())
+    };
+    let register = "redis.register_function{callback = type, function_name = ";
+    assert_eq!(load(&format!("{register} 'f', description = s, flags = {{'no-writes'}}}}")), Ok(1));
+    for rest in [
+        format!("{register} 'f', flags = t}}"),
+        format!("for n = 1, #t do {register} 'f' .. n, description = s}} end"),
+    ] {
+        assert!(load(&rest).is_err_and(|why| why.contains("more than 4194304 bytes")), "{rest}");
+    }
+    assert!(load("error(s)").is_err_and(|why| why.len() < 5000));
+}
+
+#[test]
+fn errors_of_libraries_name_the_line() {
+    let [caught, raised] =
+        run_together(["\nreturn {select(2, pcall(cjson.decode, 'x'))}", "\n\nlocal n = bit.band({})"]);
+    let want = "user_script:2: Expected value but found invalid token at character 1";
+    assert_eq!(caught, Value::Array(vec![Value::Text(want.into())]));
+    assert!(is_error(&raised, "ERR user_script:3: bad argument #1 to 'band'"), "{raised:?}");
 }
 
 #[test]

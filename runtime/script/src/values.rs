@@ -7,6 +7,7 @@ use dkc_core::tablet::ANSWER_MAX_BYTES;
 use mlua::{Lua, LuaString, Result, Table, Value};
 
 use crate::arguments::{Arguments, check_size, fail, number_of};
+use crate::watch::check_time;
 
 fn bytes_of(text: &LuaString) -> Bytes {
     Bytes::copy_from_slice(&text.as_bytes())
@@ -29,13 +30,13 @@ pub fn command(arguments: &Arguments) -> Result<std::result::Result<Vec<Bytes>, 
     let (mut words, mut bytes) = (Vec::with_capacity(arguments.count), 0);
     for place in 1..=arguments.count {
         let value = arguments.value(place)?;
+        check_size(bytes + value.as_string().map_or(0, |text| text.as_bytes().len()))?;
         let Some(word) =
             value.as_string().map(bytes_of).or_else(|| Some(score_text(number_of(&value)?).into()))
         else {
             return Ok(Err("ERR Lua redis lib command arguments must be strings or integers"));
         };
         bytes += word.len();
-        check_size(bytes)?;
         words.push(word);
     }
     Ok(if words.is_empty() {
@@ -82,44 +83,47 @@ pub fn to_lua(lua: &Lua, answer: Answer, is_resp3: bool) -> Result<Value> {
     }
 }
 
-pub fn from_lua(value: Value, is_resp3: bool) -> Result<Answer> {
-    Returned { is_resp3, bytes: 0 }.answer(value, SCRIPT_DEPTH_MAX)
+pub fn from_lua(lua: &Lua, value: Value, is_resp3: bool) -> Result<Answer> {
+    Returned { lua, is_resp3, bytes: 0 }.answer(value, SCRIPT_DEPTH_MAX)
 }
 
-struct Returned {
+struct Returned<'a> {
+    lua: &'a Lua,
     is_resp3: bool,
     bytes: usize,
 }
 
-impl Returned {
+impl Returned<'_> {
+    fn reserve(&mut self, bytes: usize) -> Result<()> {
+        self.bytes += bytes;
+        if self.bytes > ANSWER_MAX_BYTES { fail("its answer is too large") } else { Ok(()) }
+    }
+
     fn answer(&mut self, value: Value, depth: u8) -> Result<Answer> {
-        self.bytes += size_of::<Answer>();
-        if self.bytes > ANSWER_MAX_BYTES {
-            return fail("its answer is too large");
-        }
+        self.reserve(size_of::<Answer>())?;
         Ok(match value {
             Value::Boolean(is) if self.is_resp3 => Answer::Boolean(is),
             Value::Boolean(true) => Answer::Integer(1),
-            Value::String(text) => Answer::Text(self.text(&text)),
+            Value::String(text) => Answer::Text(self.text(&text)?),
             Value::Table(_) if depth == 0 => Answer::Error("ERR reached lua stack limit".into()),
             Value::Table(table) => self.table(&table, depth - 1)?,
             other => number_of(&other).map_or(Answer::Nil, |number| Answer::Integer(number as i64)),
         })
     }
 
-    fn text(&mut self, text: &LuaString) -> Bytes {
-        let text = bytes_of(text);
-        self.bytes += text.len();
-        text
+    fn text(&mut self, text: &LuaString) -> Result<Bytes> {
+        self.reserve(text.as_bytes().len())?;
+        Ok(bytes_of(text))
     }
 
     fn table(&mut self, table: &Table, depth: u8) -> Result<Answer> {
+        check_time(self.lua)?;
         if let Value::String(words) = table.raw_get("err")? {
-            return Ok(Answer::Error(self.text(&words)));
+            return Ok(Answer::Error(self.text(&words)?));
         }
         if let Value::String(words) = table.raw_get("ok")? {
             let in_one_line = |byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte };
-            return Ok(Answer::Word(self.text(&words).into_iter().map(in_one_line).collect()));
+            return Ok(Answer::Word(self.text(&words)?.into_iter().map(in_one_line).collect()));
         }
         if let Some(number) = number_of(&table.raw_get("double")?) {
             return Ok(Answer::Double(Score(number)));

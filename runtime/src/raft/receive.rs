@@ -1,6 +1,9 @@
 //! The receiving side of Raft's messages: passes a frame of another server to its group, and returns the
 //! reply. Messages of one connection are passed to each group in the order in which they arrived.
 
+#[cfg(test)]
+pub(super) mod tests;
+
 use bytes::Bytes;
 use dkc_core::ids::NodeId;
 use dkc_core::wire::Kind;
@@ -43,7 +46,8 @@ pub fn is_raft_message(kind: Kind) -> bool {
 }
 
 /// Gives a message to the group and returns the body of its answer. The message is in the group's queue once
-/// the future has been polled for the first time; that is what keeps the order.
+/// the future has been polled for the first time; that is what keeps the order. Only a vote request can be
+/// queued later.
 pub async fn answer(group: &Group, kind: Kind, body: Bytes, accepts: Accepts) -> Result<Bytes, ReceiveError> {
     let has_rested = group.hibernation.keeper().is_some();
     group.hibernation.wake();
@@ -60,6 +64,10 @@ pub async fn answer(group: &Group, kind: Kind, body: Bytes, accepts: Accepts) ->
 /// and applies nothing.
 async fn append(group: &Group, body: Bytes, accepts: Accepts) -> Result<Bytes, ReceiveError> {
     let mut request = codec::decode_append(body)?;
+    // openraft 0.10.0-alpha.37 checks its leadership before it reads the commit index. A deposed leader can
+    // therefore send a later term's commit, and this node would apply entries that were overwritten.
+    let term = request.vote.leader_id.term;
+    request.leader_commit = request.leader_commit.filter(|commit| commit.leader_id.term <= term);
     if !accepts.data {
         // To find our log end, a new leader starts with entries that we may already have.
         let last_index = group.progress().last_index;
@@ -78,7 +86,7 @@ async fn append(group: &Group, body: Bytes, accepts: Accepts) -> Result<Bytes, R
 /// request too: if it is up, its heartbeat is already in flight and no election is needed; if not, this node
 /// campaigns on its own.
 async fn vote(group: &Group, body: Bytes, has_rested: bool) -> Result<Bytes, ReceiveError> {
-    let (request, is_pre_vote) = codec::decode_vote_request(body)?;
+    let (mut request, is_pre_vote) = codec::decode_vote_request(body)?;
     if is_pre_vote && has_rested {
         return Err(ReceiveError::Hibernated);
     }
@@ -86,6 +94,9 @@ async fn vote(group: &Group, body: Bytes, has_rested: bool) -> Result<Bytes, Rec
         return Err(ReceiveError::Behind);
     }
     // A leader that hands over has ended its lease itself.
+    request.leadership_transfer = request.leadership_transfer
+        && !is_pre_vote
+        && is_next_term(group, request.vote.leader_id.term).await?;
     if !request.leadership_transfer {
         group.is_free_to_vote_for(NodeId(request.vote.leader_id.voted_for)).await;
     }
@@ -101,6 +112,16 @@ async fn vote(group: &Group, body: Bytes, has_rested: bool) -> Result<Bytes, Rec
         group.raft.vote(request).await
     };
     Ok(codec::encode_vote_answer(&answer.map_err(stopped)?))
+}
+
+/// A leadership transfer starts the term directly after the old leader's, and ends only that leader's lease.
+/// openraft 0.10.0-alpha.37 lets a transfer's vote request override the lease of any leader.
+///
+/// This asks the Raft task, because its metrics can lag and a valid transfer would then be refused. If the
+/// term rises before the vote is handled, openraft refuses the request or has no lease to override.
+async fn is_next_term(group: &Group, term: u64) -> Result<bool, ReceiveError> {
+    let current = group.raft.with_raft_state(|state| state.vote_ref().leader_id.term).await;
+    Ok(term.checked_sub(1) == Some(current.map_err(stopped)?))
 }
 
 /// A node that is about to stop, or short of disk space, accepts no leadership: it would only have to

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes};
 use dkc_core::ids::GroupId;
 use dkc_core::wire::{Frame, Kind};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 
 use super::codec;
 use super::group::Group;
@@ -103,8 +104,62 @@ async fn install(incoming: Incoming, mut end: Bytes) -> Result<Vote, String> {
     if chunks != incoming.chunks {
         return Err(format!("{} of {chunks} chunks arrived", incoming.chunks));
     }
-    let snapshot = SnapshotData::incoming(incoming.install);
-    let snapshot = openraft::storage::Snapshot { meta: incoming.meta, snapshot };
-    let answer = incoming.group.raft.install_full_snapshot(incoming.vote, snapshot).await;
-    answer.map(|response| response.vote).map_err(|error| error.to_string())
+    install_durably(&incoming.group, incoming.vote, incoming.meta, incoming.install).await
+}
+
+/// Returns this node's vote. If it equals the leader's, everything that the snapshot covers is on disk.
+async fn install_durably(
+    group: &Group,
+    vote: Vote,
+    meta: SnapshotMeta,
+    install: Box<Install>,
+) -> Result<Vote, String> {
+    let snapshot = openraft::storage::Snapshot { meta, snapshot: SnapshotData::incoming(install) };
+    let answer = group.raft.install_full_snapshot(vote, snapshot).await.map_err(|error| error.to_string())?;
+    if answer.vote != vote {
+        return Ok(answer.vote);
+    }
+    // openraft 0.10.0-alpha.37 acknowledges a snapshot at once if the log already covers it, even if those
+    // entries are not synced yet. It answers an empty append only after all earlier writes are durable.
+    let barrier = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+    match group.raft.append_entries(barrier).await.map_err(|error| error.to_string())? {
+        AppendEntriesResponse::HigherVote(higher) => Ok(higher),
+        _ => Ok(vote),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::raft::receive::tests::Follower;
+    use crate::raft::types::log_id;
+
+    #[tokio::test]
+    async fn a_snapshot_that_the_log_covers_is_acknowledged_only_after_the_sync() {
+        let follower = Follower::open().await;
+        let vote = Vote::new_committed(1, 1);
+        follower.append(vote, &[], None).await;
+        let stall = follower.stall_log().await;
+        let mut appending = Box::pin(follower.append(vote, &[0, 1, 1], Some(log_id(1, 2))));
+        assert!(futures::poll!(&mut appending).is_pending());
+        assert_eq!(follower.committed().await, Some(log_id(1, 2)));
+
+        let install = |vote| {
+            let meta = SnapshotMeta { last_log_id: Some(log_id(1, 2)), ..SnapshotMeta::default() };
+            let install = Box::new(follower.group.machine.begin_install().unwrap());
+            install_durably(&follower.group, vote, meta, install)
+        };
+        let mut installing = Box::pin(install(vote));
+        let early = tokio::time::timeout(Duration::from_millis(200), &mut installing).await;
+        assert!(early.is_err(), "acknowledged while the log was not synced");
+        drop(stall);
+        assert_eq!(installing.await, Ok(vote));
+        appending.await;
+
+        let later = Vote::new_committed(2, 2);
+        assert_eq!(install(later).await, Ok(later), "a new leader's first message can be a snapshot");
+        assert_eq!(install(vote).await, Ok(later), "a deposed leader learns of the new vote");
+    }
 }

@@ -72,6 +72,15 @@ pub struct Access {
     /// The upstream is a node of a Redis Cluster
     #[arg(long)]
     upstream_cluster: bool,
+    /// More Sentinels or cluster nodes to ask when the first one is down; repeatable, or separated by commas
+    #[arg(long, value_name = "HOST:PORT", value_parser = upstream, value_delimiter = ',')]
+    upstream_seed: Vec<NodeAddress>,
+    /// File on the slave's host with the Sentinels' password, if it differs from the primary's
+    #[arg(long, value_name = "PATH")]
+    upstream_sentinel_password_file: Option<String>,
+    /// User of the Sentinels' password
+    #[arg(long, value_name = "NAME")]
+    upstream_sentinel_user: Option<String>,
 }
 
 impl From<Access> for UpstreamAccess {
@@ -83,6 +92,9 @@ impl From<Access> for UpstreamAccess {
             database: given.upstream_database,
             sentinel: given.upstream_sentinel,
             cluster: given.upstream_cluster,
+            seeds: given.upstream_seed,
+            sentinel_user: given.upstream_sentinel_user,
+            sentinel_password_file: given.upstream_sentinel_password_file,
         }
     }
 }
@@ -145,6 +157,9 @@ impl Near {
 
 /// The default port of a node is never that of a memcached or Redis.
 pub fn upstream(word: &str) -> Result<NodeAddress, String> {
+    if word.contains(',') {
+        return Err("give one address here, and more Sentinels or cluster nodes with --upstream-seed".into());
+    }
     let address: NodeAddress = word.parse().map_err(|error: dkc_core::ids::BadWord| error.to_string())?;
     if word.ends_with(&format!(":{}", address.port)) {
         Ok(address)

@@ -138,11 +138,21 @@ pub struct UpstreamAccess {
     /// The address is that of a node of a Redis Cluster.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cluster: bool,
+    /// More Sentinels or cluster nodes to ask, so that the slave can start while the first one is down.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub seeds: Vec<NodeAddress>,
+    /// The ACL user for the Sentinels.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sentinel_user: Option<String>,
+    /// Its first line is the Sentinels' password. Without it, the slave offers them the primary's password.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sentinel_password_file: Option<String>,
 }
 
 impl UpstreamAccess {
     fn fault(&self, pair: &Pair) -> Option<&'static str> {
         let only_tls = UpstreamAccess { ca_file: self.ca_file.clone(), ..UpstreamAccess::default() };
+        let files = [&self.password_file, &self.sentinel_password_file, &self.ca_file];
         let rules = [
             (pair.upstream.is_none(), "the pair has no upstream; name it with --upstream HOST:PORT"),
             (
@@ -151,12 +161,24 @@ impl UpstreamAccess {
             ),
             (self.user.is_some() && self.password_file.is_none(), "a user needs --upstream-password-file"),
             (
-                self.password_file.iter().chain(&self.ca_file).any(|path| !path.starts_with('/')),
+                files.into_iter().flatten().any(|path| !path.starts_with('/')),
                 "a file is named by its whole path on the slave's host",
             ),
             (
                 self.cluster && (self.sentinel.is_some() || self.database > Some(0)),
                 "a Redis Cluster has neither Sentinels nor further databases",
+            ),
+            (
+                !self.seeds.is_empty() && !self.cluster && self.sentinel.is_none(),
+                "--upstream-seed needs --upstream-sentinel or --upstream-cluster",
+            ),
+            (
+                self.sentinel_password_file.is_some() && self.sentinel.is_none(),
+                "--upstream-sentinel-password-file needs --upstream-sentinel",
+            ),
+            (
+                self.sentinel_user.is_some() && self.sentinel_password_file.is_none(),
+                "--upstream-sentinel-user needs --upstream-sentinel-password-file",
             ),
         ];
         rules.into_iter().find_map(|(is_broken, rule)| is_broken.then_some(rule))
@@ -171,6 +193,9 @@ impl UpstreamAccess {
             database: self.database.or(before.database),
             sentinel: self.sentinel.or(before.sentinel),
             cluster: self.cluster || before.cluster,
+            seeds: if self.seeds.is_empty() { before.seeds } else { self.seeds },
+            sentinel_user: self.sentinel_user.or(before.sentinel_user),
+            sentinel_password_file: self.sentinel_password_file.or(before.sentinel_password_file),
         }
     }
 
@@ -198,5 +223,40 @@ impl UpstreamWrites {
             UpstreamWrites::Cluster => "cluster",
             UpstreamWrites::Both => "both",
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn fault_of(access: &str) -> Option<String> {
+        let pair = Pair {
+            upstream: Some(serde_yaml::from_str("address: 10.0.0.9:26379").unwrap()),
+            upstream_access: Some(serde_yaml::from_str(access).unwrap()),
+            ..Pair::new("127.0.0.1:6379", Protocol::Redis, Namespace::default())
+        };
+        pair.fault().map(|(_, rule)| rule)
+    }
+
+    #[test]
+    fn failover_settings_are_checked() {
+        let all = "{sentinel: m, seeds: ['10.0.0.8:26379'], sentinel_user: u, sentinel_password_file: /p}";
+        assert_eq!(fault_of(all), None);
+        for (access, want) in [
+            ("seeds: ['10.0.0.8:26379']", "--upstream-seed needs"),
+            ("{cluster: true, sentinel_password_file: /p}", "--upstream-sentinel-password-file needs"),
+            ("{sentinel: m, sentinel_user: u}", "--upstream-sentinel-user needs"),
+            ("{sentinel: m, sentinel_password_file: p}", "whole path"),
+        ] {
+            assert!(fault_of(access).is_some_and(|rule| rule.contains(want)), "{access}");
+        }
+    }
+
+    /// Older daemons refuse a configuration with a field that they do not know.
+    #[test]
+    fn unused_failover_settings_are_not_written() {
+        let access = UpstreamAccess { sentinel: Some("main".into()), ..UpstreamAccess::default() };
+        assert_eq!(serde_yaml::to_string(&access).unwrap(), "sentinel: main\n");
     }
 }

@@ -7,7 +7,7 @@ use dkc_core::kv::operation::Content;
 use dkc_core::kv::rdb;
 
 use crate::slave::upstream::{
-    Acknowledgement, Dialect, Lookup, UpstreamKey, UpstreamRecord, block, line, spoken, taken,
+    Acknowledgement, Dialect, Lookup, Topology, UpstreamKey, UpstreamRecord, block, line, spoken, taken,
 };
 
 pub(crate) struct RedisDialect;
@@ -16,6 +16,9 @@ pub(crate) struct RedisDialect;
 const ASKED_ANSWERS: usize = 5;
 /// Arrays inside of arrays; `CLUSTER SLOTS` has four.
 const DEPTH_MAX: u8 = 8;
+/// To the commands of `locate`.
+const SENTINEL_ANSWERS: usize = 3;
+const CLUSTER_ANSWERS: usize = 2;
 /// To SELECT and one command.
 const TOLD_ANSWERS: usize = 2;
 /// To SELECT, from a Redis with fewer databases, or with one because it is a Redis Cluster.
@@ -100,51 +103,109 @@ fn ask(key: &UpstreamKey, how: &[u8], out: &mut BytesMut) {
     put(&[b"EXEC"], out);
 }
 
+impl Answer {
+    fn items(&self) -> &[Answer] {
+        if let Answer::All(items) = self { items } else { &[] }
+    }
+
+    fn text(&self) -> Option<&str> {
+        let Answer::Text(Some(text)) = self else { return None };
+        std::str::from_utf8(text).ok()
+    }
+
+    /// Looks up a name in a list of names and values.
+    fn field(&self, name: &str) -> Option<&Answer> {
+        self.items().chunks_exact(2).find(|pair| pair[0].text() == Some(name)).map(|pair| &pair[1])
+    }
+}
+
 /// A node that does not know its own host means the one that was asked.
-fn address(node: &[Answer], asked: &HostAddress) -> Option<NodeAddress> {
-    let host = match node.first()? {
-        Answer::Text(Some(host)) if !host.is_empty() => spoken(host).parse().ok()?,
+fn address(host: &Answer, port: &Answer, asked: &HostAddress) -> Option<NodeAddress> {
+    let host = match host.text() {
+        Some(host) if !host.is_empty() => host.parse().ok()?,
         _ => asked.clone(),
     };
-    let port = match node.get(1)? {
+    let port = match port {
         Answer::Integer(port) => (*port).try_into().ok()?,
-        Answer::Text(Some(port)) => spoken(port).parse().ok()?,
-        _ => return None,
+        other => other.text()?.parse().ok()?,
     };
     Some(NodeAddress { host, port })
 }
 
+/// Reads a list that starts with a host and a port.
+fn listed_address(node: &Answer, asked: &HostAddress) -> Option<NodeAddress> {
+    address(node.items().first()?, node.items().get(1)?, asked)
+}
+
+/// Only the primary's address is required: an ACL may forbid the other two queries.
+fn sentinel_topology(all: &[Answer], asked: &HostAddress) -> Option<Topology> {
+    let [state, sentinels, primary] = all else { return None };
+    let named_address = |server: &Answer| address(server.field("ip")?, server.field("port")?, asked);
+    let primary = listed_address(primary, asked)?;
+    let flags = state.field("flags").and_then(Answer::text).unwrap_or_default();
+    let is_failing = flags.split(',').any(|flag| matches!(flag, "o_down" | "failover_in_progress"));
+    Some(Topology {
+        epoch: state.field("config-epoch").and_then(|epoch| epoch.text()?.parse().ok()).unwrap_or(0),
+        // The flags describe the old primary until all replicas follow the promoted one.
+        is_failing_over: is_failing && named_address(state).as_ref() == Some(&primary),
+        primaries: vec![(u16::MAX, primary)],
+        peers: sentinels.items().iter().filter_map(named_address).collect(),
+    })
+}
+
+/// Each range of `CLUSTER SLOTS` has its first slot, its last slot, its primary and its replicas.
+fn cluster_topology(all: &[Answer], asked: &HostAddress) -> Option<Topology> {
+    let [info, ranges] = all else { return None };
+    let mut lines = info.text().unwrap_or_default().lines();
+    let epoch = lines.find_map(|line| line.strip_prefix("cluster_current_epoch:")?.parse().ok());
+    let (mut primaries, mut peers) = (Vec::new(), Vec::new());
+    for range in ranges.items() {
+        let [_, Answer::Integer(last), nodes @ ..] = range.items() else { return None };
+        primaries.push(((*last).try_into().ok()?, listed_address(nodes.first()?, asked)?));
+        peers.extend(nodes.iter().filter_map(|node| listed_address(node, asked)));
+    }
+    let epoch = epoch.unwrap_or(0);
+    (!primaries.is_empty()).then_some(Topology { epoch, primaries, is_failing_over: false, peers })
+}
+
 impl Dialect for RedisDialect {
-    fn locate(&self, master: Option<&str>) -> BytesMut {
-        match master {
-            Some(name) => {
-                dkc_core::resp::command(&[b"SENTINEL", b"get-master-addr-by-name", name.as_bytes()])
+    /// The primaries are asked for last, so that they are at least as new as the epoch.
+    fn locate(&self, primary: Option<&str>) -> BytesMut {
+        let mut out = BytesMut::new();
+        if let Some(name) = primary {
+            for query in ["master", "sentinels", "get-master-addr-by-name"] {
+                put(&[b"SENTINEL", query.as_bytes(), name.as_bytes()], &mut out);
             }
-            None => dkc_core::resp::command(&[b"CLUSTER", b"SLOTS"]),
+        } else {
+            put(&[b"CLUSTER", b"INFO"], &mut out);
+            put(&[b"CLUSTER", b"SLOTS"], &mut out);
         }
+        out
     }
 
     fn located(
         &self,
         input: &mut BytesMut,
         host: &HostAddress,
-    ) -> Result<Option<Vec<(u16, NodeAddress)>>, String> {
-        let read = answers(input, 0, 1, 0)?;
+        is_sentinel: bool,
+    ) -> Result<Option<Result<Topology, String>>, String> {
+        let count = if is_sentinel { SENTINEL_ANSWERS } else { CLUSTER_ANSWERS };
+        let read = answers(input, 0, count, 0)?;
         let Some(all) = taken(input, read) else { return Ok(None) };
-        check(&all)?;
-        let range = |range: &Answer| {
-            let Answer::All(range) = range else { return None };
-            let [_, Answer::Integer(last), Answer::All(master), ..] = &range[..] else { return None };
-            Some(((*last).try_into().ok()?, address(master, host)?))
-        };
-        let masters = match &all[0] {
-            Answer::All(ranges) if matches!(ranges.first(), Some(Answer::All(_))) => {
-                ranges.iter().map(range).collect()
-            }
-            Answer::All(master) => address(master, host).map(|master| vec![(u16::MAX, master)]),
-            _ => None,
-        };
-        masters.map(Some).ok_or("it names no master".into())
+        check(&all[count - 1..])?;
+        let topology = if is_sentinel { sentinel_topology(&all, host) } else { cluster_topology(&all, host) };
+        Ok(Some(topology.ok_or_else(|| "it names no master".into())))
+    }
+
+    fn ask_role(&self, out: &mut BytesMut) {
+        put(&[b"ROLE"], out);
+    }
+
+    /// An error counts as a yes: `ROLE` is in the ACL category `@dangerous`, which many users lack.
+    fn is_primary(&self, input: &mut BytesMut) -> Result<Option<bool>, String> {
+        let read = answer(input, 0, 0)?;
+        Ok(taken(input, read)
+            .map(|role| role.items().first().is_none_or(|role| role.text() == Some("master"))))
     }
 
     fn ask(&self, key: &UpstreamKey, out: &mut BytesMut) {

@@ -1,5 +1,7 @@
 //! A slave before an existing memcached or Redis: what is missing in the cluster comes from there, once.
 
+mod failover;
+
 use std::sync::atomic::AtomicU64;
 
 use dkc_core::config::{Upstream, UpstreamWrites};

@@ -28,18 +28,28 @@ pub(crate) trait Dialect: Send + Sync {
         Ok(Some(false))
     }
 
-    /// Asks a Sentinel for the master of this name, or a cluster for all of its.
-    fn locate(&self, _master: Option<&str>) -> BytesMut {
+    /// Asks a Sentinel about the primary of this name, or a cluster node about the whole cluster.
+    fn locate(&self, _primary: Option<&str>) -> BytesMut {
         BytesMut::new()
     }
 
-    /// Takes the answer of this host out of the input: masters, each with the last slot of a range.
+    /// Takes this host's answer to `locate` out of the input; `None`: it is not complete yet. The inner error
+    /// means that the host works but knows no primary.
     fn located(
         &self,
         _input: &mut BytesMut,
         _host: &HostAddress,
-    ) -> Result<Option<Vec<(u16, NodeAddress)>>, String> {
+        _is_sentinel: bool,
+    ) -> Result<Option<Result<Topology, String>>, String> {
         Err("it is a single server".into())
+    }
+
+    /// Asks whether the server is a primary.
+    fn ask_role(&self, _out: &mut BytesMut) {}
+
+    /// Takes the answer to `ask_role` out of the input; `None`: it is not complete yet.
+    fn is_primary(&self, _input: &mut BytesMut) -> Result<Option<bool>, String> {
+        Ok(Some(true))
     }
 
     /// Makes a key hold this, or nothing.
@@ -54,6 +64,19 @@ pub(crate) trait Dialect: Send + Sync {
 
 /// Whether the upstream has done what it was told, or why not. Other keys it takes all the same.
 pub(crate) type Acknowledgement = Result<(), String>;
+
+/// One Sentinel's or cluster node's view of the upstream.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Topology {
+    /// Rises with each failover. It is 0 if the server does not allow the query.
+    pub epoch: u64,
+    /// Each primary with the last slot of its range. Never empty.
+    pub primaries: Vec<(u16, NodeAddress)>,
+    /// The Sentinels are replacing the primary, so its data cannot be trusted.
+    pub is_failing_over: bool,
+    /// Other Sentinels, or the nodes of the cluster.
+    pub peers: Vec<NodeAddress>,
+}
 
 /// A key as the upstream knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -3,15 +3,16 @@
 
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Buf, BytesMut};
 use dkc_core::config::UpstreamAccess;
 use dkc_core::ids::NodeAddress;
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::access::{Stream, open};
+use super::dialect::Dialect;
 
 /// What an application waits for the upstream at most.
 pub(super) const ANSWER_MAX: Duration = Duration::from_millis(250);
@@ -25,7 +26,10 @@ const READ_BYTES: usize = 16 * 1024;
 
 pub(super) struct Link {
     pub address: NodeAddress,
-    pub access: UpstreamAccess,
+    access: UpstreamAccess,
+    /// If set, every exchange ends by checking in this dialect that the server is still a primary.
+    role_check: Option<&'static dyn Dialect>,
+    last_connected: Mutex<Option<Instant>>,
     turns: Semaphore,
     idle: Mutex<Vec<Box<dyn Stream>>>,
     breaker: Mutex<Breaker>,
@@ -68,10 +72,22 @@ impl Link {
         Link {
             access,
             address,
+            role_check: None,
+            last_connected: Mutex::default(),
             turns: Semaphore::new(EXCHANGES_MAX),
             idle: Mutex::default(),
             breaker: Mutex::default(),
         }
+    }
+
+    /// Makes exchanges fail while the server is a replica. A replica answers reads, but can lack keys.
+    pub fn requiring_primary(self, dialect: &'static dyn Dialect) -> Link {
+        Link { role_check: Some(dialect), ..self }
+    }
+
+    /// When the newest connection was opened. The server may have restarted just before that.
+    pub fn last_connected(&self) -> Option<Instant> {
+        *self.last_connected.lock()
     }
 
     /// Why the last exchange failed; `None` after one that did not.
@@ -127,7 +143,7 @@ impl Link {
     ) -> Result<Vec<T>, String> {
         let idle = self.idle.lock().pop();
         if let Some(mut stream) = idle
-            && let Ok(answers) = exchange_on(&mut stream, sent, count, &read).await
+            && let Ok(answers) = exchange_on(&mut stream, sent, count, &read, self.role_check).await
         {
             self.idle.lock().push(stream);
             return Ok(answers);
@@ -135,7 +151,8 @@ impl Link {
         // An idle connection may have been closed meanwhile. What was sent may be sent again: it says what
         // is, not what changes.
         let mut stream = open(&self.address, &self.access).await?;
-        let answers = exchange_on(&mut stream, sent, count, &read).await?;
+        *self.last_connected.lock() = Some(Instant::now());
+        let answers = exchange_on(&mut stream, sent, count, &read, self.role_check).await?;
         self.idle.lock().push(stream);
         Ok(answers)
     }
@@ -146,26 +163,48 @@ async fn exchange_on<T>(
     sent: &[u8],
     count: usize,
     read: &impl Fn(&mut BytesMut) -> Result<Option<T>, String>,
+    role_check: Option<&dyn Dialect>,
 ) -> Result<Vec<T>, String> {
     let (mut input, mut answers) = (BytesMut::new(), Vec::with_capacity(count));
     let (mut from, mut to) = tokio::io::split(stream);
     let reading = async {
         while answers.len() < count {
-            if let Some(answer) = read(&mut input)? {
-                answers.push(answer);
-                continue;
-            }
-            input.reserve(READ_BYTES);
-            if from.read_buf(&mut input).await.map_err(|error| error.to_string())? == 0 {
-                return Err("it closed the connection".to_owned());
-            }
+            answers.push(next_answer(&mut from, &mut input, read).await?);
+        }
+        if let Some(dialect) = role_check
+            && !next_answer(&mut from, &mut input, &|input| dialect.is_primary(input)).await?
+        {
+            return Err("it is a replica, not the primary".to_owned());
         }
         Ok(())
     };
     // Answers are read meanwhile: it may not take a long question before somebody does.
-    let writing = async { to.write_all(sent).await.and(to.flush().await).map_err(|error| error.to_string()) };
+    let writing = async {
+        let mut role = BytesMut::new();
+        if let Some(dialect) = role_check {
+            dialect.ask_role(&mut role);
+        }
+        let written = to.write_all_buf(&mut Buf::chain(sent, role)).await;
+        written.and(to.flush().await).map_err(|error| error.to_string())
+    };
     tokio::try_join!(writing, reading)?;
     if input.is_empty() { Ok(answers) } else { Err("it answered more than it was asked".into()) }
+}
+
+async fn next_answer<T>(
+    from: &mut (impl AsyncRead + Unpin),
+    input: &mut BytesMut,
+    read: &impl Fn(&mut BytesMut) -> Result<Option<T>, String>,
+) -> Result<T, String> {
+    loop {
+        if let Some(answer) = read(input)? {
+            return Ok(answer);
+        }
+        input.reserve(READ_BYTES);
+        if from.read_buf(input).await.map_err(|error| error.to_string())? == 0 {
+            return Err("it closed the connection".to_owned());
+        }
+    }
 }
 
 #[cfg(test)]

@@ -11,9 +11,9 @@
 //! whichever slave did either. What overwrites a key to stay is marked after it, and answered then: meanwhile
 //! the key itself keeps the old value out, and if it is not carried out the old value is still there.
 //!
-//! *Invariant:* an upstream that does not answer costs `link::ANSWER_MAX` at most. A plain read then misses
-//! what only the upstream may have; a command that needs it is refused, and no key is settled whose value is
-//! not known.
+//! *Invariant:* an upstream that does not answer costs `link::ANSWER_MAX` at most for each exchange. A plain
+//! read then misses what only the upstream may have; a command that needs it is refused, and no key is
+//! settled whose value is not known.
 //!
 //! Rejected: to delete at the upstream instead of marking, which takes away the way back; and an `add` alone,
 //! which brings back what was deleted meanwhile.
@@ -21,6 +21,7 @@
 mod access;
 mod asking;
 mod dialect;
+mod discovery;
 mod link;
 mod nodes;
 mod storing;
@@ -47,7 +48,7 @@ use super::statistics::{add, counters};
 use crate::clock;
 use crate::router::{Call, Outcome, RouteError, Router};
 pub(super) use dialect::{
-    Acknowledgement, Dialect, Lookup, UpstreamKey, UpstreamRecord, block, line, spoken, taken,
+    Acknowledgement, Dialect, Lookup, Topology, UpstreamKey, UpstreamRecord, block, line, spoken, taken,
 };
 use nodes::Nodes;
 
@@ -88,7 +89,7 @@ pub(crate) struct Upstream {
     listen: String,
     namespace: Namespace,
     dialect: &'static dyn Dialect,
-    nodes: Nodes,
+    nodes: Arc<Nodes>,
     router: Router,
     settled: Mutex<HashMap<Key, Instant>>,
     /// Databases that it has or lacks, beside the first one.
@@ -125,7 +126,7 @@ impl Upstream {
         router: Router,
     ) -> Upstream {
         Upstream {
-            nodes: Nodes::new(
+            nodes: Nodes::start(
                 configured.address.clone(),
                 *pair.upstream_access.clone().unwrap_or_default(),
                 dialect,
