@@ -3,15 +3,16 @@
 //!
 //! *Invariant:* two requests of a batch that name the same key both only read it, so that an application that
 //! pipelines sees its own writes, in its own order.
-//! *Invariant:* what a worker may wait for is sent when the other writes before it are done, so that no job
-//! is seen before its data.
+//! *Invariant:* a push or a delete is sent only after the connection's earlier writes of other kinds are
+//! done. Applications use both as signals: a job must not appear before its data, and a lock must not
+//! disappear before the writes that it protects.
 
 use std::ops::Range;
 
-use dkc_core::kv::operation::{Act, ListAct, SortedSetAct, StreamAct};
-use dkc_core::kv::{Command, Read, Write};
+use dkc_core::kv::operation::{Act, HashAct, KeyAct, ListAct, SetAct, SortedSetAct, StreamAct, StringAct};
+use dkc_core::kv::{Adjustment, Command, Expiry, Read, Write};
 
-use super::protocol::{Again, Commands, Outcome, Part, Protocol, Request, Touched};
+use super::protocol::{Commands, Fetch, Outcome, Part, Protocol, Request, Touched};
 use crate::router::Call;
 
 /// Most requests, and commands, of a batch; a longer pipeline is executed in several.
@@ -25,9 +26,8 @@ pub(super) struct PipelineBatch<P: Protocol> {
     /// The key of each call.
     touched: Vec<Touched>,
     answers: Vec<Pending<P::Answer>>,
-    has_writes: bool,
-    /// Some of them are no jobs.
-    has_data: bool,
+    /// The kind of the writes in the batch. A mix of kinds counts as `Data`, which every signal waits for.
+    kind: Option<WriteKind>,
     written_bytes: usize,
 }
 
@@ -47,8 +47,7 @@ impl<P: Protocol> PipelineBatch<P> {
             calls_max,
             touched: Vec::new(),
             answers: Vec::new(),
-            has_writes: false,
-            has_data: false,
+            kind: None,
             written_bytes: 0,
         }
     }
@@ -83,12 +82,15 @@ impl<P: Protocol> PipelineBatch<P> {
     fn push(&mut self, command: Command, may_write: bool) {
         let mut touched = touched(&command);
         touched.is_write |= may_write;
-        self.has_writes |= touched.is_write;
-        self.has_data |= touched.is_write && !is_job(&command);
+        if touched.is_write {
+            let kind = WriteKind::of(&command);
+            self.kind =
+                Some(if self.kind.is_none_or(|before| before == kind) { kind } else { WriteKind::Data });
+        }
         if let Command::Write(write) = &command {
             self.written_bytes += write.payload_bytes();
         }
-        let reply_is_bounded = touched.again.is_some();
+        let reply_is_bounded = touched.fetch.is_some();
         self.touched.push(touched);
         self.calls.push(Call { reply_is_bounded, ..Call::from(command) });
     }
@@ -98,23 +100,27 @@ impl<P: Protocol> PipelineBatch<P> {
     fn has_room_for(&self, commands: &Commands<P::Many>, may_write: bool) -> bool {
         match commands {
             Commands::None => true,
-            Commands::One(command) if self.has_data && is_job(command) => false,
-            Commands::One(command) => !self.is_in_use(command, may_write),
+            Commands::One(command) => !self.must_wait(command, may_write),
             Commands::Many(_) if self.calls.is_empty() => true,
             Commands::Many(many) => {
                 let room = self.calls_max - self.calls.len();
                 let mut fitting = 0;
                 many.clone().take(room + 1).all(|command| {
                     fitting += 1;
-                    fitting <= room && !self.is_in_use(&command, may_write)
+                    fitting <= room && !self.must_wait(&command, may_write)
                 })
             }
         }
     }
 
+    fn must_wait(&self, command: &Command, may_write: bool) -> bool {
+        let overtakes = |before: WriteKind| ![WriteKind::Data, before].contains(&WriteKind::of(command));
+        self.kind.is_some_and(overtakes) || self.is_in_use(command, may_write)
+    }
+
     fn is_in_use(&self, command: &Command, may_write: bool) -> bool {
         let is_write = may_write || matches!(command, Command::Write(_));
-        if !is_write && !self.has_writes {
+        if !is_write && self.kind.is_none() {
             return false;
         }
         let Some(key) = command.key() else { return false };
@@ -134,12 +140,15 @@ impl<P: Protocol> PipelineBatch<P> {
         &self.touched[place]
     }
 
-    /// The command that reads the reply of the command at this position again, if one can.
-    pub fn again(&self, place: usize) -> Option<Command> {
+    /// The command that gets the large reply of the command at this position, if there is one.
+    pub fn fetch(&self, place: usize) -> Option<Command> {
         let touched = &self.touched[place];
-        Some(match touched.again.as_ref()? {
-            Again::Record => Command::Read(Read::Get { key: touched.key.clone()? }),
-            Again::Operations(operations) => Command::Read(Read::Operations(operations.clone())),
+        Some(match touched.fetch.as_ref()? {
+            Fetch::Record => Command::Read(Read::Get { key: touched.key.clone()? }),
+            Fetch::Operations(operations) => Command::Read(Read::Operations(operations.clone())),
+            Fetch::Touch(expiry) => {
+                Command::Write(Write::GetAndTouch { key: touched.key.clone()?, expiry: *expiry })
+            }
         })
     }
 
@@ -158,24 +167,67 @@ impl<P: Protocol> PipelineBatch<P> {
     }
 }
 
-fn is_job(command: &Command) -> bool {
-    let adds = |act: &Act| {
-        matches!(
-            act,
-            Act::List(ListAct::Push { .. })
-                | Act::Stream(StreamAct::Add { .. })
-                | Act::SortedSet(SortedSetAct::Add { .. })
-        )
-    };
-    matches!(command, Command::Write(Write::Operations(all)) if all.has(adds))
+/// Classes of writes for ordering. Writes of one kind to different keys run concurrently.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum WriteKind {
+    Data,
+    /// Adds an element that a worker may be waiting for.
+    Push,
+    /// Removes a key or a named element, which may be a lock.
+    Delete,
+}
+
+impl WriteKind {
+    /// A read counts as `Data`: it waits for no write to another key.
+    fn of(command: &Command) -> WriteKind {
+        let Command::Write(write) = command else { return WriteKind::Data };
+        match write {
+            Write::Operations(all) if all.has(is_push) => WriteKind::Push,
+            Write::Operations(all) if all.has(is_delete) => WriteKind::Delete,
+            Write::Delete { .. }
+            | Write::Invalidate { .. }
+            | Write::Touch { expiry: Expiry::After(0), .. }
+            | Write::GetAndTouch { expiry: Expiry::After(0), .. } => WriteKind::Delete,
+            _ => WriteKind::Data,
+        }
+    }
+}
+
+fn is_push(act: &Act) -> bool {
+    matches!(
+        act,
+        Act::List(ListAct::Push { .. })
+            | Act::Stream(StreamAct::Add { .. })
+            | Act::SortedSet(SortedSetAct::Add { .. })
+    )
+}
+
+fn is_delete(act: &Act) -> bool {
+    matches!(
+        act,
+        Act::Key(KeyAct::Delete { .. } | KeyAct::Expire { expiry: Expiry::After(0) | Expiry::At(1), .. })
+            | Act::String(StringAct::GetAndDelete)
+            | Act::Hash(HashAct::Delete { .. })
+            | Act::Set(SetAct::Remove { .. })
+            | Act::SortedSet(SortedSetAct::Remove { .. })
+            | Act::List(ListAct::Remove { .. })
+    )
 }
 
 fn touched(command: &Command) -> Touched {
-    let again = match command {
-        Command::Read(Read::Get { .. })
-        | Command::Write(Write::GetAndTouch { .. } | Write::Adjust { .. }) => Some(Again::Record),
-        Command::Read(Read::Operations(operations)) => Some(Again::Operations(operations.clone())),
+    let fetch = match command {
+        Command::Read(Read::Get { .. }) => Some(Fetch::Record),
+        Command::Read(Read::Operations(operations)) => Some(Fetch::Operations(operations.clone())),
+        Command::Write(Write::GetAndTouch { expiry, .. }) => Some(Fetch::Touch(*expiry)),
         _ => None,
     };
-    Touched { key: command.key().cloned(), is_write: matches!(command, Command::Write(_)), again }
+    let update_only = match command {
+        Command::Write(Write::Adjust { key, adjustment }) if adjustment.initial.is_some() => {
+            let adjustment = Box::new(Adjustment { initial: None, ..**adjustment });
+            Some(Box::new(Command::Write(Write::Adjust { key: key.clone(), adjustment })))
+        }
+        _ => None,
+    };
+    let is_write = matches!(command, Command::Write(_));
+    Touched { key: command.key().cloned(), is_write, fetch, update_only }
 }

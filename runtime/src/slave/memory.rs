@@ -124,6 +124,11 @@ impl Memory {
         self.waiting.load(Ordering::Relaxed) > 0
     }
 
+    /// The whole budget, which is `slave_memory_bytes`.
+    pub fn total_bytes(&self) -> usize {
+        (self.common.units() + self.reserve.units()) * UNIT_BYTES
+    }
+
     /// Free bytes.
     pub fn free_bytes(&self) -> usize {
         (self.common.free.available_permits() + self.reserve.free.available_permits()) * UNIT_BYTES

@@ -3,14 +3,18 @@
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
-use tokio::io::{AsyncWrite, AsyncWriteExt};
+use tokio::io::AsyncWrite;
 
 /// Values from this size on are not copied.
 const SHARED_MIN_BYTES: usize = 16 * 1024;
 /// A larger buffer is released once it is empty.
 const KEEP_MAX_BYTES: usize = 16 * 1024;
+/// Most pieces in one system call.
+const SLICES_MAX: usize = 64;
 
 #[derive(Default)]
 pub(crate) struct Output {
@@ -76,22 +80,50 @@ impl Output {
         }
     }
 
-    /// Writes everything, with one system call if the client keeps up. Returns the number of bytes.
-    pub async fn write_to(&mut self, stream: &mut (impl AsyncWrite + Unpin)) -> io::Result<usize> {
-        let written = self.pieces.remaining() + self.buffer.len();
+    pub fn len(&self) -> usize {
+        self.pieces.remaining() + self.buffer.len()
+    }
+
+    /// Writes as much as the stream accepts in one call, and returns the number of bytes.
+    pub fn poll_write(
+        &mut self,
+        context: &mut Context<'_>,
+        stream: &mut (impl AsyncWrite + Unpin),
+    ) -> Poll<io::Result<usize>> {
         if self.pieces.0.is_empty() {
-            stream.write_all(&self.buffer).await?;
-        } else {
-            self.close_piece();
-            stream.write_all_buf(&mut self.pieces).await?;
+            let count = ready!(Pin::new(stream).poll_write(context, &self.buffer))?;
+            if count == self.buffer.len() {
+                self.clear();
+            } else {
+                self.buffer.advance(count);
+                self.close_piece();
+            }
+            return Poll::Ready(Ok(count));
         }
-        // TLS may have kept the end; a socket has nothing to flush.
-        stream.flush().await?;
+        self.close_piece();
+        let mut slices = [IoSlice::new(&[]); SLICES_MAX];
+        let filled = self.pieces.chunks_vectored(&mut slices);
+        let count = ready!(Pin::new(stream).poll_write_vectored(context, &slices[..filled]))?;
+        self.pieces.advance(count);
+        if self.is_empty() {
+            // The rest of the buffer would keep the allocation of the pieces alive.
+            self.buffer = BytesMut::new();
+        }
+        Poll::Ready(Ok(count))
+    }
+
+    /// Passes the unsent bytes to `receive` in order, and removes them.
+    pub fn drain(&mut self, mut receive: impl FnMut(&[u8])) {
+        self.pieces.0.iter().for_each(|piece| receive(piece));
+        receive(&self.buffer);
+        *self = Output::default();
+    }
+
+    fn clear(&mut self) {
         if self.buffer.capacity() > KEEP_MAX_BYTES {
             self.buffer = BytesMut::new();
         }
         self.buffer.clear();
-        Ok(written)
     }
 }
 
@@ -118,8 +150,10 @@ mod tests {
             let mut read = Vec::new();
             other.read_to_end(&mut read).await.map(|_| read)
         });
-        let count = output.write_to(&mut stream).await.unwrap();
-        assert!(output.is_empty());
+        let mut count = 0;
+        while !output.is_empty() {
+            count += std::future::poll_fn(|context| output.poll_write(context, &mut stream)).await.unwrap();
+        }
         drop(stream);
         let want = [b"asmall", &large[..], b"b", &large[..], b"c"].concat();
         assert!(reading.await.unwrap().unwrap() == want);

@@ -12,7 +12,7 @@ use std::time::Instant;
 use bytes::BytesMut;
 use dkc_core::config::PasswordHash;
 use dkc_core::ids::Namespace;
-use dkc_core::kv::{Command, Key, Operations, Reply};
+use dkc_core::kv::{Command, Expiry, Key, Operations, Reply};
 
 use super::admission::Admission;
 use super::databases::Databases;
@@ -22,7 +22,7 @@ use super::read_cache::ReadCache;
 use super::statistics::{Counters, Reset, Traffic};
 use super::timeouts::Timeouts;
 use super::upstream::{Dialect, Upstream};
-use crate::router::Router;
+use crate::router::{RouteError, Router};
 
 /// The outcome of one command.
 pub(crate) use crate::router::Outcome;
@@ -72,6 +72,11 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
         *outcome = next;
     }
 
+    /// The command to run when a command of this request has failed with `error`.
+    fn fallback(_answer: &Self::Answer, _touched: &Touched, _error: &RouteError) -> Option<Fallback> {
+        None
+    }
+
     /// Appends the reply to a request, or to a part of it. Called in request order.
     fn answer(&mut self, answer: &Self::Answer, part: Part<'_>, output: &mut Output) -> Flow;
 
@@ -87,6 +92,16 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
     /// There is no memory for the rest of the request at the beginning of the input: refuses it, and discards
     /// its remaining bytes. `Stop` ends the connection.
     fn refuse_unfinished(&mut self, input: &mut BytesMut, output: &mut Output) -> Flow;
+
+    /// Removes requests from the input without executing them, because the pipeline is too long. Returns how
+    /// many more errors the client has to get. `parse` is never called after this.
+    fn skip(&mut self, input: &mut BytesMut) -> usize;
+
+    /// Appends one of the errors that `skip` has counted.
+    fn write_skipped(&self, output: &mut Output);
+
+    /// Whether the request changes nothing, so that it can be dropped when the client has disconnected.
+    fn only_reads(request: &Self::Alone) -> bool;
 
     /// Whether the client gets more than answers: then its silence is not idleness, and `pushed` is waited
     /// for beside its requests.
@@ -109,6 +124,14 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
     fn waits_for_others(_request: &Self::Alone) -> bool {
         false
     }
+}
+
+/// A command that runs after another command on the same key has failed.
+pub(crate) enum Fallback {
+    /// The client still gets the error.
+    CleanUp(Command),
+    /// The client gets this command's reply, unless the key does not exist.
+    Retry(Command),
 }
 
 /// The result of parsing the beginning of the input.
@@ -166,20 +189,29 @@ impl<M: Iterator<Item = Command>> Iterator for Commands<M> {
 pub(crate) struct Touched {
     pub key: Option<Key>,
     pub is_write: bool,
-    /// How its reply can be read again; `None` if it cannot.
-    pub again: Option<Again>,
+    /// How to get a reply that was too large for the batch; `None` if the reply is always sent.
+    pub fetch: Option<Fetch>,
+    /// For an increment that creates a missing counter: the same increment without the initial value.
+    pub update_only: Option<Box<Command>>,
 }
 
-/// How the reply of a command can be read again without executing the command twice.
+/// The command that gets a large reply once memory is reserved for it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Again {
-    /// The reply is the record of the key.
+pub(crate) enum Fetch {
+    /// Repeats a read of the key's record.
     Record,
-    /// The command changes nothing.
+    /// Repeats operations that change nothing.
     Operations(Box<Operations>),
+    /// Runs a get-and-touch that was postponed. It has an effect, so it runs only once.
+    Touch(Expiry),
 }
 
 impl Touched {
+    /// Whether the reply may be dropped and read again.
+    pub fn is_repeatable(&self) -> bool {
+        matches!(self.fetch, Some(Fetch::Record | Fetch::Operations(_)))
+    }
+
     /// Empty for a command without a key.
     pub fn name(&self) -> &[u8] {
         self.key.as_ref().map_or(&[], |key| &key.bytes)

@@ -432,6 +432,9 @@ impl Write {
             Write::Delete { .. } | Write::Flush { .. } | Write::Touch { .. } | Write::GetAndTouch { .. } => {
                 true
             }
+            // A full memcached still updates existing records in place. A counter grows to 20 bytes at most.
+            Write::Increment { .. } | Write::Invalidate { .. } | Write::Win { .. } => true,
+            Write::Adjust { adjustment, .. } => adjustment.initial.is_none(),
             Write::Operations(all) => !all.has(quota::may_grow),
             _ => false,
         }

@@ -37,14 +37,14 @@ pub fn write_end(out: &mut BytesMut) {
 pub fn write_reply(out: &mut BytesMut, reply: &Reply) {
     let word: &[u8] = match reply {
         Reply::Stored { .. } => b"STORED\r\n",
-        Reply::NotStored => b"NOT_STORED\r\n",
+        // The parser refuses oversized values, so `TooLarge` is the result of an append or a prepend.
+        Reply::NotStored | Reply::TooLarge => b"NOT_STORED\r\n",
         Reply::Exists => b"EXISTS\r\n",
         Reply::NotFound => b"NOT_FOUND\r\n",
         Reply::Deleted => b"DELETED\r\n",
         Reply::Touched => b"TOUCHED\r\n",
         Reply::Done => b"OK\r\n",
         Reply::NotANumber => b"CLIENT_ERROR cannot increment or decrement non-numeric value\r\n",
-        Reply::TooLarge => b"SERVER_ERROR object too large for cache\r\n",
         Reply::Number { value, .. } => {
             put_decimal(out, *value);
             b"\r\n"

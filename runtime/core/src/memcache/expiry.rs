@@ -11,7 +11,8 @@ pub(super) fn expiry(word: &[u8]) -> Option<Expiry> {
 }
 
 pub(super) fn expiry_of(seconds: i64) -> Expiry {
-    let ms = u64::try_from(seconds).unwrap_or(0).saturating_mul(1000);
+    // Redis clients read the same record, and their times are signed.
+    let ms = u64::try_from(seconds.saturating_mul(1000)).unwrap_or(0);
     match seconds {
         0 => Expiry::Never,
         ..=RELATIVE_MAX_SECONDS => Expiry::After(ms),

@@ -1,8 +1,10 @@
 //! Answers a batch with missing values: ones too large to be sent unrequested, or without memory for them.
 //! Everything received after the first of them is released, and the values are read again in order, as many
 //! at a time as may be in flight, once there is memory for them and the replies before have been sent.
+//!
+//! *Invariant:* only the reply of a pure read is dropped and read again. A get-and-touch whose value is
+//! missing has not run yet (`touches`), and runs here once.
 
-use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -45,7 +47,7 @@ pub(super) async fn answer<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
     connection: &mut Connection<'_, P, S>,
     batch: &PipelineBatch<P>,
     mut outcomes: Vec<Outcome>,
-) -> io::Result<Flow> {
+) -> Flow {
     let mut flow = Flow::GoOn;
     for pending in batch.answers() {
         let mut of_this = Flow::GoOn;
@@ -55,9 +57,12 @@ pub(super) async fn answer<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
         }
         for place in pending.places.clone() {
             if is_missing(&outcomes[place]) {
+                if connection.socket.is_broken() && batch.touched(place).is_repeatable() {
+                    continue;
+                }
                 // Nothing may be held while waiting for memory.
                 let_go(batch, &mut outcomes, place);
-                connection.write().await?;
+                connection.write().await;
                 read_again(connection, batch, &mut outcomes, place).await;
             }
             // Only now: whatever is let go above is read once more, and would no longer say what has followed
@@ -73,7 +78,7 @@ pub(super) async fn answer<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
             flow = of_this;
         }
     }
-    Ok(flow)
+    flow
 }
 
 pub(super) fn is_missing(outcome: &Outcome) -> bool {
@@ -84,7 +89,7 @@ pub(super) fn is_missing(outcome: &Outcome) -> bool {
 fn let_go<P: Protocol>(batch: &PipelineBatch<P>, outcomes: &mut [Outcome], place: usize) {
     for (at, outcome) in outcomes.iter_mut().enumerate().skip(place) {
         let bytes = outcome.as_ref().map_or(0, Reply::value_bytes);
-        if bytes > UNCOUNTED_MAX_BYTES && batch.again(at).is_some() {
+        if bytes > UNCOUNTED_MAX_BYTES && batch.touched(at).is_repeatable() {
             *outcome = Err(RouteError::NoRoom { bytes });
         }
     }
@@ -134,8 +139,8 @@ async fn read_again<P: Protocol, S>(
     }
 }
 
-/// Reads the missing values from `place` on that may be in flight together. A get-and-touch has touched its
-/// record already, which is then read like any other. `Break` if another attempt is pointless.
+/// Reads the missing values from `place` on that may be in flight together. `Break` if another attempt is
+/// pointless.
 async fn read_from<P: Protocol, S>(
     connection: &Connection<'_, P, S>,
     batch: &PipelineBatch<P>,
@@ -151,11 +156,22 @@ async fn read_from<P: Protocol, S>(
         share.settle(0);
         return ControlFlow::Break(());
     };
-    let call = |place: &usize| Call::from(batch.again(*place).expect("only such are grouped"));
+    let call = |place: &usize| Call::from(batch.fetch(*place).expect("only such are grouped"));
     let calls = places.iter().map(call).collect();
     let taken = ValueReservation::new(share.clone(), bytes);
     let read = connection.service.router.execute_admitted(calls, Some(taken)).await;
-    places.into_iter().zip(read).for_each(|(place, outcome)| outcomes[place] = outcome);
+    let mut writes = Vec::new();
+    for (place, outcome) in places.into_iter().zip(read) {
+        outcomes[place] = outcome;
+        if !batch.touched(place).is_repeatable() {
+            writes.extend(batch.fetch(place).map(|command| (command, place)));
+        }
+    }
+    writes.iter().for_each(|(command, _)| connection.service.note_write(command));
+    if let Some(upstream) = &connection.service.upstream {
+        let done: Vec<_> = writes.iter().map(|(command, place)| (command, &outcomes[*place])).collect();
+        upstream.tell_written(done.into_iter()).await;
+    }
     ControlFlow::Continue(())
 }
 
@@ -166,7 +182,7 @@ fn group<P: Protocol>(batch: &PipelineBatch<P>, outcomes: &[Outcome], place: usi
     for at in (place..outcomes.len()).filter(|at| is_missing(&outcomes[*at])) {
         let bytes = value_bytes(&outcomes[at]);
         let fits = places.is_empty() || sum_bytes + bytes <= IN_FLIGHT_MAX_BYTES;
-        if !fits || batch.again(at).is_none() {
+        if !fits || batch.touched(at).fetch.is_none() {
             break;
         }
         places.push(at);

@@ -1,8 +1,15 @@
 //! One connection of an application: everything received in one read is parsed, sent together, and
 //! answered in order with one write. One task per connection, none per command.
+//!
+//! *Invariant:* a write that was received whole is executed even if the client has disconnected.
 
+mod backlog;
+mod fallback;
 pub(super) mod large_replies;
 mod recache;
+mod sending;
+mod socket;
+mod touches;
 mod upstream_first;
 mod window;
 
@@ -12,19 +19,20 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use dkc_core::kv::{Record, Reply};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use dkc_core::kv::{Command, Record, Reply};
+use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::admission::Admission;
 use super::batch::PipelineBatch;
 use super::memory::Share;
 use super::output::Output;
-use super::protocol::{Flow, Outcome, Parsed, Protocol, Request, Service};
+use super::protocol::{Commands, Flow, Outcome, Parsed, Protocol, Request, Service};
 use super::read_cache::ReadCache;
 use super::statistics::add;
 use super::timeouts::{WaitState, WaitsFor};
 use crate::router::{AdmitValue, Call};
 use large_replies::{ValueReservation, is_missing};
+use socket::Socket;
 use window::Window;
 
 /// Buffer for one read of small requests; an idle connection keeps no more.
@@ -48,7 +56,7 @@ pub(super) async fn serve<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
 ) -> io::Result<()> {
     let _counted = service.traffic.connection();
     let mut connection = Connection {
-        stream,
+        socket: Socket::new(stream),
         service,
         share,
         noted,
@@ -57,12 +65,12 @@ pub(super) async fn serve<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
         output: Output::default(),
         held: None,
         window: Window::default(),
+        skipped: None,
     };
     let killed = connection.protocol.killed();
     let serving = async {
         while !connection.is_over() && connection.step().await? {}
-        connection.write().await?;
-        connection.stream.shutdown().await
+        connection.close().await
     };
     tokio::select! {
         biased;
@@ -71,19 +79,19 @@ pub(super) async fn serve<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
-/// Waits until the client disconnects. Keeps a bounded amount of input meanwhile.
-async fn closed<S: AsyncRead + Unpin>(stream: &mut S, input: &mut BytesMut) {
-    while input.len() < READ_BYTES {
-        input.reserve(1);
-        if !matches!(stream.read_buf(input).await, Ok(1..)) {
-            return;
+/// Whether the request changes nothing.
+fn only_reads<P: Protocol>(request: &Request<P>) -> bool {
+    let is_read = |command: &Command| matches!(command, Command::Read(_));
+    !P::may_write(&request.answer)
+        && match &request.commands {
+            Commands::None => true,
+            Commands::One(command) => is_read(command),
+            Commands::Many(many) => many.clone().all(|command| is_read(&command)),
         }
-    }
-    std::future::pending().await
 }
 
 pub(super) struct Connection<'a, P: Protocol, S> {
-    stream: S,
+    socket: Socket<S>,
     pub service: &'a Service<P>,
     pub share: Arc<Share>,
     noted: Arc<WaitState>,
@@ -93,6 +101,8 @@ pub(super) struct Connection<'a, P: Protocol, S> {
     /// A parsed request, or the rest of one, that waits for the batch before it.
     held: Option<Request<P>>,
     window: Window,
+    /// Set once the pipeline was too long: the number of errors that the client still has to get.
+    skipped: Option<usize>,
 }
 
 /// The next action after a batch.
@@ -115,30 +125,41 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
     async fn step(&mut self) -> io::Result<bool> {
         let mut batch = PipelineBatch::new(self.window.calls_max());
         let next = self.fill(&mut batch);
-        self.carry_out(batch).await?;
+        self.carry_out(batch).await;
         // Also before a request that runs alone: it may wait for a long time.
-        self.write().await?;
+        self.write().await;
         match next {
+            Next::Read(_) if self.skipped.is_some() => Ok(false),
             Next::Read(bytes_min) => self.read(bytes_min).await,
             Next::GoOn => Ok(true),
-            Next::Alone(request) => {
-                let waits_for_others = P::waits_for_others(&request);
-                self.note(if waits_for_others { WaitsFor::Others } else { WaitsFor::Nothing });
-                if !waits_for_others {
-                    self.protocol.alone(request, &self.share, &mut self.output).await;
-                    return self.write().await.map(|()| true);
-                }
-                let is_closed = tokio::select! {
-                    () = self.protocol.alone(request, &self.share, &mut self.output) => false,
-                    () = closed(&mut self.stream, &mut self.input) => true,
-                };
-                if is_closed {
-                    return Ok(false);
-                }
-                self.write().await.map(|()| true)
-            }
+            Next::Alone(request) => Ok(self.run_alone(request).await),
             Next::Close => Ok(false),
         }
+    }
+
+    /// False if the connection has to end.
+    async fn run_alone(&mut self, request: P::Alone) -> bool {
+        if P::waits_for_others(&request) {
+            // No reply may stay behind while the request waits.
+            self.flush().await;
+            if let Some(skipped) = &mut self.skipped {
+                *skipped += 1;
+                return false;
+            }
+            if self.socket.is_broken() {
+                return false;
+            }
+            self.note(WaitsFor::Others);
+            tokio::select! {
+                () = self.protocol.alone(request, &self.share, &mut self.output) => {}
+                () = self.socket.closed(&mut self.input, READ_BYTES) => return false,
+            }
+        } else if !(self.socket.is_broken() && P::only_reads(&request)) {
+            self.note(WaitsFor::Nothing);
+            self.protocol.alone(request, &self.share, &mut self.output).await;
+        }
+        self.write().await;
+        true
     }
 
     /// Adds requests to a batch until the next one does not fit.
@@ -149,6 +170,7 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
             }
             let request = match self.held.take() {
                 Some(request) => request,
+                None if self.skipped.is_some() => return Next::Close,
                 None => match self.protocol.parse(&mut self.input) {
                     Parsed::Request(request) => request,
                     Parsed::NeedMore { bytes_min } => return Next::Read(bytes_min),
@@ -156,6 +178,9 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
                     Parsed::Close => return Next::Close,
                 },
             };
+            if self.socket.is_broken() && only_reads(&request) {
+                continue;
+            }
             self.held = batch.offer(request);
             if self.held.is_some() {
                 return Next::GoOn;
@@ -163,9 +188,9 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
         }
     }
 
-    async fn carry_out(&mut self, mut batch: PipelineBatch<P>) -> io::Result<()> {
+    async fn carry_out(&mut self, mut batch: PipelineBatch<P>) {
         if batch.answers().is_empty() {
-            return Ok(());
+            return;
         }
         self.note(WaitsFor::Nothing);
         let calls = batch.take_calls();
@@ -179,16 +204,19 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
             outcomes
         };
         self.window.learn(&outcomes);
+        if outcomes.iter().any(Result::is_err) {
+            // In a box, so that connections do not pay for a rare case.
+            Box::pin(fallback::carry_out(self, &batch, &mut outcomes)).await;
+        }
         let flow = if !outcomes.iter().any(is_missing) {
             recache::carry_out(self, &batch, 0..outcomes.len(), &mut outcomes).await;
             self.answer(&batch, outcomes)
         } else {
-            large_replies::answer(self, &batch, outcomes).await?
+            large_replies::answer(self, &batch, outcomes).await
         };
         if flow == Flow::Stop {
             self.held = None;
         }
-        Ok(())
     }
 
     /// With the upstream, if the pair has one. `requests`: the places of their calls.
@@ -234,8 +262,15 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
         cached.into_iter().map(outcome).collect()
     }
 
+    async fn ask(&self, calls: Vec<Call>) -> Vec<Outcome> {
+        if calls.iter().any(touches::needs_size) {
+            return Box::pin(touches::ask(self, calls)).await;
+        }
+        self.route(calls).await
+    }
+
     /// Values are requested without a size bound only if memory is free now for their expected size.
-    async fn ask(&self, mut calls: Vec<Call>) -> Vec<Outcome> {
+    async fn route(&self, mut calls: Vec<Call>) -> Vec<Outcome> {
         let (router, share) = (&self.service.router, &self.share);
         if let Some(bytes) = self.window.expected_bytes(&calls)
             && let Some(_turn) = self.service.memory.try_turn(bytes)
@@ -273,7 +308,7 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
             if !self.has_room_for(self.input.len() + wanted).await {
                 let flow = self.protocol.refuse_unfinished(&mut self.input, &mut self.output);
                 self.share.settle(0);
-                self.write().await?;
+                self.write().await;
                 return Ok(flow == Flow::GoOn);
             }
             self.input.reserve(wanted);
@@ -282,12 +317,12 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
         let count = if self.protocol.is_subscribed() && !is_begun {
             self.note(WaitsFor::Others);
             tokio::select! {
-                count = self.stream.read_buf(&mut self.input) => count?,
+                count = self.socket.read(&mut self.input) => count?,
                 flow = self.protocol.pushed(&mut self.output) => return Ok(flow == Flow::GoOn),
             }
         } else {
             self.note(if is_begun { WaitsFor::Rest } else { WaitsFor::Request });
-            self.stream.read_buf(&mut self.input).await?
+            self.socket.read(&mut self.input).await?
         };
         add(&self.service.traffic.counters.bytes_read, count as u64);
         Ok(count > 0)
@@ -301,19 +336,6 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
         self.note(WaitsFor::Nothing);
         let before = self.share.used_bytes();
         self.share.take((bytes * COPIES).saturating_sub(before), ROOM_TIMEOUT).await
-    }
-
-    /// Sends the replies and releases them.
-    pub async fn write(&mut self) -> io::Result<()> {
-        if !self.output.is_empty() {
-            self.note(WaitsFor::Taking);
-            let count = self.output.write_to(&mut self.stream).await?;
-            add(&self.service.traffic.counters.bytes_written, count as u64);
-        }
-        let input_bytes = self.input.capacity().max(self.input.len());
-        let is_large = input_bytes > BUFFER_KEEP_BYTES;
-        self.share.settle(if is_large { input_bytes * COPIES } else { 0 });
-        Ok(())
     }
 
     fn note(&self, waiting: WaitsFor) {

@@ -20,10 +20,13 @@ pub(super) async fn carry_out<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
     among: Range<usize>,
     outcomes: &mut [Outcome],
 ) {
+    let mut failed = Vec::new();
     for _ in 0..ROUNDS_MAX {
         let (mut places, mut calls) = (Vec::new(), Vec::new());
         for pending in batch.answers() {
-            for place in pending.places.clone().filter(|place| among.contains(place)) {
+            for place in
+                pending.places.clone().filter(|place| among.contains(place) && !failed.contains(place))
+            {
                 let Ok(reply) = &outcomes[place] else { continue };
                 if let Some(next) = P::next(&pending.answer, batch.touched(place), reply) {
                     places.push((place, &pending.answer));
@@ -36,6 +39,9 @@ pub(super) async fn carry_out<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
         }
         let told = connection.execute_through(calls, std::iter::empty()).await;
         for ((place, answer), next) in places.into_iter().zip(told) {
+            if next.is_err() {
+                failed.push(place);
+            }
             P::follow(answer, &mut outcomes[place], next);
         }
     }

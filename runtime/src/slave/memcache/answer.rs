@@ -7,7 +7,7 @@ use dkc_core::memcache::{
 };
 
 use super::statistics::WriteKind;
-use super::{Answer, Memcache, VERSION, binary};
+use super::{Answer, Memcache, VERSION, binary, is_full};
 use crate::clock;
 use crate::router::RouteError;
 use crate::slave::output::Output;
@@ -27,7 +27,7 @@ pub(super) fn answer(
         Answer::Text(text) => output.put(text),
         Answer::Version => write_version(output.buffer(), VERSION),
         Answer::Meta { ref meta, kind } => answer_meta(service, meta, kind, part, output),
-        Answer::Write { kind, noreply } => answer_write(service, &part, kind, noreply, output),
+        Answer::Write { kind, noreply, .. } => answer_write(service, &part, kind, noreply, output),
         Answer::Unstored { why, noreply } => match &part.outcomes[0] {
             _ if noreply => {}
             Ok(_) => output.put(why),
@@ -57,7 +57,7 @@ fn answer_write(
     match outcome {
         _ if noreply => {}
         Ok(reply) => write_reply(output.buffer(), reply),
-        Err(error) => answer_error(error, &service.traffic, output),
+        Err(error) => answer_write_error(error, Some(kind), &service.traffic, output),
     }
 }
 
@@ -73,7 +73,7 @@ fn answer_meta(
     add(&statistics.commands.cmd_meta, 1);
     let reply = match &mut part.outcomes[0] {
         Ok(reply) => reply,
-        Err(error) => return answer_error(error, &service.traffic, output),
+        Err(error) => return answer_write_error(error, kind, &service.traffic, output),
     };
     if meta.verb == Verb::Get {
         statistics.count_get(key, matches!(reply, Reply::Record(_)));
@@ -127,6 +127,17 @@ fn answer_get(
         write_end(output.buffer());
     }
     Flow::GoOn
+}
+
+/// Clients recognize a full cache by memcached's exact words.
+fn answer_write_error(error: &RouteError, kind: Option<WriteKind>, traffic: &Traffic, output: &mut Output) {
+    let text = match kind.filter(|_| is_full(error)) {
+        Some(WriteKind::Store | WriteKind::Cas) => "out of memory storing object",
+        Some(WriteKind::Increment | WriteKind::Decrement) => "Out of memory allocating new item",
+        _ => return answer_error(error, traffic, output),
+    };
+    traffic.count_failure(false);
+    write_server_error(output.buffer(), text);
 }
 
 pub(super) fn answer_error(error: &RouteError, traffic: &Traffic, output: &mut Output) {

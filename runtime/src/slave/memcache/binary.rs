@@ -10,7 +10,7 @@ use dkc_core::memcache::binary::{
 use super::flush::flush_all;
 use super::statistics::WriteKind;
 use super::stats::stats;
-use super::{Alone, Answer, Memcache, VERSION};
+use super::{Alone, Answer, Memcache, VERSION, is_full};
 use crate::clock;
 use crate::router::RouteError;
 use crate::slave::admission::Admission;
@@ -81,7 +81,17 @@ pub(super) fn answer(
     output: &mut Output,
 ) {
     if let Some(Err(error)) = part.outcomes.first() {
-        return answer_error(service, head, error, output.buffer());
+        if !is_full(error) {
+            return answer_error(service, head, error, output.buffer());
+        }
+        let text = match form {
+            Form::Command(Some(WriteKind::Increment | WriteKind::Decrement)) => {
+                "Out of memory allocating new item"
+            }
+            _ => "Out of memory allocating item",
+        };
+        service.traffic.count_failure(false);
+        return write_failure(output.buffer(), head, Status::OutOfMemory, text);
     }
     let kind = match form {
         Form::Command(kind) => kind,

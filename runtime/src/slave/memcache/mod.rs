@@ -14,24 +14,31 @@ mod upstream;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use dkc_core::kv::{Command, Expiry, Key, Read, Reply, Winner, Write};
-use dkc_core::memcache::binary::{BINARY_REQUEST, BinaryParser, Head, Packet};
+use dkc_core::kv::quota::NO_SPACE;
+use dkc_core::kv::{Command, Expiry, Key, Read, Reply, StoreMode, Winner, Write};
+use dkc_core::memcache::binary::{BINARY_REQUEST, BinaryParser, Head, Packet, Status, write_failure};
 use dkc_core::memcache::{
-    Detail, Keys, LOGGED_IN, Login, LoginParser, Meta, Parsed as Found, Parser, RequestKind, WRONG_LOGIN,
+    Detail, Keys, LOGGED_IN, Login, LoginParser, Meta, Parsed as Found, Parser, RequestKind, Verb,
+    WRONG_LOGIN, write_server_error,
 };
 
 use super::admission::Admission;
 use super::memory::Share;
 use super::output::Output;
-use super::protocol::{Commands, Flow, Outcome, Parsed, Part, Protocol, Request, Service, Touched};
+use super::protocol::{Commands, Fallback, Flow, Outcome, Parsed, Part, Protocol, Request, Service, Touched};
 use super::upstream::Dialect;
 use crate::clock;
+use crate::router::RouteError;
 use listing::Walk;
 use statistics::{Statistics, WriteKind};
 
 /// The reply to `version`: the compatible release of memcached, because clients check its digits for
 /// supported commands, then our own.
 pub(super) const VERSION: &str = concat!("1.6.18-dkcd.", env!("CARGO_PKG_VERSION"));
+
+/// The error for the first request that is skipped.
+const PIPELINE_TOO_LONG: &str = "out of memory: the pipeline is too long, and this and all later commands were not \
+    executed; read replies sooner or raise slave_memory_bytes";
 
 /// One connection.
 pub(super) struct Memcache {
@@ -47,6 +54,10 @@ pub(super) struct Memcache {
     /// What became of a value that there was no memory for, to be carried out next.
     refused: Option<Found>,
     refused_packet: Option<Packet>,
+    /// The error for a pipeline that is too long has been counted.
+    has_skipped: bool,
+    /// The packet that gets this error.
+    skipped_packet: Option<Head>,
 }
 
 /// How a request is answered.
@@ -60,6 +71,8 @@ pub(super) enum Answer {
     },
     Write {
         kind: WriteKind,
+        /// A plain `set`, which removes the old value if the new one cannot be stored.
+        is_set: bool,
         noreply: bool,
     },
     /// Of a value that was not stored; what the key held is removed.
@@ -134,6 +147,8 @@ impl Protocol for Memcache {
             walk: None,
             refused: None,
             refused_packet: None,
+            has_skipped: false,
+            skipped_packet: None,
         }
     }
 
@@ -188,8 +203,28 @@ impl Protocol for Memcache {
             (Answer::Meta { meta, .. }, Ok(reply), Ok(next)) => meta.follow(reply, next, clock::now_ms()),
             // The value can be had all the same; another reader makes it anew.
             (_, Ok(Reply::Record(record)), Err(_)) => record.recache.winner = Winner::Other,
+            // A full memcached answers `mg N` with a plain miss.
+            (_, Ok(Reply::NotFound), Err(error)) if is_full(&error) => {}
             (_, _, next) => *outcome = next,
         }
+    }
+
+    /// A full memcached removes the value that a `set` could not replace, and still updates counters.
+    fn fallback(answer: &Answer, touched: &Touched, error: &RouteError) -> Option<Fallback> {
+        if !is_full(error) {
+            return None;
+        }
+        if let Some(update) = &touched.update_only {
+            return Some(Fallback::Retry(Command::clone(update)));
+        }
+        let is_set = match answer {
+            Answer::Write { is_set, .. } => *is_set,
+            Answer::Meta { meta, .. } => meta.verb == Verb::Set,
+            Answer::Packet(head, binary::Form::Command(_)) => head.is_set(),
+            _ => false,
+        };
+        let key = touched.key.clone().filter(|_| is_set)?;
+        Some(Fallback::CleanUp(Command::Write(Write::Delete { key, version: None })))
     }
 
     fn answer(&mut self, answer: &Answer, part: Part<'_>, output: &mut Output) -> Flow {
@@ -216,6 +251,35 @@ impl Protocol for Memcache {
             None => Flow::Stop,
         }
     }
+
+    /// Only the first request gets an error: memcached clients stop at the first one.
+    fn skip(&mut self, input: &mut BytesMut) -> usize {
+        if let (false, Some(parser)) = (self.has_skipped, &mut self.binary) {
+            let packet = self.refused_packet.take().unwrap_or_else(|| parser.next(input, true));
+            let packet = match packet {
+                Packet::NeedMore { .. } => parser.refuse_value(input),
+                whole => Some(whole),
+            };
+            match packet {
+                Some(Packet::Request(head, _)) => self.skipped_packet = Some(head),
+                Some(Packet::Close) => self.has_skipped = true,
+                Some(Packet::NeedMore { .. }) | None => return 0,
+            }
+        }
+        input.clear();
+        usize::from(!std::mem::replace(&mut self.has_skipped, true))
+    }
+
+    fn write_skipped(&self, output: &mut Output) {
+        match self.skipped_packet {
+            Some(head) => write_failure(output.buffer(), head, Status::OutOfMemory, PIPELINE_TOO_LONG),
+            None => write_server_error(output.buffer(), PIPELINE_TOO_LONG),
+        }
+    }
+
+    fn only_reads(request: &Alone) -> bool {
+        matches!(request, Alone::List(_))
+    }
 }
 
 impl Memcache {
@@ -232,6 +296,11 @@ impl Memcache {
             Login::Close => Parsed::Close,
         }
     }
+}
+
+/// Whether a write was refused because of a quota or a full disk.
+fn is_full(error: &RouteError) -> bool {
+    matches!(error, RouteError::Refused(why) if why.starts_with(NO_SPACE))
 }
 
 /// The answer is known.
@@ -251,7 +320,8 @@ fn understood(kind: RequestKind, noreply: bool) -> Parsed<Memcache> {
         }
         RequestKind::Write(write) => {
             let kind = WriteKind::of(&write);
-            (Commands::One(Command::Write(write)), Answer::Write { kind, noreply })
+            let is_set = matches!(write, Write::Store { mode: StoreMode::Set, .. });
+            (Commands::One(Command::Write(write)), Answer::Write { kind, is_set, noreply })
         }
         RequestKind::Unstored { key, why } => {
             let delete = Command::Write(Write::Delete { key, version: None });

@@ -8,9 +8,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dkc_core::kv::Value;
 use dkc_core::kv::number::parse_exact;
+use dkc_core::kv::{Fault, Value};
 use dkc_core::resp::acl::{DEFAULT, commands_in};
+use dkc_core::tablet::ANSWER_MAX_BYTES;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
@@ -233,7 +234,15 @@ impl Resp {
                 .collect::<Result<_, _>>()?,
             _ => self.chosen(words, false)?,
         };
-        Ok(Value::Text(all.iter().map(|client| self.client_line(client)).collect::<String>().into()))
+        let mut lines = String::new();
+        for client in &all {
+            lines += &self.client_line(client);
+            // Names can be long, and an id can be given many times.
+            if lines.len() > ANSWER_MAX_BYTES {
+                return Ok(Value::Fault(Fault::AnswerTooLarge));
+            }
+        }
+        Ok(Value::Text(lines.into()))
     }
 
     pub(super) fn kill_clients(&mut self, words: &[Bytes]) -> CommandResult {

@@ -65,6 +65,8 @@ const SYNTAX: &str = "ERR syntax error";
 const BEFORE_LOGIN_MAX_BYTES: usize = 16 * 1024;
 const NO_ROOM: &str = "OOM command not allowed: no memory for it in this slave (slave_memory_bytes)";
 
+const PIPELINE_TOO_LONG: &str = "OOM the pipeline is too long, and this command was not executed; read replies sooner or raise slave_memory_bytes";
+
 /// Of all connections of a pair.
 #[derive(Default)]
 pub(super) struct Common {
@@ -152,8 +154,22 @@ pub(super) enum Alone {
     Subscription(Subscription),
 }
 
-/// The commands of a request on several keys.
-pub(super) type Many = std::vec::IntoIter<Command>;
+/// The commands of a request on several keys. Every batch clones it, so a clone must not copy the commands.
+#[derive(Clone)]
+pub(super) struct Many {
+    commands: Arc<Vec<Command>>,
+    taken: usize,
+}
+
+impl Iterator for Many {
+    type Item = Command;
+
+    fn next(&mut self) -> Option<Command> {
+        let command = self.commands.get(self.taken)?.clone();
+        self.taken += 1;
+        Some(command)
+    }
+}
 
 impl Protocol for Resp {
     type Statistics = Statistics;
@@ -221,6 +237,35 @@ impl Protocol for Resp {
         }
         resp::write_error(output.buffer(), NO_ROOM);
         Flow::Stop
+    }
+
+    /// Every command gets an error, because Redis clients read one reply per command before they report any.
+    fn skip(&mut self, input: &mut BytesMut) -> usize {
+        let mut count = usize::from(self.held.take().is_some());
+        loop {
+            match self.parser.next(input) {
+                resp::Parsed::Command(_) | resp::Parsed::TooLarge | resp::Parsed::NoRoom => count += 1,
+                // The rest of an unfinished command is discarded as it arrives.
+                resp::Parsed::NeedMore { .. } if self.parser.refuse(input) => {}
+                resp::Parsed::NeedMore { .. } => return count,
+                resp::Parsed::Broken(_) | resp::Parsed::Foreign => {
+                    input.clear();
+                    return count;
+                }
+            }
+        }
+    }
+
+    fn write_skipped(&self, output: &mut Output) {
+        resp::write_error(output.buffer(), PIPELINE_TOO_LONG);
+    }
+
+    fn only_reads(request: &Alone) -> bool {
+        match request {
+            Alone::Operation(operation) | Alone::Matching { operation, .. } => !operation.act.is_write(),
+            Alone::Server(request) => matches!(request, resp::Request::Scan(_) | resp::Request::Keys { .. }),
+            _ => false,
+        }
     }
 
     fn is_subscribed(&self) -> bool {
@@ -475,7 +520,7 @@ impl Resp {
             operations.into_iter().map(|operation| command(&self.namespace, operation)).collect();
         let count = commands.len();
         Parsed::Request(Request {
-            commands: Commands::Many(commands.into_iter()),
+            commands: Commands::Many(Many { commands: Arc::new(commands), taken: 0 }),
             answer: Answer::Gathered(gather, count),
         })
     }

@@ -107,7 +107,11 @@ impl Resp {
             }
             resp::Request::Operation(operation) => Queued::Operation(operation),
             resp::Request::Blocking(blocking) => Queued::Operation(blocking.operation),
-            resp::Request::Known(value) => Queued::Known(value),
+            resp::Request::Known(value) => {
+                // `ECHO` and `PING` keep their argument until `EXEC`.
+                self.transaction.queued_bytes += bytes;
+                Queued::Known(value)
+            }
             resp::Request::Unwatch => Queued::Known(Value::OKAY),
             resp::Request::Subscription(_)
             | resp::Request::Replies(_)

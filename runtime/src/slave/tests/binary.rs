@@ -8,12 +8,12 @@ use super::passwords::{connect, rest};
 use super::*;
 
 const PIPELINE_MAX: u64 = 40;
-const NOOP: u8 = 0x0a;
+pub(super) const NOOP: u8 = 0x0a;
 /// Opaque of the packet that ends a pipeline.
-const END: u32 = u32::MAX;
+pub(super) const END: u32 = u32::MAX;
 
 /// Extras and a key, or nothing, and a value.
-fn packet(opcode: u8, opaque: u32, version: u64, parts: [&[u8]; 3]) -> Vec<u8> {
+pub(super) fn packet(opcode: u8, opaque: u32, version: u64, parts: [&[u8]; 3]) -> Vec<u8> {
     let [extras, key, value] = parts;
     let mut bytes = vec![0x80, opcode];
     bytes.extend((key.len() as u16).to_be_bytes());
@@ -55,7 +55,10 @@ fn request(random: &mut Random, sent: u32) -> (Vec<u8>, bool) {
 }
 
 /// One answer after the other, up to that of the last packet.
-async fn answers(stream: &mut (impl AsyncReadExt + AsyncWriteExt + Unpin), sent: &[u8]) -> Vec<String> {
+pub(super) async fn answers(
+    stream: &mut (impl AsyncReadExt + AsyncWriteExt + Unpin),
+    sent: &[u8],
+) -> Vec<String> {
     stream.write_all(sent).await.unwrap();
     let mut got = Vec::new();
     let reading = async {

@@ -5,9 +5,12 @@ mod binary;
 mod budget;
 mod differential;
 mod extremes;
+mod full;
 mod near;
+mod order;
 mod pairs;
 mod passwords;
+mod pipelines;
 mod recache;
 mod redis;
 mod redis_fixed;
@@ -256,7 +259,7 @@ async fn limits_are_memcacheds() {
     slave.check(&set(&large), "STORED\r\n").await;
     let block = format!("VALUE large 0 {}\r\n{large}\r\nEND\r\n", large.len());
     slave.check("get large\r\n", &block).await;
-    slave.check("append large 0 0 1\r\nx\r\n", "SERVER_ERROR object too large for cache\r\n").await;
+    slave.check("append large 0 0 1\r\nx\r\n", "NOT_STORED\r\n").await;
 }
 
 #[tokio::test]

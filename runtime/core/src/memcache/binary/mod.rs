@@ -33,6 +33,13 @@ pub struct Head {
     opaque: u32,
 }
 
+impl Head {
+    /// Whether the request is a `set`, with or without a cas value.
+    pub fn is_set(self) -> bool {
+        matches!(Opcode::of(self.opcode), Some((Opcode::Set, _)))
+    }
+}
+
 /// Without its quiet form.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Opcode {

@@ -24,9 +24,9 @@ pub fn write_meta(out: &mut BytesMut, meta: &Meta, reply: &Reply, usage: Usage, 
         (Verb::Set | Verb::Delete, Reply::Stored { .. } | Reply::Deleted) if meta.is_quiet => {}
         (Verb::Set, Reply::Stored { version }) => write_short(out, meta, b"HD", Some(*version)),
         (Verb::Delete, Reply::Stored { .. } | Reply::Deleted) => write_short(out, meta, b"HD", None),
-        (verb, Reply::NotStored | Reply::Exists | Reply::NotFound) => {
+        (verb, Reply::NotStored | Reply::TooLarge | Reply::Exists | Reply::NotFound) => {
             let code: &[u8; 2] = match reply {
-                Reply::NotStored => b"NS",
+                Reply::NotStored | Reply::TooLarge => b"NS",
                 Reply::Exists => b"EX",
                 _ => b"NF",
             };

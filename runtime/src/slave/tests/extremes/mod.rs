@@ -3,6 +3,7 @@
 //! that answers an error must not have changed any data.
 
 mod fuzz;
+mod handlers;
 mod memcached;
 mod redis;
 
