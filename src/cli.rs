@@ -80,6 +80,8 @@ pub enum Command {
     Shrink(shrink::Args),
     Replace(replace::Args),
     Rescue(rescue::Args),
+    #[command(subcommand)]
+    Repair(repair::Args),
     Detach(detach::Args),
     Attach(attach::Args),
     Autoscale(autoscale::Args),

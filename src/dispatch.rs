@@ -52,6 +52,7 @@ impl Command {
             | Command::Shrink(_)
             | Command::Replace(_)
             | Command::Rescue(_)
+            | Command::Repair(_)
             | Command::Detach(_)
             | Command::Attach(_)
             | Command::Autoscale(_)
@@ -116,6 +117,7 @@ pub async fn dispatch(session: &mut Session, command: Command) -> Result<(), Com
         Command::Shrink(args) => shrink::run(session, args).await,
         Command::Replace(args) => replace::run(session, args).await,
         Command::Rescue(args) => rescue::run(session, args).await,
+        Command::Repair(args) => repair::run(session, args).await,
         Command::Detach(args) => detach::run(session, args).await,
         Command::Attach(args) => attach::run(session, args).await,
         Command::Autoscale(args) => autoscale::run(session, args).await,
@@ -176,7 +178,7 @@ mod tests {
         backup schedule --every daily; backup schedule remove -n c0; restore -n c0 --backup b; recover -n c0; push h f d
         tls rotate; tls revoke --slave 0; authority export --to f; authority import --from f; token issue
         token revoke 0b1e7c1c-6f0f-4f0e-9d55-3f2b8d0c7a01; join --token f; adopt slave --id 0; fetch h; resume; playground down
-        playground list";
+        playground list; repair skip --tablet 0 --entry 1; repair rebuild --tablet 0 --no 1";
     /// Act at once, and refuse `--dry-run`.
     const REFUSE: &str = "
         data; data set k v; data rm k; data rename k l; data incr k; data decr k; data touch k; data export --to f

@@ -27,6 +27,7 @@ pub mod parameters;
 pub mod plan;
 pub mod problem;
 pub mod render;
+pub mod replicas;
 pub mod ring_facts;
 pub mod secrets;
 pub mod show;

@@ -35,6 +35,21 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot write its log"
           description: "It acknowledges nothing; most likely its disk is full. See: dkc status cluster"
+      - alert: DkcReplicaStopped
+        expr: dkc_replicas_stopped > 0
+        for: 15s
+        labels:
+          severity: critical
+        annotations:
+          summary: "a replica on {{ $labels.instance }} has stopped at a log entry that it cannot apply"
+          description: "If all replicas of the tablet have stopped, its keys are unavailable. For the repair command, see: dkc status"
+      - alert: DkcReplicasDiffer
+        expr: dkc_tablets_differing > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "the replicas of a tablet on {{ $labels.instance }} hold different data"
+          description: "Clients may read wrong values. For the odd replica and the repair command, see: dkc status"
       - alert: DkcWritesSlow
         expr: histogram_quantile(0.99, sum by (le) (rate(dkc_write_seconds_bucket[5m]))) > 0.5
         for: 5m

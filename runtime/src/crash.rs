@@ -1,10 +1,11 @@
-//! What a panic does: it prints a report and ends the process. The deployed program has no symbols, so the
-//! report names the program and its load address: `dkc symbolize` needs both to resolve functions and lines
-//! with the program that deployed it.
+//! What a panic does: it prints a report and ends the process, unless `contain` catches it. The deployed
+//! program has no symbols, so the report names the program and its load address: `dkc symbolize` needs both
+//! to resolve functions and lines with the program that deployed it.
 
 use std::backtrace::Backtrace;
 use std::fs;
 use std::io::{Write, stderr};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::{panic, process};
 
 /// Prefix of the line that names the program and its load address.
@@ -12,14 +13,23 @@ pub const PROGRAM_LINE: &str = "program ";
 /// Separates the two.
 pub const LOADED_AT: &str = " loaded at ";
 
-/// Installs the panic hook, which ends the process.
+/// Only this many caught panics print their stack, because a client can repeat a read that panics.
+const CAUGHT_STACKS_MAX: u64 = 16;
+
+/// Installs the panic hook.
 pub fn report_panics() {
     let release = env!("CARGO_PKG_VERSION");
+    let caught = AtomicU64::new(0);
     panic::set_hook(Box::new(move |info| {
+        if crate::contain::record(&info.to_string()) {
+            let has_stack = caught.fetch_add(1, Ordering::Relaxed) < CAUGHT_STACKS_MAX;
+            let stack = if has_stack { report() } else { String::new() };
+            let _ = write!(stderr(), "dkcd {release}: {info}\n{stack}");
+            return;
+        }
         // Standard error may be a file on a full disk; the process ends all the same.
         let _ = write!(stderr(), "dkcd {release}: {info}\n{}", report());
-        // A daemon whose invariant broke must not go on, also in a debug build, which would only end the
-        // thread.
+        // A daemon whose invariant broke must not go on. Unwinding would only end the thread.
         process::abort();
     }));
 }

@@ -18,6 +18,7 @@ pub mod cli;
 pub mod clock;
 pub mod config;
 mod confine;
+mod contain;
 pub mod control;
 #[cfg(not(feature = "simulation"))]
 pub mod crash;
@@ -26,6 +27,8 @@ pub mod durable_file;
 pub mod fatal;
 pub mod histogram;
 mod history;
+#[cfg(debug_assertions)]
+mod injected;
 #[cfg(not(feature = "simulation"))]
 pub mod join;
 #[cfg(not(feature = "simulation"))]

@@ -9,7 +9,7 @@ use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::plan::{self, MendRequest};
 use dkc_inventory::sides::{self, Side};
 
-use super::deploy;
+use super::{deploy, repair};
 use crate::arguments::{Noun, OnlyCluster};
 use crate::authority;
 use crate::error::{CommandError, Exit, codes};
@@ -30,9 +30,12 @@ use crate::ui::{Format, Listing};
 /// installed nodes, certificates, a missing program, a root directory that others may write to, parts of
 /// uploads. It starts, stops and installs nothing. Directories of removed servers are deleted after a
 /// question of their own, which --yes does not answer. Then it checks.
+///
+/// With --data, also compares the replicas of every tablet by checksum. This reads all data on every server,
+/// while the cluster keeps serving.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "EXAMPLES\n  check\n  check host 10.0.0.10 @rack1\n  check cluster -n c0\n  check --fix --dry-run\n  check host 10.0.0.10 --fix"
+    after_help = "EXAMPLES\n  check\n  check host 10.0.0.10 @rack1\n  check cluster -n c0\n  check cluster -n c0 --data\n  check --fix --dry-run\n  check host 10.0.0.10 --fix"
 )]
 pub struct Args {
     /// What to check: host, cluster or slave (default: everything registered)
@@ -49,6 +52,9 @@ pub struct Args {
     /// Mend what can be mended safely, after confirmation
     #[arg(long)]
     pub fix: bool,
+    /// Also compare the replicas of every tablet
+    #[arg(long)]
+    pub data: bool,
 }
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
@@ -63,6 +69,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
             return Ok(());
         }
     }
+    let is_data_equal = !args.data || compare_data(session, &hosts, &args).await?;
     let scope =
         Scope { wants_reaches: true, wants_manager: true, ..Scope::of(hosts.clone(), session.timeout()) };
     let (inventory, observed) = operation::observe_scope(session, scope).await?;
@@ -80,9 +87,37 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     match check::worst(&findings) {
         Grade::Fail if is_unreachable => Err(CommandError::silent(Exit::Unreachable)),
         Grade::Fail => Err(CommandError::silent(Exit::Failed)),
-        Grade::Ok | Grade::Warn if !is_seen_well => Err(CommandError::silent(Exit::Failed)),
+        Grade::Ok | Grade::Warn if !is_seen_well || !is_data_equal => Err(CommandError::silent(Exit::Failed)),
         Grade::Ok | Grade::Warn => Ok(()),
     }
+}
+
+/// Returns whether all replicas were compared and found equal. The findings then name those that differ.
+async fn compare_data(
+    session: &mut Session,
+    hosts: &BTreeSet<HostAddress>,
+    args: &Args,
+) -> Result<bool, CommandError> {
+    let inventory = session.inventory()?;
+    let mut names = clusters(&inventory, hosts, args);
+    // Other clusters may run on the same hosts, and comparing them would read all of their data.
+    let is_named = |name: &ClusterName| {
+        args.of.name.as_ref() == Some(name) || args.selectors.iter().any(|word| word == name.as_str())
+    };
+    if names.iter().any(is_named) {
+        names.retain(is_named);
+    }
+    names.retain(|name| inventory.clusters[name].founded);
+    if names.is_empty() {
+        let what = "--data needs a whole cluster that has been started";
+        return Err(CommandError::new(&codes::USAGE, what).next("check cluster -n NAME --data"));
+    }
+    let mut is_equal = true;
+    for name in &names {
+        let summary = repair::compare::compare(session, name, None).await?;
+        is_equal &= summary.differing + summary.incomplete == 0;
+    }
+    Ok(is_equal)
 }
 
 /// Plans what can be mended on these hosts, and carries it out.

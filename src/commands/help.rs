@@ -64,6 +64,7 @@ pub(super) const TASKS: &[(&str, &[(&str, &str)])] = &[
             ("shrink", "shrink -n c0 --no 3"),
             ("replace", "replace -n c0 --no 2 --address 10.0.0.14:8020"),
             ("rescue", "rescue -n c0 --no 2"),
+            ("repair", "repair rebuild -n c0 --tablet 3 --no 2"),
             ("detach", "detach -n c0 --no 3"),
             ("attach", "attach -n c0 --no 3"),
             ("autoscale", "autoscale -n c0 --min 3 --max 9 --spares @pool"),

@@ -40,6 +40,7 @@ pub mod push;
 pub mod quit;
 pub mod recover;
 pub mod register;
+pub mod repair;
 pub mod replace;
 pub mod report;
 pub mod rescue;

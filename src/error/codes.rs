@@ -194,6 +194,9 @@ codes! {
     DAMAGED = 474, Refused,
         "A server cannot read its log or its state, so it does not start: what it acknowledged may be gone, and it may not vote. `rescue` brings it back on the same host with the data of the other replicas; its damaged directory is kept.",
         "サーバが自身のログまたは状態を読めないため、起動しません。応答済みの書き込みが失われている恐れがあり、投票に参加できません。`rescue` を使うと、他のレプリカのデータから同じホスト上に復旧します。破損したディレクトリは残ります。";
+    NOT_REPAIRABLE = 475, Refused,
+        "The repair does not fit the current state of the tablet's replicas, or a server that it needs does not answer. Nothing was changed. `status` prints the command that applies now.",
+        "この修復はタブレットのレプリカの現在の状態に合わないか、必要なサーバーが応答しません。何も変更されていません。現在必要なコマンドは `status` に表示されます。";
     SOCKET_PATH = 429, Refused,
         "The control socket's path would exceed the system's limit. Choose a shorter data directory.",
         "制御ソケットのパスが長すぎます。より短いデータディレクトリを指定してください。";
@@ -443,6 +446,9 @@ codes! {
     COPY_FAILED = 742, Failed,
         "`push` or `pull` did not copy the file on some hosts; the error shows why for each. A file that is there is replaced only by a whole one. Other hosts have it.",
         "`push` または `pull` が一部のホストでファイルをコピーできませんでした。ホストごとの理由が表示されます。既存のファイルは完全なファイルによってのみ置き換えられます。他のホストのコピーは完了しています。";
+    ENTRY_FILE = 749, Failed,
+        "`repair skip` could not save the log entry, so it did not skip it. It never overwrites a file with other content. Choose another file with --to.",
+        "`repair skip` はログエントリを保存できなかったため、スキップしませんでした。内容の異なるファイルは上書きされません。--to で別のファイルを指定してください。";
     PLAYGROUND = 740, Failed,
         "dkc could not create or remove the playground; the error shows the cause and the directory. `playground down` removes what is left.",
         "プレイグラウンドの作成または削除に失敗しました。原因が表示されます。残りは表示されたディレクトリにあり、`playground down` で削除できます。";

@@ -9,6 +9,8 @@ mod authority;
 mod autoscale;
 mod backup;
 mod bad_input;
+#[cfg(debug_assertions)]
+mod bad_replicas;
 mod bench;
 mod book;
 mod bucket;

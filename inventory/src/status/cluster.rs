@@ -318,6 +318,7 @@ mod tests {
             tolerates: 1,
             disk_free_bytes: 0,
             quotas: Vec::new(),
+            replica_problems: Default::default(),
             trouble: None,
             merge: None,
             operation: None,

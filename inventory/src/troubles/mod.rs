@@ -5,6 +5,7 @@
 mod cluster;
 mod distance;
 mod node;
+mod replicas;
 mod screen;
 mod server;
 mod silence;
@@ -160,6 +161,7 @@ pub fn troubles_of(inventory: &Inventory, observed: &Observed, cluster: &Cluster
         Some(rest) => vec![rest],
         None => {
             let mut found: Vec<Trouble> = cluster::cluster(&look);
+            found.extend(replicas::replicas(&look));
             found.extend(inventory.servers_of(cluster).iter().flat_map(|node| server::server(&look, node)));
             found.extend(inventory.slaves_of(cluster).into_iter().flat_map(|id| slave::slave(&look, id)));
             found

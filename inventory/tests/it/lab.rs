@@ -217,6 +217,7 @@ pub fn server_status(inventory: &Inventory, node: &NodeName, up: &[u32], leader:
             tolerates: 1,
             disk_free_bytes: 1,
             quotas: Vec::new(),
+            replica_problems: Default::default(),
             trouble: None,
             merge: None,
             operation: None,

@@ -74,6 +74,9 @@ metrics! {
     PEER_SENT_AGAIN = "dkc_peer_sent_again_ratio", Gauge, "Part of the packets to the server that got lost and were sent again.";
     PEER_UNANSWERED = "dkc_peer_unanswered_seconds", Gauge, "For how long the server has said nothing; 0 for one that answers.";
     GROUPS_HIBERNATING = "dkc_groups_hibernating", Gauge, "Raft groups without running timers, because they are idle.";
+    REPLICAS_STOPPED = "dkc_replicas_stopped", Gauge, "Replicas on this server that have stopped at a log entry that they cannot apply.";
+    TABLETS_DIFFERING = "dkc_tablets_differing", Gauge, "Tablets on this server whose replicas differed when they were last compared.";
+    COMPARISONS = "dkc_replica_comparisons_total", Counter, "Comparisons of a tablet's replicas that this server has completed as the leader.";
 }
 
 metrics! {

@@ -1,5 +1,5 @@
 //! Messages between servers apart from Raft: initialise the meta group, decline leadership, hibernate
-//! groups, take cuts, tell the time, what is remembered and who is down, answer a roll call.
+//! groups, take cuts, tell the time, what is remembered and who is down, answer a roll call, check replicas.
 
 use std::sync::Arc;
 
@@ -11,6 +11,7 @@ use super::cuts::Cuts;
 use super::drivers::founding::{BEGIN_META, Founding};
 use super::drivers::hearsay::Gossip;
 use super::drivers::hibernation::Hibernator;
+use super::drivers::replica_checks::ReplicaChecks;
 use super::roll_call::{Answering, ROLL_CALL};
 use super::rollback_check::Standing;
 use super::state::liveness::Liveness;
@@ -27,6 +28,7 @@ pub struct PeerControl {
     pub loads: Arc<ServerLoads>,
     pub standing: Arc<Standing>,
     pub clocks: Arc<Clocks>,
+    pub replica_checks: Arc<ReplicaChecks>,
     pub present: Answering,
 }
 
@@ -46,6 +48,9 @@ impl PeerControl {
             return answer;
         }
         if let Some(answer) = self.cuts.answer(body).await {
+            return answer;
+        }
+        if let Some(answer) = self.replica_checks.answer(body).await {
             return answer;
         }
         if body == ROLL_CALL {

@@ -34,14 +34,16 @@ use super::hibernate::Hibernation;
 use super::load::Operations;
 use super::log_ends::LogEnds;
 use super::log_store::LogStore;
-use super::machine::{Machine, Raft, StateMachine};
+use super::machine::{Applier, Machine, Raft, StateMachine};
 use super::promise::Promise;
 use super::propose::{NotProposed, Proposer, Queued, QueuedWrite, propose, size_bytes};
 use super::quotas::Excess;
 use super::rehearser::Rehearser;
+use super::repair_state::RepairState;
 use super::ring_version::RingVersionSource;
 use super::rivals::Rivals;
 use super::shortage::Space;
+use super::skipped::SkippedEntries;
 use super::transport::{NetworkOfGroup, Transport};
 use super::tuning::{QUEUE_ROOM_MAX, Tuning};
 use super::types::{Applied, LogId, Proposal, Types, Vote};
@@ -92,12 +94,15 @@ pub struct GroupContext {
     pub began: Instant,
     pub clock: Arc<AgreedClock>,
     pub standstill: Arc<Standstill>,
+    pub skipped: Arc<SkippedEntries>,
 }
 
 pub struct Group {
     pub id: GroupId,
     pub node: NodeId,
     pub machine: Arc<Machine>,
+    pub(super) applier: Arc<Applier>,
+    pub(super) repair: RepairState,
     pub raft: Raft,
     pub tuning: Arc<Tuning>,
     pub read_lease: Duration,
@@ -239,15 +244,13 @@ impl Group {
             transport: context.transport.clone(),
             group: id,
         };
-        let raft = Raft::new(
-            context.node.0,
-            settings,
-            network,
-            LogStore(log, ends),
-            StateMachine(machine.clone(), context.tuning.outbox.clone()),
-        )
-        .await
-        .map_err(|fatal| failed(fatal.to_string()))?;
+        let log = LogStore(log, ends);
+        let (outbox, skipped) = (context.tuning.outbox.clone(), context.skipped.clone());
+        let applier = Arc::new(Applier::new(machine.clone(), outbox, log.clone(), skipped));
+        let raft =
+            Raft::new(context.node.0, settings, network, log, StateMachine(machine.clone(), applier.clone()))
+                .await
+                .map_err(|fatal| failed(fatal.to_string()))?;
         let metrics = raft.metrics();
         let (writes, queue) = mpsc::channel(QUEUE_ROOM_MAX);
         let mut tasks = vec![crate::task::spawn(follow_role(id, raft.clone(), machine.clone()))];
@@ -301,6 +304,8 @@ impl Group {
             id,
             node,
             machine,
+            applier,
+            repair: RepairState::default(),
             raft,
             tuning,
             read_lease,
@@ -336,6 +341,7 @@ impl Group {
             task.abort();
         }
         self.machine.tracking.changed_all();
+        self.machine.checksum.release();
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(group = %self.id, %error, "group did not stop cleanly");
         }
@@ -344,6 +350,9 @@ impl Group {
     /// Queues a write for the next entry; a full queue refuses it at once. An entry reaches every replica, so
     /// what one of them may not know is refused.
     pub fn write(&self, write: QueuedWrite) {
+        if let Some(answer) = self.answer_while_stopped() {
+            return write.respond.send(answer);
+        }
         if write.item.write.has_script() && self.tuning.script_timeout().is_zero() {
             return write
                 .respond

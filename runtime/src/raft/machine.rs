@@ -5,6 +5,8 @@
 //! *Invariant:* readers see the state of one applied index, because applying holds the lock from the first
 //! change in memory until the commit is done.
 
+mod applier;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::RangeInclusive;
@@ -14,12 +16,12 @@ use bytes::Bytes;
 use dkc_core::ids::{GroupId, Namespace, NodeId};
 use dkc_core::kv::channels::{self, Published};
 use dkc_core::kv::quota::Quota;
-use dkc_core::kv::{Feature, Read, Reply};
+use dkc_core::kv::{Feature, Read, Reply, Value};
 use dkc_core::meta::{META_ROW, MemberChange, MetaCommand, MetaReply, MetaState};
 use dkc_core::mutant::{self, Mutant};
 use dkc_core::ring::{SlotId, slot_of};
 use dkc_core::tablet::eviction::{Hand, Usage, Victims};
-use dkc_core::tablet::rehearsal::{Leader, Rehearsal, Rehearsed};
+use dkc_core::tablet::rehearsal::{Ended, Leader, Rehearsal, Rehearsed};
 use dkc_core::tablet::{Batch, Changes, EntryTerms, Outcome, Rows, Split, Tablet, rows};
 use futures::{Stream, TryStreamExt};
 use openraft::impls::EmptyNode;
@@ -29,16 +31,20 @@ use parking_lot::{Mutex, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::watch;
 
 use super::channels::Channels;
+use super::checksum::Checksum;
 use super::codec;
 use super::lines::Lines;
-use super::outbox::Outbox;
+use super::respond::failed_read;
 use super::snapshot::SnapshotData;
 use super::tracking::Tracking;
 use super::types::{
     Applied, Entry, LogId, Membership, Payload, SnapshotMeta, StoredMembership, Types, first_log_id,
 };
 use crate::blocking::LongRwLock;
+use crate::contain::catch;
 use crate::storage::{Install, NewTablet, StorageError, TabletSnapshot, TabletStore, TimedRows, WhenLong};
+
+pub use applier::Applier;
 
 /// Of those that are committed.
 const META_ENTRIES_AT_ONCE: usize = 1024;
@@ -92,6 +98,8 @@ impl Rows for RowsBefore<'_> {
     type Error = StorageError;
 
     fn get(&self, row: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        #[cfg(debug_assertions)]
+        crate::injected::panic_at("panic-rehearsal", &String::from_utf8_lossy(row));
         self.look(|store| store.get(row))
     }
 
@@ -126,6 +134,15 @@ pub struct ReadState {
     pub is_overdue: bool,
 }
 
+/// Where and why a replica has stopped applying entries.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Stop {
+    /// The first entry that is not applied.
+    pub index: u64,
+    /// `None` if the replica only pauses for a rebuild.
+    pub failure: Option<String>,
+}
+
 /// Shared between the group's Raft task and its readers.
 pub struct Machine {
     group: GroupId,
@@ -142,6 +159,8 @@ pub struct Machine {
     events: Mutex<Vec<Published>>,
     /// The newest kind of write since the store was last told.
     feature: Mutex<Feature>,
+    stop: Mutex<Option<Stop>>,
+    pub(super) checksum: Checksum,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -154,6 +173,9 @@ pub enum MachineError {
     Voters { group: GroupId, why: String },
     #[error("group {group}: {source}")]
     Meta { group: GroupId, source: dkc_core::meta::BadBytes },
+    /// A tablet's entry panicked or met invalid bytes. The state is as it was before the entry.
+    #[error("{0}")]
+    Entry(String),
 }
 
 impl Machine {
@@ -178,6 +200,8 @@ impl Machine {
             feature,
             lines: Lines::default(),
             events: Mutex::default(),
+            stop: Mutex::default(),
+            checksum: Checksum::default(),
         })
     }
 
@@ -190,6 +214,19 @@ impl Machine {
 
     pub(super) fn value_max_bytes(&self) -> usize {
         self.bounds.value_max_bytes
+    }
+
+    pub(super) fn stop(&self) -> Option<Stop> {
+        self.stop.lock().clone()
+    }
+
+    pub fn is_stopped(&self) -> bool {
+        self.stop.lock().is_some()
+    }
+
+    /// Whether this server has given up the replica.
+    pub(super) fn is_dropped(&self) -> bool {
+        matches!(self.store.snapshot(), Err(StorageError::Dropped(_)))
     }
 
     pub fn applied(&self) -> Option<LogId> {
@@ -275,10 +312,16 @@ impl Machine {
         let rows = TimedRows::new(&self.store, when_long);
         let (mut replies, mut bytes, mut is_overdue) = (Vec::new(), 0, false);
         for (read, epoch) in reads {
-            let reply = tablet.read(&rows, read, epoch)?;
-            if let Some(reply) = &reply {
-                is_overdue |= tablet.is_overdue(&rows, read, reply, now_ms)?;
-            }
+            let reading = catch(|| {
+                #[cfg(debug_assertions)]
+                crate::injected::panic_at("panic-read", read);
+                let reply = tablet.read(&rows, read, epoch)?;
+                if let Some(reply) = &reply {
+                    is_overdue |= tablet.is_overdue(&rows, read, reply, now_ms)?;
+                }
+                Ok::<_, StorageError>(reply)
+            });
+            let reply = reading.unwrap_or_else(|_| Ok(Some(failed_read())))?;
             bytes += reply.as_ref().map_or(0, Reply::value_bytes);
             replies.push(reply);
             if bytes >= bytes_max {
@@ -299,15 +342,30 @@ impl Machine {
         let index = state.next_index();
         let rehearsal = Rehearsal::new(state.tablet()?, batch, index);
         drop(state);
-        match rehearsal.run(
-            &RowsBefore { machine: self, rows: TimedRows::new(&self.store, WhenLong::LeaveRuntime), index },
-            batch,
-            leader,
-        ) {
-            Ok(rehearsed) => Some(rehearsed),
-            Err(StorageError::Dropped(_)) => None,
-            Err(error) => crate::fatal::disk(&error),
+        let rows =
+            RowsBefore { machine: self, rows: TimedRows::new(&self.store, WhenLong::LeaveRuntime), index };
+        match catch(|| rehearsal.run(&rows, batch, leader)) {
+            Ok(Ok(rehearsed)) => Some(rehearsed),
+            Ok(Err(StorageError::Dropped(_))) => None,
+            Ok(Err(error)) => crate::fatal::disk(&error),
+            Err(_) => self.rehearse_after_panic(batch, leader, index),
         }
+    }
+
+    /// Finds the write that panicked by rehearsing the first one alone. The senders of the others retry.
+    fn rehearse_after_panic(&self, batch: &Batch, leader: &dyn Leader, index: u64) -> Option<Rehearsed> {
+        let first = batch.items.first()?;
+        let only = |item| Batch { items: vec![item], ..*batch };
+        if batch.items.len() > 1 {
+            return self.rehearse(&only(first.clone()), leader);
+        }
+        let item = if first.write.needs_rehearsal() {
+            let Ended(why) = Ended::because("ran into a bug in the server");
+            first.with_effects(index, first.write.key()?, Vec::new(), Some(Value::error(why)))
+        } else {
+            first.clone()
+        };
+        Some(Rehearsed { batch: only(item), ..Rehearsed::default() })
     }
 
     pub fn usage(&self, namespace: &Namespace, quota: Quota) -> Option<Usage> {
@@ -316,7 +374,8 @@ impl Machine {
 
     /// See `Tablet::victims`. Blocks.
     pub fn victims(&self, of: (&Namespace, Quota), hand: &mut Hand, read_ms: &dyn Fn(u64) -> u64) -> Victims {
-        match self.read_state().tablet().map(|tablet| tablet.victims(&self.store, of, hand, read_ms)) {
+        let victims = |tablet: &Tablet| catch(|| tablet.victims(&self.store, of, hand, read_ms)).ok();
+        match self.read_state().tablet().and_then(victims) {
             Some(Ok(victims)) => victims,
             None | Some(Err(StorageError::Dropped(_))) => Victims::default(),
             Some(Err(error)) => crate::fatal::disk(&error),
@@ -392,6 +451,31 @@ impl Machine {
             return Ok(self.apply_meta(std::iter::once(entry))?.remove(0));
         }
         let mut state = self.write_state();
+        let failure = match self.apply_to(&mut state, entry) {
+            Err(MachineError::Entry(failure)) => failure,
+            Err(MachineError::Storage(error @ (StorageError::BadBytes(_) | StorageError::BadRow(_))))
+                if !cfg!(feature = "simulation") =>
+            {
+                error.to_string()
+            }
+            result => return result,
+        };
+        // The store has nothing of the entry, but the tablet's counters and sessions in memory may.
+        *state = load(self.group, &self.store, &self.bounds)?;
+        Err(MachineError::Entry(failure))
+    }
+
+    /// Passes the next entry, a batch or a split, without any other effect.
+    pub(super) fn skip(&self, entry: &Entry) -> Result<(), MachineError> {
+        let mut state = self.write_state();
+        tracing::warn!(group = %self.group, index = entry.log_id.index, "entry skipped");
+        state.applied = Some(entry.log_id);
+        Ok(self.store.commit(Changes::new(), codec::encode_log_id(Some(&entry.log_id)), None)?)
+    }
+
+    /// Only the tablet's own code may panic here. A panic in the store, which all tablets share, ends the
+    /// process.
+    fn apply_to(&self, state: &mut State, entry: &Entry) -> Result<Applied, MachineError> {
         debug_assert_eq!(
             state.next_index(),
             entry.log_id.index,
@@ -406,9 +490,10 @@ impl Machine {
             }
             Payload::Normal(proposal) => match Split::decode(&proposal.0) {
                 Some(split) => {
-                    return self.split(&mut state, entry, &split.map_err(StorageError::from)?);
+                    return self.split(state, entry, &split.map_err(StorageError::from)?);
                 }
-                None => self.carry_out(&mut state.kind, &proposal.0, entry.log_id.index)?,
+                None => catch(|| self.carry_out(&mut state.kind, &proposal.0, entry.log_id.index))
+                    .map_err(MachineError::Entry)??,
             },
         };
         state.applied = Some(entry.log_id);
@@ -440,6 +525,8 @@ impl Machine {
         tablet.set_terms(terms.unwrap_or(EntryTerms { value_max_bytes, has_budget: false }));
         let (outcomes, changes) =
             tablet.apply(&TimedRows::new(&self.store, WhenLong::LeaveRuntime), &batch)?;
+        #[cfg(debug_assertions)]
+        let changes = crate::injected::after_apply(&batch, changes);
         // For rehearsals, whose entries have this node's.
         tablet.set_value_max_bytes(value_max_bytes);
         match flushed {
@@ -461,7 +548,7 @@ impl Machine {
         let Kind::Tablet(tablet) = &mut state.kind else { panic!("group {} is not a tablet", self.group) };
         state.applied = Some(entry.log_id);
         let applied = codec::encode_log_id(Some(&entry.log_id));
-        let Some((changes, birth)) = tablet.split(split) else {
+        let Some((changes, birth)) = catch(|| tablet.split(split)).map_err(MachineError::Entry)? else {
             self.store.commit(Changes::new(), applied, None)?;
             return Ok(Applied::Split);
         };
@@ -543,6 +630,15 @@ impl Machine {
         Ok((meta, SnapshotData::outgoing(self.store.snapshot()?, bytes, slots)))
     }
 
+    /// The state at one applied index, with the tablet's slots if rows of siblings may lie beside its own.
+    pub(super) fn copy(
+        &self,
+    ) -> Result<(SnapshotMeta, TabletSnapshot, Option<RangeInclusive<SlotId>>), StorageError> {
+        let state = self.read_state();
+        let meta = SnapshotMeta { last_log_id: state.applied, last_membership: state.membership.clone() };
+        Ok((meta, self.store.snapshot()?, state.tablet().and_then(Tablet::slots_among_siblings)))
+    }
+
     /// Starts receiving a snapshot next to the current state.
     pub fn begin_install(&self) -> Result<Install, StorageError> {
         Install::begin(self.store.clone())
@@ -602,7 +698,7 @@ fn load(group: GroupId, store: &TabletStore, bounds: &TabletBounds) -> Result<St
 }
 
 /// The handle that openraft owns.
-pub struct StateMachine(pub Arc<Machine>, pub Arc<Outbox>);
+pub struct StateMachine(pub Arc<Machine>, pub Arc<Applier>);
 
 fn io_error(error: MachineError) -> io::Error {
     io::Error::other(error)
@@ -617,7 +713,7 @@ impl RaftStateMachine<Types> for StateMachine {
         Ok((state.applied, state.membership.clone()))
     }
 
-    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
+    async fn apply<S>(&mut self, entries: S) -> io::Result<()>
     where
         S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + Send,
     {
@@ -634,22 +730,7 @@ impl RaftStateMachine<Types> for StateMachine {
             }
             return Ok(());
         }
-        while let Some((entry, responder)) = entries.try_next().await? {
-            self.0.store.room().await;
-            let applied = self.0.apply(&entry).map_err(io_error)?;
-            // Not where it is applied: a salvage changes nothing on the disk.
-            let feature = std::mem::take(&mut *self.0.feature.lock());
-            if feature > Feature::Basic {
-                self.0.store.note_feature(feature).map_err(|error| io_error(error.into()))?;
-            }
-            let events = std::mem::take(&mut *self.0.events.lock());
-            // Only where the entry was proposed.
-            if let Some(responder) = responder {
-                self.1.put(events);
-                responder.send(applied);
-            }
-        }
-        Ok(())
+        self.1.take(entries).await
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotPoint {
@@ -657,9 +738,8 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: SnapshotData) -> io::Result<()> {
-        let (machine, meta) = (self.0.clone(), meta.clone());
-        let installing = crate::task::spawn_blocking(move || machine.install(&meta, data));
-        installing.await.map_err(io::Error::other)?.map_err(io_error)
+        // Raft only installs a snapshot that is ahead of everything committed here.
+        self.1.install(meta.clone(), data).await.map(drop)
     }
 
     /// Any moment's state is as good as a stored snapshot: taking it costs nothing, and it is never older

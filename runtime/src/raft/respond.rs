@@ -7,12 +7,20 @@
 use std::sync::Arc;
 
 use dkc_core::ids::GroupId;
+use dkc_core::kv::{Reply, Value};
 use dkc_core::wire::{Answer, Kind, REPLY_BOUNDED_MAX_BYTES, encode_answers};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::activity::refused;
 use crate::net::{NetError, Sender, TurnOfBulk};
+
+const READ_FAILED: &str = "the read failed because of a bug in the server; its log has the details";
+
+/// Stands in for the reply to a read that panicked. It is sent as a refusal, which every protocol can report.
+pub(super) fn failed_read() -> Reply {
+    Reply::Value(Value::Error(READ_FAILED.into()))
+}
 
 enum Destination {
     Connection {
@@ -109,6 +117,12 @@ impl Respond {
     }
 
     fn deliver(&mut self, answer: Answer) {
+        let answer = match answer {
+            Answer::Reply(Reply::Value(Value::Error(text))) if text == READ_FAILED => {
+                Answer::Refused(READ_FAILED.into())
+            }
+            answer => answer,
+        };
         match answer {
             Answer::Reply(_) | Answer::TooLarge { .. } => {}
             Answer::NoSession => refused("no room for a session"),

@@ -80,7 +80,14 @@ fn replay(
                 return Err(SalvageError::Gap { group, index });
             }
             before(&entry)?;
-            machine.apply(&entry)?;
+            match machine.apply(&entry) {
+                // No client was told that it succeeded, and the rest of the tablet is still worth saving.
+                Err(MachineError::Entry(failure)) => {
+                    tracing::error!(%group, index, failure, "an entry cannot be applied");
+                    machine.skip(&entry)?;
+                }
+                applied => drop(applied?),
+            }
         }
     }
 }

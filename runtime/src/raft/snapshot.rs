@@ -91,7 +91,7 @@ impl SnapshotData {
 
 /// The next chunk after the row `after` as a request's body, and the next position. `None` without further
 /// rows.
-fn chunk_after(
+pub(super) fn chunk_after(
     state: &TabletSnapshot,
     after: Option<&[u8]>,
     slots: Option<RangeInclusive<SlotId>>,

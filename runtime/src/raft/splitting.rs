@@ -11,12 +11,15 @@ use tokio::time::Instant;
 
 use super::group::{Group, GroupError};
 use super::propose::{NotProposed, propose};
-use super::types::Proposal;
+use super::types::{Applied, Proposal};
 
 impl Group {
     /// Proposes a split of this tablet, which this node leads, with its members as they are now.
     pub async fn split(&self, split: &Split, timeout: Duration) -> Result<(), GroupError> {
         let failed = |why: String| GroupError::Split { group: self.id, why };
+        if self.machine.is_stopped() {
+            return Err(failed("its leader has stopped".into()));
+        }
         let members = self.membership();
         let are_voters = members.voters.iter().eq(split.voters.iter()) && members.nodes == members.voters;
         if (members.is_joint || !are_voters) && !mutant::is_active(Mutant::SplitDuringMove) {
@@ -29,7 +32,8 @@ impl Group {
         // Without a result it stays as it is: an earlier attempt may be in the log, and the next one will
         // tell.
         match propose(&self.raft, Proposal(split.encode()), Instant::now() + timeout).await {
-            Ok(_) => *self.splitting.lock() = None,
+            Ok(Applied::Split) => *self.splitting.lock() = None,
+            Ok(_) => return Err(failed("its leader has stopped".into())),
             Err(NotProposed::NotLeader(leader)) => return Err(failed(format!("the leader is {leader:?}"))),
             Err(NotProposed::Unknown) => return Err(failed("it may have been proposed".into())),
         }

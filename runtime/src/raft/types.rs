@@ -28,12 +28,14 @@ impl fmt::Display for Proposal {
 /// The outcome of an applied entry, for the leader that proposed it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Applied {
-    /// A blank or membership entry.
+    /// A blank or membership entry, or a split that a stopped replica has not applied.
     Nothing,
     /// A batch: one outcome for each item, in order.
     Batch(Vec<Outcome>),
     /// A split of the tablet.
     Split,
+    /// A marker (`marker`) was committed at this index.
+    Marker(u64),
     /// A meta command.
     Meta(MetaReply),
 }

@@ -61,6 +61,7 @@ impl Handler for Slave {
                 | ControlRequest::Cut { .. }
                 | ControlRequest::CutPage { .. }
                 | ControlRequest::EndCut { .. }
+                | ControlRequest::Replica { .. }
                 | ControlRequest::Salvage
                 | ControlRequest::SalvagePage { .. }
                 | ControlRequest::EndSalvage => {

@@ -26,6 +26,7 @@ mod exported;
 mod health;
 mod history;
 mod latency;
+mod replicas;
 #[cfg(test)]
 mod tests;
 
@@ -36,6 +37,9 @@ pub use exported::{ExportedContent, ExportedRecord};
 pub use health::{Health, PeerHealth};
 pub use history::{HEAT_RANGES, HotSlot, PastEvent, SAMPLE_S, Sample};
 pub use latency::{LATENCY_BOUNDS_US, Latency};
+pub use replicas::{
+    Comparison, FailedEntry, ReplicaChecksum, ReplicaProblems, ReplicaRequest, StoppedReplica,
+};
 
 /// Longest request line.
 pub const CONTROL_LINE_MAX_BYTES: usize = 96 * 1024 * 1024;
@@ -201,6 +205,13 @@ pub enum ControlRequest {
         /// `ROLL_CALL_MAX` at most.
         nodes: Vec<NodeId>,
     },
+    /// Inspects or repairs this server's replica of a tablet.
+    Replica {
+        /// Which tablet.
+        tablet: TabletId,
+        /// What to do.
+        request: ReplicaRequest,
+    },
 }
 
 impl ControlRequest {
@@ -274,6 +285,10 @@ pub enum ControlReply {
     Tokens(Box<TokensView>),
     /// To `RollCall`: those that have answered.
     Roll(Vec<Present>),
+    /// To `ReplicaRequest::ReadEntry`.
+    FailedEntry(FailedEntry),
+    /// To `ReplicaRequest::Compare`.
+    Compared(Comparison),
     /// To `Program`.
     Program(ProgramView),
     /// A node was registered, or had been before.
@@ -522,6 +537,9 @@ pub struct ServerStatus {
     /// Of the tablets that it leads.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub quotas: Vec<QuotaStatus>,
+    /// Replicas that have stopped or that differ from each other.
+    #[serde(default, skip_serializing_if = "ReplicaProblems::is_empty")]
+    pub replica_problems: ReplicaProblems,
 }
 
 /// The replicas of a server: what lives, and the files it is in.

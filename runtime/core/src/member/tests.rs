@@ -62,6 +62,7 @@ fn server() -> NodeStatus {
         tolerates: 0,
         disk_free_bytes: 2000,
         quotas: Vec::new(),
+        replica_problems: Default::default(),
         trouble: Some("the disk\nis full".into()),
         merge: None,
         operation: None,

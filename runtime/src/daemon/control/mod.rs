@@ -6,6 +6,7 @@ mod import;
 mod kv;
 mod membership;
 mod reload;
+mod replica;
 
 use std::sync::Arc;
 
@@ -82,6 +83,7 @@ impl Handler for ServerControl {
                     ControlReply::Tokens(Box::new(self.server.tokens(is_brief)))
                 }
                 ControlRequest::RollCall { nodes } => roll_call::call(self.server.transport(), &nodes).await,
+                ControlRequest::Replica { tablet, request } => self.replica(tablet, request).await,
                 ControlRequest::Program => match self.server.program().view().await {
                     Ok(view) => ControlReply::Program(view),
                     Err(error) => {

@@ -17,6 +17,7 @@ mod merge_turns;
 pub mod meta_voters;
 pub mod persist;
 pub mod reclaim;
+pub mod replica_checks;
 pub mod serviceout;
 pub mod split_driver;
 pub mod token_sweep;

@@ -161,7 +161,10 @@ fn take_batch(
             }
             Kind::ReadAny if connection.sender.wire_version() >= wire::WIRE_VERSION_READ_ANY => {
                 if let Some((group, read, staleness_max)) = port.requests.take_any(frame, connection) {
-                    begin(work, async move { group.read_any(read, staleness_max).await });
+                    match group.answer_while_stopped() {
+                        Some(answer) => read.respond.send(answer),
+                        None => begin(work, async move { group.read_any(read, staleness_max).await }),
+                    }
                 }
             }
             Kind::ProgressQuery if connection.sender.wire_version() >= wire::WIRE_VERSION_PROGRESS => {
@@ -187,6 +190,10 @@ fn take_batch(
         }
     }
     for (group, mut reads) in reads.into_values() {
+        if let Some(answer) = group.answer_while_stopped() {
+            reads.into_iter().for_each(|read| read.respond.send(answer.clone()));
+            continue;
+        }
         // These wait for messages, each in a task of its own. They can block on the tablet's state behind a
         // slow command, and this task must keep answering pings meanwhile.
         for read in reads.extract_if(.., |read| matches!(read.read, Read::Channels(_))) {

@@ -19,6 +19,8 @@ impl Server {
         text.latency(&metrics::WRITE_LATENCY, &self.local.write_latency().counted());
         let state = self.disk.store().usage();
         let log = self.disk.log_usage();
+        let problems = self.replica_checks.problems();
+        let stopped = problems.stopped.iter().filter(|replica| replica.failure.is_some());
         let figures = [
             (&metrics::CONNECTIONS, u64::from(self.connections.count())),
             (&metrics::RELAYED, self.relays.passed_on()),
@@ -37,6 +39,9 @@ impl Server {
             (&metrics::LOG_ENTRIES, log.entries),
             (&metrics::LOG_TROUBLE, self.disk.trouble().is_some().into()),
             (&metrics::GROUPS_HIBERNATING, self.hibernator.resting() as u64),
+            (&metrics::REPLICAS_STOPPED, stopped.count() as u64),
+            (&metrics::TABLETS_DIFFERING, problems.differences.len() as u64),
+            (&metrics::COMPARISONS, self.replica_checks.comparisons()),
         ];
         figures.into_iter().for_each(|(metric, value)| text.sample(metric, "", value));
         text.seconds(&metrics::STATE_WAITED, state.waited_ms);

@@ -26,6 +26,7 @@ use super::drivers::hibernation::Hibernator;
 use super::drivers::merge_driver::MergeDriver;
 use super::drivers::persist::Persister;
 use super::drivers::reclaim::keep_reclaiming;
+use super::drivers::replica_checks::ReplicaChecks;
 use super::drivers::serviceout::take_out_the_overdue;
 use super::drivers::split_driver::SplitDriver;
 use super::drivers::token_sweep::keep_tokens_swept;
@@ -50,7 +51,7 @@ use crate::clock::agreed::AgreedClock;
 use crate::clock::standstill::Standstill;
 use crate::net::{Alpn, Listener, Peers, Tls};
 use crate::raft::snapshot_sends::SnapshotSends;
-use crate::raft::{GroupContext, Transport};
+use crate::raft::{GroupContext, SkippedEntries, Transport};
 use crate::storage::StorageError;
 use crate::task::of_this_node;
 
@@ -83,6 +84,7 @@ pub struct Server {
     gossip: Arc<Gossip>,
     meta: Arc<MetaGroup>,
     replicas: Arc<Replicas>,
+    replica_checks: Arc<ReplicaChecks>,
     leadership: Arc<Leadership>,
     founding: Arc<Founding>,
     hibernator: Arc<Hibernator>,
@@ -125,6 +127,13 @@ impl Server {
         let clock = Arc::new(AgreedClock::default());
         let clocks = Arc::new(Clocks::new(clock.clone(), transport.clone()));
         let measuring = Measuring::new(local.clone(), disk.clone(), transport.clone(), clock.clone());
+        #[cfg(debug_assertions)]
+        crate::injected::look_in(&directory);
+        let skipped = SkippedEntries::open(&directory).map_err(|source| StorageError::Io {
+            step: "list the skipped entries in",
+            path: directory.clone(),
+            source,
+        })?;
         let context = GroupContext {
             node: local.id(),
             transport: transport.clone(),
@@ -136,6 +145,7 @@ impl Server {
             began,
             clock,
             standstill: Arc::new(Standstill::default()),
+            skipped: Arc::new(skipped),
         };
         let standing = Standing::new(
             local.clone(),
@@ -176,6 +186,7 @@ impl Server {
             liveness,
             gossip,
             meta,
+            replica_checks: Arc::new(ReplicaChecks::new(replicas.clone())),
             replicas,
             leadership,
             founding: Arc::new(founding),
@@ -248,6 +259,7 @@ impl Server {
                 loads: self.loads.clone(),
                 standing: self.standing.clone(),
                 clocks: self.clocks.clone(),
+                replica_checks: self.replica_checks.clone(),
                 present: self.answering(),
             },
             ring: self.ring.clone(),
@@ -298,6 +310,10 @@ impl Server {
         tasks.spawn(of_this_node(self.hibernator.clone().keep_hibernating()));
         tasks.spawn(of_this_node(persister.run()));
         tasks.spawn(of_this_node(keep_reclaiming(self.disk.clone(), self.replicas.clone())));
+        if !cfg!(feature = "simulation") {
+            tasks.spawn(of_this_node(self.replica_checks.clone().keep_reporting()));
+            tasks.spawn(of_this_node(self.replica_checks.clone().keep_comparing()));
+        }
         tasks.spawn(of_this_node(keep_tokens_swept(self.meta.clone())));
         let (local, meta, liveness) = (self.local.clone(), self.meta.clone(), self.liveness.clone());
         tasks.spawn(of_this_node(take_out_the_overdue(local, meta, liveness)));
@@ -356,6 +372,10 @@ impl Server {
 
     pub fn replicas(&self) -> &Replicas {
         &self.replicas
+    }
+
+    pub fn replica_checks(&self) -> &ReplicaChecks {
+        &self.replica_checks
     }
 
     pub fn leadership(&self) -> &Arc<Leadership> {

@@ -114,6 +114,7 @@ impl Server {
                 reserve_bytes: self.disk.reserve_bytes(),
             },
             quotas: self.quotas(),
+            replica_problems: self.replica_checks.problems(),
         }
     }
 

@@ -126,6 +126,7 @@ impl Leadership {
     pub fn can_lead(&self, group: &Group, node: NodeId) -> bool {
         self.liveness.is_up(node)
             && !self.liveness.is_draining(node)
+            && !group.is_stopped_at(node)
             && group.voters().contains(&node)
             && group.caught_up(LAG_MAX_ENTRIES).contains(&node)
     }

@@ -26,7 +26,8 @@ impl ReplicaError {
             }
             ReplicaError::Machine(MachineError::Codec { .. } | MachineError::Meta { .. }) => true,
             ReplicaError::VoteFloor(error) => !matches!(error, VoteFloorError::Read(_)),
-            ReplicaError::Machine(MachineError::Voters { .. }) | ReplicaError::Group(_) => false,
+            ReplicaError::Machine(MachineError::Voters { .. } | MachineError::Entry(_))
+            | ReplicaError::Group(_) => false,
         }
     }
 }

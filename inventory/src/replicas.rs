@@ -1,0 +1,124 @@
+//! Diagnoses stopped and differing replicas from the servers' reports. `status` and `repair` both use it, so
+//! the command that `status` prints is one that `repair` accepts.
+
+use std::collections::BTreeSet;
+
+use dkc_core::control::{Comparison, ServerStatus, StoppedReplica};
+use dkc_core::ids::{MemberNo, NodeId, TabletId};
+
+use crate::ring_facts::RingFacts;
+
+/// The replicas of one tablet, by the numbers of their servers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TabletReplicas {
+    /// The tablet.
+    pub tablet: TabletId,
+    /// The server that leads it, if one answers.
+    pub leader: Option<MemberNo>,
+    /// Voters that apply entries.
+    pub running: Vec<MemberNo>,
+    /// Replicas that apply no entries.
+    pub stopped: Vec<(MemberNo, StoppedReplica)>,
+    /// Voters that do not answer.
+    pub silent: Vec<MemberNo>,
+    /// The latest difference that a server knows of.
+    pub difference: Option<Difference>,
+}
+
+/// The result of a comparison that found different checksums.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Difference {
+    /// The log index of the comparison.
+    pub index: u64,
+    /// The replicas that share the checksum of more than half. Empty if there is no such checksum.
+    pub majority: Vec<MemberNo>,
+    /// All other compared replicas.
+    pub odd: Vec<MemberNo>,
+}
+
+impl TabletReplicas {
+    /// Returns `None` if the ring has no such tablet.
+    pub fn of(ring: &RingFacts<'_>, tablet: TabletId) -> Option<TabletReplicas> {
+        let place = ring.view.ring.place_of(tablet)?;
+        let mut found = TabletReplicas {
+            tablet,
+            leader: None,
+            running: Vec::new(),
+            stopped: Vec::new(),
+            silent: Vec::new(),
+            difference: None,
+        };
+        let (mut term, mut latest) = (0, None::<&Comparison>);
+        for node in place.replicas() {
+            let Some(number) = number_of(ring, node) else { continue };
+            let is_voter = place.voters.contains(&node);
+            let said = ring.statuses.iter().find(|said| said.node_id == node);
+            let held = said.and_then(|said| said.tablets.iter().find(|held| held.tablet == tablet));
+            let (Some(said), Some(held)) = (said, held) else {
+                found.silent.extend(is_voter.then_some(number));
+                continue;
+            };
+            if held.leader == Some(node) && held.term >= term {
+                (found.leader, term) = (Some(number), held.term);
+            }
+            match said.replica_problems.stopped.iter().find(|stopped| stopped.tablet == tablet) {
+                Some(stopped) => found.stopped.push((number, stopped.clone())),
+                None => found.running.extend(is_voter.then_some(number)),
+            }
+            let known = said.replica_problems.differences.iter().filter(|known| known.tablet == tablet);
+            latest = known.chain(latest).max_by_key(|known| known.index);
+        }
+        found.difference = latest.map(|comparison| Difference::of(ring, comparison));
+        Some(found)
+    }
+
+    /// Every tablet for which some server reports a problem.
+    pub fn with_problems(ring: &RingFacts<'_>) -> Vec<TabletReplicas> {
+        let named = |said: &&ServerStatus| -> Vec<TabletId> {
+            let stopped = said.replica_problems.stopped.iter().map(|stopped| stopped.tablet);
+            stopped.chain(said.replica_problems.differences.iter().map(|known| known.tablet)).collect()
+        };
+        let tablets: BTreeSet<TabletId> = ring.statuses.iter().flat_map(named).collect();
+        tablets.into_iter().filter_map(|tablet| TabletReplicas::of(ring, tablet)).collect()
+    }
+
+    /// The entry that stops the whole tablet, and its failure: no voter that answers has got past it.
+    pub fn blocking_entry(&self) -> Option<(u64, &str)> {
+        let (_, furthest) = self.stopped.iter().max_by_key(|(_, stopped)| stopped.index)?;
+        Some((furthest.index, furthest.failure.as_deref()?)).filter(|_| self.running.is_empty())
+    }
+
+    /// The replica to rebuild `target` from. It runs and, if replicas differ, it belongs to the majority.
+    pub fn source_for(&self, target: MemberNo) -> Option<MemberNo> {
+        let sources = self.running.iter().copied().filter(|no| *no != target && self.is_trusted(*no));
+        // A follower has more capacity to spare.
+        sources.min_by_key(|no| Some(*no) == self.leader)
+    }
+
+    /// False if replicas differ and this one is not known to agree with the majority.
+    pub fn is_trusted(&self, number: MemberNo) -> bool {
+        self.difference.as_ref().is_none_or(|difference| difference.majority.contains(&number))
+    }
+}
+
+impl Difference {
+    fn of(ring: &RingFacts<'_>, comparison: &Comparison) -> Difference {
+        let majority = comparison.majority();
+        let numbers = |is_in_majority: bool| {
+            let nodes = comparison.checksums.iter().map(|replica| replica.node);
+            let nodes = nodes.filter(|node| majority.contains(node) == is_in_majority);
+            nodes.filter_map(|node| number_of(ring, node)).collect()
+        };
+        Difference { index: comparison.index, majority: numbers(true), odd: numbers(false) }
+    }
+}
+
+/// The `No.` of a member.
+pub fn number_of(ring: &RingFacts<'_>, node: NodeId) -> Option<MemberNo> {
+    Some(ring.view.ring.node(node)?.number)
+}
+
+/// `No.0, No.2`
+pub fn listed(numbers: &[MemberNo]) -> String {
+    numbers.iter().map(|number| format!("No.{number}")).collect::<Vec<_>>().join(", ")
+}

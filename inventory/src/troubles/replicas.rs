@@ -1,0 +1,49 @@
+//! Tablets and replicas that have stopped at a log entry, and replicas that differ from each other.
+
+use dkc_core::ids::MemberNo;
+
+use super::{Look, Severity, Trouble};
+use crate::replicas::{TabletReplicas, listed};
+
+pub(super) fn replicas(look: &Look<'_>) -> Vec<Trouble> {
+    let tablets = look.ring.iter().flat_map(TabletReplicas::with_problems);
+    tablets.flat_map(|replicas| of_tablet(look, &replicas)).collect()
+}
+
+fn of_tablet(look: &Look<'_>, replicas: &TabletReplicas) -> Vec<Trouble> {
+    let (cluster, tablet) = (look.cluster, replicas.tablet);
+    if let Some((index, failure)) = replicas.blocking_entry() {
+        let what = format!("is NOT served in full: tablet {tablet} has stopped at entry {index}: {failure}");
+        let advice = format!("repair skip -n {cluster} --tablet {tablet} --entry {index}");
+        return vec![Trouble::new(Severity::Outage, "", what).advise(advice)];
+    }
+    let rebuild = format!("repair rebuild -n {cluster} --tablet {tablet}");
+    let of_replica = |number: MemberNo, what: String| {
+        Trouble::new(Severity::Weak, format!("No.{number}"), format!("its replica of tablet {tablet} {what}"))
+    };
+    let mut found = Vec::new();
+    for (number, stopped) in &replicas.stopped {
+        found.push(match &stopped.failure {
+            Some(failure) => {
+                of_replica(*number, format!("has stopped at entry {}: {failure}", stopped.index))
+                    .advise(format!("{rebuild} --no {number}"))
+            }
+            None => of_replica(*number, "is being rebuilt".into()),
+        });
+    }
+    let Some(difference) = &replicas.difference else { return found };
+    let index = difference.index;
+    if difference.majority.is_empty() {
+        let all = listed(&difference.odd);
+        let what = format!("tablet {tablet} differs between {all} at entry {index}, with no majority");
+        let advice = format!("decide which replica is right, then: {rebuild} --no WRONG --from RIGHT");
+        found.push(Trouble::new(Severity::Weak, "", what).advise(advice));
+        return found;
+    }
+    let is_running = |number: &&MemberNo| replicas.stopped.iter().all(|(stopped, _)| stopped != *number);
+    for number in difference.odd.iter().filter(is_running) {
+        let what = format!("differs from {} at entry {index}", listed(&difference.majority));
+        found.push(of_replica(*number, what).advise(format!("{rebuild} --no {number}")));
+    }
+    found
+}

@@ -1,0 +1,94 @@
+//! Has the leaders of a cluster compare the replicas of their tablets, for `check --data` and after a
+//! rebuild. The servers keep the results, and `status` reports the differences.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dkc_core::control::{ControlReply, ReplicaRequest};
+use dkc_core::ids::{ClusterName, MemberNo, TabletId};
+use dkc_inventory::replicas::{listed, number_of};
+
+use super::servers::Servers;
+use crate::error::CommandError;
+use crate::session::Session;
+
+/// A tablet whose leader changes is tried again, up to this many times in all.
+const ROUNDS: u32 = 4;
+const ROUND_PAUSE: Duration = Duration::from_secs(1);
+
+/// Numbers of tablets.
+#[derive(Debug, Default)]
+pub struct Summary {
+    pub equal: usize,
+    pub differing: usize,
+    /// No difference was found, but not every replica gave a checksum.
+    pub incomplete: usize,
+}
+
+/// Compares one tablet, or all. Each leader compares one tablet at a time.
+pub async fn compare(
+    session: &mut Session,
+    cluster: &ClusterName,
+    only: Option<TabletId>,
+) -> Result<Summary, CommandError> {
+    let mut summary = Summary::default();
+    // The tablets that are left, each with the reason.
+    let mut left: BTreeMap<TabletId, String> = BTreeMap::new();
+    for round in 0..ROUNDS {
+        let servers = Servers::observe(session, "compare", cluster).await?;
+        let (session, ring) = (&*session, servers.ring()?);
+        if round == 0 {
+            let all = ring.view.ring.tablets.iter().map(|place| place.tablet);
+            let wanted = all.filter(|tablet| only.is_none_or(|only| only == *tablet));
+            left.extend(wanted.map(|tablet| (tablet, "it has no leader".into())));
+        }
+        let mut by_leader: BTreeMap<MemberNo, Vec<TabletId>> = BTreeMap::new();
+        for tablet in left.keys() {
+            if let Some(leader) = servers.tablet(*tablet)?.leader {
+                by_leader.entry(leader).or_default().push(*tablet);
+            }
+        }
+        let in_turn = async |(leader, tablets): (MemberNo, Vec<TabletId>)| {
+            let mut replies = Vec::new();
+            for tablet in tablets {
+                replies.push((tablet, servers.ask(session, leader, tablet, ReplicaRequest::Compare).await));
+            }
+            replies
+        };
+        let replies = futures::future::join_all(by_leader.into_iter().map(in_turn)).await;
+        for (tablet, reply) in replies.into_iter().flatten() {
+            let comparison = match reply {
+                Ok(ControlReply::Compared(comparison)) => comparison,
+                Ok(_) => return Err(CommandError::bug("no comparison in the reply")),
+                Err(error) => {
+                    left.insert(tablet, error.what.trim_start_matches("compare: ").to_owned());
+                    continue;
+                }
+            };
+            left.remove(&tablet);
+            let missing: Vec<_> = comparison.missing.iter().filter_map(|it| number_of(&ring, *it)).collect();
+            if !missing.is_empty() {
+                session.ui.warn(&format!("tablet {tablet}: no checksum from {}", listed(&missing)));
+            }
+            match (comparison.differs(), comparison.missing.is_empty()) {
+                (true, _) => summary.differing += 1,
+                (false, true) => summary.equal += 1,
+                (false, false) => summary.incomplete += 1,
+            }
+        }
+        if left.is_empty() {
+            break;
+        }
+        tokio::time::sleep(ROUND_PAUSE).await;
+    }
+    for (tablet, why) in &left {
+        session.ui.warn(&format!("tablet {tablet} was not compared: {why}"));
+    }
+    summary.incomplete += left.len();
+    let Summary { equal, differing, incomplete } = summary;
+    session.ui.say(&format!(
+        "{cluster}: tablets with equal replicas: {equal}, with different replicas: {differing}, not fully compared: \
+         {incomplete}"
+    ));
+    Ok(summary)
+}

@@ -1,0 +1,28 @@
+//! `repair`: gets a stopped tablet past a log entry, or rebuilds one replica from another.
+
+pub mod compare;
+mod rebuild;
+mod servers;
+mod skip;
+
+use crate::error::CommandError;
+use crate::session::Session;
+
+/// Repair a stopped tablet or a bad replica
+///
+/// status prints the exact command when one is needed.
+#[derive(Debug, clap::Subcommand)]
+#[command(
+    after_help = "EXAMPLES\n  repair skip -n c0 --tablet 3 --entry 1742\n  repair rebuild -n c0 --tablet 3 --no 2"
+)]
+pub enum Args {
+    Skip(skip::Args),
+    Rebuild(rebuild::Args),
+}
+
+pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+    match args {
+        Args::Skip(args) => skip::run(session, args).await,
+        Args::Rebuild(args) => rebuild::run(session, args).await,
+    }
+}

@@ -1,0 +1,96 @@
+//! The servers of a cluster as `repair` and `check --data` see and ask them.
+
+use std::time::Duration;
+
+use dkc_core::control::{ControlReply, ControlRequest, ReplicaRequest};
+use dkc_core::ids::{ClusterName, MemberNo, TabletId};
+use dkc_inventory::model::{Inventory, NodeName};
+use dkc_inventory::observed::Observed;
+use dkc_inventory::plan::Target;
+use dkc_inventory::replicas::TabletReplicas;
+use dkc_inventory::ring_facts::RingFacts;
+
+use crate::error::{CommandError, Exit, codes};
+use crate::session::Session;
+use crate::{observe, operation};
+
+/// Timeout of a request that reads or copies a whole tablet. The server bounds each of its steps.
+const TABLET_MAX: Duration = Duration::from_secs(12 * 3600);
+/// Timeout of every other request.
+const REQUEST_MAX: Duration = Duration::from_secs(60);
+
+pub struct Servers {
+    pub cluster: ClusterName,
+    verb: &'static str,
+    inventory: Inventory,
+    observed: Observed,
+}
+
+impl Servers {
+    pub async fn observe(
+        session: &mut Session,
+        verb: &'static str,
+        cluster: &ClusterName,
+    ) -> Result<Servers, CommandError> {
+        let everyone = Target::Servers { cluster: cluster.clone(), numbers: Vec::new() };
+        let hosts = everyone.hosts(&session.inventory()?).map_err(operation::refused(verb))?;
+        let (inventory, observed) = operation::observe(session, hosts).await?;
+        Ok(Servers { cluster: cluster.clone(), verb, inventory, observed })
+    }
+
+    pub fn ring(&self) -> Result<RingFacts<'_>, CommandError> {
+        RingFacts::of(&self.inventory, &self.observed, &self.cluster).ok_or_else(|| {
+            CommandError::new(
+                &codes::NO_SERVER,
+                format!("{}: no server of {} answers", self.verb, self.cluster),
+            )
+            .next(format!("status cluster -n {}", self.cluster))
+        })
+    }
+
+    pub fn tablet(&self, tablet: TabletId) -> Result<TabletReplicas, CommandError> {
+        TabletReplicas::of(&self.ring()?, tablet)
+            .ok_or_else(|| self.refusal(format!("{} has no tablet {tablet}", self.cluster)))
+    }
+
+    pub fn refusal(&self, why: String) -> CommandError {
+        CommandError::new(&codes::NOT_REPAIRABLE, format!("{}: {why}", self.verb))
+            .now("nothing changed")
+            .next(format!("status cluster -n {}", self.cluster))
+    }
+
+    /// Asks one server about its replica. A refusal is returned as an error.
+    pub async fn ask(
+        &self,
+        session: &Session,
+        number: MemberNo,
+        tablet: TabletId,
+        request: ReplicaRequest,
+    ) -> Result<ControlReply, CommandError> {
+        let limit = match request {
+            ReplicaRequest::Rebuild { .. } | ReplicaRequest::Compare => TABLET_MAX,
+            ReplicaRequest::ReadEntry { .. } | ReplicaRequest::SkipEntry { .. } => REQUEST_MAX,
+        };
+        let node = NodeName::Server(self.cluster.clone(), number);
+        let home = observe::home_of(&session.world, &self.inventory, &node).await;
+        let (host, dir) = home.map_err(operation::world_error)?;
+        let mut control = host.control(&dir).await.map_err(operation::world_error)?;
+        let unknown = |why: String| {
+            CommandError::new(&codes::OUTCOME_UNKNOWN, format!("{}: No.{number}: {why}", self.verb))
+                .next(format!("status cluster -n {}", self.cluster))
+        };
+        match control.ask(&ControlRequest::Replica { tablet, request }, limit).await {
+            Ok(ControlReply::Error { message, is_outcome_unknown: false, .. }) => {
+                Err(self.refusal(format!("No.{number}: {message}")))
+            }
+            Ok(ControlReply::Error { message, .. }) => Err(unknown(message)),
+            Ok(reply) => Ok(reply),
+            Err(error) => Err(unknown(error.to_string())),
+        }
+    }
+}
+
+/// The result of a dry run that found something to do.
+pub fn end_dry_run(session: &Session) -> Result<(), CommandError> {
+    if session.settings.exit_code { Err(CommandError::silent(Exit::Pending)) } else { Ok(()) }
+}

@@ -1,0 +1,105 @@
+//! `repair skip`: saves the log entry that stops a tablet, and then has every replica skip it.
+
+use std::path::{Path, PathBuf};
+
+use dkc_core::control::{ControlReply, FailedEntry, ReplicaRequest};
+use dkc_core::ids::TabletId;
+use dkc_inventory::replicas::listed;
+
+use super::servers::{Servers, end_dry_run};
+use crate::arguments::OfCluster;
+use crate::error::{CommandError, codes};
+use crate::session::Session;
+
+/// The entry holds keys and values of applications.
+const FILE_MODE: u32 = 0o600;
+
+/// Skip the log entry that has stopped a tablet
+///
+/// Saves the entry to a file on this machine, then commits the decision to skip it to the tablet's log, so
+/// that every replica skips it. The writes in the entry are never applied. Refused if a replica has applied
+/// the entry: rebuild the stopped replicas instead. A majority of the tablet's servers must run.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "EXAMPLES\n  repair skip -n c0 --tablet 3 --entry 1742\n  repair skip -n c0 --tablet 3 --entry 1742 --to entry.json --confirm entry-1742"
+)]
+pub struct Args {
+    #[command(flatten)]
+    pub of: OfCluster,
+    /// The stopped tablet
+    #[arg(long, value_name = "ID")]
+    pub tablet: TabletId,
+    /// The index of the entry, as status shows it
+    #[arg(long, value_name = "INDEX")]
+    pub entry: u64,
+    /// Save the entry here (default: CLUSTER-tablet-ID-entry-INDEX.json)
+    #[arg(long, value_name = "FILE")]
+    pub to: Option<PathBuf>,
+}
+
+pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
+    let (cluster, tablet, index) = (session.cluster_name(args.of.name.as_ref())?, args.tablet, args.entry);
+    let servers = Servers::observe(session, "repair skip", &cluster).await?;
+    let replicas = servers.tablet(tablet)?;
+    match replicas.blocking_entry() {
+        Some((blocking, _)) if blocking == index => {}
+        Some((other, _)) => {
+            return Err(servers.refusal(format!("tablet {tablet} has stopped at entry {other}")));
+        }
+        None if replicas.stopped.is_empty() => {
+            return Err(servers.refusal(format!("tablet {tablet} has not stopped")));
+        }
+        None => {
+            let why =
+                format!("tablet {tablet} still runs on {}; rebuild the others", listed(&replicas.running));
+            return Err(servers.refusal(why));
+        }
+    }
+    let leader = replicas.leader.ok_or_else(|| {
+        servers.refusal(format!("tablet {tablet} has no leader; a majority of its servers must run"))
+    })?;
+    let read = servers.ask(session, leader, tablet, ReplicaRequest::ReadEntry { index }).await?;
+    let ControlReply::FailedEntry(entry) = read else {
+        return Err(CommandError::bug("no entry in the reply"));
+    };
+    let path = args.to.unwrap_or_else(|| format!("{cluster}-tablet-{tablet}-entry-{index}.json").into());
+    let word = format!("entry-{index}");
+    session.ui.say(&format!("skip entry {index} of tablet {tablet} in {cluster}"));
+    session.ui.say(&format!("  failure: {}", entry.failure));
+    session.ui.say(&format!("  writes that are never applied: {}", entry.writes.len()));
+    session.ui.say(&format!("  the entry is first saved to {}", path.display()));
+    if !replicas.silent.is_empty() {
+        session.ui.warn(&format!(
+            "no answer from {}: if a replica there has applied the entry, acknowledged writes are lost, and \
+             that replica will need a rebuild",
+            listed(&replicas.silent)
+        ));
+    }
+    if session.settings.dry_run {
+        session.ui.say(&format!("  to confirm: {word}"));
+        return end_dry_run(session);
+    }
+    session.confirm_word("This operation discards the writes of the entry.", &word)?;
+    save(&path, &entry).map_err(|error| {
+        CommandError::new(
+            &codes::ENTRY_FILE,
+            format!("repair skip: cannot write {}: {error}", path.display()),
+        )
+        .now("the entry was not skipped")
+        .next("choose another file with --to")
+    })?;
+    servers.ask(session, leader, tablet, ReplicaRequest::SkipEntry { index }).await?;
+    session.ui.say(&format!("{cluster}: entry {index} of tablet {tablet} is saved and skipped"));
+    Ok(())
+}
+
+/// Never replaces a file with other content. The same entry may be saved again by a repeated command.
+fn save(path: &Path, entry: &FailedEntry) -> std::io::Result<()> {
+    let is_same =
+        |text: Vec<u8>| serde_json::from_slice(&text).is_ok_and(|it: FailedEntry| it.entry == entry.entry);
+    if path.try_exists()? && !is_same(std::fs::read(path)?) {
+        return Err(std::io::ErrorKind::AlreadyExists.into());
+    }
+    let text = serde_json::to_string_pretty(entry)? + "\n";
+    dkcd::durable_file::replace(path, text.as_bytes(), FILE_MODE)
+}

@@ -1,0 +1,234 @@
+//! A log entry that panics and a replica whose data differs: each is found, and repaired by the command that
+//! `status` prints. The faults are injected through `runtime/src/injected.rs`, which release builds lack.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
+
+use dkc_core::control::{NodeStatus, RoleStatus, ServerStatus};
+use dkc_core::ring::slot_of;
+
+use crate::applications::{LIMIT, slaves};
+use crate::here::Here;
+use crate::support::wait_for;
+
+/// Three servers with two tablets, and a slave that speaks Redis.
+struct Cluster {
+    here: Here,
+    port: String,
+}
+
+impl Cluster {
+    fn start(faults: &str) -> Cluster {
+        let here = Here::bare(3);
+        let members = [0, 1, 2].map(|number| format!("127.0.0.1:{}", here.port(number)));
+        here.ok(&format!("register cluster -n c0 --tablets 2 {}", members.join(" ")));
+        here.ok("modify config -n c0 script_timeout_ms=20000 request_deadline_ms=30000");
+        here.ok("deploy --yes");
+        let mut cluster = Cluster { here, port: String::new() };
+        cluster.inject(&[0, 1, 2], faults);
+        [cluster.port] = slaves(&cluster.here, [("c0", "default")]);
+        cluster
+    }
+
+    fn inject(&self, servers: &[usize], faults: &str) {
+        for number in servers {
+            let path = format!("{}/c0-{number}/injected-faults", self.here.data());
+            std::fs::write(format!("{path}.new"), faults).unwrap();
+            std::fs::rename(format!("{path}.new"), path).unwrap();
+        }
+    }
+
+    /// The reply to an inline command: the value of a bulk string, or else the first line.
+    fn ask(&self, line: &str) -> String {
+        let mut stream = TcpStream::connect(format!("127.0.0.1:{}", self.port)).unwrap();
+        write!(stream, "{line}\r\n").unwrap();
+        let mut lines = BufReader::new(stream).lines().map(Result::unwrap);
+        let first = lines.next().unwrap();
+        if first.starts_with('$') && first != "$-1" { lines.next().unwrap() } else { first }
+    }
+
+    fn status(&self, number: usize) -> Option<ServerStatus> {
+        match serde_json::from_value(self.here.ask(number, r#"{"do":"status"}"#)["status"].take()) {
+            Ok(NodeStatus { role: RoleStatus::Server(server), .. }) => Some(server),
+            _ => None,
+        }
+    }
+
+    fn wait_until_stopped(&self, servers: &[usize], want: bool) {
+        let is_so = |number: &usize| {
+            self.status(*number).is_some_and(|said| {
+                !said.tablets.is_empty() && said.replica_problems.stopped.is_empty() != want
+            })
+        };
+        wait_for("replicas stop or run", LIMIT, || servers.iter().all(is_so).then_some(()));
+    }
+
+    /// Waits until `status` says this, and returns the `repair` command that it prints.
+    fn advice(&self, finding: &str) -> String {
+        wait_for(finding, LIMIT, || {
+            let text = String::from_utf8(self.here.run("status").stdout).unwrap();
+            let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
+            let command = text.lines().find_map(|line| line.trim().strip_prefix("→ repair "))?;
+            words.contains(finding).then(|| format!("repair {command}"))
+        })
+    }
+
+    fn metric(&self, number: usize, name: &str) -> u64 {
+        let text = self.here.ok(&format!("metrics -n c0 --no {number}"));
+        text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).expect(name)
+    }
+
+    /// Ends a server as a crash does. Its supervisor starts it again, and it replays its log.
+    fn crash(&self, number: usize) {
+        let pid = self.here.pid(number);
+        crate::clients::runs("kill", &["-9", &pid.to_string()]);
+        wait_for("its restart", LIMIT, || {
+            self.here.ask(number, r#"{"do":"status"}"#)["status"]["pid"].as_u64().filter(|new| *new != pid)
+        });
+    }
+
+    fn ends_equal(&self, tablets: usize) {
+        wait_for("a healthy cluster", LIMIT, || {
+            self.here.run("status cluster -q").status.success().then_some(())
+        });
+        let said = String::from_utf8(self.here.run("check cluster -n c0 --data").stderr).unwrap();
+        let want = format!("equal replicas: {tablets}, with different replicas: 0, not fully compared: 0");
+        assert!(said.contains(&want), "{said}");
+    }
+}
+
+/// A key of tablet 0 or 1.
+fn key(name: &str, tablet: u16) -> String {
+    let is_there = |key: &String| slot_of(&Default::default(), key.as_bytes()).0 / 8192 == tablet;
+    (0..).map(|n| format!("{name}{n}")).find(is_there).unwrap()
+}
+
+#[test]
+fn an_entry_that_panics_stops_one_tablet_until_it_is_skipped() {
+    let cluster = Cluster::start("panic-apply poison\npanic-read unreadable\npanic-rehearsal unscriptable");
+    let (here, kept, other, bad) = (&cluster.here, key("kept", 0), key("other", 1), key("bad", 0));
+    assert_eq!(cluster.ask(&format!("set {kept} 1")), "+OK");
+    let pids = [0, 1, 2].map(|number| here.pid(number));
+
+    // Reads and scripts change nothing, so their panics only fail the request.
+    assert!(cluster.ask("get unreadable").contains("the read failed because of a bug"));
+    let script = r#"eval "redis.call('set', KEYS[1], 1); return 1" 1 unscriptable"#;
+    assert!(cluster.ask(script).contains("the script ran into a bug"));
+    assert_eq!(cluster.ask("exists unscriptable"), ":0");
+
+    let answer = cluster.ask(&format!("set {bad} poison"));
+    assert!(answer.contains("tablet 0 has stopped"), "{answer}");
+    assert!(cluster.ask(&format!("get {kept}")).contains("tablet 0 has stopped"));
+    assert_eq!(cluster.ask(&format!("incr {other}")), ":1");
+    assert_eq!([0, 1, 2].map(|number| here.pid(number)), pids);
+    cluster.wait_until_stopped(&[0, 1, 2], true);
+    assert_eq!(cluster.metric(1, "dkc_replicas_stopped "), 1);
+
+    // One server restarts and stops at the same entry. Another one is down while the entry is skipped.
+    cluster.crash(0);
+    cluster.wait_until_stopped(&[0], true);
+    here.ok("stop cluster -n c0 --no 2 --yes");
+    assert_eq!(cluster.ask(&format!("incr {other}")), ":2");
+    let skip = cluster.advice("tablet 0 has stopped at entry");
+    let word = format!("entry-{}", skip.rsplit(' ').next().unwrap());
+    let file = here.stage.state().join("entry.json");
+    let skip = format!("{skip} --to {}", file.display());
+    assert!(here.exits("repair skip -n c0 --tablet 1 --entry 1", 4).contains("has not stopped"));
+    assert!(!here.run(&format!("{skip} --yes")).status.success() && !file.exists());
+    std::fs::write(&file, "something else").unwrap();
+    assert!(here.exits(&format!("{skip} --confirm {word}"), 1).contains("the entry was not skipped"));
+    std::fs::remove_file(&file).unwrap();
+    assert!(here.ok(&format!("{skip} --confirm {word}")).contains("no answer from No.2"));
+    assert!(std::fs::read_to_string(&file).unwrap().contains("poison"));
+    assert!(here.ok("audit list --last 1").contains("repair skip"));
+    cluster.wait_until_stopped(&[0, 1], false);
+    assert_eq!(
+        [format!("incr {kept}"), format!("exists {bad}")].map(|line| cluster.ask(&line)),
+        [":2", ":0"]
+    );
+
+    // The server that was down finds the decision in the log. A replay skips the entry even without the bug.
+    here.ok("start cluster -n c0 --no 2 --yes");
+    cluster.ends_equal(2);
+    cluster.inject(&[0, 1, 2], "");
+    cluster.crash(1);
+    cluster.ends_equal(2);
+}
+
+#[test]
+fn replicas_that_disagree_about_an_entry_are_rebuilt() {
+    let cluster = Cluster::start("");
+    let (here, key) = (&cluster.here, key("k", 0));
+
+    // Only No.2 can apply the entry, so it takes over, and the entry must not be skipped.
+    cluster.inject(&[0, 1], "panic-apply poison");
+    assert_eq!(cluster.ask(&format!("set {key} poison")), "+OK");
+    assert_eq!(cluster.ask(&format!("append {key} ed")), ":8");
+    cluster.wait_until_stopped(&[0, 1], true);
+    assert!(here.exits("repair skip -n c0 --tablet 0 --entry 2", 4).contains("still runs on No.2"));
+    for number in [0, 1] {
+        let finding = format!("No.{number}: its replica of tablet 0 has stopped at entry");
+        here.ok(&format!("{} --yes", cluster.advice(&finding)));
+    }
+    cluster.ends_equal(2);
+    assert_eq!(cluster.ask(&format!("get {key}")), "poisoned");
+
+    // No.2 is down while an entry is skipped, and applies it when it returns.
+    here.ok("stop cluster -n c0 --no 2 --yes");
+    assert!(cluster.ask(&format!("set {key} poison")).contains("tablet 0 has stopped"));
+    let skip = cluster.advice("tablet 0 has stopped at entry");
+    let (index, file) = (skip.rsplit(' ').next().unwrap(), here.stage.state().join("entry.json"));
+    here.ok(&format!("{skip} --to {} --confirm entry-{index}", file.display()));
+    here.ok("start cluster -n c0 --no 2 --yes");
+    here.ok(&format!("{} --yes", cluster.advice("which had to be skipped")));
+    cluster.ends_equal(2);
+    assert_eq!(cluster.ask(&format!("get {key}")), "poisoned");
+}
+
+#[test]
+fn a_flipped_value_in_one_replica_is_found_and_the_replica_is_rebuilt() {
+    let cluster = Cluster::start("");
+    let (here, key) = (&cluster.here, key("k", 1));
+    // More than one chunk of a copy, and rows of a sibling tablet that must not count.
+    for n in 0..12 {
+        assert_eq!(cluster.ask(&format!("setrange large{n} 500000 x")), ":500001");
+    }
+    here.ok("ring split -n c0 --tablet 0 --yes");
+    cluster.ends_equal(3);
+
+    let id = cluster.status(0).unwrap().tablets.iter().find(|it| it.tablet.0 == 1).unwrap().leader;
+    let odd = (0..3).find(|number| cluster.status(*number).map(|said| said.node_id) == id).unwrap();
+    cluster.inject(&[odd], "flip-value value0");
+    assert_eq!(cluster.ask(&format!("set {key} value0")), "+OK");
+    let found = here.exits("check cluster -n c0 --data", 1);
+    assert!(found.contains("different replicas: 1") && found.contains("repair rebuild"), "{found}");
+    cluster.inject(&[odd], "");
+    assert_eq!(cluster.metric((odd + 1) % 3, "dkc_tablets_differing "), 1);
+    let rebuild = cluster.advice(&format!("No.{odd}: its replica of tablet 1 differs"));
+    let backwards = format!("repair rebuild -n c0 --tablet 1 --no {} --from {odd} --yes", (odd + 1) % 3);
+    assert!(String::from_utf8_lossy(&here.run(&backwards).stderr).contains(&format!("--confirm from-{odd}")));
+
+    // Writes go on during the rebuild, and none is lost or applied twice.
+    let counter = self::key("counter", 1);
+    std::thread::scope(|scope| {
+        let repair = scope.spawn(|| here.ok(&format!("{rebuild} --yes")));
+        for count in (1..).take_while(|_| !repair.is_finished()) {
+            assert_eq!(cluster.ask(&format!("incr {counter}")), format!(":{count}"));
+        }
+    });
+    // A sibling of a split is rebuilt without the other one's rows.
+    here.ok(&format!("repair rebuild -n c0 --tablet 0 --no {odd} --yes"));
+    cluster.crash(odd);
+    cluster.ends_equal(3);
+    assert_eq!(cluster.ask(&format!("get {key}")), "value0");
+    assert_eq!(cluster.metric(odd, "dkc_tablets_differing "), 0);
+}
+
+#[test]
+fn the_background_comparison_finds_a_flipped_value() {
+    let cluster = Cluster::start("compare-every-ms 1000");
+    cluster.inject(&[1], "compare-every-ms 1000\nflip-value value0");
+    assert_eq!(cluster.ask(&format!("set {} value0", key("k", 0))), "+OK");
+    let advice = cluster.advice("No.1: its replica of tablet 0 differs from No.0, No.2");
+    assert_eq!(advice, "repair rebuild -n c0 --tablet 0 --no 1");
+}
