@@ -97,7 +97,8 @@ pub fn fault_of(inventory: &Inventory) -> Option<String> {
 
 /// Checks the version first: a newer format has fields that would look like mistakes.
 fn check_version(at: &Source, value: &serde_yaml::Value) -> Result<(), YamlError> {
-    let number = |version: &serde_yaml::Value| version.as_f64().or_else(|| version.as_str()?.trim().parse().ok());
+    let number =
+        |version: &serde_yaml::Value| version.as_f64().or_else(|| version.as_str()?.trim().parse().ok());
     match value.get("version").map(number) {
         Some(Some(version)) if version == f64::from(INVENTORY_VERSION) => Ok(()),
         Some(Some(version)) => {
@@ -106,7 +107,10 @@ fn check_version(at: &Source, value: &serde_yaml::Value) -> Result<(), YamlError
         }
         found => Err(match at.odd_blank() {
             Some((place, what)) => at.error(place, what.into()),
-            None if found.is_some() => at.error(at.find(&["version:"]), format!("the version is not a number; write 'version: {INVENTORY_VERSION}'")),
+            None if found.is_some() => at.error(
+                at.find(&["version:"]),
+                format!("the version is not a number; write 'version: {INVENTORY_VERSION}'"),
+            ),
             None => at.error((1, 1), format!("'version: {INVENTORY_VERSION}' is missing")),
         }),
     }

@@ -92,7 +92,11 @@ impl Lines {
 
     /// Fails if the export has ended before line `number`.
     pub fn check_open(&self, number: u64) -> Result<(), String> {
-        if self.has_end { Err(format!("line {number}: something follows the end of the export")) } else { Ok(()) }
+        if self.has_end {
+            Err(format!("line {number}: something follows the end of the export"))
+        } else {
+            Ok(())
+        }
     }
 
     /// Counts a record that the caller has parsed.

@@ -253,7 +253,8 @@ impl Args {
 
 pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     let cluster = session.cluster_name(args.of.name.as_ref())?;
-    let default: Namespace = DEFAULT_NAMESPACE.parse().map_err(|_| CommandError::bug("invalid default namespace"))?;
+    let default: Namespace =
+        DEFAULT_NAMESPACE.parse().map_err(|_| CommandError::bug("invalid default namespace"))?;
     // The data prompt adds its namespace to every line, also if the operator did not choose one.
     let is_namespace_chosen =
         args.namespace.as_ref().is_some_and(|named| session.data_prompt.is_none() || *named != default);
@@ -262,7 +263,9 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let mut server = Server::find(session, cluster.clone(), namespace).await?;
     match command {
         DataCommand::Export(args) => export::run(session, &mut server, &cluster, args).await,
-        DataCommand::Import(args) => import::run(session, &mut server, &cluster, args, is_namespace_chosen).await,
+        DataCommand::Import(args) => {
+            import::run(session, &mut server, &cluster, args, is_namespace_chosen).await
+        }
         DataCommand::Keys { prefix, limit } => keys::list(session, &mut server, prefix, limit).await,
         DataCommand::User(command) => user::run(session, &mut server, command).await,
         DataCommand::Sub(command) => sub::run(session, &mut server, command).await,

@@ -104,7 +104,9 @@ pub async fn run(
     }
     if redis.with_flags > 0 {
         let count = redis.with_flags;
-        session.ui.warn(&format!("Redis has no client flags, so the flags of {count} records are not exported"));
+        session
+            .ui
+            .warn(&format!("Redis has no client flags, so the flags of {count} records are not exported"));
     }
     if !redis.lost.is_empty() {
         let error = CommandError::new(&codes::DATA_REFUSED, "pending entries of large streams are left out")
@@ -146,7 +148,11 @@ async fn page(
 }
 
 /// `None` for what the format has no words for.
-fn bytes_of(record: ExportedRecord, format: Form, redis: &mut RedisCommands) -> Result<Option<Vec<u8>>, CommandError> {
+fn bytes_of(
+    record: ExportedRecord,
+    format: Form,
+    redis: &mut RedisCommands,
+) -> Result<Option<Vec<u8>>, CommandError> {
     let bytes = match format {
         Form::Json => Ok(Some(lines::record_line(&record).into_bytes())),
         Form::Redis => redis.add(record).map(Some),

@@ -68,7 +68,9 @@ pub async fn run(
     let mut reader = files.reader().map_err(nothing_changed)?;
     let mut source = files.source(&mut *reader);
     let origin = source.namespace().map_err(nothing_changed)?;
-    if let Some(origin) = origin.as_ref().filter(|origin| !is_namespace_chosen && **origin != server.namespace) {
+    if let Some(origin) =
+        origin.as_ref().filter(|origin| !is_namespace_chosen && **origin != server.namespace)
+    {
         confirm_namespace(session, origin, &server.namespace)?;
     }
     let target = target_text(&server.namespace, origin.as_ref());
@@ -76,7 +78,8 @@ pub async fn run(
         return show_dry(session, &format!("{cluster}, {target}"), &args, &mut source);
     }
     // A round trip within the default namespace leaves nothing to explain.
-    let is_usual = origin.as_ref() == Some(&server.namespace) && server.namespace.as_str() == DEFAULT_NAMESPACE;
+    let is_usual =
+        origin.as_ref() == Some(&server.namespace) && server.namespace.as_str() == DEFAULT_NAMESPACE;
     let place = if is_usual { String::new() } else { format!(" in {target}") };
     let stored = store(session, server, &args, &mut source, total, &place).await;
     source.warnings().iter().for_each(|warning| session.ui.warn(warning));
@@ -116,7 +119,12 @@ fn expired_text(source: &Source<'_>) -> String {
     }
 }
 
-fn show_dry(session: &Session, place: &str, args: &Args, source: &mut Source<'_>) -> Result<(), CommandError> {
+fn show_dry(
+    session: &Session,
+    place: &str,
+    args: &Args,
+    source: &mut Source<'_>,
+) -> Result<(), CommandError> {
     let total = source.count().map_err(nothing_changed)?;
     source.warnings().iter().for_each(|warning| session.ui.warn(warning));
     source.left_out().iter().for_each(|line| session.ui.say(&format!("would leave out {line}")));

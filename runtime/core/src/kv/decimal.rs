@@ -55,7 +55,7 @@ fn parse(text: &[u8]) -> Option<i128> {
     let unsigned = mantissa.strip_prefix(['-', '+']).unwrap_or(mantissa);
     let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
     let digits: i128 = format!("0{whole}{fraction}").parse().ok()?;
-    let shift = DIGITS as i32 + exponent - fraction.len() as i32;
+    let shift = exponent.checked_add(DIGITS as i32 - fraction.len() as i32)?;
     let scaled = if shift >= 0 {
         digits.checked_mul(10_i128.checked_pow(shift as u32)?)?
     } else {
@@ -130,6 +130,8 @@ mod tests {
         check(" 1", "1", Err(NoSum::NotANumber));
         check("", "1", Err(NoSum::NotANumber));
         check("inf", "1", Err(NoSum::Infinite));
+        check("1", "0e2147483647", Ok("1"));
+        check("1", "0.000000000000000000e-2147483648", Ok("1"));
         check("1e400", "1", Err(NoSum::NotANumber));
         check("1e300", "1", Ok(&trimmed(format!("{:.17}", 1e300_f64))));
     }

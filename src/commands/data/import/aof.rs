@@ -108,7 +108,12 @@ impl<R: BufRead> Commands<R> {
     }
 
     /// The number in the line that was just read. `None` if the file ends inside the line.
-    fn number(&self, mark: u8, line: &[u8], valid: std::ops::RangeInclusive<u64>) -> Result<Option<u64>, String> {
+    fn number(
+        &self,
+        mark: u8,
+        line: &[u8],
+        valid: std::ops::RangeInclusive<u64>,
+    ) -> Result<Option<u64>, String> {
         let Some((first, rest)) = line.split_first() else { return Ok(None) };
         let digits = rest.trim_ascii_end();
         let is_number = *first == mark && digits.iter().all(u8::is_ascii_digit);
@@ -124,5 +129,7 @@ impl<R: BufRead> Commands<R> {
 }
 
 fn damaged(at: u64) -> String {
-    format!("byte {at}: expected a command of an append-only file; if Redis wrote the file, redis-check-aof can repair it")
+    format!(
+        "byte {at}: expected a command of an append-only file; if Redis wrote the file, redis-check-aof can repair it"
+    )
 }

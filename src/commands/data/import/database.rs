@@ -50,7 +50,9 @@ impl Database {
 
     /// Runs a write. The error is the one that a client would get.
     pub fn run(&mut self, mut operation: Operation) -> Result<(), String> {
-        if let Act::String(StringAct::Set { expiry: Some(expiry), .. } | StringAct::GetAndExpire { expiry: Some(expiry) })
+        if let Act::String(
+            StringAct::Set { expiry: Some(expiry), .. } | StringAct::GetAndExpire { expiry: Some(expiry) },
+        )
         | Act::Key(KeyAct::Expire { expiry, .. })
         | Act::Fields(_, FieldAct::Expire(expiry, _)) = &mut operation.act
         {
@@ -65,7 +67,8 @@ impl Database {
         let is_string = matches!(operation.act, Act::String(_));
         self.tablet.set_value_max_bytes(if is_string { self.value_max_bytes } else { VALUE_MAX_BYTES_LIMIT });
         let write = Write::Operations(Box::new(Operations::one(self.namespace.clone(), operation)));
-        let outcome = self.apply(vec![Item { session: 0, sequence: 0, answered_below: 0, is_retry: false, write }])?;
+        let outcome =
+            self.apply(vec![Item { session: 0, sequence: 0, answered_below: 0, is_retry: false, write }])?;
         if self.tablet.next_expiry_ms().is_some_and(|at_ms| at_ms <= self.now_ms) {
             // An empty batch frees the elements of deleted collections.
             self.apply(Vec::new())?;
@@ -78,7 +81,8 @@ impl Database {
 
     fn apply(&mut self, items: Vec<Item>) -> Result<Option<Outcome>, String> {
         let batch = Batch { now_ms: self.now_ms, epoch: 1, items };
-        let (mut outcomes, changes) = self.tablet.apply(&self.rows, &batch).map_err(|error| error.to_string())?;
+        let (mut outcomes, changes) =
+            self.tablet.apply(&self.rows, &batch).map_err(|error| error.to_string())?;
         write_changes(&mut self.rows, changes);
         Ok(outcomes.pop())
     }
@@ -99,7 +103,13 @@ impl Database {
     }
 
     /// Replaces a key.
-    pub fn store(&mut self, key: &Bytes, content: Content, expiry: Expiry, fields: FieldExpiries) -> Result<(), String> {
+    pub fn store(
+        &mut self,
+        key: &Bytes,
+        content: Content,
+        expiry: Expiry,
+        fields: FieldExpiries,
+    ) -> Result<(), String> {
         self.write(key, Act::Key(KeyAct::Delete { others: Vec::new() }))?;
         let acts = match content {
             Content::String(value) => {
@@ -139,7 +149,11 @@ impl Database {
         })
     }
 
-    pub fn set_fields_keeping_expiry(&mut self, key: &Bytes, pairs: Vec<(Bytes, Bytes)>) -> Result<(), String> {
+    pub fn set_fields_keeping_expiry(
+        &mut self,
+        key: &Bytes,
+        pairs: Vec<(Bytes, Bytes)>,
+    ) -> Result<(), String> {
         let expiries = self.field_expiries(key, &pairs)?;
         self.write(key, Act::Hash(HashAct::Set { pairs, says_okay: true }))?;
         self.expire_fields(key, expiries)
@@ -161,7 +175,11 @@ impl Database {
 
     /// A page of keys behind a cursor, and the next cursor. The first cursor is empty.
     pub fn keys(&self, after: Bytes) -> Result<(Vec<Bytes>, Option<Bytes>), String> {
-        match self.reply(&Read::Scan { namespace: self.namespace.clone(), after, limit: PIECE_ELEMENTS as u32 })? {
+        match self.reply(&Read::Scan {
+            namespace: self.namespace.clone(),
+            after,
+            limit: PIECE_ELEMENTS as u32,
+        })? {
             Reply::Keys { keys, next } => Ok((keys, next)),
             _ => Err(unexpected()),
         }
@@ -176,7 +194,8 @@ impl Database {
         };
         let field_expiries =
             if let Content::Hash(pairs) = &content { self.field_expiries(key, pairs)? } else { Vec::new() };
-        let expires_at_ms = self.unshifted(&self.read(key, Act::Key(KeyAct::ExpiresAt { in_seconds: false }))?);
+        let expires_at_ms =
+            self.unshifted(&self.read(key, Act::Key(KeyAct::ExpiresAt { in_seconds: false }))?);
         Ok(Saved { database, key: key.clone(), content: Some(content), expires_at_ms, field_expiries })
     }
 
@@ -187,7 +206,8 @@ impl Database {
             let act = Act::Fields(fields, FieldAct::Time { is_absolute: true, in_seconds: false });
             let Value::Array(times) = self.read(key, act)? else { return Err(unexpected()) };
             let each = piece.iter().zip(&times);
-            expiries.extend(each.filter_map(|((field, _), time)| Some((field.clone(), self.unshifted(time)?))));
+            expiries
+                .extend(each.filter_map(|((field, _), time)| Some((field.clone(), self.unshifted(time)?))));
         }
         Ok(expiries)
     }
@@ -249,7 +269,8 @@ impl Database {
     fn stream(&self, key: &Bytes) -> Result<Content, String> {
         let (mut all, mut next) = (Vec::new(), Some(Bytes::new()));
         while let Some(from) = next {
-            let page = text(&self.read(key, Act::Stream(StreamAct::Export { from }))?).ok_or_else(unexpected)?;
+            let page =
+                text(&self.read(key, Act::Stream(StreamAct::Export { from }))?).ok_or_else(unexpected)?;
             let page: StreamPage = unpack(&page, "part of a stream").map_err(|error| error.to_string())?;
             all.extend(page.0);
             next = page.1;

@@ -60,7 +60,8 @@ impl Input {
     }
 
     pub fn new(name: String, from: Box<dyn Read>, file: Option<(File, u64)>) -> Result<Input, CommandError> {
-        let (head, from) = decompressed(from).and_then(with_head).map_err(|error| read_error(&name, &error))?;
+        let (head, from) =
+            decompressed(from).and_then(with_head).map_err(|error| read_error(&name, &error))?;
         let format = format_of(&head).map_err(|why| invalid(&name, why))?;
         Ok(Input { name, format, file, unread: Some(Box::new(BufReader::new(from))) })
     }
@@ -100,7 +101,9 @@ fn decompressed(from: Box<dyn Read>) -> io::Result<Box<dyn Read>> {
     Ok(match head[..] {
         [0x1f, 0x8b, ..] => Box::new(flate2::read::MultiGzDecoder::new(from)),
         // pzstd begins with a skippable frame.
-        [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Box::new(zstd::Decoder::new(from)?),
+        [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
+            Box::new(zstd::Decoder::new(from)?)
+        }
         _ => from,
     })
 }

@@ -57,7 +57,10 @@ impl<'r> JsonRecords<'r> {
     }
 
     pub fn warnings(&self) -> Vec<String> {
-        self.ignored.iter().map(|(field, line)| format!("line {line}: the field \"{field}\" is ignored")).collect()
+        self.ignored
+            .iter()
+            .map(|(field, line)| format!("line {line}: the field \"{field}\" is ignored"))
+            .collect()
     }
 
     /// A record with its line. `None` at the end of a complete file.
@@ -68,7 +71,8 @@ impl<'r> JsonRecords<'r> {
             if let Some(header) = fields.remove("dkc_export") {
                 self.lines.take_header(line, header_of(header).map_err(in_line)?)?;
             } else if let Some(end) = fields.get("end").filter(|_| !fields.contains_key("key")) {
-                self.lines.take_end(line, json_record::integer(&end["records"], "records").map_err(in_line)?)?;
+                self.lines
+                    .take_end(line, json_record::integer(&end["records"], "records").map_err(in_line)?)?;
             } else {
                 self.lines.count_record();
                 let record = json_record::take_record(&mut fields).map_err(in_line)?;
@@ -99,14 +103,17 @@ impl<'r> JsonRecords<'r> {
             let why = message.split(" at line ").next().unwrap_or(&message);
             let why = match why {
                 _ if error.is_eof() => "it is cut short",
-                "invalid unicode code point" => "the text is not UTF-8; write other bytes as {\"base64\":\"…\"}",
+                "invalid unicode code point" => {
+                    "the text is not UTF-8; write other bytes as {\"base64\":\"…\"}"
+                }
                 why => why,
             };
             format!("line {}, column {}: {why}", line + error.line().saturating_sub(1) as u64, error.column())
         };
         serde_json::from_slice::<IgnoredAny>(&text).map_err(syntax)?;
         let text = with_quoted_numbers(&text);
-        let fields = serde_json::Deserializer::from_slice(&text).deserialize_map(UniqueFields).map_err(syntax)?;
+        let fields =
+            serde_json::Deserializer::from_slice(&text).deserialize_map(UniqueFields).map_err(syntax)?;
         Ok(Some((line, fields)))
     }
 
@@ -117,7 +124,9 @@ impl<'r> JsonRecords<'r> {
             match (next, self.position) {
                 (Some(b'{'), _) => return Ok(true),
                 (None, Position::OutsideArray) => return Ok(false),
-                (None, Position::InsideArray) => return Err("it is cut short: the array is not closed".into()),
+                (None, Position::InsideArray) => {
+                    return Err("it is cut short: the array is not closed".into());
+                }
                 (Some(b'\n'), _) => self.line += 1,
                 (Some(b'['), Position::OutsideArray) => self.position = Position::InsideArray,
                 (Some(b']'), Position::InsideArray) => self.position = Position::OutsideArray,
@@ -156,7 +165,9 @@ impl<'r> JsonRecords<'r> {
                 return Ok(text);
             }
             if text.len() as u64 > LINE_MAX_BYTES {
-                return Err(format!("line {line}: the record is longer than {LINE_MAX_BYTES} bytes, or is not closed"));
+                return Err(format!(
+                    "line {line}: the record is longer than {LINE_MAX_BYTES} bytes, or is not closed"
+                ));
             }
         }
     }
@@ -193,7 +204,8 @@ fn with_quoted_numbers(text: &[u8]) -> Vec<u8> {
     let (mut out, mut strings, mut was_number) = (Vec::with_capacity(text.len()), Strings::default(), false);
     for &byte in text {
         let is_number = !strings.contains(byte)
-            && (matches!(byte, b'0'..=b'9' | b'-') || was_number && matches!(byte, b'.' | b'e' | b'E' | b'+'));
+            && (matches!(byte, b'0'..=b'9' | b'-')
+                || was_number && matches!(byte, b'.' | b'e' | b'E' | b'+'));
         if is_number != was_number {
             out.push(b'"');
         }

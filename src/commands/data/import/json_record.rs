@@ -17,7 +17,8 @@ pub type Fields = BTreeMap<String, Value>;
 /// Removes the fields of a record, and leaves the fields that it ignores. Returns `None` for a record that
 /// continues a collection with no elements.
 pub fn take_record(fields: &mut Fields) -> Result<Option<ExportedRecord>, String> {
-    let mut required = |name: &str| fields.remove(name).ok_or_else(|| format!("the field \"{name}\" is missing"));
+    let mut required =
+        |name: &str| fields.remove(name).ok_or_else(|| format!("the field \"{name}\" is missing"));
     let key = blob(&required("key")?, "key")?;
     let (kind, value) = (required("type")?, required("value")?);
     let content = content(&kind, &value)?;
@@ -35,7 +36,8 @@ pub fn take_record(fields: &mut Fields) -> Result<Option<ExportedRecord>, String
     };
     let mut flags = 0;
     if let Some(value) = optional("flags") {
-        flags = u32::try_from(integer(&value, "flags")?).map_err(|_| wrong("flags", "at most 4294967295", &value))?;
+        flags = u32::try_from(integer(&value, "flags")?)
+            .map_err(|_| wrong("flags", "at most 4294967295", &value))?;
         if flags != 0 && !matches!(content, ExportedContent::String(_)) {
             fields.insert("flags".into(), value);
         }
@@ -43,10 +45,16 @@ pub fn take_record(fields: &mut Fields) -> Result<Option<ExportedRecord>, String
     fields.retain(|_, value| !value.is_null());
     // Ignoring such a field would store a key that never expires.
     if let Some(name) = fields.keys().find(|name| looks_like_expiry(name)) {
-        return Err(format!("unknown field \"{name}\"; give the expiry time as \"expires_at_ms\", in milliseconds since 1970"));
+        return Err(format!(
+            "unknown field \"{name}\"; give the expiry time as \"expires_at_ms\", in milliseconds since 1970"
+        ));
     }
     if value.as_array().is_some_and(Vec::is_empty) && !matches!(content, ExportedContent::Stream(_)) {
-        return if continues { Ok(None) } else { Err(wrong("value", "an array with at least one element", &value)) };
+        return if continues {
+            Ok(None)
+        } else {
+            Err(wrong("value", "an array with at least one element", &value))
+        };
     }
     Ok(Some(ExportedRecord { key, content, flags, expires_at_ms, continues, recache }))
 }
@@ -69,14 +77,18 @@ pub fn integer(value: &Value, field: &str) -> Result<u64, String> {
     /// Up to here, a floating-point number holds every integer.
     const EXACT_MAX: f64 = (1_u64 << 53) as f64;
     let text = value.as_str().unwrap_or_default().trim();
-    let float = || text.parse::<f64>().ok().filter(|float| float.fract() == 0.0 && (0.0..=EXACT_MAX).contains(float));
+    let float =
+        || text.parse::<f64>().ok().filter(|float| float.fract() == 0.0 && (0.0..=EXACT_MAX).contains(float));
     let number = text.parse().ok().or_else(|| float().map(|float| float as u64));
     number.ok_or_else(|| wrong(field, "a whole number of at least 0", value))
 }
 
 fn expiry(value: &Value, field: &str) -> Result<u64, String> {
     // A clock's seconds times 1000 often have a fraction.
-    let whole = value.as_str().and_then(|text| text.split_once('.')).filter(|(_, fraction)| fraction.bytes().all(|byte| byte.is_ascii_digit()));
+    let whole = value
+        .as_str()
+        .and_then(|text| text.split_once('.'))
+        .filter(|(_, fraction)| fraction.bytes().all(|byte| byte.is_ascii_digit()));
     match integer(&whole.map_or_else(|| value.clone(), |(whole, _)| whole.into()), field)? {
         0 => Err(format!("\"{field}\" has the expiry time 0; write null if it never expires")),
         time @ ..EXPIRY_MIN_MS => Err(format!(
@@ -127,7 +139,10 @@ fn content(kind: &Value, value: &Value) -> Result<ExportedContent, String> {
         })?),
         "sorted_set" | "zset" => ExportedContent::SortedSet(each(value, "value", |pair| {
             let [member, score] = tuple(pair, "value", "an array of [member, score]")?;
-            let number = score.as_str().map(str::trim).filter(|text| text.parse().is_ok_and(|score: f64| !score.is_nan()));
+            let number = score
+                .as_str()
+                .map(str::trim)
+                .filter(|text| text.parse().is_ok_and(|score: f64| !score.is_nan()));
             Ok((text(member)?, number.ok_or_else(|| wrong("score", "a number", score))?.to_owned()))
         })?),
         "stream" => ExportedContent::Stream(each(value, "value", stream_part)?),
@@ -143,14 +158,23 @@ fn stream_part(value: &Value) -> Result<StreamPart<Blob>, String> {
         Ok::<_, String>(StreamId(integer(ms, name)?, integer(sequence, name)?))
     };
     Ok(match kind {
-        "entry" => StreamPart::Entry { id: id("id")?, fields: each(&part["fields"], "fields", |field| blob(field, "fields"))? },
-        "state" => StreamPart::State { last: id("last")?, added: number("added")?, deleted_max: id("deleted_max")? },
+        "entry" => StreamPart::Entry {
+            id: id("id")?,
+            fields: each(&part["fields"], "fields", |field| blob(field, "fields"))?,
+        },
+        "state" => {
+            StreamPart::State { last: id("last")?, added: number("added")?, deleted_max: id("deleted_max")? }
+        }
         "group" => StreamPart::Group {
             group: text("group")?,
             last: id("last")?,
             entries_read: (!part["entries_read"].is_null()).then(|| number("entries_read")).transpose()?,
         },
-        "consumer" => StreamPart::Consumer { group: text("group")?, consumer: text("consumer")?, seen_ms: number("seen_ms")? },
+        "consumer" => StreamPart::Consumer {
+            group: text("group")?,
+            consumer: text("consumer")?,
+            seen_ms: number("seen_ms")?,
+        },
         "pending" => StreamPart::Pending {
             group: text("group")?,
             consumer: text("consumer")?,
@@ -158,6 +182,12 @@ fn stream_part(value: &Value) -> Result<StreamPart<Blob>, String> {
             delivered_ms: number("delivered_ms")?,
             deliveries: number("deliveries")?,
         },
-        _ => return Err(wrong("value", "an array of entry, state, group, consumer and pending objects", value)),
+        _ => {
+            return Err(wrong(
+                "value",
+                "an array of entry, state, group, consumer and pending objects",
+                value,
+            ));
+        }
     })
 }

@@ -52,7 +52,9 @@ pub fn find(path: &Path) -> Result<Option<PathBuf>, CommandError> {
         let mut found = [manifests_in(path), manifests_in(&path.join("appendonlydir"))].concat();
         return match found.len() {
             1 => Ok(found.pop()),
-            0 => Err(invalid(&name, "the directory has no manifest of append-only files; name a file".into())),
+            0 => {
+                Err(invalid(&name, "the directory has no manifest of append-only files; name a file".into()))
+            }
             count => Err(invalid(&name, format!("the directory has {count} manifests; name one of them"))),
         };
     }
@@ -71,7 +73,9 @@ pub fn open(manifest: &Path) -> Result<Vec<Input>, CommandError> {
         let paths = SUFFIXES.map(|suffix| directory_of(manifest).join(format!("{name}{suffix}")));
         match paths.iter().find(|path| path.is_file()) {
             Some(path) => Input::open(path),
-            None => Err(invalid(&manifest.display().to_string(), format!("it lists {name}, which is missing"))),
+            None => {
+                Err(invalid(&manifest.display().to_string(), format!("it lists {name}, which is missing")))
+            }
         }
     };
     names(manifest)?.iter().map(open).collect()
@@ -96,9 +100,12 @@ fn parse(text: &str) -> Result<Vec<String>, String> {
         if words.is_empty() {
             continue;
         }
-        let field = |name: &str| words.chunks_exact(2).find(|pair| pair[0] == name).map(|pair| pair[1].as_str());
+        let field =
+            |name: &str| words.chunks_exact(2).find(|pair| pair[0] == name).map(|pair| pair[1].as_str());
         match (field("file"), field("type")) {
-            (Some(name), _) if name.contains('/') => return Err(format!("line {number} has a path, not a file name")),
+            (Some(name), _) if name.contains('/') => {
+                return Err(format!("line {number} has a path, not a file name"));
+            }
             (Some(name), Some("b")) if base.is_none() => base = Some(name.to_owned()),
             (Some(name), Some("i")) => increments.push(name.to_owned()),
             // A rewrite has replaced this file.

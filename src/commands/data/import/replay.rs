@@ -13,9 +13,7 @@ use std::io::BufReader;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use dkc_core::kv::operation::{
-    Act, GeoAct, HyperLogLogAct, KeyAct, SetAct, SortedSetAct, StringAct,
-};
+use dkc_core::kv::operation::{Act, GeoAct, HyperLogLogAct, KeyAct, SetAct, SortedSetAct, StringAct};
 use dkc_core::kv::rdb::file::{SaveFile, Saved};
 use dkc_core::kv::{Expiry, Operation};
 
@@ -105,7 +103,8 @@ impl Replay {
             truncation: None,
         };
         replay.truncation = read(inputs, &mut |event| replay.take(event))?;
-        let origins = replay.keyspaces.iter().filter_map(|(number, keyspace)| Some((keyspace.origin?, *number)));
+        let origins =
+            replay.keyspaces.iter().filter_map(|(number, keyspace)| Some((keyspace.origin?, *number)));
         replay.destinations = origins.collect();
         Ok(replay)
     }
@@ -141,7 +140,9 @@ impl Replay {
             });
             let found = pages.flatten().map(move |key| {
                 let key = key?;
-                database.load(number, &key).map_err(|why| (number, key, format!("that cannot be read back ({why})")))
+                database
+                    .load(number, &key)
+                    .map_err(|why| (number, key, format!("that cannot be read back ({why})")))
             });
             found.chain(lost.iter().map(move |(key, why)| Err((number, key.clone(), why.to_string()))))
         })
@@ -158,7 +159,9 @@ impl Replay {
         match event {
             Event::File => self.selected = 0,
             Event::Libraries(count) => self.libraries += count,
-            Event::Key(saved) if self.held.contains(&saved.key) => self.keyspace(saved.database)?.store(saved),
+            Event::Key(saved) if self.held.contains(&saved.key) => {
+                self.keyspace(saved.database)?.store(saved)
+            }
             Event::Key(_) => {}
             Event::Command(command) => {
                 for step in step::steps(&command)? {
@@ -171,7 +174,8 @@ impl Replay {
 
     fn step(&mut self, step: Step, command: &[Bytes]) -> Result<(), String> {
         let selected = self.selected;
-        let failed = |why: String| format!("changed by {}, which failed here ({why})", step::name_of(command));
+        let failed =
+            |why: String| format!("changed by {}, which failed here ({why})", step::name_of(command));
         match step {
             Step::Select(number) => self.selected = number,
             Step::LoadLibrary => self.libraries += 1,
@@ -204,7 +208,9 @@ impl Replay {
                 self.keyspace(selected)?.lose(&key, why.into());
             }
             Step::Transfer { key, to, database, replaces, removes } => {
-                if !self.keyspace(selected)?.contains(&key) || !replaces && self.keyspace(database)?.contains(&to) {
+                if !self.keyspace(selected)?.contains(&key)
+                    || !replaces && self.keyspace(database)?.contains(&to)
+                {
                     return Ok(());
                 }
                 let source = self.keyspace(selected)?;
@@ -268,7 +274,9 @@ impl Keyspace {
                 }
             }
             // The new value does not depend on the old one.
-            Act::String(StringAct::Set { condition: None, expiry: Some(_), .. }) => drop(self.lost.remove(key)),
+            Act::String(StringAct::Set { condition: None, expiry: Some(_), .. }) => {
+                drop(self.lost.remove(key))
+            }
             act if !act.is_write() => return,
             _ => {}
         }
@@ -311,7 +319,9 @@ fn read(
         let has_snapshot = index == 0 && matches!(input.format, Format::Snapshot(_));
         match read_file(&mut input.read()?, has_snapshot, visit) {
             Ok(None) => {}
-            Ok(Some(truncation)) if index == last => return Ok(Some(format!("{}: {truncation}", input.name))),
+            Ok(Some(truncation)) if index == last => {
+                return Ok(Some(format!("{}: {truncation}", input.name)));
+            }
             Ok(Some(why)) | Err(why) => return Err(invalid(&input.name, why)),
         }
     }

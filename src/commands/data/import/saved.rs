@@ -49,7 +49,9 @@ impl ImportLimits {
                             return Some("with a stream entry that lacks an id above 0-0, or pairs of fields and values".into());
                         }
                     } else if part.texts().into_iter().any(|name| is_longer(name, NAME_MAX_BYTES)) {
-                        return Some(format!("with a group or consumer name of more than {NAME_MAX_BYTES} bytes"));
+                        return Some(format!(
+                            "with a group or consumer name of more than {NAME_MAX_BYTES} bytes"
+                        ));
                     }
                 }
                 false
@@ -59,7 +61,8 @@ impl ImportLimits {
             return Some(format!("with a name, field or member of more than {KEY_MAX_BYTES} bytes"));
         }
         let max = self.value_max_bytes;
-        (record.content.largest_value_bytes() > max).then(|| format!("with a value of more than {max} bytes (value_max_bytes)"))
+        (record.content.largest_value_bytes() > max)
+            .then(|| format!("with a value of more than {max} bytes (value_max_bytes)"))
     }
 }
 

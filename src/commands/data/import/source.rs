@@ -37,8 +37,13 @@ impl Files {
         };
         let mut inputs = manifest::open(&manifest)?;
         let replay = Some(Replay::run(&mut inputs, limits)?);
-        let note = (!path.is_dir() && path != manifest)
-            .then(|| format!("{} is only a part of the data; reading all files that {} lists", path.display(), manifest.display()));
+        let note = (!path.is_dir() && path != manifest).then(|| {
+            format!(
+                "{} is only a part of the data; reading all files that {} lists",
+                path.display(),
+                manifest.display()
+            )
+        });
         Ok(Files { inputs, limits, replay, is_incomplete: false, notes: note.into_iter().collect() })
     }
 
@@ -75,7 +80,8 @@ impl Files {
             total = counted?;
         }
         let truncation = self.replay.as_ref().and_then(|replay| replay.truncation.as_ref());
-        self.notes.extend(truncation.map(|text| format!("{text}; they are ignored, as Redis does after a crash")));
+        self.notes
+            .extend(truncation.map(|text| format!("{text}; they are ignored, as Redis does after a crash")));
         Ok(total)
     }
 
@@ -141,7 +147,9 @@ impl Source<'_> {
         let record = match &mut self.json {
             None => self.next_of_redis().map_err(|why| invalid(name, why))?,
             Some(json) => {
-                let Some((line, record)) = json.next().map_err(|why| invalid(name, why))? else { return Ok(None) };
+                let Some((line, record)) = json.next().map_err(|why| invalid(name, why))? else {
+                    return Ok(None);
+                };
                 if let Some(why) = limits.refusal(&record) {
                     let error = CommandError::new(&codes::DATA_REFUSED, format!("{name} cannot be imported"));
                     return Err(error.cause(format!("line {line}: a key {why}")));
@@ -182,7 +190,9 @@ impl Source<'_> {
                     let mut commands = Commands::new(BufReader::new(rest), at);
                     self.has_commands = commands.next()?.is_some() || commands.truncation().is_some();
                     if self.has_commands {
-                        return Err(format!("byte {at}: commands follow the snapshot; import it from a file, not from a pipe"));
+                        return Err(format!(
+                            "byte {at}: commands follow the snapshot; import it from a file, not from a pipe"
+                        ));
                     }
                     self.snapshot = None;
                 }
@@ -200,7 +210,10 @@ impl Source<'_> {
     pub fn left_out(&self) -> Vec<String> {
         let mut lines = self.converter.left_out();
         if self.libraries > 0 {
-            lines.push(format!("{} of its libraries: move them with FUNCTION DUMP and FUNCTION RESTORE", self.libraries));
+            lines.push(format!(
+                "{} of its libraries: move them with FUNCTION DUMP and FUNCTION RESTORE",
+                self.libraries
+            ));
         }
         if self.files.is_incomplete {
             lines.push("the changes in the other files of its append-only directory: import the directory with its manifest".into());

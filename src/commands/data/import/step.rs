@@ -22,13 +22,28 @@ pub enum Step {
     /// `FUNCTION LOAD` or `FUNCTION RESTORE`.
     LoadLibrary,
     Run(Operation),
-    Restore { key: Bytes, content: Content, expiry: Expiry },
+    Restore {
+        key: Bytes,
+        content: Content,
+        expiry: Expiry,
+    },
     /// `HSETEX` with `KEEPTTL`.
-    SetFieldsKeepingExpiry { key: Bytes, pairs: Vec<(Bytes, Bytes)> },
+    SetFieldsKeepingExpiry {
+        key: Bytes,
+        pairs: Vec<(Bytes, Bytes)>,
+    },
     /// `MOVE`, or `COPY` with `DB`.
-    Transfer { key: Bytes, to: Bytes, database: u64, replaces: bool, removes: bool },
+    Transfer {
+        key: Bytes,
+        to: Bytes,
+        database: u64,
+        replaces: bool,
+        removes: bool,
+    },
     /// A command that dkc does not have has changed this key.
-    Unsupported { key: Bytes },
+    Unsupported {
+        key: Bytes,
+    },
 }
 
 impl Step {
@@ -37,10 +52,14 @@ impl Step {
         match self {
             Step::Run(operation) => operation.keys().collect(),
             Step::Transfer { key, to, .. } => vec![key, to],
-            Step::Restore { key, .. } | Step::SetFieldsKeepingExpiry { key, .. } | Step::Unsupported { key } => {
+            Step::Restore { key, .. }
+            | Step::SetFieldsKeepingExpiry { key, .. }
+            | Step::Unsupported { key } => {
                 vec![key]
             }
-            Step::Select(_) | Step::Swap(..) | Step::FlushDatabase | Step::FlushAll | Step::LoadLibrary => Vec::new(),
+            Step::Select(_) | Step::Swap(..) | Step::FlushDatabase | Step::FlushAll | Step::LoadLibrary => {
+                Vec::new()
+            }
         }
     }
 }
@@ -55,7 +74,8 @@ pub fn name_of(command: &[Bytes]) -> String {
 pub fn steps(command: &[Bytes]) -> Result<Vec<Step>, String> {
     let name = name_of(command);
     let arguments = command.get(1..).unwrap_or_default();
-    let database = |word: &Bytes| number(word).ok_or_else(|| format!("{name} has an invalid database number"));
+    let database =
+        |word: &Bytes| number(word).ok_or_else(|| format!("{name} has an invalid database number"));
     let steps = match (name.as_str(), arguments) {
         ("SELECT", [number]) => Some(vec![Step::Select(database(number)?)]),
         ("SWAPDB", [one, other]) => Some(vec![Step::Swap(database(one)?, database(other)?)]),
@@ -66,7 +86,9 @@ pub fn steps(command: &[Bytes]) -> Result<Vec<Step>, String> {
         // These only configure the detection of duplicates by `XADD IDMP`.
         ("XCFGSET" | "XIDMPRECORD", _) => Some(Vec::new()),
         ("EVAL" | "EVALSHA" | "FCALL" | "SELECT" | "SWAPDB", _) | (_, []) => {
-            return Err(format!("dkc cannot replay {name}; load the file into Redis, run SAVE, and import the RDB file"));
+            return Err(format!(
+                "dkc cannot replay {name}; load the file into Redis, run SAVE, and import the RDB file"
+            ));
         }
         ("MOVE", [key, number]) => {
             let (key, to, database) = (key.clone(), key.clone(), database(number)?);
@@ -94,7 +116,9 @@ pub fn steps(command: &[Bytes]) -> Result<Vec<Step>, String> {
         ("XADD" | "XTRIM", [_, rest @ ..]) => {
             run(&name, &[&arguments[..1], &without_new_stream_options(rest)]).map(|step| vec![step])
         }
-        ("RESTORE" | "RESTORE-ASKING", [key, time, payload, options @ ..]) => restore(key, time, payload, options),
+        ("RESTORE" | "RESTORE-ASKING", [key, time, payload, options @ ..]) => {
+            restore(key, time, payload, options)
+        }
         _ => run(&name, &[arguments]).map(|step| vec![step]),
     };
     Ok(steps.unwrap_or_else(|| {
@@ -153,7 +177,8 @@ fn set_fields(key: &Bytes, mut rest: &[Bytes]) -> Option<Vec<Step>> {
         if is_any(option, &["fields"]) {
             (pairs, rest) = counted_pairs(rest.first()?, &rest[1..])?;
         } else if let Some(unit) = EXPIRY_OPTIONS.iter().position(|name| is_any(option, &[name])) {
-            expiry = Some((["HEXPIRE", "HPEXPIRE", "HEXPIREAT", "HPEXPIREAT"][unit], rest.split_off_first()?));
+            expiry =
+                Some((["HEXPIRE", "HPEXPIRE", "HEXPIREAT", "HPEXPIREAT"][unit], rest.split_off_first()?));
         } else if is_any(option, &["keepttl"]) {
             keeps_expiry = true;
         } else if !is_any(option, &["fnx", "fxx", "nx", "xx"]) {

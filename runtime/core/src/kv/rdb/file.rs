@@ -80,7 +80,15 @@ pub struct SaveFile<'r> {
 impl<'r> SaveFile<'r> {
     /// At its beginning.
     pub fn new(from: &'r mut dyn io::Read) -> SaveFile<'r> {
-        SaveFile { from: Source::new(from), is_of_valkey: false, version: 0, purpose: Purpose::Snapshot, database: 0, unknown: None, libraries: 0 }
+        SaveFile {
+            from: Source::new(from),
+            is_of_valkey: false,
+            version: 0,
+            purpose: Purpose::Snapshot,
+            database: 0,
+            unknown: None,
+            libraries: 0,
+        }
     }
 
     /// Known after the first call of `next_key`.
@@ -100,7 +108,10 @@ impl<'r> SaveFile<'r> {
             (Some(error), ..) if error.kind() == io::ErrorKind::UnexpectedEof => "it is cut short".to_owned(),
             (Some(error), ..) => error.to_string(),
             (_, Some(kind), at) => {
-                format!("byte {at}: this release can neither read nor skip type {kind} of RDB version {}", self.version)
+                format!(
+                    "byte {at}: this release can neither read nor skip type {kind} of RDB version {}",
+                    self.version
+                )
             }
             _ if bad == BadDump::Footer => "its checksum is wrong".to_owned(),
             (.., at) => format!("it is damaged before byte {at}"),
@@ -135,7 +146,9 @@ impl<'r> SaveFile<'r> {
                     };
                 }
                 DATABASE => self.database = from.number()?,
-                EXPIRES_S => expires_at_ms = Some((u64::from(u32::from_le_bytes(from.array()?)) * 1000).max(1)),
+                EXPIRES_S => {
+                    expires_at_ms = Some((u64::from(u32::from_le_bytes(from.array()?)) * 1000).max(1))
+                }
                 // The time is signed, and a stored time of 0 would mean that the key never expires.
                 EXPIRES_MS => expires_at_ms = Some((from.time_ms()? as i64).max(1) as u64),
                 SIZES => from.skip_numbers(2)?,

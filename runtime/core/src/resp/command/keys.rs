@@ -162,7 +162,7 @@ fn restore(words: &mut Words<'_>) -> Result<KeyAct, Refused> {
         (ms, true) => Expiry::At(ms),
         (ms, false) => Expiry::After(ms),
     };
-    match rdb::decode(&payload) {
+    match rdb::decode_any(&payload) {
         Ok(content) => Ok(KeyAct::Restore { content, expiry, replaces }),
         Err(why) if replaces => Err(why.to_string().into()),
         Err(why) => Ok(KeyAct::BadRestore(why.to_string())),

@@ -44,7 +44,7 @@ const XGROUP: &[Subcommand] = &[
         &["CREATE <key> <group> <id|$> [MKSTREAM] [ENTRIESREAD <n>]", "    Make a consumer group."],
     ),
     subcommand(
-        row("xgroup|createconsumer", 5, Writes, Scripts, second(INSERT), STREAM | SLOW,
+        row("xgroup|createconsumer", 5, Grows, Scripts, second(INSERT), STREAM | SLOW,
             |words| on_group(words, |words| words.next().map(GroupAct::CreateConsumer))),
         &["CREATECONSUMER <key> <group> <consumer>", "    Add a consumer."],
     ),
