@@ -29,6 +29,7 @@ mod fetch;
 mod from_backup;
 mod grow;
 mod here;
+mod import;
 mod increments;
 mod jump;
 mod large_ring;

@@ -13,8 +13,6 @@ mod replay;
 mod saved;
 mod source;
 mod step;
-#[cfg(test)]
-mod tests;
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

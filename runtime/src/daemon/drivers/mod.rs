@@ -11,6 +11,7 @@ pub mod founding;
 pub mod hearsay;
 pub mod hibernation;
 pub mod key_events;
+pub mod memory;
 pub mod merge_driver;
 pub mod merge_events;
 mod merge_turns;

@@ -23,6 +23,7 @@ use super::drivers::follow_meta::{MetaFollower, targets};
 use super::drivers::founding::Founding;
 use super::drivers::hearsay::Gossip;
 use super::drivers::hibernation::Hibernator;
+use super::drivers::memory;
 use super::drivers::merge_driver::MergeDriver;
 use super::drivers::persist::Persister;
 use super::drivers::reclaim::keep_reclaiming;
@@ -313,6 +314,7 @@ impl Server {
         if !cfg!(feature = "simulation") {
             tasks.spawn(of_this_node(self.replica_checks.clone().keep_reporting()));
             tasks.spawn(of_this_node(self.replica_checks.clone().keep_comparing()));
+            tasks.spawn(of_this_node(memory::keep_within(self.local.config().parameters.memory_bytes)));
         }
         tasks.spawn(of_this_node(keep_tokens_swept(self.meta.clone())));
         let (local, meta, liveness) = (self.local.clone(), self.meta.clone(), self.liveness.clone());

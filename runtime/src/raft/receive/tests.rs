@@ -53,6 +53,7 @@ impl Follower {
             began: tokio::time::Instant::now(),
             clock: Arc::default(),
             standstill: Arc::default(),
+            skipped: Arc::new(crate::raft::skipped::SkippedEntries::open(directory.path()).unwrap()),
         };
         let bounds = TabletBounds { value_max_bytes: 0, slots: ALL_SLOTS, node: context.node };
         let machine = Machine::open(GroupId::META, storage.meta().unwrap(), bounds).unwrap();

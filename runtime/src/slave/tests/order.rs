@@ -1,6 +1,7 @@
 //! The order of a pipeline's writes, and replies that depend on the moment of a write.
 
 use bytes::Bytes;
+use dkc_core::wire::REPLY_BOUNDED_MAX_BYTES;
 
 use super::binary::{END, NOOP, answers, packet};
 use super::differential::{self, Memcached};

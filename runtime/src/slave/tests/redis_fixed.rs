@@ -539,3 +539,42 @@ async fn a_worker_whose_host_dies_while_it_waits_does_not_take_the_next_job() {
     ours.ask(&[b"RPUSH", b"jobs", b"job"]).await;
     assert_eq!(ours.ask(&[b"LLEN", b"jobs"]).await, Told::Line(":1".into()));
 }
+
+/// Commands that Redis 7.0 does not have.
+const NEWER_COMMANDS: [&str; 10] = [
+    "hexpire",
+    "hexpireat",
+    "hexpiretime",
+    "hpersist",
+    "hpexpire",
+    "hpexpireat",
+    "hpexpiretime",
+    "hpttl",
+    "httl",
+    "waitaof",
+];
+
+#[tokio::test]
+async fn the_rows_of_the_command_table_agree_with_redis() {
+    let server = Redis::start();
+    let (mut redis, mut differences) = (Answers::new(server.connect().await), Vec::new());
+    for row in dkc_core::resp::COMMANDS.iter().filter(|row| !NEWER_COMMANDS.contains(&row.name)) {
+        redis.stream.write_all(&encode(&["command", "info", row.name])).await.unwrap();
+        let Told::All(_, mut all) = redis.next().await else { panic!("{}", row.name) };
+        let Told::All(_, info) = all.remove(0) else { panic!("Redis lacks {}", row.name) };
+        let number = |number: i32| Told::Line(format!(":{number}"));
+        let mut is_same = info[1] == number(row.arity);
+        // Redis describes the keys and categories of such a command in its subcommands.
+        if row.subcommands.is_empty() {
+            let Told::All(_, mut theirs) = info[6].clone() else { panic!("{}", row.name) };
+            let mut ours: Vec<Told> = row.categories().map(|name| Told::Line(format!("+@{name}"))).collect();
+            ours.sort();
+            theirs.sort();
+            is_same &= ours == theirs && info[3..6] == [row.keys.0, row.keys.1, row.keys.2].map(number);
+        }
+        if !is_same {
+            differences.push(format!("{} {} {:?}: {:?}", row.name, row.arity, row.keys, &info[1..7]));
+        }
+    }
+    assert!(differences.is_empty(), "{differences:#?}");
+}

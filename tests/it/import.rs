@@ -1,0 +1,173 @@
+//! `data import` of append-only files, compressed files and hand-written JSON, and exports for Redis. A real
+//! Redis writes and reads the files.
+
+use std::fs;
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+
+use crate::applications::{LIMIT, ask, slaves};
+use crate::export::Redis;
+use crate::here::Here;
+use crate::support::wait_for;
+
+const BEFORE_REWRITE: &str = "set kept 1; set changed old; set deleted x; rpush list a b c; hset hash f 1; \
+    sadd set a b; zadd sorted 1 a; xadd stream 1-1 f v; xgroup create stream g 0; -n 2 set moved far";
+const AFTER_REWRITE: &str = "set changed new; del deleted; lpop list; rpush list d; hincrby hash f 2; \
+    srem set a; zincrby sorted 1.5 a; xadd stream 2-1 f w; xreadgroup group g c count 1 streams stream >; \
+    -n 2 move moved 0; set expiring v exat 9000000000; incrbyfloat number 1.5; rename kept renamed; \
+    eval \"redis.call('incr','a') redis.call('incr','b')\" 0";
+const READS: &str = "dbsize; mget kept renamed changed deleted moved number a b; lrange list 0 -1; \
+    hgetall hash; smembers set; zrange sorted 0 -1 withscores; xrange stream - +; xpending stream g; \
+    expiretime expiring";
+
+struct Target {
+    here: Here,
+    port: String,
+}
+
+impl Target {
+    fn start() -> Target {
+        let here = Here::registered(1);
+        let [port] = slaves(&here, [("c0", "default")]);
+        Target { here, port }
+    }
+
+    fn file(&self, name: &str, bytes: impl AsRef<[u8]>) -> PathBuf {
+        let path = self.here.stage.state().join(name);
+        fs::write(&path, bytes).unwrap();
+        path
+    }
+
+    /// Imports into the emptied namespace, and returns the output.
+    fn import(&self, path: &Path, status: i32) -> String {
+        ask(&self.port, "flushall");
+        self.here.exits(&format!("data import -n c0 {}", path.display()), status)
+    }
+
+    fn assert_equals(&self, redis: &Redis) {
+        for line in READS.split("; ") {
+            assert_eq!(ask(&self.port, line), tell(redis, line), "{line}");
+        }
+    }
+}
+
+/// Runs commands that are separated by semicolons, and returns the last answer.
+fn tell(redis: &Redis, lines: &str) -> String {
+    lines.split("; ").fold(String::new(), |_, line| ask(&redis.port.to_string(), line))
+}
+
+/// A Redis whose append-only directory has a base file and later commands, and these two files.
+fn redis_with_log(preamble: &str) -> (Redis, [PathBuf; 2]) {
+    let redis = Redis::with(&format!("appendonly yes\nappendfsync always\naof-use-rdb-preamble {preamble}"));
+    tell(&redis, &format!("{BEFORE_REWRITE}; bgrewriteaof"));
+    wait_for("the rewrite", LIMIT, || {
+        let info = tell(&redis, "info persistence");
+        (info.contains("aof_rewrite_in_progress:0") && info.contains("aof_rewrites:1")).then_some(())
+    });
+    tell(&redis, AFTER_REWRITE);
+    let directory = redis.directory.path().join("appendonlydir");
+    let base = if preamble == "yes" { "base.rdb" } else { "base.aof" };
+    let files = [base, "incr.aof"].map(|kind| directory.join(format!("appendonly.aof.2.{kind}")));
+    (redis, files)
+}
+
+#[test]
+fn append_only_files_give_the_data_that_redis_has() {
+    let target = Target::start();
+    for preamble in ["yes", "no"] {
+        let (redis, [base, commands]) = redis_with_log(preamble);
+        target.import(base.parent().unwrap(), 0);
+        target.assert_equals(&redis);
+        assert!(target.import(&base, 0).contains("only a part of the data"));
+        target.assert_equals(&redis);
+
+        // Redis 6 keeps both parts in one file. Its last command may be cut short by a crash.
+        let whole = [fs::read(&base).unwrap(), fs::read(&commands).unwrap()].concat();
+        let torn =
+            [&whole[..], b"*1\r\n$5\r\nMULTI\r\n*2\r\n$3\r\nDEL\r\n$4\r\nlist\r\n*2\r\n$3\r\nDE"].concat();
+        assert!(target.import(&target.file("torn.aof", torn), 0).contains("cut short"));
+        target.assert_equals(&redis);
+        let damaged = [&whole[..], b"garbage\r\n"].concat();
+        assert!(target.import(&target.file("damaged.aof", damaged), 2).contains("redis-check-aof"));
+        assert_eq!(ask(&target.port, "dbsize"), "0");
+    }
+}
+
+#[test]
+fn a_replay_keeps_prolonged_keys_and_reports_keys_that_it_cannot_follow() {
+    let target = Target::start();
+    let command = |line: &str| {
+        let words: String = line.split(' ').map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
+        format!("*{}\r\n{words}", line.split(' ').count())
+    };
+    let lines = "SET prolonged v PXAT 1000; PERSIST prolonged; SET expired v PXAT 1000; SET lost v; JSON.SET lost $ 1";
+    let log: String = lines.split("; ").map(command).collect();
+    let said = target.import(&target.file("module.aof", log), 1);
+    assert!(
+        said.contains("JSON.SET") && said.contains("\"lost\"") && said.contains("1 of them already expired"),
+        "{said}"
+    );
+    assert_eq!(ask(&target.port, "keys *"), "prolonged");
+}
+
+#[test]
+fn compressed_and_old_rdb_files_are_read() {
+    let (target, redis) = (Target::start(), Redis::start());
+    tell(&redis, &format!("{BEFORE_REWRITE}; {AFTER_REWRITE}; save"));
+    let dump = fs::read(redis.directory.path().join("dump.rdb")).unwrap();
+    let mut gzip = flate2::write::GzEncoder::new(Vec::new(), Default::default());
+    gzip.write_all(&dump).unwrap();
+    for bytes in [gzip.finish().unwrap(), zstd::encode_all(&dump[..], 0).unwrap()] {
+        target.import(&target.file("dump", &bytes), 0);
+        target.assert_equals(&redis);
+        assert!(
+            target.import(&target.file("cut", &bytes[..bytes.len() / 2]), 2).contains("cannot be imported")
+        );
+    }
+    assert!(target.import(&target.file("dump.xz", b"\xfd7zXZ\0"), 2).contains("compressed with xz"));
+    // Version 3 has no checksum, and stores a small hash as a zipmap.
+    target.import(
+        &target.file("old.rdb", b"REDIS0003\xfe\0\0\x01k\x01v\x09\x01h\x07\x01\x01f\x01\0w\xff\xff"),
+        0,
+    );
+    assert_eq!([ask(&target.port, "get k"), ask(&target.port, "hget h f")], ["v", "w"]);
+}
+
+#[test]
+fn json_is_read_as_people_write_it_or_the_line_and_field_are_named() {
+    let target = Target::start();
+    let record = |key: &str, more: &str| format!(r#"{{"key":"{key}","type":"string","value":"v"{more}}}"#);
+    let numbers = [r#","flags":12.0"#, r#","flags":"12""#, r#","flags":null,"expires_at_ms":null"#];
+    let records: Vec<String> =
+        ["a", "b", "c"].iter().zip(numbers).map(|(key, more)| record(key, more)).collect();
+    target.import(&target.file("array.json", format!("\u{feff}[\r\n{}\r\n]", records.join(",\r\n"))), 0);
+    assert_eq!(ask(&target.port, "dbsize"), "3");
+    for (more, cause) in [
+        (r#","ttl":60"#, r#"unknown field "ttl""#),
+        (r#","expires_at_ms":1900000000"#, "looks like seconds"),
+        (r#","flags":-1"#, r#""flags" must be a whole number"#),
+    ] {
+        let said =
+            target.import(&target.file("bad.jsonl", [record("a", ""), record("b", more)].join("\n")), 2);
+        let said = said.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(said.contains("line 2") && said.contains(cause), "{said}");
+        assert_eq!(ask(&target.port, "dbsize"), "0");
+    }
+    let (here, export) = (&target.here, target.here.stage.state().join("app.jsonl"));
+    here.ok("data set -n c0 --namespace {app} k v");
+    here.ok(&format!("data export -n c0 --namespace {{app}} --to {}", export.display()));
+    assert!(target.import(&export, 0).contains("namespace default (exported from {app})"));
+}
+
+#[test]
+fn an_export_for_redis_keeps_pending_entries_that_were_trimmed() {
+    let (target, redis) = (Target::start(), Redis::start());
+    let fill = "xadd s 1-1 f v; xadd s 2-1 f v; xadd s 3-1 f v; xadd s 4-1 f v; xgroup create s g 0; \
+                xreadgroup group g c streams s >; xtrim s maxlen 3; xdel s 3-1";
+    fill.split("; ").for_each(|line| drop(ask(&target.port, line)));
+    let path = target.here.stage.state().join("s.redis");
+    target.here.ok(&format!("data export -n c0 --format redis --to {}", path.display()));
+    assert!(redis.cli(&["--pipe"], &fs::read(path).unwrap()).contains("errors: 0"));
+    assert_eq!(tell(&redis, "xpending s g"), "4\n1-1\n4-1\nc\n4");
+    assert_eq!(tell(&redis, "xrange s - +"), ask(&target.port, "xrange s - +"));
+}
