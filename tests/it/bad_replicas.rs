@@ -116,8 +116,9 @@ fn an_entry_that_panics_stops_one_tablet_until_it_is_skipped() {
     assert!(cluster.ask(script).contains("the script ran into a bug"));
     assert_eq!(cluster.ask("exists unscriptable"), ":0");
 
+    // The write is in the log. An upgrade would apply it and a skip would not, so its outcome is unknown.
     let answer = cluster.ask(&format!("set {bad} poison"));
-    assert!(answer.contains("tablet 0 has stopped"), "{answer}");
+    assert!(answer.starts_with("-UNKNOWN"), "{answer}");
     assert!(cluster.ask(&format!("get {kept}")).contains("tablet 0 has stopped"));
     assert_eq!(cluster.ask(&format!("incr {other}")), ":1");
     assert_eq!([0, 1, 2].map(|number| here.pid(number)), pids);
@@ -175,7 +176,8 @@ fn replicas_that_disagree_about_an_entry_are_rebuilt() {
 
     // No.2 is down while an entry is skipped, and applies it when it returns.
     here.ok("stop cluster -n c0 --no 2 --yes");
-    assert!(cluster.ask(&format!("set {key} poison")).contains("tablet 0 has stopped"));
+    assert!(cluster.ask(&format!("set {key} poison")).starts_with("-UNKNOWN"));
+    assert!(cluster.ask(&format!("get {key}")).contains("tablet 0 has stopped"));
     let skip = cluster.advice("tablet 0 has stopped at entry");
     let (index, file) = (skip.rsplit(' ').next().unwrap(), here.stage.state().join("entry.json"));
     here.ok(&format!("{skip} --to {} --confirm entry-{index}", file.display()));

@@ -249,7 +249,8 @@ fn what_a_release_promised() {
     for path in listed.lines().filter(|path| path.starts_with("man/dkc-")) {
         of_page(&text_of(path), &mut out);
     }
-    for path in listed.lines().filter(|path| path.starts_with("docs/src/") && !path.contains("reference")) {
+    let is_page = |path: &&str| path.starts_with("docs/src/") && path.ends_with(".md");
+    for path in listed.lines().filter(is_page).filter(|path| !path.contains("reference")) {
         for line in text_of(path).lines().filter_map(|line| line.strip_prefix(PROMPT)) {
             let _ = writeln!(out, "typed {line}");
         }

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use crate::storage::{StorageError, TabletSnapshot};
 
 /// A snapshot that the leader has not asked about for this long is released.
-const UNASKED_MAX: Duration = Duration::from_secs(60);
+const IDLE_MAX: Duration = Duration::from_secs(60);
 /// The hashing thread pauses, and checks whether it is still needed, after this many bytes.
 const STEP_BYTES: usize = 256 * 1024;
 /// Added for each row, because small rows cost more time than their size suggests.
@@ -72,8 +72,8 @@ impl Checksum {
         job.result.get().copied().unwrap_or(Progress::Hashing)
     }
 
-    pub fn release_if_unasked(&self) {
-        self.0.lock().take_if(|job| job.asked.elapsed() > UNASKED_MAX);
+    pub fn release_if_idle(&self) {
+        self.0.lock().take_if(|job| job.asked.elapsed() > IDLE_MAX);
     }
 
     pub fn release(&self) {

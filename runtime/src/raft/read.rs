@@ -246,7 +246,8 @@ impl Group {
     /// What this node reports to the sender of a slow request. This is only a hint, so it needs no lease. It
     /// does not lock the tablet's state, which the slow request may hold.
     pub fn request_progress(&self) -> Progress {
-        if !self.is_leader() {
+        // A stopped replica finishes no request, so the sender must not keep waiting for it.
+        if !self.is_leader() || self.machine.is_stopped() {
             return Progress::NotLeading;
         }
         // A group that hibernated during a long command would stop hearing from its majority.

@@ -27,7 +27,7 @@ const STEP_MAX: Duration = Duration::from_secs(30);
 const HANDOVER_MAX: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The source releases a state that has not been read for this long.
-const UNASKED_MAX: Duration = Duration::from_secs(60);
+const IDLE_MAX: Duration = Duration::from_secs(60);
 
 fn refused(why: impl Display) -> RepairError {
     RepairError::Refused(why.to_string())
@@ -151,8 +151,8 @@ impl Group {
 
     /// Releases storage snapshots that were kept for a copy or a checksum and are no longer read.
     pub fn release_unused_snapshots(&self) {
-        self.repair.copies.lock().retain(|_, copy| copy.asked.elapsed() < UNASKED_MAX);
-        self.machine.checksum.release_if_unasked();
+        self.repair.copies.lock().retain(|_, copy| copy.asked.elapsed() < IDLE_MAX);
+        self.machine.checksum.release_if_idle();
     }
 }
 

@@ -1,9 +1,9 @@
 //! Exports records as Redis commands without losing the pending entries of streams.
 //!
-//! A consumer group can have a pending entry that was trimmed or deleted from its stream. Redis can only claim
-//! an entry that exists, so the commands add a placeholder, claim it, and remove it again. Entries must be
-//! added in order and the pending entries come last in an export, so a stream is held in memory until it is
-//! complete. A stream that is too large for that is written as it comes, and its losses are reported.
+//! A consumer group can have a pending entry that was trimmed or deleted from its stream. Redis can only
+//! claim an entry that exists, so the commands add a placeholder, claim it, and remove it again. Entries must
+//! be added in order and the pending entries come last in an export, so a stream is held in memory until it
+//! is complete. A stream that is too large for that is written as it comes, and its losses are reported.
 
 use std::collections::BTreeSet;
 

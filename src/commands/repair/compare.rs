@@ -12,7 +12,7 @@ use super::servers::Servers;
 use crate::error::CommandError;
 use crate::session::Session;
 
-/// A tablet whose leader changes is tried again, up to this many times in all.
+/// A tablet whose leader changes is retried, up to this many times in all.
 const ROUNDS: u32 = 4;
 const ROUND_PAUSE: Duration = Duration::from_secs(1);
 

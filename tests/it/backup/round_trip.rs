@@ -197,6 +197,9 @@ fn random_and_extreme_data_survives_backup_and_restore_and_export_and_import() {
     let [source, target] = [0, 1].map(|id| pair(id, "--protocol redis"));
     let [source_items, restored_items] = [0, 1].map(|id| pair(id, ""));
     let imported_items = pair(1, "--namespace default-1");
+    for database in [2, 3] {
+        pair(0, &format!("--namespace default-{database}"));
+    }
     here.ok("deploy --yes");
     for id in [0, 1] {
         here.ok(&format!("start cluster -n c{id} --yes"));

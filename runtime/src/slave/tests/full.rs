@@ -1,5 +1,5 @@
-//! Values that do not fit, compared with the real memcached: a full cache (`memcached -M`), and an append past
-//! the size limit.
+//! Values that do not fit, compared with the real memcached: a full cache (`memcached -M`), and an append
+//! past the size limit.
 
 use std::sync::atomic::AtomicBool;
 

@@ -1,5 +1,5 @@
-//! Clients that read their replies late or never. Most tests use a Unix socket, because its small buffers fill
-//! up after a few thousand commands.
+//! Clients that read their replies late or never. Most tests use a Unix socket, because its small buffers
+//! fill up after a few thousand commands.
 
 use dkc_core::config::PasswordHash;
 

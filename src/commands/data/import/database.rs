@@ -1,8 +1,8 @@
 //! One Redis database during a replay: a tablet whose rows are in memory.
 //!
-//! *Invariant:* nothing expires during the replay, as in a Redis that is loading its files. A later command may
-//! extend or remove an expiry time that has passed since. The tablet's clock shows the present, so every expiry
-//! time is stored shifted into the future, and is shifted back when the key is read.
+//! *Invariant:* nothing expires during the replay, as in a Redis that is loading its files. A later command
+//! may extend or remove an expiry time that has passed since. The tablet's clock shows the present, so every
+//! expiry time is stored shifted into the future, and is shifted back when the key is read.
 
 use std::collections::BTreeMap;
 

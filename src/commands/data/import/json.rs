@@ -1,5 +1,5 @@
-//! Reads JSON records as people and other programs write them: one on each line, spread over several lines, or
-//! in an array. Only one record is in memory at a time.
+//! Reads JSON records as people and other programs write them: one on each line, spread over several lines,
+//! or in an array. Only one record is in memory at a time.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -71,7 +71,8 @@ impl Files {
             let counted = source.count();
             let has_commands = source.has_commands;
             drop(source);
-            // Redis also appends commands to a snapshot that was copied into the place of its append-only file.
+            // Redis also appends commands to a snapshot that was copied into the place of its append-only
+            // file.
             if has_commands {
                 self.replay = Some(Replay::run(&mut self.inputs, self.limits)?);
                 self.is_incomplete = false;

@@ -1,5 +1,6 @@
-//! Empty, oversized and numerically extreme arguments for the memcached parsers and for the Redis commands that
-//! the slave answers itself. A panic would end the connection's task, and the last reply would be missing.
+//! Empty, oversized and numerically extreme arguments for the memcached parsers and for the Redis commands
+//! that the slave answers itself. A panic would end the connection's task, and the last reply would be
+//! missing.
 
 use super::super::binary::{END, NOOP, packet};
 use super::super::passwords::rest;
