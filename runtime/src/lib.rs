@@ -1,6 +1,8 @@
 //! The daemon `dkcd`, both roles. `dkc-core` is the logic, openraft the consensus, fjall the storage; this
 //! crate connects them to sockets, disk and clock.
 
+// The futures of the export nest deeper than the default limit of 128 allows in an optimised build.
+#![recursion_limit = "256"]
 #![cfg_attr(feature = "simulation", allow(dead_code, reason = "certificates and files have no use there"))]
 
 // Simulated identities are claimed, not proved. The profile `simulation` keeps assertions, which no release
