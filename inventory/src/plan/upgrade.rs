@@ -27,6 +27,10 @@ use goal::Goal;
 
 /// Programs that no node uses and a host keeps nevertheless, the newest ones.
 pub const PROGRAMS_KEPT: u32 = 2;
+/// A server in a crash loop runs for a moment after each restart. It still counts as down if it was restarted
+/// this often and its last crash is more recent than `CRASH_LOOP_S` seconds.
+const CRASH_LOOP_RESTARTS: u64 = 3;
+const CRASH_LOOP_S: u64 = 60;
 
 /// `upgrade`
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -140,13 +144,21 @@ impl<'a> Turn<'a> {
     fn view(&self) -> crate::observed::NodeView {
         self.place.facts.node(&self.place.node)
     }
+
+    /// Whether this is a server that does not run, or that runs only between two crashes.
+    fn is_server_down(&self) -> bool {
+        let view = self.view();
+        let is_looping =
+            view.restarts >= CRASH_LOOP_RESTARTS && view.ended_s.is_some_and(|ago_s| ago_s < CRASH_LOOP_S);
+        self.place.node.is_server() && (!view.is_running() || is_looping)
+    }
 }
 
 /// A server that is down is the first to start, and from then on as many failures must be tolerated as with
 /// all of them.
 fn gate(inventory: &Inventory, observed: &Observed, name: &ClusterName, turns: &[Turn<'_>]) -> Option<Gate> {
     let gate = Gate::of(inventory, observed, name)?;
-    let is_down = turns.iter().any(|turn| turn.place.node.is_server() && !is_running(&turn.place));
+    let is_down = turns.iter().any(Turn::is_server_down);
     let copies = inventory.clusters.get(name)?.copies();
     Some(if is_down { gate.at_least(tolerated(copies) as u32) } else { gate })
 }
@@ -155,7 +167,9 @@ fn gate(inventory: &Inventory, observed: &Observed, name: &ClusterName, turns: &
 /// server, so that it changes only once. Then the slaves.
 fn order(inventory: &Inventory, observed: &Observed, name: &ClusterName, turns: &mut [Turn<'_>]) {
     meta_leader_last(inventory, observed, name, turns, |turn| &turn.place.node);
-    turns.sort_by_key(|turn| (!turn.place.node.is_server(), is_running(&turn.place)));
+    turns.sort_by_key(|turn| {
+        (!turn.place.node.is_server(), is_running(&turn.place) && !turn.is_server_down())
+    });
 }
 
 /// All hosts have the program and all nodes are checked with it before the first node is touched.
@@ -175,10 +189,12 @@ fn steps(
         steps.node(Phase::InstallNodes, place, check);
     }
     let mut at = 0;
-    for turn in turns {
+    for (index, turn) in turns.iter().enumerate() {
         turn_steps(&mut steps, Phase::Turn(at), request, turn);
         at += 1;
-        if let Some(gate) = gate.filter(|_| turn.is_started) {
+        // The cluster cannot pass the health check before all servers that are down have been started.
+        let is_next_down = turns.get(index + 1).is_some_and(|next| next.is_started && next.is_server_down());
+        if let Some(gate) = gate.filter(|_| turn.is_started && !is_next_down) {
             // The steps of one phase run in order on one host only, and the gate of a slave stands on a
             // server's.
             let phase = if turn.place.node.is_server() { Phase::Turn(at - 1) } else { Phase::Turn(at) };
@@ -230,7 +246,7 @@ fn turn_steps(steps: &mut Steps, phase: Phase, request: &UpgradeRequest, turn: &
     if !turn.is_started {
         return;
     }
-    if is_running(place) && place.node.is_server() {
+    if place.node.is_server() && !turn.is_server_down() {
         steps.node(phase, place, HostAction::PrepareStop { dir: place.dir() });
     }
     if is_up(&turn.view()) {
@@ -244,7 +260,12 @@ fn turn_steps(steps: &mut Steps, phase: Phase, request: &UpgradeRequest, turn: &
 /// From and to of each node, and what applications notice.
 fn impact(inventory: &Inventory, name: &ClusterName, turns: &[Turn<'_>]) -> Vec<String> {
     let mut lines: Vec<String> = turns.iter().map(from_to).collect();
-    if turns.iter().any(|turn| turn.is_started && turn.place.node.is_server()) {
+    let down = turns.iter().filter(|turn| turn.is_started && turn.is_server_down()).count();
+    if down > 1 {
+        lines.push(format!(
+            "{down} servers of {name} are down; they are started first, and the health check follows the last one"
+        ));
+    } else if turns.iter().any(|turn| turn.is_started && turn.place.node.is_server()) {
         lines.extend(rolling_impact(inventory, name));
     }
     let slaves: Vec<String> = turns

@@ -5,7 +5,7 @@ use dkc_core::control::RunningProgram;
 use dkc_core::versions::{DiskFormats, ProgramVersions, VersionRange};
 use dkc_inventory::model::{Inventory, NodeName};
 use dkc_inventory::observed::{NodeView, Observed, RunState};
-use dkc_inventory::plan::{self, Plan, Program, Refused, UpgradeRequest, UpgradeTo};
+use dkc_inventory::plan::{self, Action, ClusterAction, Plan, Program, Refused, UpgradeRequest, UpgradeTo};
 
 use crate::change_members::Stage;
 use crate::lab::{self, PROGRAM, operation, refused};
@@ -260,6 +260,31 @@ fn a_server_that_the_new_program_could_not_start_is_taken_back_first_and_started
     // A better program may come instead: the server that is down is the first to get it.
     let plan = planned(&inventory, &there, new_program());
     assert!(plan.is_ok_and(|plan| words(&plan).iter().any(|words| words.starts_with("2: stop c0-1"))));
+}
+
+#[test]
+fn no_health_check_stands_between_servers_that_keep_crashing() {
+    let (inventory, mut observed) = running();
+    let between_crashes = view_mut(&inventory, &mut observed, 2);
+    (between_crashes.restarts, between_crashes.ended_s) = (21, Some(5));
+    let failing = view_mut(&inventory, &mut observed, 1);
+    failing.run = RunState::Failing { message: "it keeps crashing".into() };
+    failing.status = None;
+    let starts_and_checks = |observed: &Observed| -> Vec<String> {
+        let plan = planned(&inventory, observed, new_program()).unwrap();
+        let kept = plan.steps.iter().filter_map(|step| match &step.action {
+            Action::Cluster { action: ClusterAction::Canary, .. } => Some("check".to_owned()),
+            action => Some(action.words()).filter(|words| words.starts_with("start c0-")),
+        });
+        kept.collect()
+    };
+    assert_eq!(
+        starts_and_checks(&observed)[..5],
+        ["start c0-1", "start c0-2", "check", "start c0-0", "check"]
+    );
+    // A server that has run for a while since its last crash is healthy.
+    view_mut(&inventory, &mut observed, 2).ended_s = Some(60);
+    assert_eq!(starts_and_checks(&observed)[..2], ["start c0-1", "check"]);
 }
 
 #[test]

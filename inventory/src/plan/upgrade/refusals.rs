@@ -25,7 +25,7 @@ pub(super) fn of(
     refusals.extend(turns.iter().filter_map(unreadable));
     refusals.extend(speechless(observed, request, inventory, turns));
     refusals.extend(quorum(inventory, observed, request, turns));
-    refusals.extend(unhealthy(inventory, observed, request));
+    refusals.extend(unhealthy(inventory, observed, request, turns));
     refusals
 }
 
@@ -88,7 +88,12 @@ fn quorum(
 
 /// An upgrade begins in a cluster that is whole and at rest. A program is taken back because something is
 /// wrong.
-fn unhealthy(inventory: &Inventory, observed: &Observed, request: &UpgradeRequest) -> Option<Refusal> {
+fn unhealthy(
+    inventory: &Inventory,
+    observed: &Observed,
+    request: &UpgradeRequest,
+    turns: &[Turn<'_>],
+) -> Option<Refusal> {
     if request.to == UpgradeTo::Before {
         return None;
     }
@@ -98,7 +103,8 @@ fn unhealthy(inventory: &Inventory, observed: &Observed, request: &UpgradeReques
         return Some(Refusal::merging(&cluster, &progress.words()));
     }
     // Without a leader nothing gets better by stopping a server, unless its own program is what is wrong.
-    facts.trouble().filter(|_| facts.down().is_empty()).map(|why| Refusal::not_serving(&cluster, &why))
+    let all_run = facts.down().is_empty() && !turns.iter().any(Turn::is_server_down);
+    facts.trouble().filter(|_| all_run).map(|why| Refusal::not_serving(&cluster, &why))
 }
 
 fn refuse_disk_format(host: &HostAddress, node: &NodeName, why: &str) -> Refusal {
