@@ -1,11 +1,15 @@
 //! Servers that cannot take a write, or will not for long.
 
-use dkc_core::control::{RoleStatus, ServerStatus};
+use dkc_core::control::{NodeStatus, RoleStatus, ServerStatus};
 
 use super::node::{self, Ill};
 use super::{Look, Severity, Trouble, silence};
 use crate::model::NodeName;
 use crate::observed::{HostFacts, HostView};
+
+/// Memory that a server may use beside `memory_bytes`, and again for each replica that it holds.
+const OVERHEAD_MIB: u64 = 64;
+const REPLICA_OVERHEAD_MIB: u64 = 1;
 
 /// What is wrong with one server.
 pub(super) fn server(look: &Look<'_>, node: &NodeName) -> Vec<Trouble> {
@@ -36,7 +40,21 @@ pub(super) fn server(look: &Look<'_>, node: &NodeName) -> Vec<Trouble> {
         .collect();
     found.extend(hindered(look, node, facts, said).map(|ill| ill.of(subject(), Severity::Weak)));
     found.extend(filling(said).map(|ill| ill.of(subject(), Severity::Notice)));
+    let memory = view.status.as_deref().and_then(|status| over_memory(look, status, said));
+    found.extend(memory.map(|ill| ill.of(subject(), Severity::Notice)));
     super::each_remedy_once(found)
+}
+
+/// It uses more memory than `memory_bytes` and the documented overhead.
+fn over_memory(look: &Look<'_>, status: &NodeStatus, said: &ServerStatus) -> Option<Ill> {
+    let (used_mib, budget_mib) = (status.memory_bytes >> 20, status.memory_max_bytes >> 20);
+    let allowed_mib = budget_mib + OVERHEAD_MIB + REPLICA_OVERHEAD_MIB * said.tablets.len() as u64;
+    (budget_mib > 0 && used_mib > allowed_mib).then(|| {
+        Ill::new(
+            format!("uses {used_mib} MiB of memory, and memory_bytes is {budget_mib} MiB"),
+            format!("if this lasts, raise the limit: modify config -c {} memory_bytes=BYTES", look.cluster),
+        )
+    })
 }
 
 /// Its state can grow by less than a quarter.

@@ -346,3 +346,18 @@ fn servers_in_different_regions_get_the_one_parameter_that_they_need() {
     assert!(apart([260, 260], 200).contains("260 ms apart"));
     assert!(apart([202, 202], 0).ends_with("=200"));
 }
+
+#[test]
+fn a_server_that_uses_more_memory_than_its_budget_and_overhead_is_named() {
+    let (inventory, mut observed) = well();
+    let replicas = said(&inventory, &mut observed, 1).tablets.len() as u64;
+    let mut found_at = |used_mib: u64| {
+        let status = view(&inventory, &mut observed, &server(1)).status.as_mut().unwrap();
+        (status.memory_bytes, status.memory_max_bytes) = (used_mib << 20, 256 << 20);
+        troubles_of(&inventory, &observed, &"c0".parse().unwrap())
+    };
+    assert_eq!(found_at(320 + replicas), []);
+    let [trouble] = &found_at(321 + replicas)[..] else { panic!("one trouble is expected") };
+    assert_eq!((trouble.severity, trouble.subject.as_str()), (Severity::Notice, "No.1"));
+    assert_eq!(trouble.what, format!("uses {} MiB of memory, and memory_bytes is 256 MiB", 321 + replicas));
+}
