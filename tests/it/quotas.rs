@@ -34,6 +34,7 @@ fn a_full_disk_refuses_what_adds_and_takes_what_frees() {
     ["h1", "h2", "h3"].iter().for_each(|host| drop(lab.sh(host, fill).ok()));
     let set = "set c 0 0 1\r\nc";
     wait_for("the refusal", LIMIT, || say(set).contains("disks are full").then_some(()));
+    assert!(say("set b 0 0 1\r\nx").contains("disks are full"));
     assert_eq!(say("delete a\r\nget a b"), "DELETED\r\nVALUE b 0 1\r\nb\r\nEND\r\n");
     assert_eq!(say("flush_all\r\nget b"), "OK\r\nEND\r\n");
     ["h1", "h2"].iter().for_each(|host| drop(lab.sh(host, "rm /var/lib/dkc/filler").ok()));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use dkc_core::ids::Namespace;
-use dkc_core::kv::quota::{NO_SPACE, Policy};
+use dkc_core::kv::quota::{DISKS_FULL, NO_SPACE, Policy};
 use dkc_core::tablet::rehearsal::Shortage;
 use parking_lot::Mutex;
 
@@ -29,7 +29,7 @@ pub enum Verdict {
 }
 
 pub fn disks_are_full_text() -> String {
-    format!("{NO_SPACE}the servers' disks are full; delete keys, free space or add servers")
+    format!("{DISKS_FULL}; delete keys, free space or add servers")
 }
 
 impl Space {

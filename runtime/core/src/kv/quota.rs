@@ -14,6 +14,8 @@ use crate::ids::Namespace;
 
 /// What a refusal for want of space begins with; it is Redis's word.
 pub const NO_SPACE: &str = "OOM ";
+/// What the refusal begins with if the cause is a full disk and not a quota.
+pub const DISKS_FULL: &str = "OOM the servers' disks are full";
 /// A smaller quota is a forgotten unit, and would empty the namespace.
 const BYTES_MIN: u64 = 1_000_000;
 

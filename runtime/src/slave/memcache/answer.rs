@@ -7,7 +7,7 @@ use dkc_core::memcache::{
 };
 
 use super::statistics::WriteKind;
-use super::{Answer, Memcache, VERSION, binary, is_full};
+use super::{Answer, Memcache, VERSION, binary, is_over_quota};
 use crate::clock;
 use crate::router::RouteError;
 use crate::slave::output::Output;
@@ -131,7 +131,7 @@ fn answer_get(
 
 /// Clients recognize a full cache by memcached's exact words.
 fn answer_write_error(error: &RouteError, kind: Option<WriteKind>, traffic: &Traffic, output: &mut Output) {
-    let text = match kind.filter(|_| is_full(error)) {
+    let text = match kind.filter(|_| is_over_quota(error)) {
         Some(WriteKind::Store | WriteKind::Cas) => "out of memory storing object",
         Some(WriteKind::Increment | WriteKind::Decrement) => "Out of memory allocating new item",
         _ => return answer_error(error, traffic, output),

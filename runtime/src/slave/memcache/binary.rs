@@ -10,7 +10,7 @@ use dkc_core::memcache::binary::{
 use super::flush::flush_all;
 use super::statistics::WriteKind;
 use super::stats::stats;
-use super::{Alone, Answer, Memcache, VERSION, is_full};
+use super::{Alone, Answer, Memcache, VERSION, is_over_quota};
 use crate::clock;
 use crate::router::RouteError;
 use crate::slave::admission::Admission;
@@ -81,7 +81,7 @@ pub(super) fn answer(
     output: &mut Output,
 ) {
     if let Some(Err(error)) = part.outcomes.first() {
-        if !is_full(error) {
+        if !is_over_quota(error) {
             return answer_error(service, head, error, output.buffer());
         }
         let text = match form {

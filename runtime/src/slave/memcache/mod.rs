@@ -14,7 +14,7 @@ mod upstream;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use dkc_core::kv::quota::NO_SPACE;
+use dkc_core::kv::quota::{DISKS_FULL, NO_SPACE};
 use dkc_core::kv::{Command, Expiry, Key, Read, Reply, StoreMode, Winner, Write};
 use dkc_core::memcache::binary::{BINARY_REQUEST, BinaryParser, Head, Packet, Status, write_failure};
 use dkc_core::memcache::{
@@ -204,14 +204,14 @@ impl Protocol for Memcache {
             // The value can be had all the same; another reader makes it anew.
             (_, Ok(Reply::Record(record)), Err(_)) => record.recache.winner = Winner::Other,
             // A full memcached answers `mg N` with a plain miss.
-            (_, Ok(Reply::NotFound), Err(error)) if is_full(&error) => {}
+            (_, Ok(Reply::NotFound), Err(error)) if is_over_quota(&error) => {}
             (_, _, next) => *outcome = next,
         }
     }
 
     /// A full memcached removes the value that a `set` could not replace, and still updates counters.
     fn fallback(answer: &Answer, touched: &Touched, error: &RouteError) -> Option<Fallback> {
-        if !is_full(error) {
+        if !is_over_quota(error) {
             return None;
         }
         if let Some(update) = &touched.update_only {
@@ -298,9 +298,10 @@ impl Memcache {
     }
 }
 
-/// Whether a write was refused because of a quota or a full disk.
-fn is_full(error: &RouteError) -> bool {
-    matches!(error, RouteError::Refused(why) if why.starts_with(NO_SPACE))
+/// Whether a write was refused because of a quota, which is answered like a full memcached. A full disk is
+/// an outage instead: the error names it, and the old value stays.
+fn is_over_quota(error: &RouteError) -> bool {
+    matches!(error, RouteError::Refused(why) if why.starts_with(NO_SPACE) && !why.starts_with(DISKS_FULL))
 }
 
 /// The answer is known.
