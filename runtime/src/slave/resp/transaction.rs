@@ -108,9 +108,11 @@ impl Resp {
             resp::Request::Operation(operation) => Queued::Operation(operation),
             resp::Request::Blocking(blocking) => Queued::Operation(blocking.operation),
             resp::Request::Known(value) => {
-                // `ECHO` and `PING` keep their argument until `EXEC`.
+                // `ECHO` and `PING` keep their argument until `EXEC`. As for an operation, its bytes count
+                // against the commands that follow.
+                let answer = self.queue(Queued::Known(value));
                 self.transaction.queued_bytes += bytes;
-                Queued::Known(value)
+                return answer;
             }
             resp::Request::Unwatch => Queued::Known(Value::OKAY),
             resp::Request::Subscription(_)
