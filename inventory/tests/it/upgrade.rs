@@ -274,7 +274,8 @@ fn no_health_check_stands_between_servers_that_keep_crashing() {
         let plan = planned(&inventory, observed, new_program()).unwrap();
         let kept = plan.steps.iter().filter_map(|step| match &step.action {
             Action::Cluster { action: ClusterAction::Canary, .. } => Some("check".to_owned()),
-            action => Some(action.words()).filter(|words| words.starts_with("start c0-")),
+            action => Some(action.words().replace(&format!(" ({})", plan_manager()), ""))
+                .filter(|words| words.starts_with("start c0-")),
         });
         kept.collect()
     };

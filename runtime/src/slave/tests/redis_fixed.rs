@@ -570,7 +570,13 @@ async fn the_rows_of_the_command_table_agree_with_redis() {
             let mut ours: Vec<Told> = row.categories().map(|name| Told::Line(format!("+@{name}"))).collect();
             ours.sort();
             theirs.sort();
-            is_same &= ours == theirs && info[3..6] == [row.keys.0, row.keys.1, row.keys.2].map(number);
+            // Redis lists the positions of shard channels as if they were keys. They are not keys here.
+            let keys = match (row.name, row.keys) {
+                ("spublish", (0, 0, 0)) => [1, 1, 1],
+                ("ssubscribe" | "sunsubscribe", (0, 0, 0)) => [1, -1, 1],
+                (_, (first, last, step)) => [first, last, step],
+            };
+            is_same &= ours == theirs && info[3..6] == keys.map(number);
         }
         if !is_same {
             differences.push(format!("{} {} {:?}: {:?}", row.name, row.arity, row.keys, &info[1..7]));
