@@ -254,7 +254,9 @@ impl Group {
         self.hibernation.touch();
         let metrics = self.metrics.borrow_watched();
         let silence_max = self.read_lease * CONFIRMING_LEASES;
-        if metrics.last_quorum_acked.is_none_or(|at| *at + silence_max < Types::now()) {
+        // openraft records an acknowledgement only when a follower answers, so a sole voter has none.
+        let has_followers = metrics.membership_config.membership().voter_ids().nth(1).is_some();
+        if has_followers && metrics.last_quorum_acked.is_none_or(|at| *at + silence_max < Types::now()) {
             Progress::NotLeading
         } else if metrics.local_committed.map(|id| id.index) < metrics.last_log_index {
             Progress::Replicating

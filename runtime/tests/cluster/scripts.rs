@@ -84,7 +84,16 @@ fn reads_and_other_tablets_go_on_while_a_script_does_not_end() {
 
 #[test]
 fn a_script_may_run_for_longer_than_the_deadline_of_requests() {
-    let lab = Lab::founded(1, 1, |parameters| parameters.script_timeout_ms = 4_000);
+    script_outlasts_the_deadline(3);
+}
+
+#[test]
+fn a_script_may_run_for_longer_than_the_deadline_on_a_single_server() {
+    script_outlasts_the_deadline(1);
+}
+
+fn script_outlasts_the_deadline(servers: usize) {
+    let lab = Lab::founded(servers, 1, |parameters| parameters.script_timeout_ms = 4_000);
     let (_slave, listen) = lab.slave_of(Protocol::Redis, |all| all.request_deadline_ms = 2_000, None);
     let mut application = Application::connect(&listen);
     wait_for("a leader", || application.line("SET n 1\r\n") == "+OK\r\n");
