@@ -281,9 +281,10 @@ impl Keyspace {
             _ => {}
         }
         let targets = targets(&operation);
-        let lost_input = match operation.act.has_patterns() {
-            true => self.lost.values().next(),
-            false => operation.keys().find_map(|key| self.lost.get(key)),
+        let lost_input = if operation.act.has_patterns() {
+            self.lost.values().next()
+        } else {
+            operation.keys().find_map(|key| self.lost.get(key))
         };
         let why = match lost_input {
             Some(why) => Some(why.clone()),
