@@ -20,7 +20,7 @@ pub const LOG_FORMAT: u32 = 1;
 /// The oldest format of the state store that is taken over.
 pub const STATE_FORMAT_OLDEST: u32 = 1;
 /// The newest format of the state store.
-pub const STATE_FORMAT_NEWEST: u32 = 6;
+pub const STATE_FORMAT_NEWEST: u32 = 7;
 
 /// What stands in a program's file before the JSON of its `ProgramVersions`, backwards: spelled forwards
 /// here, a program's own search for it would be found.
@@ -190,7 +190,7 @@ mod tests {
         assert_eq!(ProgramVersions::told_by(&told(&json)), Some(own));
         assert_eq!(
             json,
-            r#"{"release":"0.9.0","wire":[1,10],"state":[1,6],"log":[1,1],"meta":[1,6],"vocabulary":4}"#
+            r#"{"release":"0.9.0","wire":[1,11],"state":[1,7],"log":[1,1],"meta":[1,6],"vocabulary":4}"#
         );
         for silent in [&b""[..], b"#!/bin/sh\n", MARK_BACKWARDS, &told("{}"), &told("{\"release\":\"1\"")] {
             assert_eq!(ProgramVersions::told_by(silent), None);
@@ -219,8 +219,8 @@ mod tests {
         };
         check(1, 1, 1, None);
         check(4, 1, 4, None);
-        check(7, 1, 1, Some("the state on disk has format 7, and 0.9.0 reads 1 to 6"));
-        check(0, 1, 1, Some("the state on disk has format 0, and 0.9.0 reads 1 to 6"));
+        check(8, 1, 1, Some("the state on disk has format 8, and 0.9.0 reads 1 to 7"));
+        check(0, 1, 1, Some("the state on disk has format 0, and 0.9.0 reads 1 to 7"));
         check(2, 2, 1, Some("the Raft log on disk has format 2, and 0.9.0 reads 1"));
         check(2, 1, 7, Some("the meta state on disk has format 7, and 0.9.0 reads 1 to 6"));
     }

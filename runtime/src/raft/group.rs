@@ -294,6 +294,7 @@ impl Group {
                 overdue,
                 latency,
                 rehearser,
+                transport: context.transport.clone(),
             };
             tasks.push(crate::task::spawn(proposer.run(queue)));
         }

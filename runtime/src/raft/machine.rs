@@ -242,6 +242,16 @@ impl Machine {
         self.read_state().tablet().and_then(Tablet::next_expiry_ms)
     }
 
+    /// See `Tablet::needs_trees`.
+    pub(super) fn needs_trees(&self, batch: &Batch) -> bool {
+        self.read_state().tablet().is_some_and(|tablet| tablet.needs_trees(batch))
+    }
+
+    /// The server that has this replica.
+    pub(super) fn node(&self) -> NodeId {
+        self.bounds.node
+    }
+
     /// About how many bytes the records of the tablet have.
     pub fn size_bytes(&self) -> u64 {
         self.read_state().tablet().map_or(0, Tablet::size_bytes)
@@ -516,13 +526,16 @@ impl Machine {
         if mutant::is_active(Mutant::ExpiryByLocalClock) {
             batch.now_ms = crate::clock::now_ms();
         }
-        *self.feature.lock() = batch.items.iter().map(|item| item.write.feature()).max().unwrap_or_default();
+        let starts_trees = Batch::starts_trees(proposal);
+        let features = batch.items.iter().map(|item| item.write.feature());
+        *self.feature.lock() =
+            features.chain(starts_trees.then_some(Feature::Trees)).max().unwrap_or_default();
         if batch.is_void_at(index) {
             return Ok((Applied::Batch(vec![Outcome::NotHere; batch.items.len()]), Changes::new()));
         }
         let flushed = self.tracking.is_used().then(|| tablet.flushed());
         let value_max_bytes = self.bounds.value_max_bytes;
-        tablet.set_terms(terms.unwrap_or(EntryTerms { value_max_bytes, has_budget: false }));
+        tablet.set_terms(terms.unwrap_or(EntryTerms { value_max_bytes, has_budget: false, starts_trees }));
         let (outcomes, changes) =
             tablet.apply(&TimedRows::new(&self.store, WhenLong::LeaveRuntime), &batch)?;
         #[cfg(debug_assertions)]

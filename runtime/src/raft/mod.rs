@@ -52,6 +52,7 @@ mod stopped;
 mod succession;
 mod tracking;
 pub mod transport;
+mod trees;
 mod tuning;
 pub mod types;
 pub mod vote_floor;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use dkc_core::ids::NodeId;
 use dkc_core::kv::{Reply, Value, Write};
 use dkc_core::tablet::rehearsal::Rehearsed;
-use dkc_core::tablet::{Batch, Item, Outcome};
+use dkc_core::tablet::{Batch, EntryTerms, Item, Outcome};
 use dkc_core::wire::Answer;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
@@ -28,6 +28,8 @@ use super::queue_room::Room;
 use super::rehearser::Rehearser;
 use super::respond::{Respond, bounded};
 use super::ring_version::RingVersionSource;
+use super::transport::Transport;
+use super::trees;
 use super::types::{Applied, Proposal, Types};
 use super::write_pause::Hold;
 use crate::clock::grid;
@@ -82,6 +84,7 @@ pub struct Proposer {
     pub overdue: Arc<Notify>,
     pub latency: Arc<Histogram>,
     pub rehearser: Rehearser,
+    pub transport: Arc<Transport>,
 }
 
 type PendingReplies = Vec<Waiting>;
@@ -171,7 +174,9 @@ impl Proposer {
 
     fn is_something_expired(&self) -> bool {
         let is_due = |at: u64| at <= self.clock.now_ms();
-        self.machine.next_expiry_ms().is_some_and(is_due) && self.raft.is_leader() && self.clock.is_known()
+        let has_work = self.machine.next_expiry_ms().is_some_and(is_due)
+            || trees::should_start(&self.machine, &self.transport, &Batch::default());
+        has_work && self.raft.is_leader() && self.clock.is_known()
     }
 
     /// Proposes one entry and replies to every write in it. Returns their number.
@@ -186,7 +191,8 @@ impl Proposer {
         }
         batch.now_ms = self.clock.now_ms();
         let began = Instant::now();
-        let (terms, mut large_answers) = (self.rehearser.terms(), Vec::new());
+        let starts_trees = trees::should_start(&self.machine, &self.transport, &batch);
+        let (terms, mut large_answers) = (EntryTerms { starts_trees, ..self.rehearser.terms() }, Vec::new());
         if batch.items.iter().any(|item| item.needs_rehearsal()) {
             let first;
             Rehearsed { first, batch, large_answers } = self.rehearser.rehearse(batch, terms).await;

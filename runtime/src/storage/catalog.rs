@@ -28,7 +28,9 @@ pub const FORMAT_WITH_RECACHE: u32 = 4;
 /// Since the first script, message or stream.
 pub const FORMAT_WITH_SCRIPTS: u32 = 5;
 /// Since the first write of `Feature::Settings`.
-pub const FORMAT_WITH_SETTINGS: u32 = dkc_core::versions::STATE_FORMAT_NEWEST;
+pub const FORMAT_WITH_SETTINGS: u32 = 6;
+/// Since a tablet first stored its collections as trees.
+pub const FORMAT_WITH_TREES: u32 = dkc_core::versions::STATE_FORMAT_NEWEST;
 /// Of a word that stands in the place of a format's number, in an error.
 const FORMAT_SHOWN_MAX: usize = 20;
 const FIRST_WORDS: &str = "dkcd state";
@@ -58,6 +60,7 @@ impl Catalog {
     pub fn format_version(&self) -> u32 {
         let is_shared = self.groups.values().any(|entry| entry.rows.is_some());
         match (self.feature, is_shared) {
+            (Feature::Trees, _) => FORMAT_WITH_TREES,
             (Feature::Scripts, _) => FORMAT_WITH_SCRIPTS,
             (Feature::Settings, _) => FORMAT_WITH_SETTINGS,
             (Feature::Recache, _) => FORMAT_WITH_RECACHE,
@@ -85,6 +88,7 @@ impl Catalog {
             Feature::Recache => "recache\n",
             Feature::Scripts => "scripts\n",
             Feature::Settings => "settings\n",
+            Feature::Trees => "trees\n",
         });
         let checksum = crc32fast::hash(text.as_bytes());
         format!("{text}checksum {checksum:08x}\n")
@@ -96,7 +100,7 @@ impl Catalog {
             version
                 if version
                     .parse()
-                    .is_ok_and(|version| (FORMAT_VERSION..=FORMAT_WITH_SETTINGS).contains(&version)) =>
+                    .is_ok_and(|version| (FORMAT_VERSION..=FORMAT_WITH_TREES).contains(&version)) =>
             {
                 Catalog::parse_any(text, path)
             }
@@ -119,7 +123,7 @@ impl Catalog {
 
 pub(super) fn unknown_version(found: &str, path: &Path) -> StorageError {
     let found = found.chars().take(FORMAT_SHOWN_MAX).collect();
-    StorageError::Version { path: path.into(), found, known: FORMAT_WITH_SETTINGS }
+    StorageError::Version { path: path.into(), found, known: FORMAT_WITH_TREES }
 }
 
 /// The format version that a catalog names.
@@ -146,6 +150,7 @@ fn parse_lines(body: &str) -> Option<Catalog> {
             }
             ["recache"] => catalog.feature = Feature::Recache,
             ["settings"] => catalog.feature = Feature::Settings,
+            ["trees"] => catalog.feature = Feature::Trees,
             ["scripts"] => catalog.feature = Feature::Scripts,
             _ => return None,
         }

@@ -465,6 +465,8 @@ pub enum Feature {
     Scripts,
     /// A namespace's settings, key events and eviction; fields that expire, places, HyperLogLogs, `SORT`.
     Settings,
+    /// Collections that are stored as trees. No command needs it; the leader starts it by itself.
+    Trees,
 }
 
 /// To a command whose `Feature` not every server knows.

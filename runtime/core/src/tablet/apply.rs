@@ -7,8 +7,8 @@ use super::budget::{ENTRY_FULL_BYTES, Meter, UNBUDGETED_ANSWERS_MAX_BYTES};
 use super::head::{Head, garbage_row, slot_of_row};
 use super::overlay::Overlay;
 use super::rows::{
-    KIND_DATA, NamespaceState, RECOUNT_ROW, RecordHeader, STATE_ROW, SWEEP_ROW, encode_record, encode_sweep,
-    expiry_row, feature_row,
+    KIND_DATA, NamespaceState, RECOUNT_ROW, RecordHeader, STATE_ROW, SWEEP_ROW, conversion_row,
+    encode_record, encode_sweep, expiry_row, feature_row,
 };
 use super::sessions::{CLOCK_STEP_MAX_MS, KEPT_VALUE_MAX_BYTES, Verdict};
 use super::view::{KeyRow, View};
@@ -48,7 +48,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
 
     /// Whether an entry without a budget has more answers than it may hold in memory.
     pub fn drops_answers(&self) -> bool {
-        !self.tablet.has_budget && self.answer_bytes > UNBUDGETED_ANSWERS_MAX_BYTES
+        !self.tablet.has_budget() && self.answer_bytes > UNBUDGETED_ANSWERS_MAX_BYTES
     }
 
     pub fn move_clock(&mut self, now_ms: u64) {
@@ -307,8 +307,8 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
 
     /// What is there keeps its value, or its elements, and gets another header.
     pub(super) fn put_again(&mut self, key_row: KeyRow, header: &RecordHeader, value: &[u8]) {
-        match key_row.head() {
-            Some(head) => self.put_head(key_row, header, head),
+        match key_row.head().cloned() {
+            Some(head) => self.put_head(key_row, header, &head),
             None => self.put(key_row, header, encode_record(header, [value, &[]]), value.len()),
         }
     }
@@ -396,15 +396,39 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
     }
 
     /// Writes a head, whose elements stay.
-    pub fn put_head(&mut self, key_row: KeyRow, header: &RecordHeader, head: Head) {
+    pub fn put_head(&mut self, key_row: KeyRow, header: &RecordHeader, head: &Head) {
         let is_other = |present: &Head| present.incarnation != head.incarnation;
-        if key_row.present.as_ref().and_then(|present| present.head).as_ref().is_some_and(is_other) {
+        if key_row.present.as_ref().and_then(|present| present.head.as_ref()).is_some_and(is_other) {
             self.abandon_elements(&key_row);
         }
         if self.is_over(header.expires_at_ms) {
             self.add_garbage(&key_row, head);
         }
-        self.put_row(key_row, header, head.encode(header), head.bytes, head.fields_due_ms());
+        if head.has_entry_rows() {
+            self.tablet.has_entry_rows = true;
+            // A rename or a copy may put the collection among the keys that the conversion has passed.
+            if self.tablet.convert_from.as_ref().is_some_and(|from| key_row.row < *from) {
+                self.set_conversion(Some(key_row.row.clone()));
+            }
+        }
+        self.put_row(key_row, header, head.encode(header), head.counted_bytes(), head.fields_due_ms());
+    }
+
+    /// From now on new collections are trees, and empty batches convert the existing ones.
+    pub fn start_trees(&mut self) {
+        if self.tablet.uses_trees() {
+            return;
+        }
+        self.tablet.feature = Feature::Trees;
+        self.changes.extend(feature_row(Feature::Trees));
+        let has_records = self.tablet.counted().0 > 0 || self.tablet.recount.is_some();
+        self.set_conversion(has_records.then(|| vec![KIND_DATA]));
+    }
+
+    /// Records the data row at which the conversion goes on, or that it is done.
+    pub fn set_conversion(&mut self, from: Option<Vec<u8>>) {
+        self.changes.extend([conversion_row(from.as_deref())]);
+        self.tablet.convert_from = from;
     }
 
     fn is_over(&self, expires_at_ms: Option<u64>) -> bool {
@@ -456,12 +480,15 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
 
     /// The elements of what is in a place are to be removed, some with every empty batch.
     fn abandon_elements(&mut self, key_row: &KeyRow) {
-        if let Some(head) = key_row.present.as_ref().and_then(|present| present.head) {
+        if let Some(head) = key_row.present.as_ref().and_then(|present| present.head.as_ref()) {
             self.add_garbage(key_row, head);
         }
     }
 
-    fn add_garbage(&mut self, key_row: &KeyRow, head: Head) {
+    pub fn add_garbage(&mut self, key_row: &KeyRow, head: &Head) {
+        if head.is_single_row() {
+            return;
+        }
         self.changes.insert(garbage_row(slot_of_row(&key_row.row), head.incarnation), Some(Bytes::new()));
         self.tablet.has_garbage = true;
     }

@@ -1,7 +1,7 @@
 //! A batch as it stands in a log entry, and an outcome as it stands in a session row.
 //!
 //! ```text
-//! batch    u8 format 2 | u64 now_ms | u32 epoch | u32 items | item…
+//! batch    u8 format 2, or 4 if it starts trees | u64 now_ms | u32 epoch | u32 items | item…
 //! item     u8 marks: 1 = retry, 2 = has a session | with a session: u64 session, u64 sequence, u64 answered_below | write
 //! outcome  u8 0 = unknown, 1 = reply | reply, 2 = not here, 3 = no session
 //! ```
@@ -20,6 +20,8 @@ use crate::kv::codec::{self, BadBytes, Reader};
 use crate::kv::{Key, Write};
 
 const FORMAT: u8 = 2;
+/// Format 3 is a split. Releases that cannot read trees stop at this format instead of diverging.
+const FORMAT_STARTING_TREES: u8 = 4;
 const LIMIT_MARK: u64 = 1 << 63;
 const LIMIT_KEY: &[u8] = b"\0limit";
 const MARK_RETRY: u8 = 1;
@@ -37,14 +39,21 @@ pub struct EntryTerms {
     /// Whether a command that needs too much memory is rolled back. Releases before wire version 10 carry out
     /// such a command, so a leader sets this only when it knows of no such server.
     pub has_budget: bool,
+    /// From this entry on, the tablet stores collections as trees (state format 7). A leader sets this only
+    /// when it knows that all replicas can read them.
+    pub starts_trees: bool,
 }
 
 impl Batch {
     /// The bytes of a log entry; see the module.
     pub fn encode(&self) -> Bytes {
+        self.encode_as(FORMAT)
+    }
+
+    fn encode_as(&self, format: u8) -> Bytes {
         let items_bytes = self.items.iter().map(|item| ITEM_TYPICAL_BYTES + item.write.payload_bytes());
         let mut out = BytesMut::with_capacity(17 + items_bytes.sum::<usize>());
-        out.put_u8(FORMAT);
+        out.put_u8(format);
         out.put_u64(self.now_ms);
         out.put_u32(self.epoch);
         out.put_u32(self.items.len() as u32);
@@ -61,18 +70,24 @@ impl Batch {
 
     /// With the largest value that its writes may make.
     pub fn encode_with_limit(self, value_max_bytes: usize) -> Bytes {
-        self.encode_with_terms(EntryTerms { value_max_bytes, has_budget: false })
+        self.encode_with_terms(EntryTerms { value_max_bytes, has_budget: false, starts_trees: false })
     }
 
     /// The bytes of a log entry that is applied under these terms.
-    pub fn encode_with_terms(mut self, EntryTerms { value_max_bytes, has_budget }: EntryTerms) -> Bytes {
+    pub fn encode_with_terms(mut self, terms: EntryTerms) -> Bytes {
+        let EntryTerms { value_max_bytes, has_budget, starts_trees } = terms;
         // One without items has another meaning.
         if !self.items.is_empty() {
             let key = Key { namespace: Default::default(), bytes: Bytes::from_static(LIMIT_KEY) };
             let write = Write::Delete { key, version: Some(LIMIT_MARK | value_max_bytes as u64) };
             self.items.push(Item { session: 0, sequence: 0, answered_below: 0, is_retry: has_budget, write });
         }
-        self.encode()
+        self.encode_as(if starts_trees { FORMAT_STARTING_TREES } else { FORMAT })
+    }
+
+    /// Whether these are the bytes of an entry that starts trees. An empty batch has no other terms.
+    pub fn starts_trees(bytes: &[u8]) -> bool {
+        bytes.first() == Some(&FORMAT_STARTING_TREES)
     }
 
     /// The batch, and its limit if it names one.
@@ -84,7 +99,7 @@ impl Batch {
     /// The batch, and its terms if it names them.
     pub fn decode_with_terms(bytes: &Bytes) -> Result<(Batch, Option<EntryTerms>), BadBytes> {
         let mut reader = Reader::new(bytes, "batch");
-        if reader.u8()? != FORMAT {
+        if !matches!(reader.u8()?, FORMAT | FORMAT_STARTING_TREES) {
             return Err(reader.bad("unknown format version"));
         }
         let (now_ms, epoch) = (reader.u64()?, reader.u32()?);
@@ -102,9 +117,11 @@ impl Batch {
             }
             _ => None,
         };
-        let terms = limit
-            .zip(items.pop_if(|_| limit.is_some()))
-            .map(|(limit, item)| EntryTerms { value_max_bytes: limit as usize, has_budget: item.is_retry });
+        let terms = limit.zip(items.pop_if(|_| limit.is_some())).map(|(limit, item)| EntryTerms {
+            value_max_bytes: limit as usize,
+            has_budget: item.is_retry,
+            starts_trees: Batch::starts_trees(bytes),
+        });
         Ok((Batch { now_ms, epoch, items }, terms))
     }
 }
@@ -204,7 +221,7 @@ mod tests {
     #[test]
     fn the_budget_is_one_bit_in_the_item_that_names_the_limit() {
         let encoded = [false, true].map(|has_budget| {
-            let terms = EntryTerms { value_max_bytes: 1024, has_budget };
+            let terms = EntryTerms { value_max_bytes: 1024, has_budget, starts_trees: false };
             let bytes = two_items().encode_with_terms(terms);
             assert_eq!(Batch::decode_with_terms(&bytes), Ok((two_items(), Some(terms))));
             bytes

@@ -24,6 +24,7 @@ mod head;
 mod operations;
 mod overlay;
 mod own_rows;
+mod page;
 mod read;
 mod recount;
 pub mod rehearsal;
@@ -34,6 +35,7 @@ mod split;
 mod stop;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+mod tree;
 mod view;
 mod watches;
 
@@ -51,8 +53,8 @@ use crate::ring::{SlotId, slot_of};
 use apply::ApplyContext;
 use recount::Recount;
 use rows::{
-    FEATURE_ROW, KIND_SESSION, KIND_SYSTEM, NamespaceState, RANGE_ROW, RECOUNT_ROW, STATE_ROW, SWEEP_ROW,
-    State,
+    CONVERSION_ROW, FEATURE_ROW, KIND_ELEMENT, KIND_SESSION, KIND_SYSTEM, NamespaceState, RANGE_ROW,
+    RECOUNT_ROW, STATE_ROW, SWEEP_ROW, State,
 };
 use sessions::Sessions;
 
@@ -126,6 +128,12 @@ pub struct Tablet {
     value_max_bytes: usize,
     /// See `EntryTerms::has_budget`.
     has_budget: bool,
+    /// See `EntryTerms::starts_trees`.
+    starts_trees: bool,
+    /// The data row at which the conversion of collections to trees goes on.
+    convert_from: Option<Vec<u8>>,
+    /// A hint for the leader that there is something to convert. No row depends on it.
+    has_entry_rows: bool,
     slots: RangeInclusive<SlotId>,
     /// What concerns the whole tablet has to be admitted under this epoch or a later one.
     since_epoch: u32,
@@ -162,6 +170,9 @@ impl Tablet {
         let mut tablet = Tablet {
             value_max_bytes,
             has_budget: true,
+            starts_trees: false,
+            convert_from: None,
+            has_entry_rows: false,
             slots,
             since_epoch: 0,
             is_split: false,
@@ -185,7 +196,36 @@ impl Tablet {
         let own = tablet.own(rows);
         tablet.expiry_not_before_ms = removal::first_expiry_ms(&own)?;
         tablet.has_garbage = removal::has_garbage(&own)?;
+        if !tablet.uses_trees() {
+            own.scan(&[KIND_ELEMENT], &mut |row, _| {
+                tablet.has_entry_rows = row.first() == Some(&KIND_ELEMENT);
+                false
+            })?;
+        }
         Ok(tablet)
+    }
+
+    /// Whether new collections are stored as trees.
+    pub fn uses_trees(&self) -> bool {
+        self.feature >= Feature::Trees
+    }
+
+    /// Whether the leader should start trees with this batch, if all replicas can. A tablet that holds only
+    /// strings never does, so that it stays readable for earlier releases.
+    pub fn needs_trees(&self, batch: &Batch) -> bool {
+        let writes_collection = |item: &Item| match &item.write {
+            Write::Operations(operations) => operations.has(|act| act.is_write() && act.is_for_collection()),
+            _ => false,
+        };
+        // A rehearsal must see the state to which its entry is applied.
+        !self.uses_trees()
+            && (self.has_entry_rows || batch.items.iter().any(writes_collection))
+            && !batch.items.iter().any(Item::needs_rehearsal)
+    }
+
+    /// A command that fails halfway through a tree must be rolled back, so trees imply a budget.
+    fn has_budget(&self) -> bool {
+        self.has_budget || self.uses_trees()
     }
 
     /// For the batches that follow.
@@ -195,7 +235,11 @@ impl Tablet {
 
     /// Sets the terms under which the following batches are applied.
     pub fn set_terms(&mut self, terms: EntryTerms) {
-        (self.value_max_bytes, self.has_budget) = (terms.value_max_bytes, terms.has_budget);
+        EntryTerms {
+            value_max_bytes: self.value_max_bytes,
+            has_budget: self.has_budget,
+            starts_trees: self.starts_trees,
+        } = terms;
     }
 
     fn own<'r, R: Rows>(&self, rows: &'r R) -> OwnRows<'r, R::Error> {
@@ -217,6 +261,10 @@ impl Tablet {
             self.recount = Some(Recount::decode(value)?);
         } else if row == FEATURE_ROW {
             self.feature = if value.is_empty() { Feature::Scripts } else { Feature::Settings };
+        } else if row == CONVERSION_ROW {
+            // This row follows the feature row.
+            self.feature = Feature::Trees;
+            self.convert_from = Some(rows::decode_sweep(value)?).filter(|from| !from.is_empty());
         } else if row == SWEEP_ROW {
             self.sweep_from = Some(rows::decode_sweep(value)?);
         } else if let Some(namespace) = NamespaceState::namespace_of(row) {
@@ -251,17 +299,21 @@ impl Tablet {
         let mut context = ApplyContext::new(self, &own);
         context.move_clock(batch.now_ms);
         context.begin_due_flushes();
+        if context.tablet.starts_trees {
+            context.start_trees();
+        }
         if batch.items.is_empty() {
             recount::go_on(&mut context)?;
             removal::remove_expired(&mut context)?;
             removal::sweep(&mut context)?;
             removal::remove_garbage(&mut context)?;
+            context.convert_collections()?;
         }
         if !batch.items.is_empty() && !context.is_of_this_epoch(batch.epoch) {
             return Ok((vec![Outcome::NotHere; batch.items.len()], context.finish()));
         }
         // The leader has measured a rehearsed entry, and its scripts saw the changes of every item in it.
-        let may_defer = context.tablet.has_budget
+        let may_defer = context.tablet.has_budget()
             && !batch.items.iter().any(|item| matches!(item.write, Write::Effects(_)));
         let mut outcomes = Vec::with_capacity(batch.items.len());
         for item in &batch.items {
@@ -318,7 +370,10 @@ impl Tablet {
     /// the leader proposes an empty batch, which moves the clock and removes. Cheap, and in the past while
     /// more is left to remove than one batch may.
     pub fn next_expiry_ms(&self) -> Option<u64> {
-        let is_more = self.sweep_from.is_some() || self.has_garbage || self.recount.is_some();
+        let is_more = self.sweep_from.is_some()
+            || self.has_garbage
+            || self.recount.is_some()
+            || self.convert_from.is_some();
         let sweep = is_more.then_some(self.state.clock_ms);
         let flush = self.namespaces.values().map(|n| n.flush_at_ms).filter(|&at| at != 0).min();
         [sweep, flush, self.expiry_not_before_ms].into_iter().flatten().min()

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::head::due_ms;
-use super::rows::{FORMAT_HEAD, KIND_DATA, data_row, decode_record, peek_record, split_data_row, try_scan};
+use super::rows::{KIND_DATA, data_row, decode_record, is_head, peek_record, split_data_row, try_scan};
 use super::{Rows, Tablet};
 use crate::ids::Namespace;
 use crate::kv::{Key, Read, Reply};
@@ -40,7 +40,7 @@ fn get<R: Rows>(tablet: &Tablet, rows: &R, key: &Key) -> Result<Reply, R::Error>
     let Some(value) = rows.get(&data_row(key))? else { return Ok(Reply::NotFound) };
     let record = decode_record(&value)?;
     let is_live = tablet.is_live(state, record.version, record.expires_at_ms);
-    if is_live && value.first() == Some(&FORMAT_HEAD) {
+    if is_live && is_head(&value) {
         return Ok(Reply::WrongType);
     }
     Ok(if is_live { Reply::Record(record) } else { Reply::NotFound })

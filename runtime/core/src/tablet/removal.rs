@@ -8,8 +8,8 @@ use super::Rows;
 use super::apply::ApplyContext;
 use super::head::{Head, due_ms, garbage_row, slot_of_row};
 use super::rows::{
-    FORMAT_HEAD, KIND_DATA, KIND_ELEMENT, KIND_EXPIRY, KIND_GARBAGE, SWEEP_ROW, decode_record, encode_sweep,
-    expiry_row, peek_record, split_data_row, split_expiry_row, try_scan,
+    KIND_DATA, KIND_ELEMENT, KIND_EXPIRY, KIND_GARBAGE, SWEEP_ROW, encode_sweep, expiry_row, is_head,
+    peek_record, split_data_row, split_expiry_row, try_scan,
 };
 use crate::kv::Feature;
 use crate::kv::codec::BadBytes;
@@ -114,8 +114,7 @@ fn abandon_elements<R: Rows>(
     data_row: &[u8],
     value: &[u8],
 ) -> Result<(), BadBytes> {
-    if value.first() == Some(&FORMAT_HEAD) {
-        let head = Head::decode(&decode_record(&Bytes::copy_from_slice(value))?.value)?;
+    if let Some(head) = Head::peek(value)?.filter(|head| !head.is_single_row()) {
         let row = garbage_row(slot_of_row(data_row), head.incarnation);
         context.changes.insert(row, Some(Bytes::new()));
         context.tablet.has_garbage = true;
@@ -186,7 +185,7 @@ pub fn sweep<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), R::Error>
         let (name, _) = split_data_row(row)?;
         let state = tablet.namespaces.iter().find(|(namespace, _)| namespace.as_str() == name);
         if state.is_some_and(|(_, state)| version <= state.flushed_version) {
-            let head = if value.first() == Some(&FORMAT_HEAD) { Some(value.to_vec()) } else { None };
+            let head = is_head(value).then(|| value.to_vec());
             dead.push((row.to_vec(), due_ms(value)?, head));
         }
         Ok(true)

@@ -9,6 +9,8 @@
 //!          1 'r'                                       → format, u16 first slot, u16 last slot, u32 since epoch (absent: as founded)
 //!          1 'c'                                       → see `recount` (absent: the counts are right)
 //!          1 'f'                                       → see `feature_row`
+//!          1 'v'                                       → format, data row at which the conversion to trees goes on
+//!                                                        (empty = done; absent = the tablet does not use trees yet)
 //!          1 'w'                                       → format, data row at which the sweep goes on (absent = no sweep)
 //! session  2 u64 session                               → see `sessions`
 //! expiry   3 u64 expires_at_ms, then as the data row   → nothing
@@ -37,7 +39,7 @@ pub const KIND_SESSION: u8 = 2;
 pub const KIND_EXPIRY: u8 = 3;
 /// A record, or the head of a collection.
 pub const KIND_DATA: u8 = 4;
-/// An element of a list, hash, set or sorted set.
+/// A page or an entry of a collection.
 pub const KIND_ELEMENT: u8 = 5;
 /// Elements of a collection that was deleted, to be removed later.
 pub const KIND_GARBAGE: u8 = 6;
@@ -48,6 +50,8 @@ pub const STATE_ROW: &[u8] = &[KIND_SYSTEM, b's'];
 pub const FEATURE_ROW: &[u8] = &[KIND_SYSTEM, b'f'];
 /// Where the sweep goes on.
 pub const SWEEP_ROW: &[u8] = &[KIND_SYSTEM, b'w'];
+/// Present once the tablet stores collections as trees. Releases that cannot read trees refuse this row.
+pub const CONVERSION_ROW: &[u8] = &[KIND_SYSTEM, b'v'];
 /// The slots, once there was a split.
 pub const RANGE_ROW: &[u8] = &[KIND_SYSTEM, b'r'];
 /// How far the records are counted anew.
@@ -57,13 +61,17 @@ pub const NAMESPACE_PREFIX: &[u8] = &[KIND_SYSTEM, b'n'];
 
 /// First byte of every row's value.
 pub const FORMAT: u8 = 1;
-/// Of a row that holds the head of a list, hash, set or sorted set.
+/// Of the head of a collection that has a row for each entry.
 pub const FORMAT_HEAD: u8 = 2;
+/// Of the head of a collection that has a tree.
+pub const FORMAT_TREE_HEAD: u8 = 3;
 /// The head behind what a record has, too.
 pub const HEAD_BYTES: usize = 1 + 8 + 8 + 8 + 8;
 /// Offset of `bytes` in a head row.
 pub const HEAD_BYTES_AT: usize = 29 + 1 + 8 + 8;
-const RECORD_HEADER_BYTES: usize = 1 + 4 + 8 + 8 + 8;
+/// Offset of `auxiliary_bytes` in the head row of a tree.
+const AUXILIARY_BYTES_AT: usize = RECORD_HEADER_BYTES + HEAD_BYTES;
+pub(super) const RECORD_HEADER_BYTES: usize = 1 + 4 + 8 + 8 + 8;
 /// Kind and slot, before the namespace of a data row.
 const DATA_HEADER_BYTES: usize = 1 + 2;
 const EXPIRY_HEADER_BYTES: usize = 1 + 8;
@@ -77,9 +85,19 @@ pub fn feature_row(feature: Feature) -> Option<(Vec<u8>, Option<Bytes>)> {
     let value: &[u8] = match feature {
         Feature::Basic | Feature::Recache => return None,
         Feature::Scripts => &[],
-        Feature::Settings => &[1],
+        Feature::Settings | Feature::Trees => &[1],
     };
     Some((FEATURE_ROW.to_vec(), Some(Bytes::from_static(value))))
+}
+
+/// The row that says how far the conversion to trees has come.
+pub fn conversion_row(from: Option<&[u8]>) -> (Vec<u8>, Option<Bytes>) {
+    (CONVERSION_ROW.to_vec(), Some(encode_sweep(from.unwrap_or_default())))
+}
+
+/// Whether the value of a data row is the head of a collection.
+pub fn is_head(value: &[u8]) -> bool {
+    matches!(value.first(), Some(&(FORMAT_HEAD | FORMAT_TREE_HEAD)))
 }
 
 /// The format byte is the one this release writes.
@@ -168,7 +186,7 @@ pub fn encode_record(header: &RecordHeader, pieces: [&[u8]; 2]) -> Bytes {
 /// The value of the record is a slice of `bytes`. In a head row the head takes its place.
 pub fn decode_record(bytes: &Bytes) -> Result<Record, BadBytes> {
     let mut reader = Reader::new(bytes, "record");
-    if !matches!(reader.u8()?, FORMAT | FORMAT_HEAD) {
+    if !matches!(reader.u8()?, FORMAT | FORMAT_HEAD | FORMAT_TREE_HEAD) {
         return Err(reader.bad("unknown format version"));
     }
     let (flags, version) = (reader.u32()?, reader.u64()?);
@@ -177,18 +195,23 @@ pub fn decode_record(bytes: &Bytes) -> Result<Record, BadBytes> {
     Ok(Record { flags, version, expires_at_ms, modified_at_ms, recache, value: reader.rest() })
 }
 
-/// Version, expiry and length of the value, without touching the value. Of a collection: the bytes of all
-/// elements.
+/// Version, expiry and length of the value, without touching the value. For a collection, the length is the
+/// size that counts against quotas.
 pub fn peek_record(bytes: &[u8]) -> Result<(u64, Option<u64>, usize), BadBytes> {
     let bad = BadBytes { what: "record", at: 0, rule: "a known format and a whole header" };
-    let is_head = bytes.first() == Some(&FORMAT_HEAD) && bytes.len() == RECORD_HEADER_BYTES + HEAD_BYTES;
-    if !is_head && (bytes.len() < RECORD_HEADER_BYTES || bytes[0] != FORMAT) {
-        return Err(bad);
-    }
-    let number = |at: usize| bytes[at..].first_chunk::<8>().map(|b| u64::from_be_bytes(*b)).ok_or(bad);
+    let number = |at: usize| {
+        let digits = bytes.get(at..).and_then(<[u8]>::first_chunk::<8>);
+        digits.map(|digits| u64::from_be_bytes(*digits)).ok_or(bad)
+    };
+    let value_bytes = match (bytes.first(), bytes.len().checked_sub(RECORD_HEADER_BYTES)) {
+        (Some(&FORMAT), Some(length)) => length,
+        (Some(&FORMAT_HEAD), Some(HEAD_BYTES)) => number(HEAD_BYTES_AT)? as usize,
+        (Some(&FORMAT_TREE_HEAD), _) => {
+            number(HEAD_BYTES_AT)?.saturating_add(number(AUXILIARY_BYTES_AT)?) as usize
+        }
+        _ => return Err(bad),
+    };
     let expires_at_ms = Some(number(13)?).filter(|&at| at != 0);
-    let value_bytes =
-        if is_head { number(HEAD_BYTES_AT)? as usize } else { bytes.len() - RECORD_HEADER_BYTES };
     Ok((number(5)?, expires_at_ms, value_bytes))
 }
 

@@ -17,7 +17,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::recount::Recount;
 use super::rows::{
     FORMAT, KIND_DATA, NamespaceState, RANGE_ROW, RECOUNT_ROW, STATE_ROW, SWEEP_ROW, State, check_format,
-    encode_sweep, feature_row,
+    conversion_row, encode_sweep, feature_row,
 };
 use super::{Changes, Tablet};
 use crate::ids::{NodeId, TabletId};
@@ -150,6 +150,9 @@ impl Tablet {
             rows.insert(NamespaceState::row(namespace), Some(share(state, slots, &self.slots).encode()));
         }
         rows.extend(feature_row(self.feature));
+        if self.uses_trees() {
+            rows.extend([conversion_row(self.convert_from.as_deref())]);
+        }
         if self.sweep_from.is_some() {
             rows.insert(SWEEP_ROW.to_vec(), Some(encode_sweep(&[KIND_DATA])));
         }

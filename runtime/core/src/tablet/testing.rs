@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::rows::write_changes;
-use super::{Batch, Item, Outcome, Tablet};
+use super::{Batch, EntryTerms, Item, Outcome, Tablet};
 use crate::kv::{Command, Reply, VALUE_MAX_BYTES_DEFAULT, Write};
 use crate::ring::ALL_SLOTS;
 use bytes::Bytes;
@@ -27,6 +27,8 @@ impl Replica {
     }
 
     fn apply(&mut self, batch: &Batch) -> Vec<Outcome> {
+        let (value_max_bytes, starts_trees) = (VALUE_MAX_BYTES_DEFAULT, self.tablet.needs_trees(batch));
+        self.tablet.set_terms(EntryTerms { value_max_bytes, has_budget: true, starts_trees });
         let (outcomes, changes) = self.tablet.apply(&self.rows, batch).expect("rows that were written here");
         write_changes(&mut self.rows, changes);
         outcomes

@@ -6,7 +6,7 @@ use super::budget::Meter;
 use super::cursors::Cursors;
 use super::head::Head;
 use super::overlay::Overlay;
-use super::rows::{FORMAT_HEAD, data_row, decode_record};
+use super::rows::{data_row, decode_record};
 use super::stop::Ran;
 use super::{Rows, Tablet};
 use crate::kv::{Key, Record};
@@ -33,12 +33,12 @@ pub struct ExistingRecord {
 impl ExistingRecord {
     /// The time of its expiry row.
     pub fn due_ms(&self) -> Option<u64> {
-        self.record.expires_at_ms.into_iter().chain(self.head.and_then(|head| head.fields_due_ms())).min()
+        self.record.expires_at_ms.into_iter().chain(self.head.as_ref().and_then(Head::fields_due_ms)).min()
     }
 
     /// As they are counted in the namespace.
     pub fn value_bytes(&self) -> u64 {
-        self.head.map_or(self.record.value.len() as u64, |head| head.bytes)
+        self.head.as_ref().map_or(self.record.value.len() as u64, Head::counted_bytes)
     }
 }
 
@@ -60,8 +60,8 @@ impl KeyRow {
     }
 
     /// A collection that lives.
-    pub fn head(&self) -> Option<Head> {
-        self.present().and_then(|present| present.head)
+    pub fn head(&self) -> Option<&Head> {
+        self.present().and_then(|present| present.head.as_ref())
     }
 }
 
@@ -78,10 +78,10 @@ impl<R: Rows> View<'_, R> {
         let key = key.clone();
         let Some(value) = self.row(&row)? else { return Ok(KeyRow { key, row, present: None }) };
         let mut record = decode_record(&value)?;
-        let head = match value.first() {
-            Some(&FORMAT_HEAD) => Some(Head::decode(&std::mem::take(&mut record.value))?),
-            _ => None,
-        };
+        let head = Head::of_row(&value)?;
+        if head.is_some() {
+            record.value.clear();
+        }
         let state = self.tablet.namespaces.get(&key.namespace);
         let is_counted = state.is_some_and(|state| record.version > state.flushed_version);
         let is_live =

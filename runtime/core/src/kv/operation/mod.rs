@@ -139,6 +139,11 @@ impl Act {
         self.usage().feature
     }
 
+    /// Whether it works on a list, hash, set, sorted set or stream.
+    pub(crate) fn is_for_collection(&self) -> bool {
+        matches!(self, Act::List(_) | Act::Hash(_) | Act::Set(_) | Act::SortedSet(_) | Act::Stream(_))
+    }
+
     fn usage(&self) -> Usage {
         match self {
             Act::String(act) => act.usage(),

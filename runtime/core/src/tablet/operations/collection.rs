@@ -1,49 +1,27 @@
-//! What lists, hashes, sets and sorted sets have in common: a head that is opened, elements in rows of their
-//! own, and a head that is written back. See `tablet::head` for the rows.
+//! What all collections have in common: opening a head, working on elements, and writing the head back.
+//! `layout` finds the entries in the rows.
+
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::layout::{Open, entry_key};
 use super::{ELEMENTS_MAX, Ran, fault};
 use crate::kv::{Fault, KEY_MAX_BYTES, Key};
 use crate::tablet::Rows;
 use crate::tablet::apply::ApplyContext;
-use crate::tablet::head::{CollectionKind, Head, LIST_MIDDLE, element_prefix, slot_of_row};
+use crate::tablet::head::marks::ELEMENT;
+use crate::tablet::head::{CollectionKind, Contents, Head, LIST_MIDDLE, element_prefix, slot_of_row};
 use crate::tablet::view::{KeyRow, View};
 
-/// The mark of the rows that hold elements.
-pub const ELEMENT: u8 = b'e';
-
 /// Names and values of elements, and the cursor behind them.
-pub type Page = (Vec<(Bytes, Bytes)>, Bytes);
-
-/// A collection that is being worked on.
-pub struct Open {
-    pub key_row: KeyRow,
-    pub head: Head,
-    prefix: Vec<u8>,
-}
-
-impl Open {
-    fn new(key_row: KeyRow, head: Head) -> Open {
-        let prefix = element_prefix(slot_of_row(&key_row.row), head.incarnation);
-        Open { key_row, head, prefix }
-    }
-
-    /// The row with this mark and name.
-    pub fn row(&self, mark: u8, name: &[u8]) -> Vec<u8> {
-        let mut row = Vec::with_capacity(self.prefix.len() + 1 + name.len());
-        row.extend_from_slice(&self.prefix);
-        row.push(mark);
-        row.extend_from_slice(name);
-        row
-    }
-}
+pub type ScanStep = (Vec<(Bytes, Bytes)>, Bytes);
 
 impl<R: Rows> View<'_, R> {
     /// What is there, if it is of this type.
     pub fn open(&self, key: &Key, kind: CollectionKind) -> Ran<Option<Open>, R> {
         let key_row = self.find_row(key)?;
-        match (key_row.head(), key_row.live()) {
+        match (key_row.head().cloned(), key_row.live()) {
             (None, None) => Ok(None),
             (Some(head), _) if head.kind == kind => Ok(Some(Open::new(key_row, head))),
             _ => fault(Fault::WrongType),
@@ -51,28 +29,27 @@ impl<R: Rows> View<'_, R> {
     }
 
     pub fn element(&self, open: &Open, name: &[u8]) -> Result<Option<Bytes>, R::Error> {
-        self.row(&open.row(ELEMENT, name))
+        self.entry_value(open, &entry_key(ELEMENT, name))
     }
 
-    /// Rows with a mark, in order, from a name on, until `visit` answers false.
-    pub fn each(
-        &self,
-        open: &Open,
-        mark: u8,
-        from: &[u8],
-        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
-    ) -> Ran<(), R> {
-        self.scan(&open.row(mark, &[]), from, visit)
+    /// Releases before trees refuse some cheap commands on a large collection. Until the tablet uses trees,
+    /// one of its replicas may run such a release, and all must decide alike (R1).
+    pub fn check_count_before_trees(&self, elements: u64) -> Ran<(), R> {
+        if self.tablet.uses_trees() { Ok(()) } else { check_count(elements) }
     }
 
-    /// All names and values.
+    /// All names and values. The elements of a list have empty names.
     pub fn elements(&self, open: &Open) -> Ran<Vec<(Bytes, Bytes)>, R> {
         check_count(open.head.elements)?;
         let mut all = Vec::with_capacity(open.head.elements as usize);
-        self.each(open, ELEMENT, &[], &mut |name, value| {
+        let mut load = |name: &[u8], value: &[u8]| {
             all.push(self.load_element(name, value));
             true
-        })?;
+        };
+        match open.head.kind {
+            CollectionKind::List => self.each_from(open, 0, &mut |element| load(&[], element))?,
+            _ => self.each(open, &[ELEMENT], &[], &mut load)?,
+        }
         Ok(all)
     }
 
@@ -86,37 +63,37 @@ impl<R: Rows> View<'_, R> {
         let Some(open) = open else { return Ok(Vec::new()) };
         check_count(open.head.elements)?;
         let mut all = Vec::with_capacity(open.head.elements as usize);
-        self.each(open, ELEMENT, &[], &mut |name, _| {
+        self.each(open, &[ELEMENT], &[], &mut |name, _| {
             all.push(self.meter.load(name));
             true
         })?;
         Ok(all)
     }
 
-    /// Random names and values, as `Draw::some` chooses them. Only the chosen elements are loaded.
+    /// Random names and values, as `Draw::ranks` chooses them. Only the chosen elements are loaded.
     pub fn drawn(&self, open: Option<&Open>, seed: u64, count: i64) -> Ran<Vec<(Bytes, Bytes)>, R> {
         let Some(open) = open else { return Ok(Vec::new()) };
-        check_count(open.head.elements)?;
-        let indexes = Draw::new(seed).some((0..open.head.elements as u32).collect(), count);
-        let mut distinct = indexes.clone();
+        self.check_count_before_trees(open.head.elements)?;
+        check_count(u64::try_from(count).unwrap_or(0).min(open.head.elements))?;
+        let ranks = Draw::new(seed).ranks(open.head.elements, count);
+        let mut distinct = ranks.clone();
         distinct.sort_unstable();
         distinct.dedup();
-        let (mut loaded, mut at) = (Vec::with_capacity(distinct.len()), 0);
-        self.each(open, ELEMENT, &[], &mut |name, value| {
-            if distinct.get(loaded.len()) == Some(&at) {
-                loaded.push(self.load_element(name, value));
-            }
-            at += 1;
-            loaded.len() < distinct.len()
+        let mut loaded = Vec::with_capacity(distinct.len());
+        self.elements_ranked(open, &distinct, &mut |name, value| {
+            loaded.push(self.load_element(name, value))
         })?;
-        let element = |index: &u32| loaded.get(distinct.binary_search(index).ok()?).cloned();
-        Ok(indexes.iter().filter_map(element).collect())
+        let element = |rank: &u64| loaded.get(distinct.binary_search(rank).ok()?).cloned();
+        Ok(ranks.iter().filter_map(element).collect())
     }
 
-    /// Every row of a collection, without the prefix before the mark.
+    /// Every row of a collection except its head, without the prefix that they share.
     pub fn all_rows(&self, key_row: &KeyRow, head: &Head) -> Ran<Vec<(Vec<u8>, Bytes)>, R> {
         check_count(head.elements)?;
         let mut all = Vec::new();
+        if head.is_single_row() {
+            return Ok(all);
+        }
         let prefix = element_prefix(slot_of_row(&key_row.row), head.incarnation);
         self.scan(&prefix, &[], &mut |name, value| {
             self.meter.count_loaded(name.len() + value.len());
@@ -129,7 +106,7 @@ impl<R: Rows> View<'_, R> {
     /// A part of the elements behind a cursor, and the cursor to go on from, 0 at the end. A cursor is the
     /// hash of the element returned last, so that it is a number, as clients expect. Where it is not
     /// remembered (`Cursors`) the element is sought, and if that was deleted the scan starts over.
-    pub fn scan_elements(&self, open: &Open, after: u64, count: u32) -> Ran<Page, R> {
+    pub fn scan_elements(&self, open: &Open, after: u64, count: u32) -> Ran<ScanStep, R> {
         let found = self.elements_behind(open, after, count)?;
         match found {
             Some(found) => Ok(found),
@@ -138,13 +115,13 @@ impl<R: Rows> View<'_, R> {
     }
 
     /// None if no element has the cursor.
-    fn elements_behind(&self, open: &Open, after: u64, count: u32) -> Ran<Option<Page>, R> {
+    fn elements_behind(&self, open: &Open, after: u64, count: u32) -> Ran<Option<ScanStep>, R> {
         let count = (count as usize).clamp(SCAN_MIN, SCAN_MAX);
         let known =
             self.cursors.and_then(|cursors| cursors.element(after)).map(|name| [&name[..], &[0]].concat());
         let (mut found, mut is_more, mut is_behind) = (Vec::new(), false, after == 0 || known.is_some());
         let mut bytes = 0;
-        self.each(open, ELEMENT, &known.unwrap_or_default(), &mut |name, value| {
+        self.each(open, &[ELEMENT], &known.unwrap_or_default(), &mut |name, value| {
             if !is_behind {
                 is_behind = cursor(name) == after;
                 return true;
@@ -188,7 +165,8 @@ impl<R: Rows> ApplyContext<'_, R> {
         }
         let key_row = self.find_row(key)?;
         let incarnation = self.tablet.next_version();
-        let head = Head { kind, incarnation, elements: 0, bytes: 0, first: LIST_MIDDLE };
+        let contents = self.tablet.uses_trees().then(Contents::default);
+        let head = Head { kind, incarnation, elements: 0, bytes: 0, first: LIST_MIDDLE, contents };
         Ok(Open::new(key_row, head))
     }
 
@@ -199,34 +177,20 @@ impl<R: Rows> ApplyContext<'_, R> {
         if value.len() > self.tablet.value_max_bytes { fault(Fault::TooLarge) } else { Ok(()) }
     }
 
-    /// Says what was there before.
-    pub fn put_element(&mut self, open: &mut Open, name: &[u8], value: Bytes) -> Ran<Option<Bytes>, R> {
-        self.check_changes()?;
-        let row = open.row(ELEMENT, name);
-        let old = self.view().row(&row)?;
-        match &old {
-            Some(old) => open.head.bytes -= old.len() as u64,
-            None => {
-                open.head.elements += 1;
-                open.head.bytes += name.len() as u64;
-            }
-        }
-        open.head.bytes += value.len() as u64;
-        // A slice would keep its whole log entry in memory.
-        self.changes.insert(row, Some(Bytes::copy_from_slice(&value)));
-        Ok(old)
+    /// Returns the previous value.
+    pub fn put_element(&mut self, open: &mut Open, name: &[u8], value: &[u8]) -> Ran<Option<Bytes>, R> {
+        self.swap_element(open, name, Some(value))
     }
 
-    /// Says what was there.
+    /// Returns the previous value.
     pub fn remove_element(&mut self, open: &mut Open, name: &[u8]) -> Ran<Option<Bytes>, R> {
+        self.swap_element(open, name, None)
+    }
+
+    fn swap_element(&mut self, open: &mut Open, name: &[u8], value: Option<&[u8]>) -> Ran<Option<Bytes>, R> {
         self.check_changes()?;
-        let row = open.row(ELEMENT, name);
-        let old = self.view().row(&row)?;
-        if let Some(old) = &old {
-            open.head.elements -= 1;
-            open.head.bytes -= (name.len() + old.len()) as u64;
-            self.changes.insert(row, None);
-        }
+        let old = self.swap_entry(open, &entry_key(ELEMENT, name), value)?;
+        open.head.count(name.len(), old.as_deref(), value);
         Ok(old)
     }
 
@@ -234,12 +198,16 @@ impl<R: Rows> ApplyContext<'_, R> {
     pub fn close(&mut self, open: Open) {
         let Open { key_row, head, .. } = open;
         if head.elements == 0 && head.kind != CollectionKind::Stream {
+            // A converted hash may keep the order of fields that an early release removed.
+            if head.contents.is_some() {
+                self.add_garbage(&key_row, &head);
+            }
             return self.remove_row(key_row);
         }
         let (flags, expires_at_ms) =
             key_row.live().map_or((0, None), |record| (record.flags, record.expires_at_ms));
         let header = self.new_header(flags, expires_at_ms);
-        self.put_head(key_row, &header, head);
+        self.put_head(key_row, &header, &head);
     }
 
     /// Whatever is there goes, and a new one takes its place.
@@ -258,28 +226,26 @@ impl Draw {
         Draw(seed | 1)
     }
 
-    pub fn below(&mut self, bound: usize) -> usize {
+    fn below(&mut self, bound: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
         self.0 ^= self.0 << 17;
-        (self.0 % bound.max(1) as u64) as usize
+        self.0 % bound.max(1)
     }
 
-    /// Some of them: as many as there are at most, or with a negative count as many as wanted, with
-    /// repetitions.
-    pub fn some<T: Clone>(&mut self, mut all: Vec<T>, count: i64) -> Vec<T> {
-        let wanted = (count.unsigned_abs() as usize).min(ELEMENTS_MAX);
-        if all.is_empty() {
-            return Vec::new();
+    /// Up to `count` different ranks below `length`. A negative count allows repetitions.
+    pub fn ranks(&mut self, length: u64, count: i64) -> Vec<u64> {
+        let wanted = count.unsigned_abs().min(ELEMENTS_MAX as u64);
+        if count < 0 && length > 0 {
+            return (0..wanted).map(|_| self.below(length)).collect();
         }
-        if count < 0 {
-            return (0..wanted).map(|_| all[self.below(all.len())].clone()).collect();
-        }
-        for at in 0..wanted.min(all.len()) {
-            let other = at + self.below(all.len() - at);
-            all.swap(at, other);
-        }
-        all.truncate(wanted);
-        all
+        // This is a Fisher-Yates shuffle that stores only the places that were swapped.
+        let mut swapped = BTreeMap::new();
+        let next = |at: u64| {
+            let other = at + self.below(length - at);
+            let displaced = swapped.remove(&at).unwrap_or(at);
+            if other == at { displaced } else { swapped.insert(other, displaced).unwrap_or(other) }
+        };
+        (0..wanted.min(length)).map(next).collect()
     }
 }

@@ -28,7 +28,7 @@ impl<R: Rows> View<'_, R> {
             (None, Some(record)) if parse_exact(&record.value).is_some() => "int",
             (None, Some(record)) if record.value.len() <= EMBEDDED_MAX_BYTES => "embstr",
             (None, Some(_)) => "raw",
-            (Some(head), _) => self.encoding_of_collection(key_row, &head)?,
+            (Some(head), _) => self.encoding_of_collection(key_row, head)?,
         };
         Ok(Value::Text(Bytes::from_static(word.as_bytes())))
     }
@@ -44,13 +44,8 @@ impl<R: Rows> View<'_, R> {
         if head.elements > elements_max || head.bytes > head.elements * 2 * LISTPACK_MAX_BYTES as u64 {
             return Ok(large);
         }
-        let rows = self.all_rows(key_row, head)?;
-        // Behind the kind of the row stands the field or member.
-        let mut elements = rows
-            .iter()
-            .filter(|(suffix, _)| suffix.first() == Some(&b'e'))
-            .map(|(suffix, value)| (&suffix[1..], value));
-        let is_small = elements.all(|(name, value)| match head.kind {
+        let Some(open) = self.open(&key_row.key, head.kind)? else { return Ok(small) };
+        let is_small = self.elements(&open)?.iter().all(|(name, value)| match head.kind {
             CollectionKind::Set => parse_exact(name).is_some(),
             CollectionKind::Hash => name.len().max(value.len()) <= LISTPACK_MAX_BYTES,
             _ => name.len() <= LISTPACK_MAX_BYTES,

@@ -1,4 +1,4 @@
-//! Fields of a hash that expire. Beside its elements the hash has these rows:
+//! Fields of a hash that expire. Beside its elements the hash has these entries:
 //!
 //! ```text
 //! 't' field                → u64 when it expires
@@ -11,17 +11,16 @@
 use bytes::Bytes;
 
 use super::Ran;
-use super::collection::Open;
+use super::layout::{Open, entry_key};
 use crate::kv::operation::FieldAct;
 use crate::kv::{KEY_MAX_BYTES, Key, Value};
 use crate::tablet::Rows;
 use crate::tablet::apply::ApplyContext;
+use crate::tablet::head::marks::{BY_TIME, FIELD_TIME};
 use crate::tablet::head::{CollectionKind, NO_FIELD_EXPIRES};
 use crate::tablet::rows::RecordHeader;
 use crate::tablet::view::View;
 
-const TIME: u8 = b't';
-const BY_TIME: u8 = b'x';
 const NO_FIELD: Value = Value::Integer(-2);
 const NO_EXPIRY: Value = Value::Integer(-1);
 
@@ -34,7 +33,7 @@ impl<R: Rows> View<'_, R> {
         if open.head.fields_due_ms().is_none() {
             return Ok(None);
         }
-        Ok(self.row(&open.row(TIME, field))?.map(|time| time_in(&time)))
+        Ok(self.entry_value(open, &entry_key(FIELD_TIME, field))?.map(|time| time_in(&time)))
     }
 
     fn has_field(&self, open: &Open, field: &[u8]) -> Ran<bool, R> {
@@ -51,7 +50,7 @@ impl<R: Rows> View<'_, R> {
     /// The fields that have expired by then, and when the next one does.
     pub(super) fn fields_due(&self, open: &Open, now_ms: u64) -> Ran<(Vec<Bytes>, Option<u64>), R> {
         let (mut due, mut next_ms) = (Vec::new(), None);
-        self.each(open, BY_TIME, &open.head.first.to_be_bytes(), &mut |name, _| {
+        self.each(open, &[BY_TIME], &open.head.first.to_be_bytes(), &mut |name, _| {
             next_ms = Some(time_in(name)).filter(|at_ms| *at_ms > now_ms);
             due.extend(name.get(8..).filter(|_| next_ms.is_none()).map(Bytes::copy_from_slice));
             next_ms.is_none()
@@ -93,13 +92,14 @@ impl<R: Rows> ApplyContext<'_, R> {
         field: &[u8],
         at_ms: Option<u64>,
     ) -> Ran<(), R> {
-        let by_time = |at_ms: u64| open.row(BY_TIME, &[&at_ms.to_be_bytes(), field].concat());
+        let by_time = |at_ms: u64| [&[BY_TIME], &at_ms.to_be_bytes()[..], field].concat();
         if let Some(old_ms) = self.view().field_expiry(open, field)? {
-            self.changes.extend([(open.row(TIME, field), None), (by_time(old_ms), None)]);
+            self.set_entry(open, &entry_key(FIELD_TIME, field), None)?;
+            self.set_entry(open, &by_time(old_ms), None)?;
         }
         if let Some(at_ms) = at_ms.map(|at_ms| at_ms.min(NO_FIELD_EXPIRES - 1)) {
-            self.changes.insert(open.row(TIME, field), Some(Bytes::copy_from_slice(&at_ms.to_be_bytes())));
-            self.changes.insert(by_time(at_ms), Some(Bytes::new()));
+            self.set_entry(open, &entry_key(FIELD_TIME, field), Some(&at_ms.to_be_bytes()))?;
+            self.set_entry(open, &by_time(at_ms), Some(&[]))?;
             open.head.first = open.head.first.min(at_ms);
         }
         Ok(())
@@ -144,7 +144,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         self.remove_fields(&mut open, &due)?;
         open.head.first = next_ms.unwrap_or(NO_FIELD_EXPIRES);
         match open.key_row.live().map(RecordHeader::of) {
-            Some(unchanged) if due.is_empty() => self.put_head(open.key_row, &unchanged, open.head),
+            Some(unchanged) if due.is_empty() => self.put_head(open.key_row, &unchanged, &open.head),
             _ => {
                 self.notify(key, 'h', "hexpired");
                 if open.head.elements == 0 {

@@ -1,19 +1,19 @@
-//! A small hash answers in the order in which its fields came, as in Redis. Its row `o` has a short digest
+//! A small hash answers in the order in which its fields came, as in Redis. Its entry `o` has a short digest
 //! of each.
 //!
-//! *Invariant:* the row decides nothing but the order of answers, so programs that do not keep it up do no
+//! *Invariant:* the entry decides nothing but the order of answers, so programs that do not keep it up do no
 //! harm: fields that it lacks come first.
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Ran;
-use super::collection::Open;
+use super::layout::Open;
 use crate::tablet::Rows;
 use crate::tablet::apply::ApplyContext;
+use crate::tablet::head::marks::FIELD_ORDER;
 use crate::tablet::view::View;
 
-const ORDER: u8 = b'o';
 const FIELDS_MAX: u64 = 128;
 
 fn digest(field: &[u8]) -> [u8; 4] {
@@ -22,7 +22,7 @@ fn digest(field: &[u8]) -> [u8; 4] {
 
 impl<R: Rows> View<'_, R> {
     fn order(&self, open: &Open) -> Ran<Vec<[u8; 4]>, R> {
-        Ok(self.row(&open.row(ORDER, &[]))?.unwrap_or_default().as_chunks().0.to_vec())
+        Ok(self.entry_value(open, &[FIELD_ORDER])?.unwrap_or_default().as_chunks().0.to_vec())
     }
 
     pub(super) fn in_order(
@@ -43,7 +43,7 @@ impl<R: Rows> View<'_, R> {
 
 impl<R: Rows> ApplyContext<'_, R> {
     /// After these fields were added to a hash that had so many, or removed from it.
-    pub(super) fn keep_order(&mut self, open: &Open, before: u64, fields: &[&Bytes]) -> Ran<(), R> {
+    pub(super) fn keep_order(&mut self, open: &mut Open, before: u64, fields: &[&Bytes]) -> Ran<(), R> {
         let now = open.head.elements;
         if now == before || now.min(before) > FIELDS_MAX {
             return Ok(());
@@ -52,8 +52,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         for changed in fields.iter().map(|field| digest(field)) {
             if now > before { order.push(changed) } else { order.retain(|known| *known != changed) }
         }
-        let kept = (1..=FIELDS_MAX).contains(&now).then(|| order.concat().into());
-        self.changes.insert(open.row(ORDER, &[]), kept);
-        Ok(())
+        let kept = (1..=FIELDS_MAX).contains(&now).then(|| order.concat());
+        self.set_entry(open, &[FIELD_ORDER], kept.as_deref())
     }
 }

@@ -2,15 +2,17 @@
 
 use bytes::Bytes;
 
-use super::collection::{Open, check_count};
+use super::collection::check_count;
+use super::layout::Open;
 use super::sorted_range::unordered;
-use super::sorted_set::{BY_SCORE, score_of};
+use super::sorted_set::score_of;
 use super::{ELEMENTS_MAX, Ran, key_of, refuse};
 use crate::kv::geo::Point;
 use crate::kv::operation::geo::{Centre, GeoAct, Search, SearchOptions, Shape};
 use crate::kv::{Key, Score, Value};
 use crate::tablet::Rows;
 use crate::tablet::apply::ApplyContext;
+use crate::tablet::head::marks::BY_SCORE;
 use crate::tablet::head::{CollectionKind, ordered};
 use crate::tablet::view::View;
 
@@ -95,7 +97,7 @@ impl<R: Rows> View<'_, R> {
         let count = options.count.map_or(usize::MAX, |count| count as usize);
         let (mut all, mut seen) = (Vec::new(), 0);
         for scores in centre.surroundings(east_m.abs(), north_m.abs()) {
-            self.each(&open, BY_SCORE, &ordered(scores.start as f64), &mut |name, _| {
+            self.each(&open, &[BY_SCORE], &ordered(scores.start as f64), &mut |name, _| {
                 let Some((score, member)) = name.split_first_chunk() else { return true };
                 let score = unordered(*score);
                 if score >= scores.end as f64 || options.takes_any && all.len() == count {

@@ -1,8 +1,8 @@
-//! Hashes: each field in a row with its value. See also `field_order` and `field_expiry`.
+//! Hashes: each field is an element with its value. See also `field_order` and `field_expiry`.
 
 use bytes::Bytes;
 
-use super::collection::Open;
+use super::layout::Open;
 use super::{Ran, fault, misrouted};
 use crate::kv::decimal::{self, NoSum};
 use crate::kv::number::{self, Delta, NotCounted};
@@ -85,12 +85,12 @@ impl<R: Rows> ApplyContext<'_, R> {
                 let mut open = self.open_or_new(key, CollectionKind::Hash)?;
                 let (before, mut added) = (open.head.elements, Vec::new());
                 for (field, value) in pairs {
-                    match self.put_element(&mut open, field, value.clone())? {
+                    match self.put_element(&mut open, field, value)? {
                         Some(_) => self.set_field_expiry(&mut open, field, None)?,
                         None => added.push(field),
                     }
                 }
-                self.keep_order(&open, before, &added)?;
+                self.keep_order(&mut open, before, &added)?;
                 self.close(open);
                 Ok(if *says_okay { Value::OKAY } else { Value::count(added.len()) })
             }
@@ -143,8 +143,8 @@ impl<R: Rows> ApplyContext<'_, R> {
         self.check_element(field, &value)?;
         let mut open = self.open_or_new(key, CollectionKind::Hash)?;
         let before = open.head.elements;
-        self.put_element(&mut open, field, value)?;
-        self.keep_order(&open, before, &[field])?;
+        self.put_element(&mut open, field, &value)?;
+        self.keep_order(&mut open, before, &[field])?;
         self.close(open);
         Ok(())
     }

@@ -166,9 +166,9 @@ impl<R: Rows> ApplyContext<'_, R> {
             self.put_string(target, record.value, record.flags, record.expires_at_ms)?;
             return Ok(Value::Integer(1));
         };
-        let elements = self.view().all_rows(&key_row, &head)?;
+        let elements = self.view().all_rows(&key_row, head)?;
         let header = self.new_header(record.flags, record.expires_at_ms);
-        let copied = crate::tablet::head::Head { incarnation: header.version, ..head };
+        let copied = crate::tablet::head::Head { incarnation: header.version, ..head.clone() };
         let prefix = crate::tablet::head::element_prefix(
             crate::tablet::head::slot_of_row(&target.row),
             copied.incarnation,
@@ -177,7 +177,7 @@ impl<R: Rows> ApplyContext<'_, R> {
             self.check_changes()?;
             self.changes.insert([&prefix, &suffix[..]].concat(), Some(value));
         }
-        self.put_head(target, &header, copied);
+        self.put_head(target, &header, &copied);
         Ok(Value::Integer(1))
     }
 }

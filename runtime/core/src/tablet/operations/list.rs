@@ -1,10 +1,11 @@
-//! Lists: each element in a row with its position, so that both ends are reached at once. What changes the
-//! middle (`LINSERT`, `LREM`) rewrites the elements behind it.
+//! The commands on lists. `list_layout` finds the elements in the rows.
 
 use bytes::Bytes;
 
-use super::collection::{ELEMENT, Open, check_count};
-use super::{Ran, fault, key_of, misrouted};
+use super::collection::check_count;
+use super::layout::Open;
+use super::list_layout::Change;
+use super::{ELEMENTS_MAX, Ran, fault, key_of, misrouted};
 use crate::kv::operation::{End, ListAct, Span};
 use crate::kv::{Fault, Key, Value};
 use crate::tablet::Rows;
@@ -12,12 +13,34 @@ use crate::tablet::apply::ApplyContext;
 use crate::tablet::head::CollectionKind;
 use crate::tablet::view::View;
 
-impl Open {
-    /// The name of the row of an element by its index.
-    fn position(&self, index: u64) -> [u8; 8] {
-        self.head.first.wrapping_add(index).to_be_bytes()
-    }
+/// A search from the tail reads this many elements first, and twice as many each time it goes on.
+const FIRST_WINDOW: u64 = 8;
+const WINDOW_MAX: u64 = 64 * 1024;
 
+/// A search for the indexes of an element.
+struct Search<'e> {
+    element: &'e [u8],
+    from: End,
+    /// The number of elements to compare at most.
+    looks: u64,
+    /// The number of matches to pass over.
+    skipped: u64,
+    /// The number of matches to return at most.
+    wanted: u64,
+}
+
+impl<'e> Search<'e> {
+    fn new(element: &'e [u8], is_from_tail: bool, wanted: u64) -> Search<'e> {
+        let from = if is_from_tail { End::Right } else { End::Left };
+        Search { element, from, looks: u64::MAX, skipped: 0, wanted: no_limit_if_zero(wanted) }
+    }
+}
+
+fn no_limit_if_zero(limit: u64) -> u64 {
+    if limit == 0 { u64::MAX } else { limit }
+}
+
+impl Open {
     /// Counted from the end if negative.
     fn index(&self, index: i64) -> Option<u64> {
         let length = i64::try_from(self.head.elements).ok()?;
@@ -34,7 +57,7 @@ impl<R: Rows> View<'_, R> {
             ListAct::Index { index } => {
                 let Some(open) = open else { return Ok(Value::Nil) };
                 let Some(index) = open.index(*index) else { return Ok(Value::Nil) };
-                Value::of(self.element(&open, &open.position(index))?)
+                Value::of(self.element_at(&open, index)?)
             }
             ListAct::Range { span } => match open {
                 Some(open) => {
@@ -44,8 +67,18 @@ impl<R: Rows> View<'_, R> {
                 None => Value::Array(Vec::new()),
             },
             ListAct::Position { element, rank, count, look_at_max } => {
-                let Some(open) = open else { return Ok(positions(&[], 0, *rank, *count, 0)) };
-                positions(&self.indexes_of(&open, element)?, open.head.elements, *rank, *count, *look_at_max)
+                let search = Search {
+                    looks: no_limit_if_zero(*look_at_max),
+                    skipped: rank.unsigned_abs().saturating_sub(1),
+                    ..Search::new(element, *rank < 0, count.unwrap_or(1))
+                };
+                let found = open.map_or(Ok(Vec::new()), |open| self.indexes_of(&open, &search))?;
+                let mut found = found.into_iter().map(|index| Value::Integer(index as i64));
+                if count.is_some() {
+                    Value::Array(found.collect())
+                } else {
+                    found.next().unwrap_or(Value::Nil)
+                }
             }
             _ => return misrouted(),
         })
@@ -56,7 +89,7 @@ impl<R: Rows> View<'_, R> {
         let wanted = range.end - range.start;
         check_count(wanted)?;
         let mut all = Vec::new();
-        self.each(open, ELEMENT, &open.position(range.start), &mut |_, element| {
+        self.each_from(open, range.start, &mut |element| {
             on_load(element);
             all.push(self.meter.load(element));
             (all.len() as u64) < wanted
@@ -69,43 +102,51 @@ impl<R: Rows> View<'_, R> {
         self.list_elements(open, Span { start: start as i64, end: -1 }, |_| {})
     }
 
-    /// The indexes at which the list has this element, in ascending order. No element is loaded.
-    fn indexes_of(&self, open: &Open, element: &[u8]) -> Ran<Vec<u64>, R> {
-        check_count(open.head.elements)?;
-        let (mut found, mut index) = (Vec::new(), 0);
-        self.each(open, ELEMENT, &open.position(0), &mut |_, present| {
-            found.extend((present == element).then_some(index));
-            index += 1;
-            index < open.head.elements
-        })?;
+    /// The indexes of the matches, in the order in which the search meets them. No element is loaded.
+    fn indexes_of(&self, open: &Open, search: &Search<'_>) -> Ran<Vec<u64>, R> {
+        let length = open.head.elements;
+        self.check_count_before_trees(length)?;
+        let (looks, wanted) = (search.looks.min(length), search.wanted.min(ELEMENTS_MAX as u64 + 1));
+        let (mut found, mut skipped) = (Vec::new(), search.skipped);
+        let mut takes_more = |index: u64| {
+            if skipped > 0 {
+                skipped -= 1
+            } else {
+                found.push(index)
+            }
+            (found.len() as u64) < wanted
+        };
+        if search.from == End::Left {
+            self.each_match(open, 0..looks, search.element, &mut takes_more)?;
+        } else {
+            let (mut end, mut size, mut goes_on) = (length, FIRST_WINDOW, true);
+            while goes_on && end > length - looks {
+                let (start, mut matches) = (end.saturating_sub(size).max(length - looks), Vec::new());
+                self.each_match(open, start..end, search.element, &mut |index| {
+                    matches.push(index);
+                    true
+                })?;
+                goes_on = matches.into_iter().rev().all(&mut takes_more);
+                (end, size) = (start, WINDOW_MAX.min(size * 2));
+            }
+        }
+        check_count(found.len() as u64)?;
         Ok(found)
     }
-}
 
-/// The answer of `LPOS`, from the indexes of all matches in a list of this length.
-fn positions(matches: &[u64], length: u64, rank: i64, count: Option<u64>, look_at_max: u64) -> Value {
-    let limit = if look_at_max == 0 { u64::MAX } else { look_at_max };
-    let skipped = (rank.unsigned_abs() as usize).saturating_sub(1);
-    let wanted = match count {
-        None => 1,
-        Some(0) => usize::MAX,
-        Some(count) => usize::try_from(count).unwrap_or(usize::MAX),
-    };
-    let (matches, value) = (matches.iter(), |index: &u64| Value::Integer(*index as i64));
-    let found: Vec<Value> = if rank >= 0 {
-        matches.filter(|index| **index < limit).skip(skipped).take(wanted).map(value).collect()
-    } else {
-        matches
-            .rev()
-            .filter(|index| length - **index <= limit)
-            .skip(skipped)
-            .take(wanted)
-            .map(value)
-            .collect()
-    };
-    match count {
-        Some(_) => Value::Array(found),
-        None => found.into_iter().next().unwrap_or(Value::Nil),
+    /// Visits the indexes in a range at which the list has this element, until `visit` answers false.
+    fn each_match(
+        &self,
+        open: &Open,
+        range: std::ops::Range<u64>,
+        element: &[u8],
+        visit: &mut dyn FnMut(u64) -> bool,
+    ) -> Ran<(), R> {
+        let mut index = range.start;
+        self.each_from(open, range.start, &mut |present| {
+            index += 1;
+            (present != element || visit(index - 1)) && index < range.end
+        })
     }
 }
 
@@ -169,24 +210,11 @@ impl<R: Rows> ApplyContext<'_, R> {
         }
         let mut open = self.open_or_new(key, CollectionKind::List)?;
         for element in elements {
-            self.push_one(&mut open, end, element.clone())?;
+            self.push_end(&mut open, end, element)?;
         }
         let length = open.head.elements as i64;
         self.close(open);
         Ok(Value::Integer(length))
-    }
-
-    fn push_one(&mut self, open: &mut Open, end: End, element: Bytes) -> Ran<(), R> {
-        let index = match end {
-            End::Left => {
-                open.head.first = open.head.first.wrapping_sub(1);
-                0
-            }
-            End::Right => open.head.elements,
-        };
-        let name = open.position(index);
-        self.put_element(open, &name, element)?;
-        Ok(())
     }
 
     fn take_elements(&mut self, open: &mut Open, end: End, count: u64) -> Ran<Vec<Bytes>, R> {
@@ -199,17 +227,6 @@ impl<R: Rows> ApplyContext<'_, R> {
             taken.extend(element);
         }
         Ok(taken)
-    }
-
-    /// Removes the first or last element of a list that is not empty.
-    fn remove_end(&mut self, open: &mut Open, end: End) -> Ran<Option<Bytes>, R> {
-        let index = if end == End::Left { 0 } else { open.head.elements - 1 };
-        let name = open.position(index);
-        let element = self.remove_element(open, &name)?;
-        if end == End::Left {
-            open.head.first = open.head.first.wrapping_add(1);
-        }
-        Ok(element)
     }
 
     fn pop(&mut self, key: &Key, end: End, count: Option<u64>) -> Ran<Value, R> {
@@ -232,8 +249,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         };
         let Some(index) = open.index(index) else { return fault(Fault::IndexOutOfRange) };
         self.check_element(&[], element)?;
-        let name = open.position(index);
-        self.put_element(&mut open, &name, element.clone())?;
+        self.change_at(&mut open, index, Change::Replace(element))?;
         self.close(open);
         Ok(Value::OKAY)
     }
@@ -254,43 +270,58 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     fn remove_from_list(&mut self, key: &Key, count: i64, element: &Bytes) -> Ran<Value, R> {
-        let Some(open) = self.view().open(key, CollectionKind::List)? else { return Ok(Value::Integer(0)) };
-        let matches = self.view().indexes_of(&open, element)?;
-        let wanted = if count == 0 { usize::MAX } else { count.unsigned_abs() as usize }.min(matches.len());
-        let removed = if count >= 0 { &matches[..wanted] } else { &matches[matches.len() - wanted..] };
+        let Some(mut open) = self.view().open(key, CollectionKind::List)? else {
+            return Ok(Value::Integer(0));
+        };
+        let mut removed =
+            self.view().indexes_of(&open, &Search::new(element, count < 0, count.unsigned_abs()))?;
+        removed.sort_unstable();
         let Some(&start) = removed.first() else { return Ok(Value::Integer(0)) };
-        let tail = self.view().list_tail(&open, start)?;
-        let kept = (start..).zip(&tail).filter(|(index, _)| removed.binary_search(index).is_err());
-        let kept = kept.map(|(_, element)| element.clone()).collect::<Vec<_>>();
-        self.rewrite(open, start, &tail, &kept)?;
+        if open.whole_tree().is_some() {
+            for index in removed.iter().rev() {
+                self.change_at(&mut open, *index, Change::Remove)?;
+            }
+        } else {
+            let tail = self.view().list_tail(&open, start)?;
+            let kept = (start..).zip(&tail).filter(|(index, _)| removed.binary_search(index).is_err());
+            let kept = kept.map(|(_, element)| element.clone()).collect::<Vec<_>>();
+            self.rewrite(&mut open, start, &tail, &kept)?;
+        }
+        self.close(open);
         Ok(Value::count(removed.len()))
     }
 
     fn insert(&mut self, key: &Key, is_before: bool, pivot: &Bytes, element: &Bytes) -> Ran<Value, R> {
-        let Some(open) = self.view().open(key, CollectionKind::List)? else { return Ok(Value::Integer(0)) };
+        let Some(mut open) = self.view().open(key, CollectionKind::List)? else {
+            return Ok(Value::Integer(0));
+        };
         self.check_element(&[], element)?;
-        let Some(&at) = self.view().indexes_of(&open, pivot)?.first() else { return Ok(Value::Integer(-1)) };
+        let Some(at) = self.view().indexes_of(&open, &Search::new(pivot, false, 1))?.pop() else {
+            return Ok(Value::Integer(-1));
+        };
         let (start, length) = (at + u64::from(!is_before), open.head.elements + 1);
-        let tail = self.view().list_tail(&open, start)?;
-        let new: Vec<Bytes> = std::iter::once(element).chain(&tail).cloned().collect();
-        self.rewrite(open, start, &tail, &new)?;
+        if open.whole_tree().is_some() {
+            self.change_at(&mut open, start, Change::Insert(element))?;
+        } else {
+            let tail = self.view().list_tail(&open, start)?;
+            let new: Vec<Bytes> = std::iter::once(element).chain(&tail).cloned().collect();
+            self.rewrite(&mut open, start, &tail, &new)?;
+        }
+        self.close(open);
         Ok(Value::Integer(length as i64))
     }
 
-    /// Replaces the elements from index `start` on. Elements that stay in their place are not written.
-    fn rewrite(&mut self, mut open: Open, start: u64, old: &[Bytes], new: &[Bytes]) -> Ran<(), R> {
-        for (index, element) in
-            new.iter().enumerate().filter(|(index, element)| old.get(*index) != Some(*element))
-        {
-            let name = open.position(start + index as u64);
-            self.put_element(&mut open, &name, element.clone())?;
+    /// Replaces the elements from index `start` on, in a list that still has rows for its elements. Elements
+    /// that stay in their place are not written.
+    fn rewrite(&mut self, open: &mut Open, start: u64, old: &[Bytes], new: &[Bytes]) -> Ran<(), R> {
+        for (index, element) in new.iter().enumerate() {
+            match old.get(index) {
+                Some(present) if present == element => {}
+                Some(_) => _ = self.change_at(open, start + index as u64, Change::Replace(element))?,
+                None => self.push_end(open, End::Right, element)?,
+            }
         }
-        for index in new.len()..old.len() {
-            let name = open.position(start + index as u64);
-            self.remove_element(&mut open, &name)?;
-        }
-        self.close(open);
-        Ok(())
+        (new.len()..old.len()).try_for_each(|_| self.remove_end(open, End::Right).map(drop))
     }
 
     fn move_element(&mut self, from: &Key, to: &Key, from_end: End, to_end: End) -> Ran<Value, R> {
@@ -301,13 +332,13 @@ impl<R: Rows> ApplyContext<'_, R> {
             return Ok(Value::Nil);
         };
         if from == to {
-            self.push_one(&mut source, to_end, element.clone())?;
+            self.push_end(&mut source, to_end, &element)?;
             self.close(source);
             return Ok(Value::Text(element));
         }
         self.close(source);
         let mut target = self.open_or_new(to, CollectionKind::List)?;
-        self.push_one(&mut target, to_end, element.clone())?;
+        self.push_end(&mut target, to_end, &element)?;
         self.close(target);
         Ok(Value::Text(element))
     }

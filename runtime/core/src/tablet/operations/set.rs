@@ -1,10 +1,11 @@
-//! Sets: each member in a row of its own, in the order of its bytes.
+//! Sets: each member is an element without a value.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::collection::{Open, check_count};
+use super::collection::check_count;
+use super::layout::Open;
 use super::{Ran, key_of, misrouted};
 use crate::kv::operation::{Combination, SetAct};
 use crate::kv::{Key, Value};
@@ -24,10 +25,8 @@ impl<R: Rows> View<'_, R> {
                 return Ok(Value::Set(members.into_iter().map(Value::Text).collect()));
             }
             SetAct::IntersectionLength { others, limit } => {
-                let keys = std::iter::once(&key.bytes).chain(others);
-                let count = self.combine(Combination::Intersection, key, keys)?.len() as u64;
-                let limit = if *limit == 0 { u64::MAX } else { *limit };
-                return Ok(Value::Integer(count.min(limit) as i64));
+                let sets = self.sets(key, std::iter::once(&key.bytes).chain(others))?;
+                return Ok(Value::Integer(self.intersection_length(&sets, *limit)? as i64));
             }
             _ => {}
         }
@@ -66,31 +65,39 @@ impl<R: Rows> View<'_, R> {
         Ok(self.drawn(open, seed, count)?.into_iter().map(|(member, _)| member).collect())
     }
 
+    fn sets<'k>(&self, beside: &Key, keys: impl Iterator<Item = &'k Bytes>) -> Ran<Vec<Option<Open>>, R> {
+        let sets = keys.map(|key| self.open(&key_of(&beside.namespace, key), CollectionKind::Set));
+        let sets: Vec<Option<Open>> = sets.collect::<Result<_, _>>()?;
+        self.check_count_before_trees(total_elements(&sets))?;
+        Ok(sets)
+    }
+
+    /// The resulting members in ascending order.
     fn combine<'k>(
         &self,
         combination: Combination,
         beside: &Key,
         keys: impl Iterator<Item = &'k Bytes>,
-    ) -> Ran<BTreeSet<Bytes>, R> {
-        let mut opens = Vec::new();
-        for key in keys {
-            opens.push(self.open(&key_of(&beside.namespace, key), CollectionKind::Set)?);
-        }
-        check_count(opens.iter().flatten().map(|open| open.head.elements).sum())?;
-        let mut result: Option<BTreeSet<Bytes>> = None;
-        for open in &opens {
-            let members: BTreeSet<Bytes> = self.names(open.as_ref())?.into_iter().collect();
-            match (&mut result, combination) {
-                (None, _) => result = Some(members),
-                (Some(result), Combination::Union) => result.extend(members),
-                (Some(result), Combination::Intersection) => result.retain(|it| members.contains(it)),
-                (Some(result), Combination::Difference) => {
-                    members.iter().for_each(|it| _ = result.remove(it))
+    ) -> Ran<Vec<Bytes>, R> {
+        let sets = self.sets(beside, keys)?;
+        let members = match combination {
+            Combination::Intersection => self.intersection(&sets)?,
+            Combination::Difference => self.difference(&sets)?,
+            Combination::Union => {
+                check_count(total_elements(&sets))?;
+                let mut union = BTreeSet::new();
+                for open in &sets {
+                    union.extend(self.names(open.as_ref())?);
                 }
+                return Ok(union.into_iter().collect());
             }
-        }
-        Ok(result.unwrap_or_default())
+        };
+        Ok(members.into_iter().map(|(member, _)| member).collect())
     }
+}
+
+fn total_elements(sets: &[Option<Open>]) -> u64 {
+    sets.iter().flatten().map(|open| open.head.elements).sum()
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
@@ -103,7 +110,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                 let mut open = self.open_or_new(key, CollectionKind::Set)?;
                 let before = open.head.elements;
                 for member in members {
-                    self.put_element(&mut open, member, Bytes::new())?;
+                    self.put_element(&mut open, member, &[])?;
                 }
                 let added = open.head.elements - before;
                 if added > 0 {
@@ -140,7 +147,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                 let members = self.view().combine(*combination, key, sources.iter())?;
                 let mut open = self.open_anew(key, CollectionKind::Set)?;
                 for member in &members {
-                    self.put_element(&mut open, member, Bytes::new())?;
+                    self.put_element(&mut open, member, &[])?;
                 }
                 self.close(open);
                 Ok(Value::count(members.len()))
@@ -162,7 +169,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         }
         self.close(source);
         let mut target = self.open_or_new(to, CollectionKind::Set)?;
-        self.put_element(&mut target, member, Bytes::new())?;
+        self.put_element(&mut target, member, &[])?;
         self.close(target);
         Ok(Value::Integer(1))
     }

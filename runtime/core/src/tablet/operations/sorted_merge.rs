@@ -5,58 +5,99 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::collection::{ELEMENT, check_count};
+use super::collection::check_count;
+use super::layout::Open;
 use super::sorted_set::score_of;
-use super::{Ran, Stop, fault, key_of};
+use super::{Ran, Stop, key_of};
 use crate::kv::operation::{Aggregate, Combination, Merge};
-use crate::kv::{Fault, Key, Value};
+use crate::kv::{Key, Value};
 use crate::tablet::Rows;
 use crate::tablet::head::CollectionKind;
+use crate::tablet::head::marks::ELEMENT;
 use crate::tablet::view::View;
 
-type Scores = BTreeMap<Bytes, f64>;
+type Elements = Vec<(Bytes, f64)>;
+
+/// The score in an element's value. The members of a set have no value.
+fn score_in(value: &[u8]) -> f64 {
+    if value.is_empty() { 1.0 } else { score_of(value) }
+}
 
 impl<R: Rows> View<'_, R> {
     /// In the order of scores, then of members.
-    pub(super) fn merged(&self, beside: &Key, merge: &Merge) -> Ran<Vec<(Bytes, f64)>, R> {
-        let mut all = Vec::new();
-        for (index, source) in merge.sources.iter().enumerate() {
-            let weight = merge.weights.get(index).map_or(1.0, |weight| weight.0);
-            let scores = self.scores(&key_of(&beside.namespace, source))?;
-            all.push(scores.into_iter().map(|(member, score)| (member, weighted(score, weight))).collect());
-        }
-        let merged = combine(all, merge.combination, merge.aggregate);
-        let mut elements: Vec<(Bytes, f64)> = merged.into_iter().collect();
+    pub(super) fn merged(&self, beside: &Key, merge: &Merge) -> Ran<Elements, R> {
+        let sources = self.sources(beside, merge.sources.iter())?;
+        let score = |source: usize, value: &[u8]| {
+            weighted(score_in(value), merge.weights.get(source).map_or(1.0, |weight| weight.0))
+        };
+        let mut elements: Elements = match merge.combination {
+            Combination::Union => self.union_scores(&sources, merge.aggregate, &score)?,
+            Combination::Intersection => self.intersection_scores(&sources, merge.aggregate, &score)?,
+            Combination::Difference => self
+                .difference(&sources)?
+                .into_iter()
+                .map(|(member, value)| (member, score(0, &value)))
+                .collect(),
+        };
         elements.sort_by(|(a, x), (b, y)| (x + 0.0).total_cmp(&(y + 0.0)).then_with(|| a.cmp(b)));
         Ok(elements)
     }
 
-    pub(super) fn intersection_length(&self, key: &Key, others: &[Bytes], limit: u64) -> Ran<Value, R> {
-        let mut all = vec![self.scores(key)?];
-        for other in others {
-            all.push(self.scores(&key_of(&key.namespace, other))?);
-        }
-        let count = combine(all, Combination::Intersection, Aggregate::Sum).len() as u64;
-        Ok(Value::Integer(if limit == 0 { count } else { count.min(limit) } as i64))
+    pub(super) fn common_members(&self, key: &Key, others: &[Bytes], limit: u64) -> Ran<Value, R> {
+        let sources = self.sources(key, std::iter::once(&key.bytes).chain(others))?;
+        Ok(Value::Integer(self.intersection_length(&sources, limit)? as i64))
     }
 
-    fn scores(&self, key: &Key) -> Ran<Scores, R> {
-        let open = match self.open(key, CollectionKind::SortedSet) {
-            Err(Stop::Fault(_)) => match self.open(key, CollectionKind::Set) {
-                Err(Stop::Fault(_)) => return fault(Fault::WrongType),
+    fn sources<'k>(&self, beside: &Key, keys: impl Iterator<Item = &'k Bytes>) -> Ran<Vec<Option<Open>>, R> {
+        let source = |key: &Bytes| {
+            let key = key_of(&beside.namespace, key);
+            let open = match self.open(&key, CollectionKind::SortedSet) {
+                Err(Stop::Fault(_)) => self.open(&key, CollectionKind::Set)?,
                 open => open?,
-            },
-            open => open?,
+            };
+            self.check_count_before_trees(open.as_ref().map_or(0, |open| open.head.elements))?;
+            Ok(open)
         };
-        let Some(open) = open else { return Ok(Scores::new()) };
-        check_count(open.head.elements)?;
-        let mut scores = Scores::new();
-        self.each(&open, ELEMENT, &[], &mut |member, score| {
-            let score = if open.head.kind == CollectionKind::Set { 1.0 } else { score_of(score) };
-            scores.insert(self.meter.load(member), score);
-            true
-        })?;
-        Ok(scores)
+        keys.map(source).collect()
+    }
+
+    fn union_scores(
+        &self,
+        sources: &[Option<Open>],
+        aggregate: Aggregate,
+        score: &dyn Fn(usize, &[u8]) -> f64,
+    ) -> Ran<Elements, R> {
+        let mut scores = BTreeMap::new();
+        for (source, open) in sources.iter().enumerate() {
+            let Some(open) = open else { continue };
+            check_count(open.head.elements)?;
+            self.each(open, &[ELEMENT], &[], &mut |member, value| {
+                let score = score(source, value);
+                let merge = |known: &mut f64| *known = aggregated(aggregate, *known, score);
+                scores.entry(self.meter.load(member)).and_modify(merge).or_insert(score);
+                true
+            })?;
+        }
+        Ok(scores.into_iter().collect())
+    }
+
+    /// The scores are aggregated in the order of the sources, because a sum of floats depends on its order.
+    fn intersection_scores(
+        &self,
+        sources: &[Option<Open>],
+        aggregate: Aggregate,
+        score: &dyn Fn(usize, &[u8]) -> f64,
+    ) -> Ran<Elements, R> {
+        let members = self.intersection(sources)?;
+        let names: Vec<&[u8]> = members.iter().map(|(member, _)| &member[..]).collect();
+        let mut scores = vec![0.0; members.len()];
+        for (source, open) in sources.iter().flatten().enumerate() {
+            for (known, value) in scores.iter_mut().zip(self.elements_named(open, &names)?) {
+                let score = score(source, &value.unwrap_or_default());
+                *known = if source == 0 { score } else { aggregated(aggregate, *known, score) };
+            }
+        }
+        Ok(members.into_iter().map(|(member, _)| member).zip(scores).collect())
     }
 }
 
@@ -74,28 +115,4 @@ fn aggregated(aggregate: Aggregate, one: f64, other: f64) -> f64 {
         Aggregate::Max if other > one => other,
         Aggregate::Min | Aggregate::Max => one,
     }
-}
-
-fn combine(all: Vec<Scores>, combination: Combination, aggregate: Aggregate) -> Scores {
-    let mut sources = all.into_iter();
-    let mut result = sources.next().unwrap_or_default();
-    for source in sources {
-        match combination {
-            Combination::Difference => result.retain(|member, _| !source.contains_key(member)),
-            Combination::Intersection => result.retain(|member, score| match source.get(member) {
-                Some(other) => {
-                    *score = aggregated(aggregate, *score, *other);
-                    true
-                }
-                None => false,
-            }),
-            Combination::Union => {
-                for (member, other) in source {
-                    let merged = result.get(&member).map_or(other, |one| aggregated(aggregate, *one, other));
-                    result.insert(member, merged);
-                }
-            }
-        }
-    }
-    result
 }

@@ -2,15 +2,30 @@
 
 use bytes::Bytes;
 
-use super::collection::{Open, check_count};
-use super::sorted_set::{BY_SCORE, score_of};
+use super::collection::check_count;
+use super::layout::Open;
+use super::sorted_set::score_of;
 use super::{ELEMENTS_MAX, Ran};
 use crate::kv::operation::{LexBound, Part, ScoreBound, Span, Which};
 use crate::tablet::Rows;
+use crate::tablet::head::marks::BY_SCORE;
 use crate::tablet::head::ordered;
 use crate::tablet::view::View;
 
 type Elements = Vec<(Bytes, f64)>;
+
+/// A name in the index that follows every score.
+const END: [u8; 9] = [0xFF; 9];
+
+/// A range as a part of the index by score.
+enum Stretch<'w> {
+    Ranks(std::ops::Range<u64>),
+    /// From the first name up to, but not including, the second.
+    Names(Vec<u8>, Vec<u8>),
+    /// Bounds on members that have to be tested one by one. Redis leaves the answer open when the scores
+    /// differ.
+    Members(&'w LexBound, &'w LexBound),
+}
 
 impl<R: Rows> View<'_, R> {
     /// In the order in which they are answered.
@@ -19,12 +34,12 @@ impl<R: Rows> View<'_, R> {
             Which::Ranks(span) if is_reverse => Which::Ranks(from_the_end(*span, open.head.elements)),
             which => which.clone(),
         };
-        let count = part.count.unwrap_or(u64::MAX);
+        let (stretch, count) = (self.stretch(open, &which)?, part.count.unwrap_or(u64::MAX));
         if !is_reverse {
-            return self.window(open, &which, part.offset, count);
+            return self.window(open, &stretch, part.offset, count);
         }
-        let end = self.count_in_range(open, &which)?.saturating_sub(part.offset);
-        let mut elements = self.window(open, &which, end.saturating_sub(count), count.min(end))?;
+        let end = self.length_of(open, &stretch)?.saturating_sub(part.offset);
+        let mut elements = self.window(open, &stretch, end.saturating_sub(count), count.min(end))?;
         elements.reverse();
         Ok(elements)
     }
@@ -41,63 +56,108 @@ impl<R: Rows> View<'_, R> {
 
     /// From the lowest to the highest.
     pub(super) fn which(&self, open: &Open, which: &Which) -> Ran<Elements, R> {
-        self.window(open, which, 0, u64::MAX)
+        self.window(open, &self.stretch(open, which)?, 0, u64::MAX)
     }
 
     /// Counts the elements of a range without loading them.
     pub(super) fn count_in_range(&self, open: &Open, which: &Which) -> Ran<u64, R> {
-        if let Which::Ranks(span) = which {
-            return Ok(span.of_elements(open.head.elements).map_or(0, |range| range.end - range.start));
+        self.length_of(open, &self.stretch(open, which)?)
+    }
+
+    fn stretch<'w>(&self, open: &Open, which: &'w Which) -> Ran<Stretch<'w>, R> {
+        Ok(match which {
+            Which::Ranks(span) => Stretch::Ranks(span.of_elements(open.head.elements).unwrap_or_default()),
+            Which::Scores { min, max } => {
+                Stretch::Names(min.name(min.is_exclusive), max.name(!max.is_exclusive))
+            }
+            Which::Lex { min, max } => match self.only_score(open)? {
+                Some(score) => Stretch::Names(min.name(score, false), max.name(score, true)),
+                None => Stretch::Members(min, max),
+            },
+        })
+    }
+
+    /// The score that all members have, if a tree can tell that.
+    fn only_score(&self, open: &Open) -> Ran<Option<[u8; 8]>, R> {
+        if open.whole_tree().is_none() {
+            return Ok(None);
         }
-        let mut count = 0;
-        self.walk(open, which, |_, _| {
-            count += 1;
-            true
-        })?;
-        Ok(count)
+        let mut scores = [None; 2];
+        for (score, rank) in scores.iter_mut().zip([0, open.head.elements.saturating_sub(1)]) {
+            self.each_after(open, &[BY_SCORE], &[], rank, &mut |name, _| {
+                *score = name.first_chunk().copied();
+                false
+            })?;
+        }
+        Ok(scores[0].filter(|_| scores[0] == scores[1]))
+    }
+
+    fn length_of(&self, open: &Open, stretch: &Stretch<'_>) -> Ran<u64, R> {
+        match stretch {
+            Stretch::Ranks(ranks) => Ok(ranks.end - ranks.start),
+            Stretch::Names(from, to) => self.count_between(open, &[BY_SCORE], from, to),
+            Stretch::Members(..) => {
+                let mut count = 0;
+                self.walk(open, stretch, 0, &mut |_| {
+                    count += 1;
+                    true
+                })?;
+                Ok(count)
+            }
+        }
     }
 
     /// Loads up to `count` elements of a range in ascending order, after skipping `offset` of them.
-    fn window(&self, open: &Open, which: &Which, mut offset: u64, count: u64) -> Ran<Elements, R> {
-        if let Which::Ranks(_) = which {
-            check_count(self.count_in_range(open, which)?.saturating_sub(offset).min(count))?;
+    fn window(&self, open: &Open, stretch: &Stretch<'_>, offset: u64, mut count: u64) -> Ran<Elements, R> {
+        if let Stretch::Ranks(ranks) = stretch {
+            count = count.min((ranks.end - ranks.start).saturating_sub(offset));
+            check_count(count)?;
         }
         let (mut elements, most) = (Vec::new(), count.min(ELEMENTS_MAX as u64 + 1) as usize);
-        self.walk(open, which, |score, member| {
-            if offset > 0 {
-                offset -= 1;
-            } else if most > 0 {
-                elements.push((self.meter.load(member), score));
-            }
-            elements.len() < most
-        })?;
+        if most > 0 {
+            self.walk(open, stretch, offset, &mut |name| {
+                let Some((score, member)) = name.split_first_chunk() else { return true };
+                elements.push((self.meter.load(member), unordered(*score)));
+                elements.len() < most
+            })?;
+        }
         check_count(elements.len() as u64)?;
-        // The index does not distinguish -0 from 0, but the member's own row does.
-        for (member, score) in elements.iter_mut().filter(|(_, score)| *score == 0.0 || score.is_nan()) {
-            *score = self.element(open, member)?.map_or(0.0, |score| score_of(&score));
+        // The index does not distinguish -0 from 0, but the member's own entry does.
+        let unclear: Vec<_> =
+            elements.iter_mut().filter(|(_, score)| *score == 0.0 || score.is_nan()).collect();
+        let names: Vec<&[u8]> = unclear.iter().map(|(member, _)| &member[..]).collect();
+        let exact = self.elements_named(open, &names)?;
+        for ((_, score), exact) in unclear.into_iter().zip(exact) {
+            *score = exact.map_or(0.0, |exact| score_of(&exact));
         }
         Ok(elements)
     }
 
-    /// Visits the scores and members of a range in ascending order, until `visit` answers false.
-    fn walk(&self, open: &Open, which: &Which, mut visit: impl FnMut(f64, &[u8]) -> bool) -> Ran<(), R> {
-        let (from, ranks) = match which {
-            Which::Ranks(span) => (Vec::new(), span.of_elements(open.head.elements).unwrap_or_default()),
-            Which::Scores { min, .. } => (ordered(min.score.0).to_vec(), 0..0),
-            Which::Lex { .. } => (Vec::new(), 0..0),
-        };
-        let mut rank = 0;
-        self.each(open, BY_SCORE, &from, &mut |name, _| {
-            let Some((score, member)) = name.split_first_chunk::<8>() else { return true };
-            let score = unordered(*score);
-            let (has_begun, is_within) = match which {
-                Which::Ranks(_) => (rank >= ranks.start, rank < ranks.end),
-                Which::Scores { min, max } => (min.allows_above(score), max.allows_below(score)),
-                Which::Lex { min, max } => (min.allows_above(member), max.allows_below(member)),
-            };
-            rank += 1;
-            !has_begun || is_within && visit(score, member)
-        })
+    /// Visits the names of a range in the index after skipping some, until `visit` answers false. The
+    /// visitor itself must stop at the end of a range of ranks.
+    fn walk(
+        &self,
+        open: &Open,
+        stretch: &Stretch<'_>,
+        mut skipped: u64,
+        visit: &mut dyn FnMut(&[u8]) -> bool,
+    ) -> Ran<(), R> {
+        match stretch {
+            Stretch::Ranks(ranks) => {
+                self.each_after(open, &[BY_SCORE], &[], ranks.start + skipped, &mut |name, _| visit(name))
+            }
+            Stretch::Names(from, to) => self
+                .each_after(open, &[BY_SCORE], from, skipped, &mut |name, _| name < &to[..] && visit(name)),
+            Stretch::Members(min, max) => self.each(open, &[BY_SCORE], &[], &mut |name, _| {
+                let member = name.get(8..).unwrap_or_default();
+                if !min.allows_above(member) {
+                    return true;
+                }
+                let is_skipped = skipped > 0;
+                skipped -= u64::from(is_skipped);
+                max.allows_below(member) && (is_skipped || visit(name))
+            }),
+        }
     }
 }
 
@@ -113,16 +173,27 @@ fn from_the_end(span: Span, length: u64) -> Span {
 }
 
 impl ScoreBound {
-    fn allows_above(&self, score: f64) -> bool {
-        if self.is_exclusive { score > self.score.0 } else { score >= self.score.0 }
-    }
-
-    fn allows_below(&self, score: f64) -> bool {
-        if self.is_exclusive { score < self.score.0 } else { score <= self.score.0 }
+    /// The place in the index before all members with this score, or after them.
+    fn name(&self, is_after: bool) -> Vec<u8> {
+        u64::from_be_bytes(ordered(self.score.0)).saturating_add(u64::from(is_after)).to_be_bytes().to_vec()
     }
 }
 
 impl LexBound {
+    /// The place in the index at which a range with this bound begins or ends.
+    fn name(&self, score: [u8; 8], is_end: bool) -> Vec<u8> {
+        match (self, is_end) {
+            (LexBound::Lowest, _) => Vec::new(),
+            (LexBound::Highest, _) => END.to_vec(),
+            (LexBound::Including(member), false) | (LexBound::Excluding(member), true) => {
+                [&score, &member[..]].concat()
+            }
+            (LexBound::Including(member) | LexBound::Excluding(member), _) => {
+                [&score, &member[..], &[0]].concat()
+            }
+        }
+    }
+
     fn allows_above(&self, member: &[u8]) -> bool {
         match self {
             LexBound::Lowest => true,

@@ -1,22 +1,19 @@
-//! Sorted sets: each member in a row with its score, and once more in a row whose name begins with the score,
-//! so that scores and ranks are read in order. Counted from the highest, ranks are found from the lowest all
-//! the same.
+//! Sorted sets. Each member is an element whose value is its score. An index by score and member answers
+//! ranges and ranks.
 
 use bytes::Bytes;
 
-use super::collection::{Open, check_count};
+use super::layout::{Open, entry_key};
 use super::{Ran, fault, misrouted};
 use crate::kv::operation::{AddHow, Condition, SortedSetAct};
 use crate::kv::{Fault, Key, Score, Value};
 use crate::tablet::Rows;
 use crate::tablet::apply::ApplyContext;
+use crate::tablet::head::marks::BY_SCORE;
 use crate::tablet::head::{CollectionKind, ordered};
 use crate::tablet::view::View;
 
-/// The mark of the rows in the order of scores.
-pub const BY_SCORE: u8 = b's';
-
-/// The name of a member's row in the order of scores.
+/// The name of a member's entry in the index by score.
 pub fn by_score(score: f64, member: &[u8]) -> Vec<u8> {
     [&ordered(score), member].concat()
 }
@@ -41,7 +38,7 @@ impl<R: Rows> View<'_, R> {
                 return Ok(answer(self.merged(key, merge)?, *with_scores));
             }
             SortedSetAct::IntersectionLength { others, limit } => {
-                return self.intersection_length(key, others, *limit);
+                return self.common_members(key, others, *limit);
             }
             _ => {}
         }
@@ -94,13 +91,7 @@ impl<R: Rows> View<'_, R> {
 
     fn rank(&self, open: &Open, member: &Bytes, is_reverse: bool) -> Ran<Value, R> {
         let Some(score) = self.element(open, member)? else { return Ok(Value::Nil) };
-        let wanted = by_score(score_of(&score), member);
-        let mut rank = 0;
-        self.each(open, BY_SCORE, &[], &mut |name, _| {
-            let is_before = name < wanted.as_slice();
-            rank += i64::from(is_before);
-            is_before
-        })?;
+        let rank = self.count_between(open, &[BY_SCORE], &[], &by_score(score_of(&score), member))? as i64;
         Ok(Value::Integer(if is_reverse { open.head.elements as i64 - 1 - rank } else { rank }))
     }
 }
@@ -176,8 +167,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                 let source = super::key_of(&key.namespace, source);
                 let elements = match self.view().open(&source, CollectionKind::SortedSet)? {
                     Some(open) => {
-                        // Replicas of earlier releases refuse this even with a small `LIMIT` (R1).
-                        check_count(self.view().count_in_range(&open, which)?)?;
+                        self.view().check_count_before_trees(self.view().count_in_range(&open, which)?)?;
                         self.view().range(&open, which, *is_reverse, *part)?
                     }
                     None => Vec::new(),
@@ -245,17 +235,15 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 
     fn put_member(&mut self, open: &mut Open, member: &[u8], score: f64) -> Ran<(), R> {
-        let value = Bytes::copy_from_slice(&score.to_be_bytes());
-        if let Some(old) = self.put_element(open, member, value)? {
-            self.changes.insert(open.row(BY_SCORE, &by_score(score_of(&old), member)), None);
+        if let Some(old) = self.put_element(open, member, &score.to_be_bytes())? {
+            self.set_entry(open, &entry_key(BY_SCORE, &by_score(score_of(&old), member)), None)?;
         }
-        self.changes.insert(open.row(BY_SCORE, &by_score(score, member)), Some(Bytes::new()));
-        Ok(())
+        self.set_entry(open, &entry_key(BY_SCORE, &by_score(score, member)), Some(&[]))
     }
 
     fn remove_member(&mut self, open: &mut Open, member: &[u8]) -> Ran<bool, R> {
         let Some(old) = self.remove_element(open, member)? else { return Ok(false) };
-        self.changes.insert(open.row(BY_SCORE, &by_score(score_of(&old), member)), None);
+        self.set_entry(open, &entry_key(BY_SCORE, &by_score(score_of(&old), member)), None)?;
         Ok(true)
     }
 

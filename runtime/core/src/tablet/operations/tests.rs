@@ -1,6 +1,8 @@
 //! Lists, hashes, sets and sorted sets beside a model of plain collections: the same answers, identical
 //! replicas, and rows that fit together after every batch.
 
+mod layouts;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
@@ -16,9 +18,10 @@ use crate::ring::ALL_SLOTS;
 use crate::tablet::head::Head;
 use crate::tablet::rows::state_hash;
 use crate::tablet::rows::{
-    FORMAT_HEAD, KIND_DATA, KIND_ELEMENT, KIND_GARBAGE, decode_record, split_data_row, write_changes,
+    KIND_DATA, KIND_ELEMENT, KIND_GARBAGE, decode_record, split_data_row, write_changes,
 };
-use crate::tablet::{Batch, Item, Outcome, Tablet};
+use crate::tablet::tree::Target;
+use crate::tablet::{Batch, EntryTerms, Item, Outcome, Tablet};
 
 type Map = BTreeMap<Vec<u8>, Bytes>;
 
@@ -43,6 +46,41 @@ impl Replica {
         let rows = Map::new();
         let tablet = Tablet::open(&rows, VALUE_MAX_BYTES, ALL_SLOTS).unwrap();
         Replica { rows, tablet }
+    }
+
+    fn with_trees() -> Replica {
+        let mut replica = Replica::new();
+        replica.start_trees();
+        replica
+    }
+
+    fn start_trees(&mut self) {
+        self.tablet.set_terms(EntryTerms {
+            value_max_bytes: VALUE_MAX_BYTES,
+            has_budget: true,
+            starts_trees: true,
+        });
+        self.apply(0, &[]);
+    }
+
+    /// The number and size of the elements in a tree, and the number of its pages.
+    fn measure_tree(&self, place: &[u8], head: &Head) -> (u64, u64, usize) {
+        let (mut elements, mut bytes, pages) = (0, 0, std::cell::Cell::new(0));
+        let read = |number: u64| -> Result<_, crate::kv::codec::BadBytes> {
+            pages.set(pages.get() + 1);
+            Ok(self.rows.get(&[&[KIND_ELEMENT], place, &[0], &number.to_be_bytes()].concat()).cloned())
+        };
+        let mut count = |key: &[u8], value: &[u8]| {
+            if key.first().is_none_or(|mark| *mark == b'e') {
+                elements += 1;
+                bytes += (key.len().checked_sub(1).unwrap_or(8) + value.len()) as u64;
+            }
+            true
+        };
+        if let Some(contents) = &head.contents {
+            contents.tree.scan(&read, Target::Rank(0), &mut count).unwrap();
+        }
+        (elements, bytes, pages.get())
     }
 
     fn reopen(&mut self) {
@@ -70,35 +108,38 @@ impl Replica {
     /// Every element has a head or is garbage, heads count their elements, and the namespace counts the
     /// heads.
     fn check_rows(&self) {
-        let mut wanted: BTreeMap<Vec<u8>, (u64, u64)> = BTreeMap::new();
+        let (mut wanted, mut got) = (BTreeMap::new(), BTreeMap::new());
         let (mut records, mut bytes) = (0, 0);
         for (row, value) in self.of_kind(KIND_DATA) {
             let record = decode_record(value).unwrap();
             records += 1;
             bytes += split_data_row(row).unwrap().1.len() as u64;
-            if value[0] == FORMAT_HEAD {
-                let head = Head::decode(&record.value).unwrap();
+            if let Some(head) = Head::of_row(value).unwrap() {
                 assert!(head.elements > 0);
-                bytes += head.bytes;
+                bytes += head.counted_bytes();
                 let place = [&row[1..3], &head.incarnation.to_be_bytes()].concat();
-                wanted.insert(place, (head.elements, head.bytes));
+                let (elements, element_bytes, pages) = self.measure_tree(&place, &head);
+                got.insert(place.clone(), (elements, element_bytes, 0));
+                wanted.insert(place, (head.elements, head.bytes, pages));
             } else {
                 bytes += record.value.len() as u64;
             }
         }
         let garbage: BTreeSet<Vec<u8>> =
             self.of_kind(KIND_GARBAGE).map(|(row, _)| row[1..].to_vec()).collect();
-        let mut got: BTreeMap<Vec<u8>, (u64, u64)> = BTreeMap::new();
         for (row, value) in self.of_kind(KIND_ELEMENT) {
             let place = row[1..11].to_vec();
             assert!(
                 wanted.contains_key(&place) != garbage.contains(&place),
                 "an element with a head or garbage"
             );
-            if row[11] == b'e' && wanted.contains_key(&place) {
-                let (elements, bytes) = got.entry(place).or_default();
-                *elements += 1;
-                *bytes += (row.len() - 12 + value.len()) as u64;
+            match (row[11], got.get_mut(&place)) {
+                (0, Some((.., pages))) => *pages += 1,
+                (b'e', Some((elements, bytes, _))) => {
+                    *elements += 1;
+                    *bytes += (row.len() - 12 + value.len()) as u64;
+                }
+                _ => {}
             }
         }
         assert_eq!(got, wanted);
@@ -349,9 +390,14 @@ proptest! {
     #[test]
     fn collections_do_what_the_model_does_and_replicas_stay_identical(
         batches in prop::collection::vec((prop::collection::vec(any_do(), 0..6), any::<bool>()), 1..24),
+        trees_from in 0..24_usize,
     ) {
         let (mut steady, mut reopened, mut model) = (Replica::new(), Replica::new(), Model::default());
         for (at, (all, is_reopened)) in batches.into_iter().enumerate() {
+            if at == trees_from.saturating_sub(8) {
+                steady.start_trees();
+                reopened.start_trees();
+            }
             if is_reopened {
                 reopened.reopen();
             }

@@ -28,6 +28,7 @@ struct Savepoint {
     namespace: Option<NamespaceState>,
     version: u64,
     sweep_from: Option<Vec<u8>>,
+    convert_from: Option<Vec<u8>>,
     recount: Option<Recount>,
     expiry_not_before_ms: Option<u64>,
     has_garbage: bool,
@@ -40,6 +41,7 @@ impl Savepoint {
             namespace: tablet.namespaces.get(namespace).cloned(),
             version: tablet.state.version,
             sweep_from: tablet.sweep_from.clone(),
+            convert_from: tablet.convert_from.clone(),
             recount: tablet.recount.clone(),
             expiry_not_before_ms: tablet.expiry_not_before_ms,
             has_garbage: tablet.has_garbage,
@@ -54,6 +56,7 @@ impl Savepoint {
         };
         tablet.state.version = self.version;
         tablet.sweep_from = self.sweep_from;
+        tablet.convert_from = self.convert_from;
         tablet.recount = self.recount;
         tablet.expiry_not_before_ms = self.expiry_not_before_ms;
         tablet.has_garbage = self.has_garbage;
@@ -84,7 +87,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         if let Some(refusal) = self.refusal(operations)? {
             return Ok(Some(refusal));
         }
-        if !self.tablet.has_budget {
+        if !self.tablet.has_budget() {
             return self.operations_without_budget(operations);
         }
         let namespace = &operations.key.namespace;

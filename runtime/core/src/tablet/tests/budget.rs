@@ -132,7 +132,11 @@ fn a_rollback_restores_rows_counters_and_versions_exactly() {
 #[test]
 fn an_entry_without_a_budget_changes_the_rows_that_earlier_releases_change() {
     let mut replica = Replica::with_list(50);
-    replica.tablet.set_terms(EntryTerms { value_max_bytes: VALUE_MAX_BYTES_DEFAULT, has_budget: false });
+    replica.tablet.set_terms(EntryTerms {
+        value_max_bytes: VALUE_MAX_BYTES_DEFAULT,
+        has_budget: false,
+        starts_trees: false,
+    });
     let outcomes = replica.apply(vec![command("lpop l 40"), command("llen l")]);
     assert_eq!(outcomes, [reply(Value::Fault(Fault::AnswerTooLarge)), reply(Value::Integer(10))]);
     // Its answers are dropped instead of filling the memory, and its session notes that they are unknown.

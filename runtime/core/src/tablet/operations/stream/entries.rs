@@ -48,7 +48,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         if let Some(trim) = trim {
             self.remove_oldest(&mut stream, trim)?;
         }
-        self.close_stream(stream);
+        self.close_stream(stream)?;
         Ok(id_value(id))
     }
 
@@ -56,7 +56,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         let Some(mut stream) = self.view().open_stream(key)? else { return Ok(Value::Integer(0)) };
         let removed = self.remove_oldest(&mut stream, trim)?;
         if removed > 0 {
-            self.close_stream(stream);
+            self.close_stream(stream)?;
         }
         Ok(Value::count(removed))
     }
@@ -81,7 +81,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         let removed = self.remove_entries(&mut stream, ids)?;
         if let Some(greatest) = removed.iter().max() {
             stream.state.deleted_max = stream.state.deleted_max.max(*greatest);
-            self.close_stream(stream);
+            self.close_stream(stream)?;
         }
         Ok(Value::count(removed.len()))
     }
@@ -108,7 +108,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         if deleted_max != StreamId::MIN {
             stream.state.deleted_max = deleted_max;
         }
-        self.close_stream(stream);
+        self.close_stream(stream)?;
         Ok(Value::OKAY)
     }
 }

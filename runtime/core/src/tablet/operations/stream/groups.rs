@@ -3,13 +3,15 @@
 use bytes::Bytes;
 
 use super::rows::{
-    CONSUMER, GROUP, Group, PENDING, Pending, Stream, answer_bytes, check_name, entry_value, entry_values,
-    id_value, keyed, name_of,
+    Group, Pending, Stream, answer_bytes, check_name, entry_value, entry_values, id_value, key_in, keyed,
+    name_of,
 };
 use crate::kv::operation::stream::{Claim, GroupAct, IdRange, Progress, StreamId};
 use crate::kv::{Fault, Key, Value};
 use crate::tablet::Rows;
 use crate::tablet::apply::ApplyContext;
+use crate::tablet::head::marks::{BY_CONSUMER, CONSUMER, GROUP, PENDING};
+use crate::tablet::operations::layout::entry_key;
 use crate::tablet::operations::{ANSWER_MAX_BYTES, Ran, fault, refuse};
 
 const NO_KEY: &str = "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM \
@@ -29,7 +31,7 @@ fn group_at(stream: &Stream, Progress { id, entries_read }: Progress) -> Group {
 
 impl<R: Rows> ApplyContext<'_, R> {
     pub(super) fn on_group(&mut self, key: &Key, name: &Bytes, act: &GroupAct) -> Ran<Value, R> {
-        let Some((stream, mut group)) = self.view().open_group(key, name)? else {
+        let Some((mut stream, mut group)) = self.view().open_group(key, name)? else {
             return self.without_group(key, name, act);
         };
         let answer = match act {
@@ -39,52 +41,51 @@ impl<R: Rows> ApplyContext<'_, R> {
                 return self.view().pending_info(&stream, name, **range, *idle_min_ms, consumer.as_ref());
             }
             GroupAct::SetId(progress) => {
-                self.put_group(&stream, name, group_at(&stream, *progress));
+                let group = group_at(&stream, *progress);
+                self.put_group(&mut stream, name, group)?;
                 Value::OKAY
             }
             GroupAct::Destroy => {
-                for mark in [CONSUMER, PENDING] {
-                    for (row, ()) in self.view().named(&stream.row_in(mark, name, &[]))? {
+                for mark in [CONSUMER, BY_CONSUMER, PENDING] {
+                    for (rest, ()) in self.view().named(&stream.open, &key_in(mark, name, &[]))? {
                         self.check_changes()?;
-                        self.changes.insert(stream.row_in(mark, name, &row), None);
+                        self.set_entry(&mut stream.open, &key_in(mark, name, &rest), None)?;
                     }
                 }
-                self.changes.insert(stream.open.row(GROUP, name), None);
+                self.set_entry(&mut stream.open, &entry_key(GROUP, name), None)?;
                 Value::Integer(1)
             }
             GroupAct::CreateConsumer(consumer) => {
                 check_name(consumer)?;
-                if self.view().row(&stream.row_in(CONSUMER, name, consumer))?.is_some() {
+                if self.view().entry_value(&stream.open, &key_in(CONSUMER, name, consumer))?.is_some() {
                     return Ok(Value::Integer(0));
                 }
-                self.see(&stream, name, consumer)?;
+                self.see(&mut stream, name, consumer)?;
                 Value::Integer(1)
             }
             GroupAct::DeleteConsumer(consumer) => {
                 check_name(consumer)?;
-                let own = self
-                    .view()
-                    .pending(&stream, name, IdRange::ALL, &|pending| pending.consumer == consumer)?;
+                let own = self.view().pending(&stream, name, Some(consumer), IdRange::ALL, &|_| true)?;
                 for (id, _) in &own {
-                    self.set_pending(&stream, name, *id, None)?;
+                    self.set_pending(&mut stream, name, *id, None)?;
                 }
-                self.changes.insert(stream.row_in(CONSUMER, name, consumer), None);
+                self.set_entry(&mut stream.open, &key_in(CONSUMER, name, consumer), None)?;
                 Value::count(own.len())
             }
             GroupAct::Acknowledge(ids) => {
                 let mut count = 0;
                 for id in ids {
-                    count += usize::from(self.set_pending(&stream, name, *id, None)?);
+                    count += usize::from(self.set_pending(&mut stream, name, *id, None)?);
                 }
                 Value::count(count)
             }
             GroupAct::Claim { claim, ids } => {
                 check_name(&claim.consumer)?;
                 group.last = group.last.max(claim.last_id);
-                self.put_group(&stream, name, group);
+                self.put_group(&mut stream, name, group)?;
                 let mut taken = Vec::new();
                 for id in ids {
-                    if let Claimed::Taken(entry) = self.claim(&stream, name, *id, claim)? {
+                    if let Claimed::Taken(entry) = self.claim(&mut stream, name, *id, claim)? {
                         self.meter.reserve_answer(entry.size_bytes())?;
                         taken.push(entry);
                     }
@@ -92,10 +93,10 @@ impl<R: Rows> ApplyContext<'_, R> {
                 Value::Array(taken)
             }
             GroupAct::AutoClaim { claim, start, count } => {
-                self.claim_from(&stream, name, claim, *start, *count)?
+                self.claim_from(&mut stream, name, claim, *start, *count)?
             }
         };
-        self.close_stream(stream);
+        self.close_stream(stream)?;
         Ok(answer)
     }
 
@@ -103,9 +104,10 @@ impl<R: Rows> ApplyContext<'_, R> {
         let has_stream = self.view().open_stream(key)?.is_some();
         match act {
             GroupAct::Create { progress, makes_stream } if has_stream || *makes_stream => {
-                let stream = self.stream_or_new(key)?;
-                self.put_group(&stream, name, group_at(&stream, *progress));
-                self.close_stream(stream);
+                let mut stream = self.stream_or_new(key)?;
+                let group = group_at(&stream, *progress);
+                self.put_group(&mut stream, name, group)?;
+                self.close_stream(stream)?;
                 Ok(Value::OKAY)
             }
             GroupAct::Acknowledge(_) => Ok(Value::Integer(0)),
@@ -122,7 +124,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         }
     }
 
-    fn see(&mut self, stream: &Stream, group: &[u8], consumer: &[u8]) -> Ran<(), R> {
+    fn see(&mut self, stream: &mut Stream, group: &[u8], consumer: &[u8]) -> Ran<(), R> {
         let now_ms = self.tablet.clock_ms();
         self.change_consumer(stream, group, consumer, &|consumer| consumer.seen_ms = now_ms)
     }
@@ -154,17 +156,17 @@ impl<R: Rows> ApplyContext<'_, R> {
             Pending { consumer: consumer.clone(), delivered_ms: self.tablet.clock_ms(), deliveries: 1 };
         let mut found = Vec::new();
         for (key, after) in keys.iter().zip(after) {
-            let (stream, group) = self.view().existing_group(key, name, REST)?;
+            let (mut stream, group) = self.view().existing_group(key, name, REST)?;
             let entries = match after {
                 Some(after) => {
-                    Some(self.deliver_again(&stream, name, IdRange::behind(*after, count), &delivery)?)
+                    Some(self.deliver_again(&mut stream, name, IdRange::behind(*after, count), &delivery)?)
                 }
-                None => self.deliver(&stream, name, group, count, needs_ack.then_some(&delivery))?,
+                None => self.deliver(&mut stream, name, group, count, needs_ack.then_some(&delivery))?,
             };
             if let Some(entries) = entries {
                 found.extend([Value::Text(key.bytes.clone()), entries]);
-                self.see(&stream, name, consumer)?;
-                self.close_stream(stream);
+                self.see(&mut stream, name, consumer)?;
+                self.close_stream(stream)?;
             }
         }
         Ok(keyed(found))
@@ -172,7 +174,7 @@ impl<R: Rows> ApplyContext<'_, R> {
 
     fn deliver(
         &mut self,
-        stream: &Stream,
+        stream: &mut Stream,
         name: &[u8],
         mut group: Group,
         count: u64,
@@ -190,21 +192,19 @@ impl<R: Rows> ApplyContext<'_, R> {
                 self.set_pending(stream, name, *id, delivery.cloned())?;
             }
         }
-        self.put_group(stream, name, group);
+        self.put_group(stream, name, group)?;
         Ok(Some(entry_values(entries)))
     }
 
     fn deliver_again(
         &mut self,
-        stream: &Stream,
+        stream: &mut Stream,
         name: &[u8],
         range: IdRange,
         delivery: &Pending,
     ) -> Ran<Value, R> {
         let mut entries = Vec::new();
-        for (id, before) in
-            self.view().pending(stream, name, range, &|pending| pending.consumer == delivery.consumer)?
-        {
+        for (id, before) in self.view().pending(stream, name, Some(&delivery.consumer), range, &|_| true)? {
             let Some(entry) = self.view().entry(stream, id)? else {
                 entries.push(Value::Array(vec![id_value(id), Value::NilArray]));
                 continue;
@@ -222,19 +222,20 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(Value::Array(entries))
     }
 
-    fn claim(&mut self, stream: &Stream, group: &[u8], id: StreamId, claim: &Claim) -> Ran<Claimed, R> {
+    fn claim(&mut self, stream: &mut Stream, group: &[u8], id: StreamId, claim: &Claim) -> Ran<Claimed, R> {
         let Some(entry) = self.view().entry(stream, id)? else {
             self.set_pending(stream, group, id, None)?;
             return Ok(Claimed::Deleted);
         };
         let now_ms = self.tablet.clock_ms();
-        let before = match self.view().typed::<Pending>(&stream.row_in(PENDING, group, &name_of(id)))? {
-            Some(pending) if now_ms.saturating_sub(pending.delivered_ms) >= claim.idle_min_ms => {
-                pending.deliveries
-            }
-            None if claim.is_forced => 1,
-            _ => return Ok(Claimed::Left),
-        };
+        let before =
+            match self.view().typed::<Pending>(&stream.open, &key_in(PENDING, group, &name_of(id)))? {
+                Some(pending) if now_ms.saturating_sub(pending.delivered_ms) >= claim.idle_min_ms => {
+                    pending.deliveries
+                }
+                None if claim.is_forced => 1,
+                _ => return Ok(Claimed::Left),
+            };
         let said_ms = claim.delivered_ms.or_else(|| now_ms.checked_sub(claim.idle_ms?));
         let pending = Pending {
             consumer: claim.consumer.clone(),
@@ -248,7 +249,7 @@ impl<R: Rows> ApplyContext<'_, R> {
 
     fn claim_from(
         &mut self,
-        stream: &Stream,
+        stream: &mut Stream,
         group: &[u8],
         claim: &Claim,
         start: StreamId,
@@ -257,7 +258,8 @@ impl<R: Rows> ApplyContext<'_, R> {
         check_name(&claim.consumer)?;
         let looks = count.saturating_mul(ATTEMPTS_PER_CLAIM);
         let range = IdRange { start, ..IdRange::first(looks.saturating_add(1)) };
-        let mut ids = self.view().pending(stream, group, range, &|_| true)?.into_iter().map(|(id, _)| id);
+        let mut ids =
+            self.view().pending(stream, group, None, range, &|_| true)?.into_iter().map(|(id, _)| id);
         let (mut taken, mut deleted, mut bytes) = (Vec::new(), Vec::new(), 0);
         for id in ids.by_ref().take(looks as usize) {
             match self.claim(stream, group, id, claim)? {

@@ -2,12 +2,11 @@
 
 use bytes::Bytes;
 
-use super::rows::{
-    Consumer, GROUP, Group, PENDING, Pending, Stream, entry_value, entry_values, id_of, id_value,
-};
+use super::rows::{Consumer, Group, Pending, Stream, entry_value, entry_values, id_value, key_in};
 use crate::kv::operation::stream::IdRange;
 use crate::kv::{Key, Value};
 use crate::tablet::Rows;
+use crate::tablet::head::marks::{GROUP, PENDING};
 use crate::tablet::operations::Ran;
 use crate::tablet::view::View;
 
@@ -36,7 +35,7 @@ fn progress(stream: &Stream, group: Group) -> [(&'static str, Value); 3] {
 
 impl<R: Rows> View<'_, R> {
     fn groups(&self, stream: &Stream) -> Ran<Vec<(Bytes, Group)>, R> {
-        self.named(&stream.open.row(GROUP, &[]))
+        self.named(&stream.open, &[GROUP])
     }
 
     fn idle_ms(&self, since_ms: u64) -> u64 {
@@ -76,8 +75,7 @@ impl<R: Rows> View<'_, R> {
 
     fn whole_group(&self, stream: &Stream, name: Bytes, group: Group, range: IdRange) -> Ran<Value, R> {
         let pending = |of: Option<&Bytes>| -> Ran<Value, R> {
-            let all =
-                self.pending(stream, &name, range, &|pending| of.is_none_or(|of| pending.consumer == of))?;
+            let all = self.pending(stream, &name, of.map(|of| &of[..]), range, &|_| true)?;
             Ok(array(all, |(id, Pending { consumer, delivered_ms, deliveries })| {
                 let owner = of.is_none().then_some(Value::Text(consumer));
                 Value::Array(
@@ -134,21 +132,17 @@ impl<R: Rows> View<'_, R> {
 
     pub(super) fn pending_summary(&self, key: &Key, group: &[u8]) -> Ran<Value, R> {
         let (stream, _) = self.existing_group(key, group, "")?;
-        let mut ends = None;
-        self.scan(&stream.row_in(PENDING, group, &[]), &[], &mut |name, _| {
-            let id = id_of(name);
-            ends.get_or_insert((id, id)).1 = id;
-            true
-        })?;
-        let Some((first, last)) = ends else {
-            return Ok(Value::Array(vec![number(0), Value::Nil, Value::Nil, Value::NilArray]));
-        };
         let mut consumers = self.consumers(&stream, group)?;
         consumers.retain(|(_, consumer)| consumer.pending > 0);
-        let count = pending_count(&consumers);
+        let total: u64 = consumers.iter().map(|(_, consumer)| consumer.pending).sum();
+        let prefix = key_in(PENDING, group, &[]);
+        let id_at = |rank| self.ids(&stream, &prefix, IdRange::first(1), rank).map(|mut ids| ids.pop());
+        let Some((first, last)) = id_at(0)?.zip(id_at(total.saturating_sub(1))?) else {
+            return Ok(Value::Array(vec![number(0), Value::Nil, Value::Nil, Value::NilArray]));
+        };
         let each =
             array(consumers, |(name, consumer)| Value::texts([name, consumer.pending.to_string().into()]));
-        Ok(Value::Array(vec![count, id_value(first), id_value(last), each]))
+        Ok(Value::Array(vec![number(total), id_value(first), id_value(last), each]))
     }
 
     pub(super) fn pending_info(
@@ -159,10 +153,8 @@ impl<R: Rows> View<'_, R> {
         idle_min_ms: u64,
         of: Option<&Bytes>,
     ) -> Ran<Value, R> {
-        let is_wanted = |pending: &Pending| {
-            self.idle_ms(pending.delivered_ms) >= idle_min_ms && of.is_none_or(|of| pending.consumer == of)
-        };
-        Ok(array(self.pending(stream, group, range, &is_wanted)?, |(id, pending)| {
+        let is_idle = |pending: &Pending| self.idle_ms(pending.delivered_ms) >= idle_min_ms;
+        Ok(array(self.pending(stream, group, of.map(|of| &of[..]), range, &is_idle)?, |(id, pending)| {
             let idle = number(self.idle_ms(pending.delivered_ms));
             Value::Array(vec![id_value(id), Value::Text(pending.consumer), idle, number(pending.deliveries)])
         }))

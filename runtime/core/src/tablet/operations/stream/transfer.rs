@@ -2,29 +2,19 @@
 
 use bytes::Bytes;
 
-use super::rows::{
-    CONSUMER, Consumer, GROUP, Group, Pending, REVERSED, STATE, State, Stream, check_name, id_of,
-};
+use super::rows::{Consumer, Group, Pending, State, Stream, check_name, id_of, split_group};
 use crate::kv::codec::pack;
 use crate::kv::operation::stream::{StreamId, StreamPage, StreamPart};
 use crate::kv::{Fault, Key, Value};
 use crate::tablet::Rows;
 use crate::tablet::apply::ApplyContext;
-use crate::tablet::operations::collection::ELEMENT;
+use crate::tablet::head::marks::{BY_CONSUMER, CONSUMER, ELEMENT, GROUP, REVERSED, STATE};
+use crate::tablet::operations::layout::entry_key;
 use crate::tablet::operations::{ANSWER_MAX_BYTES, Ran, fault, refuse};
 use crate::tablet::view::View;
 
 /// A page ends with the row that reaches this.
 const PAGE_BYTES: usize = 4 * 1024 * 1024;
-
-/// The group at the beginning of a row's name, and the rest.
-fn split_group(name: &[u8]) -> (Bytes, &[u8]) {
-    let split = name
-        .split_first_chunk()
-        .and_then(|(length, rest)| rest.split_at_checked(u16::from_be_bytes(*length).into()));
-    let (group, rest) = split.unwrap_or_default();
-    (Bytes::copy_from_slice(group), rest)
-}
 
 impl<R: Rows> View<'_, R> {
     pub(super) fn export_stream(&self, key: &Key, from: &[u8]) -> Ran<Value, R> {
@@ -40,13 +30,14 @@ impl<R: Rows> View<'_, R> {
     }
 
     fn stream_page(&self, stream: &Stream, from: &[u8], bytes_max: usize) -> Ran<StreamPage, R> {
-        let mut prefix = stream.open.row(ELEMENT, &[]);
-        prefix.pop();
         let (mut parts, mut next, mut bytes) = (Vec::new(), None, 0);
-        self.scan(&prefix, from, &mut |row, value| {
+        self.each(&stream.open, &[], from, &mut |row, value| {
             let Some((mark, name)) = row.split_first().filter(|(mark, _)| **mark != REVERSED) else {
                 return false;
             };
+            if *mark == BY_CONSUMER {
+                return true;
+            }
             if bytes >= bytes_max {
                 next = Some(Bytes::copy_from_slice(row));
                 return false;
@@ -72,12 +63,22 @@ impl<R: Rows> View<'_, R> {
             CONSUMER => {
                 let (group, consumer) = split_group(name);
                 let Consumer { seen_ms, .. } = self.decoded(value)?;
-                StreamPart::Consumer { group, consumer: Bytes::copy_from_slice(consumer), seen_ms }
+                StreamPart::Consumer {
+                    group: Bytes::copy_from_slice(group),
+                    consumer: Bytes::copy_from_slice(consumer),
+                    seen_ms,
+                }
             }
             _ => {
                 let (group, id) = split_group(name);
                 let Pending { consumer, delivered_ms, deliveries } = self.decoded(value)?;
-                StreamPart::Pending { group, consumer, id: id_of(id), delivered_ms, deliveries }
+                StreamPart::Pending {
+                    group: Bytes::copy_from_slice(group),
+                    consumer,
+                    id: id_of(id),
+                    delivered_ms,
+                    deliveries,
+                }
             }
         })
     }
@@ -106,9 +107,9 @@ impl<R: Rows> ApplyContext<'_, R> {
         let mut stream = self.stream_or_new(key)?;
         for part in parts {
             if let StreamPart::Consumer { group, .. } | StreamPart::Pending { group, .. } = part
-                && self.view().row(&stream.open.row(GROUP, group))?.is_none()
+                && self.view().entry_value(&stream.open, &entry_key(GROUP, group))?.is_none()
             {
-                self.put_group(&stream, group, Group::default());
+                self.put_group(&mut stream, group, Group::default())?;
             }
             match part.clone() {
                 StreamPart::Entry { id, fields } => self.put_entry(&mut stream, id, &fields)?,
@@ -121,14 +122,16 @@ impl<R: Rows> ApplyContext<'_, R> {
                     };
                 }
                 StreamPart::Group { group, last, entries_read } => {
-                    self.put_group(&stream, &group, Group { last, entries_read })
+                    self.put_group(&mut stream, &group, Group { last, entries_read })?
                 }
                 StreamPart::Consumer { group, consumer, seen_ms } => {
-                    self.change_consumer(&stream, &group, &consumer, &|consumer| consumer.seen_ms = seen_ms)?
+                    self.change_consumer(&mut stream, &group, &consumer, &|consumer| {
+                        consumer.seen_ms = seen_ms
+                    })?
                 }
                 StreamPart::Pending { group, consumer, id, delivered_ms, deliveries } => {
                     self.set_pending(
-                        &stream,
+                        &mut stream,
                         &group,
                         id,
                         Some(Pending { consumer, delivered_ms, deliveries }),
@@ -136,7 +139,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                 }
             }
         }
-        self.close_stream(stream);
+        self.close_stream(stream)?;
         Ok(Value::OKAY)
     }
 }

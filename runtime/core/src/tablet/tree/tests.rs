@@ -1,0 +1,164 @@
+//! A tree beside a map and beside a vector.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+
+use proptest::prelude::*;
+
+use super::edit::{Edited, PAGE_MAX_BYTES, SINGLE_ROW_MAX_BYTES};
+use super::*;
+
+type Read<'a> = ReadPage<'a, BadBytes>;
+type Entries = Vec<(Vec<u8>, Vec<u8>)>;
+
+#[derive(Default)]
+struct Stored {
+    tree: Tree,
+    pages: BTreeMap<u64, Bytes>,
+    reads: Cell<u64>,
+}
+
+impl Stored {
+    fn look<T>(&self, look: impl FnOnce(&Tree, Read<'_>) -> Result<T, BadBytes>) -> T {
+        let read = |number| {
+            self.reads.set(self.reads.get() + 1);
+            Ok(self.pages.get(&number).cloned())
+        };
+        look(&self.tree, &read).unwrap()
+    }
+
+    fn edit(
+        &mut self,
+        edit: impl FnOnce(&mut Tree, Read<'_>) -> Result<Edited, BadBytes>,
+    ) -> Option<Vec<u8>> {
+        let Edited { old, pages } =
+            edit(&mut self.tree, &|number| Ok(self.pages.get(&number).cloned())).unwrap();
+        for (number, page) in pages {
+            match page {
+                Some(page) => self.pages.insert(number, page.bytes().clone()),
+                None => self.pages.remove(&number),
+            };
+        }
+        old.map(Vec::from)
+    }
+
+    fn entries_from(&self, from: Target<'_>) -> Entries {
+        let mut all = Vec::new();
+        self.look(|tree, read| {
+            tree.scan(read, from, &mut |key, value| {
+                all.push((key.to_vec(), value.to_vec()));
+                true
+            })
+        });
+        all
+    }
+
+    /// Checks counts and sizes below a page, and returns the number of pages there.
+    fn check_below(&self, page: &Page) -> usize {
+        let below = |index| {
+            let (child, recorded) = (self.look(|_, read| read_child(read, page, index)), page.child(index));
+            assert_eq!(
+                (child.entries_before(child.length()), child.bytes().len()),
+                (recorded.entries, recorded.bytes)
+            );
+            assert!(child.length() > 0 && recorded.number < self.tree.next_page);
+            assert!(
+                recorded.bytes <= PAGE_MAX_BYTES || child.length() <= if child.is_leaf() { 1 } else { 3 }
+            );
+            1 + self.check_below(&child)
+        };
+        if page.is_leaf() { 0 } else { (0..page.length()).map(below).sum() }
+    }
+
+    fn check(&self, want: &Entries) {
+        assert_eq!(self.check_below(&self.tree.root), self.pages.len(), "every page has a parent");
+        assert_eq!(self.tree.length(), want.len() as u64);
+        assert!(self.entries_from(Target::Rank(0)) == *want);
+        let ranks: Vec<Target<'_>> = (0..=want.len() as u64).map(Target::Rank).collect();
+        let mut want = want.iter().map(|(key, value)| (&key[..], &value[..]));
+        assert!(self.look(|tree, read| tree.get_each(read, &ranks, &mut |found| found == want.next())));
+    }
+}
+
+/// Sizes from nothing to several pages.
+fn size() -> impl Strategy<Value = usize> {
+    prop_oneof![4 => 0..40_usize, 4 => 100..700_usize, 1 => 1500..6000_usize]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(24))]
+
+    #[test]
+    fn a_tree_with_keys_is_a_map_with_ranks(
+        padding in prop_oneof![Just(0_usize), Just(300), Just(3000)],
+        steps in proptest::collection::vec((0..400_u16, proptest::option::weighted(0.7, size())), 1..900),
+    ) {
+        let (mut stored, mut model) = (Stored::default(), BTreeMap::<Vec<u8>, Vec<u8>>::new());
+        let key_of = |number: u16| [vec![b'k'; padding], number.to_string().into_bytes()].concat();
+        let emptying: Vec<_> = steps.iter().map(|(number, _)| (*number, None)).collect();
+        for steps in [steps, emptying] {
+            for (step, (number, size)) in steps.into_iter().enumerate() {
+                let key = key_of(number);
+                let (old, want) = match size.map(|size| vec![step as u8; size]) {
+                    Some(value) => (
+                        stored.edit(|tree, read| tree.put(read, Target::Key(&key), &value)),
+                        model.insert(key.clone(), value),
+                    ),
+                    None => (stored.edit(|tree, read| tree.remove(read, Target::Key(&key))), model.remove(&key)),
+                };
+                prop_assert_eq!(old, want);
+                let found = stored.look(|tree, read| tree.get(read, Target::Key(&key)));
+                prop_assert_eq!(found.as_deref(), model.get(&key).map(Vec::as_slice));
+                let rank = model.range(..key.clone()).count();
+                prop_assert_eq!(stored.look(|tree, read| tree.rank(read, &key)), rank as u64);
+                if step % 64 == 0 {
+                    let want: Entries = model.clone().into_iter().collect();
+                    stored.check(&want);
+                    prop_assert!(stored.entries_from(Target::Key(&key)) == want[rank..]);
+                }
+            }
+            stored.check(&model.clone().into_iter().collect());
+        }
+        prop_assert!(stored.pages.is_empty());
+    }
+
+    #[test]
+    fn a_tree_without_keys_is_a_vector(
+        steps in proptest::collection::vec((any::<usize>(), 0..5_u8, size()), 1..900),
+    ) {
+        let (mut stored, mut model) = (Stored::default(), Entries::new());
+        for (step, (place, action, size)) in steps.into_iter().enumerate() {
+            let (index, value) = (place % (model.len() + 1), vec![step as u8; size]);
+            let target = Target::Rank(index as u64);
+            if action == 0 && index < model.len() {
+                prop_assert_eq!(stored.edit(|tree, read| tree.remove(read, target)), Some(model.remove(index).1));
+            } else if action == 1 && index < model.len() {
+                let old = stored.edit(|tree, read| tree.put(read, target, &value));
+                prop_assert_eq!(old, Some(std::mem::replace(&mut model[index].1, value)));
+            } else {
+                prop_assert_eq!(stored.edit(|tree, read| tree.insert(read, index as u64, &value)), None);
+                model.insert(index, (Vec::new(), value));
+            }
+            if step % 64 == 0 {
+                stored.check(&model);
+                prop_assert!(stored.entries_from(target) == model[index..]);
+            }
+        }
+        stored.check(&model);
+    }
+}
+
+#[test]
+fn a_lookup_reads_few_pages_and_a_tree_that_shrinks_becomes_one_row_again() {
+    let (mut stored, count) = (Stored::default(), 30_000_u32);
+    for number in 0..count {
+        stored.edit(|tree, read| tree.put(read, Target::Key(&number.to_be_bytes()), b"value"));
+        assert!(number as usize > SINGLE_ROW_MAX_BYTES / 18 || stored.pages.is_empty());
+    }
+    assert_eq!(stored.look(|tree, read| tree.rank(read, &12_345_u32.to_be_bytes())), 12_345);
+    assert_eq!(stored.reads.get(), 2);
+    for number in (0..count).filter(|number| number % 2000 != 0) {
+        stored.edit(|tree, read| tree.remove(read, Target::Key(&number.to_be_bytes())));
+    }
+    assert_eq!((stored.tree.length(), stored.pages.len()), (15, 0));
+}
