@@ -126,7 +126,7 @@ fn what_cannot_be_right_is_refused_before_anything_changes() {
     // Another program for this machine.
     check(std::path::Path::new("/bin/sh"), &["DKC-E0496", "does not say which versions"]);
     let said = |name, change| variant(&here, name, change);
-    check(&said("format", (r#""state":[1,6]"#, r#""state":[7,9]"#)), &["DKC-E0492", "reads 7 to 9"]);
+    check(&said("format", (r#""state":[1,7]"#, r#""state":[8,9]"#)), &["DKC-E0492", "reads 8 to 9"]);
     check(
         &said("wire", (r#""wire":[1,10]"#, r#""wire":[0, 0]"#)),
         &["DKC-E0493", "speaks wire version 0, and"],
@@ -144,7 +144,7 @@ fn what_cannot_be_right_is_refused_before_anything_changes() {
     let (from, to) = newer();
     let newer = variant(&here, "newer", (from, &to));
     let said = here.exits(&format!("upgrade -n c0 --to {} --yes", newer.display()), 8);
-    assert!(said.contains("has state format 8, this program knows 6"), "{said}");
+    assert!(said.contains("has state format 8, this program knows 7"), "{said}");
     std::fs::write(&catalog, text).expect("written");
     here.ok("start cluster -n c0 --yes");
     assert_eq!(runs(&here, 0).1, env!("CARGO_PKG_VERSION"), "its link was not touched");

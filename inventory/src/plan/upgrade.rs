@@ -9,7 +9,7 @@ mod refusals;
 
 use dkc_core::config::Vocabulary;
 use dkc_core::ids::ClusterName;
-use dkc_core::versions::{DiskFormats, ProgramVersions};
+use dkc_core::versions::{DiskFormats, ProgramVersions, STATE_FORMAT_TREES};
 
 use super::deploy::{config_step, host_refusals};
 use super::gate::Gate;
@@ -327,6 +327,11 @@ fn one_way(turn: &Turn<'_>) -> Option<OneWay> {
     let old = old.or(running.map(|program| &program.versions));
     let written = DiskFormats { state: new.state.newest, log: new.log.newest, meta: new.meta.newest };
     match old {
+        Some(old) if old.state.newest < STATE_FORMAT_TREES && new.state.contains(STATE_FORMAT_TREES) => {
+            let when = "lists, hashes, sets and streams get that format once the last server is upgraded, \
+                        so take a backup first if you have any";
+            old.cannot_read(&written).map(|why| OneWay::Later(format!("{why}; {when}")))
+        }
         Some(old) => old.cannot_read(&written).map(OneWay::Later),
         None if view.reads == Some(Vocabulary::FIRST) => {
             let why = ProgramVersions::first().cannot_read(&written)?;

@@ -19,6 +19,8 @@ use crate::wire::{WIRE_VERSION, WIRE_VERSION_OLDEST};
 pub const LOG_FORMAT: u32 = 1;
 /// The oldest format of the state store that is taken over.
 pub const STATE_FORMAT_OLDEST: u32 = 1;
+/// The state format that a cluster with collections starts by itself, once all its servers read it.
+pub const STATE_FORMAT_TREES: u32 = 7;
 /// The newest format of the state store.
 pub const STATE_FORMAT_NEWEST: u32 = 7;
 

@@ -30,7 +30,7 @@ pub const FORMAT_WITH_SCRIPTS: u32 = 5;
 /// Since the first write of `Feature::Settings`.
 pub const FORMAT_WITH_SETTINGS: u32 = 6;
 /// Since a tablet first stored its collections as trees.
-pub const FORMAT_WITH_TREES: u32 = dkc_core::versions::STATE_FORMAT_NEWEST;
+pub const FORMAT_WITH_TREES: u32 = dkc_core::versions::STATE_FORMAT_TREES;
 /// Of a word that stands in the place of a format's number, in an error.
 const FORMAT_SHOWN_MAX: usize = 20;
 const FIRST_WORDS: &str = "dkcd state";
@@ -234,8 +234,8 @@ mod tests {
         let good = catalog().render();
         check("", "does not begin as one of ours does");
         check("garbage\n", "does not begin as one of ours does");
-        check(&good.replace("state 2", "state 7"), "has state format 7, this program knows 6");
-        check(&good.replace("state 2", "state 1"), "has state format 1, this program knows 6");
+        check(&good.replace("state 2", "state 8"), "has state format 8, this program knows 7");
+        check(&good.replace("state 2", "state 1"), "has state format 1, this program knows 7");
         check(&good.replace("commits 9", "commits 8"), "checksum of the catalog does not agree");
         check(&good[..good.len() - 3], "checksum of the catalog does not agree");
         check(&good[..good.len() - 20], "has no end");

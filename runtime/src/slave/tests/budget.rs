@@ -103,8 +103,6 @@ async fn a_command_that_needs_too_much_memory_is_refused_and_cheap_ones_still_wo
     let sources = " k".repeat(270);
     for line in [
         "copy l m",
-        "lrem l 1 first",
-        "linsert l after first v",
         "sort l alpha limit 0 1",
         &format!("bitop or b{sources}"),
         &format!("multi; {copies}exec"),
@@ -115,6 +113,7 @@ async fn a_command_that_needs_too_much_memory_is_refused_and_cheap_ones_still_wo
     }
     assert!(client.ask(&format!("mget{sources}")).await.contains(TOO_LARGE));
     assert_eq!(client.ask("lpos l last").await, ":271");
+    assert_eq!(client.ask("linsert l after first w; lrem l 1 first; lindex l 0").await, "w");
     assert_eq!(client.ask("linsert l before last v; lrem l -1 last").await, ":1");
     assert_eq!(client.ask("ltrim l -1 -1; lrange l 0 -1").await, "[v]");
 }

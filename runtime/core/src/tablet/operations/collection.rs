@@ -14,9 +14,6 @@ use crate::tablet::head::marks::ELEMENT;
 use crate::tablet::head::{CollectionKind, Contents, Head, LIST_MIDDLE, element_prefix, slot_of_row};
 use crate::tablet::view::{KeyRow, View};
 
-/// Names and values of elements, and the cursor behind them.
-pub type ScanStep = (Vec<(Bytes, Bytes)>, Bytes);
-
 impl<R: Rows> View<'_, R> {
     /// What is there, if it is of this type.
     pub fn open(&self, key: &Key, kind: CollectionKind) -> Ran<Option<Open>, R> {
@@ -102,56 +99,7 @@ impl<R: Rows> View<'_, R> {
         })?;
         Ok(all)
     }
-
-    /// A part of the elements behind a cursor, and the cursor to go on from, 0 at the end. A cursor is the
-    /// hash of the element returned last, so that it is a number, as clients expect. Where it is not
-    /// remembered (`Cursors`) the element is sought, and if that was deleted the scan starts over.
-    pub fn scan_elements(&self, open: &Open, after: u64, count: u32) -> Ran<ScanStep, R> {
-        let found = self.elements_behind(open, after, count)?;
-        match found {
-            Some(found) => Ok(found),
-            None => Ok(self.elements_behind(open, 0, count)?.unwrap_or_default()),
-        }
-    }
-
-    /// None if no element has the cursor.
-    fn elements_behind(&self, open: &Open, after: u64, count: u32) -> Ran<Option<ScanStep>, R> {
-        let count = (count as usize).clamp(SCAN_MIN, SCAN_MAX);
-        let known =
-            self.cursors.and_then(|cursors| cursors.element(after)).map(|name| [&name[..], &[0]].concat());
-        let (mut found, mut is_more, mut is_behind) = (Vec::new(), false, after == 0 || known.is_some());
-        let mut bytes = 0;
-        self.each(open, &[ELEMENT], &known.unwrap_or_default(), &mut |name, value| {
-            if !is_behind {
-                is_behind = cursor(name) == after;
-                return true;
-            }
-            is_more = found.len() == count || bytes >= SCAN_BYTES;
-            bytes += name.len() + value.len();
-            if !is_more {
-                found.push((Bytes::copy_from_slice(name), Bytes::copy_from_slice(value)));
-            }
-            !is_more
-        })?;
-        let next = found.last().filter(|_| is_more).map_or(0, |(name, _)| cursor(name));
-        if let (Some(cursors), Some((last, _)), true) = (self.cursors, found.last(), is_more) {
-            cursors.note(next, last.clone());
-        }
-        Ok(is_behind.then(|| (found, next.to_string().into())))
-    }
 }
-
-/// Never 0, and within what clients in any language take for a number.
-fn cursor(name: &[u8]) -> u64 {
-    (xxhash_rust::xxh3::xxh3_64(name) >> 2) | 1
-}
-
-/// Elements of one step at least: a step may have to seek its place.
-const SCAN_MIN: usize = 1000;
-/// Elements of one step of a scan.
-const SCAN_MAX: usize = 10_000;
-/// A step ends with the element that reaches this.
-const SCAN_BYTES: usize = 8 * 1024 * 1024;
 
 pub fn check_count<E>(elements: u64) -> Result<(), super::Stop<E>> {
     if elements > ELEMENTS_MAX as u64 { fault(Fault::TooManyElements) } else { Ok(()) }

@@ -22,6 +22,7 @@ mod layout;
 mod list;
 mod list_layout;
 mod namespace;
+mod scan;
 mod set;
 mod sort;
 mod sorted_merge;

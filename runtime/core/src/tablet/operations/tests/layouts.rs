@@ -175,3 +175,46 @@ fn random_ranks_are_those_of_a_whole_shuffle() {
         assert_eq!(Draw::new(77).ranks(length, count as i64), all[..count.min(length) as usize]);
     }
 }
+
+/// Counts point lookups.
+struct Counted<'m>(&'m Map, std::cell::Cell<usize>);
+
+impl crate::tablet::Rows for Counted<'_> {
+    type Error = crate::kv::codec::BadBytes;
+
+    fn get(&self, row: &[u8]) -> Result<Option<Bytes>, Self::Error> {
+        self.1.set(self.1.get() + 1);
+        crate::tablet::Rows::get(self.0, row)
+    }
+
+    fn scan(&self, from: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), Self::Error> {
+        self.0.scan(from, visit)
+    }
+}
+
+#[test]
+fn a_scan_whose_cursor_nobody_remembers_reads_one_step_and_misses_nothing() {
+    let mut replica = Replica::with_trees();
+    let members: Vec<String> = (0..12_000).map(|number| format!("m{number:05}")).collect();
+    replica.says(1, &format!("sadd s {}", members.join(" ")));
+    let (mut after, mut seen, mut reads) = (0, Vec::new(), Vec::new());
+    while after != 0 || seen.is_empty() {
+        if reads.len() == 10 {
+            // The element of the cursor moves far from its place.
+            replica.says(1, &format!("srem s {}", members[..5000].join(" ")));
+        }
+        replica.reopen();
+        let step = Operation { key: "s".into(), act: Act::Set(SetAct::Scan { after, count: 10 }) };
+        let read = Read::Operations(Box::new(Operations::one(Namespace::default(), step)));
+        let rows = Counted(&replica.rows, 0.into());
+        let Ok(Some(Reply::Value(Value::Array(answer)))) = replica.tablet.read(&rows, &read, 1) else {
+            panic!()
+        };
+        let [Value::Text(next), Value::Array(found)] = &answer[..] else { panic!("{answer:?}") };
+        after = std::str::from_utf8(next).unwrap().parse().unwrap();
+        seen.extend(found.iter().cloned());
+        reads.push(rows.1.get());
+    }
+    assert_eq!(Value::Array(seen), Value::texts(members.into_iter().map(Bytes::from)));
+    assert!(reads[..10].iter().all(|count| *count <= 2 * reads[0]), "{reads:?}");
+}
