@@ -35,8 +35,8 @@ const UNKNOWN_ANSWERS_MAX: u32 = 16;
 /// than an election. An attempt does not time out while its leader confirms that it still leads.
 pub(super) const ATTEMPT_MIN: Duration = Duration::from_secs(1);
 /// How long after its deadline a write waits for a leader that is still executing commands. Giving up would
-/// leave the outcome unknown. This is longer than the largest `script_timeout_ms`.
-const WRITE_OVERTIME_MAX: Duration = Duration::from_secs(30);
+/// leave the outcome unknown. The largest command needs this long only on a host that is badly overloaded.
+const WRITE_OVERTIME_MAX: Duration = Duration::from_secs(120);
 /// Attempts that may find the connection not open yet (30 ms in all) before another replica is tried.
 const CONNECTING_FAILURES_MAX: u32 = 4;
 

@@ -51,6 +51,8 @@ pub static LIMITS: &[Limit] = &[
     bytes("Line of a memcached command, but for `get` of several keys", memcache::LINE_MAX_BYTES),
     bytes("Line of a memcached `get` of several keys", memcache::MULTIGET_LINE_MAX_BYTES),
     bytes("Login over the memcached protocol, on a pair with a password", memcache::LOGIN_MAX_BYTES),
+    bytes("Field of a hash, or member of a set or sorted set", kv::KEY_MAX_BYTES),
+    bytes("Name of a stream's group or consumer", kv::operation::stream::NAME_MAX_BYTES),
     count("Arguments of one Redis command", resp::ARGUMENTS_MAX as u64, "arguments"),
     bytes("One Redis command with all its arguments", resp::COMMAND_MAX_BYTES),
     count("Commands of one Redis transaction", kv::operation::OPERATIONS_MAX as u64, "commands"),

@@ -118,7 +118,7 @@ pub enum Fault {
     #[error("ERR resulting score is not a number (NaN)")]
     ScoreNotANumber = 11,
     /// A field or member must fit into the key of a row.
-    #[error("ERR element is too long: key and element together are limited to 64 KiB")]
+    #[error("ERR element is too long: a field or member may have 65024 bytes, a group or consumer 16384")]
     ElementTooLong = 12,
     /// Bounds the work of one entry, so that heartbeats are not held up.
     #[error("ERR the operation concerns more elements than one log entry may change")]

@@ -85,6 +85,11 @@ async fn a_command_whose_answer_is_too_large_changes_nothing() {
     }
     let answer = client.ask(&format!("multi; {ranges}exec")).await;
     assert_eq!(answer.matches(TOO_LARGE).count(), 95, "a transaction that only reads gets the first answers");
+    assert_eq!(
+        client.ask("sort l alpha limit 0 1").await.matches("<6000").count(),
+        1,
+        "the input is no answer"
+    );
     assert_eq!(client.ask("lpop l 500").await.matches("<6000").count(), 500);
     assert_eq!(client.ask("multi; llen l; scard s; zcard z; exists n; exec").await, "[:100 :600 :600 :0]");
 }

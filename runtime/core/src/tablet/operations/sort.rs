@@ -17,15 +17,22 @@ impl<R: Rows> View<'_, R> {
     pub(super) fn sorted(&self, key: &Key, sort: &Sort) -> Ran<Vec<Option<Bytes>>, R> {
         let mut elements = self.unsorted(key)?;
         let mut bytes = 0;
-        let mut look_up = |pattern: &[u8], element: &Bytes| {
+        let mut look_up = |pattern: &[u8], element: &Bytes, is_weight: bool| {
             let found = self.look_up(key, pattern, element)?;
-            bytes += found.as_ref().map_or(0, Bytes::len);
+            let length = found.as_ref().map_or(0, Bytes::len);
+            // Releases before trees count weights as part of the answer, and replicas must agree (R1).
+            if !is_weight || !self.tablet.uses_trees() {
+                bytes += length;
+            } else if sort.by.is_some() {
+                self.meter.count_loaded(length);
+                self.meter.check()?;
+            }
             if bytes > ANSWER_MAX_BYTES { fault(Fault::AnswerTooLarge) } else { Ok(found) }
         };
         if sort.by.as_ref().is_none_or(|by| by.contains(&b'*')) {
             let mut weighed = Vec::with_capacity(elements.len());
             for element in elements {
-                let weight = look_up(sort.by.as_deref().unwrap_or(b"#"), &element)?;
+                let weight = look_up(sort.by.as_deref().unwrap_or(b"#"), &element, true)?;
                 let (text, number) = if sort.by_bytes { (weight, None) } else { (None, weight) };
                 let Some(number) = number
                     .filter(|number| !number.is_empty())
@@ -52,7 +59,7 @@ impl<R: Rows> View<'_, R> {
         let mut all = Vec::new();
         for element in wanted {
             for pattern in &sort.gets {
-                all.push(look_up(pattern, &element)?);
+                all.push(look_up(pattern, &element, false)?);
             }
         }
         Ok(all)
