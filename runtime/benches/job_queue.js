@@ -1,0 +1,51 @@
+// The BullMQ part of `runtime/benches/applications`: node job_queue.js DKC_PORT REDIS_PORT.
+// Each rate is the median of three runs in which one worker finishes 2,000 jobs, 50 at a time.
+// @ts-check
+const { randomBytes } = require("node:crypto");
+const { Queue, Worker } = require("bullmq");
+
+const [JOBS, BACKLOG, RUNS, PORTION] = [2000, 50000, 3, 1000];
+const ports = process.argv.slice(2).map(Number);
+
+/** @param {Queue} queue @param {number} count */
+async function add(queue, count) {
+  const job = () => ({ name: "job", data: randomBytes(100).toString("base64"), opts: { removeOnComplete: true } });
+  for (let added = 0; added < count; added += PORTION) await queue.addBulk(Array.from({ length: PORTION }, job));
+}
+
+/** Returns the jobs finished per second. @param {Queue} queue */
+async function work(queue) {
+  await add(queue, JOBS);
+  const worker = new Worker(queue.name, async () => {}, { connection: queue.opts.connection, concurrency: 50 });
+  const began = performance.now();
+  let done = 0;
+  await new Promise((resolve, reject) => worker.on("error", reject).on("completed", () => ++done === JOBS && resolve(done)));
+  const seconds = (performance.now() - began) / 1000;
+  await worker.close();
+  return JOBS / seconds;
+}
+
+/** @param {string} name @param {Queue[]} queues */
+async function compare(name, queues) {
+  /** @type {number[][]} */
+  const rates = [[], []];
+  for (let run = 0; run < RUNS; run++) for (const side of [0, 1]) rates[side].push(await work(queues[side]));
+  const [ours, theirs] = rates.map((all) => all.sort((a, b) => a - b)[RUNS >> 1]);
+  console.log(`${name}: ${ours.toFixed(0)} jobs/s, Redis ${theirs.toFixed(0)} jobs/s, ${(ours / theirs).toFixed(2)}x`);
+}
+
+async function main() {
+  const queues = ports.map((port) => new Queue("bench", { connection: { host: "127.0.0.1", port } }));
+  await compare("BullMQ", queues);
+  for (const queue of queues) await add(queue, BACKLOG);
+  await compare(`BullMQ with ${BACKLOG} jobs waiting`, queues);
+  for (const [side, queue] of queues.entries()) {
+    const [waiting, began] = [await queue.getWaitingCount(), performance.now()];
+    await queue.drain();
+    const seconds = ((performance.now() - began) / 1000).toFixed(1);
+    console.log(`drain() of ${waiting} jobs in ${["dkc", "Redis"][side]}: ${seconds} s, ${await queue.getWaitingCount()} left`);
+    await queue.close();
+  }
+}
+
+main();
