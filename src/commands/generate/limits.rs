@@ -53,6 +53,8 @@ pub static LIMITS: &[Limit] = &[
     bytes("Login over the memcached protocol, on a pair with a password", memcache::LOGIN_MAX_BYTES),
     count("Arguments of one Redis command", resp::ARGUMENTS_MAX as u64, "arguments"),
     bytes("One Redis command with all its arguments", resp::COMMAND_MAX_BYTES),
+    bytes("Payload of `RESTORE`, as sent and decompressed", kv::RESTORE_MAX_BYTES),
+    count("Strings and numbers in a payload of `RESTORE`", kv::rdb::RESTORE_ITEMS_MAX as u64, "items"),
     count("Commands of one Redis transaction", kv::operation::OPERATIONS_MAX as u64, "commands"),
     bytes("One Redis transaction, unless `value_max_bytes` is larger", kv::VALUE_MAX_BYTES_DEFAULT),
     count("Elements that one Redis command reads or changes", tablet::ELEMENTS_MAX as u64, "elements"),

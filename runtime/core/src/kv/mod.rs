@@ -36,6 +36,9 @@ pub const KEY_MAX_BYTES: usize = 64 * 1024 - 512;
 pub const VALUE_MAX_BYTES_DEFAULT: usize = 1024 * 1024;
 /// No configuration can allow a larger value than this.
 pub const VALUE_MAX_BYTES_LIMIT: usize = 64 * 1024 * 1024;
+/// The largest payload of `RESTORE`, both as it is sent and without compression. `value_max_bytes` applies to
+/// each element of the restored value.
+pub const RESTORE_MAX_BYTES: usize = VALUE_MAX_BYTES_LIMIT;
 
 /// What operations may carry beyond one value of the largest size: keys, fields and arguments.
 pub const OPERATIONS_ROOM_BYTES: usize = 256 * 1024;
@@ -346,10 +349,18 @@ impl Write {
             _ => 0,
         };
         let bytes = self.value_bytes();
-        if bytes > value_max_bytes + room {
+        if bytes > value_max_bytes + room && !self.is_large_restore(bytes, value_max_bytes) {
             return Err(OverLimit::Value { bytes, limit_bytes: value_max_bytes });
         }
         Ok(())
+    }
+
+    /// Whether the write exceeds `value_max_bytes` only because of restored values, and still fits into an
+    /// entry. The tablet checks their elements.
+    fn is_large_restore(&self, bytes: usize, value_max_bytes: usize) -> bool {
+        let Write::Operations(operations) = self else { return false };
+        let restored_bytes: usize = operations.all.iter().map(Operation::restored_bytes).sum();
+        bytes <= OPERATIONS_ROOM_BYTES + RESTORE_MAX_BYTES.min(value_max_bytes + restored_bytes)
     }
 
     /// Bytes of the value that it carries.

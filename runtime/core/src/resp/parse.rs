@@ -11,6 +11,7 @@ use std::ops::Range;
 use bytes::{Buf, Bytes, BytesMut};
 
 use super::inline;
+use crate::kv::{OPERATIONS_ROOM_BYTES, RESTORE_MAX_BYTES};
 
 /// Strings of one command.
 pub const ARGUMENTS_MAX: usize = 1024 * 1024;
@@ -47,6 +48,15 @@ pub struct Parser {
     state: State,
     /// Something that is not an empty line has come.
     has_begun: bool,
+    /// The limit that caused the latest `Parsed::TooLarge`.
+    exceeded: Limit,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Limit {
+    Value,
+    Payload,
+    Command,
 }
 
 #[derive(Debug)]
@@ -76,7 +86,17 @@ enum Line {
 impl Parser {
     /// Longer strings are refused; `value_max_bytes` is the cluster's parameter.
     pub fn new(value_max_bytes: usize) -> Parser {
-        Parser { value_max_bytes, state: State::Start, has_begun: false }
+        Parser { value_max_bytes, state: State::Start, has_begun: false, exceeded: Limit::Value }
+    }
+
+    /// The error to send for the latest `Parsed::TooLarge`. It names the limit that the command exceeded.
+    pub fn too_large_error(&self) -> String {
+        let (subject, limit, parameter) = match self.exceeded {
+            Limit::Value => ("value", self.value_max_bytes, " (value_max_bytes)"),
+            Limit::Payload => ("payload of RESTORE", RESTORE_MAX_BYTES, ""),
+            Limit::Command => ("command", COMMAND_MAX_BYTES, ""),
+        };
+        format!("ERR the {subject} is too large; the limit is {limit} bytes{parameter}")
     }
 
     /// Takes the next command out of the input.
@@ -158,8 +178,8 @@ impl Parser {
                 Ok(head) => head,
                 Err(parsed) => return Some(parsed),
             };
-            let is_too_large = length > self.value_max_bytes || begin + length > COMMAND_MAX_BYTES;
-            if is_too_large {
+            if let Some(limit) = exceeded_limit(input, found, begin..begin + length, self.value_max_bytes) {
+                self.exceeded = limit;
                 input.advance(begin);
                 self.state =
                     State::Swallowing { missing: *missing - 1, bytes: length + 2, why: Parsed::TooLarge };
@@ -201,6 +221,30 @@ impl Parser {
             *missing -= 1;
             *bytes = length + 2;
         }
+    }
+}
+
+/// Checks the next string of a command, whose earlier strings are at `found`. The payload of `RESTORE` holds
+/// a whole collection, so it has its own limit, with room for the key and the options beside it.
+fn exceeded_limit(
+    input: &[u8],
+    found: &[Range<usize>],
+    next: Range<usize>,
+    value_max_bytes: usize,
+) -> Option<Limit> {
+    if next.len() <= value_max_bytes && next.end <= COMMAND_MAX_BYTES {
+        return None;
+    }
+    let is_restore = found.first().is_some_and(|name| input[name.clone()].eq_ignore_ascii_case(b"restore"));
+    let (limit, max_bytes) = match found.len() {
+        3 if is_restore => (Limit::Payload, RESTORE_MAX_BYTES),
+        _ => (Limit::Value, value_max_bytes),
+    };
+    let room = if is_restore { OPERATIONS_ROOM_BYTES } else { 0 };
+    if next.len() > max_bytes {
+        Some(limit)
+    } else {
+        (next.end > COMMAND_MAX_BYTES + room).then_some(Limit::Command)
     }
 }
 

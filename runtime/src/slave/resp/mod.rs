@@ -322,12 +322,7 @@ impl Resp {
         match parsed {
             resp::Parsed::NeedMore { bytes_min } => Parsed::NeedMore { bytes_min },
             resp::Parsed::Command(words) => self.understand(words),
-            resp::Parsed::TooLarge => {
-                let limit = self.service.value_max_bytes;
-                self.refused(format!(
-                    "ERR the value is too large; the limit is {limit} bytes (value_max_bytes)"
-                ))
-            }
+            resp::Parsed::TooLarge => self.refused(self.parser.too_large_error()),
             resp::Parsed::NoRoom => self.refused(NO_ROOM.to_owned()),
             resp::Parsed::Broken(why) => {
                 self.is_closing = true;

@@ -12,7 +12,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dkc_core::kv::channels::Message;
 use dkc_core::kv::operation::{Act, OPERATIONS_MAX};
-use dkc_core::kv::{Command, Fault, Key, Operation, Operations, VALUE_MAX_BYTES_DEFAULT, Value, Write};
+use dkc_core::kv::{
+    Command, Fault, Key, OPERATIONS_ROOM_BYTES, Operation, Operations, RESTORE_MAX_BYTES,
+    VALUE_MAX_BYTES_DEFAULT, Value, Write,
+};
 use dkc_core::resp;
 use dkc_core::tablet::ANSWER_MAX_BYTES;
 
@@ -30,7 +33,10 @@ pub(super) struct Transaction {
     /// A command is queued that has to follow the entry: no operation can come behind it.
     is_sealed: bool,
     queue: Vec<Queued>,
+    /// Does not include `restored_bytes`.
     queued_bytes: usize,
+    /// The size of the values that the queued `RESTORE` commands carry.
+    restored_bytes: usize,
     /// The digests of those whose source is in the queue.
     scripts: HashSet<Bytes>,
     pub watched: Vec<(Bytes, u64)>,
@@ -169,7 +175,14 @@ impl Resp {
                 return self.refused(self.cross_slot());
             }
             let bytes = Operations::one(self.namespace.clone(), operation.clone()).payload_bytes();
-            self.transaction.queued_bytes += bytes;
+            let (transaction, restored_bytes) = (&mut self.transaction, operation.restored_bytes());
+            transaction.queued_bytes += bytes - restored_bytes;
+            transaction.restored_bytes += restored_bytes;
+            let all_bytes = transaction.queued_bytes + transaction.restored_bytes;
+            if transaction.restored_bytes > 0 && all_bytes > RESTORE_MAX_BYTES + OPERATIONS_ROOM_BYTES {
+                let why = format!("ERR a transaction with RESTORE queues at most {RESTORE_MAX_BYTES} bytes");
+                return self.refused(why);
+            }
         }
         self.transaction.queue.push(queued);
         known(Value::Word(Bytes::from_static(b"QUEUED")))

@@ -14,6 +14,7 @@ mod pipelines;
 mod recache;
 mod redis;
 mod redis_fixed;
+mod restore;
 mod scan;
 mod store;
 mod upstream;

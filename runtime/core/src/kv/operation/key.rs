@@ -137,6 +137,11 @@ pub enum Content {
 }
 
 impl Content {
+    /// The number of bytes that the value takes in a log entry.
+    pub fn size_bytes(&self) -> usize {
+        postcard::experimental::serialized_size(self).unwrap_or(0)
+    }
+
     fn feature(&self) -> Feature {
         use Content::*;
         match self {

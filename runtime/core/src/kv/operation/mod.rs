@@ -207,6 +207,14 @@ impl Operation {
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
         std::iter::once(&self.key).chain(self.act.other_keys().all())
     }
+
+    /// The size of the value that a `RESTORE` carries. It is 0 for every other operation.
+    pub fn restored_bytes(&self) -> usize {
+        match &self.act {
+            Act::Key(KeyAct::Restore { content, .. }) => content.size_bytes(),
+            _ => 0,
+        }
+    }
 }
 
 impl Operations {

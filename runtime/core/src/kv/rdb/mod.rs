@@ -10,6 +10,7 @@
 //! *Invariant:* no bytes make reading panic, and what is made of them is at most `EXPANSION_MAX` times as
 //! large.
 
+mod allowance;
 pub mod file;
 mod packed;
 mod read;
@@ -17,8 +18,11 @@ mod source;
 mod stream;
 mod write;
 
-pub use read::{decode, decode_any, decode_libraries};
+pub use read::{decode, decode_any, decode_bounded, decode_libraries};
 pub use write::{encode, encode_any, encode_libraries};
+
+/// The most strings and numbers that `decode_bounded` reads from one payload. A hash has two for each field.
+pub const RESTORE_ITEMS_MAX: usize = 4 * 1024 * 1024;
 
 /// Of Redis 7.0. Redis refuses a later one, and so do we.
 const VERSION: u16 = 10;
@@ -110,6 +114,44 @@ mod tests {
             "19247055a5a20100001f1f0000000600816602817602f4247055a5a2010000098167028177020001ff0c00f08683321f039e10",
             Err(BadDump::Content),
         );
+    }
+
+    /// An LZF text: `head`, followed by `length` repetitions of the last byte of `head`, and `tail`.
+    fn compressed(head: &[u8], mut length: usize, tail: &[u8]) -> Vec<u8> {
+        let whole = head.len() + length + tail.len();
+        let mut packed = [&[head.len() as u8 - 1], head].concat();
+        while length >= 264 {
+            packed.extend([0xe0, 255, 0]);
+            length -= 264;
+        }
+        let rest = std::iter::repeat_n(head[head.len() - 1], length).chain(tail.iter().copied());
+        packed.extend(rest.flat_map(|byte| [0, byte]));
+        let number = |number: usize| [&[0x80][..], &(number as u32).to_be_bytes()].concat();
+        [vec![0xc3], number(packed.len()), number(whole), packed].concat()
+    }
+
+    fn payload_of(kind: u8, body: &[u8]) -> Bytes {
+        [&[kind], body, &VERSION.to_le_bytes(), &[0; 8]].concat().into()
+    }
+
+    #[test]
+    fn a_small_payload_cannot_expand_beyond_the_limits() {
+        let list = |count: u8, bytes: usize| {
+            let texts = compressed(b"x", bytes - 1, b"").repeat(count.into());
+            decode_bounded(&payload_of(kind::LIST, &[vec![count], texts].concat()))
+        };
+        assert_eq!(list(2, 1000), Ok(Some(Content::List(vec![vec![b'x'; 1000].into(); 2]))));
+        assert_eq!(list(1, crate::kv::RESTORE_MAX_BYTES + 1), Ok(None));
+        assert_eq!(list(63, 1_100_000), Ok(None));
+        // Each pair of bytes is the number 1 with its length.
+        let set = |items: usize| {
+            let head = [&(2 * items as u32 + 7).to_le_bytes()[..], &[0xff, 0xff, 1]].concat();
+            let payload = payload_of(kind::SET_LISTPACK, &compressed(&head, 2 * items - 1, &[0xff]));
+            decode_bounded(&payload)
+        };
+        assert_eq!(set(3), Ok(Some(Content::Set(vec!["1".into(); 3]))));
+        assert_eq!(set(RESTORE_ITEMS_MAX + 1), Ok(None));
+        assert_eq!(decode_bounded(&payload_of(kind::LIST, &[2, 0])), Err(BadDump::Content));
     }
 
     fn text() -> impl Strategy<Value = Bytes> {

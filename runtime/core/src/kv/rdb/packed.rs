@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::allowance::Allowance;
 use super::{BadDump, Read};
 
 fn number(bytes: &Bytes, at: usize, width: usize) -> Read<i64> {
@@ -22,17 +23,18 @@ fn text(bytes: &Bytes, at: usize, length: usize) -> Read<Bytes> {
 }
 
 /// u32 width, u32 count, integers.
-pub fn intset(bytes: &Bytes) -> Read<Vec<Bytes>> {
+pub fn intset(bytes: &Bytes, allowance: &mut Allowance) -> Read<Vec<Bytes>> {
     let (width, count) = (unsigned(bytes, 0, 4)?, unsigned(bytes, 4, 4)?);
     let is_right = matches!(width, 2 | 4 | 8) && count.checked_mul(width) == bytes.len().checked_sub(8);
     if !is_right {
         return Err(BadDump::Content);
     }
+    allowance.count_items(count)?;
     (0..count).map(|n| Ok(number(bytes, 8 + n * width, width)?.to_string().into())).collect()
 }
 
 /// u32 bytes, u16 count, entries, 0xff. Behind each entry stands its length, for reading backwards.
-pub fn listpack(bytes: &Bytes) -> Read<Vec<Bytes>> {
+pub fn listpack(bytes: &Bytes, allowance: &mut Allowance) -> Read<Vec<Bytes>> {
     if unsigned(bytes, 0, 4)? != bytes.len() {
         return Err(BadDump::Content);
     }
@@ -64,6 +66,7 @@ pub fn listpack(bytes: &Bytes) -> Read<Vec<Bytes>> {
             }
             _ => return Err(BadDump::Content),
         };
+        allowance.count_items(1)?;
         all.push(entry);
         at += length;
         // Redis 7.0 takes a byte too many, a zero, for the greatest length of each width.
@@ -106,7 +109,7 @@ fn length_of_length(length: usize) -> usize {
 
 /// u32 bytes, u32 place of the last entry, u16 count, entries, 0xff. Before each entry stands the length of
 /// the one before.
-pub fn ziplist(bytes: &Bytes) -> Read<Vec<Bytes>> {
+pub fn ziplist(bytes: &Bytes, allowance: &mut Allowance) -> Read<Vec<Bytes>> {
     if unsigned(bytes, 0, 4)? != bytes.len() {
         return Err(BadDump::Content);
     }
@@ -144,6 +147,7 @@ pub fn ziplist(bytes: &Bytes) -> Read<Vec<Bytes>> {
             0xf1..=0xfd => ((first - 0xf1).to_string().into(), 1),
             _ => return Err(BadDump::Content),
         };
+        allowance.count_items(1)?;
         all.push(entry);
         at += length;
     }
@@ -151,7 +155,7 @@ pub fn ziplist(bytes: &Bytes) -> Read<Vec<Bytes>> {
 
 /// A u8 count, fields with their values, and 0xff. A value's length is followed by the number of unused bytes
 /// behind the value.
-pub fn zipmap(bytes: &Bytes) -> Read<Vec<(Bytes, Bytes)>> {
+pub fn zipmap(bytes: &Bytes, allowance: &mut Allowance) -> Read<Vec<(Bytes, Bytes)>> {
     // A length, and the position behind it.
     let length = |at: usize| match unsigned(bytes, at, 1)? {
         0xff => Err(BadDump::Content),
@@ -163,6 +167,7 @@ pub fn zipmap(bytes: &Bytes) -> Read<Vec<(Bytes, Bytes)>> {
         let (field_bytes, field_at) = length(at)?;
         let field = text(bytes, field_at, field_bytes)?;
         let (value_bytes, unused_at) = length(field_at + field_bytes)?;
+        allowance.count_items(2)?;
         all.push((field, text(bytes, unused_at + 1, value_bytes)?));
         at = unused_at + 1 + value_bytes + unsigned(bytes, unused_at, 1)?;
     }

@@ -2,12 +2,13 @@
 
 use bytes::Bytes;
 
+use super::allowance::Allowance;
 use super::packed::{intset, listpack, ziplist, zipmap};
 use super::source::Source;
-use super::{BadDump, FOOTER_BYTES, Read, VERSION, crc64, kind, stream};
-use crate::kv::Score;
+use super::{BadDump, FOOTER_BYTES, RESTORE_ITEMS_MAX, Read, VERSION, crc64, kind, stream};
 use crate::kv::decimal::parse_float;
 use crate::kv::operation::Content;
+use crate::kv::{RESTORE_MAX_BYTES, Score};
 
 /// The value of a payload.
 pub fn decode(payload: &Bytes) -> Read<Content> {
@@ -17,6 +18,18 @@ pub fn decode(payload: &Bytes) -> Read<Content> {
 /// The same of any release. What a type means never changes; a later one has further types.
 pub fn decode_any(payload: &Bytes) -> Read<Content> {
     decode_until(payload, u16::MAX)
+}
+
+/// Like `decode_any`, for a payload that a client sent. Returns `None` if the value is larger than
+/// `RESTORE_MAX_BYTES` without compression, or has more than `RESTORE_ITEMS_MAX` strings and numbers.
+pub fn decode_bounded(payload: &Bytes) -> Read<Option<Content>> {
+    let mut body = body_of(payload, u16::MAX)?;
+    let mut from = Source::new(&mut body);
+    from.allowance = Allowance::new(RESTORE_MAX_BYTES, RESTORE_ITEMS_MAX);
+    match whole_content(&mut from) {
+        Err(_) if from.allowance.is_exceeded => Ok(None),
+        decoded => Ok(Some(decoded?).filter(|content| content.size_bytes() <= RESTORE_MAX_BYTES)),
+    }
 }
 
 /// The sources in a payload of `FUNCTION DUMP`.
@@ -42,11 +55,13 @@ fn body_of(payload: &[u8], version_max: u16) -> Read<&[u8]> {
 }
 
 fn decode_until(payload: &Bytes, version_max: u16) -> Read<Content> {
-    let mut body = body_of(payload, version_max)?;
-    let mut from = Source::new(&mut body);
+    whole_content(&mut Source::new(&mut body_of(payload, version_max)?))
+}
+
+fn whole_content(from: &mut Source<'_>) -> Read<Content> {
     let kind = from.byte().map_err(|_| BadDump::Footer)?;
-    let content = content(kind, &mut from)?;
-    if is_empty(&content) || !body.is_empty() { Err(BadDump::Content) } else { Ok(content) }
+    let content = content(kind, from)?;
+    if is_empty(&content) || from.byte().is_ok() { Err(BadDump::Content) } else { Ok(content) }
 }
 
 pub fn is_empty(content: &Content) -> bool {
@@ -76,14 +91,14 @@ pub fn content(kind: u8, from: &mut Source<'_>) -> Read<Content> {
             }
             Content::SortedSet(all)
         }
-        kind::SET_INTSET => Content::Set(intset(&from.text()?)?),
-        kind::SET_LISTPACK => Content::Set(listpack(&from.text()?)?),
-        kind::LIST_ZIPLIST => Content::List(ziplist(&from.text()?)?),
-        kind::HASH_ZIPMAP => Content::Hash(zipmap(&from.text()?)?),
-        kind::HASH_ZIPLIST => Content::Hash(pairs(ziplist(&from.text()?)?)?),
-        kind::HASH_LISTPACK => Content::Hash(pairs(listpack(&from.text()?)?)?),
-        kind::SORTED_SET_ZIPLIST => scored(ziplist(&from.text()?)?)?,
-        kind::SORTED_SET_LISTPACK => scored(listpack(&from.text()?)?)?,
+        kind::SET_INTSET => Content::Set(from.packed(intset)?),
+        kind::SET_LISTPACK => Content::Set(from.packed(listpack)?),
+        kind::LIST_ZIPLIST => Content::List(from.packed(ziplist)?),
+        kind::HASH_ZIPMAP => Content::Hash(from.packed(zipmap)?),
+        kind::HASH_ZIPLIST => Content::Hash(pairs(from.packed(ziplist)?)?),
+        kind::HASH_LISTPACK => Content::Hash(pairs(from.packed(listpack)?)?),
+        kind::SORTED_SET_ZIPLIST => scored(from.packed(ziplist)?)?,
+        kind::SORTED_SET_LISTPACK => scored(from.packed(listpack)?)?,
         kind::QUICKLIST | kind::QUICKLIST_2 => {
             let count = from.length()?;
             let mut all = Vec::new();
@@ -91,9 +106,9 @@ pub fn content(kind: u8, from: &mut Source<'_>) -> Read<Content> {
                 let container = if kind == kind::QUICKLIST_2 { from.length()? } else { 0 };
                 let node = from.text()?;
                 match (kind, container) {
-                    (kind::QUICKLIST, _) => all.extend(ziplist(&node)?),
+                    (kind::QUICKLIST, _) => all.extend(ziplist(&node, &mut from.allowance)?),
                     (_, 1) => all.push(node),
-                    (_, 2) => all.extend(listpack(&node)?),
+                    (_, 2) => all.extend(listpack(&node, &mut from.allowance)?),
                     _ => return Err(BadDump::Content),
                 }
             }

@@ -4,6 +4,7 @@ use std::io::{self, Read as _};
 
 use bytes::Bytes;
 
+use super::allowance::Allowance;
 use super::{BadDump, Read, crc64};
 use crate::kv::Score;
 use crate::kv::decimal::parse_float;
@@ -22,6 +23,7 @@ pub struct Source<'r> {
     pub crc: u64,
     /// Why no more could be read.
     pub failure: Option<io::Error>,
+    pub allowance: Allowance,
 }
 
 /// A length, or how a text is written instead.
@@ -32,7 +34,7 @@ enum Length {
 
 impl<'r> Source<'r> {
     pub fn new(from: &'r mut dyn io::Read) -> Source<'r> {
-        Source { from, at: 0, crc: 0, failure: None }
+        Source { from, at: 0, crc: 0, failure: None, allowance: Allowance::UNLIMITED }
     }
 
     /// The bytes that have not been read yet.
@@ -99,6 +101,7 @@ impl<'r> Source<'r> {
     }
 
     pub fn text(&mut self) -> Read<Bytes> {
+        self.allowance.count_items(1)?;
         let number = match self.any_length()? {
             Length::Plain(length) => {
                 return self.take(usize::try_from(length).map_err(|_| BadDump::Content)?);
@@ -110,6 +113,7 @@ impl<'r> Source<'r> {
                 let (packed, length) = (self.length()?, self.length()?);
                 let packed = self.take(packed)?;
                 return if length <= packed.len().saturating_mul(EXPANSION_MAX) {
+                    self.allowance.count_expanded(length)?;
                     decompress(&packed, length)
                 } else {
                     Err(BadDump::Content)
@@ -118,6 +122,11 @@ impl<'r> Source<'r> {
             Length::Special(_) => return Err(BadDump::Content),
         };
         Ok(number.to_string().into())
+    }
+
+    /// Reads a text that holds a packed collection, and returns its elements.
+    pub fn packed<T>(&mut self, unpack: fn(&Bytes, &mut Allowance) -> Read<T>) -> Read<T> {
+        unpack(&self.text()?, &mut self.allowance)
     }
 
     /// A count, and so many texts or groups of them.

@@ -6,7 +6,7 @@ use super::words::{MILLISECONDS, SECONDS, Words};
 use super::{NOT_AN_INTEGER, Parse, Refused, Request, SYNTAX, on, scans};
 use crate::kv::number::parse_exact;
 use crate::kv::operation::{Act, ExpireCondition, KeyAct, Sort};
-use crate::kv::{Expiry, rdb};
+use crate::kv::{Expiry, RESTORE_MAX_BYTES, rdb};
 
 #[rustfmt::skip]
 pub const ROWS: &[CommandInfo] = &group("generic", [
@@ -162,8 +162,13 @@ fn restore(words: &mut Words<'_>) -> Result<KeyAct, Refused> {
         (ms, true) => Expiry::At(ms),
         (ms, false) => Expiry::After(ms),
     };
-    match rdb::decode_any(&payload) {
-        Ok(content) => Ok(KeyAct::Restore { content, expiry, replaces }),
+    match rdb::decode_bounded(&payload) {
+        Ok(Some(content)) => Ok(KeyAct::Restore { content, expiry, replaces }),
+        Ok(None) => Err(format!(
+            "ERR the payload of RESTORE expands to more than {RESTORE_MAX_BYTES} bytes or {} strings and numbers",
+            rdb::RESTORE_ITEMS_MAX
+        )
+        .into()),
         Err(why) if replaces => Err(why.to_string().into()),
         Err(why) => Ok(KeyAct::BadRestore(why.to_string())),
     }

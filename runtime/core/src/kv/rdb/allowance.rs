@@ -1,0 +1,37 @@
+//! The memory that decoding one payload may use. A small payload can describe a very large value: compressed
+//! text expands, and an element of one byte needs dozens of bytes in memory.
+
+use super::{BadDump, Read};
+
+/// The amounts that a decoder may still produce.
+pub struct Allowance {
+    expanded_bytes: usize,
+    items: usize,
+    /// Decoding was stopped because of this allowance, not because the payload is damaged.
+    pub is_exceeded: bool,
+}
+
+impl Allowance {
+    pub const UNLIMITED: Allowance = Allowance::new(usize::MAX, usize::MAX);
+
+    pub const fn new(expanded_bytes: usize, items: usize) -> Allowance {
+        Allowance { expanded_bytes, items, is_exceeded: false }
+    }
+
+    /// Counts a compressed text before it is decompressed.
+    pub fn count_expanded(&mut self, bytes: usize) -> Read<()> {
+        self.expanded_bytes = self.subtract(self.expanded_bytes, bytes)?;
+        Ok(())
+    }
+
+    /// Counts strings and numbers before they are kept.
+    pub fn count_items(&mut self, items: usize) -> Read<()> {
+        self.items = self.subtract(self.items, items)?;
+        Ok(())
+    }
+
+    fn subtract(&mut self, left: usize, used: usize) -> Read<usize> {
+        self.is_exceeded |= used > left;
+        left.checked_sub(used).ok_or(BadDump::Content)
+    }
+}
