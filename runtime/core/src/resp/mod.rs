@@ -38,9 +38,9 @@ pub mod testing;
 mod tests;
 
 pub use command::{
-    Access, Blocking, COMMANDS, CommandInfo, ConnectionCommand, Gather, Replies, Request, SCAN_COUNT_DEFAULT,
-    Scan, Subcommand, Subscription, find, find_whole, gathered, key_uses, matching, named, next_seed,
-    request, request_of_script, rows, time, whole_name,
+    Access, Blocking, COMMANDS, CommandInfo, Complexity, ConnectionCommand, Gather, Replies, Request,
+    SCAN_COUNT_DEFAULT, Scan, Subcommand, Subscription, find, find_whole, gathered, key_uses, matching,
+    named, next_seed, request, request_of_script, rows, time, whole_name,
 };
 pub use cursor::Cursor;
 pub use encode::{

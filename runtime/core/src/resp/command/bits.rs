@@ -10,17 +10,18 @@ use crate::kv::operation::{BitField, BitFieldAct, BitOperator, Overflow, StringA
 
 #[rustfmt::skip]
 pub const ROWS: &[CommandInfo] = &group("bitmap", [
-    row("bitcount", -2, Reads, Basic, one(READ), BITMAP | SLOW, |words| on(words.next()?, bit_count(words)?)),
-    row("bitfield", -2, Grows, Basic, one(READ_UPDATE), BITMAP | SLOW,
+    row("bitcount", -2, Reads, Linear, Basic, one(READ), BITMAP | SLOW,
+        |words| on(words.next()?, bit_count(words)?)),
+    row("bitfield", -2, Grows, PerItem, Basic, one(READ_UPDATE), BITMAP | SLOW,
         |words| on(words.next()?, bit_fields(words, false)?)),
-    row("bitfield_ro", -2, Reads, Basic, one(READ), BITMAP | FAST,
+    row("bitfield_ro", -2, Reads, PerItem, Basic, one(READ), BITMAP | FAST,
         |words| on(words.next()?, bit_fields(words, true)?)),
-    row("bitop", -4, Grows, Basic, at((2, -1, 1), REPLACE, READ), BITMAP | SLOW, bit_operation),
-    row("bitpos", -3, Reads, Basic, one(READ), BITMAP | SLOW,
+    row("bitop", -4, Grows, Linear, Basic, at((2, -1, 1), REPLACE, READ), BITMAP | SLOW, bit_operation),
+    row("bitpos", -3, Reads, Linear, Basic, one(READ), BITMAP | SLOW,
         |words| on(words.next()?, bit_position(words)?)),
-    row("getbit", 3, Reads, Basic, one(READ), BITMAP | FAST,
+    row("getbit", 3, Reads, Constant, Basic, one(READ), BITMAP | FAST,
         |words| on(words.next()?, StringAct::GetBit { offset: bit_offset(words)? })),
-    row("setbit", 4, Grows, Basic, one(READ_UPDATE), BITMAP | SLOW, set_bit),
+    row("setbit", 4, Grows, Constant, Basic, one(READ_UPDATE), BITMAP | SLOW, set_bit),
 ]);
 
 /// Bits are addressed up to here, as in Redis.

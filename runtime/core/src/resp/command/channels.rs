@@ -12,44 +12,47 @@ use crate::kv::operation::Act;
 
 #[rustfmt::skip]
 pub const ROWS: &[CommandInfo] = &group("pubsub", [
-    row("psubscribe", -2, NoData, Scripts, NO_KEYS, PUBSUB | SLOW,
+    row("psubscribe", -2, NoData, PerItem, Scripts, NO_KEYS, PUBSUB | SLOW,
         |words| subscription(words, Pattern, false)),
-    row("publish", 3, Publishes, Scripts, NO_KEYS, PUBSUB | FAST, |words| publish(words, false)),
+    row("publish", 3, Publishes, ServerState, Scripts, NO_KEYS, PUBSUB | FAST, |words| publish(words, false)),
     container("pubsub", NO_KEYS, QUESTIONS),
-    row("punsubscribe", -1, NoData, Scripts, NO_KEYS, PUBSUB | SLOW,
+    row("punsubscribe", -1, NoData, PerItem, Scripts, NO_KEYS, PUBSUB | SLOW,
         |words| subscription(words, Pattern, true)),
-    row("spublish", 3, Publishes, Scripts, NO_KEYS, PUBSUB | FAST, |words| publish(words, true)),
-    row("ssubscribe", -2, NoData, Scripts, NO_KEYS, PUBSUB | SLOW, |words| subscription(words, Shard, false)),
-    row("subscribe", -2, NoData, Scripts, NO_KEYS, PUBSUB | SLOW,
+    row("spublish", 3, Publishes, ServerState, Scripts, NO_KEYS, PUBSUB | FAST, |words| publish(words, true)),
+    row("ssubscribe", -2, NoData, PerItem, Scripts, NO_KEYS, PUBSUB | SLOW,
+        |words| subscription(words, Shard, false)),
+    row("subscribe", -2, NoData, PerItem, Scripts, NO_KEYS, PUBSUB | SLOW,
         |words| subscription(words, Channel, false)),
-    row("sunsubscribe", -1, NoData, Scripts, NO_KEYS, PUBSUB | SLOW,
+    row("sunsubscribe", -1, NoData, PerItem, Scripts, NO_KEYS, PUBSUB | SLOW,
         |words| subscription(words, Shard, true)),
-    row("unsubscribe", -1, NoData, Scripts, NO_KEYS, PUBSUB | SLOW,
+    row("unsubscribe", -1, NoData, PerItem, Scripts, NO_KEYS, PUBSUB | SLOW,
         |words| subscription(words, Channel, true)),
 ]);
 
 #[rustfmt::skip]
 const QUESTIONS: &[Subcommand] = &[
     subcommand(
-        row("pubsub|channels", -2, NoData, Scripts, NO_KEYS, PUBSUB | SLOW, |words| names(words, Channel)),
+        row("pubsub|channels", -2, NoData, ServerState, Scripts, NO_KEYS, PUBSUB | SLOW,
+            |words| names(words, Channel)),
         &["CHANNELS [<pattern>]", "    List the channels that have subscribers."],
     ),
     subcommand(
-        row("pubsub|numpat", 2, NoData, Scripts, NO_KEYS, PUBSUB | SLOW,
+        row("pubsub|numpat", 2, NoData, Constant, Scripts, NO_KEYS, PUBSUB | SLOW,
             |_| Ok(Request::Channels(Question::Patterns))),
         &["NUMPAT", "    Count the patterns that have subscribers."],
     ),
     subcommand(
-        row("pubsub|numsub", -2, NoData, Scripts, NO_KEYS, PUBSUB | SLOW,
+        row("pubsub|numsub", -2, NoData, PerItem, Scripts, NO_KEYS, PUBSUB | SLOW,
             |words| subscribers(words, Channel)),
         &["NUMSUB [<channel> ...]", "    Count the subscribers of channels."],
     ),
     subcommand(
-        row("pubsub|shardchannels", -2, NoData, Scripts, NO_KEYS, PUBSUB | SLOW, |words| names(words, Shard)),
+        row("pubsub|shardchannels", -2, NoData, ServerState, Scripts, NO_KEYS, PUBSUB | SLOW,
+            |words| names(words, Shard)),
         &["SHARDCHANNELS [<pattern>]", "    List the shard channels that have subscribers."],
     ),
     subcommand(
-        row("pubsub|shardnumsub", -2, NoData, Scripts, NO_KEYS, PUBSUB | SLOW,
+        row("pubsub|shardnumsub", -2, NoData, PerItem, Scripts, NO_KEYS, PUBSUB | SLOW,
             |words| subscribers(words, Shard)),
         &["SHARDNUMSUB [<channel> ...]", "    Count the subscribers of shard channels."],
     ),

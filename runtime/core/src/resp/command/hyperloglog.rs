@@ -6,10 +6,10 @@ use crate::kv::operation::HyperLogLogAct::*;
 
 #[rustfmt::skip]
 pub const ROWS: &[CommandInfo] = &group("hyperloglog", [
-    row("pfadd", -2, Grows, Settings, one(INSERT), HYPERLOGLOG | FAST,
+    row("pfadd", -2, Grows, PerItem, Settings, one(INSERT), HYPERLOGLOG | FAST,
         |words| on(words.next()?, Add(words.rest()))),
-    row("pfcount", -2, Reads, Settings, all(READ, READ), HYPERLOGLOG | SLOW,
+    row("pfcount", -2, Reads, PerItem, Settings, all(READ, READ), HYPERLOGLOG | SLOW,
         |words| on(words.next()?, Count(words.rest()))),
-    row("pfmerge", -2, Grows, Settings, all(READ_INSERT, READ), HYPERLOGLOG | SLOW,
+    row("pfmerge", -2, Grows, PerItem, Settings, all(READ_INSERT, READ), HYPERLOGLOG | SLOW,
         |words| on(words.next()?, Merge(words.rest()))),
 ]);

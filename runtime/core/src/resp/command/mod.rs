@@ -40,7 +40,7 @@ use crate::kv::{Score, Value};
 pub use channels::Subscription;
 pub use connection::{ConnectionCommand, Replies};
 pub use key_uses::key_uses;
-pub use row::{Access, CATEGORIES, CommandInfo, Subcommand};
+pub use row::{Access, CATEGORIES, CommandInfo, Complexity, Subcommand};
 pub use server::time;
 pub use split::{Gather, gathered};
 pub use table::{COMMANDS, find, find_whole, rows};

@@ -8,6 +8,7 @@ use super::words::Words;
 use crate::kv::Feature;
 
 pub use Access::*;
+pub use Complexity::*;
 pub use Feature::{Basic, Scripts, Settings};
 
 /// One Redis command or subcommand. Where its arguments make a difference, as `STORE` does for `SORT`, the
@@ -27,6 +28,8 @@ pub struct CommandInfo {
     pub group: &'static str,
     /// Whether the command reads, writes or may add data.
     pub access: Access,
+    /// How the work of the command grows in Redis. It must not grow faster here.
+    pub complexity: Complexity,
     /// Every server must know this feature before the command can run.
     pub feature: Feature,
     /// In the order of `HELP`. Most commands have none.
@@ -77,11 +80,37 @@ pub enum Access {
     RunsReader,
 }
 
+/// The time complexity that Redis documents for a command (`COMMAND DOCS`). N is the size of the value or of
+/// the database. M is the number of arguments, or of the elements that the command returns or changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Complexity {
+    /// O(1).
+    Constant,
+    /// O(M).
+    PerItem,
+    /// O(log N), either for each of M elements or in addition to O(M).
+    Logarithmic,
+    /// Proportional to the distance from the end of the list at which the command starts.
+    Distance,
+    /// Proportional to the smallest input of an intersection.
+    SmallestInput,
+    /// O(N), or O(N log N) for a command that sorts.
+    Linear,
+    /// Proportional to the product of the lengths of two strings.
+    Quadratic,
+    /// Grows with the number of clients, channels, users or functions, but not with the data.
+    ServerState,
+    /// The sum of the commands that the script or transaction runs.
+    Delegated,
+}
+
 /// Defines a command. `categories` leaves out `read` and `write`, which follow from `access`.
+#[expect(clippy::too_many_arguments, reason = "each column is an argument, so that none can be forgotten")]
 pub const fn row(
     name: &'static str,
     arity: i32,
     access: Access,
+    complexity: Complexity,
     feature: Feature,
     keys: Keys,
     categories: Categories,
@@ -101,6 +130,7 @@ pub const fn row(
         keys: keys.positions,
         group: "",
         access,
+        complexity,
         feature,
         subcommands: &[],
         key_flags: keys.flags,
@@ -117,7 +147,8 @@ pub const fn container(name: &'static str, keys: Keys, subcommands: &'static [Su
         writers += subcommands[at].command.is_write as usize;
         at += 1;
     }
-    let bare = row(name, -2, NoData, Basic, keys, SLOW, |words| Err(super::wrong_number(words.name)));
+    let bare =
+        row(name, -2, NoData, Constant, Basic, keys, SLOW, |words| Err(super::wrong_number(words.name)));
     CommandInfo { is_write: writers + 1 == subcommands.len(), subcommands, ..bare }
 }
 

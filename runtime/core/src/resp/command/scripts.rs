@@ -9,17 +9,17 @@ use crate::kv::operation::Script;
 
 #[rustfmt::skip]
 pub const ROWS: &[CommandInfo] = &group("scripting", [
-    row("eval", -3, RunsScript, Scripts, movable(READ_UPDATE), SCRIPTING | SLOW,
+    row("eval", -3, RunsScript, Delegated, Scripts, movable(READ_UPDATE), SCRIPTING | SLOW,
         |words| call(words, By::Source, false)),
-    row("eval_ro", -3, RunsReader, Scripts, movable(READ), SCRIPTING | SLOW,
+    row("eval_ro", -3, RunsReader, Delegated, Scripts, movable(READ), SCRIPTING | SLOW,
         |words| call(words, By::Source, true)),
-    row("evalsha", -3, RunsScript, Scripts, movable(READ_UPDATE), SCRIPTING | SLOW,
+    row("evalsha", -3, RunsScript, Delegated, Scripts, movable(READ_UPDATE), SCRIPTING | SLOW,
         |words| call(words, By::Digest, false)),
-    row("evalsha_ro", -3, RunsReader, Scripts, movable(READ), SCRIPTING | SLOW,
+    row("evalsha_ro", -3, RunsReader, Delegated, Scripts, movable(READ), SCRIPTING | SLOW,
         |words| call(words, By::Digest, true)),
-    row("fcall", -3, RunsScript, Scripts, movable(READ_UPDATE), SCRIPTING | SLOW,
+    row("fcall", -3, RunsScript, Delegated, Scripts, movable(READ_UPDATE), SCRIPTING | SLOW,
         |words| call(words, By::Function, false)),
-    row("fcall_ro", -3, RunsReader, Scripts, movable(READ), SCRIPTING | SLOW,
+    row("fcall_ro", -3, RunsReader, Delegated, Scripts, movable(READ), SCRIPTING | SLOW,
         |words| call(words, By::Function, true)),
     container("function", NO_KEYS, FUNCTION),
     container("script", NO_KEYS, SCRIPT),
@@ -28,36 +28,36 @@ pub const ROWS: &[CommandInfo] = &group("scripting", [
 #[rustfmt::skip]
 const FUNCTION: &[Subcommand] = &[
     subcommand(
-        row("function|delete", 3, Writes, Settings, NO_KEYS, SCRIPTING | SLOW, for_slave),
+        row("function|delete", 3, Writes, Constant, Settings, NO_KEYS, SCRIPTING | SLOW, for_slave),
         &["DELETE <library>", "    Remove a library."],
     ),
     subcommand(
-        row("function|dump", 2, NoData, Settings, NO_KEYS, SCRIPTING | SLOW, for_slave),
+        row("function|dump", 2, NoData, ServerState, Settings, NO_KEYS, SCRIPTING | SLOW, for_slave),
         &["DUMP", "    Pack all libraries for RESTORE."],
     ),
     subcommand(
-        row("function|flush", -2, Writes, Settings, NO_KEYS, SCRIPTING | SLOW,
+        row("function|flush", -2, Writes, ServerState, Settings, NO_KEYS, SCRIPTING | SLOW,
             |words| flush(words, "ERR FUNCTION FLUSH only supports SYNC|ASYNC option")),
         &["FLUSH [ASYNC|SYNC]", "    Remove all libraries."],
     ),
     subcommand(
-        row("function|kill", 2, NoData, Basic, NO_KEYS, SCRIPTING | SLOW, |_| Err(NOT_BUSY.into())),
+        row("function|kill", 2, NoData, Constant, Basic, NO_KEYS, SCRIPTING | SLOW, |_| Err(NOT_BUSY.into())),
         &["KILL", "    Not needed: a function is ended after script_timeout_ms."],
     ),
     subcommand(
-        row("function|list", -2, NoData, Settings, NO_KEYS, SCRIPTING | SLOW, for_slave),
+        row("function|list", -2, NoData, ServerState, Settings, NO_KEYS, SCRIPTING | SLOW, for_slave),
         &["LIST [LIBRARYNAME <pattern>] [WITHCODE]", "    Describe the libraries."],
     ),
     subcommand(
-        row("function|load", -3, Grows, Settings, NO_KEYS, SCRIPTING | SLOW, for_slave),
+        row("function|load", -3, Grows, Constant, Settings, NO_KEYS, SCRIPTING | SLOW, for_slave),
         &["LOAD [REPLACE] <code>", "    Keep a library in the cluster."],
     ),
     subcommand(
-        row("function|restore", -3, Grows, Settings, NO_KEYS, SCRIPTING | SLOW, for_slave),
+        row("function|restore", -3, Grows, PerItem, Settings, NO_KEYS, SCRIPTING | SLOW, for_slave),
         &["RESTORE <payload> [FLUSH|APPEND|REPLACE]", "    Load what DUMP has packed."],
     ),
     subcommand(
-        row("function|stats", 2, NoData, Settings, NO_KEYS, SCRIPTING | SLOW, for_slave),
+        row("function|stats", 2, NoData, Constant, Settings, NO_KEYS, SCRIPTING | SLOW, for_slave),
         &["STATS", "    Count libraries and functions."],
     ),
     help("function|help", SCRIPTING | SLOW),
@@ -66,20 +66,20 @@ const FUNCTION: &[Subcommand] = &[
 #[rustfmt::skip]
 const SCRIPT: &[Subcommand] = &[
     subcommand(
-        row("script|exists", -3, NoData, Basic, NO_KEYS, SCRIPTING | SLOW, for_slave),
+        row("script|exists", -3, NoData, PerItem, Basic, NO_KEYS, SCRIPTING | SLOW, for_slave),
         &["EXISTS <sha1> [<sha1> ...]", "    Tell which of these scripts this slave knows."],
     ),
     subcommand(
-        row("script|flush", -2, NoData, Basic, NO_KEYS, SCRIPTING | SLOW,
+        row("script|flush", -2, NoData, ServerState, Basic, NO_KEYS, SCRIPTING | SLOW,
             |words| flush(words, "ERR SCRIPT FLUSH only support SYNC|ASYNC option")),
         &["FLUSH [ASYNC|SYNC]", "    Forget all scripts."],
     ),
     subcommand(
-        row("script|kill", 2, NoData, Basic, NO_KEYS, SCRIPTING | SLOW, |_| Err(NOT_BUSY.into())),
+        row("script|kill", 2, NoData, Constant, Basic, NO_KEYS, SCRIPTING | SLOW, |_| Err(NOT_BUSY.into())),
         &["KILL", "    Not needed: a script is ended after script_timeout_ms."],
     ),
     subcommand(
-        row("script|load", 3, NoData, Basic, NO_KEYS, SCRIPTING | SLOW, for_slave),
+        row("script|load", 3, NoData, PerItem, Basic, NO_KEYS, SCRIPTING | SLOW, for_slave),
         &["LOAD <script>", "    Remember a script for EVALSHA."],
     ),
     help("script|help", SCRIPTING | SLOW),

@@ -14,68 +14,70 @@ use crate::kv::operation::KeyAct;
 #[rustfmt::skip]
 pub const ROWS: &[CommandInfo] = &group("server", [
     container("acl", NO_KEYS, ACL),
-    row("command", -1, NoData, Basic, NO_KEYS, CONNECTION | SLOW, for_slave).with_subcommands(COMMAND),
+    row("command", -1, NoData, ServerState, Basic, NO_KEYS, CONNECTION | SLOW,
+        for_slave).with_subcommands(COMMAND),
     container("config", NO_KEYS, CONFIG),
-    row("dbsize", 1, Reads, Settings, NO_KEYS, KEYSPACE | FAST, |_| Ok(Request::Count)),
-    row("flushall", -1, Writes, Settings, NO_KEYS, KEYSPACE | SLOW | DANGEROUS, flush),
-    row("flushdb", -1, Writes, Settings, NO_KEYS, KEYSPACE | SLOW | DANGEROUS, flush),
-    row("info", -1, NoData, Basic, NO_KEYS, SLOW | DANGEROUS, for_slave),
-    row("lastsave", 1, NoData, Basic, NO_KEYS, FAST | ADMIN, for_slave),
+    row("dbsize", 1, Reads, Constant, Settings, NO_KEYS, KEYSPACE | FAST, |_| Ok(Request::Count)),
+    row("flushall", -1, Writes, Linear, Settings, NO_KEYS, KEYSPACE | SLOW | DANGEROUS, flush),
+    row("flushdb", -1, Writes, Linear, Settings, NO_KEYS, KEYSPACE | SLOW | DANGEROUS, flush),
+    row("info", -1, NoData, Constant, Basic, NO_KEYS, SLOW | DANGEROUS, for_slave),
+    row("lastsave", 1, NoData, Constant, Basic, NO_KEYS, FAST | ADMIN, for_slave),
     container("latency", NO_KEYS, LATENCY),
     container("memory", NO_KEYS, MEMORY),
-    row("monitor", 1, NoData, Basic, NO_KEYS, SLOW | ADMIN, for_slave),
-    row("role", 1, NoData, Basic, NO_KEYS, FAST | ADMIN, role),
+    row("monitor", 1, NoData, Constant, Basic, NO_KEYS, SLOW | ADMIN, for_slave),
+    row("role", 1, NoData, Constant, Basic, NO_KEYS, FAST | ADMIN, role),
     container("slowlog", NO_KEYS, SLOWLOG),
-    row("swapdb", 3, Writes, Basic, NO_KEYS, KEYSPACE | FAST | DANGEROUS, |_| Err(NO_SWAP.into())),
-    row("time", 1, NoData, Basic, NO_KEYS, FAST, for_slave),
-    row("wait", 3, NoData, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
-    row("waitaof", 4, NoData, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+    row("swapdb", 3, Writes, ServerState, Basic, NO_KEYS, KEYSPACE | FAST | DANGEROUS,
+        |_| Err(NO_SWAP.into())),
+    row("time", 1, NoData, Constant, Basic, NO_KEYS, FAST, for_slave),
+    row("wait", 3, NoData, Constant, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+    row("waitaof", 4, NoData, Constant, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
 ]);
 
 #[rustfmt::skip]
 const ACL: &[Subcommand] = &[
     subcommand(
-        row("acl|cat", -2, NoData, Basic, NO_KEYS, SLOW, for_slave),
+        row("acl|cat", -2, NoData, Constant, Basic, NO_KEYS, SLOW, for_slave),
         &["CAT [<category>]", "    List the categories, or the commands of one."],
     ),
     subcommand(
-        row("acl|deluser", -3, NoData, Settings, NO_KEYS, SLOW | ADMIN, for_slave),
+        row("acl|deluser", -3, NoData, Constant, Settings, NO_KEYS, SLOW | ADMIN, for_slave),
         &["DELUSER <username> [<username> ...]", "    Remove users."],
     ),
     subcommand(
-        row("acl|dryrun", -4, NoData, Settings, NO_KEYS, SLOW | ADMIN, for_slave),
+        row("acl|dryrun", -4, NoData, Constant, Settings, NO_KEYS, SLOW | ADMIN, for_slave),
         &["DRYRUN <username> <command> [<arg> ...]", "    Tell whether a user may do this."],
     ),
     subcommand(
-        row("acl|genpass", -2, NoData, Basic, NO_KEYS, SLOW, for_slave),
+        row("acl|genpass", -2, NoData, Constant, Basic, NO_KEYS, SLOW, for_slave),
         &["GENPASS [<bits>]", "    Make a password."],
     ),
     subcommand(
-        row("acl|getuser", 3, NoData, Settings, NO_KEYS, SLOW | ADMIN, for_slave),
+        row("acl|getuser", 3, NoData, ServerState, Settings, NO_KEYS, SLOW | ADMIN, for_slave),
         &["GETUSER <username>", "    Describe a user."],
     ),
     subcommand(
-        row("acl|list", 2, NoData, Settings, NO_KEYS, SLOW | ADMIN, for_slave),
+        row("acl|list", 2, NoData, ServerState, Settings, NO_KEYS, SLOW | ADMIN, for_slave),
         &["LIST", "    List the users with their rules."],
     ),
     subcommand(
-        row("acl|log", -2, NoData, Basic, NO_KEYS, SLOW | ADMIN, for_slave),
+        row("acl|log", -2, NoData, PerItem, Basic, NO_KEYS, SLOW | ADMIN, for_slave),
         &["LOG [<count> | RESET]", "    List what this pair has denied lately."],
     ),
     subcommand(
-        row("acl|save", 2, NoData, Basic, NO_KEYS, SLOW | ADMIN, okay),
+        row("acl|save", 2, NoData, ServerState, Basic, NO_KEYS, SLOW | ADMIN, okay),
         &["SAVE", "    Not needed: users are kept by the cluster."],
     ),
     subcommand(
-        row("acl|setuser", -3, NoData, Settings, NO_KEYS, SLOW | ADMIN, for_slave),
+        row("acl|setuser", -3, NoData, PerItem, Settings, NO_KEYS, SLOW | ADMIN, for_slave),
         &["SETUSER <username> [<rule> ...]", "    Make or change a user."],
     ),
     subcommand(
-        row("acl|users", 2, NoData, Settings, NO_KEYS, SLOW | ADMIN, for_slave),
+        row("acl|users", 2, NoData, ServerState, Settings, NO_KEYS, SLOW | ADMIN, for_slave),
         &["USERS", "    List the names of the users."],
     ),
     subcommand(
-        row("acl|whoami", 2, NoData, Basic, NO_KEYS, SLOW, for_slave),
+        row("acl|whoami", 2, NoData, Constant, Basic, NO_KEYS, SLOW, for_slave),
         &["WHOAMI", "    Tell the user of this connection."],
     ),
     help("acl|help", SLOW),
@@ -84,19 +86,19 @@ const ACL: &[Subcommand] = &[
 #[rustfmt::skip]
 const COMMAND: &[Subcommand] = &[
     subcommand(
-        row("command|count", 2, NoData, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+        row("command|count", 2, NoData, Constant, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
         &["COUNT", "    Return the total number of commands in this Redis server."],
     ),
     subcommand(
-        row("command|list", -2, NoData, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+        row("command|list", -2, NoData, ServerState, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
         &["LIST", "    Return a list of all commands in this Redis server."],
     ),
     subcommand(
-        row("command|info", -2, NoData, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+        row("command|info", -2, NoData, PerItem, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
         &["INFO [<command-name> ...]", "    Return details about multiple Redis commands.", ALL[0], ALL[1]],
     ),
     subcommand(
-        row("command|docs", -2, NoData, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+        row("command|docs", -2, NoData, PerItem, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
         &[
             "DOCS [<command-name> ...]",
             "    Return documentation details about multiple Redis commands.",
@@ -105,11 +107,12 @@ const COMMAND: &[Subcommand] = &[
         ],
     ),
     subcommand(
-        row("command|getkeys", -4, NoData, Basic, NO_KEYS, CONNECTION | SLOW, |words| keys(words, false)),
+        row("command|getkeys", -4, NoData, PerItem, Basic, NO_KEYS, CONNECTION | SLOW,
+            |words| keys(words, false)),
         &["GETKEYS <full-command>", "    Return the keys from a full Redis command."],
     ),
     subcommand(
-        row("command|getkeysandflags", -4, NoData, Basic, NO_KEYS, CONNECTION | SLOW,
+        row("command|getkeysandflags", -4, NoData, PerItem, Basic, NO_KEYS, CONNECTION | SLOW,
             |words| keys(words, true)),
         &["GETKEYSANDFLAGS <full-command>", "    Return the keys and the access flags"],
     ),
@@ -122,15 +125,15 @@ const ALL: [&str; 2] =
 #[rustfmt::skip]
 const CONFIG: &[Subcommand] = &[
     subcommand(
-        row("config|get", -3, NoData, Basic, NO_KEYS, SLOW | ADMIN, for_slave),
+        row("config|get", -3, NoData, PerItem, Basic, NO_KEYS, SLOW | ADMIN, for_slave),
         &["GET <pattern>", "    Return parameters matching the glob-like <pattern> and their values."],
     ),
     subcommand(
-        row("config|set", -4, NoData, Settings, NO_KEYS, SLOW | ADMIN, for_slave),
+        row("config|set", -4, NoData, PerItem, Settings, NO_KEYS, SLOW | ADMIN, for_slave),
         &["SET <directive> <value>", "    Set the configuration <directive> to <value>."],
     ),
     subcommand(
-        row("config|resetstat", 2, NoData, Basic, NO_KEYS, SLOW | ADMIN, for_slave),
+        row("config|resetstat", 2, NoData, Constant, Basic, NO_KEYS, SLOW | ADMIN, for_slave),
         &["RESETSTAT", "    Reset statistics reported by the INFO command."],
     ),
     help("config|help", SLOW),
@@ -139,25 +142,25 @@ const CONFIG: &[Subcommand] = &[
 #[rustfmt::skip]
 const LATENCY: &[Subcommand] = &[
     subcommand(
-        row("latency|doctor", 2, NoData, Basic, NO_KEYS, SLOW | ADMIN,
+        row("latency|doctor", 2, NoData, Constant, Basic, NO_KEYS, SLOW | ADMIN,
             |_| Ok(Request::Known(Value::Text(DOCTOR.into())))),
         &["DOCTOR", "    Tell where latencies are found."],
     ),
     subcommand(
-        row("latency|histogram", -2, NoData, Basic, NO_KEYS, SLOW | ADMIN,
+        row("latency|histogram", -2, NoData, PerItem, Basic, NO_KEYS, SLOW | ADMIN,
             |_| Ok(Request::Known(Value::Map(Vec::new())))),
         &["HISTOGRAM [<command> ...]", "    Empty."],
     ),
     subcommand(
-        row("latency|history", 3, NoData, Basic, NO_KEYS, SLOW | ADMIN, empty),
+        row("latency|history", 3, NoData, Constant, Basic, NO_KEYS, SLOW | ADMIN, empty),
         &["HISTORY <event>", "    Empty."],
     ),
     subcommand(
-        row("latency|latest", 2, NoData, Basic, NO_KEYS, SLOW | ADMIN, empty),
+        row("latency|latest", 2, NoData, Constant, Basic, NO_KEYS, SLOW | ADMIN, empty),
         &["LATEST", "    Empty."],
     ),
     subcommand(
-        row("latency|reset", -2, NoData, Basic, NO_KEYS, SLOW | ADMIN, zero),
+        row("latency|reset", -2, NoData, Constant, Basic, NO_KEYS, SLOW | ADMIN, zero),
         &["RESET [<event> ...]", "    Does nothing."],
     ),
     help("latency|help", SLOW),
@@ -166,7 +169,7 @@ const LATENCY: &[Subcommand] = &[
 #[rustfmt::skip]
 const MEMORY: &[Subcommand] = &[
     subcommand(
-        row("memory|usage", -3, Reads, Settings, second(INSPECT), SLOW, memory_usage),
+        row("memory|usage", -3, Reads, PerItem, Settings, second(INSPECT), SLOW, memory_usage),
         &["USAGE <key> [SAMPLES <count>]", "    Tell the bytes of a key, as a quota counts them."],
     ),
     help("memory|help", SLOW),
@@ -176,15 +179,15 @@ const MEMORY: &[Subcommand] = &[
 #[rustfmt::skip]
 const SLOWLOG: &[Subcommand] = &[
     subcommand(
-        row("slowlog|get", -2, NoData, Basic, NO_KEYS, SLOW | ADMIN, empty),
+        row("slowlog|get", -2, NoData, PerItem, Basic, NO_KEYS, SLOW | ADMIN, empty),
         &["GET [<count>]", "    Return top <count> entries from the slowlog (default: 10, -1 mean all)."],
     ),
     subcommand(
-        row("slowlog|len", 2, NoData, Basic, NO_KEYS, SLOW | ADMIN, zero),
+        row("slowlog|len", 2, NoData, Constant, Basic, NO_KEYS, SLOW | ADMIN, zero),
         &["LEN", "    Return the length of the slowlog."],
     ),
     subcommand(
-        row("slowlog|reset", 2, NoData, Basic, NO_KEYS, SLOW | ADMIN, okay),
+        row("slowlog|reset", 2, NoData, ServerState, Basic, NO_KEYS, SLOW | ADMIN, okay),
         &["RESET", "    Reset the slowlog."],
     ),
     help("slowlog|help", SLOW),

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::row::{Basic, Categories, NO_KEYS, NoData, Subcommand, row, subcommand};
+use super::row::{Basic, Categories, Constant, NO_KEYS, NoData, Subcommand, row, subcommand};
 use super::words::Words;
 use super::{Parse, Refused, Request, find};
 use crate::kv::Value;
@@ -10,7 +10,7 @@ use crate::kv::Value;
 /// Defines the subcommand `HELP` of a command.
 pub const fn help(name: &'static str, categories: Categories) -> Subcommand {
     subcommand(
-        row(name, 2, NoData, Basic, NO_KEYS, categories, help_text),
+        row(name, 2, NoData, Constant, Basic, NO_KEYS, categories, help_text),
         &["HELP", "    Prints this help."],
     )
 }

@@ -12,54 +12,59 @@ use crate::kv::operation::stream::{GroupAct, IdRange, Keep, NewId, StreamId, Tri
 
 #[rustfmt::skip]
 pub const ROWS: &[CommandInfo] = &group("stream", [
-    row("xack", -4, Writes, Scripts, one(UPDATE), STREAM | FAST,
+    row("xack", -4, Writes, PerItem, Scripts, one(UPDATE), STREAM | FAST,
         |words| on_group(words, |words| all_ids(words).map(GroupAct::Acknowledge))),
-    row("xadd", -5, Grows, Scripts, one(UPDATE), STREAM | FAST, |words| on(words.next()?, add(words)?)),
-    row("xautoclaim", -6, Writes, Scripts, one(DELETE), STREAM | FAST,
+    row("xadd", -5, Grows, PerItem, Scripts, one(UPDATE), STREAM | FAST,
+        |words| on(words.next()?, add(words)?)),
+    row("xautoclaim", -6, Writes, Constant, Scripts, one(DELETE), STREAM | FAST,
         |words| on_group(words, groups::claim_from)),
-    row("xclaim", -6, Writes, Scripts, one(UPDATE), STREAM | FAST, |words| on_group(words, groups::claim)),
-    row("xdel", -3, Writes, Scripts, one(DELETE), STREAM | FAST,
+    row("xclaim", -6, Writes, Logarithmic, Scripts, one(UPDATE), STREAM | FAST,
+        |words| on_group(words, groups::claim)),
+    row("xdel", -3, Writes, PerItem, Scripts, one(DELETE), STREAM | FAST,
         |words| on(words.next()?, StreamAct::Delete(all_ids(words)?))),
     container("xgroup", second(UPDATE), XGROUP),
     container("xinfo", second(READ), XINFO),
-    row("xlen", 2, Reads, Scripts, one(INSPECT), STREAM | FAST, |words| on(words.next()?, StreamAct::Length)),
-    row("xpending", -3, ReadsViaLog, Scripts, one(READ), STREAM | SLOW, pending),
-    row("xrange", -4, Reads, Scripts, one(READ), STREAM | SLOW,
+    row("xlen", 2, Reads, Constant, Scripts, one(INSPECT), STREAM | FAST,
+        |words| on(words.next()?, StreamAct::Length)),
+    row("xpending", -3, ReadsViaLog, PerItem, Scripts, one(READ), STREAM | SLOW, pending),
+    row("xrange", -4, Reads, PerItem, Scripts, one(READ), STREAM | SLOW,
         |words| on(words.next()?, range(words, false)?)),
-    row("xread", -4, Reads, Scripts, movable(READ), STREAM | SLOW | BLOCKING, |words| read(words, false)),
-    row("xreadgroup", -7, Writes, Scripts, movable(READ), STREAM | SLOW | BLOCKING,
+    row("xread", -4, Reads, PerItem, Scripts, movable(READ), STREAM | SLOW | BLOCKING,
+        |words| read(words, false)),
+    row("xreadgroup", -7, Writes, PerItem, Scripts, movable(READ), STREAM | SLOW | BLOCKING,
         |words| read(words, true)),
-    row("xrevrange", -4, Reads, Scripts, one(READ), STREAM | SLOW,
+    row("xrevrange", -4, Reads, PerItem, Scripts, one(READ), STREAM | SLOW,
         |words| on(words.next()?, range(words, true)?)),
-    row("xsetid", -3, Writes, Scripts, one(UPDATE), STREAM | FAST, |words| on(words.next()?, set_id(words)?)),
-    row("xtrim", -4, Writes, Scripts, one(DELETE), STREAM | SLOW,
+    row("xsetid", -3, Writes, Constant, Scripts, one(UPDATE), STREAM | FAST,
+        |words| on(words.next()?, set_id(words)?)),
+    row("xtrim", -4, Writes, PerItem, Scripts, one(DELETE), STREAM | SLOW,
         |words| on(words.next()?, StreamAct::Trim(options(words, false)?.0.ok_or(SYNTAX)?))),
 ]);
 
 #[rustfmt::skip]
 const XGROUP: &[Subcommand] = &[
     subcommand(
-        row("xgroup|create", -5, Grows, Scripts, second(INSERT), STREAM | SLOW,
+        row("xgroup|create", -5, Grows, Constant, Scripts, second(INSERT), STREAM | SLOW,
             |words| on_group(words, |words| groups::set_id(words, true))),
         &["CREATE <key> <group> <id|$> [MKSTREAM] [ENTRIESREAD <n>]", "    Make a consumer group."],
     ),
     subcommand(
-        row("xgroup|createconsumer", 5, Grows, Scripts, second(INSERT), STREAM | SLOW,
+        row("xgroup|createconsumer", 5, Grows, Constant, Scripts, second(INSERT), STREAM | SLOW,
             |words| on_group(words, |words| words.next().map(GroupAct::CreateConsumer))),
         &["CREATECONSUMER <key> <group> <consumer>", "    Add a consumer."],
     ),
     subcommand(
-        row("xgroup|delconsumer", 5, Writes, Scripts, second(DELETE), STREAM | SLOW,
+        row("xgroup|delconsumer", 5, Writes, Constant, Scripts, second(DELETE), STREAM | SLOW,
             |words| on_group(words, |words| words.next().map(GroupAct::DeleteConsumer))),
         &["DELCONSUMER <key> <group> <consumer>", "    Remove a consumer."],
     ),
     subcommand(
-        row("xgroup|destroy", 4, Writes, Scripts, second(DELETE), STREAM | SLOW,
+        row("xgroup|destroy", 4, Writes, Linear, Scripts, second(DELETE), STREAM | SLOW,
             |words| on_group(words, |_| Ok(GroupAct::Destroy))),
         &["DESTROY <key> <group>", "    Remove a group."],
     ),
     subcommand(
-        row("xgroup|setid", -5, Writes, Scripts, second(UPDATE), STREAM | SLOW,
+        row("xgroup|setid", -5, Writes, Constant, Scripts, second(UPDATE), STREAM | SLOW,
             |words| on_group(words, |words| groups::set_id(words, false))),
         &["SETID <key> <group> <id|$> [ENTRIESREAD <n>]", "    Set how far a group has read."],
     ),
@@ -69,17 +74,17 @@ const XGROUP: &[Subcommand] = &[
 #[rustfmt::skip]
 const XINFO: &[Subcommand] = &[
     subcommand(
-        row("xinfo|consumers", 4, ReadsViaLog, Scripts, second(READ), STREAM | SLOW,
+        row("xinfo|consumers", 4, ReadsViaLog, Constant, Scripts, second(READ), STREAM | SLOW,
             |words| on_group(words, |_| Ok(GroupAct::Consumers))),
         &["CONSUMERS <key> <group>", "    List the consumers of a group."],
     ),
     subcommand(
-        row("xinfo|groups", 3, Reads, Scripts, second(READ), STREAM | SLOW,
+        row("xinfo|groups", 3, Reads, Constant, Scripts, second(READ), STREAM | SLOW,
             |words| on(words.next()?, StreamAct::Groups)),
         &["GROUPS <key>", "    List the groups of a stream."],
     ),
     subcommand(
-        row("xinfo|stream", -3, Reads, Scripts, second(READ), STREAM | SLOW,
+        row("xinfo|stream", -3, Reads, Constant, Scripts, second(READ), STREAM | SLOW,
             |words| on(words.next()?, info(words)?)),
         &["STREAM <key> [FULL [COUNT <count>]]", "    Describe a stream."],
     ),
