@@ -25,9 +25,9 @@ use crate::membership::{remove, service_in, service_out};
 use crate::scripts::redis;
 
 /// In the data, too: a server's ring names it. No other test has an address on this part of loopback.
-const ADDRESS: &str = "127.77.0.1:20077";
-/// Both tests are this server.
-static TURN: Mutex<()> = Mutex::new(());
+pub const ADDRESS: &str = "127.77.0.1:20077";
+/// The tests take turns, because they all use `ADDRESS`.
+pub static TURN: Mutex<()> = Mutex::new(());
 /// Beside the data: the cluster's id, and how long each file was whose zeros at the end are left out.
 const CLUSTER: &str = "cluster";
 const LENGTHS: &str = "lengths";
@@ -42,7 +42,7 @@ const TOKEN: &str = "for the rack";
 const SCRIPT: &str = "redis.call('xadd', 's', '1-1', 'f', 'v') redis.call('xgroup', 'create', 's', 'g', 0) \
     redis.call('xreadgroup', 'group', 'g', 'c', 'streams', 's', '>') return redis.call('publish', 'c', 'm')";
 
-fn kept(name: &str) -> PathBuf {
+pub fn kept(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/formats").join(name)
 }
 
@@ -61,7 +61,7 @@ fn files(root: &Path, below: &Path) -> Vec<PathBuf> {
 }
 
 /// Copies `data` without the zeros at the end of files, which would be megabytes.
-fn keep(server: &Server, cluster: &str, to: &Path) {
+pub fn keep(server: &Server, cluster: &str, to: &Path) {
     let data = server.directory.join(layout::DATA_DIR);
     let mut lengths = String::new();
     for path in files(&data, Path::new("")) {
@@ -84,7 +84,7 @@ fn keep(server: &Server, cluster: &str, to: &Path) {
 }
 
 /// A server with a copy of the kept data, not started.
-fn server_of(kept: &Path) -> Lab {
+pub fn server_of(kept: &Path) -> Lab {
     let read = |name: &str| fs::read_to_string(kept.join(name)).expect("kept");
     let cluster = read(CLUSTER).trim().parse().expect("an id");
     let node = read(layout::IDENTITY).trim().parse().expect("an id");
@@ -104,7 +104,7 @@ fn server_of(kept: &Path) -> Lab {
     lab
 }
 
-fn formats_of(server: &Server) -> DiskFormats {
+pub fn formats_of(server: &Server) -> DiskFormats {
     let status = server.try_node_status().expect("it answers");
     status.program.and_then(|program| program.disk).expect("a server says it")
 }

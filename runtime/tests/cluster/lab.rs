@@ -272,10 +272,15 @@ fn config(
     }
 }
 
+/// The daemon under test. `DKC_TEST_DAEMON` names the daemon of another release, to keep a directory of it.
+fn daemon() -> String {
+    std::env::var("DKC_TEST_DAEMON").unwrap_or_else(|_| env!("CARGO_BIN_EXE_dkcd").to_owned())
+}
+
 impl Server {
     /// Runs `dkcd WORDS --dir DIR` to its end: exit status, and what it said (errors where there are some).
     pub fn dkcd(&self, words: &[&str]) -> (i32, String) {
-        let output = Command::new(env!("CARGO_BIN_EXE_dkcd"))
+        let output = Command::new(daemon())
             .arg(words[0])
             .arg("--dir")
             .arg(&self.directory)
@@ -298,8 +303,8 @@ impl Server {
             .append(true)
             .open(self.directory.join("out.log"))
             .expect("a log");
-        let words = words.iter().chain(&[env!("CARGO_BIN_EXE_dkcd"), "run", "--dir"]);
-        let words: Vec<&str> = words.copied().collect();
+        let daemon = daemon();
+        let words = [words, &[&daemon, "run", "--dir"]].concat();
         let process = Command::new(words[0])
             .args(&words[1..])
             .arg(&self.directory)

@@ -24,11 +24,17 @@ mod partial;
 mod plans;
 mod put_back;
 mod read_any;
+#[cfg(not(feature = "simulation"))]
+mod redis_client;
 mod refusals;
 mod reload;
+#[cfg(not(feature = "simulation"))]
+mod rolling_upgrade;
 mod scripts;
 mod service;
 mod slave;
 mod split;
+#[cfg(not(feature = "simulation"))]
+mod stored_collections;
 mod stranger;
 mod supervision;
