@@ -113,7 +113,16 @@ impl Rows for PacedRows {
     }
 
     fn scan(&self, from: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), StorageError> {
-        self.snapshot.scan(from, &mut |row, value| {
+        self.scan_range(from, &[crate::storage::SYSTEM_KIND], visit)
+    }
+
+    fn scan_range(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), StorageError> {
+        self.snapshot.scan_range(from, to, &mut |row, value| {
             let bytes = self.bytes.get() + row.len() + value.len() + ROW_COST_BYTES;
             self.bytes.set(bytes % STEP_BYTES);
             if bytes >= STEP_BYTES {

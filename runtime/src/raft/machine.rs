@@ -106,6 +106,15 @@ impl Rows for RowsBefore<'_> {
     fn scan(&self, from: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), StorageError> {
         self.look(|store| store.scan(from, visit))
     }
+
+    fn scan_range(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), StorageError> {
+        self.look(|store| store.scan_range(from, to, visit))
+    }
 }
 
 /// The consensus library's handle of a group.

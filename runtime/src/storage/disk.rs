@@ -22,10 +22,10 @@ use super::database::{
     CompactionRules, ENGINE_DIRECTORY, ROWS_KEYSPACE, empties_files, keep_priority, open_database,
     read_catalog, rows_keyspace, write_catalog,
 };
-use super::engine::{Engine, IngestedRow, Ingestion, Sizes, View, Visit};
+use super::engine::{Engine, IngestedRow, Ingestion, Sizes, View, Visit, VisitEntry};
 use super::incarnation::Incarnations;
 use super::merging::{self, Moments, VALUES_DIRECTORY};
-use super::{StorageError, StorageOptions, takeover};
+use super::{StorageError, StorageOptions, entries, takeover};
 
 /// The engine panics on a longer key, also in a read.
 const KEY_MAX_BYTES: usize = u16::MAX as usize;
@@ -88,6 +88,10 @@ impl View for Fjall {
 
     fn scan(&self, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {
         visit_all(self.rows.range::<&[u8], _>(bounds(from, to)), visit)
+    }
+
+    fn scan_entries(&self, from: &[u8], to: &[u8], visit: VisitEntry<'_>) -> Result<(), StorageError> {
+        entries::scan(&self.rows, bounds(from, to), visit).map_err(StorageError::engine("read a row"))
     }
 }
 

@@ -11,12 +11,21 @@ use super::StorageError;
 
 /// Returns whether to continue.
 pub type Visit<'v> = &'v mut dyn FnMut(&[u8], &[u8]) -> bool;
+/// Receives a key with its value, or with `None` for a tombstone or a replaced version. Returns whether to
+/// continue.
+pub type VisitEntry<'v> = &'v mut dyn FnMut(&[u8], Option<&[u8]>) -> bool;
 
 /// Rows to read: the newest of an engine, or those of one moment.
 pub trait View: Send + Sync {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError>;
     /// Rows from `from` up to, without, `to`, in order.
     fn scan(&self, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<(), StorageError>;
+
+    /// Like `scan`, but also reports the dead entries that it steps over, if the engine can show them. A row
+    /// that is ingested during the scan may have its old or its new value.
+    fn scan_entries(&self, from: &[u8], to: &[u8], visit: VisitEntry<'_>) -> Result<(), StorageError> {
+        self.scan(from, to, &mut |key, value| visit(key, Some(value)))
+    }
 }
 
 /// A handle; whoever holds one may read and ingest.

@@ -27,6 +27,8 @@ mod disk;
 #[path = "../simulation/engine.rs"]
 mod disk;
 pub mod engine;
+#[cfg(not(feature = "simulation"))]
+mod entries;
 mod error;
 #[cfg(all(test, not(feature = "simulation")))]
 mod full_disk_tests;

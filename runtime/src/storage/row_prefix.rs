@@ -8,8 +8,8 @@ use std::sync::Arc;
 use dkc_core::ring::SlotId;
 use dkc_core::tablet::rows::{KIND_EXPIRY, KIND_GARBAGE};
 
-use super::engine::{IngestedRow, View, Visit};
-use super::incarnation::{Incarnation, Part, prefix};
+use super::engine::{IngestedRow, View, VisitEntry};
+use super::incarnation::{Incarnation, PREFIX_BYTES, Part};
 use super::position::Position;
 use super::row::{APPLIED_ROW, MEMBERSHIP_ROW, SYSTEM_KIND, encode_applied};
 use super::{StorageError, incarnation};
@@ -97,22 +97,26 @@ impl Home {
         ]
     }
 
-    /// Rows of the engine from `from` on, in order, without the storage's own.
-    pub fn scan(&self, engine: &dyn View, from: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {
-        if self.own.number() == self.slots.number() {
-            return engine.scan(&self.own.key(from), &self.own.key(&[SYSTEM_KIND]), visit);
-        }
+    /// The engine's entries for the rows `from..to`, in order, without the storage's own rows.
+    pub fn scan(
+        &self,
+        engine: &dyn View,
+        from: &[u8],
+        to: &[u8],
+        visit: VisitEntry<'_>,
+    ) -> Result<(), StorageError> {
+        let whole = [Stretch { incarnation: self.own.number(), from: 0, to: SYSTEM_KIND }];
+        let stretches = if self.own.number() == self.slots.number() { &whole[..] } else { &self.stretches() };
         let mut goes_on = true;
-        for Stretch { incarnation, from: first, to } in self.stretches() {
-            if !goes_on || from.first().is_some_and(|kind| *kind >= to) {
-                continue;
+        for stretch in stretches {
+            let (first, end) = ([stretch.from], [stretch.to]);
+            let (from, to) = (from.max(&first), to.min(&end));
+            if goes_on && from < to {
+                engine.scan_entries(&stretch.key(from), &stretch.key(to), &mut |key, value| {
+                    goes_on = visit(&key[PREFIX_BYTES..], value);
+                    goes_on
+                })?;
             }
-            let from = if from.first().is_some_and(|kind| *kind >= first) { from } else { &[first][..] };
-            let key = |row: &[u8]| [&prefix(incarnation)[..], row].concat();
-            engine.scan(&key(from), &key(&[to]), &mut |key, value| {
-                goes_on = visit(key, value);
-                goes_on
-            })?;
         }
         Ok(())
     }

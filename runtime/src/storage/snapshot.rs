@@ -10,7 +10,6 @@ use dkc_core::tablet::{OwnRows, Rows};
 
 use super::StorageError;
 use super::engine::View;
-use super::incarnation::PREFIX_BYTES;
 use super::layer::Layer;
 use super::memtable::Merged;
 use super::position::Position;
@@ -109,40 +108,62 @@ impl Rows for TabletSnapshot {
     }
 
     fn scan(&self, from: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), StorageError> {
+        self.scan_range(from, &[SYSTEM_KIND], visit)
+    }
+
+    fn scan_range(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), StorageError> {
         let rows = Merged::new(&self.inner.layers, Bound::Included(from));
-        scan_merged(&*self.inner.view, &self.inner.home, rows, from, visit)
+        scan_merged(&*self.inner.view, &self.inner.home, rows, (from, to), visit).map(drop)
     }
 }
 
-/// Visits the rows of a group from `from` on: those of the engine, and over them `newer` ones. The storage's
-/// own rows are none.
+/// The entries that one scan has stepped over.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct ScanSteps {
+    /// Rows that the visitor received.
+    pub live: u64,
+    /// Tombstones in the memtable, and the engine's rows that the memtable hides.
+    pub dead_in_memory: u64,
+    /// Tombstones and replaced versions in the engine.
+    pub dead_in_engine: u64,
+}
+
+/// Visits the rows `from..to` of a group: the engine's rows, overlaid with the `newer` ones. Both sources
+/// advance together, one entry at a time, so neither runs ahead of the row at which the visitor stops.
 pub(super) fn scan_merged(
     engine: &dyn View,
     home: &Home,
     newer: Merged<'_>,
-    from: &[u8],
+    (from, to): (&[u8], &[u8]),
     visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
-) -> Result<(), StorageError> {
-    if from.first() == Some(&SYSTEM_KIND) {
-        return Ok(());
-    }
-    let mut newer = newer.peekable();
-    let mut goes_on = true;
-    home.scan(engine, from, &mut |key, value| {
-        let row = &key[PREFIX_BYTES..];
-        while goes_on && let Some((row, value)) = newer.next_if(|(newer, _)| newer[..] < *row) {
-            goes_on = value.as_ref().is_none_or(|value| visit(row, value));
+) -> Result<ScanSteps, StorageError> {
+    let mut newer = newer.take_while(|(row, _)| row[..] < *to).peekable();
+    let (mut steps, mut hidden, mut goes_on) = (ScanSteps::default(), 0, true);
+    let mut step = |row: &[u8], value: Option<&[u8]>| {
+        *(if value.is_some() { &mut steps.live } else { &mut steps.dead_in_memory }) += 1;
+        value.is_none_or(|value| visit(row, value))
+    };
+    home.scan(engine, from, to, &mut |row, value| {
+        let mut is_hidden = false;
+        while goes_on && let Some((newer, value)) = newer.next_if(|(newer, _)| newer[..] <= *row) {
+            is_hidden = newer[..] == *row;
+            goes_on = step(newer, value.as_deref());
         }
-        if goes_on {
-            goes_on = match newer.next_if(|(newer, _)| newer[..] == *row) {
-                Some((_, newer)) => newer.as_ref().is_none_or(|value| visit(row, value)),
-                None => visit(row, value),
-            };
+        match value {
+            None => steps.dead_in_engine += 1,
+            Some(_) if is_hidden => hidden += 1,
+            Some(_) => goes_on = goes_on && step(row, value),
         }
         goes_on
     })?;
     while goes_on && let Some((row, value)) = newer.next() {
-        goes_on = value.as_ref().is_none_or(|value| visit(row, value));
+        goes_on = step(row, value.as_deref());
     }
-    Ok(())
+    steps.dead_in_memory += hidden;
+    Ok(steps)
 }

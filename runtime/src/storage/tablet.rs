@@ -8,6 +8,7 @@
 use parking_lot::{Mutex, RwLockReadGuard, RwLockWriteGuard};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use dkc_core::ids::GroupId;
@@ -20,7 +21,7 @@ use super::engine::View;
 use super::incarnation::Part;
 use super::memtable::{Frozen, Memtables, SplitHere};
 use super::position::Position;
-use super::row::{APPLIED_ROW, MEMBERSHIP_ROW, check_row, decode_applied};
+use super::row::{APPLIED_ROW, MEMBERSHIP_ROW, SYSTEM_KIND, check_row, decode_applied};
 use super::row_prefix::{Home, SharedRows};
 use super::snapshot::{TabletSnapshot, scan_merged};
 use super::split::{Birth, NewTablet};
@@ -39,6 +40,7 @@ struct Inner {
     state: LongRwLock<State>,
     /// Of rows of the engine. Taken after `state`, if both are.
     cache: Mutex<RowCache>,
+    rows_visited: AtomicU64,
 }
 
 struct State {
@@ -69,11 +71,20 @@ impl TabletStore {
         let split = SplitHere::default();
         let state = LongRwLock::new(State { home: Some(home), memtable, position, durable, split });
         let cache = Mutex::new(RowCache::new(shared.row_cache_bytes));
-        Ok(TabletStore { inner: Arc::new(Inner { group, shared, state, cache }) })
+        Ok(TabletStore {
+            inner: Arc::new(Inner { group, shared, state, cache, rows_visited: AtomicU64::new(0) }),
+        })
     }
 
     pub fn group(&self) -> GroupId {
         self.inner.group
+    }
+
+    /// The work of all reads of the newest rows so far: one for each point lookup and each scan, and one for
+    /// each row, tombstone or replaced version that a scan stepped over, in the memtable or in the engine.
+    /// Reads of snapshots are not counted.
+    pub fn rows_visited(&self) -> u64 {
+        self.inner.rows_visited.load(Ordering::Relaxed)
     }
 
     /// Takes rows, applied position and (where given) membership in one step, in memory. A reader of the
@@ -276,6 +287,7 @@ impl TabletStore {
         row: &[u8],
         before_engine: impl FnOnce() -> Result<(), StorageError>,
     ) -> Result<Option<Bytes>, StorageError> {
+        self.inner.rows_visited.fetch_add(1, Ordering::Relaxed);
         let (key, changes) = {
             let state = self.read();
             let home = self.live(&state)?;
@@ -323,9 +335,22 @@ impl Rows for TabletStore {
     }
 
     fn scan(&self, from: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), StorageError> {
+        self.scan_range(from, &[SYSTEM_KIND], visit)
+    }
+
+    fn scan_range(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), StorageError> {
         let state = self.read();
         let home = self.live(&state)?;
         let engine: &dyn View = &*self.inner.shared.engine;
-        scan_merged(engine, home, state.memtable.rows_from(from), from, visit)
+        let steps = scan_merged(engine, home, state.memtable.rows_from(from), (from, to), visit)?;
+        // The seek counts as one.
+        let visited = 1 + steps.live + steps.dead_in_memory + steps.dead_in_engine;
+        self.inner.rows_visited.fetch_add(visited, Ordering::Relaxed);
+        Ok(())
     }
 }

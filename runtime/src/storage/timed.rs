@@ -7,7 +7,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use dkc_core::tablet::Rows;
 
-use super::{StorageError, TabletStore};
+use super::{SYSTEM_KIND, StorageError, TabletStore};
 use crate::blocking::{SHORT, has_threads, leave_runtime};
 
 /// Rows in memory between two looks at the clock.
@@ -66,9 +66,18 @@ impl Rows for TimedRows<'_> {
     }
 
     fn scan(&self, from: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), StorageError> {
+        self.scan_range(from, &[SYSTEM_KIND], visit)
+    }
+
+    fn scan_range(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), StorageError> {
         self.before_engine()?;
         let mut in_time = Ok(());
-        self.store.scan(from, &mut |row, value| {
+        self.store.scan_range(from, to, &mut |row, value| {
             in_time = self.before_row();
             in_time.is_ok() && visit(row, value)
         })?;

@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::rows::{
-    KIND_DATA, ROW_OVERHEAD_BYTES, data_row, peek_modified_ms, peek_record, split_data_row, try_scan,
+    KIND_DATA, ROW_OVERHEAD_BYTES, data_row, peek_modified_ms, peek_record, prefix_end, split_data_row,
+    try_scan_range,
 };
 use super::{Rows, Tablet};
 use crate::ids::Namespace;
@@ -118,10 +119,7 @@ impl Tablet {
         let (mut visited, mut read_bytes, mut is_enough) = (0, 0, false);
         while !is_enough {
             let (from, mut foreign) = (std::mem::take(&mut hand.from).max(prefix.to_vec()), 0);
-            try_scan(&self.own(rows), &from, |row, value| {
-                if !row.starts_with(prefix) {
-                    return Ok(false);
-                }
+            try_scan_range(&self.own(rows), &from, &prefix_end(prefix), |row, value| {
                 is_enough =
                     visited == ROWS_MAX || read_bytes >= READ_MAX_BYTES || victims.bytes >= excess_bytes;
                 if is_enough {

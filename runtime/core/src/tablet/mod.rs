@@ -113,6 +113,17 @@ pub trait Rows {
     fn get(&self, row: &[u8]) -> Result<Option<Bytes>, Self::Error>;
     /// Rows from `from` on, in order, until `visit` answers false.
     fn scan(&self, from: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), Self::Error>;
+
+    /// Like `scan`, but ends before the row `to`. A store overrides this method so that it does not step over
+    /// deleted rows beyond `to`.
+    fn scan_range(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), Self::Error> {
+        self.scan(from, &mut |row, value| row < to && visit(row, value))
+    }
 }
 
 /// Rows to write; `None` removes. In order, no row twice.
@@ -177,7 +188,7 @@ impl Tablet {
             absent_watches: Default::default(),
             published: Vec::new(),
         };
-        rows::try_scan(rows, &[KIND_SYSTEM], |row, value| match row.first() {
+        rows::try_scan_range(rows, &[KIND_SYSTEM], &[KIND_SESSION + 1], |row, value| match row.first() {
             Some(&KIND_SYSTEM) => tablet.load_system(row, &Bytes::copy_from_slice(value)).map(|()| true),
             Some(&KIND_SESSION) => tablet.sessions.load(row, &Bytes::copy_from_slice(value)).map(|()| true),
             _ => Ok(false),

@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 
 use super::Rows;
-use super::rows::{KIND_DATA, KIND_EXPIRY, KIND_GARBAGE};
+use super::rows::{KIND_DATA, KIND_EXPIRY, KIND_GARBAGE, prefix_end};
 use crate::kv::codec::BadBytes;
 use crate::ring::SlotId;
 
@@ -55,27 +55,45 @@ impl<E: From<BadBytes>> Rows for OwnRows<'_, E> {
 
     fn scan(&self, from: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), E> {
         let Some(slots) = &self.slots else { return self.rows.scan(from, visit) };
-        let mut next = Some(from.to_vec());
-        while let Some(from) = next.take() {
-            self.rows.scan(&from, &mut |row, value| {
-                if is_own(row, slots) {
-                    return visit(row, value);
-                }
-                next = beyond(row, slots);
-                // An expiry row of a sibling: the next own one may follow at once.
-                next.is_none() && row.first() == Some(&KIND_EXPIRY)
-            })?;
-        }
-        Ok(())
+        self.scan_own(slots, from, &[u8::MAX], visit)
+    }
+
+    fn scan_range(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), E> {
+        let Some(slots) = &self.slots else { return self.rows.scan_range(from, to, visit) };
+        self.scan_own(slots, from, to, visit)
     }
 }
 
-/// Where the next own row may be behind a sibling's, which is by slot.
-fn beyond(row: &[u8], slots: &RangeInclusive<SlotId>) -> Option<Vec<u8>> {
-    let kind = *row.first()?;
-    let slot = slot_in(row).filter(|_| kind != KIND_EXPIRY)?;
-    let kind = if slot < *slots.start() { kind } else { kind + 1 };
-    (kind <= KIND_GARBAGE).then(|| [&[kind][..], &slots.start().0.to_be_bytes()].concat())
+impl<E: From<BadBytes>> OwnRows<'_, E> {
+    /// Scans each range that can hold own rows separately, so that the rows and tombstones of siblings are not
+    /// visited. Only the expiry rows of siblings are mixed with the tablet's own.
+    fn scan_own(
+        &self,
+        slots: &RangeInclusive<SlotId>,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), E> {
+        let slot_prefix = |kind: u8, slot: &SlotId| [&[kind][..], &slot.0.to_be_bytes()].concat();
+        let by_slot = (KIND_DATA..=KIND_GARBAGE)
+            .map(|kind| (slot_prefix(kind, slots.start()), prefix_end(&slot_prefix(kind, slots.end()))));
+        let mut goes_on = true;
+        for (first, end) in std::iter::once((Vec::new(), vec![KIND_DATA])).chain(by_slot) {
+            let (from, to) = (from.max(&first), to.min(&end));
+            if goes_on && from < to {
+                self.rows.scan_range(from, to, &mut |row, value| {
+                    goes_on = !is_own(row, slots) || visit(row, value);
+                    goes_on
+                })?;
+            }
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]
@@ -116,6 +134,15 @@ mod tests {
             let want: Vec<Vec<u8>> =
                 rows.range(from.to_vec()..).map(|(row, _)| row).filter(is_wanted).cloned().collect();
             assert_eq!(found, want, "{slots:?} from {from:?}");
+            for to in rows.keys() {
+                let mut bounded = Vec::new();
+                own.scan_range(from, to, &mut |row, _| {
+                    bounded.push(row.to_vec());
+                    true
+                })
+                .unwrap();
+                assert!(bounded.iter().eq(want.iter().filter(|row| *row < to)), "{slots:?} to {to:?}");
+            }
             found.len()
         };
         assert_eq!(check(None, &[]), 17);

@@ -3,7 +3,9 @@
 use bytes::Bytes;
 
 use super::head::due_ms;
-use super::rows::{FORMAT_HEAD, KIND_DATA, data_row, decode_record, peek_record, split_data_row, try_scan};
+use super::rows::{
+    FORMAT_HEAD, KIND_DATA, data_row, decode_record, peek_record, prefix_end, split_data_row, try_scan_range,
+};
 use super::{Rows, Tablet};
 use crate::ids::Namespace;
 use crate::kv::{Key, Read, Reply};
@@ -70,13 +72,15 @@ fn scan<R: Rows>(
     if !after.is_empty() {
         from.push(0); // the first row that can stand after the cursor
     }
+    // All keys of a namespace with a tag are in one slot, next to each other.
+    let prefix = match namespace.tag() {
+        Some(_) => data_row(&Key { namespace: namespace.clone(), bytes: Bytes::new() }),
+        None => vec![KIND_DATA],
+    };
     let limit = (limit as usize).clamp(1, SCAN_KEYS_MAX);
     let (mut keys, mut key_bytes, mut visited) = (Vec::new(), 0, 0);
     let (mut last, mut is_more) = (Vec::new(), false);
-    try_scan(rows, &from, |row, value| {
-        if row.first() != Some(&KIND_DATA) {
-            return Ok(false);
-        }
+    try_scan_range(rows, (&from).max(&prefix), &prefix_end(&prefix), |row, value| {
         if keys.len() == limit || visited == SCAN_VISITED_MAX || key_bytes >= SCAN_BYTES_MAX {
             is_more = true;
             return Ok(false);

@@ -10,7 +10,9 @@ use std::collections::BTreeMap;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::apply::ApplyContext;
-use super::rows::{FORMAT, KIND_DATA, RECOUNT_ROW, check_format, peek_record, split_data_row, try_scan};
+use super::rows::{
+    FORMAT, KIND_DATA, RECOUNT_ROW, check_format, peek_record, split_data_row, try_scan_range,
+};
 use super::{Rows, Tablet};
 use crate::ids::Namespace;
 use crate::kv::codec::{BadBytes, Reader};
@@ -108,10 +110,7 @@ fn count_some<R: Rows>(
 ) -> Result<Option<Vec<u8>>, R::Error> {
     let namespaces = &tablet.namespaces;
     let (mut visited, mut bytes, mut next) = (0, 0, None);
-    try_scan(rows, &recount.at, |row, value| {
-        if row.first() != Some(&KIND_DATA) {
-            return Ok(false);
-        }
+    try_scan_range(rows, &recount.at, &[KIND_DATA + 1], |row, value| {
         if visited == RECOUNT_PER_BATCH_MAX || bytes >= RECOUNT_BYTES_MAX {
             next = Some(row.to_vec());
             return Ok(false);

@@ -328,6 +328,29 @@ pub fn try_scan<R: Rows>(
     result.map_err(R::Error::from)
 }
 
+/// Like `try_scan`, but ends before the row `to`.
+pub fn try_scan_range<R: Rows>(
+    rows: &R,
+    from: &[u8],
+    to: &[u8],
+    mut visit: impl FnMut(&[u8], &[u8]) -> Result<bool, BadBytes>,
+) -> Result<(), R::Error> {
+    let mut result = Ok(true);
+    rows.scan_range(from, to, &mut |row, value| {
+        result = visit(row, value);
+        matches!(result, Ok(true))
+    })?;
+    result.map(drop).map_err(R::Error::from)
+}
+
+/// The smallest key that is greater than all rows with this prefix. No row of a tablet has the kind 0xFF.
+pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
+    match prefix.iter().rposition(|byte| *byte < u8::MAX) {
+        Some(last) => [&prefix[..last], &[prefix[last] + 1]].concat(),
+        None => vec![u8::MAX],
+    }
+}
+
 /// One number over all these rows.
 pub fn state_hash<R: Rows>(rows: &R) -> Result<u64, R::Error> {
     let mut hash = xxhash_rust::xxh3::Xxh3::new();

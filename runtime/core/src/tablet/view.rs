@@ -102,10 +102,7 @@ impl<R: Rows> View<'_, R> {
         let changes = self.changes.rows_from(&from);
         let mut changes = changes.take_while(|(row, _)| row.starts_with(prefix)).peekable();
         let mut goes_on = true;
-        self.rows.scan(&from, &mut |row, value| {
-            if !row.starts_with(prefix) {
-                return false;
-            }
+        self.rows.scan_range(&from, &super::rows::prefix_end(prefix), &mut |row, value| {
             while let Some((changed, new)) = changes.next_if(|(changed, _)| changed.as_slice() < row) {
                 if new.as_ref().is_some_and(|new| !visit(&changed[prefix.len()..], new)) {
                     goes_on = false;
