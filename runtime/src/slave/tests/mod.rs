@@ -3,6 +3,8 @@
 
 mod binary;
 mod budget;
+mod cost;
+mod counted;
 mod differential;
 mod extremes;
 mod full;

@@ -18,6 +18,7 @@ use dkc_script::Interpreter;
 use parking_lot::Mutex;
 use tempfile::TempDir;
 
+use super::counted::{Cost, CountedRows};
 use super::{LIMIT, NOW_MS};
 use crate::router::testing::Act;
 use crate::storage::{Storage, StorageOptions, TabletStore};
@@ -42,6 +43,7 @@ struct State {
     entries: u64,
     is_frozen: bool,
     data_changes: u64,
+    cost: Cost,
 }
 
 impl Default for Store {
@@ -84,6 +86,29 @@ impl Store {
         self.state.lock().data_changes
     }
 
+    /// The cost of the commands since the last call. Retries and the slave's requests for settings are left out.
+    pub fn take_cost(&self) -> Cost {
+        std::mem::take(&mut self.state.lock().cost)
+    }
+
+    /// Moves all rows from memory into the engine.
+    pub async fn ingest(&self) {
+        self.storage.ingest().await.unwrap();
+    }
+
+    /// Applies the empty entries with which a leader removes the elements of deleted collections.
+    pub fn remove_garbage(&self) {
+        let (state, now_ms) = (&mut *self.state.lock(), self.now_ms());
+        for (tablet, rows) in state.tablets.values_mut() {
+            while tablet.next_expiry_ms().is_some_and(|at_ms| at_ms <= now_ms) {
+                let (_, changes) =
+                    tablet.apply(rows, &Batch { now_ms, epoch: 1, items: Vec::new() }).unwrap();
+                state.entries += 1;
+                self.commit(rows, changes, state.entries);
+            }
+        }
+    }
+
     fn open(&self, rows: &TabletStore) -> Tablet {
         Tablet::open(rows, self.value_max_bytes, ALL_SLOTS).unwrap()
     }
@@ -97,12 +122,21 @@ impl Store {
             let rows = self.storage.tablet(tablet).unwrap();
             (self.open(&rows), rows)
         });
+        let (counted, mut ignored) = (CountedRows::new(rows), Cost::default());
+        let is_on_settings = request.command.key().is_some_and(|key| key.namespace.is_settings());
+        let cost = if is_on_settings || request.is_retry { &mut ignored } else { &mut state.cost };
         let outcome = match &request.command {
-            Command::Read(read) => Outcome::Reply(tablet.read(rows, read, 1).unwrap().expect("all slots")),
+            Command::Read(read) => {
+                let reply = tablet.read(&counted, read, 1).unwrap().expect("all slots");
+                cost.add_reads(&counted);
+                Outcome::Reply(reply)
+            }
             Command::Write(write) => {
                 let Request { session, sequence, answered_below, is_retry, .. } = *request;
                 let item = Item { session, sequence, answered_below, is_retry, write: write.clone() };
-                let (outcome, changes) = self.apply(tablet, rows, item);
+                let (outcome, changes) = self.apply(tablet, &counted, item);
+                cost.add_reads(&counted);
+                cost.add_writes(&changes);
                 state.data_changes += u64::from(changes_data(rows, &changes));
                 if state.is_frozen {
                     *tablet = self.open(rows);
@@ -126,7 +160,7 @@ impl Store {
         })
     }
 
-    fn apply(&self, tablet: &mut Tablet, rows: &TabletStore, item: Item) -> (Outcome, Changes) {
+    fn apply(&self, tablet: &mut Tablet, rows: &CountedRows<'_>, item: Item) -> (Outcome, Changes) {
         let needs_rehearsal = item.needs_rehearsal();
         let (mut batch, mut large_answer) =
             (Batch { now_ms: self.now_ms(), epoch: 1, items: vec![item] }, None);
