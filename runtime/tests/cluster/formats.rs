@@ -4,8 +4,8 @@
 //! `KEEP=node-9 cargo test -p dkcd --test cluster -- --ignored
 //! keeps_a_directory` made `tests/formats/node-9`: a server's data after writes, a split, a token (from
 //! `node-4` on), a stale record (5), a script with a stream (6), a user and a field that expires (7), a page
-//! of enrolled slaves (8), a planned merge (9), stopped by `kill -9`. A release that changes a format keeps
-//! one more, and leaves these as they are.
+//! of enrolled slaves (8), a planned merge (9), collections as trees (10), stopped by `kill -9`. A release
+//! that changes a format keeps one more, and leaves these as they are.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -214,6 +214,7 @@ fn a_directory_of_each_landed_format_starts_and_has_what_was_written() {
         ("node-7", DiskFormats { state: 6, log: 1, meta: 4 }, vec![TOKEN]),
         ("node-8", DiskFormats { state: 6, log: 1, meta: 5 }, vec![TOKEN, "test", "test"]),
         ("node-9", DiskFormats { state: 6, log: 1, meta: 6 }, vec![TOKEN, "test", "test"]),
+        ("node-10", DiskFormats { state: 7, log: 1, meta: 6 }, vec![TOKEN, "test", "test"]),
     ];
     for (name, formats, labels) in landed {
         let mut lab = server_of(&kept(name));
@@ -225,7 +226,10 @@ fn a_directory_of_each_landed_format_starts_and_has_what_was_written() {
         for (key, value) in (0..KEYS).map(key) {
             assert_eq!(server.get(&key), Some(value), "{name}: {key}");
         }
-        assert_eq!(formats_of(server), formats, "{name}");
+        // Collections are converted in the background. A directory without them keeps its format.
+        let state = if formats.state >= 5 { 7 } else { formats.state };
+        wait_for("the collections are converted", || formats_of(server).state >= state);
+        assert_eq!(formats_of(server), DiskFormats { state, ..formats }, "{name}");
         let (known, enrolled) = tokens(server);
         assert_eq!(known, labels, "{name}");
         assert_eq!(enrolled, if formats.meta >= 5 { 1030 } else { 0 }, "{name}");
@@ -234,15 +238,18 @@ fn a_directory_of_each_landed_format_starts_and_has_what_was_written() {
         assert!(matches!(server.ask(&ControlRequest::STATUS), ControlReply::Status(_)));
         // What the release before does not know keeps it away from then on.
         assert_eq!(server.ask(&import_stale("old")), ControlReply::Imported { kept: vec![] });
-        assert_eq!(formats_of(server).state, formats.state.max(4), "{name}");
+        assert_eq!(formats_of(server).state, state.max(4), "{name}");
         let (_slave, mut application) = redis(&lab);
+        application.check("PUBLISH c m\r\n", ":0\r\n");
+        assert_eq!(formats_of(server).state, state.max(5), "{name}");
+        application.check("PFADD p a\r\n", ":1\r\n");
+        assert_eq!(formats_of(server).state, state.max(6), "{name}");
         let kept = u8::from(formats.state >= 5);
         application.check("XLEN s\r\nXACK s g 1-1\r\n", &format!(":{kept}\r\n:{kept}\r\n"));
-        assert_eq!(formats_of(server).state, formats.state.max(5), "{name}");
         let want = if formats.state >= 6 { "*1\r\n:9000000000\r\n:1\r\n" } else { "*1\r\n:-2\r\n:0\r\n" };
         application.check("HEXPIRETIME h FIELDS 1 f\r\nACL DELUSER shop\r\n", want);
-        application.check("PFADD p a\r\n", ":1\r\n");
-        assert_eq!(formats_of(server).state, 6, "{name}");
+        application.check("SADD members a\r\n", ":1\r\n");
+        assert_eq!(formats_of(server).state, 7, "{name}");
     }
 }
 
@@ -268,9 +275,9 @@ fn what_a_later_program_has_written_is_refused_and_stays_as_it_is() {
     let catalog = data.join("state/catalog");
     let later = |bytes: &mut Vec<u8>| {
         let text = String::from_utf8(bytes.clone()).expect("text");
-        *bytes = text.replace("dkcd state 3", "dkcd state 7").into_bytes();
+        *bytes = text.replace("dkcd state 3", "dkcd state 8").into_bytes();
     };
-    check(&catalog, &later, "has state format 7, this program knows 6");
+    check(&catalog, &later, "has state format 8, this program knows 7");
     let is_segment = |path: &PathBuf| path.extension().is_some_and(|end| end == "seg");
     let log = data.join("log");
     let segment = files(&log, Path::new("")).into_iter().find(is_segment).expect("a segment");

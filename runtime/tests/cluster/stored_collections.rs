@@ -1,7 +1,8 @@
 //! Directories with large collections of every type. Each opens with this program and gives the answers that
 //! the program that wrote it gave, before and after its collections are converted, and after more writes.
 //!
-//! `collections-6` was written by commit 98922438, which stores each element in a row. To keep another one:
+//! `collections-6` was written by commit 98922438, which stores each element in a row. `collections-7` holds
+//! trees. To keep another directory:
 //!
 //! ```text
 //! KEEP=collections-8 cargo test -p dkcd --test cluster -- --ignored keeps_collections
@@ -239,4 +240,9 @@ fn check(name: &str) {
 #[test]
 fn collections_with_a_row_for_each_element_are_converted_and_give_the_same_answers() {
     check("collections-6");
+}
+
+#[test]
+fn collections_that_were_stored_as_trees_give_the_same_answers() {
+    check("collections-7");
 }
