@@ -17,7 +17,7 @@ use crate::redis_client::Client;
 /// The wire version of the last release that stores each element in a row.
 const EARLIER_WIRE_VERSION: u8 = 9;
 /// Jobs that wait in each collection.
-const BACKLOG: usize = 2_000;
+const BACKLOG: usize = 500;
 /// Jobs that pass through the collections between two steps of the upgrade, at least.
 const JOBS_PER_STEP: usize = 20;
 

@@ -8,6 +8,7 @@ mod counted;
 mod differential;
 mod extremes;
 mod full;
+mod geo;
 mod near;
 mod order;
 mod pairs;

@@ -1,4 +1,4 @@
-//! Places in a sorted set. A search reads the cells around its centre, and no others.
+//! Places in a sorted set. A search reads the cells around its centre, and the short gaps between them.
 
 use bytes::Bytes;
 
@@ -15,6 +15,9 @@ use crate::tablet::apply::ApplyContext;
 use crate::tablet::head::marks::BY_SCORE;
 use crate::tablet::head::{CollectionKind, ordered};
 use crate::tablet::view::View;
+
+/// A search steps over this many members between two cells. For a longer gap, a new seek is cheaper.
+const SKIPPED_MAX: usize = 128;
 
 struct Found {
     member: Bytes,
@@ -96,13 +99,23 @@ impl<R: Rows> View<'_, R> {
         };
         let count = options.count.map_or(usize::MAX, |count| count as usize);
         let (mut all, mut seen) = (Vec::new(), 0);
-        for scores in centre.surroundings(east_m.abs(), north_m.abs()) {
-            self.each(&open, &[BY_SCORE], &ordered(scores.start as f64), &mut |name, _| {
+        let cells = centre.surroundings(east_m.abs(), north_m.abs());
+        let mut cells = cells.iter().map(|scores| scores.start as f64..scores.end as f64).peekable();
+        let mut seek_to = cells.peek().map(|scores| scores.start);
+        while let Some(start) = seek_to.take() {
+            let mut skipped = 0;
+            self.each(&open, &[BY_SCORE], &ordered(start), &mut |name, _| {
                 let Some((score, member)) = name.split_first_chunk() else { return true };
                 let score = unordered(*score);
-                if score >= scores.end as f64 || options.takes_any && all.len() == count {
-                    return false;
+                while cells.next_if(|scores| score >= scores.end).is_some() {}
+                let is_enough = options.takes_any && all.len() == count;
+                let Some(scores) = cells.peek().filter(|_| !is_enough) else { return false };
+                if score < scores.start {
+                    skipped += 1;
+                    seek_to = (skipped > SKIPPED_MAX).then_some(scores.start);
+                    return seek_to.is_none();
                 }
+                skipped = 0;
                 let place = Point::of_score(score);
                 if is_inside(*shape, centre, place) {
                     all.push(Found {

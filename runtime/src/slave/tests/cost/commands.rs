@@ -12,6 +12,8 @@ use super::*;
 const CASES: &str = include_str!("commands.txt");
 const SMALL: usize = 1_000;
 const LARGE: usize = 100_000;
+/// Linear commands run against this size instead of `LARGE`, because each would take seconds there.
+const MEDIUM: usize = 5_000;
 /// The cost of a command that does not depend on the size may grow by this factor, because trees get deeper.
 const GROWTH_MAX: u64 = 3;
 
@@ -188,16 +190,17 @@ fn every_command_that_touches_data_has_a_case() {
 
 #[tokio::test]
 async fn no_command_grows_faster_than_in_redis() {
-    let size = size_from("DKC_COST_ELEMENTS", LARGE);
-    let (mut small, mut large) = (database_of(SMALL).await, database_of(size).await);
+    let large_size = size_from("DKC_COST_ELEMENTS", LARGE);
+    let (mut small, mut medium) = (database_of(SMALL).await, database_of(MEDIUM).await);
+    let mut large = database_of(large_size).await;
     let mut failures = Vec::new();
     for case in Case::all() {
-        // A linear command may exceed the budget of one command, which is tested elsewhere.
-        if case.is_linear() && size > LARGE {
-            continue;
-        }
-        let factor = GROWTH_MAX * if case.is_linear() { (size / SMALL) as u64 } else { 1 };
-        let failure = match (case.run(&mut small, SMALL).await, case.run(&mut large, size).await) {
+        let (larger, size, factor) = if case.is_linear() {
+            (&mut medium, MEDIUM, GROWTH_MAX * (MEDIUM / SMALL) as u64)
+        } else {
+            (&mut large, large_size, GROWTH_MAX)
+        };
+        let failure = match (case.run(&mut small, SMALL).await, case.run(larger, size).await) {
             (Ok(base), Ok(cost)) => {
                 println!("{}: {base} -> {cost}", case.line);
                 excess(base, cost, factor)
