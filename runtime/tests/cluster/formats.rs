@@ -4,8 +4,8 @@
 //! `KEEP=node-9 cargo test -p dkcd --test cluster -- --ignored
 //! keeps_a_directory` made `tests/formats/node-9`: a server's data after writes, a split, a token (from
 //! `node-4` on), a stale record (5), a script with a stream (6), a user and a field that expires (7), a page
-//! of enrolled slaves (8), a planned merge (9), stopped by `kill -9`. A release that changes a format keeps
-//! one more, and leaves these as they are.
+//! of enrolled slaves (8), a planned merge (9), collections as trees (10), stopped by `kill -9`. A release
+//! that changes a format keeps one more, and leaves these as they are.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -25,9 +25,9 @@ use crate::membership::{remove, service_in, service_out};
 use crate::scripts::redis;
 
 /// In the data, too: a server's ring names it. No other test has an address on this part of loopback.
-const ADDRESS: &str = "127.77.0.1:20077";
-/// Both tests are this server.
-static TURN: Mutex<()> = Mutex::new(());
+pub const ADDRESS: &str = "127.77.0.1:20077";
+/// The tests take turns, because they all use `ADDRESS`.
+pub static TURN: Mutex<()> = Mutex::new(());
 /// Beside the data: the cluster's id, and how long each file was whose zeros at the end are left out.
 const CLUSTER: &str = "cluster";
 const LENGTHS: &str = "lengths";
@@ -42,7 +42,7 @@ const TOKEN: &str = "for the rack";
 const SCRIPT: &str = "redis.call('xadd', 's', '1-1', 'f', 'v') redis.call('xgroup', 'create', 's', 'g', 0) \
     redis.call('xreadgroup', 'group', 'g', 'c', 'streams', 's', '>') return redis.call('publish', 'c', 'm')";
 
-fn kept(name: &str) -> PathBuf {
+pub fn kept(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/formats").join(name)
 }
 
@@ -61,7 +61,7 @@ fn files(root: &Path, below: &Path) -> Vec<PathBuf> {
 }
 
 /// Copies `data` without the zeros at the end of files, which would be megabytes.
-fn keep(server: &Server, cluster: &str, to: &Path) {
+pub fn keep(server: &Server, cluster: &str, to: &Path) {
     let data = server.directory.join(layout::DATA_DIR);
     let mut lengths = String::new();
     for path in files(&data, Path::new("")) {
@@ -84,7 +84,7 @@ fn keep(server: &Server, cluster: &str, to: &Path) {
 }
 
 /// A server with a copy of the kept data, not started.
-fn server_of(kept: &Path) -> Lab {
+pub fn server_of(kept: &Path) -> Lab {
     let read = |name: &str| fs::read_to_string(kept.join(name)).expect("kept");
     let cluster = read(CLUSTER).trim().parse().expect("an id");
     let node = read(layout::IDENTITY).trim().parse().expect("an id");
@@ -104,7 +104,7 @@ fn server_of(kept: &Path) -> Lab {
     lab
 }
 
-fn formats_of(server: &Server) -> DiskFormats {
+pub fn formats_of(server: &Server) -> DiskFormats {
     let status = server.try_node_status().expect("it answers");
     status.program.and_then(|program| program.disk).expect("a server says it")
 }
@@ -214,6 +214,7 @@ fn a_directory_of_each_landed_format_starts_and_has_what_was_written() {
         ("node-7", DiskFormats { state: 6, log: 1, meta: 4 }, vec![TOKEN]),
         ("node-8", DiskFormats { state: 6, log: 1, meta: 5 }, vec![TOKEN, "test", "test"]),
         ("node-9", DiskFormats { state: 6, log: 1, meta: 6 }, vec![TOKEN, "test", "test"]),
+        ("node-10", DiskFormats { state: 7, log: 1, meta: 6 }, vec![TOKEN, "test", "test"]),
     ];
     for (name, formats, labels) in landed {
         let mut lab = server_of(&kept(name));
@@ -225,7 +226,10 @@ fn a_directory_of_each_landed_format_starts_and_has_what_was_written() {
         for (key, value) in (0..KEYS).map(key) {
             assert_eq!(server.get(&key), Some(value), "{name}: {key}");
         }
-        assert_eq!(formats_of(server), formats, "{name}");
+        // Collections are converted in the background. A directory without them keeps its format.
+        let state = if formats.state >= 5 { 7 } else { formats.state };
+        wait_for("the collections are converted", || formats_of(server).state >= state);
+        assert_eq!(formats_of(server), DiskFormats { state, ..formats }, "{name}");
         let (known, enrolled) = tokens(server);
         assert_eq!(known, labels, "{name}");
         assert_eq!(enrolled, if formats.meta >= 5 { 1030 } else { 0 }, "{name}");
@@ -234,15 +238,18 @@ fn a_directory_of_each_landed_format_starts_and_has_what_was_written() {
         assert!(matches!(server.ask(&ControlRequest::STATUS), ControlReply::Status(_)));
         // What the release before does not know keeps it away from then on.
         assert_eq!(server.ask(&import_stale("old")), ControlReply::Imported { kept: vec![] });
-        assert_eq!(formats_of(server).state, formats.state.max(4), "{name}");
+        assert_eq!(formats_of(server).state, state.max(4), "{name}");
         let (_slave, mut application) = redis(&lab);
+        application.check("PUBLISH c m\r\n", ":0\r\n");
+        assert_eq!(formats_of(server).state, state.max(5), "{name}");
+        application.check("PFADD p a\r\n", ":1\r\n");
+        assert_eq!(formats_of(server).state, state.max(6), "{name}");
         let kept = u8::from(formats.state >= 5);
         application.check("XLEN s\r\nXACK s g 1-1\r\n", &format!(":{kept}\r\n:{kept}\r\n"));
-        assert_eq!(formats_of(server).state, formats.state.max(5), "{name}");
         let want = if formats.state >= 6 { "*1\r\n:9000000000\r\n:1\r\n" } else { "*1\r\n:-2\r\n:0\r\n" };
         application.check("HEXPIRETIME h FIELDS 1 f\r\nACL DELUSER shop\r\n", want);
-        application.check("PFADD p a\r\n", ":1\r\n");
-        assert_eq!(formats_of(server).state, 6, "{name}");
+        application.check("SADD members a\r\n", ":1\r\n");
+        assert_eq!(formats_of(server).state, 7, "{name}");
     }
 }
 
@@ -268,9 +275,9 @@ fn what_a_later_program_has_written_is_refused_and_stays_as_it_is() {
     let catalog = data.join("state/catalog");
     let later = |bytes: &mut Vec<u8>| {
         let text = String::from_utf8(bytes.clone()).expect("text");
-        *bytes = text.replace("dkcd state 3", "dkcd state 7").into_bytes();
+        *bytes = text.replace("dkcd state 3", "dkcd state 8").into_bytes();
     };
-    check(&catalog, &later, "has state format 7, this program knows 6");
+    check(&catalog, &later, "has state format 8, this program knows 7");
     let is_segment = |path: &PathBuf| path.extension().is_some_and(|end| end == "seg");
     let log = data.join("log");
     let segment = files(&log, Path::new("")).into_iter().find(is_segment).expect("a segment");

@@ -3,9 +3,12 @@
 
 mod binary;
 mod budget;
+mod cost;
+mod counted;
 mod differential;
 mod extremes;
 mod full;
+mod geo;
 mod near;
 mod order;
 mod pairs;
@@ -14,6 +17,7 @@ mod pipelines;
 mod recache;
 mod redis;
 mod redis_fixed;
+mod restore;
 mod scan;
 mod store;
 mod upstream;

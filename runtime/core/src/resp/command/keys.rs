@@ -6,53 +6,58 @@ use super::words::{MILLISECONDS, SECONDS, Words};
 use super::{NOT_AN_INTEGER, Parse, Refused, Request, SYNTAX, on, scans};
 use crate::kv::number::parse_exact;
 use crate::kv::operation::{Act, ExpireCondition, KeyAct, Sort};
-use crate::kv::{Expiry, rdb};
+use crate::kv::{Expiry, RESTORE_MAX_BYTES, rdb};
 
 #[rustfmt::skip]
 pub const ROWS: &[CommandInfo] = &group("generic", [
-    row("copy", -3, Grows, Basic, two(READ, REPLACE), KEYSPACE | SLOW, copy),
-    row("del", -2, Writes, Basic, all(REMOVE, REMOVE), KEYSPACE | SLOW, delete),
-    row("dump", 2, Reads, Basic, one(READ), KEYSPACE | SLOW, |words| on(words.next()?, KeyAct::Dump)),
-    row("exists", -2, Reads, Basic, all(INSPECT, INSPECT), KEYSPACE | FAST, exists),
-    row("expire", -3, Writes, Basic, one(UPDATE), KEYSPACE | FAST, |words| expire(words, SECONDS, false)),
-    row("expireat", -3, Writes, Basic, one(UPDATE), KEYSPACE | FAST, |words| expire(words, SECONDS, true)),
-    row("expiretime", 2, Reads, Basic, one(READ), KEYSPACE | FAST,
+    row("copy", -3, Grows, Linear, Basic, two(READ, REPLACE), KEYSPACE | SLOW, copy),
+    row("del", -2, Writes, Linear, Basic, all(REMOVE, REMOVE), KEYSPACE | SLOW, delete),
+    row("dump", 2, Reads, Linear, Basic, one(READ), KEYSPACE | SLOW, |words| on(words.next()?, KeyAct::Dump)),
+    row("exists", -2, Reads, PerItem, Basic, all(INSPECT, INSPECT), KEYSPACE | FAST, exists),
+    row("expire", -3, Writes, Constant, Basic, one(UPDATE), KEYSPACE | FAST,
+        |words| expire(words, SECONDS, false)),
+    row("expireat", -3, Writes, Constant, Basic, one(UPDATE), KEYSPACE | FAST,
+        |words| expire(words, SECONDS, true)),
+    row("expiretime", 2, Reads, Constant, Basic, one(READ), KEYSPACE | FAST,
         |words| on(words.next()?, KeyAct::ExpiresAt { in_seconds: true })),
-    row("keys", 2, Reads, Settings, NO_KEYS, KEYSPACE | SLOW | DANGEROUS,
+    row("keys", 2, Reads, Linear, Settings, NO_KEYS, KEYSPACE | SLOW | DANGEROUS,
         |words| Ok(Request::Keys { pattern: words.next()? })),
-    row("move", 3, Writes, Basic, one(UPDATE), KEYSPACE | FAST, |_| Err(NO_MOVE.into())),
+    row("move", 3, Writes, Constant, Basic, one(UPDATE), KEYSPACE | FAST, |_| Err(NO_MOVE.into())),
     container("object", second(INSPECT), OBJECT),
-    row("persist", 2, Writes, Basic, one(UPDATE), KEYSPACE | FAST,
+    row("persist", 2, Writes, Constant, Basic, one(UPDATE), KEYSPACE | FAST,
         |words| on(words.next()?, KeyAct::Persist)),
-    row("pexpire", -3, Writes, Basic, one(UPDATE), KEYSPACE | FAST,
+    row("pexpire", -3, Writes, Constant, Basic, one(UPDATE), KEYSPACE | FAST,
         |words| expire(words, MILLISECONDS, false)),
-    row("pexpireat", -3, Writes, Basic, one(UPDATE), KEYSPACE | FAST,
+    row("pexpireat", -3, Writes, Constant, Basic, one(UPDATE), KEYSPACE | FAST,
         |words| expire(words, MILLISECONDS, true)),
-    row("pexpiretime", 2, Reads, Basic, one(READ), KEYSPACE | FAST,
+    row("pexpiretime", 2, Reads, Constant, Basic, one(READ), KEYSPACE | FAST,
         |words| on(words.next()?, KeyAct::ExpiresAt { in_seconds: false })),
-    row("pttl", 2, Reads, Basic, one(READ), KEYSPACE | FAST,
+    row("pttl", 2, Reads, Constant, Basic, one(READ), KEYSPACE | FAST,
         |words| on(words.next()?, KeyAct::Remaining { in_seconds: false })),
-    row("randomkey", 1, Reads, Basic, NO_KEYS, KEYSPACE | SLOW, |_| Ok(Request::RandomKey)),
-    row("rename", 3, Writes, Basic, two(TAKE, REPLACE), KEYSPACE | SLOW, |words| rename(words, false)),
-    row("renamenx", 3, Writes, Basic, two(TAKE, CREATE), KEYSPACE | FAST, |words| rename(words, true)),
-    row("restore", -4, Grows, Settings, one(REPLACE), KEYSPACE | SLOW | DANGEROUS,
+    row("randomkey", 1, Reads, Constant, Basic, NO_KEYS, KEYSPACE | SLOW, |_| Ok(Request::RandomKey)),
+    row("rename", 3, Writes, Constant, Basic, two(TAKE, REPLACE), KEYSPACE | SLOW,
+        |words| rename(words, false)),
+    row("renamenx", 3, Writes, Constant, Basic, two(TAKE, CREATE), KEYSPACE | FAST,
+        |words| rename(words, true)),
+    row("restore", -4, Grows, PerItem, Settings, one(REPLACE), KEYSPACE | SLOW | DANGEROUS,
         |words| on(words.next()?, restore(words)?)),
-    row("scan", -2, Reads, Settings, NO_KEYS, KEYSPACE | SLOW, scans::of_keys),
-    row("sort", -2, Grows, Settings, one_and(READ, REPLACE), SET | ZSET | LIST | SLOW | DANGEROUS,
+    row("scan", -2, Reads, Constant, Settings, NO_KEYS, KEYSPACE | SLOW, scans::of_keys),
+    row("sort", -2, Grows, Linear, Settings, one_and(READ, REPLACE), SET | ZSET | LIST | SLOW | DANGEROUS,
         |words| sort(words, true)),
-    row("sort_ro", -2, Reads, Settings, one(READ), SET | ZSET | LIST | SLOW | DANGEROUS,
+    row("sort_ro", -2, Reads, Linear, Settings, one(READ), SET | ZSET | LIST | SLOW | DANGEROUS,
         |words| sort(words, false)),
-    row("touch", -2, Reads, Basic, all(INSPECT, INSPECT), KEYSPACE | FAST, exists),
-    row("ttl", 2, Reads, Basic, one(READ), KEYSPACE | FAST,
+    row("touch", -2, Reads, PerItem, Basic, all(INSPECT, INSPECT), KEYSPACE | FAST, exists),
+    row("ttl", 2, Reads, Constant, Basic, one(READ), KEYSPACE | FAST,
         |words| on(words.next()?, KeyAct::Remaining { in_seconds: true })),
-    row("type", 2, Reads, Basic, one(INSPECT), KEYSPACE | FAST, |words| on(words.next()?, KeyAct::Type)),
-    row("unlink", -2, Writes, Basic, all(REMOVE, REMOVE), KEYSPACE | FAST, delete),
+    row("type", 2, Reads, Constant, Basic, one(INSPECT), KEYSPACE | FAST,
+        |words| on(words.next()?, KeyAct::Type)),
+    row("unlink", -2, Writes, PerItem, Basic, all(REMOVE, REMOVE), KEYSPACE | FAST, delete),
 ]);
 
 #[rustfmt::skip]
 const OBJECT: &[Subcommand] = &[
     subcommand(
-        row("object|encoding", 3, Reads, Basic, second(INSPECT), KEYSPACE | SLOW,
+        row("object|encoding", 3, Reads, Constant, Basic, second(INSPECT), KEYSPACE | SLOW,
             |words| on(words.next()?, KeyAct::Encoding)),
         &[
             "ENCODING <key>",
@@ -61,7 +66,7 @@ const OBJECT: &[Subcommand] = &[
         ],
     ),
     subcommand(
-        row("object|freq", 3, Reads, Basic, second(INSPECT), KEYSPACE | SLOW,
+        row("object|freq", 3, Reads, Constant, Basic, second(INSPECT), KEYSPACE | SLOW,
             |words| on(words.next()?, KeyAct::Frequency)),
         &[
             "FREQ <key>",
@@ -70,7 +75,7 @@ const OBJECT: &[Subcommand] = &[
         ],
     ),
     subcommand(
-        row("object|idletime", 3, Reads, Basic, second(INSPECT), KEYSPACE | SLOW,
+        row("object|idletime", 3, Reads, Constant, Basic, second(INSPECT), KEYSPACE | SLOW,
             |words| on(words.next()?, KeyAct::IdleTime)),
         &[
             "IDLETIME <key>",
@@ -79,7 +84,7 @@ const OBJECT: &[Subcommand] = &[
         ],
     ),
     subcommand(
-        row("object|refcount", 3, Reads, Basic, second(INSPECT), KEYSPACE | SLOW,
+        row("object|refcount", 3, Reads, Constant, Basic, second(INSPECT), KEYSPACE | SLOW,
             |words| on(words.next()?, KeyAct::References)),
         &[
             "REFCOUNT <key>",
@@ -162,8 +167,13 @@ fn restore(words: &mut Words<'_>) -> Result<KeyAct, Refused> {
         (ms, true) => Expiry::At(ms),
         (ms, false) => Expiry::After(ms),
     };
-    match rdb::decode_any(&payload) {
-        Ok(content) => Ok(KeyAct::Restore { content, expiry, replaces }),
+    match rdb::decode_bounded(&payload) {
+        Ok(Some(content)) => Ok(KeyAct::Restore { content, expiry, replaces }),
+        Ok(None) => Err(format!(
+            "ERR the payload of RESTORE expands to more than {RESTORE_MAX_BYTES} bytes or {} strings and numbers",
+            rdb::RESTORE_ITEMS_MAX
+        )
+        .into()),
         Err(why) if replaces => Err(why.to_string().into()),
         Err(why) => Ok(KeyAct::BadRestore(why.to_string())),
     }
