@@ -28,6 +28,7 @@ mod read;
 mod recount;
 pub mod rehearsal;
 mod removal;
+mod row_queue;
 pub mod rows;
 mod sessions;
 mod split;
@@ -153,6 +154,7 @@ pub struct Tablet {
     expiry_not_before_ms: Option<u64>,
     /// There are elements without a head. It may be said too long: the next empty batch sets it right.
     has_garbage: bool,
+    removal: removal::Progress,
     /// What a program must know to read its rows.
     feature: Feature,
     cursors: cursors::Cursors,
@@ -183,6 +185,7 @@ impl Tablet {
             recount: None,
             expiry_not_before_ms: None,
             has_garbage: false,
+            removal: Default::default(),
             feature: Feature::Basic,
             cursors: Default::default(),
             absent_watches: Default::default(),
@@ -194,8 +197,8 @@ impl Tablet {
             _ => Ok(false),
         })?;
         let own = tablet.own(rows);
-        tablet.expiry_not_before_ms = removal::first_expiry_ms(&own)?;
-        tablet.has_garbage = removal::has_garbage(&own)?;
+        tablet.expiry_not_before_ms = tablet.removal.first_expiry_ms(&own)?;
+        tablet.has_garbage = tablet.removal.has_garbage(&own)?;
         Ok(tablet)
     }
 
@@ -244,6 +247,7 @@ impl Tablet {
         let before = self.state;
         self.published.clear();
         let (outcomes, changes) = self.carry_out(rows, batch)?;
+        self.removal.update(&changes);
         debug_assert_eq!(outcomes.len(), batch.items.len(), "an outcome for each item");
         let is_monotone = before.clock_ms <= self.state.clock_ms
             && before.version <= self.state.version

@@ -2,15 +2,18 @@
 //! flush, found by a sweep over all data rows. Both are bounded, so that no batch holds up its tablet for
 //! long.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
-use super::Rows;
 use super::apply::ApplyContext;
 use super::head::{Head, due_ms, garbage_row, slot_of_row};
+use super::row_queue::RowQueue;
 use super::rows::{
     FORMAT_HEAD, KIND_DATA, KIND_ELEMENT, KIND_EXPIRY, KIND_GARBAGE, SWEEP_ROW, decode_record, encode_sweep,
-    expiry_row, peek_record, split_data_row, split_expiry_row, try_scan,
+    expiry_row, peek_record, prefix_end, split_data_row, split_expiry_row, try_scan_range,
 };
+use super::{Changes, Rows};
 use crate::kv::Feature;
 use crate::kv::codec::BadBytes;
 
@@ -23,16 +26,42 @@ pub const GARBAGE_PER_BATCH_MAX: usize = 2048;
 /// Collections that they may be of.
 const COLLECTIONS_PER_BATCH_MAX: usize = 256;
 
-/// The earliest expiry row.
-pub fn first_expiry_ms<R: Rows>(rows: &R) -> Result<Option<u64>, R::Error> {
-    let mut first = None;
-    try_scan(rows, &[KIND_EXPIRY], |row, _| {
-        if row.first() == Some(&KIND_EXPIRY) {
-            first = Some(split_expiry_row(row)?.0);
+/// How far removal has come. It is kept in memory only and saves work without changing any result.
+#[derive(Debug)]
+pub struct Progress {
+    expiry: RowQueue,
+    garbage: RowQueue,
+    /// The first remaining element row of each partly removed collection, by its garbage row.
+    next_elements: BTreeMap<Vec<u8>, Vec<u8>>,
+}
+
+impl Default for Progress {
+    fn default() -> Self {
+        Progress {
+            expiry: RowQueue::new(KIND_EXPIRY),
+            garbage: RowQueue::new(KIND_GARBAGE),
+            next_elements: BTreeMap::new(),
         }
-        Ok(false)
-    })?;
-    Ok(first)
+    }
+}
+
+impl Progress {
+    /// The time of the earliest expiry row.
+    pub fn first_expiry_ms<R: Rows>(&mut self, rows: &R) -> Result<Option<u64>, R::Error> {
+        let first = self.expiry.front(rows, 1, |_| true)?.pop();
+        Ok(first.map(|row| split_expiry_row(&row)).transpose()?.map(|(at_ms, _)| at_ms))
+    }
+
+    /// Whether there are elements to remove.
+    pub fn has_garbage<R: Rows>(&mut self, rows: &R) -> Result<bool, R::Error> {
+        Ok(!self.garbage.front(rows, 1, |_| true)?.is_empty())
+    }
+
+    /// Must be called with the changes of every batch.
+    pub fn update(&mut self, changes: &Changes) {
+        self.expiry.update(changes);
+        self.garbage.update(changes);
+    }
 }
 
 /// Removes records whose time has come, the earliest first.
@@ -43,18 +72,16 @@ pub fn remove_expired<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), 
     }
     let mut expired = Vec::new();
     let mut next_ms = None;
-    try_scan(context.rows, &[KIND_EXPIRY], |row, _| {
-        if row.first() != Some(&KIND_EXPIRY) {
-            return Ok(false);
-        }
-        let (at_ms, data_row) = split_expiry_row(row)?;
+    let due_end = prefix_end(&expiry_row(clock_ms, &[KIND_DATA]));
+    let queue = &mut context.tablet.removal.expiry;
+    for row in queue.front(context.rows, EXPIRE_PER_BATCH_MAX + 1, |row| *row >= *due_end)? {
+        let (at_ms, data_row) = split_expiry_row(&row)?;
         if at_ms > clock_ms || expired.len() == EXPIRE_PER_BATCH_MAX {
             next_ms = Some(at_ms);
-            return Ok(false);
+            break;
         }
-        expired.push((row.to_vec(), data_row));
-        Ok(true)
-    })?;
+        expired.push((row, data_row));
+    }
     for (expiry_row, data_row) in expired {
         let (name, key) = split_data_row(&data_row)?;
         let may_have_events = context.tablet.feature >= Feature::Settings;
@@ -123,41 +150,30 @@ fn abandon_elements<R: Rows>(
     Ok(())
 }
 
-/// Whether there are elements to remove.
-pub fn has_garbage<R: Rows>(rows: &R) -> Result<bool, R::Error> {
-    Ok(!first_garbage(rows, 1)?.is_empty())
-}
-
-fn first_garbage<R: Rows>(rows: &R, count: usize) -> Result<Vec<Vec<u8>>, R::Error> {
-    let mut first = Vec::new();
-    rows.scan(&[KIND_GARBAGE], &mut |row, _| {
-        let is_garbage = row[0] == KIND_GARBAGE;
-        first.extend(is_garbage.then(|| row.to_vec()));
-        is_garbage && first.len() < count
-    })?;
-    Ok(first)
-}
-
 /// Removes elements that lost their head before this batch. No command sees them, so releases may differ in
 /// how many.
 pub fn remove_garbage<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), R::Error> {
-    let (all, changes) = (first_garbage(context.rows, COLLECTIONS_PER_BATCH_MAX)?, &mut context.changes);
+    let (progress, changes) = (&mut context.tablet.removal, &mut context.changes);
+    let all = progress.garbage.front(context.rows, COLLECTIONS_PER_BATCH_MAX, |_| false)?;
     context.tablet.has_garbage = changes.rows_from(&[KIND_GARBAGE]).next().is_some();
-    let (mut removed, mut is_more) = (0, false);
+    let (mut removed, mut next) = (0, None);
     context.tablet.has_garbage |= all.len() == COLLECTIONS_PER_BATCH_MAX;
     for garbage in all {
         let prefix = [&[KIND_ELEMENT], &garbage[1..]].concat();
-        context.rows.scan(&prefix, &mut |row, _| {
-            let is_element = row.starts_with(&prefix);
-            is_more = is_element && removed == GARBAGE_PER_BATCH_MAX;
-            if !is_element || is_more {
+        let end = prefix_end(&prefix);
+        // No command writes to a collection without a head, so the rows before this one stay absent.
+        let from = progress.next_elements.remove(&garbage).unwrap_or(prefix);
+        context.rows.scan_range(&from, &end, &mut |row, _| {
+            if removed == GARBAGE_PER_BATCH_MAX {
+                next = Some(row.to_vec());
                 return false;
             }
             changes.insert(row.to_vec(), None);
             removed += 1;
             true
         })?;
-        if is_more {
+        if let Some(next) = next.take() {
+            progress.next_elements.insert(garbage, next);
             context.tablet.has_garbage = true;
             break;
         }
@@ -173,10 +189,7 @@ pub fn sweep<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), R::Error>
     let mut dead = Vec::new();
     let mut visited = 0;
     let mut next = None;
-    try_scan(context.rows, &from, |row, value| {
-        if row.first() != Some(&KIND_DATA) {
-            return Ok(false);
-        }
+    try_scan_range(context.rows, &from, &[KIND_DATA + 1], |row, value| {
         if visited == SWEEP_PER_BATCH_MAX {
             next = Some(row.to_vec());
             return Ok(false);

@@ -133,6 +133,8 @@ impl Tablet {
         }
         self.since_epoch = since_epoch;
         self.is_split = true;
+        // It knows rows that now belong to the child.
+        self.removal = Default::default();
         self.state.epoch = self.state.epoch.max(split.epoch);
         changes.insert(RANGE_ROW.to_vec(), Some(Range { slots: lower, since_epoch }.encode()));
         changes.insert(STATE_ROW.to_vec(), Some(self.state.encode()));

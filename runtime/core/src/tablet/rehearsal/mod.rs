@@ -152,6 +152,7 @@ impl Rehearsal {
             namespaces: tablet.namespaces.clone(),
             sessions: tablet.sessions.copy_for(&batch.items),
             sweep_from: None,
+            removal: Default::default(),
             recount: tablet.recount.clone(),
             published: Vec::new(),
             cursors: Default::default(),
