@@ -510,7 +510,16 @@ impl Machine {
         self.observe(entry, &result)?;
         let membership = matches!(entry.payload, Payload::Membership(_))
             .then(|| codec::encode_stored_membership(&state.membership));
-        self.store.commit(changes, codec::encode_log_id(Some(&entry.log_id)), membership)?;
+        let entry_bytes = match &entry.payload {
+            Payload::Normal(proposal) => Some(proposal.0.len()),
+            Payload::Blank | Payload::Membership(_) => None,
+        };
+        self.store.commit_entry(
+            changes,
+            codec::encode_log_id(Some(&entry.log_id)),
+            membership,
+            entry_bytes,
+        )?;
         Ok(result)
     }
 

@@ -22,7 +22,7 @@ use super::database::{
     CompactionRules, ENGINE_DIRECTORY, ROWS_KEYSPACE, empties_files, keep_priority, open_database,
     read_catalog, rows_keyspace, write_catalog,
 };
-use super::engine::{Engine, IngestedRow, Ingestion, Sizes, View, Visit, VisitEntry};
+use super::engine::{Engine, EntryCounts, IngestedRow, Ingestion, Sizes, View, Visit, VisitEntry};
 use super::incarnation::Incarnations;
 use super::merging::{self, Moments, VALUES_DIRECTORY};
 use super::{StorageError, StorageOptions, entries, takeover};
@@ -183,6 +183,10 @@ impl Engine for Fjall {
         self.moments.note_size(tables_bytes);
         let values_bytes = self.rows.disk_space().saturating_sub(tables_bytes);
         Ok(Sizes { files_bytes: merging::files_bytes(&self.rows)?, tables_bytes, values_bytes })
+    }
+
+    fn entry_counts(&self) -> EntryCounts {
+        EntryCounts { all: self.rows.approximate_len() as u64, tombstones: self.rows.tree.tombstone_count() }
     }
 
     fn is_pinned(&self) -> bool {

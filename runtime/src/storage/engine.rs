@@ -46,6 +46,11 @@ pub trait Engine: View {
     /// Free bytes on the disk.
     fn free_bytes(&self) -> Result<u64, StorageError>;
     fn sizes(&self) -> Result<Sizes, StorageError>;
+    /// An engine that keeps no tombstones need not count.
+    fn entry_counts(&self) -> EntryCounts {
+        EntryCounts::default()
+    }
+
     /// Whether somebody holds a `view`: what was replaced since stays.
     fn is_pinned(&self) -> bool;
     /// Brings rows together with what replaced them, so that the older ones go, and releases what is not
@@ -70,6 +75,14 @@ pub struct Sizes {
     pub tables_bytes: u64,
     /// The files of now that have values apart from their keys, dead ones among them.
     pub values_bytes: u64,
+}
+
+/// The number of entries in the engine's tables.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct EntryCounts {
+    /// Live rows, replaced versions and tombstones.
+    pub all: u64,
+    pub tombstones: u64,
 }
 
 /// A row to ingest; `None` removes it.

@@ -281,6 +281,7 @@ impl Ingesting {
         }
         *self.storage.generation.lock() = None;
         self.storage.shared.budget.thawed();
+        self.storage.shared.dead_entries.note_flush();
         self.storage.shared.reclaiming.lock().ingested();
         self.storage.shared.ingested.notify_one();
         Ok(())

@@ -15,26 +15,78 @@ use bytes::Bytes;
 /// Rows with their values; `None` says that a row was removed.
 #[derive(Debug, Default)]
 pub struct Layer {
-    rows: BTreeMap<Row, Option<Bytes>>,
+    rows: BTreeMap<Row, Entry>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    value: Option<Bytes>,
+    /// The row did not exist when it entered this layer, so removing it needs no tombstone.
+    is_new: bool,
+    is_rewritten: bool,
+}
+
+/// The effect of a write on a layer.
+#[derive(Debug)]
+pub enum WriteEffect {
+    Added,
+    /// Holds the previous value.
+    Replaced(Option<Bytes>),
+    /// The row left the layer without a tombstone. Holds the row and its previous value.
+    Dropped(Row, Option<Bytes>),
 }
 
 /// The rows of a layer from one on, in order.
-pub type LayerRows<'l> = btree_map::Range<'l, Row, Option<Bytes>>;
+pub struct LayerRows<'l>(btree_map::Range<'l, Row, Entry>);
+
+impl<'l> Iterator for LayerRows<'l> {
+    type Item = (&'l Row, &'l Option<Bytes>);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.0.next().map(|(row, entry)| (row, &entry.value))
+    }
+}
 
 impl Layer {
     pub fn get(&self, row: &[u8]) -> Option<&Option<Bytes>> {
-        self.rows.get(&Sought::new(row) as &dyn Ordered)
+        self.rows.get(&Sought::new(row) as &dyn Ordered).map(|entry| &entry.value)
     }
 
-    /// The value that was there before.
-    pub fn insert(&mut self, row: Vec<u8>, value: Option<Bytes>) -> Option<Option<Bytes>> {
-        self.rows.insert(Row::from(row), value)
+    /// Writes a row, or removes it with `None`. If the layer does not have the row, it calls `is_new`, which
+    /// may return true only if the row is absent from the older layers and the engine taken together.
+    pub fn write(
+        &mut self,
+        row: Vec<u8>,
+        value: Option<Bytes>,
+        is_new: impl FnOnce(&[u8]) -> bool,
+    ) -> WriteEffect {
+        match self.rows.entry(Row::from(row)) {
+            btree_map::Entry::Vacant(place) => {
+                let is_new = is_new(place.key());
+                place.insert(Entry { value, is_new, is_rewritten: false });
+                WriteEffect::Added
+            }
+            btree_map::Entry::Occupied(place) if value.is_none() && place.get().is_new => {
+                let (row, entry) = place.remove_entry();
+                WriteEffect::Dropped(row, entry.value)
+            }
+            btree_map::Entry::Occupied(place) => {
+                let entry = place.into_mut();
+                entry.is_rewritten = true;
+                WriteEffect::Replaced(std::mem::replace(&mut entry.value, value))
+            }
+        }
     }
 
     pub fn rows_from(&self, from: Bound<&[u8]>) -> LayerRows<'_> {
         let sought = from.map(Sought::new);
         let from = sought.as_ref().map(|sought| sought as &dyn Ordered);
-        self.rows.range::<dyn Ordered, _>((from, Bound::Unbounded))
+        LayerRows(self.rows.range::<dyn Ordered, _>((from, Bound::Unbounded)))
+    }
+
+    /// The live rows that were written more than once in this layer.
+    pub fn rewritten_rows(&self) -> impl Iterator<Item = &Row> {
+        self.rows.iter().filter(|(_, entry)| entry.is_rewritten && entry.value.is_some()).map(|(row, _)| row)
     }
 
     pub fn is_empty(&self) -> bool {
@@ -44,7 +96,9 @@ impl Layer {
 
 impl<'r> FromIterator<(&'r Row, &'r Option<Bytes>)> for Layer {
     fn from_iter<I: IntoIterator<Item = (&'r Row, &'r Option<Bytes>)>>(rows: I) -> Layer {
-        Layer { rows: rows.into_iter().map(|(row, value)| (row.clone(), value.clone())).collect() }
+        let entry =
+            |value: &Option<Bytes>| Entry { value: value.clone(), is_new: false, is_rewritten: false };
+        Layer { rows: rows.into_iter().map(|(row, value)| (row.clone(), entry(value))).collect() }
     }
 }
 
@@ -193,7 +247,12 @@ mod tests {
             let (mut layer, mut model) = (Layer::default(), Changes::new());
             for (row, value) in rows {
                 let value = value.map(|byte| Bytes::from(vec![byte]));
-                prop_assert_eq!(layer.insert(row.clone(), value.clone()), model.insert(row, value));
+                let before = match layer.write(row.clone(), value.clone(), |_| false) {
+                    WriteEffect::Added => None,
+                    WriteEffect::Replaced(before) => Some(before),
+                    WriteEffect::Dropped(..) => panic!("the row may need its tombstone"),
+                };
+                prop_assert_eq!(before, model.insert(row, value));
             }
             for sought in model.keys().cloned().chain(sought) {
                 prop_assert_eq!(layer.get(&sought), model.get(&sought));

@@ -2,7 +2,8 @@
 //! grows until it is frozen; a frozen one stays readable here until the engine has ingested it.
 //!
 //! *Invariant (D5):* a frozen generation has the rows and the position of one moment between two commits.
-//! *Invariant:* a removed row stays here as a tombstone, or an older value in the engine would reappear.
+//! *Invariant:* a removed row stays here as a tombstone, or an older value in the engine would reappear. The
+//! exception is a row that the cache knew to be absent when it entered the growing layer.
 
 use std::iter::Peekable;
 use std::ops::{Bound, RangeInclusive};
@@ -14,13 +15,17 @@ use dkc_core::mutant::{self, Mutant};
 use dkc_core::ring::SlotId;
 use dkc_core::tablet::Changes;
 
-use super::layer::{Layer, LayerRows, Row};
+use super::cache::RowCache;
+use super::layer::{Layer, LayerRows, Row, WriteEffect};
 use super::position::Position;
 use super::row_prefix::Home;
 use super::split::Birth;
 
 /// What a row takes beside its bytes: its place in the map and the heads of two allocations.
 const ROW_OVERHEAD_BYTES: usize = 128;
+/// Replay reads a log entry from the disk, but builds the values of its rows by copying memory. A small command
+/// that rewrites a few pages is therefore charged for its entry and its rows, and for this fraction of the pages.
+const VALUE_REPLAY_DIVISOR: usize = 16;
 /// A snapshot seals what has grown so far. More seals than this in one generation are merged into one.
 const SEALED_MAX: usize = 4;
 
@@ -48,6 +53,11 @@ impl Frozen {
     pub fn rows_after(&self, from: Bound<&[u8]>) -> Merged<'_> {
         Merged::new(&self.layers, from)
     }
+
+    /// The rows that were written repeatedly, and so are likely to be read again soon.
+    pub fn rewritten_rows(&self) -> impl Iterator<Item = &Row> {
+        self.layers.iter().flat_map(|layer| layer.rewritten_rows())
+    }
 }
 
 #[derive(Default)]
@@ -64,20 +74,29 @@ pub struct Memtables {
 pub struct Growth {
     /// Memory; a row that is written again takes none.
     pub memory_bytes: i64,
-    /// What has to be applied again after a crash; a row counts each time.
+    /// The cost of applying it again after a crash. A row counts each time it is written.
     pub replay_bytes: u64,
 }
 
 impl Memtables {
-    pub fn commit(&mut self, changes: Changes) -> Growth {
-        let mut growth = Growth::default();
+    /// Takes the changes and keeps the cache consistent with them. `entry_bytes` is the size of the log entry
+    /// that caused them, if it is known.
+    pub fn commit(&mut self, changes: Changes, entry_bytes: Option<usize>, cache: &mut RowCache) -> Growth {
+        let mut growth = Growth { memory_bytes: 0, replay_bytes: entry_bytes.unwrap_or(0) as u64 };
+        let divisor = if entry_bytes.is_some() { VALUE_REPLAY_DIVISOR } else { 1 };
+        cache.begin_commit();
         for (row, value) in changes {
             let row_bytes = row.len() + ROW_OVERHEAD_BYTES;
             let value_bytes = size_of_value(&value);
-            growth.replay_bytes += (row_bytes + value_bytes) as u64;
-            growth.memory_bytes += match self.growing.insert(row, value) {
-                Some(before) => value_bytes as i64 - size_of_value(&before) as i64,
-                None => (row_bytes + value_bytes) as i64,
+            growth.replay_bytes += (row_bytes + value_bytes / divisor) as u64;
+            // A row that is already in the growing layer cannot be in the cache.
+            growth.memory_bytes += match self.growing.write(row, value, |row| cache.invalidate(row)) {
+                WriteEffect::Added => (row_bytes + value_bytes) as i64,
+                WriteEffect::Replaced(before) => value_bytes as i64 - size_of_value(&before) as i64,
+                WriteEffect::Dropped(row, before) => {
+                    cache.keep(&row, None);
+                    -((row_bytes + size_of_value(&before)) as i64)
+                }
             };
         }
         self.growing_bytes = self.growing_bytes.saturating_add_signed(growth.memory_bytes);
@@ -89,6 +108,13 @@ impl Memtables {
         let older = self.sealed.iter().chain(self.frozen.iter().flat_map(|frozen| &frozen.layers));
         let found = self.growing.get(row).or_else(|| older.into_iter().find_map(|layer| layer.get(row)));
         found.cloned()
+    }
+
+    /// The value of a row in the frozen generation, unless the row was written again since.
+    pub fn get_if_frozen(&self, row: &[u8]) -> Option<&Option<Bytes>> {
+        let mut newer = std::iter::once(&self.growing).chain(self.sealed.iter().map(Arc::as_ref));
+        let frozen = self.frozen.as_ref().filter(|_| newer.all(|layer| layer.get(row).is_none()))?;
+        frozen.layers.iter().find_map(|layer| layer.get(row))
     }
 
     /// All rows that are here from `from` on, in order.

@@ -21,6 +21,7 @@ mod cache;
 pub mod catalog;
 #[cfg(not(feature = "simulation"))]
 mod database;
+mod dead_entries;
 #[cfg(not(feature = "simulation"))]
 mod disk;
 #[cfg(feature = "simulation")]
@@ -32,6 +33,8 @@ mod entries;
 mod error;
 #[cfg(all(test, not(feature = "simulation")))]
 mod full_disk_tests;
+#[cfg(all(test, not(feature = "simulation")))]
+mod history_tests;
 pub mod incarnation;
 mod ingest;
 mod install;
@@ -70,7 +73,9 @@ use parking_lot::Mutex;
 
 use crate::blocking::{LongMutex, in_place};
 use budget::Budget;
+use cache::NodeCache;
 use catalog::{Catalog, CatalogEntry};
+use dead_entries::DeadEntries;
 use engine::Engine;
 use incarnation::{Incarnation, Incarnations, Part};
 use ingest::Generation;
@@ -96,7 +101,7 @@ const REPLAY_PER_GENERATION: u64 = 2;
 pub struct StorageOptions {
     /// Memory for blocks of tables.
     pub cache_bytes: u64,
-    /// Memory for single rows of tables that were looked up, of each group.
+    /// Memory for the row cache. All groups share it, and a single group may use all of it.
     pub group_row_cache_bytes: u64,
     /// Memory for rows that are not ingested yet: two generations.
     pub memtable_bytes: u64,
@@ -107,7 +112,7 @@ const GENERATION_PART: u64 = if cfg!(feature = "simulation") { 1 << 14 } else { 
 
 impl Default for StorageOptions {
     fn default() -> Self {
-        StorageOptions { cache_bytes: 16 << 20, group_row_cache_bytes: 1 << 20, memtable_bytes: 64 << 20 }
+        StorageOptions { cache_bytes: 16 << 20, group_row_cache_bytes: 16 << 20, memtable_bytes: 64 << 20 }
     }
 }
 
@@ -126,7 +131,8 @@ struct Shared {
     catalog: LongMutex<Catalog>,
     incarnations: Arc<Incarnations>,
     budget: Budget,
-    row_cache_bytes: u64,
+    row_cache: Arc<NodeCache>,
+    dead_entries: DeadEntries,
     /// Tablets that come of splits, until their beginning is durable.
     being_born: Mutex<BTreeSet<GroupId>>,
     /// Counts those that have been born.
@@ -168,7 +174,8 @@ impl Storage {
             catalog: LongMutex::new(catalog),
             incarnations,
             budget: Budget::new(generation_bytes, generation_bytes * REPLAY_PER_GENERATION),
-            row_cache_bytes: options.group_row_cache_bytes,
+            row_cache: NodeCache::new(options.group_row_cache_bytes),
+            dead_entries: DeadEntries::default(),
             being_born: Mutex::default(),
             born: tokio::sync::watch::channel(0).0,
             turn: Arc::default(),
@@ -254,7 +261,7 @@ impl Storage {
         self.shared.budget.wait_until_full().await;
     }
 
-    /// Returns when rows have been ingested since the last call.
+    /// Returns when rows have been ingested since the last call, or when scans have met many dead entries.
     pub async fn wait_until_ingested(&self) {
         self.shared.ingested.notified().await;
     }

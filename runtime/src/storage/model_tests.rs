@@ -30,7 +30,8 @@ enum Step {
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     let length = prop_oneof![8 => 1_u16..60, 1 => 4_090_u16..6_000];
-    let change = (any::<u8>(), prop::option::weighted(0.7, length));
+    // Some rows are written often, so that they are also created and removed within one generation.
+    let change = (prop_oneof![any::<u8>(), 0..8_u8], prop::option::weighted(0.7, length));
     let tablet = 0..TABLETS;
     let step = prop_oneof![
         10 => (tablet.clone(), prop::collection::vec(change, 0..12)).prop_map(|(t, c)| Step::Commit(t, c)),
@@ -182,6 +183,16 @@ impl World {
             let want = known.states.last().unwrap();
             assert_eq!(number(known.store.applied()), known.states.len() - 1);
             assert_eq!(rows_of(&known.store), *want);
+            for (from, to) in [([1, 0], [1, 7]), ([1, 5], [1, 130]), ([1, 9], [1, 9]), ([1, 200], [1, 3])] {
+                let mut found = Vec::new();
+                let mut visit = |row: &[u8], value: &[u8]| {
+                    found.push((row.to_vec(), Bytes::copy_from_slice(value)));
+                    found.len() < 10
+                };
+                known.store.scan_range(&from, &to, &mut visit).unwrap();
+                let range = want.iter().filter(|(row, _)| (&from[..]..&to[..]).contains(&&row[..]));
+                assert!(found.iter().map(|(row, value)| (row, value)).eq(range.take(10)));
+            }
             for row in 0..=u8::MAX {
                 let row = [1, row];
                 assert_eq!(known.store.get(&row).unwrap(), want.get(&row[..]).cloned());

@@ -3,7 +3,7 @@
 //! dead. For a small state both come late, and with random writes such a file keeps some living values for
 //! ten rounds over all keys. So when the files have grown to a multiple of what lives, the tables are merged;
 //! and if that does not do, the living values move into new files, a stretch of keys at a time, until it does
-//! (`moving`).
+//! (`moving`). Tables are also merged when they hold many tombstones (`dead_entries`).
 //!
 //! *Invariant:* one short task at a time, with pauses between them; none while an older moment is read, whose
 //! files would stay anyway, and none on a disk that has no room for it.
@@ -135,7 +135,8 @@ struct Chosen {
 }
 
 impl Storage {
-    /// Does one task, if the files have grown too far beyond what lives. For one caller.
+    /// Does one task, if the files have grown too far beyond what lives or hold too many tombstones. For one
+    /// caller.
     pub async fn reclaim(&self, live_bytes: u64) -> Result<Reclaimed, StorageError> {
         let mut turn = None;
         loop {
@@ -144,7 +145,9 @@ impl Storage {
                 if !has_turn {
                     storage.compact_early()?;
                 }
-                storage.choose(live_bytes)
+                storage
+                    .choose(live_bytes)?
+                    .map_or_else(|| storage.choose_for_scans(), |chosen| Ok(Some(chosen)))
             });
             // An error means that the runtime is shutting down.
             let Ok(chosen) = choosing.await else { return Ok(Reclaimed::Enough) };
@@ -173,10 +176,13 @@ impl Storage {
     }
 
     async fn merge(&self, turn: Option<Turn>, is_awaited: bool) -> Result<(), StorageError> {
-        let engine = self.shared.engine.clone();
+        let shared = self.shared.clone();
         let merging = crate::task::spawn_blocking(move || {
             let _turn = turn;
-            engine.merge(is_awaited)
+            let before = shared.engine.entry_counts();
+            shared.engine.merge(is_awaited)?;
+            shared.dead_entries.note_merge(before, shared.engine.entry_counts());
+            Ok::<(), StorageError>(())
         });
         merging.await.unwrap_or(Ok(()))?;
         self.shared.reclaiming.lock().moved_bytes = None;
@@ -198,6 +204,19 @@ impl Storage {
     fn compact_early(&self) -> Result<(), StorageError> {
         let has_room = self.free_bytes()? >= self.reclaim_room_bytes() + ROOM_KEPT_BYTES;
         if has_room { self.shared.engine.compact_early() } else { Ok(()) }
+    }
+
+    /// A merge that frees little space, but removes dead entries from the way of scans.
+    fn choose_for_scans(&self) -> Result<Option<Chosen>, StorageError> {
+        let engine = &self.shared.engine;
+        let is_due = self.shared.dead_entries.is_merge_due(engine.entry_counts())
+            && !engine.is_pinned()
+            && engine.free_bytes()? >= self.reclaim_room_bytes() + ROOM_KEPT_BYTES;
+        Ok(if is_due {
+            Some(Chosen { task: Task::Merge, sizes: self.sizes()?, is_urgent: false })
+        } else {
+            None
+        })
     }
 
     fn choose(&self, live_bytes: u64) -> Result<Option<Chosen>, StorageError> {

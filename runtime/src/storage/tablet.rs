@@ -70,7 +70,7 @@ impl TabletStore {
         let memtable = Memtables::default();
         let split = SplitHere::default();
         let state = LongRwLock::new(State { home: Some(home), memtable, position, durable, split });
-        let cache = Mutex::new(RowCache::new(shared.row_cache_bytes));
+        let cache = Mutex::new(RowCache::new(shared.row_cache.clone()));
         Ok(TabletStore {
             inner: Arc::new(Inner { group, shared, state, cache, rows_visited: AtomicU64::new(0) }),
         })
@@ -95,10 +95,22 @@ impl TabletStore {
         applied: Bytes,
         membership: Option<Bytes>,
     ) -> Result<(), StorageError> {
+        self.commit_entry(changes, applied, membership, None)
+    }
+
+    /// Like `commit`. If the size of the log entry is given, the replay budget is charged for the entry and only
+    /// for a fraction of the values that it writes.
+    pub fn commit_entry(
+        &self,
+        changes: Changes,
+        applied: Bytes,
+        membership: Option<Bytes>,
+        entry_bytes: Option<usize>,
+    ) -> Result<(), StorageError> {
         changes.iter().try_for_each(|(row, value)| check_row(row, value.as_ref()))?;
         let mut state = self.write();
         self.live(&state)?;
-        self.take(&mut state, changes, applied, membership);
+        self.take(&mut state, changes, applied, membership, entry_bytes);
         Ok(())
     }
 
@@ -118,15 +130,21 @@ impl TabletStore {
             state.split.births.extend(born);
         }
         state.split.narrowed_to = Some(slots);
-        self.take(&mut state, changes, applied, None);
+        self.take(&mut state, changes, applied, None, None);
         drop(state);
         self.inner.shared.budget.hurry();
         Ok(())
     }
 
-    fn take(&self, state: &mut State, changes: Changes, applied: Bytes, membership: Option<Bytes>) {
-        self.inner.cache.lock().committed(&changes);
-        let growth = state.memtable.commit(changes);
+    fn take(
+        &self,
+        state: &mut State,
+        changes: Changes,
+        applied: Bytes,
+        membership: Option<Bytes>,
+        entry_bytes: Option<usize>,
+    ) {
+        let growth = state.memtable.commit(changes, entry_bytes, &mut self.inner.cache.lock());
         state.position.commits += 1;
         state.position.applied = Some(applied);
         state.position.membership = membership.or(state.position.membership.take());
@@ -244,8 +262,15 @@ impl TabletStore {
         Some((state.memtable.freeze(self.inner.group, home, position, split), bytes))
     }
 
-    /// The engine has what was frozen.
+    /// Drops a frozen generation that the engine has. Its busy rows move into the cache.
     pub(super) fn thaw(&self, frozen: &Arc<Frozen>) {
+        for row in frozen.rewritten_rows() {
+            // The lock is taken for each row, so that commits go on meanwhile.
+            let state = self.read();
+            if let Some(value) = state.memtable.get_if_frozen(row) {
+                self.inner.cache.lock().keep(row, value.as_deref());
+            }
+        }
         self.write().memtable.thaw(frozen);
     }
 
@@ -294,7 +319,7 @@ impl TabletStore {
             if let Some(value) = state.memtable.get(row) {
                 return Ok(value);
             }
-            let mut cache = self.inner.cache.lock();
+            let cache = self.inner.cache.lock();
             match cache.get(row) {
                 Some(value) => return Ok(value),
                 None => (home.key(row), cache.changes()),
@@ -351,6 +376,14 @@ impl Rows for TabletStore {
         // The seek counts as one.
         let visited = 1 + steps.live + steps.dead_in_memory + steps.dead_in_engine;
         self.inner.rows_visited.fetch_add(visited, Ordering::Relaxed);
+        let shared = &self.inner.shared;
+        let cleanup = shared.dead_entries.note_scan(steps);
+        if cleanup.should_flush {
+            shared.budget.hurry();
+        }
+        if cleanup.should_check_merge {
+            shared.ingested.notify_one();
+        }
         Ok(())
     }
 }

@@ -18,8 +18,8 @@ pub struct MemorySplit {
     pub memtable_bytes: u64,
     /// Recently read blocks of tables.
     pub block_cache_bytes: u64,
-    /// Recently looked up rows of tables, for each group.
-    pub group_row_cache_bytes: u64,
+    /// Recently looked up rows of tables, shared by all groups.
+    pub row_cache_bytes: u64,
     /// The end of each group's log, for followers that are a little behind.
     pub group_cache_bytes: u64,
     /// Entries that wait for the log's writer, and writes that wait for an entry.
@@ -38,7 +38,7 @@ impl MemorySplit {
         MemorySplit {
             memtable_bytes: sixteenths(MEMTABLE_SIXTEENTHS),
             block_cache_bytes: sixteenths(BLOCK_CACHE_SIXTEENTHS),
-            group_row_cache_bytes: sixteenths(ROW_CACHE_SIXTEENTHS) / groups,
+            row_cache_bytes: sixteenths(ROW_CACHE_SIXTEENTHS),
             group_cache_bytes: (sixteenths(LOG_CACHE_SIXTEENTHS) / groups).max(GROUP_CACHE_BYTES_MIN),
             log_queue_bytes: queue_bytes(parameters),
         }

@@ -93,7 +93,7 @@ impl Disk {
         };
         let storage_options = StorageOptions {
             cache_bytes: split.block_cache_bytes,
-            group_row_cache_bytes: split.group_row_cache_bytes,
+            group_row_cache_bytes: split.row_cache_bytes,
             memtable_bytes: split.memtable_bytes,
         };
         let log = SharedLog::open(&directory.join(layout::RAFT_LOG_DIR), log_options)?;
