@@ -13,7 +13,7 @@ use crate::kv::codec::BadBytes;
 use crate::tablet::Rows;
 use crate::tablet::apply::ApplyContext;
 use crate::tablet::head::{CollectionKind, Contents, Head, marks};
-use crate::tablet::rows::{KIND_DATA, RecordHeader, split_data_row, try_scan};
+use crate::tablet::rows::{KIND_DATA, RecordHeader, split_data_row, try_scan_range};
 
 /// One step looks at this many keys at most.
 const KEYS_PER_STEP: usize = 2048;
@@ -32,10 +32,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     pub fn convert_collections(&mut self) -> Result<(), R::Error> {
         let Some(from) = self.tablet.convert_from.clone() else { return Ok(()) };
         let (mut old_heads, mut visited, mut next) = (Vec::new(), 0, None);
-        try_scan(self.rows, &from, |row, value| {
-            if row.first() != Some(&KIND_DATA) {
-                return Ok(false);
-            }
+        try_scan_range(self.rows, &from, &[KIND_DATA + 1], |row, value| {
             if visited == KEYS_PER_STEP || old_heads.len() == COLLECTIONS_PER_STEP {
                 next = Some(row.to_vec());
                 return Ok(false);

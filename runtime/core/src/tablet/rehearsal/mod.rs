@@ -153,6 +153,7 @@ impl Rehearsal {
             sessions: tablet.sessions.copy_for(&batch.items),
             sweep_from: None,
             convert_from: tablet.convert_from.clone(),
+            removal: Default::default(),
             recount: tablet.recount.clone(),
             published: Vec::new(),
             cursors: Default::default(),
