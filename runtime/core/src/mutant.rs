@@ -112,11 +112,15 @@ pub enum Mutant {
     RehearsalSkipsWrites,
     /// A write without a session is sent again after it may have arrived.
     RetryWithoutSession,
+    /// The leader puts the last two writes of a run into the log in the wrong order.
+    RunReordered,
+    /// Only the first write of a retried run is looked up in its session, so the others are repeated.
+    RunRepeated,
 }
 
 impl Mutant {
     /// For simulations that put back each of them.
-    pub const ALL: [Mutant; 53] = [
+    pub const ALL: [Mutant; 55] = [
         Mutant::AckBeforeFsync,
         Mutant::VoteNotPersisted,
         Mutant::AppliedOutsideBatch,
@@ -170,6 +174,8 @@ impl Mutant {
         Mutant::DesertedLeaderStays,
         Mutant::RestartWakesNoGroup,
         Mutant::RetryWithoutSession,
+        Mutant::RunReordered,
+        Mutant::RunRepeated,
     ];
 }
 

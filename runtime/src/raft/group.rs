@@ -9,11 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use dkc_core::config::Parameters;
 use dkc_core::ids::{GroupId, Namespace, NodeId};
-use dkc_core::kv::{Feature, NOT_EVERYWHERE};
 use dkc_core::meta::{MetaCommand, MetaReply};
 use dkc_core::mutant::{self, Mutant};
-use dkc_core::ring::SlotId;
-use dkc_core::wire::{Answer, first_version_with};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
 use openraft::impls::EmptyNode;
@@ -36,7 +33,7 @@ use super::log_ends::LogEnds;
 use super::log_store::LogStore;
 use super::machine::{Applier, Machine, Raft, StateMachine};
 use super::promise::Promise;
-use super::propose::{NotProposed, Proposer, Queued, QueuedWrite, propose, size_bytes};
+use super::propose::{NotProposed, Proposer, Queued, propose};
 use super::quotas::Excess;
 use super::rehearser::Rehearser;
 use super::repair_state::RepairState;
@@ -44,6 +41,7 @@ use super::ring_version::RingVersionSource;
 use super::rivals::Rivals;
 use super::shortage::Space;
 use super::skipped::SkippedEntries;
+use super::split_fence::SplitFence;
 use super::transport::{NetworkOfGroup, Transport};
 use super::tuning::{QUEUE_ROOM_MAX, Tuning};
 use super::types::{Applied, LogId, Proposal, Types, Vote};
@@ -135,10 +133,9 @@ pub struct Group {
     /// The term in which this node has last begun to transfer its leadership: in that term it sends no
     /// heartbeats any more.
     pub(super) transferred_in: AtomicU64,
-    /// The first slot of a split that this node has proposed.
-    pub(super) splitting: Mutex<Option<SlotId>>,
+    pub(super) splitting: Arc<SplitFence>,
     pub(super) metrics: MetricsReceiver,
-    writes: mpsc::Sender<Queued>,
+    pub(super) writes: mpsc::Sender<Queued>,
     tasks: Vec<JoinHandle<()>>,
 }
 
@@ -271,6 +268,7 @@ impl Group {
         let hold = Arc::new(Hold::default());
         let overdue = Arc::new(Notify::new());
         let space = Space::default();
+        let splitting = Arc::<SplitFence>::default();
         if id != GroupId::META {
             let ring_version = context.ring_version.clone();
             let (raft, machine) = (raft.clone(), machine.clone());
@@ -294,6 +292,7 @@ impl Group {
                 overdue,
                 latency,
                 rehearser,
+                splitting: splitting.clone(),
             };
             tasks.push(crate::task::spawn(proposer.run(queue)));
         }
@@ -328,7 +327,7 @@ impl Group {
             floor,
             takes_part: context.takes_part.clone(),
             transferred_in: AtomicU64::new(0),
-            splitting: Mutex::default(),
+            splitting,
             metrics,
             writes,
             tasks,
@@ -344,32 +343,6 @@ impl Group {
         self.machine.checksum.release();
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(group = %self.id, %error, "group did not stop cleanly");
-        }
-    }
-
-    /// Queues a write for the next entry; a full queue refuses it at once. An entry reaches every replica, so
-    /// what one of them may not know is refused.
-    pub fn write(&self, write: QueuedWrite) {
-        if let Some(answer) = self.answer_while_stopped() {
-            return write.respond.send(answer);
-        }
-        if write.item.write.has_script() && self.tuning.script_timeout().is_zero() {
-            return write
-                .respond
-                .send(Answer::Refused("scripts are switched off: script_timeout_ms is 0".into()));
-        }
-        let feature = write.item.write.feature();
-        if feature > Feature::Basic && !self.transport.all_speak(first_version_with(feature)) {
-            return write.respond.send(Answer::Refused(NOT_EVERYWHERE.into()));
-        }
-        let queued = self.writes.max_capacity() - self.writes.capacity();
-        let room = self.tuning.room.take(size_bytes(&write.item.write));
-        let Some(room) = room.filter(|_| self.tuning.has_room(queued)) else {
-            return write.respond.send(Answer::Busy);
-        };
-        if let Err(error) = self.writes.try_send(Queued { write, room }) {
-            let (mpsc::error::TrySendError::Full(queued) | mpsc::error::TrySendError::Closed(queued)) = error;
-            queued.write.respond.send(Answer::Busy);
         }
     }
 

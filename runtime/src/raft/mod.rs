@@ -47,6 +47,7 @@ pub mod snapshot;
 pub mod snapshot_receive;
 pub mod snapshot_sends;
 mod space;
+mod split_fence;
 mod splitting;
 mod stopped;
 mod succession;
@@ -56,6 +57,7 @@ mod tuning;
 pub mod types;
 pub mod vote_floor;
 pub mod write_pause;
+mod write_queue;
 
 pub use circle::{Circle, patience};
 pub use group::{Group, GroupContext, GroupError, GroupProgress, Members};

@@ -4,18 +4,23 @@
 //!
 //! *Invariant:* every queued write is answered exactly once, and with a definite result only if that is
 //! certain: `Unknown` whenever the entry may have been appended.
+//! *Invariant:* a run is never divided among entries. An entry applies a prefix of its items, so a write of a
+//! run is never applied before its predecessor.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use dkc_core::ids::NodeId;
 use dkc_core::kv::{Reply, Value, Write};
+use dkc_core::ring::{SlotId, slot_of};
 use dkc_core::tablet::rehearsal::Rehearsed;
 use dkc_core::tablet::{Batch, Item, Outcome};
 use dkc_core::wire::Answer;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader, RaftError};
+use openraft::impls::OneshotResponder;
+use openraft::type_config::TypeConfigExt;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
@@ -28,7 +33,8 @@ use super::queue_room::Room;
 use super::rehearser::Rehearser;
 use super::respond::{Respond, bounded};
 use super::ring_version::RingVersionSource;
-use super::types::{Applied, Proposal, Types};
+use super::split_fence::{Permit, SplitFence};
+use super::types::{Applied, LogId, Proposal, Types};
 use super::write_pause::Hold;
 use crate::clock::grid;
 use crate::histogram::Histogram;
@@ -68,6 +74,37 @@ pub struct QueuedWrite {
 pub struct Queued {
     pub write: QueuedWrite,
     pub room: Room,
+    /// The remaining writes of the run that this write begins.
+    pub followers: Vec<Queued>,
+}
+
+impl Queued {
+    fn all(&self) -> impl Iterator<Item = &Queued> {
+        std::iter::once(self).chain(&self.followers)
+    }
+
+    fn into_all(mut self) -> impl Iterator<Item = Queued> {
+        let followers = std::mem::take(&mut self.followers);
+        std::iter::once(self).chain(followers)
+    }
+
+    /// Gives every write the same answer.
+    pub fn answer_all(self, answer: &Answer) {
+        self.into_all().for_each(|queued| queued.write.respond.send(answer.clone()));
+    }
+
+    /// The lowest and the highest slot of a run on several slots.
+    fn slot_range(&self) -> Option<(SlotId, SlotId)> {
+        self.followers.first()?;
+        let keys = self.all().filter_map(|queued| queued.write.item.write.key());
+        let slots = keys.map(|key| slot_of(&key.namespace, &key.bytes));
+        let range = slots.map(|slot| (slot, slot)).reduce(|all, one| (all.0.min(one.0), all.1.max(one.1)));
+        range.filter(|(lowest, highest)| lowest != highest)
+    }
+}
+
+fn count_writes(waiting: &[Queued]) -> usize {
+    waiting.iter().map(|queued| 1 + queued.followers.len()).sum()
 }
 
 /// The state of a tablet's proposing task.
@@ -82,6 +119,7 @@ pub struct Proposer {
     pub overdue: Arc<Notify>,
     pub latency: Arc<Histogram>,
     pub rehearser: Rehearser,
+    pub splitting: Arc<SplitFence>,
 }
 
 type PendingReplies = Vec<Waiting>;
@@ -117,22 +155,26 @@ impl Proposer {
                 && self.is_something_expired()
             {
                 pace.began();
-                in_flight.push(self.propose(Batch::default(), Vec::new()));
+                in_flight.push(self.propose(Batch::default(), Vec::new(), None));
             }
             if held_until.is_some() && in_flight.is_empty() {
                 self.hold.say_drained();
             }
             let awaits_time = !waiting.is_empty() && self.clock.is_awaited();
-            while held_until.is_none() && !awaits_time && pace.may_begin(waiting.len(), Instant::now()) {
-                let needs_rehearsal = waiting.iter().any(|queued| queued.write.item.needs_rehearsal());
+            while held_until.is_none() && !awaits_time && pace.may_begin(count_writes(&waiting), Instant::now()) {
+                let needs_rehearsal = waiting.iter().flat_map(Queued::all).any(|queued| queued.write.item.needs_rehearsal());
                 if !in_flight.is_empty() && (is_alone || needs_rehearsal) {
+                    break;
+                }
+                let permit = self.fence_runs(&mut waiting);
+                if waiting.is_empty() {
                     break;
                 }
                 is_alone = needs_rehearsal;
                 let (batch, taken) = next_batch(&mut waiting);
                 if !batch.items.is_empty() {
                     pace.began();
-                    in_flight.push(self.propose(batch, taken));
+                    in_flight.push(self.propose(batch, taken, permit));
                 }
             }
             is_alone &= !in_flight.is_empty();
@@ -141,7 +183,7 @@ impl Proposer {
             tokio::select! {
                 biased;
                 Some(answered) = in_flight.next() => {
-                    pace.ended(answered, waiting.len(), Instant::now());
+                    pace.ended(answered, count_writes(&waiting), Instant::now());
                     if answered == 0 && self.machine.next_expiry_ms().is_some_and(|at| at <= self.machine.clock_ms()) {
                         look.reset_after(REMOVAL_PAUSE);
                     }
@@ -154,12 +196,24 @@ impl Proposer {
                 () = self.wait_for_expiry(&mut look), if held_until.is_none() && pace.has_room() && !is_alone => {
                     if self.is_something_expired() {
                         pace.began();
-                        in_flight.push(self.propose(Batch::default(), Vec::new()));
+                        in_flight.push(self.propose(Batch::default(), Vec::new(), None));
                     }
                 }
             }
         }
         while in_flight.next().await.is_some() {}
+    }
+
+    /// Returns the permit that runs on several slots need, and sends back the runs that it does not cover.
+    fn fence_runs(&self, waiting: &mut Vec<Queued>) -> Option<Permit<'_>> {
+        waiting.iter().find_map(Queued::slot_range)?;
+        let permit = self.splitting.permit(&self.machine);
+        let is_covered = |slot| permit.as_ref().is_some_and(|permit| permit.slots.contains(&slot));
+        let is_fenced = |queued: &mut Queued| {
+            queued.slot_range().is_some_and(|(lowest, highest)| !is_covered(lowest) || !is_covered(highest))
+        };
+        waiting.extract_if(.., is_fenced).for_each(|queued| queued.answer_all(&Answer::Busy));
+        permit
     }
 
     async fn wait_for_expiry(&self, look: &mut tokio::time::Interval) {
@@ -175,7 +229,7 @@ impl Proposer {
     }
 
     /// Proposes one entry and replies to every write in it. Returns their number.
-    async fn propose(&self, mut batch: Batch, mut taken: PendingReplies) -> usize {
+    async fn propose(&self, mut batch: Batch, mut taken: PendingReplies, permit: Option<Permit<'_>>) -> usize {
         self.hibernation.touch();
         if !self.clock.is_known() {
             let (count, ring_version) = (taken.len(), self.ring_version.get());
@@ -201,7 +255,8 @@ impl Proposer {
         let deadline =
             taken.iter().map(|waiting| waiting.until).max().unwrap_or_else(|| Instant::now() + TICK_TIMEOUT);
         let entry = Proposal(batch.encode_with_terms(terms));
-        let answers = match propose(&self.raft, entry, deadline).await {
+        let after = permit.as_ref().map(|permit| permit.applied);
+        let answers = match propose_after(&self.raft, entry, deadline, after).await {
             Ok(Applied::Batch(outcomes)) if outcomes.len() == count => {
                 self.latency.record(began.elapsed(), count as u64);
                 // The writes after the last applied one did not fit into the budget. This leader takes them
@@ -240,8 +295,28 @@ impl Proposer {
 /// Proposes to the group that this node leads. While a new leader cannot accept it yet, it is retried
 /// until `until`.
 pub async fn propose(raft: &Raft, proposal: Proposal, until: Instant) -> Result<Applied, NotProposed> {
+    propose_after(raft, proposal, until, None).await
+}
+
+/// The same. If `after` is given, the entry is appended only in the term of that entry.
+async fn propose_after(
+    raft: &Raft,
+    proposal: Proposal,
+    until: Instant,
+    after: Option<LogId>,
+) -> Result<Applied, NotProposed> {
     loop {
-        match raft.client_write(proposal.clone()).await {
+        let written = match after {
+            None => raft.client_write(proposal.clone()).await,
+            Some(after) => {
+                let (sender, written) = Types::oneshot();
+                let responder = OneshotResponder::new(sender);
+                let request = raft.write(proposal.clone()).with_leader(after.leader_id).responder(responder);
+                request.await.map_err(|_| NotProposed::Unknown)?;
+                written.await.map_err(|_| NotProposed::Unknown)?.map_err(RaftError::APIError)
+            }
+        };
+        match written {
             Ok(written) => return Ok(written.data),
             Err(error) => match not_written(&error) {
                 None => return Err(NotProposed::Unknown),
@@ -269,7 +344,8 @@ fn next_batch(waiting: &mut Vec<Queued>) -> (Batch, PendingReplies) {
     let count = fitting(waiting);
     let mut batch = Batch { now_ms: 0, epoch: waiting[0].write.epoch, items: Vec::with_capacity(count + 1) };
     let mut taken = PendingReplies::with_capacity(count);
-    for Queued { write, room } in waiting.drain(..count) {
+    // The writes of a run have the same deadline, so they expire together.
+    for Queued { write, room, .. } in waiting.drain(..count).flat_map(Queued::into_all) {
         if write.until <= now {
             write.respond.send(Answer::Busy);
         } else {
@@ -281,12 +357,14 @@ fn next_batch(waiting: &mut Vec<Queued>) -> (Batch, PendingReplies) {
     (batch, taken)
 }
 
-/// The number of writes that fit into one entry, at least one.
+/// The number of single writes and whole runs that fit into one entry, at least one.
 fn fitting(waiting: &[Queued]) -> usize {
-    let (mut count, mut bytes) = (0, 0);
-    for queued in waiting.iter().take(BATCH_ITEMS_MAX) {
-        bytes += queued.room.bytes;
-        if count > 0 && (bytes > BATCH_BYTES_MAX || queued.write.epoch != waiting[0].write.epoch) {
+    let (mut count, mut items, mut bytes) = (0, 0, 0);
+    for queued in waiting {
+        items += 1 + queued.followers.len();
+        bytes += queued.all().map(|queued| queued.room.bytes).sum::<usize>();
+        let is_too_much = items > BATCH_ITEMS_MAX || bytes > BATCH_BYTES_MAX;
+        if count > 0 && (is_too_much || queued.write.epoch != waiting[0].write.epoch) {
             break;
         }
         count += 1;
@@ -329,7 +407,7 @@ mod tests {
         let until = if is_late { Instant::now() } else { Instant::now() + Duration::from_secs(60) };
         let item = Item { session: 1, sequence, answered_below: 0, is_retry: false, write };
         let (room, respond) = (room_for(&item.write), Respond::nobody());
-        Queued { write: QueuedWrite { item, epoch: 1, until, reply_is_bounded: false, respond }, room }
+        Queued { write: QueuedWrite { item, epoch: 1, until, reply_is_bounded: false, respond }, room, followers: Vec::new() }
     }
 
     fn check(sizes: &[(usize, bool)], want_batches: &[&[u64]]) {
@@ -412,6 +490,15 @@ mod tests {
             })
             .collect();
         assert_eq!(fitting(&waiting), 1);
+    }
+
+    #[test]
+    fn a_run_is_not_divided_among_entries() {
+        let third = BATCH_BYTES_MAX / 3;
+        let run = Queued { followers: vec![write(2, third, false)], ..write(1, third, false) };
+        let mut waiting = vec![write(0, third, false), run, write(3, 10, false)];
+        let mut next = || next_batch(&mut waiting).0.items.iter().map(|item| item.sequence).collect::<Vec<_>>();
+        assert_eq!([next(), next()], [vec![0], vec![1, 2, 3]]);
     }
 
     #[test]

@@ -167,7 +167,7 @@ impl Group {
     /// may have acknowledged writes already. Only the leader that proposed the split can be in this place; a
     /// later one applies it before it reads.
     fn is_splitting(&self, last_slot: SlotId, reads: &[QueuedRead]) -> bool {
-        let Some(first_slot) = *self.splitting.lock() else { return false };
+        let Some(first_slot) = *self.splitting.first_slot.lock() else { return false };
         let concerns = |read: &QueuedRead| match read.read.key() {
             Some(key) => slot_of(&key.namespace, &key.bytes) >= first_slot,
             None => true,
@@ -179,7 +179,7 @@ impl Group {
 
     /// The same for a whole tablet that ends with `last_slot`.
     pub(super) fn awaits_split(&self, last_slot: SlotId) -> bool {
-        self.splitting.lock().is_some_and(|first_slot| last_slot >= first_slot)
+        self.splitting.first_slot.lock().is_some_and(|first_slot| last_slot >= first_slot)
     }
 
     /// A cheap check, so that a node that does not lead reads nothing.

@@ -8,12 +8,15 @@ use std::sync::Arc;
 
 use dkc_core::ids::GroupId;
 use dkc_core::kv::{Reply, Value};
-use dkc_core::wire::{Answer, Kind, REPLY_BOUNDED_MAX_BYTES, encode_answers};
+use dkc_core::wire::{Answer, FRAME_MAX_BYTES, Kind, REPLY_BOUNDED_MAX_BYTES, encode_answers};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::activity::refused;
 use crate::net::{NetError, Sender, TurnOfBulk};
+
+/// The values in the answers to one run, so that they fit into a frame.
+const RUN_ANSWERS_MAX_BYTES: usize = FRAME_MAX_BYTES - 8 * 1024 * 1024;
 
 const READ_FAILED: &str = "the read failed because of a bug in the server; its log has the details";
 
@@ -43,6 +46,8 @@ struct Answers {
     group: GroupId,
     /// `Busy` until there is another one.
     given: Mutex<(Vec<Answer>, usize)>,
+    /// The answers to a run cannot be asked for again, so they wait for room on the connection.
+    is_run: bool,
 }
 
 impl Answers {
@@ -56,6 +61,9 @@ impl Answers {
         let answers = std::mem::take(&mut given.0);
         let bytes: usize = answers.iter().map(value_bytes).sum();
         let has_room = bytes <= REPLY_BOUNDED_MAX_BYTES || self.sender.has_room_for_large();
+        if self.is_run {
+            return self.send_run(answers, has_room);
+        }
         let sent = self.sender.send_with(Kind::Answer, self.id, self.group, |out| {
             if has_room {
                 encode_answers(answers.iter(), out)
@@ -64,6 +72,28 @@ impl Answers {
             }
         });
         report(sent);
+    }
+
+    fn send_run(&self, mut answers: Vec<Answer>, has_room: bool) {
+        let mut left_bytes = RUN_ANSWERS_MAX_BYTES;
+        for answer in &mut answers {
+            match left_bytes.checked_sub(value_bytes(answer)) {
+                Some(left) => left_bytes = left,
+                None => *answer = Answer::Unknown,
+            }
+        }
+        let (sender, id, group) = (self.sender.clone(), self.id, self.group);
+        let send = move |sender: &Sender| {
+            report(sender.send_with(Kind::Answer, id, group, |out| encode_answers(answers.iter(), out)));
+        };
+        if has_room {
+            return send(&sender);
+        }
+        // The connection takes no further requests while it is behind, which bounds these tasks.
+        crate::task::spawn(async move {
+            let _turn = sender.turn_of_bulk().await;
+            send(&sender);
+        });
     }
 }
 
@@ -92,8 +122,17 @@ impl Respond {
 
     /// For so many requests that came in one frame.
     pub fn together(sender: Sender, id: u64, group: GroupId, count: usize) -> impl Iterator<Item = Respond> {
+        Respond::parts(sender, id, group, count, false)
+    }
+
+    /// For so many writes of a run.
+    pub fn run(sender: Sender, id: u64, group: GroupId, count: usize) -> impl Iterator<Item = Respond> {
+        Respond::parts(sender, id, group, count, true)
+    }
+
+    fn parts(sender: Sender, id: u64, group: GroupId, count: usize, is_run: bool) -> impl Iterator<Item = Respond> {
         let given = Mutex::new((vec![Answer::Busy; count], 0));
-        let all = Arc::new(Answers { sender, id, group, given });
+        let all = Arc::new(Answers { sender, id, group, given, is_run });
         (0..count).map(move |index| Respond(Some(Destination::Part { all: all.clone(), index })))
     }
 

@@ -25,14 +25,14 @@ impl Group {
         if (members.is_joint || !are_voters) && !mutant::is_active(Mutant::SplitDuringMove) {
             return Err(failed(format!("its members are {members:?}")));
         }
-        *self.splitting.lock() = Some(split.first_slot);
+        self.splitting.close(split.first_slot).await;
         self.hibernation.touch();
         #[cfg(feature = "simulation")]
         crate::simulation::disk::fill_now_and_then();
         // Without a result it stays as it is: an earlier attempt may be in the log, and the next one will
         // tell.
         match propose(&self.raft, Proposal(split.encode()), Instant::now() + timeout).await {
-            Ok(Applied::Split) => *self.splitting.lock() = None,
+            Ok(Applied::Split) => *self.splitting.first_slot.lock() = None,
             Ok(_) => return Err(failed("its leader has stopped".into())),
             Err(NotProposed::NotLeader(leader)) => return Err(failed(format!("the leader is {leader:?}"))),
             Err(NotProposed::Unknown) => return Err(failed("it may have been proposed".into())),

@@ -1,6 +1,8 @@
 //! One command in flight. The same box is passed from the first attempt through every retry to its reply,
 //! without a task of its own.
 
+mod run;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -18,6 +20,7 @@ use super::session::{Session, TabletState};
 use super::{Call, RouteError, Shared, TOO_SLOW, nearest_replica, relay};
 use crate::activity::refused;
 use crate::net::{Client, ExtensionLimits, Link, NetError, Receive};
+use run::{Followers, LoggedRead};
 
 /// Backoff before the second retry; it doubles up to the maximum.
 const BACKOFF_MIN: Duration = Duration::from_millis(2);
@@ -81,6 +84,9 @@ pub(super) struct InFlight {
     last_error: LastError,
     batch: Arc<ReplyBatch>,
     index: usize,
+    /// Empty unless this command is the head of a run.
+    followers: Followers,
+    logged_read: Option<LoggedRead>,
 }
 
 /// The last error. Formatted only when it is reported: most errors disappear with the next attempt.
@@ -108,6 +114,10 @@ enum Next {
 impl InFlight {
     /// Makes the first attempt.
     pub fn begin(shared: &Arc<Shared>, call: Call, began: Instant, batch: Arc<ReplyBatch>, index: usize) {
+        InFlight::new(shared, call, began, batch, index).send();
+    }
+
+    fn new(shared: &Arc<Shared>, call: Call, began: Instant, batch: Arc<ReplyBatch>, index: usize) -> Box<InFlight> {
         let deadline = began + shared.deadline();
         let request = Request {
             ring_version: RingVersion(0),
@@ -121,7 +131,7 @@ impl InFlight {
             timeout_ms: 0,
             command: call.command,
         };
-        let operation = InFlight {
+        Box::new(InFlight {
             shared: shared.clone(),
             request,
             tablet: call.tablet,
@@ -147,8 +157,9 @@ impl InFlight {
             last_error: LastError::None,
             batch,
             index,
-        };
-        Box::new(operation).send();
+            followers: Followers::default(),
+            logged_read: None,
+        })
     }
 
     /// Sends it to the presumed leader, or schedules a retry.
@@ -208,6 +219,9 @@ impl InFlight {
         match link.current() {
             Ok(client) => {
                 self.track_by(Some(&client));
+                if let count @ 1.. = self.followers_for(&client, &view, route.place.tablet) {
+                    return self.submit_run(&client, group, until, count);
+                }
                 client.submit_held(Kind::Request, group, until, self, |held, out| held.request.encode(out));
             }
             Err(error) => {
@@ -251,8 +265,13 @@ impl InFlight {
         self.request.is_retry = self.is_ambiguous;
         match self.state.replace(state.clone()) {
             None => {
+                self.followers.all.iter_mut().for_each(|follower| follower.state = Some(state.clone()));
                 if self.is_write() && !state.is_crowded(self.began) {
-                    let ticket = state.begin();
+                    let ticket = state.begin_many(1 + self.followers.all.len());
+                    for (follower, sequence) in self.followers.all.iter_mut().zip(ticket.sequence + 1..) {
+                        (follower.request.session, follower.request.sequence) = (ticket.session.id, sequence);
+                        follower.session = Some(ticket.session.clone());
+                    }
                     self.request.session = ticket.session.id;
                     self.request.sequence = ticket.sequence;
                     self.request.answered_below = ticket.answered_below;
@@ -298,6 +317,11 @@ impl InFlight {
                 return Next::Later;
             }
         };
+        self.judge_answer(answer)
+    }
+
+    fn judge_answer(&mut self, answer: Result<Answer, BadBody>) -> Next {
+        let node = self.node;
         if self.relay.is_some() {
             self.judge_relay(&answer);
         }
@@ -342,6 +366,7 @@ impl InFlight {
 
     /// Goes on without a session, as the next writes to this tablet do.
     fn leave_session(&mut self) {
+        self.followers.all.iter_mut().rev().for_each(|follower| follower.leave_session());
         self.state.iter().for_each(|state| state.note_crowded());
         if let Some(session) = self.session.take() {
             session.finish(self.request.sequence);
@@ -448,7 +473,25 @@ impl InFlight {
         self.finish(Err(error));
     }
 
+    fn proceed(self: Box<Self>, next: Next) {
+        match next {
+            Next::Done(outcome) => self.finish(outcome),
+            Next::AtOnce => self.send(),
+            Next::Later => self.later(),
+        }
+    }
+
     fn finish(self: Box<Self>, outcome: Result<Reply, RouteError>) {
+        if self.followers.all.is_empty() && self.logged_read.is_none() {
+            self.complete(outcome)
+        } else {
+            self.finish_head(outcome)
+        }
+    }
+
+    /// Hands the outcome of this one command to the caller.
+    fn complete(&self, outcome: Result<Reply, RouteError>) {
+        let outcome = if self.logged_read.is_some() { self.outcome_of_read(outcome) } else { outcome };
         match outcome {
             Ok(_) | Err(RouteError::NoRoom { .. }) => {}
             Err(RouteError::Refused(_)) => refused("refused by a server"),
@@ -465,7 +508,7 @@ impl InFlight {
             self.shared.cache.iter().for_each(|cache| cache.note_untracked());
         }
         // What a write took away exists nowhere else.
-        let is_kept = self.is_write() && !self.request.reply_is_bounded;
+        let is_kept = self.is_write() && !self.request.reply_is_bounded && self.logged_read.is_none();
         self.batch.complete(self.index, outcome, is_kept);
     }
 
@@ -494,11 +537,11 @@ impl InFlight {
 
 impl Receive for InFlight {
     fn receive(mut self: Box<Self>, answer: Result<Frame, NetError>) {
-        match self.judge(answer) {
-            Next::Done(outcome) => self.finish(outcome),
-            Next::AtOnce => self.send(),
-            Next::Later => self.later(),
+        if self.followers.sent > 0 {
+            return self.receive_run(answer);
         }
+        let next = self.judge(answer);
+        self.proceed(next);
     }
 
     fn extension_limits(&self) -> Option<ExtensionLimits> {
@@ -515,6 +558,9 @@ impl Receive for InFlight {
         // Whether a reply is tracked depends on the attempt, so a cached read takes only the latest reply.
         if !has_time || self.is_cached {
             return None;
+        }
+        if self.followers.sent > 0 {
+            return Some((self.late_replies(), self.deadline));
         }
         Some((Box::new(self.late_reply.get_or_insert_default().clone()), self.deadline))
     }

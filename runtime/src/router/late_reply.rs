@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use dkc_core::wire::{Answer, Frame};
+use dkc_core::wire::{Answer, Frame, decode_answers};
 use parking_lot::Mutex;
 
 use super::RouteError;
@@ -29,5 +29,19 @@ impl Receive for LateReply {
             _ => return,
         };
         self.0.lock().get_or_insert(outcome);
+    }
+}
+
+/// The same for the commands of one attempt of a run, in their order.
+pub(super) struct LateReplies(pub Vec<LateReply>);
+
+impl Receive for LateReplies {
+    fn receive(self: Box<Self>, answer: Result<Frame, NetError>) {
+        let Ok(Ok(answers)) = answer.map(|frame| decode_answers(frame.body)) else { return };
+        for (late, answer) in self.0.iter().zip(answers) {
+            if let Answer::Reply(reply) = answer {
+                late.0.lock().get_or_insert(Ok(reply));
+            }
+        }
     }
 }

@@ -16,6 +16,7 @@ mod in_flight;
 mod late_reply;
 mod latency;
 mod nearest_replica;
+mod placement;
 mod read_batch;
 mod relay;
 mod retry;
@@ -52,6 +53,7 @@ pub use batch::{AdmitValue, Outcome};
 use cached_reads::CacheListener;
 pub use cached_reads::CachedReads;
 use in_flight::InFlight;
+pub(crate) use placement::Placement;
 use relay::Relayed;
 use retry::Retries;
 use routes::{Tablets, View};
@@ -263,6 +265,31 @@ impl Router {
             calls.into_iter().enumerate().for_each(alone)
         }
         batch::all_done(batch)
+    }
+
+    /// Carries out commands on keys in their order, each exactly once. Neighbours in the same tablet share a
+    /// log entry, and reads go through the log too.
+    ///
+    /// When a command is refused, the later ones are not carried out and get the same error. After a timeout
+    /// the remaining commands fail together, and those that take effect nevertheless are a prefix of them.
+    ///
+    /// # Panics
+    ///
+    /// If a read is neither `Read::Get` nor `Read::Operations`.
+    pub fn execute_in_order(
+        &self,
+        commands: Vec<Command>,
+        admit: Option<Arc<dyn AdmitValue>>,
+    ) -> impl Future<Output = Vec<Result<Reply, RouteError>>> + use<> {
+        let batch = ReplyBatch::new(commands.len(), admit);
+        self.shared.operations.fetch_add(commands.len() as u64, Ordering::Relaxed);
+        InFlight::begin_run(&self.shared, commands, &batch);
+        batch::all_done(batch)
+    }
+
+    /// `None` while there is no ring map.
+    pub(crate) fn placement(&self) -> Option<Placement> {
+        self.shared.view().map(Placement)
     }
 
     /// Carries out a command on every tablet, in the order of their ids. Waits for a ring map if there is

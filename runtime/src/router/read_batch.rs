@@ -96,7 +96,7 @@ fn may_go_together(call: &Call) -> bool {
 }
 
 /// The presumed leader, if it is connected and takes such frames.
-fn leader_of(view: &View, route: &Route<'_>) -> Option<(NodeId, Client)> {
+pub(super) fn leader_of(view: &View, route: &Route<'_>) -> Option<(NodeId, Client)> {
     let leader = route.state.leader();
     let link = view.use_link(leader).filter(|link| !relay::is_wanted(link))?;
     let client = link.current().ok()?;

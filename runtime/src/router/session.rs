@@ -92,16 +92,22 @@ impl TabletState {
         self.crowded_at.lock().is_some_and(|at| now < at + Duration::from_millis(KEEP_MIN_MS))
     }
 
-    /// A sequence for a new write. One slow write keeps its session's window open; once the window is as wide
-    /// as the tablet remembers, a new session begins and the old one ends with its last reply.
-    pub fn begin(&self) -> Ticket {
+    #[cfg(test)]
+    fn begin(&self) -> Ticket {
+        self.begin_many(1)
+    }
+
+    /// The first of `count` consecutive sequences for new writes. One slow write keeps its session's window
+    /// open; once the window is as wide as the tablet remembers, a new session begins and the old one ends
+    /// with its last reply.
+    pub fn begin_many(&self, count: usize) -> Ticket {
         let mut session = self.session.lock();
         if session.sequences().is_answered.len() >= WINDOW_MAX {
             *session = Session::new();
         }
         let mut sequences = session.sequences();
         let sequence = sequences.base + sequences.is_answered.len() as u64;
-        sequences.is_answered.push_back(false);
+        sequences.is_answered.extend(std::iter::repeat_n(false, count));
         let answered_below = sequences.base;
         drop(sequences);
         Ticket { session: session.clone(), sequence, answered_below }

@@ -9,7 +9,7 @@ use dkc_core::config::ServerEntry;
 use dkc_core::ids::{GroupId, MemberNo, NodeAddress, NodeId, NodeUuid, RingVersion, TabletId};
 use dkc_core::ring::{ActionProgress, InRing, MemberAction, Node, RingMap, TabletPlace, tablet_ranges};
 use dkc_core::wire::{
-    Answer, Certified, Frame, Kind, Progress, ReadAny, Reads, Relay, Request, decode_ring_watch,
+    Answer, Certified, Frame, Kind, Progress, ReadAny, Reads, Relay, Request, Run, decode_ring_watch,
     encode_answers, encode_invalidate,
 };
 use parking_lot::Mutex;
@@ -232,7 +232,7 @@ async fn serve(
                         return;
                     }
                 }
-                Kind::Reads => match together(&frame, |request, tablet| script(node, request, tablet)) {
+                Kind::Reads | Kind::Run => match together(&frame, |request, tablet| script(node, request, tablet)) {
                     Ok(answers) => {
                         let mut body = BytesMut::new();
                         encode_answers(answers.iter(), &mut body);
@@ -292,6 +292,9 @@ impl Replies {
 
 /// The script's answers to reads of one frame; what is none counts for all of them.
 fn together(frame: &Frame, script: impl Fn(&Request, TabletId) -> Act) -> Result<Vec<Answer>, Act> {
+    if frame.kind == Kind::Run {
+        return in_order(frame, script);
+    }
     let Reads { epoch, timeout_ms, are_tracked, commands } = Reads::decode(frame.body.clone()).unwrap();
     let tablet = frame.group.tablet().unwrap();
     let answer = |command| {
@@ -313,6 +316,36 @@ fn together(frame: &Frame, script: impl Fn(&Request, TabletId) -> Act) -> Result
         }
     };
     commands.into_iter().map(answer).collect()
+}
+
+/// The script's answers to the writes of a run. Like a server, it stops at the first write that is not applied.
+fn in_order(frame: &Frame, script: impl Fn(&Request, TabletId) -> Act) -> Result<Vec<Answer>, Act> {
+    let Run { epoch, session, answered_below, is_retry, timeout_ms, writes } =
+        Run::decode(frame.body.clone()).unwrap();
+    let mut answers = Vec::new();
+    for (sequence, write) in writes {
+        let request = Request {
+            ring_version: RingVersion(0),
+            epoch,
+            session,
+            sequence,
+            answered_below,
+            is_retry,
+            reply_is_bounded: false,
+            is_tracked: false,
+            timeout_ms,
+            command: dkc_core::kv::Command::Write(write),
+        };
+        match script(&request, frame.group.tablet().unwrap()) {
+            Act::Answer(answer @ (Answer::Reply(_) | Answer::Unknown)) => answers.push(answer),
+            Act::Answer(answer) => {
+                answers.push(answer);
+                break;
+            }
+            other => return Err(other),
+        }
+    }
+    Ok(answers)
 }
 
 fn answer_watch(sender: &Sender, frame: Frame, mut ring: watch::Receiver<RingMap>, watches: Watches) {

@@ -1,34 +1,70 @@
 //! Pipelined requests of one application that are executed together and answered in order. It knows which
 //! keys are read and written and how much, and nothing of the protocol.
 //!
-//! *Invariant:* two requests of a batch that name the same key both only read it, so that an application that
-//! pipelines sees its own writes, in its own order.
-//! *Invariant:* a push or a delete is sent only after the connection's earlier writes of other kinds are
-//! done. Applications use both as signals: a job must not appear before its data, and a lock must not
-//! disappear before the writes that it protects.
+//! *Invariant:* if a command depends on another command of the batch (`order`), both are in the same lane. A
+//! lane consists of the commands for one tablet, and they take effect in order. All other commands run
+//! concurrently.
 
+mod order;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use dkc_core::kv::operation::{Act, HashAct, KeyAct, ListAct, SetAct, SortedSetAct, StreamAct, StringAct};
-use dkc_core::kv::{Adjustment, Command, Expiry, Read, Write};
+use dkc_core::ids::TabletId;
+use dkc_core::kv::{Adjustment, Command, Read, Write};
 
 use super::protocol::{Commands, Fetch, Outcome, Part, Protocol, Request, Touched};
-use crate::router::Call;
+use crate::router::{Call, Placement, Router};
+use order::Role;
 
-/// Most requests, and commands, of a batch; a longer pipeline is executed in several.
+/// Most commands of a batch; a longer pipeline is executed in several.
 pub(super) const BATCH_MAX: usize = 128;
+/// Most requests of a batch. Many have no command, such as the requests that a transaction queues.
+const REQUESTS_MAX: usize = 8 * BATCH_MAX;
 /// Most bytes of values in all writes of a batch.
 const WRITES_MAX_BYTES: usize = 8 * 1024 * 1024;
 
 pub(super) struct PipelineBatch<P: Protocol> {
     calls: Vec<Call>,
+    reads_max: usize,
     calls_max: usize,
     /// The key of each call.
     touched: Vec<Touched>,
+    roles: Vec<Role>,
     answers: Vec<Pending<P::Answer>>,
-    /// The kind of the writes in the batch. A mix of kinds counts as `Data`, which every signal waits for.
-    kind: Option<WriteKind>,
+    has_writes: bool,
+    /// No command is a barrier or may change anything.
+    has_reads_only: bool,
     written_bytes: usize,
+    /// Set when the first command depends on another one.
+    lanes: Option<Lanes>,
+}
+
+struct Lanes {
+    placement: Placement,
+    /// The tablet of each call, as far as `locate` has got.
+    tablets: Vec<Option<TabletId>>,
+    /// The tablets whose commands must take effect in order.
+    open: BTreeSet<TabletId>,
+}
+
+impl Lanes {
+    fn locate(&mut self, touched: &[Touched]) {
+        let keys = touched[self.tablets.len()..].iter().map(|touched| touched.key.as_ref());
+        self.tablets.extend(keys.map(|key| key.map(|key| self.placement.tablet_of(key))));
+    }
+}
+
+/// How a batch with lanes or a barrier is executed. All lists hold positions of commands.
+#[derive(Default)]
+pub(super) struct Plan {
+    /// For each lane, its writes and the reads that must come before one of them.
+    pub runs: Vec<Vec<usize>>,
+    /// The commands outside the lanes. They run at the same time as the runs.
+    pub concurrent: Vec<usize>,
+    /// The other reads of the lanes. They follow the runs, outside the log.
+    pub reads: Vec<usize>,
+    pub has_barrier: bool,
 }
 
 /// A request of which all or some commands are in the batch.
@@ -40,35 +76,44 @@ pub(super) struct Pending<A> {
 }
 
 impl<P: Protocol> PipelineBatch<P> {
-    /// A batch of at most this many commands, one or more.
-    pub fn new(calls_max: usize) -> PipelineBatch<P> {
+    /// A batch of at most `reads_max` commands, or `calls_max` once it has a write. Both are one or more.
+    pub fn new(reads_max: usize, calls_max: usize) -> PipelineBatch<P> {
         PipelineBatch {
             calls: Vec::new(),
+            reads_max,
             calls_max,
             touched: Vec::new(),
+            roles: Vec::new(),
             answers: Vec::new(),
-            kind: None,
+            has_writes: false,
+            has_reads_only: true,
             written_bytes: 0,
+            lanes: None,
         }
     }
 
     pub fn is_full(&self) -> bool {
-        self.answers.len() >= BATCH_MAX
-            || self.calls.len() >= self.calls_max
-            || self.written_bytes >= WRITES_MAX_BYTES
+        self.answers.len() >= REQUESTS_MAX || self.room() == 0 || self.written_bytes >= WRITES_MAX_BYTES
+    }
+
+    fn room(&self) -> usize {
+        (if self.has_writes { self.calls_max } else { self.reads_max }).saturating_sub(self.calls.len())
+    }
+
+    pub fn has_writes(&self) -> bool {
+        self.has_writes
     }
 
     /// Adds a request, or as many of its commands as there is room for. Returns the rest, which has to wait
-    /// until this batch is answered.
-    pub fn offer(&mut self, mut request: Request<P>) -> Option<Request<P>> {
-        let may_write = P::may_write(&request.answer);
-        if self.is_full() || !self.has_room_for(&request.commands, may_write) {
+    /// until this batch is answered. Without a router, the batch gets no lanes.
+    pub fn offer(&mut self, mut request: Request<P>, router: Option<&Router>) -> Option<Request<P>> {
+        if self.is_full() || !self.makes_room_for(&request, router) {
             return Some(request);
         }
         let first = self.calls.len();
-        while self.calls.len() < self.calls_max {
+        while self.room() > 0 {
             let Some(command) = request.commands.next() else { break };
-            self.push(command, may_write);
+            self.push(command, &request.answer);
         }
         let places = first..self.calls.len();
         if request.commands.is_empty() {
@@ -79,53 +124,114 @@ impl<P: Protocol> PipelineBatch<P> {
         Some(request)
     }
 
-    fn push(&mut self, command: Command, may_write: bool) {
-        let mut touched = touched(&command);
-        touched.is_write |= may_write;
-        if touched.is_write {
-            let kind = WriteKind::of(&command);
-            self.kind =
-                Some(if self.kind.is_none_or(|before| before == kind) { kind } else { WriteKind::Data });
-        }
+    fn role(command: &Command, answer: &P::Answer) -> Role {
+        Role::of(command, P::may_write(answer), P::is_barrier(answer))
+    }
+
+    fn push(&mut self, command: Command, answer: &P::Answer) {
+        let (mut touched, role) = (touched(&command), Self::role(&command, answer));
+        touched.is_write = role.is_write();
+        self.has_reads_only &= role.is_plain_read();
         if let Command::Write(write) = &command {
+            self.has_writes = true;
             self.written_bytes += write.payload_bytes();
         }
         let reply_is_bounded = touched.fetch.is_some();
         self.touched.push(touched);
+        self.roles.push(role);
         self.calls.push(Call { reply_is_bounded, ..Call::from(command) });
     }
 
-    /// Whether no command uses a key of the batch in conflict, and all of them fit or would not even fit into
-    /// an empty batch.
-    fn has_room_for(&self, commands: &Commands<P::Many>, may_write: bool) -> bool {
-        match commands {
+    /// Whether the commands can join the batch: all of them fit or would not even fit into an empty batch,
+    /// and a lane can keep each one behind the commands that it depends on. Opens those lanes.
+    fn makes_room_for(&mut self, request: &Request<P>, router: Option<&Router>) -> bool {
+        if self.calls.is_empty() {
+            return true;
+        }
+        let mut needed = Vec::new();
+        let room = self.room();
+        let mut can_join = |command: &Command| self.can_join(command, &request.answer, router, &mut needed);
+        let has_room = match &request.commands {
             Commands::None => true,
-            Commands::One(command) => !self.must_wait(command, may_write),
-            Commands::Many(_) if self.calls.is_empty() => true,
+            Commands::One(command) => can_join(command),
             Commands::Many(many) => {
-                let room = self.calls_max - self.calls.len();
-                let mut fitting = 0;
-                many.clone().take(room + 1).all(|command| {
-                    fitting += 1;
-                    fitting <= room && !self.must_wait(&command, may_write)
-                })
+                many.clone().enumerate().all(|(count, command)| count < room && can_join(&command))
+            }
+        };
+        if has_room && let Some(lanes) = &mut self.lanes {
+            lanes.open.extend(needed);
+        }
+        has_room
+    }
+
+    /// Adds the lane that the command needs to `needed`.
+    fn can_join(
+        &mut self,
+        command: &Command,
+        answer: &P::Answer,
+        router: Option<&Router>,
+        needed: &mut Vec<TabletId>,
+    ) -> bool {
+        let (role, key) = (Self::role(command, answer), command.key());
+        if self.has_reads_only && role.is_plain_read() {
+            return true;
+        }
+        let is_before = |place: &usize| role.depends_on(key, self.roles[*place], self.touched[*place].key.as_ref());
+        let mut before = (0..self.calls.len()).filter(is_before).peekable();
+        if before.peek().is_none() {
+            return true;
+        }
+        // Waiting for reads costs no log entry, and keeps them out of the log.
+        let Some(key) = key.filter(|_| self.has_writes) else { return false };
+        if self.lanes.is_none() {
+            let placement = router.and_then(Router::placement);
+            self.lanes = placement.map(|placement| Lanes { placement, tablets: Vec::new(), open: BTreeSet::new() });
+        }
+        let Some(lanes) = &mut self.lanes else { return false };
+        lanes.locate(&self.touched);
+        let (tablet, publishes) = (lanes.placement.tablet_of(key), order::may_publish_at_once(command));
+        let can_follow = before.all(|place| {
+            lanes.tablets[place] == Some(tablet)
+                && !self.roles[place].has_sequel
+                && !(publishes && order::may_publish_afterwards(&self.calls[place].command))
+        });
+        needed.push(tablet);
+        can_follow && (lanes.open.contains(&tablet) || lanes.placement.takes_runs(key))
+    }
+
+    /// Divides the batch for its execution. `None` if all commands are ordinary and run concurrently.
+    pub fn take_plan(&mut self) -> Option<Plan> {
+        let lanes = self.lanes.take().filter(|lanes| !lanes.open.is_empty());
+        let has_barrier = self.roles.iter().any(|role| role.is_barrier);
+        let mut plan = Plan { has_barrier, ..Plan::default() };
+        let Some(mut lanes) = lanes else {
+            return has_barrier.then(|| Plan { concurrent: (0..self.calls.len()).collect(), ..plan });
+        };
+        lanes.locate(&self.touched);
+        let mut runs: BTreeMap<TabletId, Vec<usize>> = BTreeMap::new();
+        // Backwards, because a read belongs to the run only if a later command of the run depends on it.
+        for place in (0..self.calls.len()).rev() {
+            let Some(tablet) = lanes.tablets[place].filter(|tablet| lanes.open.contains(tablet)) else {
+                plan.concurrent.push(place);
+                continue;
+            };
+            let run = runs.entry(tablet).or_default();
+            let key = |place: usize| self.touched[place].key.as_ref();
+            let is_needed_by = |later: &usize| {
+                self.roles[*later].depends_on(key(*later), self.roles[place], key(place))
+            };
+            let is_write = matches!(self.calls[place].command, Command::Write(_));
+            if is_write || run.iter().any(is_needed_by) {
+                run.push(place);
+                // Its reply cannot be fetched again: that would see the later writes.
+                self.touched[place].fetch = None;
+            } else {
+                plan.reads.push(place);
             }
         }
-    }
-
-    fn must_wait(&self, command: &Command, may_write: bool) -> bool {
-        let overtakes = |before: WriteKind| ![WriteKind::Data, before].contains(&WriteKind::of(command));
-        self.kind.is_some_and(overtakes) || self.is_in_use(command, may_write)
-    }
-
-    fn is_in_use(&self, command: &Command, may_write: bool) -> bool {
-        let is_write = may_write || matches!(command, Command::Write(_));
-        if !is_write && self.kind.is_none() {
-            return false;
-        }
-        let Some(key) = command.key() else { return false };
-        let clashes = |used: &Touched| (is_write || used.is_write) && used.key.as_ref() == Some(key);
-        self.touched.iter().any(clashes)
+        plan.runs = runs.into_values().collect();
+        plan.runs.iter_mut().chain([&mut plan.concurrent, &mut plan.reads]).for_each(|places| places.reverse());
+        Some(plan)
     }
 
     pub fn take_calls(&mut self) -> Vec<Call> {
@@ -165,53 +271,6 @@ impl<P: Protocol> PipelineBatch<P> {
             outcomes: &mut outcomes[places],
         }
     }
-}
-
-/// Classes of writes for ordering. Writes of one kind to different keys run concurrently.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum WriteKind {
-    Data,
-    /// Adds an element that a worker may be waiting for.
-    Push,
-    /// Removes a key or a named element, which may be a lock.
-    Delete,
-}
-
-impl WriteKind {
-    /// A read counts as `Data`: it waits for no write to another key.
-    fn of(command: &Command) -> WriteKind {
-        let Command::Write(write) = command else { return WriteKind::Data };
-        match write {
-            Write::Operations(all) if all.has(is_push) => WriteKind::Push,
-            Write::Operations(all) if all.has(is_delete) => WriteKind::Delete,
-            Write::Delete { .. }
-            | Write::Invalidate { .. }
-            | Write::Touch { expiry: Expiry::After(0), .. }
-            | Write::GetAndTouch { expiry: Expiry::After(0), .. } => WriteKind::Delete,
-            _ => WriteKind::Data,
-        }
-    }
-}
-
-fn is_push(act: &Act) -> bool {
-    matches!(
-        act,
-        Act::List(ListAct::Push { .. })
-            | Act::Stream(StreamAct::Add { .. })
-            | Act::SortedSet(SortedSetAct::Add { .. })
-    )
-}
-
-fn is_delete(act: &Act) -> bool {
-    matches!(
-        act,
-        Act::Key(KeyAct::Delete { .. } | KeyAct::Expire { expiry: Expiry::After(0) | Expiry::At(1), .. })
-            | Act::String(StringAct::GetAndDelete)
-            | Act::Hash(HashAct::Delete { .. })
-            | Act::Set(SetAct::Remove { .. })
-            | Act::SortedSet(SortedSetAct::Remove { .. })
-            | Act::List(ListAct::Remove { .. })
-    )
 }
 
 fn touched(command: &Command) -> Touched {

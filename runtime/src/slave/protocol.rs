@@ -62,6 +62,20 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
         false
     }
 
+    /// Whether the request takes effect after all earlier commands and before all later ones, on any key.
+    fn is_barrier(_answer: &Self::Answer) -> bool {
+        false
+    }
+
+    /// The commands that a barrier's reply leaves for the slave to run before the batch is answered, each
+    /// with the part of the reply that it belongs to.
+    fn afterwards(_answer: &Self::Answer, _touched: &Touched, _reply: &Reply) -> Vec<(usize, Command)> {
+        Vec::new()
+    }
+
+    /// Records in a part of the reply that a command of `afterwards` has failed.
+    fn fail_afterwards(_answer: &Self::Answer, _reply: &mut Reply, _part: usize, _error: &RouteError) {}
+
     /// A command that has to follow one of a request, now that this is its reply. It goes by the same key.
     fn next(_answer: &Self::Answer, _touched: &Touched, _reply: &Reply) -> Option<Command> {
         None

@@ -20,6 +20,7 @@ mod metrics;
 #[cfg(not(feature = "simulation"))]
 mod mixed;
 mod partial;
+mod pipelines;
 #[cfg(not(feature = "simulation"))]
 mod plans;
 mod put_back;

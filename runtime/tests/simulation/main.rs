@@ -16,6 +16,7 @@ mod leases;
 mod mutants;
 mod operators;
 mod pauses;
+mod pipelines;
 mod put_back;
 mod queues;
 mod record;

@@ -17,6 +17,7 @@ pub struct Record {
     pub queue: RefCell<Vec<Queued>>,
     pub flushable: RefCell<Vec<Flushable>>,
     pub journal: RefCell<Journal>,
+    pub pipelines: RefCell<Pipelines>,
     pub locks: RefCell<Vec<Lock>>,
     pub isolated_changes: RefCell<Vec<IsolatedChange>>,
     pub comebacks: RefCell<Vec<Comeback>>,
@@ -68,6 +69,29 @@ pub struct Journal {
     pub heard: Vec<Vec<u64>>,
     /// Numbers and calls in the stream at the end.
     pub entries: Option<Vec<(u64, u64)>>,
+}
+
+/// The pipelines of all clients.
+#[derive(Debug, Default)]
+pub struct Pipelines {
+    /// The steps of each pipeline, without the reads that failed.
+    pub sent: Vec<Vec<PipelineStep>>,
+    /// The pieces of each key at the end.
+    pub last: BTreeMap<u32, Vec<u64>>,
+}
+
+#[derive(Debug)]
+pub enum PipelineStep {
+    /// `is_applied` is `None` if the client was told that the outcome is unknown.
+    Append { key: u32, piece: u64, is_applied: Option<bool> },
+    Read { key: u32, pieces: Vec<u64> },
+}
+
+impl PipelineStep {
+    pub fn key(&self) -> u32 {
+        let (PipelineStep::Append { key, .. } | PipelineStep::Read { key, .. }) = self;
+        *key
+    }
 }
 
 /// A call on the list that is a queue.

@@ -27,6 +27,8 @@ const OBSERVE: Duration = Duration::from_millis(10);
 const REGIONS_EVERY: u64 = 8;
 /// One world of so many has scripts, a stream and messages.
 const SCRIPTS_EVERY: u64 = 3;
+/// One world of so many has pipelines.
+const PIPELINES_EVERY: u64 = 4;
 const FARTHEST_MS: u64 = 200;
 /// A founding that takes longer has failed.
 const FOUND_MAX: Duration = Duration::from_secs(30);
@@ -92,16 +94,19 @@ async fn phases(seed: u64, record: &Rc<Record>) -> Result<(), String> {
             work.keep_journal(&clients).await;
         }
     };
+    let senders = clients.iter().filter(|_| seed % PIPELINES_EVERY == 1);
+    let pipelines = futures::future::join_all(senders.map(|client| work.send_pipelines(client)));
     let ordeal = async {
         let ended = ordeal(&cluster, record).await;
         work.is_over.set(true);
         is_observed.set(false);
         ended
     };
-    let (_, (), (), ended) =
-        tokio::join!(biased; working, scripts, observe(&cluster, record, &is_observed), ordeal);
+    let (_, (), _, (), ended) =
+        tokio::join!(biased; working, scripts, pipelines, observe(&cluster, record, &is_observed), ordeal);
     ended?;
     finish(&cluster, record, &work, &clients[0]).await?;
+    work.read_pipelines(&clients[0]).await?;
     if has_scripts { work.read_journal(&clients[0]).await } else { Ok(()) }
 }
 

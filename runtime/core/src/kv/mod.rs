@@ -9,6 +9,7 @@ pub mod decimal;
 pub mod events;
 pub mod geo;
 pub mod hyperloglog;
+pub mod logged_read;
 pub mod number;
 pub mod operation;
 pub mod quota;
@@ -423,7 +424,8 @@ impl Write {
 
     /// Only the leader can answer it, and proposes its `Effects`.
     pub fn needs_rehearsal(&self) -> bool {
-        matches!(self, Write::Operations(all) if all.has(|act| matches!(act, Act::Script(_) | Act::Publish(_))))
+        let Write::Operations(all) = self else { return false };
+        all.record_to_read().is_some() || all.has(|act| matches!(act, Act::Script(_) | Act::Publish(_)))
     }
 
     /// It adds no data, and so is taken where space has run out.

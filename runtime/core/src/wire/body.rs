@@ -11,6 +11,8 @@
 //! relay      u64 node that leads | request
 //! read any   u32 staleness in ms | request
 //! reads      u32 epoch | u32 timeout in ms | u8 1 = are tracked | for each: u32 length | command
+//! run        u32 epoch | u64 session | u64 answered below | u8 1 = is a retry | u32 timeout in ms
+//!            | for each: u64 sequence | u32 length | command
 //! answers    for each: u32 length | answer
 //! read index u64 index, or nothing
 //! invalidate u64 fingerprint of each key (`kv::fingerprint`), or nothing
@@ -26,8 +28,8 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::{
-    Answer, Certified, Enrol, EnrolAnswer, Hello, Progress, READS_MAX, ReadAny, Reads, Refusal, Relay,
-    Request,
+    Answer, Certified, Enrol, EnrolAnswer, Hello, Progress, READS_MAX, RUN_MAX, ReadAny, Reads, Refusal, Relay,
+    Request, Run,
 };
 use crate::ids::{NodeId, RingVersion};
 use crate::kv::{Command, codec};
@@ -210,7 +212,50 @@ impl Reads {
     }
 }
 
-/// Appends the body of the answer to `Reads`.
+impl Run {
+    /// Appends the body of a run that consists of `first` and the requests that follow it. Of those, only the
+    /// sequence, the command and the retry mark are used.
+    pub fn encode<'r>(
+        first: &'r Request,
+        followers: impl Iterator<Item = &'r Request> + Clone,
+        out: &mut BytesMut,
+    ) {
+        let all = std::iter::once(first).chain(followers);
+        out.put_u32(first.epoch);
+        out.put_u64(first.session);
+        out.put_u64(first.answered_below);
+        out.put_u8(all.clone().any(|request| request.is_retry).into());
+        out.put_u32(first.timeout_ms);
+        for request in all {
+            out.put_u64(request.sequence);
+            put_part(out, |out| codec::encode_command(&request.command, out));
+        }
+    }
+
+    /// Keys and values stay slices of `body`.
+    pub fn decode(mut body: Bytes) -> Result<Run, BadBody> {
+        let what = "run";
+        need(&body, 4 + 8 + 8 + 1 + 4, what)?;
+        let (epoch, session, answered_below) = (body.get_u32(), body.get_u64(), body.get_u64());
+        let is_retry = match body.get_u8() {
+            0 => false,
+            1 => true,
+            _ => return Err(BadBody::Layout { what, rule: "the retry mark is 0 or 1" }),
+        };
+        let (timeout_ms, mut writes) = (body.get_u32(), Vec::new());
+        while writes.is_empty() || !body.is_empty() {
+            need(&body, 8, what)?;
+            let sequence = body.get_u64();
+            match codec::decode_command(&take_part(&mut body, what)?)? {
+                Command::Write(write) if writes.len() < RUN_MAX => writes.push((sequence, write)),
+                _ => return Err(BadBody::Layout { what, rule: "128 writes at most, and nothing else" }),
+            }
+        }
+        Ok(Run { epoch, session, answered_below, is_retry, timeout_ms, writes })
+    }
+}
+
+/// Appends the body of the answer to `Reads` or to a `Run`.
 pub fn encode_answers<'a>(answers: impl Iterator<Item = &'a Answer>, out: &mut BytesMut) {
     answers.for_each(|answer| put_part(out, |out| answer.encode(out)));
 }

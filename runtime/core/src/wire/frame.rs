@@ -50,7 +50,7 @@ pub enum BadFrame {
 
 impl Kind {
     /// Every kind there is.
-    pub const ALL: [Kind; 29] = [
+    pub const ALL: [Kind; 30] = [
         Kind::Hello,
         Kind::HelloAccepted,
         Kind::Refused,
@@ -80,6 +80,7 @@ impl Kind {
         Kind::RingDiffers,
         Kind::ProgressQuery,
         Kind::ProgressIs,
+        Kind::Run,
     ];
 
     /// `None` for numbers that this release does not know.

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{ClusterId, ClusterName, GroupId, Namespace, NodeId, NodeUuid, RingVersion, SlaveId};
-use crate::kv::{Command, Feature, Reply};
+use crate::kv::{Command, Feature, Reply, Write};
 use crate::ring::Node;
 use crate::token::{Secret, TokenId};
 
@@ -28,7 +28,7 @@ pub use body::{
 pub use frame::{BadFrame, FrameDecoder, encode_with, header};
 
 /// The newest version of what nodes say to each other: frames, bodies, and what a kind means.
-pub const WIRE_VERSION: u8 = 10;
+pub const WIRE_VERSION: u8 = 11;
 /// The oldest version that is still spoken: that of the release before, so that a cluster changes its program
 /// node by node.
 pub const WIRE_VERSION_OLDEST: u8 = 1;
@@ -59,6 +59,10 @@ pub const WIRE_VERSION_PLANS: u8 = 9;
 pub const WIRE_VERSION_SAFETY: u8 = 10;
 /// The first version with `Kind::ProgressQuery`.
 pub const WIRE_VERSION_PROGRESS: u8 = WIRE_VERSION_SAFETY;
+/// The first version with `Kind::Run`.
+pub const WIRE_VERSION_RUNS: u8 = 11;
+/// The largest number of writes in one `Run`.
+pub const RUN_MAX: usize = 128;
 /// Most reads in one `Reads`: with bounded replies its answer has 2 MiB of values at most.
 pub const READS_MAX: usize = 32;
 /// Bytes before the body: length, version, kind, id, group.
@@ -151,6 +155,9 @@ pub enum Kind {
     ProgressQuery = 34,
     /// The answer to `ProgressQuery`: a `Progress`. Since wire version 10.
     ProgressIs = 35,
+    /// A `Run` of a slave on one tablet. The `Answer` holds one answer for each of its first writes. Since
+    /// wire version 11.
+    Run = 36,
 }
 
 /// What a server reports about a group for which a request is slow.
@@ -328,6 +335,27 @@ pub struct Reads {
     pub are_tracked: bool,
     /// `READS_MAX` at most.
     pub commands: Vec<Command>,
+}
+
+/// Writes to one tablet that must be applied in order. The leader admits the writes up to the first one that
+/// it cannot take, and puts them into one log entry as ordinary items.
+///
+/// The reply (`encode_answers`) may have fewer answers than the run has writes. This attempt has not started
+/// the remaining writes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Run {
+    /// As in `Request`.
+    pub epoch: u32,
+    /// As in `Request`, for all writes.
+    pub session: u64,
+    /// As in `Request`.
+    pub answered_below: u64,
+    /// As in `Request`, for all writes.
+    pub is_retry: bool,
+    /// As in `Request`.
+    pub timeout_ms: u32,
+    /// One to `RUN_MAX` writes, each with its sequence.
+    pub writes: Vec<(u64, Write)>,
 }
 
 /// What a server says to a request. Only `Reply` and `Refused` are final.

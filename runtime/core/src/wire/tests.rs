@@ -44,7 +44,7 @@ fn decode(bytes: &[u8], max: usize) -> Result<Option<Frame>, BadFrame> {
 fn these_bytes_of_a_frame_never_change() {
     let frame = Frame::new(Kind::Request, 0x0102_0304_0506_0708, GroupId(9), Bytes::from_static(b"ab"));
     let bytes = encoded(|out| frame.encode(out));
-    assert_eq!(hex(&bytes), "0000000e0a0a010203040506070800096162");
+    assert_eq!(hex(&bytes), "0000000e0b0a010203040506070800096162");
     let released =
         encoded(|out| encode_with(4, frame.kind, frame.id, frame.group, out, |body| body.put_slice(b"ab")));
     assert_eq!(hex(&released), "0000000e040a010203040506070800096162");
@@ -62,7 +62,7 @@ fn the_number_of_each_kind_never_changes() {
         numbers,
         [
             1, 2, 3, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31,
-            32, 33, 34, 35
+            32, 33, 34, 35, 36
         ]
     );
     assert!(Kind::ALL.iter().all(|kind| Kind::from_number(*kind as u8) == Some(*kind)));
@@ -373,4 +373,36 @@ fn a_request_to_enrol_and_its_answers_are_read_as_they_were_written() {
     assert_eq!(EnrolAnswer::decode(&refused.encode()), Ok(refused));
     let not_now = EnrolAnswer::NotNow("no leader".into());
     assert_eq!(EnrolAnswer::decode(&not_now.encode()), Ok(not_now));
+}
+
+#[test]
+fn these_bytes_of_a_run_never_change() {
+    let key = crate::kv::Key { namespace: Default::default(), bytes: Bytes::from_static(b"k") };
+    let delete = Write::Delete { key: key.clone(), version: None };
+    let numbered = |sequence, command| Request {
+        epoch: 1,
+        session: 2,
+        sequence,
+        answered_below: 3,
+        is_retry: sequence == 5,
+        timeout_ms: 6,
+        ..request(command)
+    };
+    let [first, second] = [4, 5].map(|sequence| numbered(sequence, Command::Write(delete.clone())));
+    let bytes = encoded(|out| Run::encode(&first, [&second].into_iter(), out));
+    let command = hex(&encoded(|out| crate::kv::codec::encode_command(&first.command, out)));
+    let length = command.len() / 2;
+    let want = format!(
+        "00000001 0000000000000002 0000000000000003 01 00000006 \
+         0000000000000004 {length:08x} {command} 0000000000000005 {length:08x} {command}"
+    );
+    assert_eq!(hex(&bytes), want.replace(' ', ""));
+    let writes = vec![(4, delete.clone()), (5, delete)];
+    let run = Run { epoch: 1, session: 2, answered_below: 3, is_retry: true, timeout_ms: 6, writes };
+    assert_eq!(Run::decode(bytes.clone()), Ok(run));
+    let whole = (0..bytes.len()).filter(|end| Run::decode(bytes.slice(..*end)).is_ok());
+    assert_eq!(whole.count(), 1, "only the end of the first write is the end of a run");
+    assert!(Run::decode(encoded(|out| Run::encode(&first, [&second; RUN_MAX].into_iter(), out))).is_err());
+    let read = numbered(5, Command::Read(crate::kv::Read::Get { key }));
+    assert!(Run::decode(encoded(|out| Run::encode(&first, [&read].into_iter(), out))).is_err());
 }

@@ -4,7 +4,7 @@
 
 use bytes::{Bytes, BytesMut};
 use dkc_core::wire::{
-    Answer, Enrol, EnrolAnswer, Frame, FrameDecoder, Hello, ReadAny, Reads, Refusal, Relay, Request,
+    Answer, Enrol, EnrolAnswer, Frame, FrameDecoder, Hello, ReadAny, Reads, Refusal, Relay, Request, Run,
     WIRE_VERSION, decode_answers, decode_invalidate, decode_read_index, decode_ring, decode_ring_difference,
     decode_ring_watch,
 };
@@ -51,6 +51,7 @@ fn read(body: Bytes) {
     let _ = Relay::decode(body.clone());
     let _ = ReadAny::decode(body.clone());
     let _ = Reads::decode(body.clone());
+    let _ = Run::decode(body.clone());
     let _ = decode_answers(body.clone());
     let _ = decode_invalidate(body.clone());
     let _ = decode_ring_watch(body.clone());

@@ -156,6 +156,9 @@ fn take_batch(
             Kind::Reads if connection.sender.wire_version() >= wire::WIRE_VERSION_READS => {
                 port.requests.take_reads(frame, connection, &mut reads);
             }
+            Kind::Run if connection.sender.wire_version() >= wire::WIRE_VERSION_RUNS => {
+                port.requests.take_run(frame, connection);
+            }
             Kind::Relay if connection.sender.wire_version() >= wire::WIRE_VERSION_RELAY => {
                 begin(work, port.relays.clone().take(frame, connection));
             }

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use dkc_core::ids::GroupId;
-use dkc_core::kv::{Command, Read};
+use dkc_core::ids::{GroupId, Namespace};
+use dkc_core::kv::{Command, Read, Write};
 use dkc_core::meta::middle_of;
 use dkc_core::mutant::{self, Mutant};
 use dkc_core::ring::slot_of;
 use dkc_core::tablet::Item;
-use dkc_core::wire::{self, Answer, BadBody, Frame, Kind, Progress, ReadAny, Request};
+use dkc_core::wire::{self, Answer, BadBody, Frame, Kind, Progress, ReadAny, Request, Run};
 use tokio::time::Instant;
 
 use crate::daemon::disk::Disk;
@@ -45,9 +45,13 @@ pub(super) fn permitted<T>(
     request: impl Fn(&T) -> &Request,
 ) -> Result<T, String> {
     let asked = asked.map_err(|error| error.to_string())?;
-    let namespace = request(&asked).command.namespace();
+    check_namespace(peer, request(&asked).command.namespace())?;
+    Ok(asked)
+}
+
+fn check_namespace(peer: &Peer, namespace: &Namespace) -> Result<(), String> {
     if peer.may_use(namespace) {
-        Ok(asked)
+        Ok(())
     } else {
         Err(format!("this slave's certificate is not for namespace {namespace}; deploy the slave"))
     }
@@ -127,6 +131,49 @@ impl Requests {
         reads.entry(id).or_insert_with(|| (group, Vec::new())).1.extend(taken);
     }
 
+    /// Takes the writes of a run up to the first one that fails a check. That write gets the last answer.
+    /// Later writes must wait for the next attempt, because this answer may be lost and the check may pass
+    /// then.
+    pub fn take_run(&self, frame: Frame, connection: &Connection) {
+        let responds = |count| Respond::run(connection.sender.clone(), frame.id, frame.group, count);
+        let Run { epoch, session, answered_below, is_retry, timeout_ms, writes } =
+            match Run::decode(frame.body.clone()) {
+                Ok(run) => run,
+                Err(error) => return responds(1).for_each(|it| it.send(Answer::Refused(error.to_string()))),
+            };
+        let (mut group, mut items, mut failure) = (None, Vec::with_capacity(writes.len()), None);
+        for (sequence, write) in writes {
+            match self.check_write(frame.group, epoch, write, &connection.peer) {
+                Ok((checked, write)) => {
+                    let forgets = is_retry && group.is_some() && mutant::is_active(Mutant::RunRepeated);
+                    let session = if forgets { 0 } else { session };
+                    items.push(Item { session, sequence, answered_below, is_retry, write });
+                    group = Some(checked);
+                }
+                Err(answer) => {
+                    failure = Some(answer);
+                    break;
+                }
+            }
+        }
+        self.writes.fetch_add(items.len() as u64, Ordering::Relaxed);
+        let (until, mut responds) = (end_after(timeout_ms), responds(items.len() + failure.iter().len()));
+        if let Some(group) = group {
+            let queued = |(item, respond)| QueuedWrite { item, epoch, until, reply_is_bounded: false, respond };
+            group.write_run(items.into_iter().zip(responds.by_ref()).map(queued));
+        }
+        failure.into_iter().zip(responds).for_each(|(answer, respond)| respond.send(answer));
+    }
+
+    /// Makes the checks of a single request for one write of a run.
+    fn check_write(&self, id: GroupId, epoch: u32, write: Write, peer: &Peer) -> Result<(Arc<Group>, Write), Answer> {
+        check_namespace(peer, write.namespace()).map_err(Answer::Refused)?;
+        let command = Command::Write(write);
+        let group = self.check(id, epoch, std::slice::from_ref(&command))?;
+        let Command::Write(write) = command else { unreachable!("it was made of a write") };
+        self.lacks_space(&group, &write).map_or(Ok((group, write)), Err)
+    }
+
     /// Takes a read that this replica may answer itself, with its bound of staleness. `None` if it is
     /// answered already.
     pub fn take_any(
@@ -195,11 +242,8 @@ impl Requests {
                     respond,
                 });
             }
-            Command::Write(_) if self.disk.is_short() => {
-                respond.send(group.disks_are_full().unwrap_or(Answer::Busy))
-            }
             Command::Write(write) => {
-                if let Some(answer) = group.lacks_space(&write) {
+                if let Some(answer) = self.lacks_space(&group, &write) {
                     return respond.send(answer);
                 }
                 self.writes.fetch_add(1, Ordering::Relaxed);
@@ -209,6 +253,13 @@ impl Requests {
                 group.write(QueuedWrite { item, epoch, until, reply_is_bounded, respond });
             }
         }
+    }
+
+    fn lacks_space(&self, group: &Group, write: &Write) -> Option<Answer> {
+        if self.disk.is_short() {
+            return Some(group.disks_are_full().unwrap_or(Answer::Busy));
+        }
+        group.lacks_space(write)
     }
 
     /// The group that executes these commands, or the reply if none here can.

@@ -9,14 +9,16 @@ use crate::router::Call;
 use crate::slave::batch::PipelineBatch;
 use crate::slave::protocol::{Fallback, Outcome, Protocol};
 
+/// For the commands at the places that `is_meant`.
 pub(super) async fn carry_out<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
     connection: &Connection<'_, P, S>,
     batch: &PipelineBatch<P>,
+    is_meant: impl Fn(usize) -> bool,
     outcomes: &mut [Outcome],
 ) {
     let (mut places, mut calls) = (Vec::new(), Vec::new());
     for pending in batch.answers() {
-        for place in pending.places.clone() {
+        for place in pending.places.clone().filter(|place| is_meant(*place)) {
             let Err(error) = &outcomes[place] else { continue };
             let (command, is_retry) = match P::fallback(&pending.answer, batch.touched(place), error) {
                 Some(Fallback::CleanUp(command)) => (command, false),

@@ -1,11 +1,13 @@
-//! One connection of an application: everything received in one read is parsed, sent together, and
+//! One connection of an application: everything received so far is parsed, sent together, and
 //! answered in order with one write. One task per connection, none per command.
 //!
 //! *Invariant:* a write that was received whole is executed even if the client has disconnected.
 
 mod backlog;
 mod fallback;
+mod lanes;
 pub(super) mod large_replies;
+mod read_ahead;
 mod recache;
 mod sending;
 mod socket;
@@ -32,6 +34,7 @@ use super::statistics::add;
 use super::timeouts::{WaitState, WaitsFor};
 use crate::router::{AdmitValue, Call};
 use large_replies::{ValueReservation, is_missing};
+use read_ahead::ReadAhead;
 use socket::Socket;
 use window::Window;
 
@@ -62,6 +65,7 @@ pub(super) async fn serve<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
         noted,
         protocol: P::new(service.clone(), admission),
         input: BytesMut::new(),
+        has_filled_input: false,
         output: Output::default(),
         held: None,
         window: Window::default(),
@@ -97,6 +101,8 @@ pub(super) struct Connection<'a, P: Protocol, S> {
     noted: Arc<WaitState>,
     pub protocol: P,
     input: BytesMut,
+    /// The last read has filled the buffer, so the socket probably holds more.
+    has_filled_input: bool,
     pub output: Output,
     /// A parsed request, or the rest of one, that waits for the batch before it.
     held: Option<Request<P>>,
@@ -123,8 +129,14 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
 
     /// Executes the input, or reads more. False at the end.
     async fn step(&mut self) -> io::Result<bool> {
-        let mut batch = PipelineBatch::new(self.window.calls_max());
-        let next = self.fill(&mut batch);
+        let mut batch = PipelineBatch::new(self.window.calls_max(), self.window.calls_with_writes_max());
+        let (mut next, mut ahead) = (self.fill(&mut batch), ReadAhead::default());
+        while let Next::Read(bytes_min) = next
+            && batch.has_writes()
+            && self.read_ahead(&mut ahead, bytes_min).await
+        {
+            next = self.fill(&mut batch);
+        }
         self.carry_out(batch).await;
         // Also before a request that runs alone: it may wait for a long time.
         self.write().await;
@@ -181,7 +193,9 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
             if self.socket.is_broken() && only_reads(&request) {
                 continue;
             }
-            self.held = batch.offer(request);
+            // An upstream must be consulted between two commands on a key, so its pair has no lanes.
+            let router = self.service.upstream.is_none().then_some(&self.service.router);
+            self.held = batch.offer(request, router);
             if self.held.is_some() {
                 return Next::GoOn;
             }
@@ -193,20 +207,24 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
             return;
         }
         self.note(WaitsFor::Nothing);
-        let calls = batch.take_calls();
+        let (plan, calls) = (batch.take_plan(), batch.take_calls());
+        let has_plan = plan.is_some();
         let mut outcomes = if calls.is_empty() {
             Vec::new()
         } else {
             let began = Instant::now();
             let requests = batch.answers().iter().map(|pending| pending.places.clone());
-            let outcomes = self.execute_through(calls, requests).await;
+            let outcomes = match plan {
+                None => self.execute_through(calls, requests).await,
+                Some(plan) => Box::pin(lanes::execute(self, &batch, calls, plan)).await,
+            };
             self.service.traffic.latency.record(began.elapsed(), 1);
             outcomes
         };
         self.window.learn(&outcomes);
-        if outcomes.iter().any(Result::is_err) {
+        if !has_plan && outcomes.iter().any(Result::is_err) {
             // In a box, so that connections do not pay for a rare case.
-            Box::pin(fallback::carry_out(self, &batch, &mut outcomes)).await;
+            Box::pin(fallback::carry_out(self, &batch, |_| true, &mut outcomes)).await;
         }
         let flow = if !outcomes.iter().any(is_missing) {
             recache::carry_out(self, &batch, 0..outcomes.len(), &mut outcomes).await;
@@ -324,6 +342,7 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
             self.note(if is_begun { WaitsFor::Rest } else { WaitsFor::Request });
             self.socket.read(&mut self.input).await?
         };
+        self.has_filled_input = self.input.len() == self.input.capacity();
         add(&self.service.traffic.counters.bytes_read, count as u64);
         Ok(count > 0)
     }

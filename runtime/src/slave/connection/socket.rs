@@ -39,6 +39,11 @@ impl<S> Socket<S> {
         self.has_ended
     }
 
+    /// A read has failed, so nothing more is read from the stream.
+    pub fn end_input(&mut self) {
+        self.has_ended = true;
+    }
+
     /// Whether `poll_send` has work to do.
     pub fn has_unsent(&self, output: &Output) -> bool {
         self.needs_flush || !output.is_empty() || !self.backlog.replies.is_empty()

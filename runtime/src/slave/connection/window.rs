@@ -1,7 +1,8 @@
 //! The number of commands of one connection in flight: fewer if their replies are large.
 //!
 //! *Invariant:* the bytes that servers send for one connection before it has reserved memory are bounded by
-//! `IN_FLIGHT_MAX_BYTES`: for a large value only the size is returned.
+//! `IN_FLIGHT_MAX_BYTES`: for a large value only the size is returned. The replies of a run are the
+//! exception, because they cannot be fetched again.
 
 use dkc_core::wire::REPLY_BOUNDED_MAX_BYTES;
 
@@ -16,12 +17,14 @@ pub(super) const IN_FLIGHT_MAX_BYTES: usize = 1024 * 1024;
 pub(super) struct Window {
     /// The size of recent values.
     value_bytes: usize,
+    /// The same without the initial guess.
+    seen_bytes: usize,
 }
 
 impl Default for Window {
     /// Initially values may be as large as servers send unrequested.
     fn default() -> Window {
-        Window { value_bytes: REPLY_BOUNDED_MAX_BYTES }
+        Window { value_bytes: REPLY_BOUNDED_MAX_BYTES, seen_bytes: 0 }
     }
 }
 
@@ -31,10 +34,17 @@ impl Window {
         (IN_FLIGHT_MAX_BYTES / self.value_bytes.max(1)).clamp(1, BATCH_MAX)
     }
 
+    /// The same for a batch with writes. Every further batch would cost a log entry, so only values that were
+    /// really seen narrow this window.
+    pub fn calls_with_writes_max(&self) -> usize {
+        (IN_FLIGHT_MAX_BYTES / self.seen_bytes.max(1)).clamp(1, BATCH_MAX)
+    }
+
     /// A large value counts at once, and is forgotten over later batches without one.
     pub fn learn(&mut self, outcomes: &[Outcome]) {
         let largest = outcomes.iter().map(value_bytes).max().unwrap_or(0);
         self.value_bytes = largest.max(self.value_bytes / 2);
+        self.seen_bytes = largest.max(self.seen_bytes / 2);
     }
 
     /// The expected size of these calls' values; `None` if recent values were small.

@@ -6,6 +6,7 @@
 
 mod alone;
 mod answer;
+mod barriers;
 mod blocking;
 mod clients;
 mod config;
@@ -31,7 +32,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::{Bytes, BytesMut};
 use dkc_core::ids::Namespace;
 use dkc_core::kv::operation::{Act, KeyAct, SetAnswer, StringAct};
-use dkc_core::kv::{Command, Key, Operation, Operations, Read, StoreMode, Value, Write};
+use dkc_core::kv::{Command, Key, Operation, Operations, Read, Reply, StoreMode, Value, Write};
 use dkc_core::resp::acl::{ALWAYS_ALLOWED, User};
 use dkc_core::resp::settings::Library;
 use dkc_core::resp::{self, Blocking, Gather, Parser, Subscription, Version};
@@ -40,9 +41,11 @@ use dkc_core::ring::slot_of;
 use super::admission::Admission;
 use super::memory::Share;
 use super::output::Output;
-use super::protocol::{Commands, Flow, Parsed, Part, Protocol, Request, Service};
+use super::protocol::{Commands, Flow, Parsed, Part, Protocol, Request, Service, Touched};
 use super::upstream::Dialect;
 use crate::chance;
+use crate::router::RouteError;
+use barriers::Form;
 use clients::{Client, Clients, Shown};
 use hub::Hubs;
 use places::Places;
@@ -129,6 +132,8 @@ pub(super) enum Answer {
     },
     /// Of so many commands.
     Gathered(Gather, usize),
+    /// Of the one command of a barrier.
+    Barrier { form: Form, is_heard: bool },
     /// The client has asked for none.
     Unheard,
 }
@@ -216,7 +221,23 @@ impl Protocol for Resp {
             return Parsed::Close;
         }
         let parsed = self.next(input);
-        self.heard(parsed)
+        let parsed = self.heard(parsed);
+        self.as_barrier(parsed)
+    }
+
+    fn is_barrier(answer: &Answer) -> bool {
+        matches!(answer, Answer::Barrier { .. })
+    }
+
+    fn afterwards(answer: &Answer, touched: &Touched, reply: &Reply) -> Vec<(usize, Command)> {
+        let Answer::Barrier { form, .. } = answer else { return Vec::new() };
+        form.publications(touched, reply)
+    }
+
+    fn fail_afterwards(answer: &Answer, reply: &mut Reply, part: usize, error: &RouteError) {
+        if let Answer::Barrier { form, .. } = answer {
+            form.fail_publication(reply, part, error);
+        }
     }
 
     fn answer(&mut self, answer: &Answer, part: Part<'_>, output: &mut Output) -> Flow {
@@ -512,7 +533,7 @@ impl Resp {
             });
         }
         if self.is_in_one_slot(operation.keys()) {
-            // It has more keys than a command of a batch can have.
+            // It has more keys than an ordinary command of a batch can have.
             return Parsed::Alone(Alone::Operation(operation));
         }
         let Some((operations, gather)) = operation.split() else { return self.refused(self.cross_slot()) };

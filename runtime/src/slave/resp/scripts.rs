@@ -120,8 +120,6 @@ impl Resp {
     /// For a script or transaction in another slot than the channels.
     pub(super) async fn publish_afterwards(&self, message: Message, share: &Arc<Share>) -> Value {
         let published = self.run(Operation { key: channels::KEY, act: Act::Publish(message) }, share).await;
-        published.unwrap_or_else(|error| {
-            Value::error(format!("UNKNOWN the writes are done, but a message may not be published: {error}"))
-        })
+        published.unwrap_or_else(|error| super::barriers::unpublished(&error))
     }
 }

@@ -10,6 +10,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dkc_core::ids::Namespace;
 use dkc_core::kv::channels::Message;
 use dkc_core::kv::operation::{Act, OPERATIONS_MAX};
 use dkc_core::kv::{Command, Fault, Key, Operation, Operations, VALUE_MAX_BYTES_DEFAULT, Value, Write};
@@ -17,6 +18,7 @@ use dkc_core::resp;
 use dkc_core::tablet::ANSWER_MAX_BYTES;
 
 use super::answer::{partly_done, words_of};
+use super::barriers::Form;
 use super::{Alone, Resp, as_command, known};
 
 use crate::slave::memory::Share;
@@ -70,6 +72,29 @@ impl Transaction {
 
     pub fn spoil(&mut self) {
         self.is_spoiled |= self.is_open;
+    }
+
+    /// Ends the transaction and returns its command, if it needs nothing but that one command.
+    pub fn take_as_command(&mut self, namespace: &Namespace) -> Option<(Command, Form)> {
+        let form = |queued: &Queued| match queued {
+            Queued::Known(value) => Some(Form::Known(value.clone())),
+            Queued::Operation(Operation { act: Act::Script(_), .. }) => Some(Form::Script),
+            Queued::Operation(_) => Some(Form::Plain),
+            Queued::Matching { pattern, in_pairs, .. } => {
+                Some(Form::Matching { pattern: pattern.clone(), in_pairs: *in_pairs })
+            }
+            Queued::Message(_) | Queued::Server(_) => None,
+        };
+        let bytes = self.operations().next().filter(|_| !self.is_spoiled)?.key.clone();
+        let forms = self.queue.iter().map(form).collect::<Option<_>>()?;
+        let Transaction { queue, watched, .. } = std::mem::take(self);
+        let all = queue.into_iter().filter_map(|queued| match queued {
+            Queued::Operation(operation) | Queued::Matching { operation, .. } => Some(operation),
+            _ => None,
+        });
+        let key = Key { namespace: namespace.clone(), bytes };
+        let operations = Operations { key, watched: Some(watched), all: all.collect() };
+        Some((command_of(operations), Form::Transaction(forms)))
     }
 }
 

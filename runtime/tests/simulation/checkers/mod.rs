@@ -14,6 +14,7 @@ mod m3;
 mod m4;
 mod m5;
 mod m6;
+mod o1;
 mod p1;
 mod q1;
 mod s1;
@@ -26,7 +27,7 @@ use dkc_history::{Kind, Report};
 
 type Check = fn(&Record, &Report) -> Vec<String>;
 
-const CHECKS: [(&str, Check); 20] = [
+const CHECKS: [(&str, Check); 21] = [
     ("D1", d1::check),
     ("D4", d4::check),
     ("D5", d5::check),
@@ -41,6 +42,7 @@ const CHECKS: [(&str, Check); 20] = [
     ("M4", m4::check),
     ("M5", m5::check),
     ("M6", m6::check),
+    ("O1", o1::check),
     ("P1", p1::check),
     ("Q1", q1::check),
     ("S1", s1::check),

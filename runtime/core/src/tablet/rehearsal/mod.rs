@@ -228,6 +228,14 @@ fn rehearse<R: Rows>(
         let answer = if let Reply::Value(value) = refusal { value } else { Value::Fault(Fault::TooLarge) };
         return Ok(Ok((Vec::new(), answer)));
     }
+    if let Some(key) = operations.record_to_read() {
+        let found = context.find_row(key)?;
+        let reply = match found.live() {
+            Some(_) if found.head().is_some() => Reply::WrongType,
+            live => live.cloned().map_or(Reply::NotFound, Reply::Record),
+        };
+        return Ok(Ok((Vec::new(), crate::kv::logged_read::pack(reply))));
+    }
     context.begin_command();
     let answer_max_bytes = context.meter.answer_max_bytes;
     let mut calls = Calls::new(context, operations, leader);

@@ -1,0 +1,209 @@
+//! The log entries that pipelines cost on real servers, and the replies that show their order.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::ops::RangeInclusive;
+
+use dkc_core::config::{Parameters, Protocol};
+use dkc_core::wire::WIRE_VERSION_RUNS;
+use dkcd::net::tls::TEST_WIRE_NEWEST;
+
+use crate::lab::{Lab, Server, TIMEOUT, wait_for};
+use crate::slave::Application;
+
+/// Servers and a slave that has already written to every tablet.
+struct Bench {
+    lab: Lab,
+    _slave: Server,
+    listen: String,
+}
+
+impl Bench {
+    fn new(lab: Lab, protocol: Protocol) -> Bench {
+        let (_slave, listen) = lab.slave_of(protocol, |all| all.request_deadline_ms = 30_000, None);
+        let mut application = Application::connect(&listen);
+        for n in 0..20 {
+            let (sent, want) = match protocol {
+                Protocol::Redis => (format!("SET warm{n} 1\r\n"), "+OK\r\n"),
+                _ => (format!("set warm{n} 0 0 1\r\n1\r\n"), "STORED\r\n"),
+            };
+            wait_for("a leader", || application.line(&sent) == want);
+        }
+        Bench { lab, _slave, listen }
+    }
+
+    /// The length of the longest log of each tablet, added up.
+    fn entries(&self) -> u64 {
+        let of_server = |server: &Server| server.status().tablets.iter().map(|it| it.last_index).sum();
+        self.lab.servers.iter().map(of_server).max().expect("there is a server")
+    }
+
+    /// Sends the steps from 1 to `count` as one pipeline on a new connection. Each step gives its requests
+    /// and their replies.
+    #[track_caller]
+    fn check<T: AsRef<[u8]>>(&self, count: usize, entries: RangeInclusive<u64>, step: impl Fn(usize) -> (T, T)) {
+        let (mut sent, mut want) = (Vec::new(), Vec::new());
+        for (requests, replies) in (1..=count).map(step) {
+            sent.extend_from_slice(requests.as_ref());
+            want.extend_from_slice(replies.as_ref());
+        }
+        let mut stream = TcpStream::connect(&self.listen).expect("the slave listens");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a limit");
+        let before = self.entries();
+        stream.write_all(&sent).expect("the slave reads");
+        for want in want.chunks(64) {
+            let mut got = vec![0; want.len()];
+            let read = stream.read_exact(&mut got);
+            assert!(got == want, "{read:?}: got {}, not {}", got.escape_ascii(), want.escape_ascii());
+        }
+        let taken = self.entries() - before;
+        println!("{taken} entries: {}", sent[..sent.len().min(50)].escape_ascii());
+        assert!(entries.contains(&taken), "{taken} entries");
+    }
+}
+
+/// A loaded machine must not end the scripts of these tests.
+fn patient(parameters: &mut Parameters) {
+    parameters.script_timeout_ms = 20_000;
+}
+
+fn bulk(text: impl ToString) -> String {
+    let text = text.to_string();
+    format!("${}\r\n{text}\r\n", text.len())
+}
+
+fn command(words: &[&str]) -> String {
+    format!("*{}\r\n{}", words.len(), words.iter().map(bulk).collect::<String>())
+}
+
+/// Twelve commands of all kinds. Each reply depends on the commands before it.
+fn mixture(n: usize) -> (String, String) {
+    let sent = format!(
+        "SET {{m}}a {n}\r\nGET {{m}}a\r\nEVAL \"return redis.call('incr', KEYS[1])\" 1 {{m}}a\r\n\
+         MGET {{m}}a {{m}}b\r\nPUBLISH c m\r\nRENAME {{m}}a {{m}}b\r\n\
+         MULTI\r\nINCR {{m}}b\r\nECHO e\r\nEXEC\r\nSTRLEN {{m}}a\r\nDEL {{m}}a {{m}}b\r\n"
+    );
+    let want = format!(
+        "+OK\r\n{}:{}\r\n*2\r\n{}$-1\r\n:0\r\n+OK\r\n\
+         +OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n:{}\r\n$1\r\ne\r\n:0\r\n:1\r\n",
+        bulk(n),
+        n + 1,
+        bulk(n + 1),
+        n + 2
+    );
+    (sent, want)
+}
+
+#[test]
+fn a_redis_pipeline_for_one_tablet_takes_at_most_two_entries() {
+    let bench = Bench::new(Lab::founded(3, 1, patient), Protocol::Redis);
+    bench.check(100, 1..=2, |n| (format!("RPUSH list {n}\r\n"), format!(":{n}\r\n")));
+    let mut application = Application::connect(&bench.listen);
+    application.line("SCRIPT LOAD \"return redis.call('incr', KEYS[1])\"\r\n");
+    let digest = application.line("");
+    bench.check(100, 1..=2, |n| (format!("EVALSHA {} 1 n\r\n", digest.trim()), format!(":{n}\r\n")));
+    bench.check(50, 1..=2, |n| (format!("HSET h{n} f v\r\nEXPIRE h{n} 9999\r\n"), ":1\r\n:1\r\n".into()));
+    bench.check(50, 1..=2, |n| {
+        (format!("XADD s {n}-0 f v\r\nPUBLISH c {n}\r\n"), format!("{}:0\r\n", bulk(format!("{n}-0"))))
+    });
+    bench.check(50, 1..=2, |n| (format!("SET k {n}\r\nGET k\r\n"), format!("+OK\r\n{}", bulk(n))));
+    bench.check(50, 1..=2, |n| (format!("SET k{n} {n}\r\nGET k{n}\r\n"), format!("+OK\r\n{}", bulk(n))));
+    bench.check(100, 1..=2, |n| {
+        let want = format!("+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n:{n}\r\n{}", bulk(n));
+        ("MULTI\r\nINCR t\r\nGET t\r\nEXEC\r\n".to_owned(), want)
+    });
+    let value = "x".repeat(1000);
+    bench.check(100, 1..=2, |n| (command(&["SET", &format!("large{n}"), &value]), "+OK\r\n".into()));
+    bench.check(9, 1..=2, mixture);
+    bench.check(50, 0..=0, |n| (format!("GET k{n}\r\nMGET k{n} k{n}\r\n"), format!("{0}*2\r\n{0}{0}", bulk(n))));
+}
+
+#[test]
+fn the_messages_of_scripts_keep_their_order() {
+    let bench = Bench::new(Lab::founded(1, 1, patient), Protocol::Redis);
+    let mut subscriber = Application::connect(&bench.listen);
+    subscriber.check("SUBSCRIBE c\r\n", "*3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n");
+    let script = |n| (format!("EVAL \"redis.call('publish', 'c', ARGV[1])\" 1 k {n}\r\n"), "$-1\r\n".into());
+    bench.check(100, 1..=2, script);
+    bench.check(4, 1..=6, |n| if n % 2 == 1 { script(n) } else { (format!("PUBLISH c {n}\r\n"), ":1\r\n".into()) });
+    for n in (1..=100).chain(1..=4) {
+        subscriber.check("", &command(&["message", "c", &n.to_string()]));
+    }
+}
+
+/// A packet of memcached's binary protocol, without a CAS value.
+fn packet(magic: u8, opcode: u8, [extras, key, value]: [&[u8]; 3]) -> Vec<u8> {
+    let body = [extras, key, value].concat();
+    let head = [magic, opcode, 0, key.len() as u8, extras.len() as u8, 0, 0, 0];
+    [&head[..], &(body.len() as u32).to_be_bytes(), &[0; 12], &body].concat()
+}
+
+#[test]
+fn a_memcached_pipeline_for_one_tablet_takes_at_most_two_entries() {
+    let bench = Bench::new(Lab::founded(1, 1, |_| {}), Protocol::Memcache);
+    bench.check(100, 1..=2, |n| ("incr warm0 1\r\n".to_owned(), format!("{}\r\n", n + 1)));
+    bench.check(25, 1..=2, |n| {
+        let sent = format!("set k {n} 0 2\r\n{n:02}\r\nget k none\r\ngat 9999 k\r\ndelete k noreply\r\n");
+        (sent, format!("STORED\r\n{0}{0}", format_args!("VALUE k {n} 2\r\n{n:02}\r\nEND\r\n")))
+    });
+    let value = "x".repeat(4000);
+    bench.check(100, 1..=2, |n| (format!("set large{n} 0 0 4000\r\n{value}\r\n"), "STORED\r\n".into()));
+    bench.check(25, 1..=2, |n| {
+        let sent = format!("ms m 3 F{n}\r\n{}\r\nma m\r\nmg m v f\r\nmd m\r\n", 100 + n);
+        (sent, format!("HD\r\nHD\r\nVA 3 f{n}\r\n{}\r\nHD\r\n", 101 + n))
+    });
+    // Quiet commands answer only a failure or a hit, so the no-op is the only reply if they keep their order.
+    let (add, append, delete, get, noop) = (0x12, 0x19, 0x14, 0x09, 0x0a);
+    bench.check(25, 1..=2, |_| {
+        let sent = [
+            packet(0x80, add, [&[0; 8], b"b", b"1"]),
+            packet(0x80, append, [b"", b"b", b"2"]),
+            packet(0x80, delete, [b"", b"b", b""]),
+            packet(0x80, get, [b"", b"b", b""]),
+            packet(0x80, noop, [b"", b"", b""]),
+        ];
+        (sent.concat(), packet(0x81, noop, [b"", b"", b""]))
+    });
+}
+
+#[test]
+fn independent_chains_take_one_entry_in_each_tablet() {
+    let bench = Bench::new(Lab::founded(1, 4, patient), Protocol::Redis);
+    bench.check(33, 4..=8, |n| {
+        (format!("HSET h{n} f v\r\nHLEN h{n}\r\nEXPIRE h{n} 9999\r\n"), ":1\r\n:1\r\n:1\r\n".into())
+    });
+    bench.check(9, 1..=100, mixture);
+}
+
+#[test]
+fn an_older_server_gets_the_commands_one_by_one() {
+    let mut lab = Lab::new(1, 1, patient);
+    lab.servers[0].start_under(&["env", &format!("{TEST_WIRE_NEWEST}={}", WIRE_VERSION_RUNS - 1)]);
+    lab.servers[0].wait_until_it_answers();
+    lab.found();
+    lab.wait_for_leaders();
+    // Six of the twelve commands write.
+    Bench::new(lab, Protocol::Redis).check(3, 18..=18, mixture);
+}
+
+#[test]
+fn a_run_goes_on_in_order_after_an_ended_script_a_refusal_and_a_full_entry() {
+    let bench = Bench::new(Lab::founded(1, 1, |all| all.script_timeout_ms = 50), Protocol::Redis);
+    let ended = "-ERR the script ran for more than 50 ms (script_timeout_ms); it was ended and has changed nothing\r\n";
+    bench.check(2, 3..=3, |n| {
+        let sent = "INCR n\r\nEVAL \"redis.call('incr', 'n') while true do end\" 1 n\r\nGET n\r\nINCRBY n 0\r\n";
+        (sent.to_owned(), format!(":{n}\r\n{ended}{}:{n}\r\n", bulk(n)))
+    });
+    let key = "k".repeat(66_000);
+    bench.check(2, 1..=4, |n| {
+        let refusal = "-ERR the key has 66000 bytes; the limit is 65024\r\n";
+        (format!("INCR r\r\n{}INCRBY r 0\r\n", command(&["INCR", &key])), format!(":{n}\r\n{refusal}:{n}\r\n"))
+    });
+    // The replies exceed the budget of one entry. Each read must see the write before it, and no later one.
+    const BYTES: usize = 1_000_000;
+    bench.check(1, 1..=1, |_| (format!("SETRANGE big {} x\r\n", BYTES - 1), format!(":{BYTES}\r\n")));
+    bench.check(36, 2..=4, |n| {
+        let value = format!("{n:02}{}x", "\0".repeat(BYTES - 3));
+        (format!("SETRANGE big 0 {n:02}\r\nGET big\r\n"), format!(":{BYTES}\r\n{}", bulk(value)))
+    });
+}

@@ -1,0 +1,81 @@
+//! Pipelines that append unique numbers to a few keys and read them in between. The keys are in different
+//! slots, so a pipeline may span tablets, and a split may divide it.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use dkc_core::kv::{Command, Operations, Read, Reply, Write};
+use dkc_core::resp::{Request, request};
+use dkcd::simulation::world;
+
+use crate::clients::{Client, Clients, key, number_of};
+use crate::record::PipelineStep;
+
+const FIRST_KEY: u32 = 1_000;
+/// The keys that are in use at one time.
+const KEYS: u32 = 3;
+/// After this many pipelines the next keys are used, so that sessions can keep the replies to reads.
+const PIPELINES_PER_KEYS: usize = 30;
+const STEPS_MAX: u64 = 8;
+const PAUSE_MAX_MS: u64 = 80;
+
+fn append(number: u32, piece: u64) -> Command {
+    let key = key(number);
+    let Ok(Request::Operation(operation)) = request(&["append".into(), key.bytes, format!("{piece},").into()], 0)
+    else {
+        panic!("APPEND is an operation")
+    };
+    Command::Write(Write::Operations(Box::new(Operations::one(key.namespace, operation))))
+}
+
+fn pieces(reply: Reply) -> Vec<u64> {
+    match reply {
+        Reply::NotFound => Vec::new(),
+        Reply::Record(record) => record.value.split_inclusive(|byte| *byte == b',').map(number_of).collect(),
+        other => panic!("a read of a pipeline was answered with {other:?}"),
+    }
+}
+
+impl Clients {
+    pub async fn send_pipelines(&self, client: &Client) {
+        while !self.is_over.get() {
+            let generation = (self.record.pipelines.borrow().sent.len() / PIPELINES_PER_KEYS) as u32;
+            let draw = |_| {
+                let number = FIRST_KEY + generation * KEYS + world().draw(KEYS.into()) as u32;
+                (number, world().chance(75).then(|| self.value()))
+            };
+            let planned: Vec<(u32, Option<u64>)> = (0..2 + world().draw(STEPS_MAX - 1)).map(draw).collect();
+            let command = |(number, piece): &(u32, Option<u64>)| match piece {
+                Some(piece) => append(*number, *piece),
+                None => Command::Read(Read::Get { key: key(*number) }),
+            };
+            let commands = planned.iter().map(command).collect();
+            let outcomes = client.with_router(async move |router| router.execute_in_order(commands, None).await);
+            let steps = planned.into_iter().zip(outcomes.await).filter_map(|((key, piece), outcome)| {
+                self.record.count(if outcome.is_ok() { "pipelined calls answered" } else { "pipelined calls failed" });
+                Some(match (piece, outcome) {
+                    (None, outcome) => PipelineStep::Read { key, pieces: pieces(outcome.ok()?) },
+                    (Some(piece), Err(error)) if error.is_outcome_unknown() => {
+                        PipelineStep::Append { key, piece, is_applied: None }
+                    }
+                    (Some(piece), outcome) => PipelineStep::Append { key, piece, is_applied: Some(outcome.is_ok()) },
+                })
+            });
+            let steps = steps.collect();
+            self.record.pipelines.borrow_mut().sent.push(steps);
+            tokio::time::sleep(Duration::from_millis(world().draw(PAUSE_MAX_MS))).await;
+        }
+    }
+
+    /// Reads all keys of the pipelines, when all is quiet.
+    pub async fn read_pipelines(&self, client: &Client) -> Result<(), String> {
+        let numbers: BTreeSet<u32> =
+            self.record.pipelines.borrow().sent.iter().flatten().map(PipelineStep::key).collect();
+        for number in numbers {
+            let read = client.execute(Command::Read(Read::Get { key: key(number) })).await;
+            let reply = read.map_err(|error| format!("key {number} cannot be read after healing: {error}"))?;
+            self.record.pipelines.borrow_mut().last.insert(number, pieces(reply));
+        }
+        Ok(())
+    }
+}
