@@ -254,3 +254,24 @@ proptest! {
         prop_assert_eq!(run(source, arguments, LONG), Ok(Value::Text(bytes.into())));
     }
 }
+
+/// A table lists its keys in the order of their hashes. Only keys that collide are listed in an order that
+/// depends on which of them was inserted first.
+#[test]
+fn every_byte_of_a_string_counts_for_its_hash() {
+    let lua = limited(StdLib::NONE).unwrap();
+    let listed_first = |keys: [&[u8]; 2]| {
+        let table = lua.create_table_with_capacity(0, 4096).unwrap();
+        keys.iter().for_each(|key| table.raw_set(lua.create_string(key).unwrap(), true).unwrap());
+        table.pairs::<LuaString, bool>().next().unwrap().unwrap().0.as_bytes().to_vec()
+    };
+    let record = [b'r'; 300];
+    let collides = |place: &usize| {
+        let mut other = record;
+        other[*place] = b'7';
+        listed_first([&record, &other]) != listed_first([&other, &record])
+    };
+    // The unchanged Lua ignores 270 of the 300 bytes.
+    let collisions = (0..record.len()).filter(collides).count();
+    assert!(collisions <= 3, "{collisions} collisions");
+}
