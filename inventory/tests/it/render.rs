@@ -64,7 +64,7 @@ parameters:
   slave_memory_bytes: 268435456
   client_idle_timeout_ms: 86400000
   client_stall_timeout_ms: 60000
-  script_timeout_ms: 2000
+  script_timeout_ms: 10000
   quotas: \"none\"
   tablet_queue_max: 16384
   log_segment_bytes: 67108864

@@ -22,6 +22,7 @@ use super::connection::{self, FrameReader, HelloError, Sender};
 use super::identity::Identity;
 use super::progress::{Confirmations, ExtensionLimits};
 use super::quality::{Look, Quality};
+use super::script_sources::ScriptSources;
 use super::stream;
 use super::target::Target;
 use super::tls::{Alpn, Tls, TlsError};
@@ -344,6 +345,11 @@ impl Client {
     /// The server's Hello.
     pub fn hello(&self) -> &Hello {
         &self.shared.hello
+    }
+
+    /// Use it only while writing the body of a frame, so that it changes in the order of the frames.
+    pub fn script_sources(&self) -> &ScriptSources {
+        self.shared.sender.script_sources()
     }
 
     /// The wire version of the connection.

@@ -27,6 +27,7 @@ use tokio::time::Instant;
 
 use super::NetError;
 use super::identity::Peer;
+use super::script_sources::ScriptSources;
 use super::stream::Stream;
 use super::tls::{Alpn, explain};
 
@@ -78,6 +79,7 @@ struct Shared {
     received_count: AtomicU64,
     /// Negotiated in the handshake; in every frame.
     wire: u8,
+    script_sources: ScriptSources,
 }
 
 impl Shared {
@@ -181,6 +183,11 @@ impl Sender {
     /// for it.
     pub fn wire_version(&self) -> u8 {
         self.shared.wire
+    }
+
+    /// The scripts that have been sent on this connection.
+    pub fn script_sources(&self) -> &ScriptSources {
+        &self.shared.script_sources
     }
 
     /// Non-empty reads so far, to detect a silent peer.
@@ -339,6 +346,7 @@ pub(crate) fn open(stream: Stream, wire: u8) -> (FrameReader, Sender) {
         reader: AtomicWaker::new(),
         received_count: AtomicU64::new(0),
         wire,
+        script_sources: ScriptSources::new(wire),
     });
     crate::task::spawn(write_all_queued(write, shared.clone()));
     let sender = Sender { shared };

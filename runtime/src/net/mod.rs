@@ -21,6 +21,7 @@ mod places;
 mod progress;
 pub mod quality;
 #[cfg(not(feature = "simulation"))]
+mod script_sources;
 mod stream;
 #[cfg(feature = "simulation")]
 #[path = "../simulation/stream.rs"]

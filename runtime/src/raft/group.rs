@@ -47,6 +47,7 @@ use super::skipped::SkippedEntries;
 use super::transport::{NetworkOfGroup, Transport};
 use super::tuning::{QUEUE_ROOM_MAX, Tuning};
 use super::types::{Applied, LogId, Proposal, Types, Vote};
+use super::unlogged::ReadCheck;
 use super::vote_floor::{VoteFloor, later};
 use super::write_pause::Hold;
 use crate::clock::agreed::AgreedClock;
@@ -107,6 +108,7 @@ pub struct Group {
     pub tuning: Arc<Tuning>,
     pub read_lease: Duration,
     pub(super) held_lease: HeldLease,
+    pub(super) read_check: ReadCheck,
     pub ring_version: RingVersionSource,
     pub hibernation: Arc<Hibernation>,
     pub hold: Arc<Hold>,
@@ -271,6 +273,7 @@ impl Group {
         let hold = Arc::new(Hold::default());
         let overdue = Arc::new(Notify::new());
         let space = Space::default();
+        let read_check = ReadCheck::default();
         if id != GroupId::META {
             let ring_version = context.ring_version.clone();
             let (raft, machine) = (raft.clone(), machine.clone());
@@ -294,6 +297,7 @@ impl Group {
                 overdue,
                 latency,
                 rehearser,
+                read_check: read_check.clone(),
             };
             tasks.push(crate::task::spawn(proposer.run(queue)));
         }
@@ -310,6 +314,7 @@ impl Group {
             tuning,
             read_lease,
             held_lease: HeldLease::default(),
+            read_check,
             ring_version,
             hibernation,
             hold,

@@ -54,6 +54,7 @@ mod tracking;
 pub mod transport;
 mod tuning;
 pub mod types;
+mod unlogged;
 pub mod vote_floor;
 pub mod write_pause;
 

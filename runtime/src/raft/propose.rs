@@ -29,6 +29,7 @@ use super::rehearser::Rehearser;
 use super::respond::{Respond, bounded};
 use super::ring_version::RingVersionSource;
 use super::types::{Applied, Proposal, Types};
+use super::unlogged::ReadCheck;
 use super::write_pause::Hold;
 use crate::clock::grid;
 use crate::histogram::Histogram;
@@ -82,6 +83,7 @@ pub struct Proposer {
     pub overdue: Arc<Notify>,
     pub latency: Arc<Histogram>,
     pub rehearser: Rehearser,
+    pub read_check: ReadCheck,
 }
 
 type PendingReplies = Vec<Waiting>;
@@ -186,10 +188,10 @@ impl Proposer {
         }
         batch.now_ms = self.clock.now_ms();
         let began = Instant::now();
-        let (terms, mut large_answers) = (self.rehearser.terms(), Vec::new());
+        let (terms, mut large_answers, mut unlogged) = (self.rehearser.terms(), Vec::new(), None);
         if batch.items.iter().any(|item| item.needs_rehearsal()) {
             let first;
-            Rehearsed { first, batch, large_answers } = self.rehearser.rehearse(batch, terms).await;
+            Rehearsed { first, batch, large_answers, unlogged } = self.rehearser.rehearse(batch, terms).await;
             let behind = taken.split_off(first + batch.items.len());
             taken.drain(..first).chain(behind).for_each(|left_out| left_out.respond.send(Answer::Busy));
             if taken.is_empty() {
@@ -200,8 +202,11 @@ impl Proposer {
         let (count, mut large_answers) = (batch.items.len(), large_answers.into_iter());
         let deadline =
             taken.iter().map(|waiting| waiting.until).max().unwrap_or_else(|| Instant::now() + TICK_TIMEOUT);
-        let entry = Proposal(batch.encode_with_terms(terms));
-        let answers = match propose(&self.raft, entry, deadline).await {
+        let applied = match self.read_check.confirm(unlogged).await {
+            Some(outcomes) => Ok(Applied::Batch(outcomes)),
+            None => propose(&self.raft, Proposal(batch.encode_with_terms(terms)), deadline).await,
+        };
+        let answers = match applied {
             Ok(Applied::Batch(outcomes)) if outcomes.len() == count => {
                 self.latency.record(began.elapsed(), count as u64);
                 // The writes after the last applied one did not fit into the budget. This leader takes them

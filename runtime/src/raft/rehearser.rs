@@ -125,7 +125,7 @@ impl Turn {
             Vec::new(),
             Some(Value::error(too_slow(self.timeout).0)),
         );
-        Some(Rehearsed { first, batch: Batch { items: vec![item], ..self.batch }, large_answers: Vec::new() })
+        Some(Rehearsed { first, batch: Batch { items: vec![item], ..self.batch }, ..Rehearsed::default() })
     }
 }
 

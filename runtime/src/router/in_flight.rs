@@ -208,7 +208,9 @@ impl InFlight {
         match link.current() {
             Ok(client) => {
                 self.track_by(Some(&client));
-                client.submit_held(Kind::Request, group, until, self, |held, out| held.request.encode(out));
+                client.submit_held(Kind::Request, group, until, self, |held, out| {
+                    client.script_sources().encode(&held.request, out);
+                });
             }
             Err(error) => {
                 self.last_error = LastError::Net(leader, error);
@@ -516,6 +518,7 @@ impl Receive for InFlight {
         if !has_time || self.is_cached {
             return None;
         }
-        Some((Box::new(self.late_reply.get_or_insert_default().clone()), self.deadline))
+        let late_reply = self.late_reply.get_or_insert_with(|| LateReply::to(&self.request.command));
+        Some((Box::new(late_reply.clone()), self.deadline))
     }
 }

@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use dkc_core::kv::Command;
+use dkc_core::tablet::rehearsal::is_final_for_all_attempts;
 use dkc_core::wire::{Answer, Frame};
 use parking_lot::Mutex;
 
@@ -11,12 +13,20 @@ use super::batch::Outcome;
 use crate::net::{NetError, Receive};
 
 /// Shared by a command and the connections that still listen for its earlier attempts.
-#[derive(Clone, Default)]
-pub(super) struct LateReply(Arc<Mutex<Option<Outcome>>>);
+#[derive(Clone)]
+pub(super) struct LateReply {
+    outcome: Arc<Mutex<Option<Outcome>>>,
+    has_script: bool,
+}
 
 impl LateReply {
+    pub fn to(command: &Command) -> LateReply {
+        let has_script = matches!(command, Command::Write(write) if write.has_script());
+        LateReply { outcome: Arc::default(), has_script }
+    }
+
     pub fn take(&self) -> Option<Outcome> {
-        self.0.lock().take()
+        self.outcome.lock().take()
     }
 }
 
@@ -24,10 +34,11 @@ impl Receive for LateReply {
     fn receive(self: Box<Self>, answer: Result<Frame, NetError>) {
         // Any other answer is about this one attempt, and a later attempt may still succeed.
         let outcome = match answer.map(|frame| Answer::decode(frame.body)) {
+            Ok(Ok(Answer::Reply(reply))) if self.has_script && !is_final_for_all_attempts(&reply) => return,
             Ok(Ok(Answer::Reply(reply))) => Ok(reply),
             Ok(Ok(Answer::TooLarge { bytes })) => Err(RouteError::NoRoom { bytes }),
             _ => return,
         };
-        self.0.lock().get_or_insert(outcome);
+        self.outcome.lock().get_or_insert(outcome);
     }
 }

@@ -36,7 +36,7 @@ fn done() -> Answer {
 
 /// Runs calls against one server that reports `progress`. The script gets the number of earlier requests.
 /// Returns the outcomes and the requests that the server saw.
-async fn run(
+pub(super) async fn run(
     calls: Vec<Call>,
     (deadline, progress, wire_version): (Duration, Progress, u8),
     script: impl Fn(usize) -> Act + Send + Sync + 'static,

@@ -26,6 +26,7 @@ mod put_back;
 mod read_any;
 mod refusals;
 mod reload;
+mod script_costs;
 mod scripts;
 mod service;
 mod slave;

@@ -185,7 +185,7 @@ parameters! {
     client_stall_timeout_ms: u64 = 60_000, "ms", number(1_000, 3_600_000), Dynamic,
         "How long an application may take to finish a request or to read its answers; three seconds while others wait \
          for memory.";
-    script_timeout_ms: u64 = 2_000, "ms", number(0, 20_000), Dynamic,
+    script_timeout_ms: u64 = 10_000, "ms", number(0, 20_000), Dynamic,
         "How long a Lua script may hold up the writes of its tablet; then it is ended and has changed nothing. 0 refuses \
          all scripts.";
     quotas: String = NONE.to_owned(), "", Range::Text { max_bytes: 8000 }, Dynamic,

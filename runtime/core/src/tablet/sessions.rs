@@ -100,6 +100,10 @@ impl Sessions {
         Sessions { by_id, changed: Vec::new(), none_idle_before_ms: self.none_idle_before_ms }
     }
 
+    pub fn contains(&self, id: u64) -> bool {
+        self.by_id.contains_key(&id)
+    }
+
     /// Forgets the sessions that were idle too long.
     pub fn forget_idle(&mut self, now_ms: u64) {
         if now_ms < self.none_idle_before_ms {

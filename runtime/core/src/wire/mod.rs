@@ -17,6 +17,7 @@ use crate::token::{Secret, TokenId};
 
 mod body;
 mod frame;
+pub mod sources;
 #[cfg(test)]
 mod tests;
 
@@ -28,7 +29,7 @@ pub use body::{
 pub use frame::{BadFrame, FrameDecoder, encode_with, header};
 
 /// The newest version of what nodes say to each other: frames, bodies, and what a kind means.
-pub const WIRE_VERSION: u8 = 10;
+pub const WIRE_VERSION: u8 = 11;
 /// The oldest version that is still spoken: that of the release before, so that a cluster changes its program
 /// node by node.
 pub const WIRE_VERSION_OLDEST: u8 = 1;

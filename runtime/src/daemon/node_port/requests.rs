@@ -90,7 +90,14 @@ impl Requests {
     /// Takes one request: a write is queued at once, a read is added to `reads`.
     pub fn take(&self, frame: Frame, connection: &Connection, reads: &mut Reads) {
         let respond = Respond::connection(connection.sender.clone(), frame.id, frame.group);
-        match permitted(&connection.peer, Request::decode(frame.body), |request| request) {
+        let mut request = Request::decode(frame.body);
+        if let Ok(request) = &mut request
+            && let Err(unknown) = connection.sender.script_sources().restore(&mut request.command)
+        {
+            respond.send(Answer::Busy);
+            return connection.sender.close(&unknown.to_string());
+        }
+        match permitted(&connection.peer, request, |request| request) {
             Ok(request) => self.route(frame.group, request, connection, respond, reads),
             Err(why) => respond.send(Answer::Refused(why)),
         }

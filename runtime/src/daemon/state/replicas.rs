@@ -74,7 +74,7 @@ impl Replicas {
         let machine = Machine::open(id, store, bounds)?;
         let group = Group::open(&self.context, machine, self.log.group(id), vote_floor).await?;
         tracing::debug!(%tablet, "tablet opened");
-        self.tablets.write().insert(id, Arc::new(group));
+        self.tablets.write().insert(id, group.into_shared());
         Ok(())
     }
 

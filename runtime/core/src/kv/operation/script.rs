@@ -12,7 +12,8 @@ use crate::kv::channels::Message;
 pub struct Script {
     /// The SHA-1 of the source, in small hex digits.
     pub digest: Bytes,
-    /// Lua. Empty where an earlier call of the same transaction has it.
+    /// Lua. Empty where an earlier call of the same transaction has it, and on the wire where the connection
+    /// has carried it before (`wire::sources`).
     pub source: Bytes,
     /// `KEYS`. The first one decides the slot, in which the script may use any key.
     pub keys: Vec<Bytes>,

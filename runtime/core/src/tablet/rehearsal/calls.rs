@@ -1,11 +1,12 @@
 //! The commands of one write that is rehearsed: which of them a script may call, and the record of those that
-//! wrote.
+//! changed something.
 
 use bytes::Bytes;
 
+use super::unlogged::{Usage, sees_expiry};
 use super::{Ended, Host, Leader, Shortage};
 use crate::kv::channels::Message;
-use crate::kv::operation::{Act, OPERATIONS_MAX, Script};
+use crate::kv::operation::{Act, KeyAct, OPERATIONS_MAX, Script};
 use crate::kv::quota::{is_use, may_grow};
 use crate::kv::{
     Feature, KEY_MAX_BYTES, Key, NOT_EVERYWHERE, OPERATIONS_ROOM_BYTES, Operation, Operations,
@@ -19,7 +20,9 @@ use crate::tablet::apply::ApplyContext;
 use crate::tablet::operations::{Step, abort_text};
 
 /// Bytes of the commands with which one script writes, unless one value may be larger.
-const WRITTEN_MAX_BYTES: usize = 4 * 1024 * 1024;
+const WRITTEN_MAX_BYTES: usize = 16 * 1024 * 1024;
+/// Consecutive deletions are recorded as one `DEL` of at most this many keys.
+const DELETED_TOGETHER_MAX: usize = 1024;
 /// What they may add to the tablet: a short `SETRANGE` or `COPY` makes much.
 const GROWTH_MAX_BYTES: u64 = 2 * VALUE_MAX_BYTES_LIMIT as u64;
 /// The same while the disks are full: enough for the lock and the event that a queue writes with a pop.
@@ -38,6 +41,7 @@ pub struct Calls<'c, 'a, R: Rows> {
     written_bytes: usize,
     bytes_before: u64,
     failure: Option<R::Error>,
+    pub usage: Usage,
 }
 
 impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
@@ -47,7 +51,8 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
         leader: &'c dyn Leader,
     ) -> Self {
         let bytes_before = context.tablet.size_bytes();
-        Calls { context, command, leader, written: Vec::new(), written_bytes: 0, bytes_before, failure: None }
+        let (written, usage) = (Vec::new(), Usage::default());
+        Calls { context, command, leader, written, written_bytes: 0, bytes_before, failure: None, usage }
     }
 
     pub fn written(self) -> Result<Vec<Operation>, R::Error> {
@@ -67,10 +72,39 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
             unpublished: Vec::new(),
         };
         let returned = leader.run(&key.namespace, script, &mut running)?;
+        running.calls.usage.may_write |= running.may_write;
         Ok(Script::answer(returned, running.unpublished))
     }
 
     pub fn operation(&mut self, operation: Operation) -> Result<Value, Ended> {
+        self.usage.may_write |= operation.act.is_write();
+        match operation.act {
+            Act::Key(KeyAct::Delete { others }) if !others.is_empty() => {
+                self.delete_each(std::iter::once(operation.key).chain(others))
+            }
+            _ => self.step(operation),
+        }
+    }
+
+    /// Job queues delete all keys that a job might have. One step for each key keeps the absent ones out of
+    /// the log.
+    fn delete_each(&mut self, keys: impl Iterator<Item = Bytes>) -> Result<Value, Ended> {
+        let mut count = 0;
+        for key in keys {
+            match self.step(Operation { key, act: Act::Key(KeyAct::Delete { others: Vec::new() }) })? {
+                Value::Integer(deleted) => count += deleted,
+                error => return Err(Ended(abort_text(self.command, &error))),
+            }
+        }
+        Ok(Value::Integer(count))
+    }
+
+    fn step(&mut self, operation: Operation) -> Result<Value, Ended> {
+        let before = self.change_mark();
+        if self.written.is_empty() && !self.usage.saw_expiry {
+            let sees = sees_expiry(self.context, &self.command.key.namespace, &operation);
+            self.usage.saw_expiry = self.read(sees)?;
+        }
         let step = self.context.step(&self.command.key.namespace, &operation);
         let mut answer = match self.read(step)? {
             // Replicas repeat writes without a budget, so a write that has exceeded it must not be logged.
@@ -80,11 +114,27 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
         if let Act::Publish(message) = &operation.act {
             answer = Value::Integer(self.leader.receivers(&self.command.key.namespace, message) as i64);
         }
-        if operation.act.is_write() {
+        if operation.act.is_write() && self.change_mark() != before {
             self.count(&operation)?;
-            self.written.push(operation);
+            self.record(operation);
         }
         Ok(answer)
+    }
+
+    /// Differs after an operation that has written a row or published a message.
+    fn change_mark(&self) -> (u64, u64) {
+        (self.context.changes.writes(), self.context.tablet.position())
+    }
+
+    fn record(&mut self, operation: Operation) {
+        match (self.written.last_mut().map(|last| &mut last.act), &operation.act) {
+            (Some(Act::Key(KeyAct::Delete { others })), Act::Key(KeyAct::Delete { others: more }))
+                if more.is_empty() && others.len() + 1 < DELETED_TOGETHER_MAX =>
+            {
+                others.push(operation.key);
+            }
+            _ => self.written.push(operation),
+        }
     }
 
     /// An error of the rows ends the script, and then the rehearsal.

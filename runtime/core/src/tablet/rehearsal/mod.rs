@@ -11,6 +11,9 @@
 mod calls;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod tests_of_costs;
+mod unlogged;
 
 use std::collections::BTreeMap;
 
@@ -27,6 +30,9 @@ use crate::kv::operation::{Act, Script};
 use crate::kv::{Effects, Fault, Feature, Key, Operation, Operations, Reply, Value, Write};
 use crate::mutant::{self, Mutant};
 use calls::Calls;
+use unlogged::Usage;
+
+pub use unlogged::is_final_for_all_attempts;
 
 /// Why a script was ended, as its client is told. The script cannot catch it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -91,6 +97,17 @@ pub struct Rehearsed {
     pub batch: Batch,
     /// For each of them, an answer that is too large for the log. It counts once the entry is applied.
     pub large_answers: Vec<Option<Value>>,
+    /// Present if the items may be answered without a log entry.
+    pub unlogged: Option<Unlogged>,
+}
+
+/// The result of a batch that changes nothing. It is valid under the same conditions as a read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Unlogged {
+    /// The index of the first entry that the rehearsal has not seen.
+    pub index: u64,
+    /// The outcomes that the entry would have had.
+    pub outcomes: Vec<Outcome>,
 }
 
 /// A copy of what a tablet has in memory, to rehearse one batch on.
@@ -174,7 +191,8 @@ impl Rehearsal {
         context.move_clock(batch.now_ms);
         context.begin_due_flushes();
         // A flush goes by the epoch. A batch of an old one is refused when it is applied.
-        context.is_of_this_epoch(batch.epoch);
+        let mut needs_entry = !context.is_of_this_epoch(batch.epoch);
+        let mut batch_usage = Usage::default();
         let (mut items, mut large_answers) = (Vec::new(), Vec::new());
         for (place, item) in batch.items.iter().enumerate() {
             if context.is_full() || !leader.takes_more(&items) {
@@ -188,17 +206,25 @@ impl Rehearsal {
                     if !mutant::is_active(Mutant::RehearsalSkipsWrites) {
                         context.item(item)?;
                     }
+                    needs_entry = true;
                     items.push(item.clone());
                     continue;
                 }
             };
             let effects = |all, answer| item.with_effects(self.index, &operations.key, all, answer);
+            needs_entry |= item.session != 0 && !context.tablet.sessions.contains(item.session);
             if context.admit(item) != Verdict::Apply {
+                needs_entry = true;
                 items.push(effects(Vec::new(), None));
                 continue;
             }
             context.tablet.sessions.keep(item, &Outcome::Unknown);
-            match rehearse(&mut context, operations, leader)? {
+            let (performed, usage) = rehearse(&mut context, operations, leader)?;
+            match &performed {
+                Ok((written, answer)) if written.is_empty() => batch_usage.add(usage, item, answer),
+                _ => needs_entry = true,
+            }
+            match performed {
                 Ok((written, answer)) if answer.size_bytes() > KEPT_VALUE_MAX_BYTES => {
                     context.answer_bytes += answer.size_bytes();
                     large_answers[place] = Some(answer);
@@ -212,25 +238,31 @@ impl Rehearsal {
                 }
             }
         }
-        Ok(Rehearsed { first: 0, batch: Batch { items, ..*batch }, large_answers })
+        // A flush that has become due changes rows, too.
+        needs_entry |= context.changes.writes() > 0 || batch_usage.needs_entry();
+        let unlogged =
+            (!needs_entry).then(|| Unlogged { index: self.index, outcomes: unlogged::outcomes(&items) });
+        Ok(Rehearsed { first: 0, batch: Batch { items, ..*batch }, large_answers, unlogged })
     }
 }
 
-/// The operations that wrote, and the answer.
+/// The operations that changed something, and the answer.
 type Performed = Result<(Vec<Operation>, Value), Ended>;
 
 fn rehearse<R: Rows>(
     context: &mut ApplyContext<'_, R>,
     operations: &Operations,
     leader: &dyn Leader,
-) -> Result<Performed, R::Error> {
+) -> Result<(Performed, Usage), R::Error> {
+    let saw_expiry = unlogged::watches_may_expire(context, operations);
     if let Some(refusal) = context.refusal(operations)? {
         let answer = if let Reply::Value(value) = refusal { value } else { Value::Fault(Fault::TooLarge) };
-        return Ok(Ok((Vec::new(), answer)));
+        return Ok((Ok((Vec::new(), answer)), Usage { may_write: true, saw_expiry, ..Usage::default() }));
     }
     context.begin_command();
     let answer_max_bytes = context.meter.answer_max_bytes;
     let mut calls = Calls::new(context, operations, leader);
+    calls.usage.saw_expiry = saw_expiry;
     let (mut bytes, mut sources) = (0, BTreeMap::new());
     let answers = operations.all.iter().map(|operation| {
         let answer = match &operation.act {
@@ -250,8 +282,9 @@ fn rehearse<R: Rows>(
         }
     });
     let answers: Result<Vec<Value>, Ended> = answers.collect();
+    let usage = calls.usage;
     let written = calls.written()?;
     // After an error the rehearsal ends, so the changes need no rollback.
     context.changes.commit();
-    Ok(answers.map(|answers| (written, joined(operations, answers))))
+    Ok((answers.map(|answers| (written, joined(operations, answers))), usage))
 }

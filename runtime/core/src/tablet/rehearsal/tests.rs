@@ -10,7 +10,7 @@ use crate::tablet::rows::write_changes;
 
 const INDEX: u64 = 7;
 
-struct Lines;
+pub(super) struct Lines;
 
 fn words(line: &str) -> Vec<Bytes> {
     line.split_whitespace().map(|word| word.to_owned().into()).collect()
@@ -42,12 +42,12 @@ fn item(sequence: u64, operation: Operation) -> Item {
     Item { session: 1, sequence, answered_below: 1, is_retry: false, write }
 }
 
-fn plain(sequence: u64, line: &str) -> Item {
+pub(super) fn plain(sequence: u64, line: &str) -> Item {
     let Ok(Request::Operation(operation)) = request(&words(line), 0) else { panic!("{line}") };
     item(sequence, operation)
 }
 
-fn script(sequence: u64, lines: &str, has_upstream: bool) -> Item {
+pub(super) fn script(sequence: u64, lines: &str, has_upstream: bool) -> Item {
     let script = Script {
         source: lines.to_owned().into(),
         keys: vec!["n".into()],
