@@ -55,6 +55,7 @@ mod tracking;
 pub mod transport;
 mod tuning;
 pub mod types;
+mod unlogged;
 pub mod vote_floor;
 pub mod write_pause;
 mod write_queue;

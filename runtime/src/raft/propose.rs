@@ -35,6 +35,7 @@ use super::respond::{Respond, bounded};
 use super::ring_version::RingVersionSource;
 use super::split_fence::{Permit, SplitFence};
 use super::types::{Applied, LogId, Proposal, Types};
+use super::unlogged::ReadCheck;
 use super::write_pause::Hold;
 use crate::clock::grid;
 use crate::histogram::Histogram;
@@ -120,6 +121,7 @@ pub struct Proposer {
     pub latency: Arc<Histogram>,
     pub rehearser: Rehearser,
     pub splitting: Arc<SplitFence>,
+    pub read_check: ReadCheck,
 }
 
 type PendingReplies = Vec<Waiting>;
@@ -161,8 +163,12 @@ impl Proposer {
                 self.hold.say_drained();
             }
             let awaits_time = !waiting.is_empty() && self.clock.is_awaited();
-            while held_until.is_none() && !awaits_time && pace.may_begin(count_writes(&waiting), Instant::now()) {
-                let needs_rehearsal = waiting.iter().flat_map(Queued::all).any(|queued| queued.write.item.needs_rehearsal());
+            while held_until.is_none()
+                && !awaits_time
+                && pace.may_begin(count_writes(&waiting), Instant::now())
+            {
+                let needs_rehearsal =
+                    waiting.iter().flat_map(Queued::all).any(|queued| queued.write.item.needs_rehearsal());
                 if !in_flight.is_empty() && (is_alone || needs_rehearsal) {
                     break;
                 }
@@ -229,7 +235,12 @@ impl Proposer {
     }
 
     /// Proposes one entry and replies to every write in it. Returns their number.
-    async fn propose(&self, mut batch: Batch, mut taken: PendingReplies, permit: Option<Permit<'_>>) -> usize {
+    async fn propose(
+        &self,
+        mut batch: Batch,
+        mut taken: PendingReplies,
+        permit: Option<Permit<'_>>,
+    ) -> usize {
         self.hibernation.touch();
         if !self.clock.is_known() {
             let (count, ring_version) = (taken.len(), self.ring_version.get());
@@ -240,10 +251,10 @@ impl Proposer {
         }
         batch.now_ms = self.clock.now_ms();
         let began = Instant::now();
-        let (terms, mut large_answers) = (self.rehearser.terms(), Vec::new());
+        let (terms, mut large_answers, mut unlogged) = (self.rehearser.terms(), Vec::new(), None);
         if batch.items.iter().any(|item| item.needs_rehearsal()) {
             let first;
-            Rehearsed { first, batch, large_answers } = self.rehearser.rehearse(batch, terms).await;
+            Rehearsed { first, batch, large_answers, unlogged } = self.rehearser.rehearse(batch, terms).await;
             let behind = taken.split_off(first + batch.items.len());
             taken.drain(..first).chain(behind).for_each(|left_out| left_out.respond.send(Answer::Busy));
             if taken.is_empty() {
@@ -254,9 +265,14 @@ impl Proposer {
         let (count, mut large_answers) = (batch.items.len(), large_answers.into_iter());
         let deadline =
             taken.iter().map(|waiting| waiting.until).max().unwrap_or_else(|| Instant::now() + TICK_TIMEOUT);
-        let entry = Proposal(batch.encode_with_terms(terms));
         let after = permit.as_ref().map(|permit| permit.applied);
-        let answers = match propose_after(&self.raft, entry, deadline, after).await {
+        let applied = match self.read_check.confirm(unlogged).await {
+            Some(outcomes) => Ok(Applied::Batch(outcomes)),
+            None => {
+                propose_after(&self.raft, Proposal(batch.encode_with_terms(terms)), deadline, after).await
+            }
+        };
+        let answers = match applied {
             Ok(Applied::Batch(outcomes)) if outcomes.len() == count => {
                 self.latency.record(began.elapsed(), count as u64);
                 // The writes after the last applied one did not fit into the budget. This leader takes them
@@ -407,7 +423,11 @@ mod tests {
         let until = if is_late { Instant::now() } else { Instant::now() + Duration::from_secs(60) };
         let item = Item { session: 1, sequence, answered_below: 0, is_retry: false, write };
         let (room, respond) = (room_for(&item.write), Respond::nobody());
-        Queued { write: QueuedWrite { item, epoch: 1, until, reply_is_bounded: false, respond }, room, followers: Vec::new() }
+        Queued {
+            write: QueuedWrite { item, epoch: 1, until, reply_is_bounded: false, respond },
+            room,
+            followers: Vec::new(),
+        }
     }
 
     fn check(sizes: &[(usize, bool)], want_batches: &[&[u64]]) {
@@ -497,7 +517,8 @@ mod tests {
         let third = BATCH_BYTES_MAX / 3;
         let run = Queued { followers: vec![write(2, third, false)], ..write(1, third, false) };
         let mut waiting = vec![write(0, third, false), run, write(3, 10, false)];
-        let mut next = || next_batch(&mut waiting).0.items.iter().map(|item| item.sequence).collect::<Vec<_>>();
+        let mut next =
+            || next_batch(&mut waiting).0.items.iter().map(|item| item.sequence).collect::<Vec<_>>();
         assert_eq!([next(), next()], [vec![0], vec![1, 2, 3]]);
     }
 

@@ -130,7 +130,13 @@ impl Respond {
         Respond::parts(sender, id, group, count, true)
     }
 
-    fn parts(sender: Sender, id: u64, group: GroupId, count: usize, is_run: bool) -> impl Iterator<Item = Respond> {
+    fn parts(
+        sender: Sender,
+        id: u64,
+        group: GroupId,
+        count: usize,
+        is_run: bool,
+    ) -> impl Iterator<Item = Respond> {
         let given = Mutex::new((vec![Answer::Busy; count], 0));
         let all = Arc::new(Answers { sender, id, group, given, is_run });
         (0..count).map(move |index| Respond(Some(Destination::Part { all: all.clone(), index })))

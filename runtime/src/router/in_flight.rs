@@ -117,7 +117,13 @@ impl InFlight {
         InFlight::new(shared, call, began, batch, index).send();
     }
 
-    fn new(shared: &Arc<Shared>, call: Call, began: Instant, batch: Arc<ReplyBatch>, index: usize) -> Box<InFlight> {
+    fn new(
+        shared: &Arc<Shared>,
+        call: Call,
+        began: Instant,
+        batch: Arc<ReplyBatch>,
+        index: usize,
+    ) -> Box<InFlight> {
         let deadline = began + shared.deadline();
         let request = Request {
             ring_version: RingVersion(0),
@@ -222,7 +228,9 @@ impl InFlight {
                 if let count @ 1.. = self.followers_for(&client, &view, route.place.tablet) {
                     return self.submit_run(&client, group, until, count);
                 }
-                client.submit_held(Kind::Request, group, until, self, |held, out| held.request.encode(out));
+                client.submit_held(Kind::Request, group, until, self, |held, out| {
+                    client.script_sources().encode(&held.request, out);
+                });
             }
             Err(error) => {
                 self.last_error = LastError::Net(leader, error);
@@ -473,6 +481,10 @@ impl InFlight {
         self.finish(Err(error));
     }
 
+    fn await_late_reply(&mut self) -> LateReply {
+        self.late_reply.get_or_insert_with(|| LateReply::to(&self.request.command)).clone()
+    }
+
     fn proceed(self: Box<Self>, next: Next) {
         match next {
             Next::Done(outcome) => self.finish(outcome),
@@ -562,6 +574,6 @@ impl Receive for InFlight {
         if self.followers.sent > 0 {
             return Some((self.late_replies(), self.deadline));
         }
-        Some((Box::new(self.late_reply.get_or_insert_default().clone()), self.deadline))
+        Some((Box::new(self.await_late_reply()), self.deadline))
     }
 }

@@ -232,7 +232,9 @@ async fn serve(
                         return;
                     }
                 }
-                Kind::Reads | Kind::Run => match together(&frame, |request, tablet| script(node, request, tablet)) {
+                Kind::Reads | Kind::Run => match together(&frame, &connection.sender, |request, tablet| {
+                    script(node, request, tablet)
+                }) {
                     Ok(answers) => {
                         let mut body = BytesMut::new();
                         encode_answers(answers.iter(), &mut body);
@@ -291,9 +293,13 @@ impl Replies {
 }
 
 /// The script's answers to reads of one frame; what is none counts for all of them.
-fn together(frame: &Frame, script: impl Fn(&Request, TabletId) -> Act) -> Result<Vec<Answer>, Act> {
+fn together(
+    frame: &Frame,
+    sender: &Sender,
+    script: impl Fn(&Request, TabletId) -> Act,
+) -> Result<Vec<Answer>, Act> {
     if frame.kind == Kind::Run {
-        return in_order(frame, script);
+        return in_order(frame, sender, script);
     }
     let Reads { epoch, timeout_ms, are_tracked, commands } = Reads::decode(frame.body.clone()).unwrap();
     let tablet = frame.group.tablet().unwrap();
@@ -319,9 +325,13 @@ fn together(frame: &Frame, script: impl Fn(&Request, TabletId) -> Act) -> Result
 }
 
 /// The script's answers to the writes of a run. Like a server, it stops at the first write that is not applied.
-fn in_order(frame: &Frame, script: impl Fn(&Request, TabletId) -> Act) -> Result<Vec<Answer>, Act> {
+fn in_order(
+    frame: &Frame,
+    sender: &Sender,
+    script: impl Fn(&Request, TabletId) -> Act,
+) -> Result<Vec<Answer>, Act> {
     let Run { epoch, session, answered_below, is_retry, timeout_ms, writes } =
-        Run::decode(frame.body.clone()).unwrap();
+        sender.script_sources().restore_run(Run::decode(frame.body.clone()).unwrap()).unwrap();
     let mut answers = Vec::new();
     for (sequence, write) in writes {
         let request = Request {

@@ -176,7 +176,8 @@ impl<P: Protocol> PipelineBatch<P> {
         if self.has_reads_only && role.is_plain_read() {
             return true;
         }
-        let is_before = |place: &usize| role.depends_on(key, self.roles[*place], self.touched[*place].key.as_ref());
+        let is_before =
+            |place: &usize| role.depends_on(key, self.roles[*place], self.touched[*place].key.as_ref());
         let mut before = (0..self.calls.len()).filter(is_before).peekable();
         if before.peek().is_none() {
             return true;
@@ -185,7 +186,8 @@ impl<P: Protocol> PipelineBatch<P> {
         let Some(key) = key.filter(|_| self.has_writes) else { return false };
         if self.lanes.is_none() {
             let placement = router.and_then(Router::placement);
-            self.lanes = placement.map(|placement| Lanes { placement, tablets: Vec::new(), open: BTreeSet::new() });
+            self.lanes =
+                placement.map(|placement| Lanes { placement, tablets: Vec::new(), open: BTreeSet::new() });
         }
         let Some(lanes) = &mut self.lanes else { return false };
         lanes.locate(&self.touched);
@@ -217,9 +219,8 @@ impl<P: Protocol> PipelineBatch<P> {
             };
             let run = runs.entry(tablet).or_default();
             let key = |place: usize| self.touched[place].key.as_ref();
-            let is_needed_by = |later: &usize| {
-                self.roles[*later].depends_on(key(*later), self.roles[place], key(place))
-            };
+            let is_needed_by =
+                |later: &usize| self.roles[*later].depends_on(key(*later), self.roles[place], key(place));
             let is_write = matches!(self.calls[place].command, Command::Write(_));
             if is_write || run.iter().any(is_needed_by) {
                 run.push(place);
@@ -230,7 +231,10 @@ impl<P: Protocol> PipelineBatch<P> {
             }
         }
         plan.runs = runs.into_values().collect();
-        plan.runs.iter_mut().chain([&mut plan.concurrent, &mut plan.reads]).for_each(|places| places.reverse());
+        plan.runs
+            .iter_mut()
+            .chain([&mut plan.concurrent, &mut plan.reads])
+            .for_each(|places| places.reverse());
         Some(plan)
     }
 

@@ -41,7 +41,12 @@ impl Bench {
     /// Sends the steps from 1 to `count` as one pipeline on a new connection. Each step gives its requests
     /// and their replies.
     #[track_caller]
-    fn check<T: AsRef<[u8]>>(&self, count: usize, entries: RangeInclusive<u64>, step: impl Fn(usize) -> (T, T)) {
+    fn check<T: AsRef<[u8]>>(
+        &self,
+        count: usize,
+        entries: RangeInclusive<u64>,
+        step: impl Fn(usize) -> (T, T),
+    ) {
         let (mut sent, mut want) = (Vec::new(), Vec::new());
         for (requests, replies) in (1..=count).map(step) {
             sent.extend_from_slice(requests.as_ref());
@@ -115,7 +120,9 @@ fn a_redis_pipeline_for_one_tablet_takes_at_most_two_entries() {
     let value = "x".repeat(1000);
     bench.check(100, 1..=2, |n| (command(&["SET", &format!("large{n}"), &value]), "+OK\r\n".into()));
     bench.check(9, 1..=2, mixture);
-    bench.check(50, 0..=0, |n| (format!("GET k{n}\r\nMGET k{n} k{n}\r\n"), format!("{0}*2\r\n{0}{0}", bulk(n))));
+    bench.check(50, 0..=0, |n| {
+        (format!("GET k{n}\r\nMGET k{n} k{n}\r\n"), format!("{0}*2\r\n{0}{0}", bulk(n)))
+    });
 }
 
 #[test]
@@ -125,7 +132,9 @@ fn the_messages_of_scripts_keep_their_order() {
     subscriber.check("SUBSCRIBE c\r\n", "*3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n");
     let script = |n| (format!("EVAL \"redis.call('publish', 'c', ARGV[1])\" 1 k {n}\r\n"), "$-1\r\n".into());
     bench.check(100, 1..=2, script);
-    bench.check(4, 1..=6, |n| if n % 2 == 1 { script(n) } else { (format!("PUBLISH c {n}\r\n"), ":1\r\n".into()) });
+    bench.check(4, 1..=6, |n| {
+        if n % 2 == 1 { script(n) } else { (format!("PUBLISH c {n}\r\n"), ":1\r\n".into()) }
+    });
     for n in (1..=100).chain(1..=4) {
         subscriber.check("", &command(&["message", "c", &n.to_string()]));
     }
@@ -191,13 +200,17 @@ fn a_run_goes_on_in_order_after_an_ended_script_a_refusal_and_a_full_entry() {
     let bench = Bench::new(Lab::founded(1, 1, |all| all.script_timeout_ms = 50), Protocol::Redis);
     let ended = "-ERR the script ran for more than 50 ms (script_timeout_ms); it was ended and has changed nothing\r\n";
     bench.check(2, 3..=3, |n| {
-        let sent = "INCR n\r\nEVAL \"redis.call('incr', 'n') while true do end\" 1 n\r\nGET n\r\nINCRBY n 0\r\n";
+        let sent =
+            "INCR n\r\nEVAL \"redis.call('incr', 'n') while true do end\" 1 n\r\nGET n\r\nINCRBY n 0\r\n";
         (sent.to_owned(), format!(":{n}\r\n{ended}{}:{n}\r\n", bulk(n)))
     });
     let key = "k".repeat(66_000);
     bench.check(2, 1..=4, |n| {
         let refusal = "-ERR the key has 66000 bytes; the limit is 65024\r\n";
-        (format!("INCR r\r\n{}INCRBY r 0\r\n", command(&["INCR", &key])), format!(":{n}\r\n{refusal}:{n}\r\n"))
+        (
+            format!("INCR r\r\n{}INCRBY r 0\r\n", command(&["INCR", &key])),
+            format!(":{n}\r\n{refusal}:{n}\r\n"),
+        )
     });
     // The replies exceed the budget of one entry. Each read must see the write before it, and no later one.
     const BYTES: usize = 1_000_000;

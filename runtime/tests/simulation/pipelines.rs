@@ -21,7 +21,8 @@ const PAUSE_MAX_MS: u64 = 80;
 
 fn append(number: u32, piece: u64) -> Command {
     let key = key(number);
-    let Ok(Request::Operation(operation)) = request(&["append".into(), key.bytes, format!("{piece},").into()], 0)
+    let Ok(Request::Operation(operation)) =
+        request(&["append".into(), key.bytes, format!("{piece},").into()], 0)
     else {
         panic!("APPEND is an operation")
     };
@@ -50,15 +51,22 @@ impl Clients {
                 None => Command::Read(Read::Get { key: key(*number) }),
             };
             let commands = planned.iter().map(command).collect();
-            let outcomes = client.with_router(async move |router| router.execute_in_order(commands, None).await);
+            let outcomes =
+                client.with_router(async move |router| router.execute_in_order(commands, None).await);
             let steps = planned.into_iter().zip(outcomes.await).filter_map(|((key, piece), outcome)| {
-                self.record.count(if outcome.is_ok() { "pipelined calls answered" } else { "pipelined calls failed" });
+                self.record.count(if outcome.is_ok() {
+                    "pipelined calls answered"
+                } else {
+                    "pipelined calls failed"
+                });
                 Some(match (piece, outcome) {
                     (None, outcome) => PipelineStep::Read { key, pieces: pieces(outcome.ok()?) },
                     (Some(piece), Err(error)) if error.is_outcome_unknown() => {
                         PipelineStep::Append { key, piece, is_applied: None }
                     }
-                    (Some(piece), outcome) => PipelineStep::Append { key, piece, is_applied: Some(outcome.is_ok()) },
+                    (Some(piece), outcome) => {
+                        PipelineStep::Append { key, piece, is_applied: Some(outcome.is_ok()) }
+                    }
                 })
             });
             let steps = steps.collect();
@@ -73,7 +81,8 @@ impl Clients {
             self.record.pipelines.borrow().sent.iter().flatten().map(PipelineStep::key).collect();
         for number in numbers {
             let read = client.execute(Command::Read(Read::Get { key: key(number) })).await;
-            let reply = read.map_err(|error| format!("key {number} cannot be read after healing: {error}"))?;
+            let reply =
+                read.map_err(|error| format!("key {number} cannot be read after healing: {error}"))?;
             self.record.pipelines.borrow_mut().last.insert(number, pieces(reply));
         }
         Ok(())

@@ -83,8 +83,15 @@ pub struct Pipelines {
 #[derive(Debug)]
 pub enum PipelineStep {
     /// `is_applied` is `None` if the client was told that the outcome is unknown.
-    Append { key: u32, piece: u64, is_applied: Option<bool> },
-    Read { key: u32, pieces: Vec<u64> },
+    Append {
+        key: u32,
+        piece: u64,
+        is_applied: Option<bool>,
+    },
+    Read {
+        key: u32,
+        pieces: Vec<u64>,
+    },
 }
 
 impl PipelineStep {

@@ -28,8 +28,8 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::{
-    Answer, Certified, Enrol, EnrolAnswer, Hello, Progress, READS_MAX, RUN_MAX, ReadAny, Reads, Refusal, Relay,
-    Request, Run,
+    Answer, Certified, Enrol, EnrolAnswer, Hello, Progress, READS_MAX, RUN_MAX, ReadAny, Reads, Refusal,
+    Relay, Request, Run,
 };
 use crate::ids::{NodeId, RingVersion};
 use crate::kv::{Command, codec};

@@ -17,6 +17,7 @@ use crate::token::{Secret, TokenId};
 
 mod body;
 mod frame;
+pub mod sources;
 #[cfg(test)]
 mod tests;
 

@@ -94,7 +94,14 @@ impl Requests {
     /// Takes one request: a write is queued at once, a read is added to `reads`.
     pub fn take(&self, frame: Frame, connection: &Connection, reads: &mut Reads) {
         let respond = Respond::connection(connection.sender.clone(), frame.id, frame.group);
-        match permitted(&connection.peer, Request::decode(frame.body), |request| request) {
+        let mut request = Request::decode(frame.body);
+        if let Ok(request) = &mut request
+            && let Err(unknown) = connection.sender.script_sources().restore(&mut request.command)
+        {
+            respond.send(Answer::Busy);
+            return connection.sender.close(&unknown.to_string());
+        }
+        match permitted(&connection.peer, request, |request| request) {
             Ok(request) => self.route(frame.group, request, connection, respond, reads),
             Err(why) => respond.send(Answer::Refused(why)),
         }
@@ -137,8 +144,14 @@ impl Requests {
     pub fn take_run(&self, frame: Frame, connection: &Connection) {
         let responds = |count| Respond::run(connection.sender.clone(), frame.id, frame.group, count);
         let Run { epoch, session, answered_below, is_retry, timeout_ms, writes } =
-            match Run::decode(frame.body.clone()) {
-                Ok(run) => run,
+            match Run::decode(frame.body.clone())
+                .map(|run| connection.sender.script_sources().restore_run(run))
+            {
+                Ok(Ok(run)) => run,
+                Ok(Err(unknown)) => {
+                    responds(1).for_each(|respond| respond.send(Answer::Busy));
+                    return connection.sender.close(&unknown.to_string());
+                }
                 Err(error) => return responds(1).for_each(|it| it.send(Answer::Refused(error.to_string()))),
             };
         let (mut group, mut items, mut failure) = (None, Vec::with_capacity(writes.len()), None);
@@ -159,14 +172,21 @@ impl Requests {
         self.writes.fetch_add(items.len() as u64, Ordering::Relaxed);
         let (until, mut responds) = (end_after(timeout_ms), responds(items.len() + failure.iter().len()));
         if let Some(group) = group {
-            let queued = |(item, respond)| QueuedWrite { item, epoch, until, reply_is_bounded: false, respond };
+            let queued =
+                |(item, respond)| QueuedWrite { item, epoch, until, reply_is_bounded: false, respond };
             group.write_run(items.into_iter().zip(responds.by_ref()).map(queued));
         }
         failure.into_iter().zip(responds).for_each(|(answer, respond)| respond.send(answer));
     }
 
     /// Makes the checks of a single request for one write of a run.
-    fn check_write(&self, id: GroupId, epoch: u32, write: Write, peer: &Peer) -> Result<(Arc<Group>, Write), Answer> {
+    fn check_write(
+        &self,
+        id: GroupId,
+        epoch: u32,
+        write: Write,
+        peer: &Peer,
+    ) -> Result<(Arc<Group>, Write), Answer> {
         check_namespace(peer, write.namespace()).map_err(Answer::Refused)?;
         let command = Command::Write(write);
         let group = self.check(id, epoch, std::slice::from_ref(&command))?;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use dkc_core::ids::{GroupId, TabletId};
 use dkc_core::kv::{Command, Read, Reply, logged_read};
-use dkc_core::wire::{Answer, Frame, Kind, RUN_MAX, Run, WIRE_VERSION_RUNS, decode_answers};
+use dkc_core::wire::{Answer, Frame, Kind, RUN_MAX, WIRE_VERSION_RUNS, decode_answers};
 use tokio::time::Instant;
 
 use super::{InFlight, LastError, Next};
@@ -87,7 +87,13 @@ impl InFlight {
         if let Command::Write(write) = &self.request.command { write.payload_bytes() } else { 0 }
     }
 
-    pub(super) fn submit_run(mut self: Box<Self>, client: &Client, group: GroupId, until: Instant, count: usize) {
+    pub(super) fn submit_run(
+        mut self: Box<Self>,
+        client: &Client,
+        group: GroupId,
+        until: Instant,
+        count: usize,
+    ) {
         self.followers.sent = count;
         for follower in self.followers.all.iter_mut().take(count) {
             follower.node = self.node;
@@ -95,7 +101,8 @@ impl InFlight {
             follower.request.is_retry = follower.is_ambiguous;
         }
         client.submit_held(Kind::Run, group, until, self, |head, out| {
-            Run::encode(&head.request, head.followers.all.iter().take(count).map(|it| &it.request), out);
+            let followers = head.followers.all.iter().take(count).map(|follower| &follower.request);
+            client.script_sources().encode_run(&head.request, followers, out);
         });
     }
 
@@ -211,9 +218,9 @@ impl InFlight {
 
     /// The receiver for the reply to the current attempt, which has timed out.
     pub(super) fn late_replies(&mut self) -> Box<dyn Receive> {
-        let head = self.late_reply.get_or_insert_default().clone();
+        let head = self.await_late_reply();
         let sent = self.followers.all.iter_mut().take(self.followers.sent);
-        let followers = sent.map(|follower| follower.late_reply.get_or_insert_default().clone());
+        let followers = sent.map(|follower| follower.await_late_reply());
         Box::new(LateReplies(std::iter::once(head).chain(followers).collect()))
     }
 }

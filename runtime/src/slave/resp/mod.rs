@@ -133,7 +133,10 @@ pub(super) enum Answer {
     /// Of so many commands.
     Gathered(Gather, usize),
     /// Of the one command of a barrier.
-    Barrier { form: Form, is_heard: bool },
+    Barrier {
+        form: Form,
+        is_heard: bool,
+    },
     /// The client has asked for none.
     Unheard,
 }
