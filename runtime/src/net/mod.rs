@@ -20,8 +20,8 @@ pub mod peers;
 mod places;
 mod progress;
 pub mod quality;
-#[cfg(not(feature = "simulation"))]
 mod script_sources;
+#[cfg(not(feature = "simulation"))]
 mod stream;
 #[cfg(feature = "simulation")]
 #[path = "../simulation/stream.rs"]

@@ -29,6 +29,8 @@ mod tests;
 #[cfg(test)]
 mod tests_of_large_rings;
 #[cfg(test)]
+mod tests_of_runs;
+#[cfg(test)]
 mod tests_of_scripts;
 #[cfg(test)]
 mod tests_of_slow_commands;

@@ -246,7 +246,12 @@ async fn serve(
                 Kind::Request | Kind::Relay => {
                     // The way from server to server always stands.
                     let (answering, request) = match frame.kind {
-                        Kind::Request => (node, Request::decode(frame.body.clone()).unwrap()),
+                        Kind::Request => {
+                            // The test sees the request as it was sent. A later run may need its sources.
+                            let request = Request::decode(frame.body.clone()).unwrap();
+                            connection.sender.script_sources().restore(&mut request.command.clone()).unwrap();
+                            (node, request)
+                        }
                         _ => {
                             let Relay { leader, request } = Relay::decode(frame.body.clone()).unwrap();
                             relayed.lock().push((node, leader));

@@ -138,23 +138,23 @@ impl Requests {
         reads.entry(id).or_insert_with(|| (group, Vec::new())).1.extend(taken);
     }
 
-    /// Takes the writes of a run up to the first one that fails a check. That write gets the last answer.
-    /// Later writes must wait for the next attempt, because this answer may be lost and the check may pass
-    /// then.
+    /// Takes the writes of a run up to the first one that fails a check. Only the first write is ever refused.
+    /// A later one is left for the next attempt, because the writes before it may free the space that it needs.
     pub fn take_run(&self, frame: Frame, connection: &Connection) {
         let responds = |count| Respond::run(connection.sender.clone(), frame.id, frame.group, count);
+        let fail = |answer: Answer| responds(1).for_each(|respond: Respond| respond.send(answer.clone()));
         let Run { epoch, session, answered_below, is_retry, timeout_ms, writes } =
             match Run::decode(frame.body.clone())
                 .map(|run| connection.sender.script_sources().restore_run(run))
             {
                 Ok(Ok(run)) => run,
                 Ok(Err(unknown)) => {
-                    responds(1).for_each(|respond| respond.send(Answer::Busy));
+                    fail(Answer::Busy);
                     return connection.sender.close(&unknown.to_string());
                 }
-                Err(error) => return responds(1).for_each(|it| it.send(Answer::Refused(error.to_string()))),
+                Err(error) => return fail(Answer::Refused(error.to_string())),
             };
-        let (mut group, mut items, mut failure) = (None, Vec::with_capacity(writes.len()), None);
+        let (mut group, mut items) = (None, Vec::with_capacity(writes.len()));
         for (sequence, write) in writes {
             match self.check_write(frame.group, epoch, write, &connection.peer) {
                 Ok((checked, write)) => {
@@ -163,20 +163,16 @@ impl Requests {
                     items.push(Item { session, sequence, answered_below, is_retry, write });
                     group = Some(checked);
                 }
-                Err(answer) => {
-                    failure = Some(answer);
-                    break;
-                }
+                Err(answer) if items.is_empty() => return fail(answer),
+                Err(_) => break,
             }
         }
         self.writes.fetch_add(items.len() as u64, Ordering::Relaxed);
-        let (until, mut responds) = (end_after(timeout_ms), responds(items.len() + failure.iter().len()));
+        let (until, responds) = (end_after(timeout_ms), responds(items.len()));
+        let queued = |(item, respond)| QueuedWrite { item, epoch, until, reply_is_bounded: false, respond };
         if let Some(group) = group {
-            let queued =
-                |(item, respond)| QueuedWrite { item, epoch, until, reply_is_bounded: false, respond };
-            group.write_run(items.into_iter().zip(responds.by_ref()).map(queued));
+            group.write_run(items.into_iter().zip(responds).map(queued));
         }
-        failure.into_iter().zip(responds).for_each(|(answer, respond)| respond.send(answer));
     }
 
     /// Makes the checks of a single request for one write of a run.

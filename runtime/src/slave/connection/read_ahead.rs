@@ -14,7 +14,7 @@ use crate::slave::statistics::add;
 /// The bytes that one batch reads ahead.
 const TOTAL_MAX_BYTES: usize = 1024 * 1024;
 /// How long a batch waits in all for the rest of a long pipeline that arrives in pieces.
-const WAIT_MAX: Duration = Duration::from_millis(1);
+const WAIT_MAX: Duration = Duration::from_millis(10);
 
 /// The progress of one batch.
 #[derive(Default)]
