@@ -62,7 +62,7 @@ pub(super) struct Plan {
     pub runs: Vec<Vec<usize>>,
     /// The commands outside the lanes. They run at the same time as the runs.
     pub concurrent: Vec<usize>,
-    /// The other reads of the lanes. They follow the runs, outside the log.
+    /// The other reads of the lanes, including get-and-touch. They follow the runs as ordinary commands.
     pub reads: Vec<usize>,
     pub has_barrier: bool,
 }
@@ -124,12 +124,19 @@ impl<P: Protocol> PipelineBatch<P> {
         Some(request)
     }
 
-    fn role(command: &Command, answer: &P::Answer) -> Role {
-        Role::of(command, P::may_write(answer), P::is_barrier(answer))
+    fn role(&self, command: &Command, answer: &P::Answer) -> Role {
+        let mut role = Role::of(command, P::may_write(answer), P::is_barrier(answer));
+        // A get-and-touch is postponed if its value is large, and a stale record needs a further write.
+        let is_touch = matches!(command, Command::Write(Write::GetAndTouch { .. }));
+        if is_touch || P::may_recache(answer) {
+            let earlier = self.calls.iter().map(|call| &call.command);
+            role.has_sequel |= !(self.has_writes && order::is_small_and_fresh(command.key(), earlier));
+        }
+        role
     }
 
     fn push(&mut self, command: Command, answer: &P::Answer) {
-        let (mut touched, role) = (touched(&command), Self::role(&command, answer));
+        let (mut touched, role) = (touched(&command), self.role(&command, answer));
         touched.is_write = role.is_write();
         self.has_reads_only &= role.is_plain_read();
         if let Command::Write(write) = &command {
@@ -172,7 +179,7 @@ impl<P: Protocol> PipelineBatch<P> {
         router: Option<&Router>,
         needed: &mut Vec<TabletId>,
     ) -> bool {
-        let (role, key) = (Self::role(command, answer), command.key());
+        let (role, key) = (self.role(command, answer), command.key());
         if self.has_reads_only && role.is_plain_read() {
             return true;
         }
@@ -222,7 +229,7 @@ impl<P: Protocol> PipelineBatch<P> {
             let is_needed_by =
                 |later: &usize| self.roles[*later].depends_on(key(*later), self.roles[place], key(place));
             let is_write = matches!(self.calls[place].command, Command::Write(_));
-            if is_write || run.iter().any(is_needed_by) {
+            if (is_write && !self.roles[place].has_sequel) || run.iter().any(is_needed_by) {
                 run.push(place);
                 // Its reply cannot be fetched again: that would see the later writes.
                 self.touched[place].fetch = None;

@@ -62,6 +62,11 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
         false
     }
 
+    /// Whether `next` brings a write if the request finds a stale record.
+    fn may_recache(_answer: &Self::Answer) -> bool {
+        false
+    }
+
     /// Whether the request takes effect after all earlier commands and before all later ones, on any key.
     fn is_barrier(_answer: &Self::Answer) -> bool {
         false

@@ -8,7 +8,7 @@
 //! *Invariant:* a barrier, such as a script or a transaction, keeps its order with every other command.
 
 use dkc_core::kv::operation::{Act, HashAct, KeyAct, ListAct, SetAct, SortedSetAct, StreamAct, StringAct};
-use dkc_core::kv::{Command, Expiry, Key, Operations, Write, channels};
+use dkc_core::kv::{Command, Expiry, Key, Operations, StoreMode, Write, channels};
 use dkc_core::ring::slot_of;
 
 /// The properties of a command that decide its order.
@@ -17,15 +17,14 @@ pub(super) struct Role {
     /// `None` for a read.
     kind: Option<WriteKind>,
     pub is_barrier: bool,
-    /// Its reply may lead to a write after the batch (`Protocol::next`), so no command of the batch may
-    /// depend on it.
+    /// Its reply may lead to a write after the batch, so no command of the batch may depend on it.
     pub has_sequel: bool,
 }
 
 impl Role {
-    pub fn of(command: &Command, has_sequel: bool, is_barrier: bool) -> Role {
-        let is_write = has_sequel || matches!(command, Command::Write(_));
-        Role { kind: is_write.then(|| WriteKind::of(command)), is_barrier, has_sequel }
+    pub fn of(command: &Command, may_write: bool, is_barrier: bool) -> Role {
+        let is_write = may_write || matches!(command, Command::Write(_));
+        Role { kind: is_write.then(|| WriteKind::of(command)), is_barrier, has_sequel: may_write }
     }
 
     pub fn is_write(self) -> bool {
@@ -44,6 +43,32 @@ impl Role {
         let clashes = || (self.is_write() || earlier.is_write()) && key.is_some() && key == earlier_key;
         self.is_barrier || earlier.is_barrier || is_signal || clashes()
     }
+}
+
+/// Whether the earlier commands of a batch leave the key absent, or with a small value that is not stale.
+pub(super) fn is_small_and_fresh<'c>(
+    key: Option<&Key>,
+    earlier: impl DoubleEndedIterator<Item = &'c Command>,
+) -> bool {
+    use StoreMode::{Add, Append, Cas, Prepend, Replace, Set};
+    const SMALL_MAX_BYTES: usize = 8 * 1024;
+    let mut bytes = 0;
+    for command in earlier.rev().filter(|command| command.key() == key) {
+        let Command::Write(write) = command else { continue };
+        bytes += write.value_bytes();
+        match write {
+            Write::Store { mode: Set, .. } | Write::Delete { version: None, .. } => {
+                return bytes <= SMALL_MAX_BYTES;
+            }
+            Write::Store { mode: Add | Replace | Cas(_) | Append | Prepend, .. }
+            | Write::Increment { .. }
+            | Write::Adjust { .. }
+            | Write::Touch { .. }
+            | Write::GetAndTouch { .. } => {}
+            _ => return false,
+        }
+    }
+    false
 }
 
 /// Whether the command may publish a message in its own log entry.

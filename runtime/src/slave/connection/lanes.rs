@@ -36,7 +36,13 @@ pub(super) async fn execute<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
     for (place, outcome) in places.zip(of_runs.into_iter().flatten().chain(concurrent).chain(reads)) {
         outcomes[*place] = outcome;
     }
-    fallback::carry_out(connection, batch, |place| plan.concurrent.contains(&place), &mut outcomes).await;
+    fallback::carry_out(
+        connection,
+        batch,
+        |place| !plan.runs.iter().any(|run| run.contains(&place)),
+        &mut outcomes,
+    )
+    .await;
     if plan.has_barrier {
         execution.afterwards(&mut outcomes).await;
     }

@@ -193,6 +193,10 @@ impl Protocol for Memcache {
         matches!(answer, Answer::Meta { meta, .. } if meta.may_write())
     }
 
+    fn may_recache(answer: &Answer) -> bool {
+        matches!(answer, Answer::Meta { meta, .. } if meta.verb == Verb::Get)
+    }
+
     fn next(answer: &Answer, touched: &Touched, reply: &Reply) -> Option<Command> {
         let Answer::Meta { meta, .. } = answer else { return None };
         meta.next(touched.key.as_ref()?, reply, clock::now_ms())

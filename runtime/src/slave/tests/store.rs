@@ -28,6 +28,8 @@ const INGEST_EVERY: u64 = 2_000;
 pub(super) struct Store {
     state: Mutex<State>,
     interpreter: Mutex<Interpreter>,
+    /// By digest. A connection sends each source only once.
+    sources: Mutex<HashMap<Bytes, Bytes>>,
     storage: Storage,
     directory: Arc<TempDir>,
     value_max_bytes: usize,
@@ -56,6 +58,7 @@ impl Store {
         Store {
             state: Mutex::default(),
             interpreter: Mutex::new(Interpreter::new().unwrap()),
+            sources: Mutex::default(),
             storage: Storage::open(directory.path(), StorageOptions::default()).unwrap(),
             directory,
             value_max_bytes,
@@ -158,7 +161,9 @@ fn changes_data(rows: &TabletStore, changes: &Changes) -> bool {
 
 impl Leader for Store {
     fn run(&self, _: &Namespace, script: &Script, host: &mut dyn Host) -> Result<Value, Ended> {
-        self.interpreter.lock().run(script, LIMIT, host)
+        let source =
+            self.sources.lock().entry(script.digest.clone()).or_insert(script.source.clone()).clone();
+        self.interpreter.lock().run(&Script { source, ..script.clone() }, LIMIT, host)
     }
 
     fn is_known(&self, _: Feature) -> bool {
