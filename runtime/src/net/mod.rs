@@ -20,6 +20,7 @@ pub mod peers;
 mod places;
 mod progress;
 pub mod quality;
+mod script_sources;
 #[cfg(not(feature = "simulation"))]
 mod stream;
 #[cfg(feature = "simulation")]

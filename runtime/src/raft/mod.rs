@@ -47,6 +47,7 @@ pub mod snapshot;
 pub mod snapshot_receive;
 pub mod snapshot_sends;
 mod space;
+mod split_fence;
 mod splitting;
 mod stopped;
 mod succession;
@@ -55,8 +56,10 @@ pub mod transport;
 mod trees;
 mod tuning;
 pub mod types;
+mod unlogged;
 pub mod vote_floor;
 pub mod write_pause;
+mod write_queue;
 
 pub use circle::{Circle, patience};
 pub use group::{Group, GroupContext, GroupError, GroupProgress, Members};

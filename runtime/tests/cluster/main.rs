@@ -20,6 +20,7 @@ mod metrics;
 #[cfg(not(feature = "simulation"))]
 mod mixed;
 mod partial;
+mod pipelines;
 #[cfg(not(feature = "simulation"))]
 mod plans;
 mod put_back;
@@ -30,6 +31,7 @@ mod refusals;
 mod reload;
 #[cfg(not(feature = "simulation"))]
 mod rolling_upgrade;
+mod script_costs;
 mod scripts;
 mod service;
 mod slave;

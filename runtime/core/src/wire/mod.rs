@@ -11,12 +11,13 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{ClusterId, ClusterName, GroupId, Namespace, NodeId, NodeUuid, RingVersion, SlaveId};
-use crate::kv::{Command, Feature, Reply};
+use crate::kv::{Command, Feature, Reply, Write};
 use crate::ring::Node;
 use crate::token::{Secret, TokenId};
 
 mod body;
 mod frame;
+pub mod sources;
 #[cfg(test)]
 mod tests;
 
@@ -61,6 +62,10 @@ pub const WIRE_VERSION_PLANS: u8 = 9;
 pub const WIRE_VERSION_SAFETY: u8 = 10;
 /// The first version with `Kind::ProgressQuery`.
 pub const WIRE_VERSION_PROGRESS: u8 = WIRE_VERSION_SAFETY;
+/// The first version with `Kind::Run`.
+pub const WIRE_VERSION_RUNS: u8 = 11;
+/// The largest number of writes in one `Run`.
+pub const RUN_MAX: usize = 128;
 /// Most reads in one `Reads`: with bounded replies its answer has 2 MiB of values at most.
 pub const READS_MAX: usize = 32;
 /// Bytes before the body: length, version, kind, id, group.
@@ -154,6 +159,9 @@ pub enum Kind {
     ProgressQuery = 34,
     /// The answer to `ProgressQuery`: a `Progress`. Since wire version 10.
     ProgressIs = 35,
+    /// A `Run` of a slave on one tablet. The `Answer` holds one answer for each of its first writes. Since
+    /// wire version 11.
+    Run = 36,
 }
 
 /// What a server reports about a group for which a request is slow.
@@ -331,6 +339,27 @@ pub struct Reads {
     pub are_tracked: bool,
     /// `READS_MAX` at most.
     pub commands: Vec<Command>,
+}
+
+/// Writes to one tablet that must be applied in order. The leader admits the writes up to the first one that
+/// it cannot take, and puts them into one log entry as ordinary items.
+///
+/// The reply (`encode_answers`) may have fewer answers than the run has writes. This attempt has not started
+/// the remaining writes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Run {
+    /// As in `Request`.
+    pub epoch: u32,
+    /// As in `Request`, for all writes.
+    pub session: u64,
+    /// As in `Request`.
+    pub answered_below: u64,
+    /// As in `Request`, for all writes.
+    pub is_retry: bool,
+    /// As in `Request`.
+    pub timeout_ms: u32,
+    /// One to `RUN_MAX` writes, each with its sequence.
+    pub writes: Vec<(u64, Write)>,
 }
 
 /// What a server says to a request. Only `Reply` and `Refused` are final.

@@ -1,6 +1,6 @@
-//! The slave's part of scripts: it knows them by their digests, and sends the source along with each call, so
-//! that no server has to. As in Redis they are forgotten at a restart, and clients load them again after
-//! `NOSCRIPT`.
+//! The slave's part of scripts: it knows them by their digests, and adds the source to each call. A connection
+//! to a server sends each source only once (`dkc_core::wire::sources`). As in Redis, scripts are forgotten at
+//! a restart, and clients load them again after `NOSCRIPT`.
 
 use std::sync::Arc;
 
@@ -120,8 +120,6 @@ impl Resp {
     /// For a script or transaction in another slot than the channels.
     pub(super) async fn publish_afterwards(&self, message: Message, share: &Arc<Share>) -> Value {
         let published = self.run(Operation { key: channels::KEY, act: Act::Publish(message) }, share).await;
-        published.unwrap_or_else(|error| {
-            Value::error(format!("UNKNOWN the writes are done, but a message may not be published: {error}"))
-        })
+        published.unwrap_or_else(|error| super::barriers::unpublished(&error))
     }
 }
