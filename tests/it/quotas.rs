@@ -1,6 +1,6 @@
 //! Namespaces with a quota, and a disk that is full: what is forgotten, what is refused, and who tells of it.
 
-use crate::applications::{LIMIT, pair, slaves};
+use crate::applications::{LIMIT, ask, pair, slaves};
 use crate::clients::{PYTHON, runs};
 use crate::here::Here;
 use crate::support::cluster::{founded, talk};
@@ -23,6 +23,28 @@ fn each_policy_keeps_its_namespace_within_the_quota_and_no_other_loses_a_key() {
     let status = here.ok("status -n c0");
     assert!(status.contains("namespace cache: ") && status.contains("(refuse), 0 keys evicted"), "{status}");
     assert!(here.ok("metrics -n c0").contains("dkc_quota_bytes"));
+}
+
+#[test]
+fn an_export_does_not_change_which_keys_are_evicted() {
+    let here = Here::registered(1);
+    slaves(&here, [("c0", "default")]);
+    let port = pair(&here, "--protocol redis --one-slot --namespace cache");
+    here.ok("deploy --yes");
+    here.ok("modify config -n c0 quotas={cache}:2MB:lru");
+    here.ok("apply config -n c0 --yes");
+    let fill = |prefix: &str, count: usize| {
+        (0..count).for_each(|number| drop(ask(&port, &format!("setrange {prefix}{number} 9999 x"))));
+    };
+    // An export reads the keys in their order, so it would make the newer keys the older ones.
+    fill("older", 140);
+    fill("newer", 20);
+    here.ok("data export -n c0 --namespace {cache}");
+    fill("added", 70);
+    wait_for("an eviction", LIMIT, || {
+        ask(&port, "keys older*").matches("older").count().lt(&130).then_some(())
+    });
+    assert_eq!(ask(&port, "keys newer*").matches("newer").count(), 20);
 }
 
 #[test]

@@ -70,6 +70,12 @@ impl QueuedRead {
     pub(super) fn routed(&self) -> (&Read, u32) {
         (&self.read, self.epoch)
     }
+
+    /// Whether it may count as a use of its keys. Slaves bound the reply to the first read of a record, so an
+    /// unbounded one comes from an export or from the shell.
+    fn may_be_use(&self) -> bool {
+        self.reply_is_bounded || !matches!(self.read, Read::Get { .. })
+    }
 }
 
 /// Why a read cannot be answered.
@@ -136,7 +142,9 @@ impl Group {
     async fn try_read(&self, reads: &[QueuedRead], now_ms: u64) -> Result<Vec<Answer>, NotReadable> {
         self.check_is_leader()?;
         self.hibernation.touch();
-        reads.iter().for_each(|read| self.tuning.quotas.note_read(&read.read, now_ms));
+        for read in reads.iter().filter(|read| read.may_be_use()) {
+            self.tuning.quotas.note_read(&read.read, now_ms);
+        }
         let routed = reads.iter().map(QueuedRead::routed);
         let ReadState { replies, applied, last_slot, is_overdue } =
             self.machine.read_aside(routed, REPLIES_AT_ONCE_MAX_BYTES, now_ms).await;

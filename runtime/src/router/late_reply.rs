@@ -25,10 +25,11 @@ impl LateReply {
         LateReply { outcome: Arc::default(), has_script }
     }
 
-    fn keep(&self, answer: Answer) {
+    /// The reply to a script counts only if it is final; see `is_final_for_all_attempts`.
+    fn keep(&self, answer: Answer, is_final: bool) {
         // Any other answer is about this one attempt, and a later attempt may still succeed.
         let outcome = match answer {
-            Answer::Reply(reply) if self.has_script && !is_final_for_all_attempts(&reply) => return,
+            Answer::Reply(_) if self.has_script && !is_final => return,
             Answer::Reply(reply) => Ok(reply),
             Answer::TooLarge { bytes } => Err(RouteError::NoRoom { bytes }),
             _ => return,
@@ -41,10 +42,15 @@ impl LateReply {
     }
 }
 
+fn is_final(answer: &Answer) -> bool {
+    matches!(answer, Answer::Reply(reply) if is_final_for_all_attempts(reply))
+}
+
 impl Receive for LateReply {
     fn receive(self: Box<Self>, answer: Result<Frame, NetError>) {
         if let Ok(Ok(answer)) = answer.map(|frame| Answer::decode(frame.body)) {
-            self.keep(answer);
+            let is_final = is_final(&answer);
+            self.keep(answer, is_final);
         }
     }
 }
@@ -55,8 +61,10 @@ pub(super) struct LateReplies(pub Vec<LateReply>);
 impl Receive for LateReplies {
     fn receive(self: Box<Self>, answer: Result<Frame, NetError>) {
         let Ok(Ok(answers)) = answer.map(|frame| decode_answers(frame.body)) else { return };
+        // The answers come from one rehearsal. Using only some of them could put an older read after a newer one.
+        let is_final = answers.iter().any(is_final);
         for (late, answer) in self.0.iter().zip(answers) {
-            late.keep(answer);
+            late.keep(answer, is_final);
         }
     }
 }

@@ -35,12 +35,14 @@ impl<R: Rows> View<'_, R> {
         let fixed = pattern.split(|byte| b"*?[\\".contains(byte)).next().unwrap_or_default();
         let fixed = &fixed[..fixed.len().min(KEY_MAX_BYTES)];
         let (mut matching, mut seen) = (Vec::new(), 0);
-        self.scan(&data_row(&key_of(namespace, &Bytes::new())), fixed, &mut |name, _| {
-            if matches(pattern, name) {
-                matching.push(self.meter.load(name));
+        let prefix = [&data_row(&key_of(namespace, &Bytes::new())), fixed].concat();
+        self.scan(&prefix, &[], &mut |rest, _| {
+            let name = [fixed, rest].concat();
+            if matches(pattern, &name) {
+                matching.push(self.meter.load(&name));
             }
             seen += 1;
-            name.starts_with(fixed) && seen <= ELEMENTS_MAX
+            seen <= ELEMENTS_MAX
         })?;
         check_count(seen as u64)?;
         let mut keys = Vec::new();
