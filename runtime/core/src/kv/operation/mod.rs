@@ -215,10 +215,7 @@ impl Operation {
 
     /// The size of the value that a `RESTORE` carries. It is 0 for every other operation.
     pub fn restored_bytes(&self) -> usize {
-        match &self.act {
-            Act::Key(KeyAct::Restore { content, .. }) => content.size_bytes(),
-            _ => 0,
-        }
+        if let Act::Key(KeyAct::Restore { content, .. }) = &self.act { content.size_bytes() } else { 0 }
     }
 }
 
