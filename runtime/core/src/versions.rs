@@ -190,7 +190,7 @@ mod tests {
         assert_eq!(ProgramVersions::told_by(&told(&json)), Some(own));
         assert_eq!(
             json,
-            r#"{"release":"0.9.0","wire":[1,10],"state":[1,6],"log":[1,1],"meta":[1,6],"vocabulary":4}"#
+            r#"{"release":"0.9.0","wire":[1,11],"state":[1,6],"log":[1,1],"meta":[1,6],"vocabulary":4}"#
         );
         for silent in [&b""[..], b"#!/bin/sh\n", MARK_BACKWARDS, &told("{}"), &told("{\"release\":\"1\"")] {
             assert_eq!(ProgramVersions::told_by(silent), None);

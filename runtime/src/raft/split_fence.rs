@@ -3,8 +3,8 @@
 //! After a split, the parent still applies old entries for its own slots and refuses the child's slots. It
 //! would therefore apply a write of a run whose predecessor it has refused.
 //!
-//! *Invariant:* such a run enters the log only if no unapplied split precedes it, and only if the tablet still
-//! has all of its slots.
+//! *Invariant:* such a run enters the log only if no unapplied split precedes it, and only if the tablet
+//! still has all of its slots.
 
 use std::ops::RangeInclusive;
 

@@ -329,7 +329,8 @@ fn together(
     commands.into_iter().map(answer).collect()
 }
 
-/// The script's answers to the writes of a run. Like a server, it stops at the first write that is not applied.
+/// The script's answers to the writes of a run. Like a server, it stops at the first write that is not
+/// applied.
 fn in_order(
     frame: &Frame,
     sender: &Sender,

@@ -16,8 +16,8 @@ fn done() -> Act {
     Act::Answer(Answer::Reply(Reply::Done))
 }
 
-/// Runs four writes. `script` gets the number of writes that the leader has seen before. Returns the outcomes,
-/// and the sequences that the leader has seen, with an `r` for a retry.
+/// Runs four writes. `script` gets the number of writes that the leader has seen before. Returns the
+/// outcomes, and the sequences that the leader has seen, with an `r` for a retry.
 async fn run(wire_version: u8, script: impl Fn(usize) -> Act + Send + Sync + 'static) -> (String, String) {
     let seen = Arc::new(Mutex::new(Vec::new()));
     let seeing = seen.clone();

@@ -138,8 +138,9 @@ impl Requests {
         reads.entry(id).or_insert_with(|| (group, Vec::new())).1.extend(taken);
     }
 
-    /// Takes the writes of a run up to the first one that fails a check. Only the first write is ever refused.
-    /// A later one is left for the next attempt, because the writes before it may free the space that it needs.
+    /// Takes the writes of a run up to the first one that fails a check. Only the first write is ever
+    /// refused. A later one is left for the next attempt, because the writes before it may free the space
+    /// that it needs.
     pub fn take_run(&self, frame: Frame, connection: &Connection) {
         let responds = |count| Respond::run(connection.sender.clone(), frame.id, frame.group, count);
         let fail = |answer: Answer| responds(1).for_each(|respond: Respond| respond.send(answer.clone()));

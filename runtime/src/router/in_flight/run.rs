@@ -1,11 +1,11 @@
 //! Commands that take effect in a given order. The first unanswered command is the head of the run. It makes
 //! the attempts and holds the others as its followers.
 //!
-//! An attempt sends the head together with the followers that belong to the same tablet (`wire::Run`). Through
-//! a relay, or to a server before wire version 11, the head goes alone.
+//! An attempt sends the head together with the followers that belong to the same tablet (`wire::Run`).
+//! Through a relay, or to a server before wire version 11, the head goes alone.
 //!
-//! *Invariant:* every attempt begins with the head, and a leader applies a prefix of an attempt. So no command
-//! is applied before its predecessor, even if an old attempt arrives late.
+//! *Invariant:* every attempt begins with the head, and a leader applies a prefix of an attempt. So no
+//! command is applied before its predecessor, even if an old attempt arrives late.
 //! *Invariant:* if the head fails, its followers fail with it and are never sent again.
 
 use std::collections::VecDeque;
