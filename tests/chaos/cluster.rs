@@ -14,6 +14,7 @@ pub const SLAVES: [&str; 2] = ["h6", "h7"];
 pub const SPARES: [&str; 2] = ["h8", "h9"];
 /// Where a slave listens, on its own host.
 const SOCKET: &str = "/tmp/c0.sock";
+const REDIS_SOCKET: &str = "/tmp/c0-redis.sock";
 /// Room for a log segment or two and for the program, so that filling the rest takes no time.
 const DISK: &str = "1G";
 /// After the last fault; restarting five servers of a debug build on two busy cores is most of it.
@@ -51,6 +52,7 @@ impl Cluster {
         for (id, host) in SLAVES.iter().enumerate() {
             lab.dkc(&format!("register slave --cluster c0 --host {}", address(host))).ok();
             lab.dkc(&format!("register pair --id {id} --listen {SOCKET}")).ok();
+            lab.dkc(&format!("register pair --id {id} --protocol redis --listen {REDIS_SOCKET}")).ok();
         }
         // Nine hosts begin at once on one machine, which may be busy with other things.
         lab.dkc("deploy --yes --timeout 30s").ok();
@@ -71,8 +73,17 @@ impl Cluster {
     /// A slave's socket as this machine sees it: an application on the slave's host, without the way through
     /// a network.
     pub fn socket(&self, slave: &str) -> PathBuf {
+        self.path_on(slave, SOCKET)
+    }
+
+    /// The same for the slave's Redis pair.
+    pub fn redis_socket(&self, slave: &str) -> PathBuf {
+        self.path_on(slave, REDIS_SOCKET)
+    }
+
+    fn path_on(&self, slave: &str, path: &str) -> PathBuf {
         let pid = fs::read_to_string(format!("/run/dkc-lab/{}/{slave}/pid", self.name)).unwrap_or_default();
-        PathBuf::from(format!("/proc/{}/root{SOCKET}", pid.trim()))
+        PathBuf::from(format!("/proc/{}/root{path}", pid.trim()))
     }
 
     /// Starts what is down, until the shell says that the whole cluster runs.

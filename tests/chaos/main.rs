@@ -12,6 +12,7 @@ mod load;
 mod nemesis;
 mod operator;
 mod options;
+mod pipelines;
 mod report;
 #[allow(dead_code)]
 #[path = "../it/support/mod.rs"]
@@ -51,6 +52,7 @@ fn run(options: &Options) -> ExitCode {
     let cluster = Cluster::deploy();
     let epoch = Instant::now();
     let load = load::Load::start(&cluster, options.seed, epoch);
+    let pipelines = pipelines::Pipelines::start(&cluster);
     let until = epoch + options.duration;
     let keep_on = || Instant::now() < until && !is_interrupted.load(Ordering::Relaxed);
     let (faults, operations) = std::thread::scope(|scope| {
@@ -66,6 +68,7 @@ fn run(options: &Options) -> ExitCode {
         Ok(()) => load::read_everything(&cluster, &mut history, epoch),
         Err(_) => Err("nothing was read at the end: the cluster was not whole".to_owned()),
     };
+    let collections = pipelines.check(&cluster);
     let run = report::Run {
         seed: options.seed,
         duration: options.duration,
@@ -73,7 +76,7 @@ fn run(options: &Options) -> ExitCode {
         faults,
         operations,
         heal_time,
-        troubles: [healed.err(), read.err()].into_iter().flatten().collect(),
+        troubles: [healed.err(), read.err(), collections.err()].into_iter().flatten().collect(),
         is_interrupted: is_interrupted.load(Ordering::Relaxed),
     };
     report::conclude(&cluster, run)

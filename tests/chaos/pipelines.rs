@@ -1,0 +1,157 @@
+//! Redis clients that pipeline writes to a list and a sorted set of their own. At the end, every acknowledged
+//! write must be there once and in its order, and no refused write may be there.
+
+use std::collections::HashMap;
+use std::io::{self, BufRead, BufReader, Write};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use crate::cluster::{Cluster, SLAVES};
+
+const CLIENTS_PER_SLAVE: usize = 2;
+/// Each element is pushed to the list and counted in the sorted set.
+const ELEMENTS_PER_PIPELINE: usize = 10;
+const PAUSE: Duration = Duration::from_millis(100);
+/// Longer than a slave tries, so that its own answer is heard.
+const ANSWER_MAX: Duration = Duration::from_secs(25);
+/// The collections must grow beyond their first pages.
+const ACKNOWLEDGED_MIN: usize = 200;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    Done,
+    Refused,
+    Unknown,
+}
+
+/// The outcomes of the push and of the increment of each element, by its number.
+type Outcomes = Vec<[Outcome; 2]>;
+
+pub struct Pipelines {
+    is_over: Arc<AtomicBool>,
+    threads: Vec<JoinHandle<Outcomes>>,
+}
+
+struct Connection(BufReader<UnixStream>);
+
+impl Connection {
+    fn open(socket: &Path) -> io::Result<Connection> {
+        let stream = UnixStream::connect(socket)?;
+        stream.set_read_timeout(Some(ANSWER_MAX))?;
+        stream.set_write_timeout(Some(ANSWER_MAX))?;
+        Ok(Connection(BufReader::new(stream)))
+    }
+
+    fn line(&mut self) -> io::Result<String> {
+        let mut line = String::new();
+        self.0.read_line(&mut line)?;
+        line.strip_suffix("\r\n").map(str::to_owned).ok_or(io::ErrorKind::UnexpectedEof.into())
+    }
+
+    fn outcome(&mut self) -> io::Result<Outcome> {
+        let line = self.line()?;
+        if line.starts_with('$') {
+            self.line()?;
+        }
+        Ok(match line.strip_prefix('-') {
+            None => Outcome::Done,
+            Some(error) if error.starts_with("UNKNOWN") => Outcome::Unknown,
+            Some(_) => Outcome::Refused,
+        })
+    }
+
+    /// Runs a command whose answer is an array of numbers.
+    fn numbers(&mut self, command: &str) -> io::Result<Vec<usize>> {
+        self.0.get_mut().write_all(format!("{command}\r\n").as_bytes())?;
+        let number = |text: &str| text.parse::<usize>().map_err(|_| io::Error::other(text.to_owned()));
+        let count = number(self.line()?.trim_start_matches('*'))?;
+        (0..count).map(|_| self.line().and_then(|_| number(&self.line()?))).collect()
+    }
+
+    /// Sends the next pipeline. The outcomes of commands that get no answer stay unknown.
+    fn send(&mut self, client: usize, outcomes: &mut Outcomes) -> io::Result<()> {
+        let first = outcomes.len();
+        outcomes.resize(first + ELEMENTS_PER_PIPELINE, [Outcome::Unknown; 2]);
+        let commands = |number| {
+            format!("rpush {{q{client}}}l {number:040}\r\nzincrby {{q{client}}}z 1 {number:040}\r\n")
+        };
+        self.0.get_mut().write_all((first..outcomes.len()).map(commands).collect::<String>().as_bytes())?;
+        for outcome in outcomes[first..].iter_mut().flatten() {
+            *outcome = self.outcome()?;
+        }
+        Ok(())
+    }
+}
+
+fn run(client: usize, socket: PathBuf, is_over: &AtomicBool) -> Outcomes {
+    let (mut outcomes, mut connection) = (Outcomes::new(), None);
+    while !is_over.load(Ordering::Relaxed) {
+        connection = connection.or_else(|| Connection::open(&socket).ok());
+        connection.take_if(|connection| connection.send(client, &mut outcomes).is_err());
+        std::thread::sleep(PAUSE);
+    }
+    outcomes
+}
+
+impl Pipelines {
+    pub fn start(cluster: &Cluster) -> Pipelines {
+        let is_over = Arc::new(AtomicBool::new(false));
+        let start = |client: usize| {
+            let (socket, is_over) = (cluster.redis_socket(SLAVES[client % SLAVES.len()]), is_over.clone());
+            std::thread::spawn(move || run(client, socket, &is_over))
+        };
+        let threads = (0..CLIENTS_PER_SLAVE * SLAVES.len()).map(start).collect();
+        Pipelines { is_over, threads }
+    }
+
+    /// Stops the clients and compares their collections with what they were told.
+    pub fn check(self, cluster: &Cluster) -> Result<(), String> {
+        self.is_over.store(true, Ordering::Relaxed);
+        let mut acknowledged = 0;
+        for (client, thread) in self.threads.into_iter().enumerate() {
+            let outcomes = thread.join().expect("a client's thread");
+            let read = |command: String| {
+                let numbers = Connection::open(&cluster.redis_socket(SLAVES[0]))
+                    .and_then(|mut it| it.numbers(&command));
+                numbers.map_err(|error| format!("{command}: {error}"))
+            };
+            let list = read(format!("lrange {{q{client}}}l 0 -1"))?;
+            let scores = read(format!("zrange {{q{client}}}z 0 -1 withscores"))?;
+            compare(&outcomes, &list, &scores)
+                .map_err(|why| format!("pipelines of client {client}: {why}"))?;
+            acknowledged += outcomes.iter().flatten().filter(|outcome| **outcome == Outcome::Done).count();
+        }
+        println!("pipelines:   {acknowledged} acknowledged writes to collections");
+        if acknowledged < ACKNOWLEDGED_MIN {
+            Err("too few pipelines were acknowledged".into())
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// `scores` has members and their scores in turn.
+fn compare(outcomes: &Outcomes, list: &[usize], scores: &[usize]) -> Result<(), String> {
+    let mut counts: HashMap<usize, [usize; 2]> = HashMap::new();
+    list.iter().for_each(|number| counts.entry(*number).or_default()[0] += 1);
+    scores.chunks(2).for_each(|pair| counts.entry(pair[0]).or_default()[1] += pair[1]);
+    for (number, told) in outcomes.iter().enumerate() {
+        let found = counts.remove(&number).unwrap_or_default();
+        let agrees = |(outcome, count): (&Outcome, usize)| {
+            matches!((outcome, count), (Outcome::Done, 1) | (Outcome::Refused, 0) | (Outcome::Unknown, 0 | 1))
+        };
+        if !told.iter().zip(found).all(agrees) {
+            return Err(format!("element {number} was answered with {told:?} and applied {found:?} times"));
+        }
+    }
+    if let Some(number) = counts.keys().next() {
+        return Err(format!("element {number} was never sent"));
+    }
+    // A push with an unknown outcome may arrive after later ones.
+    let acknowledged = list.iter().filter(|number| outcomes[**number][0] == Outcome::Done);
+    if acknowledged.is_sorted() { Ok(()) } else { Err("the list is out of order".into()) }
+}
