@@ -1,7 +1,8 @@
 //! Decides when a tablet starts to store its collections as trees (state format 7).
 //!
-//! The step cannot be undone, and an earlier release stops at its log entry. The leader therefore takes it only
-//! after it has seen every replica speak a wire version that knows trees. A replica that is down delays it.
+//! The step cannot be undone, and an earlier release stops at its log entry. The leader therefore takes it
+//! only after it has seen every replica speak a wire version that knows trees. A replica that is down delays
+//! it.
 
 use dkc_core::ids::NodeId;
 use dkc_core::tablet::Batch;

@@ -61,7 +61,8 @@ pub(super) struct LateReplies(pub Vec<LateReply>);
 impl Receive for LateReplies {
     fn receive(self: Box<Self>, answer: Result<Frame, NetError>) {
         let Ok(Ok(answers)) = answer.map(|frame| decode_answers(frame.body)) else { return };
-        // The answers come from one rehearsal. Using only some of them could put an older read after a newer one.
+        // The answers come from one rehearsal. Using only some of them could put an older read after a newer
+        // one.
         let is_final = answers.iter().any(is_final);
         for (late, answer) in self.0.iter().zip(answers) {
             late.keep(answer, is_final);

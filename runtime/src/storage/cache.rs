@@ -1,9 +1,10 @@
 //! The row cache, for reads and for the previous value of a write. All groups of a node share its memory, so
-//! a busy tablet can use all of it. Eviction (S3-FIFO, by `quick_cache`) prefers rows that were read only once.
+//! a busy tablet can use all of it. Eviction (S3-FIFO, by `quick_cache`) prefers rows that were read only
+//! once.
 //!
-//! *Invariant:* a hit is the newest value of its row. A lookup inserts its result only if nothing was committed
-//! to its group since it began. A commit removes its rows, and the memtable answers for them until the engine
-//! has them.
+//! *Invariant:* a hit is the newest value of its row. A lookup inserts its result only if nothing was
+//! committed to its group since it began. A commit removes its rows, and the memtable answers for them until
+//! the engine has them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -106,8 +107,8 @@ impl RowCache {
         }
     }
 
-    /// Takes the newest value of a row that leaves the memtable. The value is copied, because it may be a slice
-    /// of a larger buffer.
+    /// Takes the newest value of a row that leaves the memtable. The value is copied, because it may be a
+    /// slice of a larger buffer.
     pub fn keep(&mut self, row: &[u8], value: Option<&[u8]>) {
         if size_bytes(row, value) <= ROW_BYTES_MAX {
             self.node.rows.insert(Key(self.number, row.into()), value.map(Bytes::copy_from_slice));

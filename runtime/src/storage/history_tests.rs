@@ -98,7 +98,8 @@ impl Node {
         self.count(&[kind], &[kind + 1], u64::MAX)
     }
 
-    /// The rows visited by `KEYS`, by the read behind `SCAN` and `RANDOMKEY`, and by a search for keys to evict.
+    /// The rows visited by `KEYS`, by the read behind `SCAN` and `RANDOMKEY`, and by a search for keys to
+    /// evict.
     fn listing_cost(&mut self, live_keys: usize) -> u64 {
         self.visited(|Node { tablet, store, .. }| {
             tablet.read(store, &Read::Operations(operations("KEYS *")), 1).unwrap().unwrap();

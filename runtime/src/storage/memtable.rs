@@ -23,8 +23,9 @@ use super::split::Birth;
 
 /// What a row takes beside its bytes: its place in the map and the heads of two allocations.
 const ROW_OVERHEAD_BYTES: usize = 128;
-/// Replay reads a log entry from the disk, but builds the values of its rows by copying memory. A small command
-/// that rewrites a few pages is therefore charged for its entry and its rows, and for this fraction of the pages.
+/// Replay reads a log entry from the disk, but builds the values of its rows by copying memory. A small
+/// command that rewrites a few pages is therefore charged for its entry and its rows, and for this fraction
+/// of the pages.
 const VALUE_REPLAY_DIVISOR: usize = 16;
 /// A snapshot seals what has grown so far. More seals than this in one generation are merged into one.
 const SEALED_MAX: usize = 4;

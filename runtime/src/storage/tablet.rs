@@ -98,8 +98,8 @@ impl TabletStore {
         self.commit_entry(changes, applied, membership, None)
     }
 
-    /// Like `commit`. If the size of the log entry is given, the replay budget is charged for the entry and only
-    /// for a fraction of the values that it writes.
+    /// Like `commit`. If the size of the log entry is given, the replay budget is charged for the entry and
+    /// only for a fraction of the values that it writes.
     pub fn commit_entry(
         &self,
         changes: Changes,

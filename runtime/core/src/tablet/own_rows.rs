@@ -70,8 +70,8 @@ impl<E: From<BadBytes>> Rows for OwnRows<'_, E> {
 }
 
 impl<E: From<BadBytes>> OwnRows<'_, E> {
-    /// Scans each range that can hold own rows separately, so that the rows and tombstones of siblings are not
-    /// visited. Only the expiry rows of siblings are mixed with the tablet's own.
+    /// Scans each range that can hold own rows separately, so that the rows and tombstones of siblings are
+    /// not visited. Only the expiry rows of siblings are mixed with the tablet's own.
     fn scan_own(
         &self,
         slots: &RangeInclusive<SlotId>,

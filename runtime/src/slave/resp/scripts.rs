@@ -1,6 +1,6 @@
-//! The slave's part of scripts: it knows them by their digests, and adds the source to each call. A connection
-//! to a server sends each source only once (`dkc_core::wire::sources`). As in Redis, scripts are forgotten at
-//! a restart, and clients load them again after `NOSCRIPT`.
+//! The slave's part of scripts: it knows them by their digests, and adds the source to each call. A
+//! connection to a server sends each source only once (`dkc_core::wire::sources`). As in Redis, scripts are
+//! forgotten at a restart, and clients load them again after `NOSCRIPT`.
 
 use std::sync::Arc;
 

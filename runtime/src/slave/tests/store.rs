@@ -89,7 +89,8 @@ impl Store {
         self.state.lock().data_changes
     }
 
-    /// The cost of the commands since the last call. Retries and the slave's requests for settings are left out.
+    /// The cost of the commands since the last call. Retries and the slave's requests for settings are left
+    /// out.
     pub fn take_cost(&self) -> Cost {
         std::mem::take(&mut self.state.lock().cost)
     }

@@ -1,7 +1,8 @@
 //! Reads and writes the entries of a collection, wherever they are stored.
 //!
 //! An entry has a key, which is a mark and a name, and a value. A collection keeps its entries in a tree
-//! (`tablet::tree`). Up to state format 6 each entry had a row of its own. Such a collection stays usable, and
+//! (`tablet::tree`). Up to state format 6 each entry had a row of its own. Such a collection stays usable,
+//! and
 //! `conversion` moves its entries into a tree in the order of their keys. Lists have no keys; see
 //! `list_layout`.
 //!

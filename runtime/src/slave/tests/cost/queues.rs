@@ -54,8 +54,8 @@ const COMMANDS: &[&str] = &[
     "dbsize",
 ];
 
-/// Passes jobs through a list, a sorted set, a set and a stream. Each job also has a hash. The workers stay one
-/// step behind the producers, so the queues are not deleted and created again along the way.
+/// Passes jobs through a list, a sorted set, a set and a stream. Each job also has a hash. The workers stay
+/// one step behind the producers, so the queues are not deleted and created again along the way.
 ///
 /// With `keeps_one`, the list and the sets keep one element for ever, and so are never deleted at all.
 async fn database_after(jobs: usize, keeps_one: bool) -> Database {
