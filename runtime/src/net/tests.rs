@@ -498,7 +498,8 @@ async fn frames_before_hello_are_small_and_are_hello() {
         assert!(refusal_words(&refusal).contains(want), "{refusal:?}");
     };
     check(&[0, 1, 0, 0, WIRE_VERSION, 1], "at most 4096").await;
-    check(&[0, 0, 0, 12, 11, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0], "supports only wire version 10").await;
+    let too_new = format!("supports only wire version {WIRE_VERSION}");
+    check(&[0, 0, 0, 12, WIRE_VERSION + 1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0], &too_new).await;
     check(&[0, 0, 0, 12, WIRE_VERSION, 10, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0], "expected Hello, received Request")
         .await;
     check(&[0, 0, 0, 12, WIRE_VERSION, 99, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0], "kind 99 is unknown").await;
