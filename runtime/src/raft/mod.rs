@@ -57,6 +57,7 @@ mod trees;
 mod tuning;
 pub mod types;
 mod unlogged;
+mod unlogged_check;
 pub mod vote_floor;
 pub mod write_pause;
 mod write_queue;

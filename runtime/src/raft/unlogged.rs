@@ -5,31 +5,27 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use dkc_core::tablet::Outcome;
 use dkc_core::tablet::rehearsal::Unlogged;
+use futures::future::BoxFuture;
 
-use super::group::Group;
+/// The read checks of a group.
+pub(super) trait Confirm: Send + Sync {
+    /// Whether a rehearsal that has seen all entries before this index is valid as a read.
+    fn is_readable_before(&self, index: u64) -> BoxFuture<'_, bool>;
+}
 
 /// The proposer's access to the read checks of its group, which is created after the proposer.
 #[derive(Clone, Default)]
-pub struct ReadCheck(Arc<OnceLock<Weak<Group>>>);
+pub struct ReadCheck(Arc<OnceLock<Weak<dyn Confirm>>>);
 
 impl ReadCheck {
+    pub(super) fn connect(&self, group: Weak<dyn Confirm>) {
+        self.0.get_or_init(|| group);
+    }
+
     /// Returns the outcomes if they may be sent as they are.
     pub async fn confirm(&self, unlogged: Option<Unlogged>) -> Option<Vec<Outcome>> {
         let Unlogged { index, outcomes } = unlogged?;
         let group = self.0.get()?.upgrade()?;
-        // The slots are read first. If nothing has been applied after that, they are those of the rehearsal.
-        let last_slot = *group.machine.slots()?.end();
-        let applied = group.machine.applied().filter(|applied| applied.index + 1 == index)?;
-        let is_current = group.term_if_leader().await == Some(applied.leader_id.term);
-        (is_current && !group.awaits_split(last_slot)).then_some(outcomes)
-    }
-}
-
-impl Group {
-    /// Shares a tablet's group. From now on its scripts can be answered without an entry.
-    pub fn into_shared(self) -> Arc<Group> {
-        let group = Arc::new(self);
-        group.read_check.0.get_or_init(|| Arc::downgrade(&group));
-        group
+        group.is_readable_before(index).await.then_some(outcomes)
     }
 }
