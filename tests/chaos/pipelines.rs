@@ -108,7 +108,7 @@ impl Pipelines {
         Pipelines { is_over, threads }
     }
 
-    /// Stops the clients and compares their collections with what they were told.
+    /// Stops the clients and compares their collections with the answers that they received.
     pub fn check(self, cluster: &Cluster) -> Result<(), String> {
         self.is_over.store(true, Ordering::Relaxed);
         let mut acknowledged = 0;

@@ -49,7 +49,8 @@ impl ScriptSources {
         self.dictionary_for(command).map_or(Ok(()), |dictionary| dictionary.lock().restore(command))
     }
 
-    /// Restores all writes of a run, including those that the server will not admit.
+    /// Puts the script sources back into every write of a run. Writes that the server will refuse are
+    /// included, so that both dictionaries stay equal.
     pub fn restore_run(&self, mut run: Run) -> Result<Run, UnknownSource> {
         let restore = |(sequence, write): (u64, Write)| {
             let mut command = Command::Write(write);

@@ -125,7 +125,7 @@ impl Respond {
         Respond::parts(sender, id, group, count, false)
     }
 
-    /// For so many writes of a run.
+    /// Creates one responder for each of the `count` writes of a run. Their answers share one frame.
     pub fn run(sender: Sender, id: u64, group: GroupId, count: usize) -> impl Iterator<Item = Respond> {
         Respond::parts(sender, id, group, count, true)
     }

@@ -10,7 +10,8 @@ use super::unlogged::Confirm;
 impl Confirm for Group {
     fn is_readable_before(&self, index: u64) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            // The slots are read first. If nothing is applied after that, they are those of the rehearsal.
+            // The slots are read before the applied index. An unchanged index then proves that the rehearsal
+            // saw the same slots.
             let slots = self.machine.slots();
             let applied = self.machine.applied().filter(|applied| applied.index + 1 == index);
             let Some((slots, applied)) = slots.zip(applied) else { return false };

@@ -275,7 +275,7 @@ impl Router {
     /// log entry, and reads go through the log too.
     ///
     /// When a command is refused, the later ones are not carried out and get the same error. After a timeout
-    /// the remaining commands fail together, and those that take effect nevertheless are a prefix of them.
+    /// the remaining commands fail together, but the first few of them may still take effect.
     ///
     /// # Panics
     ///

@@ -1,4 +1,4 @@
-//! What the router sends for a run, against a scripted leader.
+//! Tests the frames that the router sends for a run. The leader is scripted.
 
 use std::sync::Arc;
 use std::time::Duration;

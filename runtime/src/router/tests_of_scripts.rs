@@ -1,4 +1,4 @@
-//! What the router sends for scripts, and which of their replies it accepts.
+//! Tests how the router sends scripts, and which replies it accepts.
 
 use std::time::Duration;
 

@@ -126,7 +126,7 @@ impl RowCache {
             && matches!(self.node.rows.remove(&KeyRef(self.number, row)), Some((_, None)))
     }
 
-    /// For a replaced state. Its rows become unreachable and are evicted in time.
+    /// Call this when the group's state is replaced. The old rows become unreachable and are evicted later.
     pub fn clear(&mut self) {
         self.number = self.node.new_number();
         self.changes += 1;

@@ -26,7 +26,7 @@ pub struct Page {
     length: usize,
 }
 
-/// What a page records about a page below it.
+/// A parent page's reference to one child page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Child {
     pub number: u64,

@@ -61,9 +61,9 @@ pub const NAMESPACE_PREFIX: &[u8] = &[KIND_SYSTEM, b'n'];
 
 /// First byte of every row's value.
 pub const FORMAT: u8 = 1;
-/// Of the head of a collection that has a row for each entry.
+/// The first byte of a head row whose collection has a row for each entry.
 pub const FORMAT_HEAD: u8 = 2;
-/// Of the head of a collection that has a tree.
+/// The first byte of a head row whose collection is a tree.
 pub const FORMAT_TREE_HEAD: u8 = 3;
 /// The head behind what a record has, too.
 pub const HEAD_BYTES: usize = 1 + 8 + 8 + 8 + 8;

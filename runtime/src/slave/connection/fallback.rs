@@ -9,7 +9,7 @@ use crate::router::Call;
 use crate::slave::batch::PipelineBatch;
 use crate::slave::protocol::{Fallback, Outcome, Protocol};
 
-/// For the commands at the places that `is_meant`.
+/// Runs the fallbacks of failed commands. `is_meant` selects the commands by their position in the batch.
 pub(super) async fn carry_out<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
     connection: &Connection<'_, P, S>,
     batch: &PipelineBatch<P>,

@@ -29,7 +29,7 @@ const INGEST_EVERY: u64 = 2_000;
 pub(super) struct Store {
     state: Mutex<State>,
     interpreter: Mutex<Interpreter>,
-    /// By digest. A connection sends each source only once.
+    /// The sources of scripts by their digests. A connection sends each source only once.
     sources: Mutex<HashMap<Bytes, Bytes>>,
     storage: Storage,
     directory: Arc<TempDir>,
