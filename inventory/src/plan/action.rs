@@ -1,5 +1,9 @@
-//! The actions of steps, on one host or on the cluster. *Invariant:* actions are idempotent. A new action is
-//! defined here with its text and carried out by the one interpreter of its kind.
+//! Defines the actions that a step can perform, either on one host or on the cluster as a whole.
+//!
+//! To add an action, define it here together with its description, then implement it in the shell: in
+//! `src/operation/steps/host.rs` or `src/operation/steps/cluster.rs`.
+//!
+//! *Invariant:* every action is idempotent, so that an interrupted step can be repeated.
 
 use dkc_core::ids::{ClusterId, ClusterName, HostAddress, Namespace, NodeId, NodeUuid, SlaveId, TabletId};
 use dkc_core::meta::{MemberChange, NewToken, OperationId};
@@ -12,210 +16,213 @@ use super::standing::failures;
 use crate::edit::counted;
 use crate::observed::ServiceManager;
 
-/// In the place of a slave's id that nobody knows any more.
+/// The placeholder id of a slave that is known only by its UUID.
 pub const UNREGISTERED: SlaveId = SlaveId(u32::MAX);
 
-/// A step's action, by its interpreter.
+/// The action of a step. The variant decides which executor in the shell carries it out.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
-    /// On the step's host, through scripts and its daemon.
+    /// Runs on the step's host, as a shell script or as a request to a daemon there.
     Host(HostAction),
-    /// On the cluster as a whole, through the first endpoint that answers. Plans that are written down call
-    /// it `Ring`.
+    /// Acts on the whole cluster through the first endpoint that answers. Saved plans and journals call this
+    /// variant `Ring`.
     #[serde(rename = "Ring")]
     Cluster {
-        /// Servers that answered when the plan was made, in order of preference.
+        /// The servers that answered when the plan was made, in order of preference.
         endpoints: Vec<Endpoint>,
-        /// The action.
+        /// The action to perform through these servers.
         action: ClusterAction,
     },
 }
 
-/// A server's control socket, through which the ring is changed.
+/// The location of a server's control socket, to which the shell sends cluster actions.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Endpoint {
     /// The server's host.
     pub host: HostAddress,
-    /// The server's directory on it.
+    /// The server's directory on that host.
     pub dir: String,
 }
 
-/// A part of a recovery, and where it is read.
+/// A part of the data that a recovery salvages, and the server from which it is read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SalvageSource {
-    /// The directory of the stopped server.
+    /// The host and directory of the stopped server.
     pub endpoint: Endpoint,
-    /// What is read there.
+    /// The tablet and slots to read from that server.
     pub part: SalvagePart,
 }
 
 /// An action on one host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HostAction {
-    /// The root directory with its marker and `bin/`.
+    /// Creates the host's root directory with its marker file and `bin/`.
     MakeRoot {
-        /// The directory.
+        /// The host's root directory.
         root: String,
     },
-    /// Only its owner may write to the root directory from now on.
+    /// Makes the root directory writable only by its owner.
     CloseRoot {
-        /// The directory.
+        /// The host's root directory.
         root: String,
     },
-    /// The system user of a cluster's nodes, if it is not there yet.
+    /// Creates the system user that runs a cluster's nodes, unless the user exists.
     MakeUser {
         /// The host's root directory.
         root: String,
-        /// Its name.
+        /// The name of the user.
         user: String,
     },
-    /// `<root>/bin/<digest>/dkc`; skipped when present.
+    /// Uploads the program to `<root>/bin/<digest>/dkc`, unless it is already there.
     UploadProgram {
         /// The host's root directory.
         root: String,
         /// The program's digest.
         digest: String,
-        /// Its size.
+        /// The program's size in bytes.
         bytes: u64,
-        /// The file on the operator's machine; `None`: the shell's own program.
+        /// The file to upload from the operator's machine. `None` uploads the shell's own executable.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         from: Option<String>,
     },
-    /// Removes programs that no node of the host uses or remembers, but for the newest.
+    /// Removes old programs that no node on the host uses or needs for a rollback.
     PrunePrograms {
         /// The host's root directory.
         root: String,
-        /// How many of these stay.
+        /// The number of unused programs to keep. The newest ones are kept.
         keep: u32,
     },
-    /// Removes what an interrupted step has left below the root.
+    /// Removes a temporary file or directory that an interrupted step left below the root.
     RemoveLeftover {
         /// The host's root directory.
         root: String,
-        /// One of `HostFacts::leftovers`.
+        /// The path to remove, taken from `HostFacts::leftovers`.
         path: String,
     },
-    /// The node's directory with marker and subdirectories. An existing directory without the marker must be
-    /// empty.
+    /// Creates the node's directory with its marker file and subdirectories. An existing directory must
+    /// already have this node's marker.
     MakeNode {
         /// The node's directory.
         dir: String,
-        /// The node in the marker.
+        /// The UUID to write into the marker.
         uuid: NodeUuid,
-        /// The system user that it belongs to; `None`: the login user.
+        /// The system user that owns the directory. `None` means the login user.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         owner: Option<String>,
     },
     /// Writes a text file atomically.
     WriteFile {
-        /// The file.
+        /// The path of the file.
         path: String,
-        /// Its content.
+        /// The complete new content.
         text: String,
-        /// Its permissions.
+        /// The Unix permission bits.
         mode: u32,
-        /// The SHA-256 of the file to replace; `None`: the file must not exist.
+        /// The SHA-256 of the file to replace. `None` means that the file must not exist.
         replaces: Option<String>,
         /// The diff shown to the operator, with secrets masked.
         diff: String,
     },
-    /// The certificate authority of a cluster that was never founded, beside the inventory on the operator's
-    /// machine.
+    /// Creates the certificate authority of a cluster that has not been bootstrapped yet. The authority is
+    /// stored next to the inventory on the operator's machine.
     MakeAuthority {
         /// The root directory of the host that the step is listed under.
         root: String,
-        /// Whose authority.
+        /// The cluster that gets the authority.
         cluster: ClusterName,
-        /// The cluster of that name before it was recovered, whose authority is kept under another name.
+        /// In a recovery, the id of the old cluster of the same name. Its authority is kept under another
+        /// name.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         instead_of: Option<ClusterId>,
     },
-    /// A step of the change to another certificate authority, beside the inventory on the operator's machine.
+    /// Advances the rotation of a certificate authority by one stage, on the operator's machine.
     RotateAuthority {
         /// The root directory of the host that the step is listed under.
         root: String,
-        /// Whose authority.
+        /// The cluster whose authority is rotated.
         cluster: ClusterName,
-        /// What is done.
+        /// The stage to carry out.
         step: AuthorityStep,
     },
-    /// The trust anchors of the cluster as they are now: during a rotation two.
+    /// Writes the cluster's current trust anchors into the node's directory. There are two during a rotation.
     TrustAuthorities {
         /// The node's directory.
         dir: String,
     },
-    /// The running daemon uses the certificates on its disk for new connections.
+    /// Makes the running daemon reload its certificates from disk and use them for new connections.
     ReloadCertificates {
         /// The node's directory.
         dir: String,
     },
-    /// A fresh key and certificate signed by the cluster's authority, the trust anchors, and for a server its
-    /// issuer.
+    /// Writes a new key, a certificate signed by the cluster's authority, and the trust anchors. A server
+    /// also gets its issuer certificate.
     IssueCertificate {
         /// The node's directory.
         dir: String,
-        /// The node in the certificate.
+        /// The node that the certificate identifies.
         uuid: NodeUuid,
-        /// A server certificate, else a slave certificate.
+        /// Whether the certificate is for a server rather than a slave.
         is_server: bool,
-        /// What a slave may use.
+        /// The namespaces that a slave may access with this certificate.
         #[serde(default)]
         namespaces: Vec<Namespace>,
-        /// Where applications reach a slave over TLS.
+        /// The addresses at which applications reach a slave over TLS.
         #[serde(default)]
         addresses: Vec<HostAddress>,
     },
-    /// The key and certificate that this machine enrolled with, and the trust anchors.
+    /// Copies the key, certificate and trust anchors that `join` obtained into the node's directory.
     BringCertificate {
         /// The node's directory.
         dir: String,
-        /// The directory on this machine that they are in.
+        /// The local directory in which `join` stored these files.
         staged: String,
     },
-    /// `<dir>/dkcd` points to the program, and `<dir>/dkcd.before` to the one before.
+    /// Points the link `<dir>/dkcd` at the program. `<dir>/dkcd.before` keeps the previous target for a
+    /// rollback.
     LinkProgram {
         /// The node's directory.
         dir: String,
         /// The program's digest.
         digest: String,
     },
-    /// The same for a program that is taken back: there is none before it any more.
+    /// Points the link `<dir>/dkcd` at the program during a rollback, and removes `<dir>/dkcd.before`.
     ReturnProgram {
         /// The node's directory.
         dir: String,
         /// The program's digest.
         digest: String,
     },
-    /// The program itself says that it runs on this host, takes the node's configuration and reads what is on
-    /// its disk. Changes nothing.
+    /// Runs the program on the host to check that it accepts the node's configuration and can read the node's
+    /// data. Changes nothing.
     CheckProgram {
         /// The node's directory.
         dir: String,
         /// The program's digest.
         digest: String,
     },
-    /// `dkcd init`: creates the data directory with its identity; refused if one exists.
+    /// Runs `dkcd init`, which creates the data directory with the node's identity. It never overwrites
+    /// existing data.
     InitialiseData {
         /// The node's directory.
         dir: String,
-        /// Its identity.
+        /// The identity to store in the data directory.
         uuid: NodeUuid,
     },
-    /// `dkcd check-config`: the daemon validates its file.
+    /// Runs `dkcd check-config`, which validates the node's configuration file.
     CheckConfiguration {
         /// The node's directory.
         dir: String,
     },
-    /// The running daemon reads its configuration again; what needs a restart it refuses.
+    /// Makes the running daemon reload its configuration. The daemon refuses changes that need a restart.
     ReloadNode {
         /// The node's directory.
         dir: String,
     },
-    /// Only for hosts with systemd.
+    /// Installs the node's systemd unit. Hosts without systemd do not get this step.
     InstallService {
         /// The node's directory.
         dir: String,
-        /// System or user systemd.
+        /// The systemd instance: the system's or the user's.
         manager: ServiceManager,
         /// The unit's file name.
         unit: String,
@@ -226,16 +233,16 @@ pub enum HostAction {
     StartNode {
         /// The node's directory.
         dir: String,
-        /// Its service manager.
+        /// The service manager that runs the node.
         manager: ServiceManager,
     },
-    /// Waits until the control socket answers and, for a server of a founded cluster, its tablets have
-    /// leaders.
+    /// Waits until the control socket answers. For a server of a bootstrapped cluster, also waits until its
+    /// tablets have leaders. For a slave, also waits until it listens.
     WaitReady {
         /// The node's directory.
         dir: String,
     },
-    /// Founds the ring, through one server.
+    /// Bootstraps the cluster's ring through one server.
     FoundCluster {
         /// That server's directory.
         dir: String,
@@ -249,194 +256,196 @@ pub enum HostAction {
     StopNode {
         /// The node's directory.
         dir: String,
-        /// Its service manager.
+        /// The service manager that runs the node.
         manager: ServiceManager,
     },
-    /// Removes service and directory, only if the marker has this UUID.
+    /// Removes the node's service and directory. The directory is removed only if its marker has this UUID.
     RemoveNode {
         /// The node's directory.
         dir: String,
-        /// The expected marker.
+        /// The UUID that the marker must contain.
         uuid: NodeUuid,
-        /// Its service manager.
+        /// The service manager that runs the node.
         manager: ServiceManager,
     },
-    /// Removes the root with its programs, only if it has our marker and contains no node.
+    /// Removes the root directory with its programs, provided that it has dkc's marker and contains no node.
     RemoveRoot {
-        /// The directory.
+        /// The host's root directory.
         root: String,
     },
     /// Waits until a new server has a ring map that contains it.
     WaitJoined {
         /// The server's directory.
         dir: String,
-        /// Its id in the ring.
+        /// The server's id in the ring.
         node_id: NodeId,
     },
     /// Marks a node's directory as removed. Its data stays.
     MarkRemoved {
         /// The node's directory.
         dir: String,
-        /// The expected marker.
+        /// The UUID that the marker must contain.
         uuid: NodeUuid,
     },
 }
 
-/// The change to another certificate authority, step by step.
+/// A stage in the rotation to a new certificate authority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AuthorityStep {
-    /// The next one is created; it is to be trusted and does not sign yet.
+    /// Creates the new authority and adds it to the trust anchors. It does not sign certificates yet.
     Begin,
-    /// The next one signs.
+    /// Makes the new authority sign all further certificates.
     Switch,
-    /// The one before is no longer to be trusted.
+    /// Removes the old authority from the trust anchors.
     End,
 }
 
-/// An action on the cluster as a whole: its ring, its members, its lock.
+/// An action on the cluster as a whole, such as a membership change or a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClusterAction {
     /// Acquires the ring's lock for membership operations.
     BeginOperation {
-        /// The cluster.
+        /// The cluster whose ring is locked.
         cluster: ClusterName,
         /// The operation that holds the lock.
         id: OperationId,
         /// The holder, shown to other operators.
         holder: String,
-        /// The command, shown to other operators.
+        /// A description of the change, shown to other operators. See [`super::Doing::words`].
         what: String,
     },
-    /// Ends an operation whose holder has ended before it did; fails if they are heard again.
+    /// Releases the lock of an abandoned operation. Fails if the holder has resumed sending heartbeats.
     TakeOver {
         /// The operation that holds the lock.
         id: OperationId,
-        /// Who began it.
+        /// The operator who started the abandoned operation.
         holder: String,
     },
-    /// Releases the lock.
+    /// Releases the ring's lock.
     EndOperation {
-        /// The operation that holds it.
+        /// The operation that holds the lock.
         id: OperationId,
     },
-    /// Changes a member.
+    /// Submits one change of the ring to the meta group.
     ChangeMembers {
-        /// Its operation.
+        /// The operation that holds the ring's lock, if the change belongs to one.
         operation: Option<OperationId>,
-        /// The change.
+        /// The change to submit.
         change: MemberChange,
-        /// The change in words.
+        /// The description of the change in the printed plan.
         about: String,
     },
-    /// Waits until these tablets, which come of splits, have leaders and are in the ring map.
+    /// Waits until the tablets that splits have created have leaders and appear in the ring map.
     WaitSplit {
         /// The new tablets.
         tablets: Vec<TabletId>,
     },
     /// Fails if the cluster tolerates fewer failures than planned.
     RequireTolerance {
-        /// Failures to tolerate.
+        /// The number of server failures that the cluster must tolerate.
         failures: u32,
     },
     /// Waits until members have joined and left; sends MERGE and COMPMERGE if automerge is off.
     Merge {
-        /// Its operation.
+        /// The operation that holds the ring's lock.
         operation: OperationId,
-        /// Joining members.
+        /// The joining members.
         come: Vec<NodeId>,
-        /// Leaving members.
+        /// The leaving members.
         leave: Vec<NodeId>,
     },
-    /// Certificates of a slave that are from before a deploy open nothing any more, whoever has them.
+    /// Revokes a slave's earlier certificates after it has lost access to namespaces. This covers every copy
+    /// and renewal of them. The slave keeps its identity.
     TakeBack {
-        /// What they have in common.
+        /// The access id that the revoked certificate and its renewals share.
         access: NodeUuid,
-        /// Whose certificates.
+        /// The slave to which the certificates were issued.
         slave: SlaveId,
-        /// What they opened and the slave may no longer use.
+        /// The namespaces that the certificates allowed and that the slave may no longer access.
         namespaces: Vec<Namespace>,
-        /// The operation.
+        /// The id of the operation that revokes them.
         by: String,
     },
-    /// Takes back the identity of a slave, permanently.
+    /// Permanently revokes the identity of a slave.
     RevokeSlave {
-        /// The identity.
+        /// The identity to revoke.
         uuid: NodeUuid,
-        /// The slave, shown to other operators.
+        /// The slave's id, shown to other operators.
         id: SlaveId,
-        /// The operator, shown to others.
+        /// The operator who revokes it, shown to other operators.
         by: String,
     },
-    /// From now on slaves can enrol with this token.
+    /// Registers a token with which slaves can enrol.
     IssueToken {
-        /// Without its secret.
+        /// The token, without its secret.
         token: NewToken,
     },
-    /// A token enrols nobody any more.
+    /// Revokes a token, so that no further slave can enrol with it.
     RevokeToken {
-        /// Which one.
+        /// The token to revoke.
         id: TokenId,
-        /// The operator, shown to others.
+        /// The operator who revokes it, shown to other operators.
         by: String,
     },
-    /// Writes a backup of all records at one moment, on the operator's machine. Goes on where it was
+    /// Writes a backup of a consistent snapshot of all records. When repeated, it continues where it was
     /// interrupted.
     BackUp {
-        /// Whose records.
+        /// The cluster to back up.
         cluster: ClusterName,
         /// The backup's name.
         name: String,
-        /// The operator's words about it.
+        /// The operator's description of the backup.
         description: String,
-        /// The directory that it becomes.
+        /// The backup's directory on the operator's machine, or its location in a bucket.
         directory: String,
-        /// The operation, which the backup names.
+        /// The operation id, which is recorded in the backup's manifest.
         operation: String,
-        /// The public keys that it is encrypted to; none means that it is not.
+        /// The public keys of the recipients. If the list is empty, the backup is not encrypted.
         #[serde(default)]
         encrypt_to: Vec<String>,
-        /// The backup beside it that it builds on: what has not changed since is not written again.
+        /// For an incremental backup, the name of its parent in the same location. Data that has not changed
+        /// since the parent is not written again.
         #[serde(default)]
         parent: Option<String>,
-        /// A file with the key of the digests by which the next backup recognises what has not changed.
+        /// The file with the key for the block digests. The next incremental backup uses these digests to
+        /// recognise unchanged data.
         #[serde(default)]
         blocks_key: Option<String>,
     },
-    /// Stores records of a backup in an empty cluster and counts them. Repeated, it leads to the same
-    /// records.
+    /// Stores the records of a backup in an empty cluster, then verifies their count. Repeating it results in
+    /// the same records.
     Restore(Restoration),
-    /// Writes a backup of what stopped servers have, on the operator's machine. Goes on where it was
-    /// interrupted.
+    /// Reads the data of stopped servers into a backup. When repeated, it continues where it was interrupted.
     Salvage {
-        /// Whose records.
+        /// The cluster that is being recovered.
         cluster: ClusterName,
-        /// Before it is recovered.
+        /// The cluster's id before the recovery.
         cluster_id: ClusterId,
         /// The backup's name.
         name: String,
-        /// A few words about it.
+        /// The description to record in the backup's manifest.
         description: String,
-        /// The directory that it becomes.
+        /// The directory in which the backup is written.
         directory: String,
-        /// The operation, which the backup names.
+        /// The operation id, which is recorded in the backup's manifest.
         operation: String,
-        /// What is read where; every slot at most once.
+        /// The parts to read and their servers. Every slot occurs at most once.
         sources: Vec<SalvageSource>,
-        /// What may be missing, in words.
+        /// Descriptions of the data that may be missing, for the backup's manifest.
         missing: Vec<String>,
     },
-    /// Stores the records of the backup that this operation wrote, and counts them.
+    /// Restores the backup that the `Salvage` step of this operation wrote, then verifies the record count.
     RestoreSalvaged {
         /// The directory of the backup.
         directory: String,
-        /// The operation that it is of.
+        /// The id of the operation that must have written the backup.
         operation: String,
     },
-    /// Writes a key into every tablet, reads it back and removes it.
+    /// Writes a test key into every tablet, reads it back and deletes it. Large rings are sampled.
     Canary,
     /// Waits until no merge runs, all replicas are complete and enough failures are tolerated.
     WaitHealthy {
-        /// Failures to tolerate.
+        /// The number of server failures that the cluster must tolerate.
         failures: u32,
     },
 }
@@ -448,7 +457,7 @@ impl From<HostAction> for Action {
 }
 
 impl Action {
-    /// The step in a few words, for plans and progress.
+    /// Returns a one-line description of the action, for plans and progress output.
     pub fn words(&self) -> String {
         match self {
             Action::Host(action) => action.words(),
@@ -456,7 +465,7 @@ impl Action {
         }
     }
 
-    /// The host action, if it is one.
+    /// Returns the host action, or `None` for a cluster action.
     pub fn on_host(&self) -> Option<&HostAction> {
         match self {
             Action::Host(action) => Some(action),
@@ -464,7 +473,7 @@ impl Action {
         }
     }
 
-    /// The cluster action, if it is one.
+    /// Returns the cluster action, or `None` for a host action.
     pub fn on_cluster(&self) -> Option<&ClusterAction> {
         match self {
             Action::Host(_) => None,
@@ -473,7 +482,7 @@ impl Action {
     }
 }
 
-/// The directory of an action.
+/// The directory on which a host action works.
 enum Directory<'a> {
     Root(&'a str),
     Node(&'a str),
@@ -516,7 +525,7 @@ impl HostAction {
         }
     }
 
-    /// The host's root directory.
+    /// Returns the host's root directory.
     pub fn root(&self) -> &str {
         match self.directory() {
             Directory::Root(root) => root,
@@ -524,7 +533,7 @@ impl HostAction {
         }
     }
 
-    /// The node's directory.
+    /// Returns the node's directory, or `None` for an action on the root directory.
     pub fn node_dir(&self) -> Option<&str> {
         match self.directory() {
             Directory::Root(_) => None,
@@ -668,12 +677,12 @@ impl ClusterAction {
     }
 }
 
-/// `1 failure is`, `2 failures are`.
+/// Formats a count as `1 failure is` or `2 failures are`.
 fn are(count: u32) -> String {
     format!("{} {}", failures(count as usize), if count == 1 { "is" } else { "are" })
 }
 
-/// The last component of a path: the node's name.
+/// Returns the last component of a path. For a node's directory, this is the node's name.
 fn last(dir: &str) -> &str {
     dir.rsplit('/').next().unwrap_or(dir)
 }

@@ -1,7 +1,8 @@
-//! Apply: brings the parameters of the inventory to running nodes, node by node. A node reloads if that is
-//! enough, restarts if it is not, and between two nodes stands the gate. What does not run gets its file
-//! only. Some parameters stand in a node's unit, too. The pairs of a slave come along, with the certificate
-//! that they need.
+//! Plans `apply config`, which rolls out the inventory's parameters to the nodes, one node at a time.
+//!
+//! A running node reloads if that is enough, and restarts otherwise. A health check ([`Gate`]) follows each
+//! reload or restart. A stopped node only gets its files. The plan also updates systemd units, which contain
+//! some of the parameters, and the pairs of a slave together with the certificate that they need.
 
 use std::collections::BTreeMap;
 
@@ -22,22 +23,22 @@ use crate::model::{Inventory, NodeName};
 use crate::observed::Observed;
 use crate::render;
 
-/// `apply config`
+/// The arguments of `apply config`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ApplyRequest {
-    /// Id and command line.
+    /// The operation's id and command line.
     pub operation: Operation,
-    /// Registered clusters; one after the other.
+    /// The clusters to update, one after the other. They must be registered.
     pub clusters: Vec<ClusterName>,
     /// Each cluster's authority, if it is present.
     pub authorities: BTreeMap<ClusterName, AuthorityView>,
     /// Leave out hosts that do not answer (`--allow-silent`).
     pub allow_silent: bool,
-    /// Restart servers although others are down already (`--allow-no-quorum`).
+    /// Restart servers even if others are already down (`--allow-no-quorum`).
     pub allow_no_quorum: bool,
 }
 
-/// Plans reloads and restarts; no steps if every node goes by what the inventory says.
+/// Plans the reloads and restarts. The plan is empty if every node already uses the wanted configuration.
 pub fn apply(inventory: &Inventory, observed: &Observed, request: &ApplyRequest) -> Result<Plan, Refused> {
     let nodes: Vec<NodeName> = request.clusters.iter().flat_map(|name| inventory.nodes_of(name)).collect();
     let mut refusals = parameter_refusals(inventory, &nodes);
@@ -61,13 +62,14 @@ pub fn apply(inventory: &Inventory, observed: &Observed, request: &ApplyRequest)
     Refused::unless_empty(refusals).map_err(|refused| refused.or_without_silent(&request.operation))?;
 
     plan.steps = rolling.steps.numbered();
-    // A plan without restarts moves no leadership, but depends on the servers that it asks all the same.
+    // Even a plan without restarts depends on the ring, because its health checks query these servers.
     plan.ring_version = ring_version(observed, &nodes);
     plan.target = record_deployed(inventory, &plan.recorded(super::Record::Deployed)).inventory.generation;
     plan.undo = "undo the inventory change, then apply config again".into();
     Ok(plan)
 }
 
+/// Builds the steps of a rolling configuration change. `turn` numbers the next free phase.
 struct Rolling<'a> {
     inventory: &'a Inventory,
     observed: &'a Observed,
@@ -78,8 +80,8 @@ struct Rolling<'a> {
 }
 
 impl Rolling<'_> {
-    /// Servers before slaves, and the leader of the meta group last of the servers, so that it changes only
-    /// once.
+    /// Adds the steps for one cluster and returns the reasons to refuse them. Servers come before slaves. The
+    /// meta group's leader is the last server, so that its leadership changes only once.
     fn cluster(
         &mut self,
         name: &ClusterName,
@@ -132,12 +134,12 @@ impl Rolling<'_> {
         let Some(config) = render::node_config(self.inventory, &place.node) else { return };
         let phase = match way {
             Way::Nothing | Way::NotInstalled => return,
-            // Before any node that runs is touched.
+            // Stopped nodes get their files before any running node is touched.
             Way::Write => Phase::InstallNodes,
             Way::Reload(_) | Way::Restart(_) => Phase::Turn(self.turn),
         };
-        // Before the file: once that is written, nothing tells of a stopped node that its unit is still the
-        // old one.
+        // Install the unit before the configuration file. Once the file is written, a stopped node looks up
+        // to date, so a second run would miss an outdated unit.
         if let Some(install) = service_step(self.inventory, place, &config) {
             self.steps.node(phase, place, install);
         }
@@ -155,14 +157,15 @@ impl Rolling<'_> {
         }
         self.turn += 1;
         let Some(gate) = gate else { return };
-        // The steps of one phase run in order on one host only, and the gate of a slave stands on a server's.
+        // Within a phase, only steps on the same host run in order. The health check after a slave runs on a
+        // server's host, so it needs a phase of its own.
         let phase = if place.node.is_server() { phase } else { Phase::Turn(self.turn) };
         gate.steps(&mut self.steps, phase, place);
         self.turn += 1;
     }
 
-    /// The certificate of a slave names the namespaces of its pairs, and the addresses that others reach it
-    /// at.
+    /// Returns whether a slave needs a new certificate and can get one. Its certificate lists the namespaces
+    /// and addresses of its pairs, so a change of pairs can outdate it.
     fn needs_certificate(&self, place: &ObservedNode<'_>) -> bool {
         let has_authority = self.request.authorities.contains_key(place.node.cluster());
         let is_taken = place.facts.node(&place.node).takes_certificates();
@@ -170,7 +173,7 @@ impl Rolling<'_> {
     }
 }
 
-/// Which nodes reload, restart, or get their file only.
+/// Returns impact lines that say which nodes reload, restart or only get their file.
 fn words(nodes: &[(ObservedNode<'_>, Way)]) -> Vec<String> {
     let mut by_words: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (place, way) in nodes {

@@ -1,6 +1,7 @@
-//! Which nodes need a certificate, and whether the authority that signs it is there. *Invariant:* an
-//! authority is made by a step of the plan, only when there is none, and never for a cluster that was
-//! founded: its nodes trust the lost one.
+//! Decides which nodes need a new certificate, and whether their certificate authority is available.
+//!
+//! *Invariant:* only a plan step creates an authority, and only if there is none. It never does so for a
+//! bootstrapped cluster, because the nodes of that cluster trust only the lost authority.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -15,21 +16,23 @@ use super::{HostAction, Refusal};
 use crate::model::{Inventory, NodeName};
 use crate::observed::CertificateView;
 
-/// Certificates live 90 days at most; below this they are reissued, so that two missed deploys do no harm.
+/// A deploy reissues a certificate that expires in fewer than this many days. Certificates are valid for at
+/// most 90 days, so two missed deploys do no harm.
 pub const CERTIFICATE_RENEW_DAYS: i64 = 30;
 
-/// A cluster's authority that is there to sign.
+/// The facts that planning needs about a certificate authority on the operator's machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AuthorityView {
-    /// SHA-256 of the trust anchors, `tls/ca.pem`.
+    /// The SHA-256 of the trust anchors file, `tls/ca.pem`.
     pub anchors: String,
-    /// Of its key, as certificates name it.
+    /// The identifier of the authority's key, as it appears in certificates.
     pub key_id: String,
-    /// It gives servers issuers of their own. Authorities of earlier releases do not.
+    /// Whether the authority gives each server an issuer certificate. Authorities created by earlier releases
+    /// do not.
     pub is_delegating: bool,
 }
 
-/// The authorities of the clusters that a plan is about.
+/// The authorities of the clusters that a plan affects, and which of those clusters are bootstrapped.
 pub(super) struct Authorities<'a> {
     inventory: &'a Inventory,
     views: &'a BTreeMap<ClusterName, AuthorityView>,
@@ -45,7 +48,7 @@ impl<'a> Authorities<'a> {
         let is_founded = |place: &&ObservedNode<'_>| {
             let status = place.facts.node(&place.node).status;
             let cluster = inventory.clusters.get(place.node.cluster());
-            // The inventory may be behind: an older copy, or another operator's.
+            // Also ask the nodes, because the inventory may be an old copy or belong to another operator.
             cluster.is_some_and(|cluster| cluster.founded)
                 || status.is_some_and(|status| says_founded(&status))
         };
@@ -53,6 +56,8 @@ impl<'a> Authorities<'a> {
         Authorities { inventory, views, founded }
     }
 
+    /// Returns whether the node's certificate is missing, torn, about to expire or does not match the
+    /// authority and the inventory.
     pub fn needs_certificate(&self, place: &ObservedNode<'_>) -> bool {
         let view = place.facts.node(&place.node);
         let ends_soon = view.certificate_days.is_none_or(|days| days < CERTIFICATE_RENEW_DAYS);
@@ -60,10 +65,10 @@ impl<'a> Authorities<'a> {
         let view_of = self.views.get(place.node.cluster());
         let fits = match view_of {
             Some(authority) => present == Some(&authority.anchors),
-            // What a lost authority has signed stays in use where nothing could replace it.
+            // If the authority is lost, nothing can replace the certificate, so it stays in use.
             None => present.is_some() && self.founded.contains(place.node.cluster()),
         };
-        // The others are about what only the authority can put right.
+        // The following defects count only if the authority is available to fix them.
         let lacks = view_of.is_some_and(|authority| {
             if place.node.is_server() {
                 authority.is_delegating && view.issuer_days.is_none_or(|days| days < ISSUER_RENEW_DAYS)
@@ -78,7 +83,7 @@ impl<'a> Authorities<'a> {
         ends_soon || !fits || lacks || view.torn.contains(layout::TLS_CERT)
     }
 
-    /// One for each founded cluster whose authority is gone although somebody needs a certificate.
+    /// Returns a refusal for each bootstrapped cluster that needs a certificate but has lost its authority.
     pub fn refusals(&self, places: &[ObservedNode<'_>]) -> Vec<Refusal> {
         let is_hindered = |place: &&ObservedNode<'_>| {
             let cluster = place.node.cluster();
@@ -91,7 +96,7 @@ impl<'a> Authorities<'a> {
         hindered.into_iter().map(Refusal::authority_lost).collect()
     }
 
-    /// Those that are missing are made, before the first certificate that they sign.
+    /// Adds steps that create the missing authorities, before any certificate is issued.
     pub fn steps(&self, steps: &mut Steps, places: &[ObservedNode<'_>]) {
         let mut made = BTreeSet::new();
         for place in places {
@@ -109,7 +114,7 @@ impl<'a> Authorities<'a> {
     }
 }
 
-/// What a slave's certificate lets it use: the namespaces of its pairs.
+/// Returns the namespaces of a slave's pairs. Its certificate grants access to exactly these.
 pub(crate) fn namespaces(inventory: &Inventory, node: &NodeName) -> BTreeSet<Namespace> {
     pairs(inventory, node).iter().map(|pair| pair.namespace.clone()).collect()
 }
@@ -121,18 +126,18 @@ fn pairs<'a>(inventory: &'a Inventory, node: &NodeName) -> &'a [Pair] {
     }
 }
 
-/// What applications call a slave that they reach over TLS: where its pairs with a password listen, and what
-/// its host is registered as.
+/// Returns the addresses under which applications reach a slave over TLS. These are the listen addresses of
+/// its password-protected pairs and the registered address of its host.
 fn addresses(inventory: &Inventory, node: &NodeName) -> BTreeSet<HostAddress> {
     let protected = || pairs(inventory, node).iter().filter(|pair| pair.password_sha256.is_some());
     let listens = protected().filter_map(|pair| pair.listen.parse::<SocketAddr>().ok()).map(|at| at.ip());
     let listens = listens.filter(|ip| !ip.is_unspecified()).filter_map(|ip| ip.to_string().parse().ok());
     let host = protected().next().and_then(|_| inventory.host_of(node));
-    // Every certificate has that name.
+    // Every certificate already contains `SERVER_NAME`.
     listens.chain(host).filter(|address: &HostAddress| address.as_str() != SERVER_NAME).collect()
 }
 
-/// A certificate of the node's own, signed by the authority of its cluster.
+/// Returns the action that issues the node's certificate, signed by its cluster's authority.
 pub(super) fn issue_certificate(
     inventory: &Inventory,
     place: &ObservedNode<'_>,

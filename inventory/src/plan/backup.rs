@@ -1,4 +1,4 @@
-//! Backup: a plan of one step that reads only.
+//! Plans `backup create`, a single step that does not change the cluster's data.
 
 use dkc_core::ids::ClusterName;
 
@@ -9,28 +9,28 @@ use crate::model::Inventory;
 use crate::observed::Observed;
 use crate::ring_facts::{RingFacts, amount};
 
-/// `backup create`
+/// The arguments of `backup create`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupRequest {
-    /// Id and command line.
+    /// The operation's id and command line.
     pub operation: Operation,
-    /// Whose records.
+    /// The cluster to back up.
     pub cluster: ClusterName,
     /// The backup's name.
     pub name: String,
-    /// The operator's words about it.
+    /// The operator's description of the backup.
     pub description: String,
-    /// The directory that it becomes.
+    /// The backup's directory, or its location in a bucket.
     pub directory: String,
-    /// The public keys that it is encrypted to; none means that it is not.
+    /// The public keys of the recipients. If the list is empty, the backup is not encrypted.
     pub encrypt_to: Vec<String>,
-    /// The backup that it builds on.
+    /// The name of the parent, for an incremental backup.
     pub parent: Option<String>,
-    /// A file, for those that will build on this one.
+    /// The file with the key for the block digests, which later incremental backups need.
     pub blocks_key: Option<String>,
 }
 
-/// Plans a backup; refused where records cannot be read.
+/// Plans a backup. Refuses if some records cannot be read.
 pub fn backup(inventory: &Inventory, observed: &Observed, request: &BackupRequest) -> Result<Plan, Refused> {
     let BackupRequest { operation, cluster, name, description, directory, encrypt_to, parent, blocks_key } =
         request;
@@ -63,7 +63,7 @@ pub fn backup(inventory: &Inventory, observed: &Observed, request: &BackupReques
     Ok(plan)
 }
 
-/// The ring, if every record can be read and written.
+/// Returns the observed ring. Refuses if no server answers or a tablet has no leader.
 pub(super) fn serving<'a>(
     inventory: &Inventory,
     observed: &'a Observed,
@@ -81,7 +81,7 @@ pub(super) fn serving<'a>(
     }
 }
 
-/// The action, sent to the servers that answer.
+/// Makes `action` the plan's only step, addressed to the servers that answered.
 pub(super) fn one_step(
     plan: &mut Plan,
     inventory: &Inventory,

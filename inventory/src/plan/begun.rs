@@ -1,6 +1,8 @@
-//! Members that an operation on another machine has begun, or taken back: this inventory does not know them,
-//! or still does. The ring and the directories on the hosts tell who they are, so that the same command goes
-//! on with them and makes no others.
+//! Reconciles the local inventory with a membership change that another machine started or aborted.
+//!
+//! In that case, the inventory lacks the new members or still lists removed ones. This module recovers their
+//! identities from the ring and from the directories on the hosts. Running the same command then continues
+//! with these members instead of creating duplicates.
 
 use std::collections::BTreeSet;
 
@@ -13,17 +15,20 @@ use crate::model::{Inventory, NodeName, Server};
 use crate::observed::{NodeView, Observed};
 use crate::ring_facts::RingFacts;
 
-/// Who a member is.
+/// The identifiers of a member.
 struct Identity {
     number: MemberNo,
     node_id: NodeId,
     uuid: NodeUuid,
-    /// Whom it joined, if it says so.
+    /// The servers through which the member joins, if its configuration file lists them.
     joins: Option<Vec<NodeId>>,
 }
 
-/// The inventory of a change of members with the newcomers as the ring and the hosts know them; `None` if it
-/// says so already. `before` is the one that the change was made from.
+/// Returns `planned` with the identities that the ring and the hosts already have for the new members.
+/// Returns `None` if nothing differs or the ring does not answer.
+///
+/// `planned` is the inventory with the joining members, and `before` is the inventory from which it was
+/// derived. `come` holds the addresses of the joining members.
 pub fn as_begun(
     before: &Inventory,
     planned: &Inventory,
@@ -69,7 +74,8 @@ pub fn as_begun(
     (after != *planned).then_some(after)
 }
 
-/// Members that another machine has removed, or taken back before they were members.
+/// Returns the members that the inventory still lists although another machine has removed them or aborted
+/// their join.
 pub(super) fn gone(
     inventory: &Inventory,
     observed: &Observed,
@@ -92,14 +98,14 @@ fn view_of(observed: &Observed, name: &ClusterName, server: &Server) -> Option<N
     Some(facts.node(&NodeName::Server(name.clone(), server.number)))
 }
 
-/// A member that is registered there.
+/// Returns the identity of the ring member that is registered at `address`.
 fn in_ring(ring: &RingFacts<'_>, address: &NodeAddress) -> Option<Identity> {
     let node = ring.view.ring.nodes.iter().find(|node| node.address == *address)?;
     Some(Identity { number: node.number, node_id: node.node_id, uuid: node.uuid, joins: None })
 }
 
-/// A directory on its host that was made for a member of this cluster at this address, and that never was
-/// one.
+/// Looks on the server's host for a directory that was prepared for this cluster and address but never joined
+/// the ring. Returns the identity found there.
 fn on_host(
     ring: &RingFacts<'_>,
     observed: &Observed,
@@ -129,7 +135,8 @@ fn on_host(
                 let node_id = role.node_id.max(next);
                 is_it.then_some(Identity { number: *number, node_id, uuid, joins: Some(joins) })
             }
-            // Cut off before it had a configuration: the lock says whose it is.
+            // The operation was interrupted before it wrote the configuration. The description in the ring's
+            // lock shows that the directory belongs to it.
             None if is_begun && *number == server.number => {
                 Some(Identity { number: *number, node_id: next, uuid, joins: None })
             }
@@ -138,7 +145,8 @@ fn on_host(
     })
 }
 
-/// As it is, but with a number and an id that the ring has never given: others may have joined meanwhile.
+/// Returns the server's identity with a number and node id that the ring has never assigned. Other members
+/// may have joined since the inventory chose them.
 fn free(ring: &RingFacts<'_>, server: &Server) -> Identity {
     let members = ring.view.ring.nodes.iter().map(|node| (node.number, node.node_id));
     let gone = ring.view.removed.values().map(|gone| (gone.number, gone.node_id));

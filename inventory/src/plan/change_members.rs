@@ -1,6 +1,8 @@
-//! The common plan of grow, shrink and replace, derived from the cluster's current state, so running the
-//! command again continues it. Joining members are already in the inventory, leaving ones still are. Data
-//! moves once for all members.
+//! Plans membership changes. `grow`, `shrink`, `replace`, `attach` and `detach` all use this planner.
+//!
+//! The plan is derived from the cluster's current state, so running the command again continues an
+//! interrupted change. The inventory passed in lists both the joining and the leaving members. A single merge
+//! moves the data for all of them.
 
 use std::collections::BTreeMap;
 
@@ -27,41 +29,43 @@ use crate::observed::Observed;
 use crate::render;
 use crate::ring_facts::{Reshape, RingFacts, amount};
 
-/// The ring's lock: a new id and its holder.
+/// The id and holder with which a plan acquires the ring's lock for membership operations.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lock {
-    /// New for each plan; a resumed plan keeps it.
+    /// The operation id. Each new plan gets a new id, and a resumed plan keeps its id.
     pub id: OperationId,
-    /// `ann@admin1`.
+    /// The operator, for example `ann@admin1`.
     pub holder: String,
 }
 
-/// A change of members: any number may join and leave at once.
+/// The arguments of a membership change. Any number of members may join and leave at once.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MembersRequest {
-    /// Id and command line.
+    /// The operation's id and command line.
     pub operation: Operation,
-    /// Taken before the first change, released after the last.
+    /// The ring's lock, which is acquired before the first change and released after the last.
     pub lock: Lock,
-    /// Whose members change.
+    /// The cluster whose members change.
     pub cluster: ClusterName,
-    /// Already registered in the inventory of the plan.
+    /// The joining members. They are already registered in the inventory passed to the planner.
     pub come: Vec<MemberNo>,
-    /// Present members.
+    /// The leaving members.
     pub leave: Vec<MemberNo>,
-    /// Those that leave keep running as members without data.
+    /// Whether the leaving members keep running as members without data (`detach`).
     pub is_detached: bool,
-    /// The generation on disk; the plan is bound to it, not to the one with the joining members.
+    /// The generation on disk, which does not include the joining members yet. The plan is valid only for
+    /// this generation.
     pub base: Generation,
-    /// What joining members get.
+    /// The program to install for the joining members.
     pub program: Program,
-    /// As in `DeployRequest::authorities`.
+    /// Each cluster's authority, as in [`super::DeployRequest::authorities`].
     pub authorities: BTreeMap<ClusterName, AuthorityView>,
     /// Proceed although a remaining member is down (`--allow-no-tolerance`).
     pub allow_no_tolerance: bool,
 }
 
-/// Plans the change and what it costs; refused where the cluster could lose data or availability.
+/// Plans the membership change, and returns the plan with an estimate of the data movement. Refuses if the
+/// cluster could lose data or availability.
 pub fn change_members(
     inventory: &Inventory,
     observed: &Observed,
@@ -99,6 +103,8 @@ fn records(step: &super::Step) -> bool {
     step.records() == Some(super::Record::Deployed)
 }
 
+/// The state of the planner for one membership change. The methods for joining members are in `grow.rs`, and
+/// the methods for leaving members are in `shrink.rs`.
 pub(super) struct Membership<'a> {
     pub(super) inventory: &'a Inventory,
     pub(super) observed: &'a Observed,
@@ -108,10 +114,11 @@ pub(super) struct Membership<'a> {
     pub(super) leaving: Vec<&'a Server>,
     pub(super) splitting: Splitting,
     pub(super) reshape: Reshape,
-    /// The running operation if it is the same one, else the new id.
+    /// The id of the running operation if the same operator continues it, and otherwise the new id.
     pub(super) operation: OperationId,
     pub(super) is_continued: bool,
-    /// Another operator's, left half-way, and for how long nobody has heard them.
+    /// Another operator's abandoned operation that this plan takes over, and the milliseconds since its
+    /// holder's last heartbeat.
     taken_over: Option<(&'a MembershipOperation, u64)>,
 }
 
@@ -135,7 +142,7 @@ impl<'a> Membership<'a> {
         let places: Vec<PlaceNode> = coming.iter().map(|server| place_node(inventory, server)).collect();
         let leave: Vec<NodeId> = leaving.iter().map(|server| server.node_id).collect();
         let servers_after = members_after(&facts.view.ring, &places, &leave).len();
-        // Before growing only, and not into a merge that is under way.
+        // Split tablets only when the cluster grows and no merge is running.
         let grows = coming.len() > leaving.len() && facts.view.merge.is_none();
         let wanted = if grows { tablets_wanted(servers_after) } else { 0 };
         let splitting = Splitting::to(&facts, wanted);
@@ -170,7 +177,8 @@ impl<'a> Membership<'a> {
         NodeName::Server(self.request.cluster.clone(), number)
     }
 
-    /// A description for other operators who want to change members meanwhile.
+    /// Returns the description that the ring's lock stores. Other operators see it, and it identifies the
+    /// same change when the command is repeated.
     fn what(&self) -> String {
         let doing = Doing {
             come: self.coming.iter().map(|server| server.address.clone()).collect(),
@@ -217,7 +225,7 @@ impl<'a> Membership<'a> {
         refusals
     }
 
-    /// Failures tolerated while data moves, by both the old and the new placement.
+    /// Returns the failures tolerated while data moves: the minimum of the old and the new placement.
     fn worst_moment(&self) -> u32 {
         let now = self.reshape.tolerates_now.unwrap_or(0);
         now.min(self.reshape.tolerates_after.unwrap_or(0))
@@ -227,13 +235,13 @@ impl<'a> Membership<'a> {
         self.reshape.servers_after
     }
 
-    /// Whether members join or leave.
+    /// Returns whether any member still has to enter or leave service.
     pub(super) fn moves(&self) -> bool {
         !self.to_bring_in().is_empty() || !self.to_take_out().is_empty()
     }
 
-    /// Servers that answer, remaining ones first; any of them can change the ring, and only the sender of a
-    /// replica knows how far that is.
+    /// Returns the servers that answered, with the remaining members first. Any of them can change the ring.
+    /// All are listed because only the server that sends a replica knows the progress of that copy.
     fn endpoints(&self) -> Vec<Endpoint> {
         let nodes = self.inventory.servers_of(&self.request.cluster);
         let (leave, stay): (Vec<&NodeName>, Vec<&NodeName>) =
@@ -272,7 +280,7 @@ impl<'a> Membership<'a> {
         self.join_steps(steps, new);
     }
 
-    /// While the members are as before, so that a split moves nothing.
+    /// Adds the tablet splits. They run before the members change, so that a split moves no data.
     fn split_steps(&self, steps: &mut Steps) {
         for round in &self.splitting.rounds {
             for (Split { tablet, child, .. }, words) in round.splits.iter().filter(|_| !round.is_begun) {
@@ -327,7 +335,8 @@ impl<'a> Membership<'a> {
         }
     }
 
-    /// A running slave follows the ring; after a restart it uses the servers in its configuration.
+    /// Updates the server list in each slave's configuration. A running slave follows the ring, but after a
+    /// restart it depends on this list.
     fn slave_steps(&self, steps: &mut Steps) {
         let after = self.after();
         for id in after.slaves_of(&self.request.cluster) {
@@ -354,7 +363,7 @@ impl<'a> Membership<'a> {
         }
     }
 
-    /// The inventory after the plan.
+    /// Returns the inventory without the leaving members.
     fn after(&self) -> Inventory {
         remove_members(self.inventory, &self.request.cluster, &self.request.leave).inventory
     }
@@ -431,7 +440,7 @@ impl<'a> Membership<'a> {
         )
     }
 
-    /// The limit per sending node; several senders may be faster.
+    /// Returns the rate limit of one sending node. Several senders together may be faster.
     fn merge_bytes_per_s(&self) -> u64 {
         let cluster = self.inventory.clusters.get(&self.request.cluster);
         let parameters =
@@ -439,7 +448,7 @@ impl<'a> Membership<'a> {
         parameters.merge_bytes_per_s.max(1)
     }
 
-    /// `replicas per server: No.0 6 → 4, No.3 0 → 4`
+    /// Returns an impact line such as `replicas per server: No.0 6 → 4, No.3 0 → 4`.
     fn share_words(&self) -> String {
         let before = ring::Assignment::from(&self.splitting.ring);
         let all = self.inventory.clusters.get(&self.request.cluster).map(|c| c.servers.as_slice());
@@ -487,7 +496,7 @@ impl<'a> Membership<'a> {
     }
 }
 
-/// The merge's step numbers, and the failures tolerated meanwhile.
+/// Returns an impact line with the step numbers of the merge and the failures tolerated during it.
 fn worst_moment_words(plan: &Plan, tolerates: u32) -> Option<String> {
     let is_merge =
         |step: &&super::Step| matches!(step.action.on_cluster(), Some(ClusterAction::Merge { .. }));
@@ -514,7 +523,7 @@ fn place_node(inventory: &Inventory, server: &Server) -> PlaceNode {
     PlaceNode { node_id: entry.node_id, host: entry.address.host, zone: entry.zone }
 }
 
-/// Whether the member is joining or leaving, so that MERGE would move data.
+/// Returns whether the member is waiting to join or leave, so that MERGE would move data.
 pub(super) fn is_pending(node: &ring::Node) -> bool {
     node.operate == ActionProgress::Pending
 }

@@ -1,7 +1,13 @@
-//! `check --fix`: puts right what can be put right without a risk: files of installed nodes that are torn,
-//! missing or not what the inventory says, certificates that expire soon, a program that is gone, a root
-//! directory that others may write to, parts of uploads. It starts, stops, installs and removes no node.
-//! *Invariant:* a directory that is not this node's, or lost its data, is left alone.
+//! Plans `check --fix`, which makes only risk-free repairs. It never starts, stops, installs or removes a
+//! node. It repairs:
+//!
+//! - files of installed nodes that are torn, missing or differ from the inventory
+//! - certificates that expire soon
+//! - a missing program
+//! - a root directory that other users can write to
+//! - leftovers of interrupted uploads
+//!
+//! *Invariant:* a directory that belongs to another node, or that has lost its data, is not touched.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,24 +27,24 @@ use crate::model::{Inventory, NodeName};
 use crate::observed::{EXPOSED_BY_MODE, NodeView, Observed};
 use crate::render;
 
-/// `check --fix`
+/// The arguments of `check --fix`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MendRequest {
-    /// Id and command line.
+    /// The operation's id and command line.
     pub operation: Operation,
-    /// Nodes to mend, where they are installed.
+    /// The nodes to repair. Nodes that are not installed are skipped.
     pub nodes: Vec<NodeName>,
-    /// Hosts whose directories are mended.
+    /// The hosts whose root directories are repaired.
     pub hosts: BTreeSet<HostAddress>,
-    /// What replaces a program that is gone.
+    /// The program that replaces a missing one.
     pub program: Program,
     /// Each cluster's authority, if it is present.
     pub authorities: BTreeMap<ClusterName, AuthorityView>,
 }
 
-/// Plans what can be mended safely; no steps if there is nothing.
+/// Plans the safe repairs. The plan is empty if there are none.
 pub fn mend(inventory: &Inventory, observed: &Observed, request: &MendRequest) -> Result<Plan, Refused> {
-    // A host that is silent cannot be mended; `check` says so.
+    // Unreachable hosts are skipped. `check` reports them.
     let all = places(inventory, observed, &request.nodes, &mut Vec::new());
     let places: Vec<ObservedNode<'_>> =
         all.into_iter().filter(|place| is_mendable(inventory, place)).collect();
@@ -64,7 +70,7 @@ pub fn mend(inventory: &Inventory, observed: &Observed, request: &MendRequest) -
     Ok(plan)
 }
 
-/// Installed, this node's own, and not put back from an older copy.
+/// Returns whether the node is installed, owns its directory and was not restored from an old disk image.
 fn is_mendable(inventory: &Inventory, place: &ObservedNode<'_>) -> bool {
     let view = place.facts.node(&place.node);
     let Some(uuid) = inventory.uuid_of(&place.node) else { return false };
@@ -72,7 +78,8 @@ fn is_mendable(inventory: &Inventory, place: &ObservedNode<'_>) -> bool {
     is_ours && view.exists && view.identity.is_some() && view.put_back.is_none()
 }
 
-/// Closes one only where the mode is the reason: a directory of another user is not ours to change.
+/// Removes leftovers from the root directories and fixes unsafe permissions. A directory that is unsafe
+/// because another user owns it is left unchanged.
 fn mend_roots(steps: &mut Steps, observed: &Observed, request: &MendRequest) {
     for host in &request.hosts {
         let Some(facts) = observed.facts(host).filter(|facts| facts.root_has_marker) else { continue };
@@ -89,7 +96,7 @@ fn mend_roots(steps: &mut Steps, observed: &Observed, request: &MendRequest) {
     }
 }
 
-/// The link is gone, or points to a program that is.
+/// Returns whether the node's program link is missing or dangling.
 fn lacks_program(place: &ObservedNode<'_>, view: &NodeView) -> bool {
     view.program.as_ref().is_none_or(|digest| !place.facts.programs.contains_key(digest))
 }
@@ -120,7 +127,7 @@ fn node_steps(
     if view.torn.contains(layout::NODE_MARKER) {
         actions.push(HostAction::MakeNode { dir: dir.clone(), uuid, owner: runs_as(inventory, place) });
     }
-    // Without the authority nothing can be issued; `check` says so.
+    // No certificate can be issued without the authority. `check` reports that.
     let has_authority = request.authorities.contains_key(place.node.cluster());
     let is_taken = lacks_program(place, &view) || view.takes_certificates();
     if has_authority && is_taken && authorities.needs_certificate(place) {

@@ -1,6 +1,8 @@
-//! Deploy: makes the hosts match the inventory. Only differences are applied, and nothing is
-//! restarted: a running node reloads if that is enough; otherwise it keeps its old configuration, and the
-//! plan says so.
+//! Plans `deploy`, which makes the hosts match the inventory by applying only the differences.
+//!
+//! A running node reloads its configuration if that is enough. Otherwise it keeps the old configuration, and
+//! the plan says that a restart is needed. A deploy starts or restarts a node only in the cases that
+//! [`super::revive`] describes. Other planners reuse the checks and steps in this file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,36 +25,39 @@ use crate::observed::{HostFacts, NodeView, Observed, ServiceManager, UNIT_FILE};
 use crate::render;
 use crate::system_user;
 
-/// A larger clock offset would make new certificates invalid and expiry times wrong.
+/// The largest allowed offset of a host's clock, in milliseconds. A larger offset would make new certificates
+/// invalid and expiry times wrong.
 pub const CLOCK_OFFSET_MAX_MS: i64 = 30_000;
-/// A server's log keeps two segments besides the one that is written; the state needs some room to begin
-/// with.
+/// The number of log segments for which a new server needs disk space: the active one and two others.
 const LOG_SEGMENTS_MIN: u64 = 3;
+/// The disk space that a new server needs for its initial state.
 const STATE_BYTES_MIN: u64 = 64 * 1024 * 1024;
-/// Configuration, certificates and logs of a slave.
+/// The disk space that a slave needs for its configuration, certificates and logs.
 const SLAVE_BYTES_MIN: u64 = 16 * 1024 * 1024;
-/// `node.yaml` holds no secrets, but other users need not read it. Its group is the login user's.
+/// The permissions of `node.yaml`. It holds no secrets, but only its owner and the login user's group need to
+/// read it.
 const CONFIG_MODE: u32 = 0o640;
 
-/// `deploy`
+/// The arguments of `deploy`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeployRequest {
-    /// Id and command line.
+    /// The operation's id and command line.
     pub operation: Operation,
-    /// What to deploy to.
+    /// The clusters, groups and hosts to deploy to.
     pub selection: Selection,
-    /// What to install.
+    /// The program to install.
     pub program: Program,
-    /// Each cluster's authority, if it is present. A missing authority is created by
-    /// a step, or refused if the cluster was founded with it.
+    /// Each cluster's authority, if it is present. A step creates a missing authority. If the cluster is
+    /// already bootstrapped and needs a certificate, the plan is refused instead.
     pub authorities: BTreeMap<ClusterName, AuthorityView>,
-    /// Only configuration and certificates.
+    /// Write only configuration files and certificates (`--config-only`).
     pub config_only: bool,
-    /// Earlier operations of this machine, newest first: what one that was cut off still has to take back.
+    /// The earlier operations on this machine, newest first. The deploy completes any certificate revocation
+    /// that they left unfinished.
     pub past: Vec<PastPlan>,
 }
 
-/// Plans what makes the hosts match the inventory; no steps if they already do.
+/// Plans the steps that make the hosts match the inventory. The plan is empty if they already match.
 pub fn deploy(inventory: &Inventory, observed: &Observed, request: &DeployRequest) -> Result<Plan, Refused> {
     let nodes = request.selection.nodes(inventory)?;
     let mut refusals = parameter_refusals(inventory, &nodes);
@@ -98,8 +103,8 @@ pub(super) fn parameter_refusals(inventory: &Inventory, nodes: &[NodeName]) -> V
     clusters.into_iter().filter_map(refusal).collect()
 }
 
-/// Timeouts that the servers could not go to one by one are not written while a server runs: the next restart
-/// would be refused.
+/// Refuses election timeouts that running servers could not adopt in a rolling restart. If they were written,
+/// the next rolling restart would be refused.
 pub(super) fn timeouts_refusals(
     inventory: &Inventory,
     nodes: &[NodeName],
@@ -130,7 +135,7 @@ pub(super) fn host_refusals(
         refusals.extend(root_refusal(host, facts));
         refusals.extend(program.refusal(host, facts));
         if let Some(refusal) = super::program::missing_tools(host, facts) {
-            // Its free space may be unknown then.
+            // Without these tools, the host's free space may be unknown.
             refusals.push(refusal);
         } else if facts.disk_free_bytes < needed_bytes {
             refusals.push(Refusal::disk_space(host, &facts.root, facts.disk_free_bytes, needed_bytes));
@@ -152,7 +157,7 @@ fn root_refusal(host: &HostAddress, facts: &HostFacts) -> Option<Refusal> {
     }
 }
 
-/// Directories in which somebody else could put things in the place of ours.
+/// Returns a refusal for each of dkc's directories in which another user could replace files.
 pub(crate) fn exposures(host: &HostAddress, facts: &HostFacts) -> Vec<Refusal> {
     let exposed = |(dir, why): (String, String)| {
         let user = facts.user.clone();
@@ -163,7 +168,7 @@ pub(crate) fn exposures(host: &HostAddress, facts: &HostFacts) -> Vec<Refusal> {
     root.into_iter().chain(runtime).map(exposed).collect()
 }
 
-/// Disk space needed for the program, if missing, and for the log and state of each new node.
+/// Returns the disk space needed for the program, if it is missing, and for each new node.
 fn needed_bytes<'a>(
     inventory: &Inventory,
     program: &Program,
@@ -198,7 +203,8 @@ pub(super) fn node_refusal(
         if request.config_only && !view.exists {
             return Some(Refusal::not_installed(&host, &node));
         }
-        // A program that goes on running has to follow the servers that move.
+        // If a server has changed its address, a running node needs the new configuration, so its program
+        // must be able to read it.
         let has_moved = inventory.clusters[node.cluster()].servers.iter().any(|server| server.has_moved);
         if let Some(refusal) =
             unreadable(inventory, place).filter(|_| request.config_only || (has_moved && view.is_running()))
@@ -222,7 +228,7 @@ pub(super) fn program_steps(steps: &mut Steps, request: &DeployRequest, places: 
     }
 }
 
-/// Before any directory is made for them.
+/// Adds steps that create the system users of new nodes. They run before the node directories are created.
 pub(super) fn user_steps(steps: &mut Steps, inventory: &Inventory, places: &[ObservedNode<'_>]) {
     let is_new = |place: &&ObservedNode<'_>| !place.facts.node(&place.node).exists;
     let wanted = places
@@ -234,11 +240,13 @@ pub(super) fn user_steps(steps: &mut Steps, inventory: &Inventory, places: &[Obs
     }
 }
 
-/// The system user of a node; `None` where the login user runs it.
+/// Returns the system user that runs the node, or `None` if the login user runs it.
 pub(super) fn runs_as(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<String> {
     system_user::runs_as(inventory, place.facts, &place.node)
 }
 
+/// Adds the steps that install or update one node: its directory, program link, certificate, configuration,
+/// data directory and service.
 pub(super) fn node_steps(
     steps: &mut Steps,
     inventory: &Inventory,
@@ -261,8 +269,8 @@ pub(super) fn node_steps(
     let program = request.program.for_host(place.facts);
     let is_linked = !request.config_only && view.program.as_ref() != Some(&program.digest);
     if is_linked && view.program.is_some() {
-        // First: a node that restarts in between must find a program that reads its files, and a later one
-        // reads earlier files.
+        // Switch the program first. A node that restarts during the deploy must be able to read its files,
+        // and a newer program can read older files.
         actions.push(link_program(&dir, program));
     }
     if authorities.needs_certificate(place) && (!request.config_only || view.takes_certificates()) {
@@ -289,8 +297,8 @@ fn link_program(dir: &str, program: &Program) -> HostAction {
     HostAction::LinkProgram { dir: dir.to_owned(), digest: program.digest.clone() }
 }
 
-/// Writes the configuration in words that the node's program reads; nothing where there are none, which
-/// `unreadable` says.
+/// Returns the action that writes the configuration in the given vocabulary. Returns `None` if the file is up
+/// to date, or if the vocabulary cannot express the configuration. [`unreadable`] reports the second case.
 pub(super) fn config_step(
     dir: &str,
     config: &NodeConfig,
@@ -308,15 +316,15 @@ pub(super) fn config_step(
     })
 }
 
-/// Refuses a configuration that the node's program cannot be told.
+/// Refuses a configuration with settings that the node's program does not support.
 pub(super) fn unreadable(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<Refusal> {
     let (view, config) = (place.facts.node(&place.node), render::node_config(inventory, &place.node)?);
     let what = render::config_text_for(&config, view.vocabulary(), view.config_text.as_deref()).err()?;
     Some(Refusal::program_too_old(&place.host, &place.node, &what))
 }
 
-/// What a running node would have to take over; `None` when it does not run or does not report its
-/// configuration.
+/// Returns the difference between a running node's configuration and the wanted one. Returns `None` if the
+/// node is not running or does not report its configuration.
 fn change_of(inventory: &Inventory, place: &ObservedNode<'_>) -> Option<ConfigChange> {
     change_in_use(&place.facts.node(&place.node), &render::node_config(inventory, &place.node)?)
 }
@@ -335,7 +343,7 @@ pub(super) fn service_step(
     let (view, dir) = (place.facts.node(&place.node), place.dir());
     let manager = place.facts.service;
     let user = runs_as(inventory, place).unwrap_or_else(|| place.facts.user.clone());
-    // A node that was not asked keeps what is there.
+    // If the host was not probed for sandbox support, keep the setting of the existing unit.
     let has_sandbox = || view.unit_text.as_deref().is_some_and(render::is_in_sandbox);
     let is_in_sandbox = match manager {
         ServiceManager::SystemdUser => place.facts.user_sandbox.unwrap_or_else(has_sandbox),
@@ -356,7 +364,7 @@ pub(super) fn service_step(
     })
 }
 
-/// How an operator restarts a node so that others notice least.
+/// Returns the command that restarts the node with the least disruption.
 pub(crate) fn restart_command(node: &NodeName) -> String {
     match node {
         NodeName::Server(cluster, _) => format!("restart cluster -n {cluster} --rolling"),
@@ -364,7 +372,8 @@ pub(crate) fn restart_command(node: &NodeName) -> String {
     }
 }
 
-/// Who takes the new over while it runs, and who runs on with the old and how it gets the new.
+/// Returns impact lines that say which nodes reload, which are started, and which keep their old version
+/// until the operator restarts them.
 pub(super) fn impact(inventory: &Inventory, plan: &Plan, places: &[ObservedNode<'_>]) -> Vec<String> {
     let mut lines = reloads(inventory, plan, places);
     let started = places.iter().filter(|place| is_started(plan, &place.node));
@@ -425,18 +434,19 @@ fn is_reloaded(plan: &Plan, node: &NodeName) -> bool {
     actions_of(plan, node).any(|action| matches!(action, HostAction::ReloadNode { .. }))
 }
 
-/// Something is written that only a start reads, and no step of the plan starts the node.
+/// Returns whether the plan writes something that takes effect only at the next start, and does not start the
+/// node.
 fn needs_restart(inventory: &Inventory, plan: &Plan, place: &ObservedNode<'_>) -> bool {
     if is_started(plan, &place.node) {
         return false;
     }
     let is_reloaded = is_reloaded(plan, &place.node);
-    // A file that somebody changed may become again what the node goes by.
+    // The write may only revert a manual edit, so that the file matches the running configuration again.
     let goes_by_it = || change_of(inventory, place) == Some(ConfigChange::default());
     actions_of(plan, &place.node).any(|action| match action {
         HostAction::LinkProgram { .. } => true,
-        // What a reload takes over matters to a unit at its next start only, or to systemd, which reads it at
-        // once.
+        // A reloadable parameter in a unit needs no restart. It either matters only at the next start, or
+        // systemd applies it immediately.
         HostAction::InstallService { .. } => !is_reloaded,
         HostAction::WriteFile { .. } => !is_reloaded && !goes_by_it(),
         _ => false,
@@ -446,7 +456,7 @@ fn needs_restart(inventory: &Inventory, plan: &Plan, place: &ObservedNode<'_>) -
 fn undo(inventory: &Inventory, places: &[ObservedNode<'_>]) -> String {
     let is_new = |place: &&ObservedNode<'_>| !place.facts.node(&place.node).exists;
     let new: BTreeSet<&NodeName> = places.iter().filter(is_new).map(|place| &place.node).collect();
-    // A server is removed with its cluster only.
+    // `destroy` cannot remove a single server, only its whole cluster.
     let was_there = |server: &NodeName| !new.contains(server) && inventory.deployed_of(server).is_some();
     let command = |place: &ObservedNode<'_>| match &place.node {
         NodeName::Server(cluster, _) => {

@@ -1,5 +1,6 @@
-//! Destroy: removes services and directories of a cluster or a slave with all their data. Only directories
-//! with the node's own marker are removed; everything else on the host stays.
+//! Plans `destroy`, which removes the services and directories of a cluster or a slave with all their data.
+//!
+//! Only directories that carry the node's own marker are removed. Everything else on the host stays.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,36 +15,36 @@ use crate::edit::forget_deployed;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{HostFacts, Observed};
 
-/// What is removed.
+/// The cluster or slave that `destroy` removes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DestroyTarget {
-    /// All of a cluster.
+    /// All servers of a cluster.
     Cluster {
-        /// Whose servers.
+        /// The cluster's name.
         name: ClusterName,
-        /// Also its slaves; otherwise installed slaves are a reason to refuse.
+        /// Also remove the cluster's slaves. Without this, the plan is refused if any slave is installed.
         with_slaves: bool,
     },
-    /// One slave; its cluster is untouched.
+    /// One slave. Its cluster is not affected.
     Slave {
-        /// Which slave.
+        /// The slave to remove.
         id: SlaveId,
     },
 }
 
-/// `destroy`
+/// The arguments of `destroy`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DestroyRequest {
-    /// Id and command line.
+    /// The operation's id and command line.
     pub operation: Operation,
-    /// What is removed.
+    /// The cluster or slave to remove.
     pub target: DestroyTarget,
-    /// Also remove roots with programs that contain no other node.
+    /// Also remove each root directory, with its programs, if no other node remains in it.
     pub with_roots: bool,
 }
 
 impl DestroyTarget {
-    /// The nodes to remove.
+    /// Returns the nodes to remove. Refuses if a name is unknown or installed slaves would be left behind.
     pub fn nodes(&self, inventory: &Inventory) -> Result<Vec<NodeName>, Refused> {
         use super::Target;
         match self {
@@ -61,11 +62,11 @@ impl DestroyTarget {
         }
     }
 
-    /// The hosts to observe.
+    /// Returns the hosts to observe before planning.
     pub fn hosts(&self, inventory: &Inventory) -> Result<BTreeSet<HostAddress>, Refused> {
         let mut nodes = self.nodes(inventory)?;
         if let DestroyTarget::Cluster { name, .. } = self {
-            // The host of a removed member may be unregistered or silent; neither prevents destroy.
+            // The host of a removed member may be unregistered or unreachable. Neither prevents the destroy.
             let removed = inventory.removed_of(name).into_iter();
             nodes.extend(
                 removed.filter(|node| {
@@ -77,7 +78,7 @@ impl DestroyTarget {
     }
 }
 
-/// Directories of removed members on hosts that answer.
+/// Returns the cluster's removed members that still have a directory on a reachable host.
 fn left_behind<'a>(
     inventory: &Inventory,
     observed: &'a Observed,
@@ -92,14 +93,15 @@ fn left_behind<'a>(
     inventory.removed_of(name).into_iter().filter_map(place).collect()
 }
 
-/// A slave that is only registered does not prevent destroying its cluster.
+/// Returns the ids of the cluster's installed slaves. A slave that is only registered does not prevent
+/// destroying its cluster.
 fn installed_slaves(inventory: &Inventory, cluster: &ClusterName) -> Vec<String> {
     let is_installed = |id: &SlaveId| inventory.slaves.get(id).is_some_and(|slave| slave.deployed.is_some());
     inventory.slaves_of(cluster).into_iter().filter(is_installed).map(|id| id.to_string()).collect()
 }
 
-/// Plans the end of services and directories, with all their data. Stays registered: `deploy` would reinstall
-/// it, empty.
+/// Plans the removal of the target's services, directories and data. The target stays registered, so `deploy`
+/// would install it again without data.
 pub fn destroy(
     inventory: &Inventory,
     observed: &Observed,

@@ -1,17 +1,18 @@
-//! A small unified diff for plans. Values of fields that look like secrets are masked, although planned files
-//! should not contain any.
+//! Produces the short unified diffs that plans show. Values that look like secrets are masked as a
+//! precaution, although planned files should not contain any.
 
 use similar::{ChangeTag, TextDiff};
 
 use crate::edit::counted;
 use crate::secrets::mask_line;
 
-/// Context lines around a change.
+/// The number of unchanged lines shown before and after a change.
 const CONTEXT_LINES: usize = 2;
-/// Longer files are not compared; planned files have about sixty lines.
+/// Files with more lines than this are not compared. Planned files have about sixty lines.
 const LINES_MAX: usize = 2_000;
 
-/// The changed lines with context; empty if nothing differs. A new file is described by its size only.
+/// Returns the changed lines with context, or an empty string if nothing differs. For a new file, it returns
+/// only the line count.
 pub fn unified(before: Option<&str>, after: &str) -> String {
     let Some(before) = before else {
         return format!("(new, {})\n", counted(after.lines().count(), "line"));
@@ -39,7 +40,7 @@ pub fn unified(before: Option<&str>, after: &str) -> String {
     out.strip_suffix(" …\n").map(String::from).unwrap_or(out)
 }
 
-/// Each line with `-`, `+` or a space.
+/// Returns every line with its diff marker: `-`, `+` or a space.
 fn compare(before: &str, after: &str) -> Vec<(char, String)> {
     let diff = TextDiff::from_lines(before, after);
     let marked = |change: similar::Change<&str>| {

@@ -1,25 +1,26 @@
-//! The membership operation that holds the ring's lock: what is done, who does it, and whether they still
-//! live. Everything that the shell says about an operation of somebody else begins here.
+//! Interprets the ring's lock: which membership change holds it, and whether its holder is still active.
+//!
+//! All shell messages about another operator's operation are built from this module.
 
 use dkc_core::ids::{ClusterName, MemberNo, NodeAddress};
 use dkc_core::meta::{HOLDER_SILENT_MS, MembershipOperation};
 
 use crate::ring_facts::RingFacts;
 
-/// A change of members in the words that the lock has of it.
+/// A membership change, as described by the text that the ring's lock stores.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Doing {
-    /// Where new members listen.
+    /// The addresses of the joining members.
     pub come: Vec<NodeAddress>,
-    /// Members that leave.
+    /// The leaving members.
     pub leave: Vec<MemberNo>,
-    /// Those that leave keep running as members without data.
+    /// Whether the leaving members keep running as members without data (`detach`).
     pub is_detached: bool,
 }
 
 impl Doing {
-    /// `grow c0 by 10.0.0.14:8020`, `replace No.2 of c0 by 10.0.0.14:8020`. The lock keeps it, so releases
-    /// have to agree.
+    /// Returns the text for the lock, such as `grow c0 by 10.0.0.14:8020` or `replace No.2 of c0 by
+    /// 10.0.0.14:8020`. Other releases parse and compare this text, so its format must not change.
     pub fn words(&self, cluster: &ClusterName) -> String {
         let numbers: Vec<String> = self.leave.iter().map(|number| format!("No.{number}")).collect();
         let addresses: Vec<String> = self.come.iter().map(ToString::to_string).collect();
@@ -32,7 +33,7 @@ impl Doing {
         }
     }
 
-    /// What the lock says.
+    /// Parses a text that [`Doing::words`] produced.
     pub fn parse(what: &str) -> Doing {
         let number = |word: &str| word.strip_prefix("No.")?.parse().ok().map(MemberNo);
         let after_by = what.split(' ').skip_while(|word| *word != "by").skip(1);
@@ -46,7 +47,7 @@ impl Doing {
         }
     }
 
-    /// The command that does the same, and goes on where another was cut off.
+    /// Returns the command that makes this change. Running it continues an interrupted operation.
     fn command(&self, cluster: &ClusterName) -> String {
         let numbers: String = self.leave.iter().map(|number| format!(" --no {number}")).collect();
         let addresses: Vec<String> = self.come.iter().map(ToString::to_string).collect();
@@ -60,22 +61,22 @@ impl Doing {
     }
 }
 
-/// Whether who began an operation still works on it.
+/// Whether the operator who started an operation is still working on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HolderState {
-    /// A server has heard them a moment ago.
+    /// A server has recently received a heartbeat from the holder's shell.
     Lives,
-    /// No server has heard them for so long that they have ended.
+    /// No server has received a heartbeat for `HOLDER_SILENT_MS`, so the operation counts as abandoned.
     Silent {
-        /// The least that any server says.
+        /// The milliseconds since the latest heartbeat that any server received.
         for_ms: u64,
     },
-    /// Servers or holder are of a release that does not tell.
+    /// No operation holds the lock, or the servers or the holder run a release without heartbeats.
     Unknown,
 }
 
 impl RingFacts<'_> {
-    /// Of the operation that holds the lock.
+    /// Returns the state of the holder of the ring's lock.
     pub fn holder_state(&self) -> HolderState {
         let Some(id) = self.view.operation.as_ref().map(|running| running.id) else {
             return HolderState::Unknown;
@@ -86,16 +87,16 @@ impl RingFacts<'_> {
         match self.statuses.iter().filter(of_it).filter_map(|status| status.holder_silent_ms).min() {
             Some(for_ms) if for_ms >= HOLDER_SILENT_MS => HolderState::Silent { for_ms },
             Some(_) => HolderState::Lives,
-            // Servers that have all just started will tell soon.
+            // All servers have just started and cannot report a heartbeat yet. Assume that the holder is
+            // active.
             None if id.has_speaking_holder() => HolderState::Lives,
             None => HolderState::Unknown,
         }
     }
 }
 
-/// The operation that holds the ring's lock, in one line; `None` without one. Of one that was left half-way
-/// it says how to go on with it and how to take it back: `grow c0 by 10.0.0.14:8020 of ann@admin1, silent for
-/// 4 min → …`.
+/// Describes the operation that holds the ring's lock in one line, or returns `None` if the lock is free. For
+/// an abandoned operation, the line also says how to continue or abort it.
 pub fn operation_words(facts: &RingFacts<'_>, cluster: &ClusterName) -> Option<String> {
     let MembershipOperation { holder, what, .. } = facts.view.operation.as_ref()?;
     Some(match facts.holder_state() {
@@ -106,12 +107,12 @@ pub fn operation_words(facts: &RingFacts<'_>, cluster: &ClusterName) -> Option<S
     })
 }
 
-/// Of an operation that was left half-way.
+/// Describes an abandoned operation: the change, who started it and the time since the last heartbeat.
 pub(super) fn left_words(what: &str, holder: &str, silent_ms: u64) -> String {
     format!("{what}, started by {holder}, silent for {}", age(silent_ms))
 }
 
-/// How to go on with an operation that was left half-way, and how to take it back.
+/// Returns two lines of advice: how to continue an abandoned operation, and how to abort it.
 pub(super) fn ways(what: &str, cluster: &ClusterName) -> [String; 2] {
     let command = Doing::parse(what).command(cluster);
     [format!("{command} continues it"), format!("ring abortmerge -n {cluster} undoes it")]

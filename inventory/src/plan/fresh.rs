@@ -1,5 +1,7 @@
-//! Whether a plan still fits: the inventory and the ring are what it was made from. A generation alone does
-//! not tell: a file that was edited by hand, or came from another clone, may have the same number.
+//! Detects stale plans, whose inventory or ring has changed since planning.
+//!
+//! Comparing generations is not enough. An inventory that was edited by hand or came from another clone can
+//! have the same generation, so a digest of the content is compared too.
 
 use dkc_core::ids::RingVersion;
 use serde::{Deserialize, Serialize};
@@ -10,14 +12,13 @@ use crate::model::Inventory;
 use crate::problem::ProblemKind;
 use crate::render;
 
-/// What an inventory says, as a digest. Host keys are no part of it: one that was pinned meanwhile changes no
-/// plan.
+/// A digest of an inventory's content. It excludes host keys, because pinning a key does not affect a plan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Content(String);
 
 impl Content {
-    /// Of all but the generation and the keys.
+    /// Computes the digest of everything except the generation and the host keys.
     pub fn of(inventory: &Inventory) -> Content {
         let mut plain = inventory.clone();
         plain.generation = Generation::NONE;
@@ -27,7 +28,7 @@ impl Content {
     }
 }
 
-/// Refused if somebody has changed the inventory since it was read: what they saved would be lost.
+/// Refuses if the inventory has changed since it was read. Saving it would overwrite that change.
 pub fn check_unchanged(read: &Inventory, now: &Inventory) -> Result<(), Refused> {
     if Content::of(read) == Content::of(now) { Ok(()) } else { Err(stale(read.generation, now.generation)) }
 }
@@ -41,7 +42,7 @@ fn stale(planned: Generation, now: Generation) -> Refused {
 }
 
 impl Plan {
-    /// Checks that inventory and ring are unchanged since the plan was made.
+    /// Checks that the inventory's generation and the ring version are unchanged since the plan was made.
     pub fn check_fresh(&self, now: Generation, ring_version: Option<RingVersion>) -> Result<(), Refused> {
         if now != self.base {
             return Err(stale(self.base, now));
@@ -54,7 +55,8 @@ impl Plan {
         }
     }
 
-    /// Checks that this is the inventory that the steps were made from. Plans of earlier releases do not say.
+    /// Checks that `now` has the content from which the steps were made. Plans of earlier releases have no
+    /// digest and always pass.
     pub fn check_content(&self, now: &Inventory) -> Result<(), Refused> {
         if self.content.as_ref().is_none_or(|content| *content == Content::of(now)) {
             Ok(())
@@ -108,7 +110,7 @@ mod tests {
         let before = with_host(&Inventory::empty(), "h1");
         let plan = Plan::new(&before, &super::super::Operation::default(), super::super::Danger::Reversible);
         plan.check_content(&before).unwrap();
-        // Edited by hand under the same number.
+        // Simulate a manual edit that keeps the generation.
         let by_hand = Inventory { generation: before.generation, ..with_host(&before, "h2") };
         plan.check_fresh(by_hand.generation, None).unwrap();
         let refused = plan.check_content(&by_hand).unwrap_err();

@@ -1,6 +1,7 @@
-//! The gate between two nodes of a rolling change: the cluster must be as healthy as it was, and must take a
-//! write and give it back. What fails there stops the plan before the next node, and `resume` goes on with
-//! it.
+//! Adds the health check that runs after each node of a rolling change.
+//!
+//! The cluster must be as healthy as it was at planning time, and a canary key must be written and read back.
+//! If the check fails, the plan stops before the next node, and `resume` repeats the check.
 
 use dkc_core::ids::ClusterName;
 
@@ -11,21 +12,24 @@ use crate::model::Inventory;
 use crate::observed::Observed;
 use crate::ring_facts::RingFacts;
 
-/// The canary goes through the first server; a plan does not grow with the square of the others.
+/// The most endpoints listed in a canary step. The canary uses only the first, and listing all servers after
+/// every node would make the plan's size quadratic.
 const CANARY_ENDPOINTS_MAX: usize = 8;
-/// The voters of the meta group see all servers of a large ring, so a few others are enough to watch it.
+/// The most servers with a brief status that a health check queries. The meta group's voters see all servers
+/// of a large ring, so a few others are enough.
 const WATCHED_BRIEF_MAX: usize = 4;
 
+/// The health check of one cluster, from which the steps after each node are generated.
 pub(super) struct Gate {
-    /// Servers that answer.
+    /// The servers that answered at planning time.
     endpoints: Vec<Endpoint>,
-    /// Failures tolerated when the plan was made. `None` while data moves, or waits for MERGE: neither ends
-    /// while a node is waited for.
+    /// The failures that the cluster tolerated at planning time. `None` while a merge is running or replicas
+    /// are waiting for MERGE. Neither would end within the check's timeout, so only the canary runs.
     failures: Option<u32>,
 }
 
 impl Gate {
-    /// `None` if no server with a founded ring answers: nothing can be asked of such a cluster.
+    /// Returns `None` if no server of a bootstrapped ring answers, because such a cluster cannot be checked.
     pub fn of(inventory: &Inventory, observed: &Observed, cluster: &ClusterName) -> Option<Gate> {
         let facts = RingFacts::of(inventory, observed, cluster)?;
         let endpoints =
@@ -37,12 +41,12 @@ impl Gate {
         Some(Gate { endpoints, failures })
     }
 
-    /// The same with more failures to tolerate, where any are waited for.
+    /// Raises the required failure tolerance to at least `failures`. Has no effect if only the canary runs.
     pub fn at_least(self, failures: u32) -> Gate {
         Gate { failures: self.failures.map(|known| known.max(failures)), ..self }
     }
 
-    /// After a server has changed, through that server first; after a slave, through any server.
+    /// Adds the check that follows a change to one node. If that node is a server, it is queried first.
     pub fn steps(&self, steps: &mut Steps, phase: Phase, changed: &ObservedNode<'_>) {
         let own = Endpoint { host: changed.host.clone(), dir: changed.dir() };
         let others = self.endpoints.iter().filter(|endpoint| **endpoint != own).cloned();

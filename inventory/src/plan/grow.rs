@@ -1,5 +1,7 @@
-//! The joining members of `grow` and `replace`. They are installed like any node, registered in the ring
-//! before they start, and hold no data until the merge.
+//! Plans the steps for the joining members of `grow`, `attach` and `replace`.
+//!
+//! They are installed like any other node and registered in the ring before they start. They hold no data
+//! until the merge.
 
 use dkc_core::meta::MemberChange;
 use dkc_core::ring::{self, InRing};
@@ -15,12 +17,13 @@ use crate::model::{NodeName, Server};
 impl<'a> Membership<'a> {
     pub(super) fn grow_undo(&self) -> String {
         let come: Vec<String> = self.coming.iter().map(|server| format!("--no {}", server.number)).collect();
-        // One that was detached is a member already, and stays one.
+        // If the servers were detached members before, the undo detaches them again instead of removing them.
         let is_member = |server: &&Server| self.facts.view.ring.node(server.node_id).is_some();
         let verb = if !self.is_continued && self.coming.iter().all(is_member) { "detach" } else { "shrink" };
         format!("{verb} -n {} {}", self.request.cluster, come.join(" "))
     }
 
+    /// Returns the joining members that are not fully in service yet.
     pub(super) fn to_bring_in(&self) -> Vec<&'a Server> {
         let is_in = |server: &&&Server| {
             !self.facts.view.ring.node(server.node_id).is_some_and(|node| {
@@ -30,7 +33,8 @@ impl<'a> Membership<'a> {
         self.coming.iter().filter(is_in).copied().collect()
     }
 
-    /// The new members with their hosts. Refused for the same reasons as deploy and start.
+    /// Returns the joining members with their hosts' facts. Adds the refusals that `deploy` and `start` would
+    /// raise for them.
     pub(super) fn new_places(&self, refusals: &mut Vec<Refusal>) -> Vec<ObservedNode<'a>> {
         let bring_in = self.to_bring_in();
         let nodes: Vec<NodeName> = bring_in.iter().map(|server| self.node_name(server.number)).collect();

@@ -1,4 +1,4 @@
-//! The header of a plan: command and generation.
+//! Creates the header of a plan, and finds the nodes, endpoints and ring version that a plan depends on.
 
 use std::collections::BTreeSet;
 
@@ -9,17 +9,17 @@ use super::{Action, Content, Danger, Endpoint, Plan};
 use crate::model::{Inventory, NodeName, node_dir};
 use crate::observed::Observed;
 
-/// Common to every request: its id and the command as typed.
+/// The id and command line of an operation. Every planner's request carries one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
-    /// `op-` and 8 hex digits.
+    /// The operation id: `op-` followed by 8 hex digits.
     pub id: String,
     /// The command line, for running it again.
     pub command: String,
 }
 
 impl Plan {
-    /// A plan without steps yet.
+    /// Creates a plan without steps for the inventory's current generation.
     pub(super) fn new(inventory: &Inventory, operation: &Operation, danger: Danger) -> Plan {
         Plan {
             operation: operation.id.clone(),
@@ -38,12 +38,13 @@ impl Plan {
         }
     }
 
-    /// Nothing to do and nothing to confirm.
+    /// Returns whether the plan has no steps. Such a plan needs no confirmation.
     pub fn is_empty(&self) -> bool {
         self.steps.is_empty()
     }
 
-    /// The servers to ask for the current ring version: the plan's endpoints and targets.
+    /// Returns the servers to ask for the current ring version: the endpoints of the cluster actions, and the
+    /// servers that the host actions change.
     pub fn endpoints(&self) -> BTreeSet<Endpoint> {
         let mut endpoints = BTreeSet::new();
         for step in &self.steps {
@@ -59,7 +60,7 @@ impl Plan {
         endpoints
     }
 
-    /// The nodes of which the inventory learns this.
+    /// Returns the nodes for which this plan records `record` in the inventory.
     pub fn recorded(&self, record: super::Record) -> Vec<NodeName> {
         self.steps
             .iter()
@@ -68,25 +69,25 @@ impl Plan {
             .collect()
     }
 
-    /// The nodes of the steps, without duplicates, in order.
+    /// Returns the nodes of the steps, sorted and without duplicates.
     pub fn nodes(&self) -> Vec<NodeName> {
         let nodes: BTreeSet<_> = self.steps.iter().filter_map(|step| step.node.clone()).collect();
         nodes.into_iter().collect()
     }
 }
 
-/// The newest ring version that any of these nodes reports.
+/// Returns the newest ring version that any of these nodes reports.
 pub(super) fn ring_version(observed: &Observed, nodes: &[NodeName]) -> Option<RingVersion> {
     nodes.iter().filter_map(|node| Some(observed.node(node)?.status.as_ref()?.ring_version)).max()
 }
 
-/// The servers of a cluster that know its ring: whoever is asked first, the others follow.
+/// Returns the cluster's servers that know its ring. Any of them can receive a cluster action.
 pub(super) fn endpoints(inventory: &Inventory, observed: &Observed, name: &ClusterName) -> Vec<Endpoint> {
     endpoints_among(inventory, observed, inventory.servers_of(name).iter(), usize::MAX)
 }
 
-/// Those of `nodes` that know the ring. Of those that answer briefly, as most of a large ring do, the first
-/// `brief_max`.
+/// Returns the endpoints of the nodes that know the ring. Most servers of a large ring report only a brief
+/// status, and at most `brief_max` of these are included.
 pub(super) fn endpoints_among<'a>(
     inventory: &Inventory,
     observed: &Observed,

@@ -1,4 +1,4 @@
-//! What `check` and several plans refuse of a host, in the same words.
+//! Defines the refusals about hosts that `check` and several planners share.
 
 use dkc_core::ids::HostAddress;
 
@@ -59,7 +59,7 @@ impl Refusal {
             .advise(["deploy".into()])
     }
 
-    /// `needed_bytes`: of all nodes that would be installed.
+    /// Refuses a host with too little free space. `needed_bytes` is the total for all nodes to be installed.
     pub fn disk_space(host: &HostAddress, root: &str, free_bytes: u64, needed_bytes: u64) -> Refusal {
         Refusal::new(
             "DKC-E0423",

@@ -1,6 +1,7 @@
-//! Join: makes this machine a slave that has enrolled with a token, laid out as a deploy does, so that it can
-//! be adopted later. There is no inventory here; what a plan needs of one follows from the slave's
-//! configuration.
+//! Plans `join`, which installs a slave on this machine after it has enrolled with a token.
+//!
+//! The files are laid out as by `deploy`, so that an inventory can adopt the slave later. This machine does
+//! not have the cluster's inventory, so the planner derives a minimal one from the slave's configuration.
 
 use dkc_core::config::{NodeConfig, Role, Vocabulary};
 use dkc_core::ids::NodeId;
@@ -14,22 +15,23 @@ use crate::model::{Cluster, Inventory, NodeName, Server, Slave};
 use crate::observed::Observed;
 use crate::system_user;
 
-/// `join`
+/// The arguments of `join`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinRequest {
-    /// Its id and the command as typed.
+    /// The operation's id and command line.
     pub operation: Operation,
-    /// Of the inventory on this machine, which the plan does not change.
+    /// The generation of this machine's own inventory, which the plan does not change.
     pub generation: Generation,
-    /// What to install.
+    /// The program to install.
     pub program: Program,
-    /// Of the slave, as the cluster gave it.
+    /// The slave's configuration, as received from the cluster.
     pub config: NodeConfig,
-    /// The directory on this machine with its key, certificate and trust anchors.
+    /// The local directory with the slave's key, certificate and trust anchors.
     pub staged: String,
 }
 
-/// The part of an inventory that a slave's configuration says. `None` for a server's.
+/// Builds a minimal inventory from a slave's configuration, and returns it with the slave's name. Returns
+/// `None` for a server's configuration.
 pub fn inventory_of(config: &NodeConfig) -> Option<(Inventory, NodeName)> {
     let Role::Slave(role) = &config.role else { return None };
     let server = |entry: &dkc_core::config::ServerEntry| Server {
@@ -68,7 +70,7 @@ pub fn inventory_of(config: &NodeConfig) -> Option<(Inventory, NodeName)> {
     Some((inventory, NodeName::Slave(config.cluster.clone(), role.id)))
 }
 
-/// Plans what is missing until the slave runs here; no steps if it does.
+/// Plans the remaining steps to get the slave running on this machine. The plan is empty if it already runs.
 pub fn join(observed: &Observed, request: &JoinRequest) -> Result<Plan, Refused> {
     let (mut inventory, node) = inventory_of(&request.config).expect("a slave's configuration");
     inventory.generation = request.generation;
@@ -93,7 +95,7 @@ pub fn join(observed: &Observed, request: &JoinRequest) -> Result<Plan, Refused>
         node_steps(&mut steps, &inventory, request, place);
     }
     let mut plan = Plan::new(&inventory, &request.operation, Danger::Reversible);
-    // The inventory on this machine has no part in it.
+    // The plan does not depend on the content of this machine's inventory.
     plan.content = None;
     plan.steps = steps.numbered();
     plan.undo =
@@ -109,7 +111,7 @@ fn node_steps(steps: &mut Steps, inventory: &Inventory, request: &JoinRequest, p
     if view.marker != Some(uuid) {
         actions.push(HostAction::MakeNode { dir: dir.clone(), uuid, owner });
     }
-    // What is there may have been renewed meanwhile.
+    // Keep an existing certificate, because the slave may have renewed it since it enrolled.
     if view.certificate.is_none() {
         actions.push(HostAction::BringCertificate { dir: dir.clone(), staged: staged.clone() });
     }

@@ -1,6 +1,9 @@
-//! Launch: a cluster that was just registered is installed, started and founded, gets the records of a backup
-//! if one is named, and its slaves are started, in one plan. Refused for the same reasons as deploy and
-//! start. What an earlier launch has done already is left out.
+//! Plans `launch cluster`, which takes a newly registered cluster into service in one plan.
+//!
+//! The plan installs and starts the servers, bootstraps the ring, optionally restores a backup, and starts
+//! the slaves. It is refused for the same reasons as `deploy` and `start`. Work that an earlier launch
+//! completed is omitted.
+//!
 //! *Invariant:* no slave of the cluster starts before all records of the backup are stored and counted.
 
 use std::collections::BTreeMap;
@@ -22,26 +25,28 @@ use crate::generation::Generation;
 use crate::model::Inventory;
 use crate::observed::Observed;
 
-/// `launch cluster`
+/// The arguments of `launch cluster`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LaunchRequest {
-    /// Id and command line.
+    /// The operation's id and command line.
     pub operation: Operation,
-    /// Registered in the inventory of the plan.
+    /// The cluster to launch. It is already registered in the inventory passed to the planner.
     pub cluster: ClusterName,
-    /// The generation on disk; the plan is bound to it, not to the one with the new cluster.
+    /// The generation on disk, which does not include the new cluster yet. The plan is valid only for this
+    /// generation.
     pub base: Generation,
-    /// What is installed.
+    /// The program to install.
     pub program: Program,
-    /// As in `DeployRequest::authorities`.
+    /// Each cluster's authority, as in [`DeployRequest::authorities`].
     pub authorities: BTreeMap<ClusterName, AuthorityView>,
-    /// Records that it begins with.
+    /// The backup from which the cluster gets its initial records.
     pub restore: Option<Restoration>,
-    /// Earlier operations, newest first: whether they have brought those records already.
+    /// The earlier operations on this machine, newest first. They show whether the backup was already
+    /// restored.
     pub past: Vec<PastPlan>,
 }
 
-/// Plans everything between a registered cluster and one that serves.
+/// Plans all steps that a registered cluster still needs before it serves applications.
 pub fn launch(inventory: &Inventory, observed: &Observed, request: &LaunchRequest) -> Result<Plan, Refused> {
     let name = &request.cluster;
     Target::Servers { cluster: name.clone(), numbers: Vec::new() }.nodes(inventory)?;
@@ -102,7 +107,7 @@ pub fn launch(inventory: &Inventory, observed: &Observed, request: &LaunchReques
     Ok(plan)
 }
 
-/// Its result is recorded in the inventory.
+/// Returns whether the step's result is recorded in the inventory.
 fn records(step: &super::Step) -> bool {
     step.records().is_some()
 }
@@ -111,7 +116,8 @@ fn endpoint(place: &ObservedNode<'_>) -> Endpoint {
     Endpoint { host: place.host.clone(), dir: place.dir() }
 }
 
-/// Servers first and together, then the ring and its records, then the slaves; last a look at the whole.
+/// Adds the steps that start all servers together, bootstrap the ring, restore the backup and start the
+/// slaves. A health check comes last.
 fn start_steps(
     steps: &mut Steps,
     inventory: &Inventory,

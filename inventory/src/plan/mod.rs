@@ -1,5 +1,32 @@
-//! Plans: numbered steps that can be printed, compared and tested before anything changes. Each verb's file
-//! holds its reasons to refuse and the order of its steps.
+//! Turns a command into a [`Plan`]: numbered steps that can be printed, compared and tested before anything
+//! changes.
+//!
+//! Each planner is a pure function, such as [`start()`] or [`deploy()`]. It takes the inventory (the wanted
+//! state), the observed facts of the hosts, and the command's arguments. It returns a plan, or [`Refused`]
+//! with the reasons why the command cannot run. The shell carries out plans in `src/operation/`.
+//!
+//! # Invariants
+//!
+//! - Planning changes nothing. The same inputs always give the same plan.
+//! - Every [`Action`] is idempotent, so that `resume` can repeat an interrupted step.
+//! - Steps are grouped into phases. A phase starts when the previous one is complete on all hosts. Within a
+//!   phase, hosts work in parallel, and each host runs its steps in order.
+//! - A plan is valid only for the inventory and ring version from which it was made. See
+//!   [`Plan::check_fresh`] and [`Plan::check_content`].
+//! - Plans are saved in journals and read by later releases, so their serialised form must stay compatible.
+//!
+//! # Where to start reading
+//!
+//! 1. [`Plan`] and [`Step`] in this file, then `action.rs` for the actions that a step can perform.
+//! 2. `steps.rs`, which defines the order of the phases and numbers the steps.
+//! 3. `stop.rs`, a short and typical planner. It selects the nodes, collects refusals, adds steps, and
+//!    describes the impact and the undo.
+//! 4. `deploy.rs`, whose checks and steps most other planners reuse, and `change_members.rs`, which plans
+//!    `grow`, `shrink` and `replace`.
+//!
+//! Most commands have a file of the same name, which holds their refusals and the order of their steps. In
+//! all files, a variable named `place` is usually a node with its host's facts (`ObservedNode`), a
+//! `*_words` function returns text for the operator, and to "found" a cluster means to bootstrap it.
 
 mod action;
 mod apply;
@@ -101,69 +128,73 @@ pub use upgrade::{PROGRAMS_KEPT, UpgradeRequest, UpgradeTo, upgrade};
 use crate::generation::Generation;
 use crate::model::NodeName;
 
-/// A plan's danger, which decides the confirmation it requires.
+/// The risk class of a plan, which decides the confirmation that it requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Danger {
     /// Changes nothing.
     Read,
-    /// Applications do not notice it, and another command takes it back.
+    /// Applications do not notice the change, and another command can undo it.
     Reversible,
     /// Changes a running cluster, and may interrupt or slow down service.
     Disruptive,
-    /// Loses data, redundancy or the quorum; needs the confirmation word.
+    /// Loses data, redundancy or the quorum. The operator must type the confirmation word.
     LosesData,
 }
 
-/// Everything that a command will do. Bound to what it was made from: `check_fresh` refuses it when that has
-/// changed.
+/// Everything that a command will do.
+///
+/// A plan is valid only for the inventory and ring from which it was made. [`Plan::check_fresh`] refuses it
+/// after either has changed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
-    /// `op-` and 8 hex digits.
+    /// The operation id: `op-` followed by 8 hex digits.
     pub operation: String,
     /// The command line, for running it again.
     pub command: String,
-    /// The worst of its steps.
+    /// The risk class of the plan as a whole.
     pub danger: Danger,
     /// The generation that this plan was made from.
     #[serde(rename = "generation")]
     pub base: Generation,
-    /// The generation during the steps: members are recorded before the ring knows them.
+    /// The generation while the steps run. It is newer than `base` if the command saves the inventory first,
+    /// for example to record new members before the ring knows them.
     #[serde(rename = "generation_running")]
     pub running: Generation,
-    /// The generation after its results are recorded; the same if there are none.
+    /// The generation after the plan's results are recorded. It is unchanged if there is nothing to record.
     #[serde(rename = "generation_after")]
     pub target: Generation,
-    /// What the inventory says during the steps; earlier releases did not write it.
+    /// The digest of the inventory's content while the steps run. Plans of earlier releases have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub content: Option<Content>,
-    /// Observed when it was made; `None` for a plan that does not depend on the ring.
+    /// The ring version at planning time, or `None` if the plan does not depend on the ring.
     pub ring_version: Option<RingVersion>,
-    /// The confirmation word of a plan that loses data: `c0@g42`.
+    /// The word that the operator must type to confirm a [`Danger::LosesData`] plan, for example `c0@g42`.
     pub confirm: Option<String>,
-    /// Effects on users of the cluster, including the worst moment.
+    /// Lines that describe the effects on the cluster's users, including the point of lowest fault tolerance.
     pub impact: Vec<String>,
-    /// The command that takes the effect back, or why there is none.
+    /// The command that undoes the plan, or the reason why there is none.
     pub undo: String,
-    /// In the order of their numbers.
+    /// The steps, ordered by number.
     pub steps: Vec<Step>,
-    /// Members to remove from the inventory after the last step.
+    /// The members to remove from the inventory after the last step.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub leaves: Vec<NodeName>,
 }
 
-/// What the inventory learns of a step's node once the plan is done.
+/// A fact about a step's node that is recorded in the inventory when the plan is complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Record {
-    /// It has the inventory's configuration.
+    /// The node has the configuration that the inventory describes.
     Deployed,
-    /// It is not installed.
+    /// The node is no longer installed.
     Removed,
-    /// Its cluster has a ring.
+    /// The node's cluster is bootstrapped.
     Founded,
 }
 
 impl Step {
-    /// Derived from its action, which journals of every release have.
+    /// Returns the fact that this step records in the inventory, if any. It is derived from the action, so
+    /// that it also works for journals of earlier releases.
     pub fn records(&self) -> Option<Record> {
         match self.action.on_host()? {
             HostAction::CheckConfiguration { .. } => Some(Record::Deployed),
@@ -174,17 +205,18 @@ impl Step {
     }
 }
 
-/// A step. Within a phase, hosts work in parallel, each in order; phases are barriers.
+/// One action of a plan, with the host on which it runs and its position in the plan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
-    /// Counts from 1.
+    /// The step's position in the plan, starting at 1.
     pub number: u32,
-    /// Counts from 1 without gaps; one begins when the one before is done on every host.
+    /// The step's phase, numbered from 1 without gaps. A phase starts when the previous one is complete on
+    /// all hosts.
     pub phase: u32,
-    /// Where the action is carried out; for a ring action, the first endpoint.
+    /// The host on which the action runs. For a cluster action, this is the host of the first endpoint.
     pub host: HostAddress,
-    /// The node concerned; `None` for what belongs to the host.
+    /// The affected node, or `None` for an action on the host or the cluster as a whole.
     pub node: Option<NodeName>,
-    /// What is done; idempotent.
+    /// The action to perform. It is idempotent.
     pub action: Action,
 }

@@ -1,4 +1,5 @@
-//! Whose a node's directory is, and whether an empty one may stand for a node that had data.
+//! Checks that a directory belongs to the expected node, and that a server has not lost the data it once
+//! held.
 
 use dkc_core::ids::{HostAddress, NodeUuid};
 
@@ -6,7 +7,7 @@ use super::Refusal;
 use crate::model::{Inventory, NodeName};
 use crate::observed::NodeView;
 
-/// Refuses a directory that is foreign or belongs to another node.
+/// Refuses a directory that is unreadable, was not created by dkc, or belongs to another node.
 pub(crate) fn ownership_refusal(
     host: &HostAddress,
     dir: &str,
@@ -15,7 +16,8 @@ pub(crate) fn ownership_refusal(
 ) -> Option<Refusal> {
     let (host, dir) = (host.clone(), dir.to_owned());
     match (view.exists, view.marker, view.identity) {
-        // An empty one is what a deploy leaves that was killed right after it made the directory.
+        // An empty directory without a marker is accepted. A deploy leaves one behind if it is killed right
+        // after creating it.
         (true, ..) if view.is_closed => {
             Some(refuse_closed_node(&host, &dir, &view.owner.clone().unwrap_or_default()))
         }
@@ -27,7 +29,8 @@ pub(crate) fn ownership_refusal(
     }
 }
 
-/// Whether this server may have voted: restarted empty, it could undo acknowledged writes.
+/// Returns whether this server may have voted. If it restarted without its data, it could undo acknowledged
+/// writes.
 pub(super) fn has_held_data(inventory: &Inventory, node: &NodeName) -> bool {
     let NodeName::Server(cluster, number) = node else { return false };
     let is_founded = inventory.clusters.get(cluster).is_some_and(|c| c.founded);
@@ -46,7 +49,7 @@ impl Refusal {
             })
     }
 
-    /// Of a server that its daemon found to be an older copy of itself.
+    /// Refuses a server whose daemon has detected that its data was restored from an old disk image.
     pub(crate) fn put_back(host: &HostAddress, node: &NodeName, view: &NodeView) -> Option<Refusal> {
         let (NodeName::Server(cluster, number), Some(words)) = (node, &view.put_back) else { return None };
         Some(
@@ -63,7 +66,7 @@ impl Refusal {
         )
     }
 
-    /// Of a server whose daemon cannot read its data.
+    /// Refuses a server whose daemon cannot read its data.
     pub(crate) fn damaged(host: &HostAddress, node: &NodeName, view: &NodeView) -> Option<Refusal> {
         let (NodeName::Server(cluster, number), Some(words)) = (node, &view.damaged) else { return None };
         Some(Refusal::new("DKC-E0474", format!("{host}: {words}")).advise([

@@ -1,34 +1,36 @@
-//! The program that a plan brings to hosts: one build for each architecture.
+//! Describes the dkc executable that a plan uploads to hosts, with one build for each architecture.
 
 use dkc_core::ids::HostAddress;
 
 use super::{HostAction, Refusal};
 use crate::observed::{HostFacts, Obstacle};
 
-/// A build, and those of the same release for other architectures.
+/// A build of dkc, together with the builds of the same release for other architectures.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Program {
-    /// The first 16 hex digits of its SHA-256.
+    /// The first 16 hex digits of the executable's SHA-256.
     pub digest: String,
-    /// Of the executable.
+    /// The size of the executable in bytes.
     pub bytes: u64,
-    /// As printed by `uname -m`.
+    /// The architecture, as printed by `uname -m`.
     pub architecture: String,
-    /// The oldest glibc that it runs with, as in `(2, 34)`; `None` if it is linked statically.
+    /// The oldest glibc version that it supports, for example `(2, 34)`. `None` if it is linked statically.
     pub glibc: Option<(u32, u32)>,
-    /// On the operator's machine; `None` for the program that carries the plan out.
+    /// The executable's path on the operator's machine. `None` means the shell that carries out the plan.
     pub file: Option<String>,
-    /// For other architectures.
+    /// The builds for other architectures.
     pub others: Vec<Program>,
 }
 
 impl Program {
-    /// The build for a host; without one, `refusal` says so.
+    /// Returns the build for the host's architecture. If there is none, it returns `self`, and
+    /// [`Program::refusal`] reports the mismatch.
     pub(crate) fn for_host(&self, facts: &HostFacts) -> &Program {
         self.others.iter().find(|other| other.architecture == facts.architecture).unwrap_or(self)
     }
 
-    /// There, and whole: a power cut may have left less of it.
+    /// Returns whether the host has the complete build. The size is compared because a power cut may have
+    /// truncated the file.
     pub(super) fn is_on(&self, facts: &HostFacts) -> bool {
         let build = self.for_host(facts);
         facts.programs.get(&build.digest) == Some(&build.bytes)
@@ -44,7 +46,7 @@ impl Program {
         }
     }
 
-    /// Why it would not run on a host.
+    /// Refuses a host on which the program cannot run.
     pub(crate) fn refusal(&self, host: &HostAddress, facts: &HostFacts) -> Option<Refusal> {
         let (build, host) = (self.for_host(facts), host.clone());
         if build.architecture != facts.architecture {
@@ -67,7 +69,7 @@ impl Program {
     }
 }
 
-/// What the scripts of a deploy call, and the host lacks.
+/// Refuses a host that lacks tools needed by the deploy scripts.
 pub(crate) fn missing_tools(host: &HostAddress, facts: &HostFacts) -> Option<Refusal> {
     let tools = facts.obstacles.iter().filter_map(|obstacle| match obstacle {
         Obstacle::NoTool(tool) => Some(tool.as_str()),
@@ -80,7 +82,8 @@ pub(crate) fn missing_tools(host: &HostAddress, facts: &HostFacts) -> Option<Ref
     })
 }
 
-/// From `ldd (GNU libc) 2.28`; musl ends its first line with the architecture.
+/// Parses the glibc version from a line such as `ldd (GNU libc) 2.28`. Returns `None` for musl, whose line
+/// ends with the architecture.
 fn glibc_of(ldd: &str) -> Option<(u32, u32)> {
     let mut numbers = ldd.rsplit(' ').next()?.split('.').map(|number| number.parse().ok());
     Some((numbers.next()??, numbers.next()??))

@@ -1,12 +1,15 @@
-//! `recover`: a cluster that lost its quorum for good starts over with what its stopped servers still have.
-//! First a backup of that is written; then the servers are marked as removed, a cluster with another id and
-//! another authority is founded on the hosts that are left, and the backup is restored into it. Old
-//! directories stay as they are.
+//! Plans `recover`, which rebuilds a cluster that has permanently lost its quorum from the data of its
+//! stopped servers.
 //!
-//! *Invariant:* until the backup is whole nothing has changed on any host; the old cluster may be started
-//! again until its first server is marked.
-//! *Invariant:* refused while a majority could serve (`survivors`), and where the survivors are a majority
-//! themselves.
+//! The plan first writes that data into a backup and marks the old servers as removed. It then bootstraps a
+//! cluster with a new id and authority on the remaining hosts, and restores the backup into it. The old
+//! directories are kept.
+//!
+//! *Invariant:* nothing changes on any host until the backup is complete. The old cluster can be started
+//! again until its first server is marked as removed.
+//!
+//! *Invariant:* recovery is refused while a majority could still serve ([`super::survivors()`]), and if the
+//! stopped servers form a majority themselves ([`check_found`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,40 +30,41 @@ use crate::generation::Generation;
 use crate::model::{Cluster, Inventory, NodeName, node_dir};
 use crate::observed::Observed;
 
-/// `recover`
+/// The arguments of `recover`.
 #[derive(Debug, Clone)]
 pub struct RecoverRequest {
-    /// Id and command line.
+    /// The operation's id and command line.
     pub operation: Operation,
-    /// Which cluster; in the inventory of the plan it has its new id and servers already.
+    /// The cluster to recover. In the inventory passed to [`recover()`], it already has its new id and
+    /// servers.
     pub cluster: ClusterName,
-    /// The generation on disk; the plan is bound to it.
+    /// The generation on disk. The plan is valid only for this generation.
     pub base: Generation,
-    /// What is installed.
+    /// The program to install.
     pub program: Program,
-    /// As it was.
+    /// The cluster's inventory entry before the recovery.
     pub old: Cluster,
-    /// What its stopped servers have.
+    /// The data found on the stopped servers.
     pub found: Found,
     /// The backup's name.
     pub backup: String,
-    /// The directory that it becomes.
+    /// The directory in which the backup is written.
     pub directory: String,
-    /// Milliseconds since the Unix epoch in words.
+    /// Formats a time, given in milliseconds since the Unix epoch, for the operator.
     pub time_of: fn(u64) -> String,
 }
 
-/// What the stopped servers of a cluster have.
+/// The result of inspecting the data directories of a cluster's stopped servers.
 #[derive(Debug, Clone)]
 pub struct Found {
-    /// Those whose data can be read.
+    /// The servers whose data is readable, each with its location and a summary of its replicas.
     pub read: BTreeMap<MemberNo, (Endpoint, SalvagedServer)>,
-    /// The others that have a directory, and why it cannot be read.
+    /// The servers whose directory exists but cannot be read, each with the reason.
     pub damaged: BTreeMap<MemberNo, String>,
 }
 
 impl Found {
-    /// What is read of it, and what is missing.
+    /// Chooses the replicas to read, and determines which slots are lost.
     pub fn salvage(&self) -> Salvage {
         choose(&self.read.values().map(|(_, server)| server.clone()).collect::<Vec<_>>())
     }
@@ -84,7 +88,8 @@ pub(super) fn not_recoverable(cluster: &ClusterName, why: String, next: String) 
     refuse_not_recoverable(cluster, &why, &next)
 }
 
-/// Refused where there is nothing to read, and where the cluster can serve.
+/// Returns the parts to salvage. Refuses if no data is readable, or if the readable servers form a majority
+/// and only need to be started.
 pub fn check_found(name: &ClusterName, found: &Found) -> Result<Salvage, Refused> {
     let salvage = found.salvage();
     if salvage.parts.is_empty() {
@@ -101,7 +106,7 @@ pub fn check_found(name: &ClusterName, found: &Found) -> Result<Salvage, Refused
     Ok(salvage)
 }
 
-/// Plans only the backup of what is left; the cluster stays as it is.
+/// Plans only the backup of the remaining data. The cluster is not changed.
 pub fn salvage(inventory: &Inventory, request: &RecoverRequest) -> Result<Plan, Refused> {
     let salvage = check_found(&request.cluster, &request.found)?;
     let mut steps = Steps::default();
@@ -115,7 +120,7 @@ pub fn salvage(inventory: &Inventory, request: &RecoverRequest) -> Result<Plan, 
     Ok(plan)
 }
 
-/// Plans the whole recovery. The inventory is the one with the new servers.
+/// Plans the whole recovery. `inventory` must already contain the new servers.
 pub fn recover(
     inventory: &Inventory,
     observed: &Observed,
@@ -131,7 +136,7 @@ pub fn recover(
     let mut silent = Vec::new();
     let slaves = super::steps::places(inventory, observed, &slaves, &mut silent);
     let deploy = deploy_request(request);
-    // An installed slave only gets what the new cluster needs; one that never was waits for its deploy.
+    // Installed slaves are reconfigured for the new cluster. Other slaves are left to a later deploy.
     let slaves: Vec<ObservedNode<'_>> =
         slaves.into_iter().filter(|place| place.facts.node(&place.node).exists).collect();
     places.extend(slaves);
@@ -164,7 +169,7 @@ fn deploy_request(request: &RecoverRequest) -> DeployRequest {
         operation: request.operation.clone(),
         selection: Selection { clusters: vec![request.cluster.clone()], ..Selection::default() },
         program: request.program.clone(),
-        // The old one signs nothing any more.
+        // The old authority must not sign any further certificate.
         authorities: BTreeMap::new(),
         config_only: false,
         past: Vec::new(),
@@ -187,7 +192,7 @@ fn salvage_step(steps: &mut Steps, request: &RecoverRequest, salvage: &Salvage) 
     steps.ring(Phase::Salvage, endpoints.into_iter().collect(), action);
 }
 
-/// The old servers that can be reached never start again.
+/// Stops the reachable old servers and marks them as removed, so that they can never start again.
 fn fence_steps(steps: &mut Steps, observed: &Observed, request: &RecoverRequest) {
     for server in &request.old.servers {
         let host = server.address.host.clone();
@@ -230,7 +235,8 @@ fn install_steps(
     }
 }
 
-/// Servers together, the ring, the records; and when these are there, the slaves.
+/// Adds the steps that start all servers together, bootstrap the ring and restore the records. The slaves
+/// start only after that.
 fn start_steps(steps: &mut Steps, request: &RecoverRequest, places: &[ObservedNode<'_>]) {
     let (servers, slaves): (Vec<_>, Vec<_>) = places.iter().partition(|place| place.node.is_server());
     for (places, start, ready) in
@@ -254,7 +260,7 @@ fn start_steps(steps: &mut Steps, request: &RecoverRequest, places: &[ObservedNo
     steps.ring(Phase::Turn(0), endpoints, ClusterAction::Canary);
 }
 
-/// What is read where, and what may be missing.
+/// Returns impact lines that say which tablets are read from which server, and which data may be missing.
 fn read_words(request: &RecoverRequest, salvage: &Salvage) -> Vec<String> {
     let mut by_server: BTreeMap<MemberNo, Vec<&SalvagePart>> = BTreeMap::new();
     for part in &salvage.parts {
@@ -274,7 +280,7 @@ fn read_words(request: &RecoverRequest, salvage: &Salvage) -> Vec<String> {
     words
 }
 
-/// At most so many tablets are named.
+/// The most tablets that one impact line lists.
 const TABLETS_NAMED_MAX: usize = 8;
 
 fn tablets_words(parts: &[&SalvagePart]) -> String {
@@ -289,7 +295,7 @@ fn plural_tablets(count: usize) -> &'static str {
     if count == 1 { "tablet" } else { "tablets" }
 }
 
-/// One line for each kind of loss; one that says that there is none.
+/// Returns one line for each kind of data loss, or a line saying that nothing is lost.
 fn missing_words(request: &RecoverRequest, salvage: &Salvage) -> Vec<String> {
     let mut words = Vec::new();
     if !salvage.lost.is_empty() {
@@ -331,7 +337,7 @@ fn slots(range: &SlotRange) -> u32 {
     u32::from(range.last.0 - range.first.0) + 1
 }
 
-/// What stays behind, and what is left to do.
+/// Returns impact lines about the old directories, the unreachable nodes and the operator's remaining tasks.
 fn left_words(inventory: &Inventory, observed: &Observed, request: &RecoverRequest) -> Vec<String> {
     let name = &request.cluster;
     let mut words = Vec::new();

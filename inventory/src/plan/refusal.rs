@@ -1,5 +1,7 @@
-//! A reason to refuse a plan. Each is built beside its rule. Those of all hosts are collected and reported
-//! together, so one round of repairs is enough.
+//! Defines the error types with which planners refuse a command.
+//!
+//! Each refusal is constructed next to the rule that raises it. Planners collect the refusals of all hosts
+//! and report them together, so that the operator can fix everything in one round.
 
 use dkc_core::ids::HostAddress;
 
@@ -7,7 +9,7 @@ use super::Operation;
 use crate::observed::Silence;
 use crate::problem::{Problem, ProblemKind};
 
-/// A reason not to make a plan, or not to carry it out. Nothing was changed.
+/// One reason not to make or carry out a plan. A refusal means that nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{what}")]
 pub struct Refusal {
@@ -16,7 +18,7 @@ pub struct Refusal {
     what: Box<str>,
     reason: Option<&'static str>,
     advice: Vec<String>,
-    /// The host, if it did not answer, and what ssh said.
+    /// For an unreachable host, its address and the error message of ssh.
     pub(super) silence: Option<Box<(HostAddress, String)>>,
 }
 
@@ -36,7 +38,7 @@ impl Refusal {
         Refusal { kind, ..self }
     }
 
-    /// The rationale, if the message itself does not state it.
+    /// Adds the rationale, for a refusal whose message does not state it.
     pub(super) fn because(self, reason: &'static str) -> Refusal {
         Refusal { reason: Some(reason), ..self }
     }
@@ -62,17 +64,17 @@ impl Refusal {
         }
     }
 
-    /// Decides the exit status.
+    /// Returns the kind of problem, which decides the exit status.
     pub fn kind(&self) -> ProblemKind {
         self.kind
     }
 
-    /// Stable: `explain CODE` finds it, and it is never reused.
+    /// Returns the error code, which `explain CODE` documents. Codes are stable and never reused.
     pub fn code(&self) -> &'static str {
         self.code
     }
 
-    /// Commands or tasks, one line each.
+    /// Returns the suggested commands or tasks, one per line.
     pub fn advice(&self) -> Vec<String> {
         self.advice.clone()
     }
@@ -92,13 +94,13 @@ fn silent_advice(host: &HostAddress, kind: Silence) -> Vec<String> {
     }
 }
 
-/// At least one reason.
+/// The error of a planner: one or more reasons to refuse a command.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{}", .reasons.iter().map(|r| r.to_string()).collect::<Vec<_>>().join("; "))]
 pub struct Refused {
-    /// Of all hosts, without duplicates; never empty.
+    /// The refusals of all hosts, without duplicates. Never empty.
     pub reasons: Vec<Refusal>,
-    /// Commands that would do part of the request.
+    /// Alternative commands that would carry out part of the request.
     pub instead: Vec<String>,
 }
 
@@ -113,7 +115,8 @@ impl Refused {
         if reasons.is_empty() { Ok(()) } else { Err(Refused::of(reasons, Vec::new())) }
     }
 
-    /// For commands with `--allow-silent`: offers it where silent hosts are the only reason.
+    /// Suggests `--allow-silent` if unreachable hosts are the only reason. Only commands with that flag call
+    /// this.
     pub(super) fn or_without_silent(mut self, operation: &Operation) -> Refused {
         if self.kind() == ProblemKind::Unreachable {
             self.instead.push(format!("or without these hosts: {} --allow-silent", operation.command));
@@ -121,7 +124,7 @@ impl Refused {
         self
     }
 
-    /// A silent host is one reason, however many nodes it has.
+    /// Removes duplicate reasons, so that an unreachable host is reported once even if it has several nodes.
     pub(super) fn of(reasons: Vec<Refusal>, instead: Vec<String>) -> Refused {
         let mut once: Vec<Refusal> = Vec::new();
         for reason in reasons {
@@ -132,18 +135,19 @@ impl Refused {
         Refused { reasons: once, instead }
     }
 
-    /// The first reason other than a silent host, else the first: a rule's refusal tells the operator more.
+    /// Returns the most informative reason: the first that is not an unreachable host, or else the first of
+    /// all.
     fn leading(&self) -> &Refusal {
         let loud = self.reasons.iter().find(|r| r.kind() != ProblemKind::Unreachable);
         loud.unwrap_or(&self.reasons[0])
     }
 
-    /// Of the reason that tells the operator most.
+    /// Returns the kind of the most informative reason.
     pub fn kind(&self) -> ProblemKind {
         self.leading().kind()
     }
 
-    /// Combines all reasons into one problem; `command` is the verb and its target.
+    /// Combines all reasons into one problem. `command` is the verb and its target.
     pub fn problem(&self, command: &str) -> Problem {
         let what = match self.reasons.as_slice() {
             [one] => format!("{command}: {one}"),
@@ -169,7 +173,7 @@ impl Refused {
     }
 }
 
-/// Removes repeated lines, keeping the order: problems that many hosts share are printed once.
+/// Removes repeated lines and keeps the order, so that a problem shared by many hosts is printed once.
 fn once(lines: Vec<String>) -> Vec<String> {
     let mut seen = std::collections::BTreeSet::new();
     lines.into_iter().filter(|line| seen.insert(line.clone())).collect()

@@ -1,11 +1,12 @@
-//! `replace`: one member joins and one leaves in one merge; the rest is shared with `grow` and `shrink`.
+//! Validates `replace`, in which one member joins and another leaves in a single merge.
+//! [`super::change_members()`] makes the plan itself.
 
 use dkc_core::ids::{ClusterName, MemberNo, NodeAddress};
 
 use super::{Refusal, Refused};
 use crate::model::Inventory;
 
-/// A member cannot replace itself: its identity never returns.
+/// Refuses a replacement at the address of the member that it replaces. A removed member can never rejoin.
 pub fn check_replacement(
     inventory: &Inventory,
     cluster: &ClusterName,

@@ -1,7 +1,11 @@
-//! Rescue: a server whose data cannot be used comes back on its own host, empty, as a new member. Here is
-//! whether that is the right way, and where the new member listens; the plan itself is that of `replace`.
-//! *Invariant:* what a member acknowledged and lost is never given to it again under its old identity: it
-//! would vote with what it forgot.
+//! Prepares `rescue`, which replaces a server that has unusable data with an empty new member on the same
+//! host.
+//!
+//! This module checks that a rescue is appropriate and chooses the new member's address. The plan itself is
+//! the same as for `replace`.
+//!
+//! *Invariant:* a member that has lost acknowledged writes is never refilled under its old identity, because
+//! it could vote without those writes.
 
 use dkc_core::ids::{ClusterName, MemberNo, NodeAddress, NodeId};
 
@@ -15,38 +19,40 @@ use crate::model::{Inventory, NodeName, Server};
 use crate::observed::{HostFacts, NodeView, Observed};
 use crate::ring_facts::RingFacts;
 
-/// Ports that are tried after that of the damaged server.
+/// The number of ports after the damaged server's port that are searched for a free one.
 const PORTS_TRIED: u16 = 200;
 
-/// `rescue`
+/// The arguments of `rescue`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RescueRequest {
-    /// The cluster concerned.
+    /// The damaged server's cluster.
     pub cluster: ClusterName,
     /// The damaged server.
     pub number: MemberNo,
-    /// Where the new one listens; `None`: the next port that is free.
+    /// The port of the new member. `None` chooses the next free port.
     pub port: Option<u16>,
-    /// Also a server that does not say that it is damaged (`--allow-undamaged`).
+    /// Proceed even if the server reports no damage (`--allow-undamaged`).
     pub allow_undamaged: bool,
-    /// Who holds the ring's lock if this rescue runs already.
+    /// The operator. The name is compared with the holder of the ring's lock to recognise an interrupted
+    /// rescue.
     pub holder: String,
 }
 
-/// What is to be done for a damaged server.
+/// The diagnosis of a damaged server, and the address of its replacement.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rescue {
-    /// The new member; `None` if only the inventory is left to do.
+    /// The new member's address. `None` if only the inventory still has to be updated.
     pub address: Option<NodeAddress>,
-    /// What is wrong with the old one.
+    /// The description of the old server's damage.
     pub why: String,
-    /// The directory that is kept.
+    /// The old server's directory, which is kept.
     pub kept: String,
-    /// Free for the new data, which comes beside the old.
+    /// The host's free disk space in bytes. The new data must fit in addition to the old directory.
     pub free_bytes: u64,
 }
 
-/// Finds out what is wrong and where the new member goes. Refused if the others do not have all data.
+/// Diagnoses the server and chooses the new member's address. Refuses if the other servers cannot supply all
+/// data.
 pub fn rescue(
     inventory: &Inventory,
     observed: &Observed,
@@ -68,7 +74,8 @@ pub fn rescue(
     let free_bytes = place.facts.disk_free_bytes;
     let begun = goes_on(&ring, request, server);
     if ring.view.ring.node(server.node_id).is_none() {
-        // All but the end of an earlier rescue is done: with the new member it is known as the same command.
+        // An earlier rescue was interrupted near its end. Return the same new member, so that the change
+        // matches the description in the ring's lock.
         return Ok(Rescue { address: begun, why: "it has left the ring".into(), kept, free_bytes });
     }
     let view = place.facts.node(&place.node);
@@ -88,7 +95,8 @@ pub fn rescue(
     Ok(Rescue { address: Some(address), why, kept, free_bytes })
 }
 
-/// In words. A removed one was stopped by a rescue that did not end.
+/// Describes the server's damage, or returns `None` if there is none. A server that is marked as removed
+/// counts as damaged, because an unfinished rescue stopped it.
 fn damage(inventory: &Inventory, node: &NodeName, view: &NodeView) -> Option<String> {
     let is_gone = view.identity.is_none() && has_held_data(inventory, node);
     let gone = is_gone.then(|| "its data is gone".to_owned());
@@ -96,8 +104,8 @@ fn damage(inventory: &Inventory, node: &NodeName, view: &NodeView) -> Option<Str
     view.damaged.clone().or_else(|| view.put_back.clone()).or(gone).or(removed)
 }
 
-/// Why the others cannot give a new member everything: some tablet, or the meta group, has no majority among
-/// them.
+/// Returns the reason why the other servers cannot supply all data to a new member: a tablet or the meta
+/// group has no majority among them.
 fn missing_without(ring: &RingFacts<'_>, damaged: NodeId) -> Option<String> {
     let is_left = |node: &&NodeId| **node != damaged && ring.is_up(**node);
     let tablets = &ring.view.ring.tablets;
@@ -114,8 +122,8 @@ fn missing_without(ring: &RingFacts<'_>, damaged: NodeId) -> Option<String> {
     }
 }
 
-/// The new member of an earlier attempt that the ring's lock is still held for, also if another machine has
-/// begun it.
+/// Returns the new member's address from an earlier attempt that still holds the ring's lock. That attempt
+/// may have been started on another machine.
 fn goes_on(ring: &RingFacts<'_>, request: &RescueRequest, damaged: &Server) -> Option<NodeAddress> {
     let running = ring.view.operation.as_ref()?;
     take_over::goes_on(ring, running, &request.holder)?;
@@ -124,7 +132,7 @@ fn goes_on(ring: &RingFacts<'_>, request: &RescueRequest, damaged: &Server) -> O
     come.into_iter().find(|address| is_it && address.host == damaged.address.host)
 }
 
-/// The new member of an earlier attempt that was registered and that the ring never heard of.
+/// Returns the new member's address from an earlier attempt that reached the inventory but not the ring.
 fn unheard_of<'a>(ring: &RingFacts<'_>, mut beside: impl Iterator<Item = &'a Server>) -> Option<NodeAddress> {
     let is_unheard_of = |server: &&Server| {
         !server.is_founder
@@ -134,7 +142,7 @@ fn unheard_of<'a>(ring: &RingFacts<'_>, mut beside: impl Iterator<Item = &'a Ser
     beside.find(is_unheard_of).map(|server| server.address.clone())
 }
 
-/// The other servers of the cluster on the damaged one's host.
+/// Returns the cluster's other servers on the damaged server's host.
 fn beside<'a>(
     inventory: &'a Inventory,
     cluster: &ClusterName,
@@ -146,7 +154,8 @@ fn beside<'a>(
         .filter(|server| server.address.host == damaged.address.host && server.node_id != damaged.node_id)
 }
 
-/// The address of a removed member is free only once it is removed, so the new one needs another port.
+/// Chooses the new member's address. It needs another port, because the old address stays in use until the
+/// old member is removed.
 fn free_address(
     inventory: &Inventory,
     place: &ObservedNode<'_>,

@@ -1,5 +1,7 @@
-//! Restart: rolling, one server or one wave of them at a time with a health check and a canary write in
-//! between, or all at once. Stopped nodes are started.
+//! Plans `restart`, either rolling or for all nodes at once. Stopped nodes are started.
+//!
+//! A rolling restart takes one server, or one wave of servers, at a time. A health check and a canary write
+//! follow each.
 
 use dkc_core::control::RoleStatus;
 use dkc_core::ids::{ClusterName, NodeId};
@@ -16,22 +18,23 @@ use crate::model::{Inventory, NodeName};
 use crate::observed::Observed;
 use crate::ring_facts::RingFacts;
 
-/// `restart`
+/// The arguments of `restart`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestartRequest {
-    /// Id and command line.
+    /// The operation's id and command line.
     pub operation: Operation,
-    /// Which nodes.
+    /// The nodes to restart.
     pub target: Target,
-    /// One server at a time; the cluster keeps serving.
+    /// Restart the nodes one after another, so that the cluster keeps serving.
     pub rolling: bool,
-    /// Most servers that a rolling restart takes together.
+    /// The most servers that a rolling restart may stop at the same time.
     pub at_once: usize,
     /// Proceed although some servers are already down (`--allow-no-quorum`).
     pub allow_no_quorum: bool,
 }
 
-/// Plans stops and starts; refused where a quorum would be lost, unless allowed.
+/// Plans the stops and starts. Refuses a rolling restart that would lose the quorum, unless the request
+/// allows it.
 pub fn restart(
     inventory: &Inventory,
     observed: &Observed,
@@ -75,7 +78,7 @@ pub fn restart(
     Ok(plan)
 }
 
-/// Refuses a rolling restart that would lose the quorum.
+/// Refuses a rolling restart that would lose the quorum. Otherwise, adds the restart's impact to `plan`.
 pub(super) fn rolling_refusal(
     inventory: &Inventory,
     observed: &Observed,
@@ -94,7 +97,7 @@ pub(super) fn rolling_refusal(
     None
 }
 
-/// What applications notice of servers that restart one by one.
+/// Returns an impact line that says how a rolling restart affects applications.
 pub(super) fn rolling_impact(inventory: &Inventory, name: &ClusterName) -> Option<String> {
     let tolerates = tolerated(inventory.clusters.get(name)?.copies());
     Some(match tolerates {
@@ -113,7 +116,8 @@ fn gate_of(inventory: &Inventory, observed: &Observed, target: &Target) -> Optio
     }
 }
 
-/// One by one unless it is known who votes where, and stays so: not while data moves.
+/// Groups the nodes into waves that restart together. Each node gets its own wave unless the voters of all
+/// groups are known and stable, which is not the case while data moves.
 fn waves_of(
     inventory: &Inventory,
     observed: &Observed,
@@ -147,8 +151,9 @@ fn words_of(waves: &[Wave]) -> String {
     }
 }
 
-/// Each wave ends with a health check and a write that is read back. Hosts of a phase do not wait for each
-/// other, so after several servers that is a phase of its own.
+/// Returns the steps of a rolling restart. Each wave ends with a health check and a canary write. After a
+/// wave of several servers, the check needs its own phase, because hosts do not wait for each other within a
+/// phase.
 fn rolling_steps(places: &[ObservedNode<'_>], waves: &[Wave], gate: Option<&Gate>) -> Vec<super::Step> {
     let mut steps = Steps::default();
     for (index, wave) in waves.iter().enumerate() {
@@ -160,7 +165,7 @@ fn rolling_steps(places: &[ObservedNode<'_>], waves: &[Wave], gate: Option<&Gate
     steps.numbered()
 }
 
-/// One node stops, starts and is waited for; one that is stopped is only started.
+/// Adds the steps that stop a node, start it and wait until it is ready. A stopped node is only started.
 pub(super) fn restart_steps(steps: &mut Steps, phase: Phase, place: &ObservedNode<'_>) {
     if is_running(place) && place.node.is_server() {
         steps.node(phase, place, HostAction::PrepareStop { dir: place.dir() });
@@ -188,7 +193,7 @@ pub(super) fn stop_action(place: &ObservedNode<'_>) -> HostAction {
     HostAction::StopNode { dir: place.dir(), manager: place.facts.service }
 }
 
-/// Restarts the meta group's leader last, so it changes only once.
+/// Moves the meta group's leader to the end of `places`, so that its leadership changes only once.
 pub(super) fn meta_leader_last<T>(
     inventory: &Inventory,
     observed: &Observed,

@@ -1,29 +1,31 @@
-//! What a restore stores: all records of a backup, or some of them.
+//! Describes the backup that a restore reads, and the records that it selects.
 
 use dkc_core::ids::Namespace;
 use serde::{Deserialize, Serialize};
 
-/// Records of a backup, and where they are.
+/// The location of a backup, and the selection of records to restore from it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restoration {
-    /// The directory of the backup, or its place in a bucket.
+    /// The backup's directory, or its location in a bucket.
     pub directory: String,
-    /// Of its manifest: another backup in that place is refused.
+    /// The digest of the backup's manifest. The restore fails if it finds a different backup at that
+    /// location.
     pub digest: String,
-    /// Records to store.
+    /// The number of records to store.
     pub records: u64,
-    /// Only this namespace.
+    /// The only namespace to restore. `None` restores all namespaces.
     pub namespace: Option<Namespace>,
-    /// Only keys that begin with one of these; none given means all keys.
+    /// The prefixes of the keys to restore. An empty list selects all keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub prefixes: Vec<String>,
-    /// A file with the key of an encrypted backup; the key itself is never in a plan.
+    /// The file with the key of an encrypted backup. A plan never contains the key itself.
     #[serde(default)]
     pub identity: Option<String>,
 }
 
 impl Restoration {
-    /// The same records, wherever the backup and the key lie by now.
+    /// Returns whether both select the same records of the same backup, even if the backup or key file has
+    /// moved.
     pub(super) fn is_same(&self, other: &Restoration) -> bool {
         (&self.digest, &self.namespace, &self.prefixes) == (&other.digest, &other.namespace, &other.prefixes)
     }

@@ -1,5 +1,7 @@
-//! Restore: the records of a backup into a cluster that has none. A restore that was cut off leaves some
-//! behind; the journals tell those from records of applications, so that the same command again goes on.
+//! Plans `restore`, which stores the records of a backup in an empty cluster.
+//!
+//! An interrupted restore leaves records behind. The journals of earlier operations distinguish that case
+//! from a cluster that applications use, so that the same command can be run again.
 
 use std::collections::BTreeSet;
 
@@ -15,29 +17,30 @@ use crate::model::Inventory;
 use crate::observed::Observed;
 use crate::ring_facts::RingFacts;
 
-/// An earlier operation of this machine.
+/// An earlier operation on this machine, read from its journal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PastPlan {
-    /// As it was carried out.
+    /// The operation's plan.
     pub plan: Plan,
-    /// The numbers of the steps that were done.
+    /// The numbers of the completed steps.
     pub done: BTreeSet<u32>,
 }
 
-/// `restore`
+/// The arguments of `restore`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoreRequest {
-    /// Id and command line.
+    /// The operation's id and command line.
     pub operation: Operation,
-    /// Where the records go.
+    /// The cluster to restore into.
     pub cluster: ClusterName,
-    /// Which ones.
+    /// The backup and the selection of its records.
     pub records: Restoration,
-    /// Newest first.
+    /// The earlier operations on this machine, newest first.
     pub past: Vec<PastPlan>,
 }
 
-/// Plans a restore; refused into a cluster that has records.
+/// Plans a restore. Refuses a cluster that has records, unless an interrupted restore of the same records
+/// left them.
 pub fn restore(
     inventory: &Inventory,
     observed: &Observed,
@@ -64,7 +67,8 @@ pub fn restore(
     Ok(plan)
 }
 
-/// Whether a cluster that is being launched still lacks these records; refused if it has others.
+/// Returns whether a cluster that is being launched still needs this restore. Refuses if the cluster has
+/// other records.
 pub(super) fn is_left(
     inventory: &Inventory,
     observed: &Observed,
@@ -88,17 +92,17 @@ pub(super) fn is_left(
     }
 }
 
-/// How far a restore of the same records into the same servers came.
+/// The progress of an earlier restore of the same records into the same servers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Earlier {
     Never,
-    /// Or only planned.
+    /// The restore was planned but did not complete. It may not have started at all.
     Begun,
     Done,
 }
 
 impl Earlier {
-    /// By the last step that brought records to these servers or made them anew.
+    /// Decides from the latest step that restored into these servers, bootstrapped them or removed them.
     fn of(past: &[PastPlan], records: &Restoration, servers: &[Endpoint]) -> Earlier {
         let judge = |step: &Step, is_done: bool| match &step.action {
             Action::Cluster { endpoints, action: ClusterAction::Restore(theirs) }
@@ -124,7 +128,8 @@ impl Earlier {
     }
 }
 
-/// The records of all tablets, each as its fullest replica counts them.
+/// Returns the number of records in the cluster. For each tablet, it takes the replica with the highest
+/// count.
 fn present_records(facts: &RingFacts<'_>) -> u64 {
     let of_tablet = |tablet| {
         let replicas = facts.statuses.iter().flat_map(|status| &status.tablets);

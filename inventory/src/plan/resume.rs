@@ -1,5 +1,6 @@
-//! Resuming a plan: whether it is still valid, and which steps count as done. Steps are idempotent, so
-//! repeating one is always safe; skipping a needed one is not.
+//! Decides whether an interrupted plan can be resumed, and which of its completed steps must be repeated.
+//!
+//! Steps are idempotent, so repeating one is always safe. Skipping a needed one is not.
 
 use std::collections::BTreeSet;
 
@@ -10,8 +11,8 @@ use crate::generation::Generation;
 use crate::model::NodeName;
 
 impl Plan {
-    /// The plan's files were rendered from one generation of the inventory. After any other change, related
-    /// or not, the command has to be run again to make a new plan.
+    /// Refuses if the inventory is no longer at the generation from which the plan's files were rendered.
+    /// After any change, even an unrelated one, the operator must run the command again to make a new plan.
     pub fn check_resumable(&self, now: Generation) -> Result<(), Refused> {
         if now == self.running {
             return Ok(());
@@ -19,7 +20,7 @@ impl Plan {
         Err(Refusal::stale_generation(self.running, now).into())
     }
 
-    /// The completed steps that need not be repeated.
+    /// Returns the completed steps that need not be repeated.
     pub fn still_done(&self, mut done: BTreeSet<u32>) -> BTreeSet<u32> {
         let again: Vec<u32> = self.starts_in_vain(&done).chain(self.ring_changes_to_repeat(&done)).collect();
         done.retain(|number| !again.contains(number));
@@ -30,7 +31,7 @@ impl Plan {
         self.steps.iter().any(|step| wanted(&step.action) && !done.contains(&step.number))
     }
 
-    /// A started node that never became ready may have ended meanwhile.
+    /// Returns the start steps of nodes that never became ready. Their processes may have exited since.
     fn starts_in_vain(&self, done: &BTreeSet<u32>) -> impl Iterator<Item = u32> {
         let is_wait = |action: &Action| {
             matches!(action.on_host(), Some(HostAction::WaitReady { .. } | HostAction::WaitJoined { .. }))
@@ -46,8 +47,9 @@ impl Plan {
         starts.filter(move |step| !is_ready(&step.node)).map(|step| step.number)
     }
 
-    /// Repeats acquiring the ring's lock unless it was released, and the changes of the ring until data has
-    /// moved: another operator may have ended or aborted the operation.
+    /// Returns the ring steps to repeat, because another operator may have ended or aborted the operation.
+    /// The lock is acquired again unless the plan released it. The membership changes are submitted again
+    /// unless the merge completed.
     fn ring_changes_to_repeat(&self, done: &BTreeSet<u32>) -> impl Iterator<Item = u32> {
         let holds_lock = self
             .is_left(done, |action| matches!(action.on_cluster(), Some(ClusterAction::EndOperation { .. })));
@@ -98,7 +100,7 @@ mod tests {
         }
     }
 
-    /// The steps that a resume skips if the first `done` of these actions are done.
+    /// Asserts that a resume skips the steps `want` if the first `done` actions are complete.
     fn check(actions: Vec<Action>, done: u32, want: &[u32]) {
         let still = plan(actions).still_done((1..=done).collect());
         assert_eq!(Vec::from_iter(still), want);

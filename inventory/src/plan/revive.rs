@@ -1,6 +1,8 @@
-//! Nodes that failed because of what a deploy mends: they run when it has ended. *Invariant:* what somebody
-//! stopped stays stopped; only a service manager that gave up, or that keeps restarting a node, says that a
-//! node should run and cannot.
+//! Adds the steps with which a deploy starts or restarts nodes. It starts failed nodes whose files it has
+//! repaired, and restarts servers whose address has changed.
+//!
+//! *Invariant:* a node that an operator stopped stays stopped. A node counts as failed only if its service
+//! manager has given up on it or keeps restarting it.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +20,9 @@ use crate::observed::{NodeView, Observed, RunState};
 use crate::render;
 use crate::ring_facts::RingFacts;
 
-/// Servers are there before slaves. Those that listen elsewhere and that the others miss restart at once.
+/// Adds the steps that start failed nodes, servers before slaves. A server that listens at an outdated
+/// address and no longer serves there is restarted without a health check. A running node whose certificate
+/// had expired reloads the new one.
 pub(super) fn revive_steps(
     steps: &mut Steps,
     inventory: &Inventory,
@@ -28,7 +32,8 @@ pub(super) fn revive_steps(
     for place in places {
         let view = place.facts.node(&place.node);
         if is_to_start(steps, place, &view) {
-            // Without a quorum no server becomes ready; that it answers shows that it runs.
+            // Do not wait until a server is ready, because it may lack a quorum. The start step itself waits
+            // until the server answers.
             let phase = if place.node.is_server() { Phase::Turn(0) } else { Phase::Turn(1) };
             steps.node(phase, place, start_action(place));
             if !place.node.is_server() {
@@ -40,7 +45,7 @@ pub(super) fn revive_steps(
                 restart_steps(steps, Phase::Turn(0), place);
                 continue;
             }
-            // It may have no quorum before the others have moved, too.
+            // Do not wait for it: it may have no quorum until the other servers have moved too.
 
             steps.node(Phase::Stop, place, stop_action(place));
             steps.node(Phase::Turn(0), place, start_action(place));
@@ -50,8 +55,8 @@ pub(super) fn revive_steps(
     }
 }
 
-/// Servers that still serve at their old address restart one by one, each when the cluster is as healthy as
-/// it can be.
+/// Adds a rolling restart of the servers that still serve at their old address. Before each restart, the
+/// cluster must be as healthy as its running servers allow.
 pub(super) fn move_steps(
     steps: &mut Steps,
     (inventory, observed): (&Inventory, &Observed),
@@ -77,12 +82,13 @@ pub(super) fn move_steps(
     Ok(())
 }
 
-/// Whether the plan depends on servers being heard at addresses that their hosts may just have lost.
+/// Returns whether any of these servers appears to serve at an old address. The plan relies on that, although
+/// the host may have just lost the address.
 pub fn has_moving_servers(inventory: &Inventory, observed: &Observed, nodes: &[NodeName]) -> bool {
     places(inventory, observed, nodes, &mut Vec::new()).iter().any(|place| serves(inventory, observed, place))
 }
 
-/// At the address that the ring has of it.
+/// Returns whether the server has a new address in the inventory but still serves at the old one in the ring.
 fn serves(inventory: &Inventory, observed: &Observed, place: &ObservedNode<'_>) -> bool {
     let NodeName::Server(name, number) = &place.node else { return false };
     let known = inventory.server(name, *number).zip(RingFacts::of(inventory, observed, name));
@@ -93,14 +99,16 @@ fn serves(inventory: &Inventory, observed: &Observed, place: &ObservedNode<'_>) 
     })
 }
 
-/// A manager that keeps restarting it may have another reason than what is written here.
+/// Returns whether the deploy should start this failed node. A node in a crash loop is started only if the
+/// plan writes its files, because the crashes may have another cause.
 fn is_to_start(steps: &Steps, place: &ObservedNode<'_>, view: &NodeView) -> bool {
     let is_failing = matches!(view.run, RunState::Failing { .. });
     let cannot = view.is_removed || view.put_back.is_some() || view.damaged.is_some();
     is_failing && !cannot && (view.has_given_up || steps.is_written(&place.node))
 }
 
-/// Than the inventory says: its address was changed there, or its file by hand.
+/// Returns whether a running server listens at another address than the inventory says. Either the inventory
+/// was changed, or the server's file was edited by hand.
 pub(super) fn listens_elsewhere(inventory: &Inventory, place: &ObservedNode<'_>, view: &NodeView) -> bool {
     let role = |config: dkc_core::config::NodeConfig| match config.role {
         Role::Server(server) => Some(server.listen),
@@ -114,8 +122,8 @@ fn has_no_use_for_its_certificate(view: &NodeView) -> bool {
     view.is_running() && view.certificate_days.is_none_or(|days| days < 0)
 }
 
-/// What the operator has to start: nodes that were mended and that somebody, or a reboot, had stopped. One
-/// line for each command.
+/// Returns advice about nodes that the deploy repaired but did not start, because an operator or a reboot had
+/// stopped them. There is one line for each `start` command.
 pub fn still_stopped(
     inventory: &Inventory,
     observed: &Observed,
@@ -151,7 +159,8 @@ pub fn still_stopped(
     lines
 }
 
-/// An installed node that could not have started with what was there.
+/// Returns whether an installed node could not have started, because its configuration or certificate was
+/// unusable.
 fn was_broken(view: &NodeView) -> bool {
     let is_installed = view.identity.is_some() && view.program.is_some();
     let reads = |text: &String| dkc_core::config::NodeConfig::parse(text, layout::CONFIG).is_ok();

@@ -1,6 +1,8 @@
-//! The CHMPX words that change members, and `split`, each a plan of one step: shown, confirmed and journalled
-//! like any other. `abortmerge` has more steps: it takes back all that the interrupted operation has done;
-//! `split` also waits for the new tablet.
+//! Plans the `ring` subcommands: the low-level membership commands inherited from CHMPX, and `split`.
+//!
+//! Most have one step per change, and are shown, confirmed and journalled like any other plan. `abortmerge`
+//! has more steps, because it undoes all work of the interrupted operation. `split` also waits for the new
+//! tablet.
 
 use dkc_core::ids::{ClusterName, MemberNo, TabletId};
 use dkc_core::meta::{MemberChange, MetaCommand, MetaReply, MetaState};
@@ -21,47 +23,47 @@ use crate::model::Inventory;
 use crate::observed::Observed;
 use crate::ring_facts::RingFacts;
 
-/// A CHMPX word; the operator's `ring WORD`.
+/// A subcommand of `ring`. All except `split` are named after CHMPX commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RingWord {
-    /// `servicein`
+    /// `servicein` marks members as joining.
     ServiceIn,
-    /// `serviceout`
+    /// `serviceout` marks members as leaving.
     ServiceOut,
-    /// `merge`
+    /// `merge` starts copying data to the new replicas.
     Merge,
-    /// `compmerge`
+    /// `compmerge` completes the merge, so that the new replicas take over.
     CompleteMerge,
-    /// `abortmerge`
+    /// `abortmerge` cancels the merge and undoes the running operation.
     AbortMerge,
-    /// `suspendmerge`
+    /// `suspendmerge` stops merges from starting or completing automatically.
     SuspendMerge,
-    /// `nosuspendmerge`
+    /// `nosuspendmerge` allows automatic merges again.
     NoSuspendMerge,
-    /// `split`: this tablet, or the one with the most data.
+    /// `split` splits the given tablet, or else the tablet with the most data.
     Split(Option<TabletId>),
 }
 
-/// `ring WORD`
+/// The arguments of a `ring` subcommand.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RingRequest {
-    /// Id and command line.
+    /// The operation's id and command line.
     pub operation: Operation,
-    /// Whose ring.
+    /// The cluster whose ring changes.
     pub cluster: ClusterName,
-    /// The generation on disk; the plan is bound to it.
+    /// The generation on disk. The plan is valid only for this generation.
     pub base: Generation,
-    /// What is asked of the ring.
+    /// The subcommand to run.
     pub word: RingWord,
-    /// The members of SERVICEIN and SERVICEOUT.
+    /// The members to which SERVICEIN or SERVICEOUT applies.
     pub numbers: Vec<MemberNo>,
-    /// The operator, and the id that they take the lock over with.
+    /// The operator, and the operation id to use if the plan takes over the ring's lock.
     pub lock: Lock,
     /// Abort another operator's operation (`--take-over`).
     pub take_over: bool,
 }
 
-/// Plans the word's changes after trying them on the observed ring.
+/// Plans the subcommand. Refuses if its changes fail on a copy of the observed ring.
 pub fn ring(inventory: &Inventory, observed: &Observed, request: &RingRequest) -> Result<Plan, Refused> {
     let name = &request.cluster;
     Target::Servers { cluster: name.clone(), numbers: request.numbers.clone() }.nodes(inventory)?;
@@ -96,7 +98,7 @@ pub fn ring(inventory: &Inventory, observed: &Observed, request: &RingRequest) -
     match request.word {
         RingWord::AbortMerge => {
             plan.leaves = gone(inventory, observed, &facts, name);
-            // Another machine has taken it back already: only this inventory does not know it yet.
+            // Skip the abort if another machine has already done it and only this inventory is out of date.
             if running.is_some() || plan.leaves.is_empty() {
                 abort(&facts, &mut changes);
             }
@@ -125,7 +127,8 @@ pub fn ring(inventory: &Inventory, observed: &Observed, request: &RingRequest) -
     Ok(plan)
 }
 
-/// Tries the changes on the observed ring: what it would refuse is refused before the operator confirms it.
+/// Applies the plan's changes to a copy of the observed meta state, so that an illegal change is refused
+/// before the operator confirms it.
 fn check_legal(plan: &Plan, facts: &RingFacts<'_>, cluster: &ClusterName) -> Result<(), Refused> {
     let mut state = MetaState::from(facts.view);
     for step in &plan.steps {
@@ -177,13 +180,14 @@ fn split_one(facts: &RingFacts<'_>, tablet: Option<TabletId>, changes: &mut Chan
     let largest = ring.tablets.iter().max_by_key(|place| (facts.tablet_bytes(place.tablet), width(place)));
     let Some(tablet) = tablet.or(largest.map(|place| place.tablet)) else { return };
     let child = ring.next_tablet(facts.view.splits.pending.len());
-    // One that does not exist is refused by the ring's own rules.
+    // If the tablet does not exist, `check_legal` refuses the plan.
     let about = ring.place_of(tablet).map_or("split".into(), |place| splitting::words(place, child));
     changes.change(MemberChange::SplitTablet { tablet, child }, about);
     changes.step(ClusterAction::WaitSplit { tablets: vec![child] });
 }
 
-/// Rolls back: ends the merge, keeps joining members out and leaving ones in.
+/// Adds the changes that abort the merge. Joining members stay out of service, and leaving members stay in
+/// service.
 fn abort(facts: &RingFacts<'_>, changes: &mut Changes<'_>) {
     let view = facts.view;
     let (come, leave): (Vec<&Node>, Vec<&Node>) = view
@@ -193,7 +197,8 @@ fn abort(facts: &RingFacts<'_>, changes: &mut Changes<'_>) {
         .filter(|node| node.action != MemberAction::None)
         .partition(|node| node.action == MemberAction::Add);
     let is_merging = view.merge.is_some() || leave.iter().any(|node| is_pending(node));
-    // Without an operation, the ring's own rules explain why there is nothing to abort.
+    // If no operation is running, submit the abort anyway. The meta group's refusal then explains why there
+    // is nothing to abort.
     if is_merging || (changes.operation.is_none() && come.is_empty()) {
         changes.change(MemberChange::AbortMerge, MemberChange::AbortMerge.word().into());
     }

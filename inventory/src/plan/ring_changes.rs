@@ -1,4 +1,4 @@
-//! Collects the changes of one word of the ring: all name the operation that they belong to.
+//! Collects the steps of one `ring` subcommand, and tags each change with the operation that holds the lock.
 
 use dkc_core::meta::{MemberChange, OperationId};
 

@@ -1,4 +1,4 @@
-//! What several plans refuse of a ring, in the same words.
+//! Defines the refusals about a cluster's ring that several planners share.
 
 use dkc_core::ids::ClusterName;
 
@@ -7,7 +7,8 @@ use crate::model::{Inventory, NodeName};
 use crate::observed::{HostView, Observed};
 
 impl Refusal {
-    /// Names the first host that has not answered: the servers may well run.
+    /// Refuses because no server reported the ring. The message names the first unreachable host, since the
+    /// servers may well be running.
     pub(crate) fn no_ring(inventory: &Inventory, observed: &Observed, cluster: &ClusterName) -> Refusal {
         let silence = |node: &NodeName| match observed.hosts.get_key_value(&inventory.host_of(node)?)? {
             (host, HostView::Silent { message, .. }) => Some(format!(" ({host}: {message})")),

@@ -1,4 +1,4 @@
-//! The nodes that a command targets, and the hosts to observe before planning.
+//! Resolves a command's arguments to the nodes that it targets and the hosts to observe before planning.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use crate::model::{Inventory, NodeName};
 use crate::names::suggestion;
 use crate::problem::ProblemKind;
 
-/// The targets of a deploy: the union of these names, or all hosts if all are empty.
+/// The targets of a deploy: the union of the three lists. If all are empty, every node is selected.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Selection {
     /// All nodes of these clusters.
@@ -20,25 +20,25 @@ pub struct Selection {
     pub hosts: Vec<HostAddress>,
 }
 
-/// The target of start, stop or restart.
+/// The target of `start`, `stop` or `restart`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Target {
-    /// The servers of a cluster; all if no numbers are given.
+    /// Some or all servers of a cluster.
     Servers {
-        /// Must be registered.
+        /// The cluster, which must be registered.
         cluster: ClusterName,
-        /// Empty: all of them.
+        /// The member numbers. An empty list selects all servers.
         numbers: Vec<MemberNo>,
     },
-    /// These slaves; all if none is given.
+    /// Some or all slaves.
     Slaves {
-        /// Each must be registered.
+        /// The ids of registered slaves. An empty list selects all slaves.
         ids: Vec<SlaveId>,
     },
 }
 
 impl Selection {
-    /// The nodes to deploy, in order.
+    /// Returns the nodes to deploy, in order. Refuses if a name is unknown.
     pub fn nodes(&self, inventory: &Inventory) -> Result<Vec<NodeName>, Refused> {
         self.check_names(inventory)?;
         let all = self.clusters.is_empty() && self.groups.is_empty() && self.hosts.is_empty();
@@ -73,14 +73,14 @@ impl Selection {
         Refused::unless_empty(refusals)
     }
 
-    /// The hosts to observe.
+    /// Returns the hosts to observe before planning.
     pub fn hosts(&self, inventory: &Inventory) -> Result<BTreeSet<HostAddress>, Refused> {
         Ok(hosts_of(inventory, &self.nodes(inventory)?))
     }
 }
 
 impl Target {
-    /// In order and without duplicates; refused if a name is unknown.
+    /// Returns the targeted nodes, in order and without duplicates. Refuses if a name is unknown.
     pub fn nodes(&self, inventory: &Inventory) -> Result<Vec<NodeName>, Refused> {
         match self {
             Target::Servers { cluster, numbers } => servers(inventory, cluster, numbers),
@@ -99,7 +99,8 @@ impl Target {
         }
     }
 
-    /// The hosts to observe: those of the nodes and of the cluster's slaves.
+    /// Returns the hosts to observe before planning. If servers are targeted, these are the hosts of all
+    /// servers and slaves of the cluster.
     pub fn hosts(&self, inventory: &Inventory) -> Result<BTreeSet<HostAddress>, Refused> {
         let mut nodes = self.nodes(inventory)?;
         if let Target::Servers { cluster, .. } = self {

@@ -1,5 +1,6 @@
-//! The leaving members of `shrink` and `replace`. No node stops before its data has moved; removed members
-//! never return.
+//! Plans the steps for the leaving members of `shrink`, `detach` and `replace`.
+//!
+//! No node stops before its data has moved. A removed member can never rejoin.
 
 use super::change_members::Membership;
 use super::standing::is_up;
@@ -21,6 +22,7 @@ impl<'a> Membership<'a> {
         format!("grow -n {} HOST:PORT (a removed server cannot rejoin)", self.request.cluster)
     }
 
+    /// Returns the leaving members that are still in service.
     pub(super) fn to_take_out(&self) -> Vec<&'a Server> {
         let is_in = |server: &&&Server| {
             let node = self.facts.view.ring.node(server.node_id);
@@ -29,7 +31,8 @@ impl<'a> Membership<'a> {
         self.leaving.iter().filter(is_in).copied().collect()
     }
 
-    /// On hosts that answer; the plan lists the others.
+    /// Adds the steps that stop the leaving members and mark them as removed. Members on unreachable hosts
+    /// are skipped, and the plan's impact lists them.
     pub(super) fn stop_steps(&self, steps: &mut Steps) {
         for server in &self.leaving {
             let node = self.node_name(server.number);
@@ -54,7 +57,7 @@ impl<'a> Membership<'a> {
         }
     }
 
-    /// Fewer servers than replicas lose redundancy, which the operator must confirm.
+    /// Requires the confirmation word if fewer servers than replicas remain, because that reduces redundancy.
     pub(super) fn judge_danger(&self, plan: &mut Plan) {
         let ring = &self.facts.view.ring;
         let after = self.in_service_after();
@@ -69,7 +72,7 @@ impl<'a> Membership<'a> {
         }
     }
 
-    /// The fate of each leaving member.
+    /// Returns an impact line for each leaving member that says what happens to it.
     pub(super) fn departure_words(&self) -> Vec<String> {
         let words = |server: &&Server| {
             let (node, host) = (self.node_name(server.number), &server.address.host);

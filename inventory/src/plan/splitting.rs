@@ -1,8 +1,10 @@
-//! Which tablets are split for a number of servers, and what the ring is like afterwards. Splits come before
-//! data moves: they move none themselves, and the merge then spreads more and smaller tablets.
+//! Chooses the tablets to split when a cluster grows, and predicts the resulting ring.
 //!
-//! *Invariant:* tried on the observed ring by the meta group's own code, so that ids and refusals are those
-//! of the cluster.
+//! Splits run before the merge. They move no data, and the merge can then distribute more and smaller
+//! tablets.
+//!
+//! *Invariant:* the splits are simulated on the observed ring with the meta group's own state machine, so the
+//! plan gets the same tablet ids and refusals as the cluster.
 
 use std::collections::BTreeMap;
 
@@ -12,28 +14,30 @@ use dkc_core::ring::{RingMap, TabletPlace};
 
 use crate::ring_facts::RingFacts;
 
-/// Splits that come before a change of members.
+/// The tablet splits that precede a membership change, and their predicted result.
 #[derive(Debug, Clone)]
 pub struct Splitting {
-    /// One after the other: the next splits what came of the one before.
+    /// The rounds, in order. Each round splits tablets that result from the previous one.
     pub rounds: Vec<Round>,
-    /// The ring with all of them.
+    /// The ring after all splits.
     pub ring: RingMap,
-    /// Sizes as they will be, where a server has told one.
+    /// The estimated size of each tablet after the splits, in bytes, based on the sizes that servers
+    /// reported.
     pub bytes: BTreeMap<TabletId, u64>,
 }
 
-/// Splits that are under way together.
+/// A set of splits that run concurrently.
 #[derive(Debug, Clone)]
 pub struct Round {
-    /// Each with its words.
+    /// The splits, each with its description for the plan.
     pub splits: Vec<(Split, String)>,
-    /// The cluster has begun them already.
+    /// Whether the cluster has already started these splits.
     pub is_begun: bool,
 }
 
 impl Splitting {
-    /// Splits the widest tablets until there are `wanted`.
+    /// Plans splits of the widest tablets until the ring has `wanted` tablets or no further split is
+    /// possible.
     pub fn to(facts: &RingFacts<'_>, wanted: usize) -> Splitting {
         let mut state = MetaState::from(facts.view);
         let mut splitting =
@@ -62,7 +66,7 @@ impl Splitting {
         splitting
     }
 
-    /// Completes the splits that are under way in `state`, if there are any.
+    /// Completes the pending splits in `state`, if there are any, and records them as a round.
     fn end_round(&mut self, state: &mut MetaState, is_begun: bool) {
         let round = state.splits().to_vec();
         if round.is_empty() {
@@ -79,7 +83,7 @@ impl Splitting {
         self.rounds.push(Round { splits, is_begun });
     }
 
-    /// The tablets with the most slots, all of the same width but for one slot.
+    /// Returns the tablets with the most slots, including tablets that have one slot fewer.
     fn widest(&self) -> Vec<TabletId> {
         let width = |place: &TabletPlace| place.last_slot.0 - place.first_slot.0 + 1;
         let most = self.ring.tablets.iter().map(width).max().unwrap_or(1);
@@ -89,13 +93,13 @@ impl Splitting {
         wide
     }
 
-    /// All of them, in order.
+    /// Returns the total number of splits in all rounds.
     pub fn count(&self) -> usize {
         self.rounds.iter().map(|round| round.splits.len()).sum()
     }
 }
 
-/// `tablet 3 (slots 5461-8191) becomes tablets 3 and 12`
+/// Describes a split, for example `tablet 3 (slots 5461-8191) becomes tablets 3 and 12`.
 pub fn words(place: &TabletPlace, child: TabletId) -> String {
     let TabletPlace { tablet, first_slot, last_slot, .. } = place;
     format!("tablet {tablet} (slots {}-{}) becomes tablets {tablet} and {child}", first_slot.0, last_slot.0)

@@ -1,5 +1,5 @@
-//! A cluster's state from inventory and hosts: whether it is founded, its running members, the failures it
-//! tolerates.
+//! Derives a cluster's state from the inventory and the hosts: whether it is bootstrapped, which members run,
+//! and how many failures it tolerates.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,8 @@ use crate::edit::plural;
 use crate::model::{Inventory, NodeName};
 use crate::observed::{NodeView, Observed, RunState};
 
-/// Whether the ring is founded; the inventory may not have recorded it yet.
+/// Returns whether the cluster is bootstrapped. It also asks the servers, because the inventory may not have
+/// recorded it yet.
 pub(super) fn is_founded(inventory: &Inventory, observed: &Observed, cluster: &ClusterName) -> bool {
     let says_so = |node: &NodeName| {
         let status = observed.node(node).and_then(|view| view.status.as_ref());
@@ -20,12 +21,13 @@ pub(super) fn is_founded(inventory: &Inventory, observed: &Observed, cluster: &C
         || inventory.servers_of(cluster).iter().any(says_so)
 }
 
-/// Running, or being restarted by its manager, which does not restart an older copy.
+/// Returns whether the node is running or its service manager is restarting it. A node that was restored from
+/// an old disk image is not restarted, so it counts as down.
 pub(super) fn is_up(view: &NodeView) -> bool {
     view.run != RunState::Stopped && view.put_back.is_none()
 }
 
-/// Members that run on their hosts or that another member sees up.
+/// Returns the running members. A member on an unreachable host counts if another server reports it as up.
 pub(super) fn members_up(
     inventory: &Inventory,
     observed: &Observed,
@@ -51,12 +53,12 @@ fn is_heard(inventory: &Inventory, observed: &Observed, cluster: &ClusterName, n
     })
 }
 
-/// Server failures that every tablet tolerates: a minority of its replicas.
+/// Returns the number of server failures that a tablet tolerates: a minority of its replicas.
 pub(crate) fn tolerated(replicas: u32) -> usize {
     (replicas.saturating_sub(1) / 2) as usize
 }
 
-/// `1 failure`, `2 failures`.
+/// Formats a count as `1 failure` or `2 failures`.
 pub(crate) fn failures(count: usize) -> String {
     format!("{count} {}", plural(count, "failure"))
 }

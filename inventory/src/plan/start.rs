@@ -1,5 +1,8 @@
-//! Start: starts stopped nodes, all at once, and founds the ring on the first start, which requires all
-//! founders. Running nodes are left alone; those that still wait before their start are waited for.
+//! Plans `start`, which starts all stopped nodes at once. The first start of a cluster also bootstraps its
+//! ring, which requires all initial members.
+//!
+//! Running nodes are not touched. The plan waits for nodes that are still delayed by their `before_start_*`
+//! parameters.
 
 use std::collections::BTreeSet;
 
@@ -17,16 +20,16 @@ use crate::model::{Inventory, NodeName};
 use crate::observed::{NodeView, Observed};
 use crate::render;
 
-/// `start`
+/// The arguments of `start`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StartRequest {
-    /// Id and command line.
+    /// The operation's id and command line.
     pub operation: Operation,
-    /// Which nodes.
+    /// The nodes to start.
     pub target: Target,
 }
 
-/// Plans to start what does not run, and to found a cluster that has no ring yet.
+/// Plans to start the stopped nodes, and to bootstrap the cluster if it has no ring yet.
 pub fn start(inventory: &Inventory, observed: &Observed, request: &StartRequest) -> Result<Plan, Refused> {
     let nodes = request.target.nodes(inventory)?;
     let mut refusals = Vec::new();
@@ -50,7 +53,7 @@ pub fn start(inventory: &Inventory, observed: &Observed, request: &StartRequest)
     let mut plan = Plan::new(inventory, &request.operation, Danger::Disruptive);
     let too_few = too_few_words(inventory, observed, request, &places);
     for place in places.iter().filter(|place| !has_started(place)) {
-        // A daemon without a supervisor is ended by the one that takes it over.
+        // The new supervisor stops a daemon that has lost its own, so transfer the leaderships first.
         if is_running(place) && !is_kept(place) && place.node.is_server() {
             steps.node(Phase::HandOver, place, HostAction::PrepareStop { dir: place.dir() });
         }
@@ -68,13 +71,14 @@ pub fn start(inventory: &Inventory, observed: &Observed, request: &StartRequest)
         plan.impact.push(founding_words(inventory, cluster));
     }
     if let Target::Servers { cluster, .. } = &request.target {
-        // Records a founding that an earlier, killed shell did not record.
+        // This also records a bootstrap that an earlier shell completed but did not record before it was
+        // killed.
         plan.target = record_founded(inventory, cluster).inventory.generation;
     }
     plan.ring_version = ring_version_of(inventory, observed, &request.target, &nodes);
     plan.impact.extend(places.iter().filter(|p| !is_running(p)).filter_map(|p| drift_words(inventory, p)));
     plan.impact.extend(slave_words(inventory, &places));
-    // What runs already, or is only waited for, is no doing of this plan.
+    // The undo stops only the nodes that this plan starts.
     let stopped = places.iter().filter(|place| !is_running(place) && !is_kept(place));
     plan.undo = match words_about(inventory, "stop", stopped.map(|place| &place.node)) {
         Some(stop) => stop,
@@ -84,7 +88,7 @@ pub fn start(inventory: &Inventory, observed: &Observed, request: &StartRequest)
     Ok(plan)
 }
 
-/// If silent hosts are the only reasons, the same command for the members that answer.
+/// If unreachable hosts are the only reason to refuse, returns the command that starts the reachable members.
 fn those_that_answer(refused: &Refused, places: &[ObservedNode<'_>]) -> Option<String> {
     let is_silence = |reason: &Refusal| reason.silence.is_some();
     let members: Vec<String> = places
@@ -100,7 +104,7 @@ fn those_that_answer(refused: &Refused, places: &[ObservedNode<'_>]) -> Option<S
         .then(|| format!("or start the reachable ones: start cluster -n {cluster} {}", members.join(" ")))
 }
 
-/// Warns if too few members of a founded cluster run after this start.
+/// Returns a warning if too few members of a bootstrapped cluster will run after this start.
 fn too_few_words(
     inventory: &Inventory,
     observed: &Observed,
@@ -120,11 +124,12 @@ fn too_few_words(
         .then(|| format!("with {} of {servers} servers, some keys of {name} remain unavailable", up.len()))
 }
 
+/// Returns whether the node runs under a supervisor or systemd, which would restart it.
 pub(super) fn is_kept(place: &ObservedNode<'_>) -> bool {
     place.facts.node(&place.node).is_kept()
 }
 
-/// Kept, and past what its parameters want before its start.
+/// Returns whether the node runs under its service manager and has finished its `before_start_*` waits.
 pub(super) fn has_started(place: &ObservedNode<'_>) -> bool {
     is_kept(place) && place.facts.node(&place.node).waits_for.is_none()
 }
@@ -137,7 +142,7 @@ pub(super) fn start_action(place: &ObservedNode<'_>) -> HostAction {
     HostAction::StartNode { dir: place.dir(), manager: place.facts.service }
 }
 
-/// Why a stopped node cannot be started.
+/// Returns the reasons why a stopped node cannot be started.
 pub(super) fn start_refusals(
     inventory: &Inventory,
     observed: &Observed,
@@ -184,7 +189,7 @@ pub(super) fn port_refusals(inventory: &Inventory, place: &ObservedNode<'_>) -> 
     {
         return vec![refuse_no_pair(&id.to_string())];
     }
-    // Its own daemon, which lost its supervisor.
+    // The ports are held by the node's own daemon, which has lost its supervisor.
     if is_running(place) {
         return Vec::new();
     }
@@ -195,7 +200,7 @@ pub(super) fn port_refusals(inventory: &Inventory, place: &ObservedNode<'_>) -> 
     listeners(inventory, &place.node).into_iter().filter_map(refusal).collect()
 }
 
-/// All founders must be running or started by this plan.
+/// Refuses a first start unless every initial member is running or is started by this plan.
 fn founders_refusal(
     inventory: &Inventory,
     observed: &Observed,
@@ -234,7 +239,8 @@ fn slave_words(inventory: &Inventory, places: &[ObservedNode<'_>]) -> Option<Str
     (!is_founded).then(|| format!("{cluster} has not been started; applications get errors until it is"))
 }
 
-/// The ring as any server of the cluster knows it: those that are to be started know nothing yet.
+/// Returns the ring version for the plan. For servers, it considers the whole cluster, because the stopped
+/// targets report no version.
 pub(super) fn ring_version_of(
     inventory: &Inventory,
     observed: &Observed,
@@ -247,8 +253,8 @@ pub(super) fn ring_version_of(
     }
 }
 
-/// `start` or `stop` of exactly these nodes, which are all servers of one cluster or all slaves; `None`
-/// without any.
+/// Returns the `start` or `stop` command for exactly these nodes, or `None` if there are none. The nodes must
+/// be either servers of one cluster or slaves.
 pub(super) fn words_about<'a>(
     inventory: &Inventory,
     verb: &str,
@@ -259,7 +265,7 @@ pub(super) fn words_about<'a>(
         NodeName::Server(cluster, _) => {
             (format!("{verb} cluster -n {cluster}"), inventory.servers_of(cluster).len())
         }
-        // One is named even if there is no other.
+        // Always name a single slave by its id, even if it is the only one.
         NodeName::Slave(..) => (format!("{verb} slave"), inventory.slaves.len().max(2)),
     };
     let named = nodes.iter().map(|node| match node {

@@ -1,8 +1,10 @@
-//! `status --drift`: each file of a node beside what a deploy would make of it. *Invariant:* what is shown is
-//! what a deploy would do: both ask the same functions.
+//! Implements `status --drift`, which compares each file of a node with the file that a deploy would write.
 //!
-//! Who changed a file is told by digests: that of a `node.yaml` is in the inventory, that of a unit in its
-//! own first line, which survives a lost inventory.
+//! Digests show whether a file was edited by hand. The inventory stores the digest of the deployed
+//! `node.yaml`. A systemd unit carries its digest in its first line, which survives the loss of the
+//! inventory.
+//!
+//! *Invariant:* the reported drift matches the steps of a deploy, because both call the same functions.
 
 use std::collections::BTreeMap;
 
@@ -22,43 +24,43 @@ use crate::model::{Inventory, NodeName};
 use crate::observed::{NodeView, Observed, UNIT_FILE};
 use crate::render;
 
-/// What the drift of nodes is judged by.
+/// The arguments of `status --drift`.
 #[derive(Debug, Clone)]
 pub struct DriftRequest {
-    /// Which nodes.
+    /// The nodes to compare.
     pub nodes: Vec<NodeName>,
-    /// Hosts whose other directories are of interest.
+    /// The hosts to search for directories of unregistered nodes.
     pub hosts: Vec<HostAddress>,
-    /// What a deploy would install.
+    /// The program that a deploy would install.
     pub program: Program,
     /// Each cluster's authority, if it is present.
     pub authorities: BTreeMap<ClusterName, AuthorityView>,
 }
 
-/// Why a file is not what a deploy would write.
+/// The reason why a file differs from the file that a deploy would write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Cause {
-    /// It is what the last deploy wrote, and the inventory has changed since.
+    /// The file is as the last deploy wrote it, but the inventory has changed since.
     InventoryIsNewer,
-    /// It is not what the last deploy wrote. The next one overwrites it.
+    /// The file was changed after the last deploy. The next deploy overwrites it.
     ChangedByHand,
-    /// It differs, and nobody knows what was deployed last.
+    /// The file differs, and the last deployed version is unknown.
     Differs,
-    /// It is not there.
+    /// The file or the whole node is missing.
     Missing,
-    /// The file is right; the running node goes by an earlier one.
+    /// The file is up to date, but the running node still uses an earlier version.
     NotTakenOver,
-    /// A directory of a node that this inventory does not know.
+    /// The directory belongs to a node that is not in this inventory.
     NotRegistered,
-    /// Another node's, or nobody's: a deploy would refuse it.
+    /// The directory belongs to another node or was not created by dkc. A deploy would refuse it.
     Foreign,
     /// The host did not answer.
     Unknown,
 }
 
 impl Cause {
-    /// As a person reads it.
+    /// Returns the cause as text for the operator.
     pub fn words(self) -> &'static str {
         match self {
             Cause::InventoryIsNewer => "inventory is newer",
@@ -73,24 +75,24 @@ impl Cause {
     }
 }
 
-/// One file of one node that is not as the inventory says.
+/// One file of one node that differs from the inventory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct FileDrift {
-    /// Its directory's name.
+    /// The node's name, which is also the name of its directory. Empty for an unreachable host.
     pub node: String,
-    /// Where it is.
+    /// The node's host.
     pub host: HostAddress,
-    /// Relative to the node's directory, `unit`, or empty for the node as a whole.
+    /// The file's path within the node's directory, `unit` for the systemd unit, or empty for the whole node.
     pub file: String,
-    /// Why it differs.
+    /// The reason why the file differs.
     pub cause: Cause,
-    /// What a deploy would change, secrets masked; or what is known.
+    /// The change that a deploy would make, with secrets masked, or else a description of the difference.
     pub diff: String,
-    /// The command that ends it.
+    /// The command that resolves the drift.
     pub advice: String,
 }
 
-/// Everything that differs, node by node; nothing where a deploy would have nothing to do.
+/// Returns all differences, node by node. The result is empty if a deploy would have nothing to do.
 pub fn drift(inventory: &Inventory, observed: &Observed, request: &DriftRequest) -> Vec<FileDrift> {
     let mut silent = Vec::new();
     let places = places(inventory, observed, &request.nodes, &mut silent);
@@ -127,6 +129,7 @@ fn unregistered(observed: &Observed, host: &HostAddress) -> Vec<FileDrift> {
     facts.other_nodes.iter().map(found).collect()
 }
 
+/// Compares the files of nodes with the inventory.
 struct Judge<'a> {
     inventory: &'a Inventory,
     request: &'a DriftRequest,
@@ -180,8 +183,8 @@ impl Judge<'_> {
         Some(of(place, layout::CONFIG, cause, diff, advice.to_owned()))
     }
 
-    /// Certificates are renewed by the nodes themselves, so that only what a deploy would do about them
-    /// counts.
+    /// Reports a certificate only if a deploy would replace it. Nodes renew their own certificates, so a
+    /// changed file is not drift.
     fn certificate(&self, place: &ObservedNode<'_>, view: &NodeView, advice: &str) -> Option<FileDrift> {
         if !self.authorities.needs_certificate(place) {
             return None;
@@ -232,7 +235,7 @@ impl Judge<'_> {
         Some(of(place, UNIT_FILE, cause, unified(present, &text), advice.to_owned()))
     }
 
-    /// The file is what it should be, and the daemon still goes by another.
+    /// Reports a running daemon that does not use its up-to-date configuration file yet.
     fn not_taken_over(&self, place: &ObservedNode<'_>, view: &NodeView, deploy: &str) -> Option<FileDrift> {
         let (parameters, advice) = match Way::of(self.inventory, &place.node, view) {
             Way::Reload(change) => (change.dynamic, deploy.to_owned()),
@@ -264,7 +267,8 @@ fn of(place: &ObservedNode<'_>, file: &str, cause: Cause, diff: String, advice: 
     FileDrift { node, host, file: file.into(), cause, diff, advice }
 }
 
-/// One paragraph for each file: what, why and what next, with the diff below it.
+/// Formats the drift as one paragraph per file: a line with the file, the cause and the advice, followed by
+/// the diff.
 pub fn drift_text(found: &[FileDrift]) -> String {
     let mut out = String::new();
     for drift in found {

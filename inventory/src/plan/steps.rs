@@ -1,4 +1,5 @@
-//! Collects steps and numbers them by phase, then host, then order of addition.
+//! Collects the steps of a plan and numbers them. Steps are sorted by phase, then by host, and otherwise keep
+//! the order in which they were added.
 
 use dkc_core::ids::HostAddress;
 
@@ -7,26 +8,28 @@ use crate::model::{Inventory, NodeName};
 use crate::observed::{HostFacts, HostView, Observed};
 use crate::problem::ProblemKind;
 
-/// The phases in order; a phase starts when the previous one has completed on all hosts. A plan has only
-/// those it needs.
+/// The phases of a plan, in execution order. A phase starts when the previous one is complete on all hosts. A
+/// plan contains only the phases that have steps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Phase {
-    /// Before anything changes: what stopped servers have.
+    /// Backs up the data of stopped servers before a recovery changes anything.
     Salvage,
-    /// Servers of a cluster that was lost never start again.
+    /// Ensures that the old servers of a recovered cluster never start again.
     Fence,
     StopOldSlaves,
     /// Acquires the ring's lock.
     TakeLock,
-    /// Programs come first: a host that cannot take it stops the plan before any node is touched.
+    /// Uploads programs first, so that a host that cannot receive one stops the plan before any node is
+    /// touched.
     PrepareHosts,
     InstallNodes,
-    /// Starts when every node of the plan has its new configuration.
+    /// Reloads running nodes, after every node of the plan has received its new configuration.
     Reload,
     /// Registers new members in the ring before they start.
     Register,
+    /// Transfers leaderships away from servers that are about to stop.
     HandOver,
-    /// Slaves stop before servers: applications see closed connections instead of timeouts.
+    /// Stops slaves before servers, so that applications see closed connections instead of timeouts.
     StopSlaves,
     RemoveSlaves,
     Stop,
@@ -34,21 +37,23 @@ pub(super) enum Phase {
     RemoveRoots,
     Start,
     Ready,
+    /// Bootstraps the ring.
     Found,
-    /// Before slaves let applications in.
+    /// Restores a backup before the slaves accept applications.
     Restore,
     Join,
-    /// Before data moves.
+    /// Splits tablets before data moves.
     Split,
     Merge,
-    /// After data has moved away from leaving members.
+    /// Stops the leaving members after their data has moved away.
     Depart,
     ConfigureSlaves,
     Finish,
-    /// One node at a time, from 0.
+    /// Numbered phases, starting at 0, for work that must run in sequence, such as a rolling restart.
     Turn(usize),
 }
 
+/// A builder for the steps of a plan. Steps can be added in any order of phases.
 #[derive(Default)]
 pub(super) struct Steps {
     list: Vec<(Phase, HostAddress, Option<NodeName>, Action)>,
@@ -63,14 +68,16 @@ impl Steps {
         self.list.push((phase, place.host.clone(), Some(place.node.clone()), action.into()));
     }
 
-    /// Listed under the host of the first endpoint; without endpoints the step is omitted.
+    /// Adds a cluster action, listed under the host of the first endpoint. Without endpoints, the step is
+    /// omitted.
     pub fn ring(&mut self, phase: Phase, endpoints: Vec<Endpoint>, action: ClusterAction) {
         if let Some(host) = endpoints.first().map(|endpoint| endpoint.host.clone()) {
             self.list.push((phase, host, None, Action::Cluster { endpoints, action }));
         }
     }
 
-    /// Whether a step writes something into the node's directory that a start reads.
+    /// Returns whether a step writes the node's configuration or certificate, which the node reads when it
+    /// starts.
     pub fn is_written(&self, node: &NodeName) -> bool {
         self.actions_of(node).any(|action| {
             matches!(action, HostAction::WriteFile { .. } | HostAction::IssueCertificate { .. })
@@ -86,7 +93,7 @@ impl Steps {
         steps.filter_map(|(.., action)| action.on_host())
     }
 
-    /// Numbers start at 1; empty phases leave no gap.
+    /// Sorts and numbers the steps. Steps and phases both count from 1, and unused phases leave no gap.
     pub fn numbered(mut self) -> Vec<Step> {
         self.list.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
         let mut phase = 0;
@@ -116,7 +123,7 @@ impl ObservedNode<'_> {
     }
 }
 
-/// Pairs nodes with their hosts' facts; a silent host becomes a refusal.
+/// Pairs each node with its host's facts. For an unreachable host, it skips the nodes and adds one refusal.
 pub(super) fn places<'a>(
     inventory: &Inventory,
     observed: &'a Observed,
@@ -135,7 +142,7 @@ pub(super) fn places<'a>(
     places
 }
 
-/// Takes hosts that do not answer out of the reasons to refuse; one line about each.
+/// Removes the unreachable hosts from `refusals`, and returns an impact line for each.
 pub(super) fn leave_out_silent(refusals: &mut Vec<Refusal>) -> Vec<String> {
     let silent = refusals.extract_if(.., |refusal| refusal.silence.is_some());
     silent

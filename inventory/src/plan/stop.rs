@@ -1,5 +1,7 @@
-//! Stop: slaves, a whole cluster, or some of its servers. Refused for a cluster that a running slave uses,
-//! and for a part that would cost the rest its quorum.
+//! Plans `stop` for slaves, a whole cluster, or some of its servers.
+//!
+//! Stopping a whole cluster is refused while one of its slaves runs. Stopping some servers is refused if the
+//! others would lose their quorum.
 
 use dkc_core::ids::{ClusterName, MemberNo};
 
@@ -10,12 +12,12 @@ use super::{Danger, HostAction, Operation, Plan, Refusal, Refused, Target};
 use crate::model::{Inventory, NodeName};
 use crate::observed::Observed;
 
-/// `stop`
+/// The arguments of `stop`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StopRequest {
-    /// Id and command line.
+    /// The operation's id and command line.
     pub operation: Operation,
-    /// Which nodes.
+    /// The nodes to stop.
     pub target: Target,
     /// Skip hosts that do not answer (`--allow-silent`).
     pub allow_silent: bool,
@@ -23,7 +25,7 @@ pub struct StopRequest {
     pub allow_no_quorum: bool,
 }
 
-/// Plans to stop what runs; refused where a quorum would be lost, unless allowed.
+/// Plans to stop the running nodes of the target. Refuses to lose the quorum, unless the request allows it.
 pub fn stop(inventory: &Inventory, observed: &Observed, request: &StopRequest) -> Result<Plan, Refused> {
     let nodes = request.target.nodes(inventory)?;
     let mut refusals = Vec::new();
@@ -72,7 +74,7 @@ pub fn stop(inventory: &Inventory, observed: &Observed, request: &StopRequest) -
     Ok(plan)
 }
 
-/// Whether no server remains running.
+/// Returns whether stopping `nodes` leaves no server of the cluster running.
 fn stops_all(inventory: &Inventory, observed: &Observed, cluster: &ClusterName, nodes: &[NodeName]) -> bool {
     let stays = |node: &NodeName| {
         let NodeName::Server(_, number) = node else { return false };
@@ -81,7 +83,8 @@ fn stops_all(inventory: &Inventory, observed: &Observed, cluster: &ClusterName, 
     !inventory.servers_of(cluster).iter().any(stays)
 }
 
-/// Running slaves of the cluster; a slave on a silent host counts as running.
+/// Refuses if slaves of the cluster are running. An installed slave on an unreachable host may be running, so
+/// it is refused too, unless `allow_silent` is set.
 fn slave_refusals(
     inventory: &Inventory,
     observed: &Observed,
@@ -106,7 +109,8 @@ fn slave_refusals(
     refusals
 }
 
-/// No refusal: their machines need not have a login by which they could be stopped.
+/// Returns a warning about connected slaves that joined with a token. They are no reason to refuse, because
+/// the operator may have no login with which to stop them.
 fn joined_words(inventory: &Inventory, observed: &Observed, cluster: &ClusterName) -> Option<String> {
     let view = crate::enrolled::tokens(inventory, observed, cluster)?;
     let connected = view.enrolled.iter().filter(|(uuid, _)| view.connected.contains_key(uuid));
@@ -115,7 +119,8 @@ fn joined_words(inventory: &Inventory, observed: &Observed, cluster: &ClusterNam
         .then(|| format!("applications get errors from slaves that joined with a token: {}", ids.join(", ")))
 }
 
-/// The effect of a partial stop: refused below the quorum, otherwise reported.
+/// Refuses a partial stop that loses the quorum, unless the request allows it. Otherwise, adds the stop's
+/// impact to `plan`.
 fn quorum(
     inventory: &Inventory,
     observed: &Observed,

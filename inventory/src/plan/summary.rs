@@ -1,6 +1,7 @@
-//! A plan on one screen: steps of one kind are one line, and a change of many files stands once.
+//! Shortens a plan's text to fit one screen. Similar steps become one line, and a change that many files
+//! share is shown once.
 //!
-//! *Invariant:* impact, undo and the confirmation word are never shortened.
+//! *Invariant:* the impact, the undo and the confirmation word are never shortened.
 
 use std::collections::BTreeSet;
 
@@ -8,22 +9,22 @@ use super::text::words_of_any;
 use super::{Detail, Plan};
 use crate::edit::plural;
 
-/// For the command above a text and the question below it.
+/// The rows reserved for the command above the plan and the prompt below it.
 const ROWS_AROUND: usize = 2;
-/// Lines about steps, however small the screen is.
+/// The minimum number of rows for steps, even on a very small screen.
 const STEP_ROWS_MIN: usize = 5;
 
 /// The size of a terminal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Screen {
-    /// Characters of a line.
+    /// The width in characters.
     pub columns: usize,
-    /// Lines.
+    /// The height in lines.
     pub rows: usize,
 }
 
 impl Screen {
-    /// Whether it can be read without scrolling.
+    /// Returns whether `text` can be read without scrolling.
     pub fn fits(self, text: &str) -> bool {
         self.rows_of(text) + ROWS_AROUND <= self.rows
     }
@@ -40,22 +41,23 @@ impl Screen {
     }
 }
 
-/// Steps whose words differ only in their nodes and in words with numbers.
+/// A group of steps whose descriptions differ only in node names and in words that contain digits.
 struct Kind {
     key: String,
-    /// Of the first.
+    /// The description of the group's first step.
     words: String,
     count: usize,
     changes: Vec<String>,
 }
 
 impl Plan {
-    /// The usual text if it fits, else its summary.
+    /// Returns the plan's normal text if it fits on the screen, and otherwise a summary.
     pub fn text_on(&self, screen: Screen) -> String {
         self.text_with_hint(screen, "     (to list them: answer d, or --long)")
     }
 
-    /// The same for a page, which offers all steps in its own way.
+    /// Returns the text or summary for the web page. It omits the hint about `--long`, because the page has
+    /// its own way to list all steps.
     pub fn text_on_page(&self) -> String {
         self.text_with_hint(Screen { columns: 140, rows: 28 }, "")
     }
@@ -74,7 +76,7 @@ impl Plan {
         let room = screen.rows.saturating_sub(screen.rows_of(&head) + screen.rows_of(&foot) + ROWS_AROUND);
         let room = room.max(STEP_ROWS_MIN);
         let (kinds, mut lines) = (self.kinds(), Vec::new());
-        // Steps come before the changes of files.
+        // Steps have priority. Diffs get only the rows that remain.
         let mut spare = room.saturating_sub(kinds.len());
         for Kind { words, count, changes, .. } in kinds {
             lines.push(if count == 1 {
@@ -88,7 +90,7 @@ impl Plan {
             }
         }
         if lines.len() > room {
-            // What a plan ends with is what it is for.
+            // Keep more of the end than of the start, because the last steps show the plan's purpose.
             let (first, hidden) = (room / 4, lines.len() - room + 1);
             lines.splice(first..first + hidden, [format!("    ({hidden} more lines)")]);
         }

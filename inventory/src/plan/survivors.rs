@@ -1,5 +1,7 @@
-//! Before a recovery: which servers are left, and whether they could still serve. What runs and cannot serve
-//! is stopped, so that it can be read; what can serve never is, unless the operator gives up what it serves.
+//! Determines which servers are left before a recovery, and whether they could still serve.
+//!
+//! Servers that run but cannot serve are stopped, so that their data can be read. Servers that still serve
+//! some tablets are stopped only with `--allow-serving`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,16 +17,16 @@ use crate::model::{Cluster, Inventory, NodeName, Server, node_dir};
 use crate::observed::{NodeView, Observed};
 use crate::ring_facts::RingFacts;
 
-/// What is left of the servers of a cluster that lost its majority.
+/// The remaining servers of a cluster that has lost its majority.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Survivors {
-    /// With a directory of their own, which can be read.
+    /// The stopped servers that still have their directory, with its location.
     pub stopped: BTreeMap<MemberNo, Endpoint>,
-    /// They run and cannot serve; only when they are stopped they can be read.
+    /// The running servers. They must be stopped before their data can be read.
     pub running: BTreeSet<MemberNo>,
 }
 
-/// Servers whose hosts do not answer and that nobody has given up yet.
+/// Returns the servers on unreachable hosts that the operator has not declared as `lost`.
 pub fn silent_servers(
     inventory: &Inventory,
     observed: &Observed,
@@ -41,9 +43,11 @@ fn servers<'a>(inventory: &'a Inventory, name: &ClusterName) -> &'a [Server] {
     inventory.clusters.get(name).map(|cluster| cluster.servers.as_slice()).unwrap_or_default()
 }
 
-/// The servers that are left. Refused while one does not answer that was not given up by name (`lost`), where
-/// those that are left are enough to serve, and while they serve some of the data, unless that is given up,
-/// too (`allow_serving`).
+/// Returns the remaining servers. Refuses the recovery in these cases:
+///
+/// - A server is unreachable but not listed in `lost`, or is listed although its data is reachable.
+/// - The remaining servers are enough to serve all data.
+/// - The running servers serve some of the data, and `allow_serving` is not set.
 pub fn survivors(
     inventory: &Inventory,
     observed: &Observed,
@@ -91,7 +95,7 @@ pub fn survivors(
     Ok(found)
 }
 
-/// Nothing speaks against a start.
+/// Returns whether the server's data is intact, so that it could be started.
 fn is_whole(view: &NodeView) -> bool {
     view.damaged.is_none() && view.put_back.is_none() && !view.is_removed && view.identity.is_some()
 }
@@ -104,14 +108,14 @@ fn not_given_up(name: &ClusterName, silent: &[(MemberNo, NodeAddress)]) -> super
     not_recoverable(name, why, format!("if {are} lost for good, add {}", flags.join(" ")))
 }
 
-/// How many tablets have a majority of their replicas.
+/// Counts of the tablets that have a majority of their replicas.
 struct Serving {
     tablets: usize,
-    /// Now.
+    /// The tablets that have a majority now.
     served: usize,
-    /// If those that are only stopped were started.
+    /// The tablets that would have a majority if the intact stopped servers were started.
     could_be: usize,
-    /// Members can change.
+    /// Whether the meta group has a leader, so that members can be changed.
     has_meta_leader: bool,
 }
 
@@ -125,7 +129,7 @@ impl Serving {
         startable: &BTreeSet<MemberNo>,
     ) -> Serving {
         let Some(ring) = RingFacts::of(inventory, observed, name) else {
-            // No server reports where the replicas are: each server may have one of everything.
+            // No server reports the placement, so assume that every server has a replica of every tablet.
             let tablets = usize::from(cluster.tablets);
             let majority = cluster.copies() as usize / 2 + 1;
             let all = |count: usize| if count >= majority { tablets } else { 0 };
@@ -183,7 +187,7 @@ fn listed(numbers: &BTreeSet<MemberNo>) -> String {
     numbers.iter().map(|number| format!("No.{number}")).collect::<Vec<_>>().join(", ")
 }
 
-/// Plans to stop those that run, so that they can be read; the recovery itself comes in a second plan.
+/// Plans to stop the running survivors, so that their data can be read. The recovery itself is a second plan.
 pub fn stop_survivors(
     inventory: &Inventory,
     observed: &Observed,
@@ -227,8 +231,9 @@ pub fn stop_survivors(
     plan
 }
 
-/// What is left to do after a recovery: `1 server for 3 replicas → grow -n c0 10.0.0.12:8020 10.0.0.13:8020`.
-/// Hosts of lost servers come first, if they answer; `None` where there are servers enough.
+/// Returns advice on restoring redundancy after a recovery, or `None` if there are enough servers. For
+/// example: `1 server for 3 replicas → grow -n c0 10.0.0.12:8020 10.0.0.13:8020`. It suggests the addresses
+/// of lost servers first, if their hosts answer.
 pub fn left_to_do(
     inventory: &Inventory,
     observed: &Observed,

@@ -1,4 +1,4 @@
-//! What a deploy takes away from a slave: namespaces that its certificate named until then.
+//! Revokes a slave's old certificate when a new one grants access to fewer namespaces.
 
 use std::collections::BTreeSet;
 
@@ -12,9 +12,9 @@ use crate::model::{Inventory, NodeName};
 use crate::observed::Observed;
 use crate::ring_facts::RingFacts;
 
-/// Who gives a slave a certificate for fewer namespaces takes the rest back from all that the one before has
-/// become: whoever has a copy could open them, and renew it forever. To be done when the slave has the new
-/// one.
+/// Adds a step that revokes the slave's current certificate and its renewals, if the slave loses a namespace.
+/// Otherwise, anyone with a copy could still access that namespace and renew the certificate forever. `phase`
+/// must come after the slave has received its new certificate.
 pub(super) fn take_back_steps(
     steps: &mut Steps,
     phase: Phase,
@@ -33,8 +33,8 @@ pub(super) fn take_back_steps(
     }
 }
 
-/// What earlier operations were to take back when they were cut off. The slaves have their new certificates,
-/// which no longer tell it.
+/// Adds the revocations that interrupted operations did not complete. Only the journals still show them,
+/// because the slaves already have their new certificates.
 pub(super) fn owed_steps(
     steps: &mut Steps,
     (inventory, observed): (&Inventory, &Observed),
@@ -55,7 +55,7 @@ pub(super) fn owed_steps(
         let cluster = place.node.cluster();
         let Some(ring) = RingFacts::of(inventory, observed, cluster) else { continue };
         let in_use = place.facts.node(&place.node).certificate.and_then(|certificate| certificate.access);
-        // Where the new certificate never came, the old one is replaced by this deploy.
+        // If the slave still has the old certificate, this deploy replaces and revokes it anyway.
         if in_use == Some(*access) || ring.view.revoked.contains_key(access) || !taken.insert(*access) {
             continue;
         }

@@ -1,6 +1,7 @@
-//! Operations that others have left half-way: who may go on with them, and how the ring's lock changes hands.
-//! *Invariant:* nobody who lives loses it, and nothing that an earlier holder sends counts once it has
-//! changed hands.
+//! Decides who may continue an interrupted membership operation, and transfers the ring's lock to them.
+//!
+//! *Invariant:* an active holder never loses the lock in this way. After a transfer, the meta group refuses
+//! all requests of the previous holder.
 
 use dkc_core::ids::ClusterName;
 use dkc_core::meta::{HOLDER_SILENT_MS, MembershipOperation, OperationId};
@@ -10,7 +11,7 @@ use super::{ClusterAction, Lock, Refusal};
 use crate::problem::ProblemKind;
 use crate::ring_facts::RingFacts;
 
-/// The refusal of whoever wants something else meanwhile.
+/// Returns the refusal for a command that conflicts with the running operation.
 pub(super) fn refusal(
     facts: &RingFacts<'_>,
     cluster: &ClusterName,
@@ -20,8 +21,9 @@ pub(super) fn refusal(
     refuse_operation_runs(cluster, &holder, &what, facts.holder_state())
 }
 
-/// The lock of an operation that was left half-way goes to who continues it or takes it back. It gets another
-/// id: what a holder that wakes up after all sends with the old one is refused.
+/// Returns the actions that transfer the lock of an abandoned operation to the operator who continues or
+/// aborts it. The operation gets a new id, so that requests with the old id are refused if the previous
+/// holder wakes up.
 pub(super) fn take_over(
     running: &MembershipOperation,
     cluster: &ClusterName,
@@ -35,7 +37,8 @@ pub(super) fn take_over(
     ]
 }
 
-/// Whether these two are the same operation, begun by this operator or left by another.
+/// Returns how `holder` may continue the running operation, or `None` if another operator may still be
+/// working on it.
 pub(super) fn goes_on(facts: &RingFacts<'_>, running: &MembershipOperation, holder: &str) -> Option<GoesOn> {
     match facts.holder_state() {
         _ if running.holder == holder => Some(GoesOn::Own(running.id)),
@@ -44,14 +47,14 @@ pub(super) fn goes_on(facts: &RingFacts<'_>, running: &MembershipOperation, hold
     }
 }
 
-/// How an operation that holds the lock is continued.
+/// The way in which an operator continues the operation that holds the lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum GoesOn {
-    /// With its own id.
+    /// The same operator started the operation, so it keeps its id.
     Own(OperationId),
-    /// Its holder has ended; the lock is taken over.
+    /// Another operator abandoned the operation, so the lock is taken over.
     Left {
-        /// For how long nobody has heard the holder.
+        /// The milliseconds since the holder's last heartbeat.
         for_ms: u64,
     },
 }

@@ -1,4 +1,4 @@
-//! A plan's text for confirmation, and its digest.
+//! Renders a plan as the text that the operator confirms, and computes the plan's digest.
 
 use std::fmt::Write as _;
 
@@ -9,7 +9,7 @@ use crate::observed::ServiceManager;
 use crate::render;
 
 impl Danger {
-    /// The class in general terms. A plan prints a more exact one where its steps allow.
+    /// Returns the general name of the risk class. A plan prints a more exact one if its steps allow that.
     pub fn words(self) -> &'static str {
         match self {
             Danger::Read => "reads only",
@@ -30,30 +30,30 @@ enum Loss {
     Data,
 }
 
-/// From this many hosts on, identical steps are shown once.
+/// Identical steps are shown only once if at least this many hosts share them.
 const HOSTS_TOGETHER_MIN: usize = 5;
-/// Hosts of such a group that are named.
+/// The number of hosts that are named at the start of such a group.
 const HOSTS_NAMED_MAX: usize = 3;
-/// Stands for each host's own node where the rest is the same.
+/// The placeholder for a node's name, which makes the steps of different hosts comparable.
 const ANY_NODE: &str = "<node>";
 pub(super) const DIFF_INDENT: &str = "            ";
 
-/// How much of a plan is shown.
+/// The level of detail in a plan's text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Detail {
-    /// Identical steps on many hosts are one line.
+    /// Steps that are identical on many hosts are shown once.
     Grouped,
-    /// Every step with its number.
+    /// Every step is shown with its number.
     Full,
 }
 
 impl Plan {
-    /// SHA-256 over the whole plan: equal digests mean equal effects.
+    /// Returns the SHA-256 of the whole plan. Plans with equal digests have equal effects.
     pub fn digest(&self) -> String {
         render::digest(&serde_json::to_string(self).expect("a plan is plain data"))
     }
 
-    /// The sentence that precedes the request for the confirmation word.
+    /// Returns the warning that is shown before the operator types the confirmation word.
     pub fn warning(&self) -> &'static str {
         match self.loss() {
             Loss::Redundancy => "This operation reduces redundancy.",
@@ -62,8 +62,8 @@ impl Plan {
         }
     }
 
-    /// `Danger` decides the confirmation, and several kinds of plan share each value. The steps tell them
-    /// apart.
+    /// Returns the risk class for the plan's header. Several kinds of plan share each [`Danger`], so the
+    /// steps decide the wording.
     fn class_words(&self) -> &'static str {
         match (self.danger, self.loss()) {
             (Danger::Disruptive, _) if self.is_merge() => "online (data moves, the cluster keeps serving)",
@@ -74,7 +74,7 @@ impl Plan {
         }
     }
 
-    /// Assumes the worst unless the steps show that no data is lost.
+    /// Returns the kind of loss. It assumes data loss unless the steps show otherwise.
     fn loss(&self) -> Loss {
         let stops = |step: &Step| {
             matches!(
@@ -91,17 +91,18 @@ impl Plan {
         }
     }
 
-    /// Whether the plan changes members by moving their replicas, as `grow`, `shrink` and `detach` do.
+    /// Returns whether the plan changes members by moving their replicas, as `grow`, `shrink` and `detach`
+    /// do.
     fn is_merge(&self) -> bool {
         self.steps.iter().any(|step| matches!(step.action.on_cluster(), Some(ClusterAction::Merge { .. })))
     }
 
-    /// Every step with its number.
+    /// Returns the plan's full text, which lists every step with its number.
     pub fn text(&self) -> String {
         self.text_in(Detail::Full)
     }
 
-    /// Header, impact, steps with diffs, and undo.
+    /// Returns the plan's text: the header, the steps with their diffs, the impact and the undo.
     pub fn text_in(&self, detail: Detail) -> String {
         if self.is_empty() {
             if self.leaves.is_empty() {
@@ -186,7 +187,8 @@ fn write_diff(out: &mut String, action: &Action) {
     }
 }
 
-/// Hosts on which the same is done stand together, in the place of the first of them, when they are many.
+/// Writes the steps of a phase, grouping hosts that have identical steps. A large group is printed once.
+/// Groups appear in the order of their first host.
 fn write_grouped<'a>(out: &mut String, steps: impl Iterator<Item = &'a Step>) {
     let mut groups: Vec<(Vec<String>, Vec<&HostAddress>)> = Vec::new();
     let steps: Vec<&Step> = steps.collect();
@@ -215,7 +217,7 @@ fn write_group(out: &mut String, done: &[String], hosts: &[&HostAddress]) {
     }
 }
 
-/// What a step does and the diff that it shows, in words that are the same for each host's own node.
+/// Returns a step's description and diff, with the node's name replaced by [`ANY_NODE`].
 pub(super) fn words_of_any(step: &Step) -> String {
     let mut words = format!("{}\n", step.action.words());
     write_diff(&mut words, &step.action);
@@ -226,7 +228,7 @@ pub(super) fn words_of_any(step: &Step) -> String {
 }
 
 impl ServiceManager {
-    /// For steps and `check host`.
+    /// Returns the manager's name for step descriptions and `check host`.
     pub fn words(self) -> &'static str {
         match self {
             ServiceManager::SystemdSystem => "systemd",

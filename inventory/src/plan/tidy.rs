@@ -1,5 +1,6 @@
-//! The second half of `check --fix`: deletes the directories of removed servers. After a `recover` they may
-//! be the last copy of some data, so that the plan wants its word.
+//! Plans the second part of `check --fix`, which deletes the directories of removed servers.
+//!
+//! After a `recover`, they may hold the last copy of some data, so the plan requires the confirmation word.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,8 @@ use super::{Danger, HostAction, Operation, Plan};
 use crate::model::Inventory;
 use crate::observed::Observed;
 
-/// Of those on these hosts that do not run and have their own marker.
+/// Plans to delete the directories of removed servers on `hosts`. It skips a server that is running or whose
+/// directory lacks its marker.
 pub fn remove_leftovers(
     inventory: &Inventory,
     observed: &Observed,

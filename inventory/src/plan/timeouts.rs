@@ -1,4 +1,4 @@
-//! Election timeouts with which servers can change one by one.
+//! Checks that a change of election timeouts is safe to roll out one server at a time.
 
 use dkc_core::config::{NodeConfig, Parameters, layout};
 use dkc_core::ids::ClusterName;
@@ -7,9 +7,11 @@ use super::Refusal;
 use super::steps::ObservedNode;
 use crate::config_drift::in_use;
 
-/// Refuses timeouts with which a leader of the old ones and a follower of the new ones, or the other way
-/// round, would break reads by lease while the servers restart one by one. `changes` are what each goes by
-/// and will go by; `is_written` if that is in the files.
+/// Refuses timeouts that would break lease reads during a rolling restart, while some servers use the old
+/// values and others the new ones.
+///
+/// `changes` holds the current and the future parameters of each server. `is_written` says whether the future
+/// ones are already in the configuration files.
 pub(super) fn timeouts_refusal(
     name: &ClusterName,
     changes: impl Iterator<Item = (Parameters, Parameters)>,
@@ -21,7 +23,7 @@ pub(super) fn timeouts_refusal(
     Some(refuse_timeouts(name, &why, is_written))
 }
 
-/// What a server goes by, and what its file says.
+/// Returns the parameters that a running server uses, and the parameters in its configuration file.
 pub(super) fn timeouts(place: &ObservedNode<'_>) -> Option<(Parameters, Parameters)> {
     let view = place.facts.node(&place.node);
     let written = NodeConfig::parse(view.config_text.as_deref()?, layout::CONFIG).ok()?;

@@ -1,7 +1,10 @@
-//! Plans of `tls rotate` and `tls revoke`: new leaves for all nodes, a new authority while every node always
-//! trusts the signing one, and the revocation of a slave's identity. *Invariant:* every node trusts the new
-//! authority before any node presents a certificate of it; no node presents a certificate of the old one when
-//! it is removed. An unreachable node stops the plan before its first step.
+//! Plans `tls rotate`, which renews all node certificates and optionally the authority, and `tls revoke`,
+//! which revokes a slave's identity.
+//!
+//! A rotation is refused if any node's host is unreachable.
+//!
+//! *Invariant:* every node trusts the new authority before any node presents a certificate signed by it. The
+//! old authority is removed only after all nodes have stopped presenting its certificates.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,26 +27,26 @@ use crate::model::{Inventory, NodeName};
 use crate::observed::Observed;
 use crate::ring_facts::RingFacts;
 
-/// New certificates for a cluster and its slaves.
+/// The arguments of `tls rotate`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RotateRequest {
-    /// Its id and the command as typed.
+    /// The operation's id and command line.
     pub operation: Operation,
-    /// The cluster.
+    /// The cluster whose servers and slaves get new certificates.
     pub cluster: ClusterName,
     /// The cluster's authority, if it is present.
     pub authorities: BTreeMap<ClusterName, AuthorityView>,
-    /// Another authority as well.
+    /// Also replace the certificate authority (`--ca`).
     pub ca: bool,
 }
 
-/// A slave as an operator names it: its id, or its identity, which is all that is left of one that nobody has
-/// registered.
+/// A slave as the operator names it, by id or by identity. A slave that is no longer registered can be named
+/// only by its identity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NamedSlave {
-    /// As in `status`.
+    /// The slave's id, as `status` shows it.
     Id(SlaveId),
-    /// As in its certificate.
+    /// The UUID in the slave's certificate.
     Identity(NodeUuid),
 }
 
@@ -66,22 +69,22 @@ impl fmt::Display for NamedSlave {
     }
 }
 
-/// A slave whose identity is taken back.
+/// The arguments of `tls revoke`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RevokeRequest {
-    /// Its id and the command as typed.
+    /// The operation's id and command line.
     pub operation: Operation,
-    /// The cluster.
+    /// The cluster that revokes the identity.
     pub cluster: ClusterName,
-    /// The slave, which must be one of that cluster.
+    /// The slave, which must belong to that cluster.
     pub slave: NamedSlave,
-    /// Also the token that it joined with.
+    /// Also revoke the token with which the slave joined (`--with-token`).
     pub with_token: bool,
-    /// The operator: `ann@admin1`.
+    /// The operator, for example `ann@admin1`.
     pub holder: String,
 }
 
-/// Plans new certificates, and another authority if asked for.
+/// Plans new certificates for all installed nodes, and a new authority if the request asks for one.
 pub fn rotate(inventory: &Inventory, observed: &Observed, request: &RotateRequest) -> Result<Plan, Refused> {
     let name = &request.cluster;
     Target::Servers { cluster: name.clone(), numbers: Vec::new() }.nodes(inventory)?;
@@ -123,8 +126,8 @@ pub fn rotate(inventory: &Inventory, observed: &Observed, request: &RotateReques
     Ok(plan)
 }
 
-/// Programs of the first release look for the key in a file of its own. There they would find the one before,
-/// which does not fit the new certificate, and would not start again.
+/// Refuses a node that runs the first release. That program reads its key from a separate file, where it
+/// would find the old key. The key would not match the new certificate, so the node could not start again.
 fn cannot_read_key(place: &ObservedNode<'_>) -> Option<Refusal> {
     let what = "a key stored in the certificate file".to_owned();
     let (host, node) = (place.host.clone(), place.node.clone());
@@ -144,7 +147,8 @@ fn impact(request: &RotateRequest, nodes: &[NodeName], installed: &[ObservedNode
     lines
 }
 
-/// Phases: all nodes complete one before any node starts the next.
+/// Builds the steps of a rotation. Each stage is a phase, so all nodes complete it before any node starts the
+/// next.
 struct Turns<'a> {
     inventory: &'a Inventory,
     places: &'a [ObservedNode<'a>],
@@ -185,7 +189,7 @@ impl Turns<'_> {
         self.turn += 1;
     }
 
-    /// A node that does not run reads its files when it starts.
+    /// Makes the running nodes reload their certificates. A stopped node reads them when it starts.
     fn reload(&mut self) {
         for place in self.places.iter().filter(|place| is_running(place)) {
             self.steps.node(
@@ -197,7 +201,8 @@ impl Turns<'_> {
         self.turn += 1;
     }
 
-    /// On the operator's machine, listed under the first host.
+    /// Adds one stage of the authority's rotation. It runs on the operator's machine but is listed under the
+    /// first host.
     fn rotate(&mut self, cluster: &ClusterName, step: AuthorityStep) {
         if let Some(place) = self.places.first() {
             let (root, cluster) = (place.facts.root.clone(), cluster.clone());
@@ -208,7 +213,7 @@ impl Turns<'_> {
     }
 }
 
-/// Plans to take a slave's identity back.
+/// Plans to revoke a slave's identity, and optionally the token with which it joined.
 pub fn revoke(inventory: &Inventory, observed: &Observed, request: &RevokeRequest) -> Result<Plan, Refused> {
     let name = &request.cluster;
     Target::Servers { cluster: name.clone(), numbers: Vec::new() }.nodes(inventory)?;
@@ -264,7 +269,7 @@ pub fn revoke(inventory: &Inventory, observed: &Observed, request: &RevokeReques
     Ok(plan)
 }
 
-/// The one that a slave joined with, if it enrols others still.
+/// Returns the token with which the slave joined, if that token can still enrol other slaves.
 fn living_token(
     inventory: &Inventory,
     observed: &Observed,
@@ -276,8 +281,8 @@ fn living_token(
     view.tokens.into_iter().find(|token| token.id == shown && token.end.is_none() && token.uses_left > 0)
 }
 
-/// Of a registered slave, of one that joined with a token and is in no inventory, or of any that is named by
-/// its identity.
+/// Resolves the operator's name for a slave to its identity and id. It searches the inventory, then the
+/// slaves that joined with a token. An unknown identity gets the id [`UNREGISTERED`].
 fn identity_of(
     inventory: &Inventory,
     observed: &Observed,

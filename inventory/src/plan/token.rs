@@ -1,5 +1,5 @@
-//! Plans of `token issue` and `token revoke`: one step each, at whichever server answers. The secret of a
-//! token is in no plan.
+//! Plans `token issue` and `token revoke`. Each has one step, which any reachable server can handle. A plan
+//! never contains the secret of a token.
 
 use dkc_core::ids::ClusterName;
 use dkc_core::meta::{NewToken, TokenEnd};
@@ -12,33 +12,33 @@ use crate::enrolled::tokens;
 use crate::model::Inventory;
 use crate::observed::Observed;
 
-/// `token issue`
+/// The arguments of `token issue`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IssueTokenRequest {
-    /// Its id and the command as typed.
+    /// The operation's id and command line.
     pub operation: Operation,
-    /// Who will enrol with it.
+    /// The cluster that slaves can join with the token.
     pub cluster: ClusterName,
-    /// Without its secret.
+    /// The token, without its secret.
     pub token: NewToken,
-    /// The time to live in words.
+    /// The token's time to live, formatted for the operator.
     pub ttl: String,
 }
 
-/// `token revoke`
+/// The arguments of `token revoke`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RevokeTokenRequest {
-    /// Its id and the command as typed.
+    /// The operation's id and command line.
     pub operation: Operation,
-    /// The cluster that issued it.
+    /// The cluster that issued the token.
     pub cluster: ClusterName,
-    /// Which token.
+    /// The token to revoke.
     pub id: TokenId,
-    /// The operator: `ann@admin1`.
+    /// The operator, for example `ann@admin1`.
     pub holder: String,
 }
 
-/// Plans a token; refused where the cluster could not take it.
+/// Plans to issue a token. Refuses if the cluster is unreachable or a tablet has no leader.
 pub fn issue_token(
     inventory: &Inventory,
     observed: &Observed,
@@ -64,7 +64,7 @@ pub fn issue_token(
     Ok(plan)
 }
 
-/// Plans the end of a token; nothing to do if it was revoked before.
+/// Plans to revoke a token. The plan is empty if the token is already revoked.
 pub fn revoke_token(
     inventory: &Inventory,
     observed: &Observed,

@@ -1,4 +1,5 @@
-//! The new members of an operation that is taken back: they leave the ring, their hosts and the inventory.
+//! Removes the joining members of an aborted operation from the ring and the inventory, and stops them on
+//! their hosts.
 
 use std::collections::BTreeSet;
 
@@ -15,13 +16,15 @@ use crate::model::{Inventory, NodeName, Server};
 use crate::observed::Observed;
 use crate::ring_facts::RingFacts;
 
-/// The new members of an operation that is taken back. One that the inventory knows as deployed stays a
-/// member without data, and one that holds its data already stays as it is.
+/// The joining members of an aborted operation.
+///
+/// Two kinds are not removed. A server that the inventory records as deployed stays a member without data. A
+/// server that already holds its data stays in service.
 pub(super) struct Undone<'a> {
     cluster: &'a ClusterName,
     observed: &'a Observed,
     undone: Vec<&'a Server>,
-    /// They are registered in the ring.
+    /// The ids of all servers that are registered in the ring.
     members: BTreeSet<NodeId>,
     stay: Vec<&'a Server>,
 }
@@ -58,12 +61,13 @@ impl<'a> Undone<'a> {
         NodeName::Server(self.cluster.clone(), server.number)
     }
 
-    /// They leave the inventory.
+    /// Returns the nodes to remove from the inventory.
     pub fn nodes(&self) -> Vec<NodeName> {
         self.undone.iter().map(|server| self.node(server)).collect()
     }
 
-    /// After the merge has been taken back.
+    /// Adds the steps that remove and stop these members. Call it after adding the steps that abort the
+    /// merge.
     pub fn steps(&self, changes: &mut Changes<'_>) {
         for server in &self.undone {
             if self.members.contains(&server.node_id) {

@@ -1,8 +1,11 @@
-//! Upgrade: brings the nodes of a cluster to another program, one at a time, and takes them back. Between two
-//! nodes stands the gate. Before the first one is stopped, the program must say that it can speak with the
-//! programs that run and read what they wrote.
-//! *Invariant:* a plan names the digest that each node goes to, so that `resume` reaches the same end
-//! whatever the hosts say then.
+//! Plans `upgrade`, which switches the nodes of a cluster to another program one at a time, or rolls them
+//! back.
+//!
+//! A health check ([`Gate`]) follows each node. Before the first node stops, the new program must report that
+//! it can communicate with the running programs and read their data.
+//!
+//! *Invariant:* the plan contains each node's target digest, so that `resume` reaches the same result even if
+//! the hosts have changed since.
 
 mod goal;
 mod refusals;
@@ -25,21 +28,21 @@ use crate::observed::Observed;
 use crate::render;
 use goal::Goal;
 
-/// Programs that no node uses and a host keeps nevertheless, the newest ones.
+/// The number of unused programs that a host keeps after an upgrade. The newest ones are kept.
 pub const PROGRAMS_KEPT: u32 = 2;
 /// A server in a crash loop runs for a moment after each restart. It still counts as down if it was restarted
 /// this often and its last crash is more recent than `CRASH_LOOP_S` seconds.
 const CRASH_LOOP_RESTARTS: u64 = 3;
 const CRASH_LOOP_S: u64 = 60;
 
-/// `upgrade`
+/// The arguments of `upgrade`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UpgradeRequest {
-    /// Id and command line.
+    /// The operation's id and command line.
     pub operation: Operation,
-    /// Whose nodes.
+    /// The cluster to upgrade.
     pub cluster: ClusterName,
-    /// Where to.
+    /// The program to switch to.
     pub to: UpgradeTo,
     /// Leave the slaves as they are.
     pub without_slaves: bool,
@@ -47,26 +50,26 @@ pub struct UpgradeRequest {
     pub allow_silent: bool,
 }
 
-/// The program that the nodes shall run.
+/// The program that the nodes should run after an upgrade.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum UpgradeTo {
-    /// One on the operator's machine, which hosts get where they lack it.
+    /// A program on the operator's machine. It is uploaded to the hosts that lack it.
     Program {
-        /// Which one.
+        /// The program's builds.
         program: Program,
-        /// What it says of itself.
+        /// The release, wire versions and disk formats that the program reports.
         versions: ProgramVersions,
     },
-    /// One that the hosts keep.
+    /// A program that is already on the hosts.
     Kept {
-        /// The first 16 hex digits of its SHA-256.
+        /// The first 16 hex digits of the program's SHA-256.
         digest: String,
     },
-    /// The one that each node had before the last change (`--rollback`).
+    /// The program that each node had before the last change (`--rollback`).
     Before,
 }
 
-/// Plans a change of programs; no steps if every node runs the right one.
+/// Plans an upgrade or rollback. The plan is empty if every node already runs its target program.
 pub fn upgrade(
     inventory: &Inventory,
     observed: &Observed,
@@ -111,20 +114,22 @@ pub fn upgrade(
     Ok(plan)
 }
 
-/// A node that does not run what it shall, and where it goes.
+/// The work that the upgrade has to do on one node.
 struct Turn<'a> {
     place: ObservedNode<'a>,
     goal: Goal,
-    /// Its link names another program.
+    /// Whether the plan changes the node's program link.
     is_linked: bool,
-    /// It is stopped if it runs, and started.
+    /// Whether the plan starts the node, after stopping it if it is running.
     is_started: bool,
 }
 
 impl<'a> Turn<'a> {
-    /// `None` for a node that is where it shall be. A server of a cluster that serves is started if it is
-    /// stopped, or the cluster would have one less at each turn; so is what a program could not start that is
-    /// taken back. Everything else that is stopped stays so.
+    /// Returns `None` if the node needs no change.
+    ///
+    /// A stopped node stays stopped, with two exceptions in a running cluster. A stopped server is started,
+    /// because the cluster would otherwise lack it during every restart. A rollback also starts the slaves
+    /// that it switches, because the newer program may have failed to start them.
     fn of(
         place: ObservedNode<'a>,
         goal: Goal,
@@ -136,7 +141,7 @@ impl<'a> Turn<'a> {
         let runs = view.status.as_ref().and_then(|status| status.program.as_ref());
         let runs_goal = runs.and_then(|program| program.digest.as_ref()) == Some(&goal.digest);
         let is_wanted = place.node.is_server() || (request.to == UpgradeTo::Before && is_linked);
-        // One that keeps crashing, or says nothing, does not run what it shall.
+        // A node that keeps crashing or does not report its program is not running the target.
         let is_started = if is_up(&view) { !runs_goal } else { is_serving && is_wanted };
         (is_linked || is_started).then_some(Turn { place, goal, is_linked, is_started })
     }
@@ -145,7 +150,7 @@ impl<'a> Turn<'a> {
         self.place.facts.node(&self.place.node)
     }
 
-    /// Whether this is a server that does not run, or that runs only between two crashes.
+    /// Returns whether this is a server that is not running, or that runs only between two crashes.
     fn is_server_down(&self) -> bool {
         let view = self.view();
         let is_looping =
@@ -154,8 +159,8 @@ impl<'a> Turn<'a> {
     }
 }
 
-/// A server that is down is the first to start, and from then on as many failures must be tolerated as with
-/// all of them.
+/// Returns the health check for the upgrade. Servers that are down start first, so the check then requires
+/// the full failure tolerance.
 fn gate(inventory: &Inventory, observed: &Observed, name: &ClusterName, turns: &[Turn<'_>]) -> Option<Gate> {
     let gate = Gate::of(inventory, observed, name)?;
     let is_down = turns.iter().any(Turn::is_server_down);
@@ -163,8 +168,8 @@ fn gate(inventory: &Inventory, observed: &Observed, name: &ClusterName, turns: &
     Some(if is_down { gate.at_least(tolerated(copies) as u32) } else { gate })
 }
 
-/// Servers that do not run come first, since the others need them; the leader of the meta group is the last
-/// server, so that it changes only once. Then the slaves.
+/// Sorts the nodes: first the servers that are down, because the others need them, then the running servers,
+/// then the slaves. The meta group's leader is the last server, so that its leadership changes only once.
 fn order(inventory: &Inventory, observed: &Observed, name: &ClusterName, turns: &mut [Turn<'_>]) {
     meta_leader_last(inventory, observed, name, turns, |turn| &turn.place.node);
     turns.sort_by_key(|turn| {
@@ -172,7 +177,8 @@ fn order(inventory: &Inventory, observed: &Observed, name: &ClusterName, turns: 
     });
 }
 
-/// All hosts have the program and all nodes are checked with it before the first node is touched.
+/// Returns the steps. The program is uploaded to all hosts and checked against all nodes before the first
+/// node switches to it.
 fn steps(
     inventory: &Inventory,
     request: &UpgradeRequest,
@@ -195,8 +201,8 @@ fn steps(
         // The cluster cannot pass the health check before all servers that are down have been started.
         let is_next_down = turns.get(index + 1).is_some_and(|next| next.is_started && next.is_server_down());
         if let Some(gate) = gate.filter(|_| turn.is_started && !is_next_down) {
-            // The steps of one phase run in order on one host only, and the gate of a slave stands on a
-            // server's.
+            // Within a phase, only steps on the same host run in order. The health check after a slave runs
+            // on a server's host, so it needs a phase of its own.
             let phase = if turn.place.node.is_server() { Phase::Turn(at - 1) } else { Phase::Turn(at) };
             gate.steps(&mut steps, phase, &turn.place);
             at += 1;
@@ -208,8 +214,8 @@ fn steps(
     steps.numbered()
 }
 
-/// The configuration in words that an earlier program reads, if the file has others. Later programs read
-/// them, too.
+/// Returns the action that rewrites the configuration in the target program's vocabulary, if that program
+/// cannot read the current file. Newer programs can read the older vocabulary too.
 fn readable_config(inventory: &Inventory, place: &ObservedNode<'_>, goal: &Goal) -> Option<HostAction> {
     let vocabulary = goal.versions.as_ref()?.vocabulary;
     let view = place.facts.node(&place.node);
@@ -227,12 +233,13 @@ fn upload_steps(steps: &mut Steps, request: &UpgradeRequest, turns: &[Turn<'_>])
     }
 }
 
-/// Each host once.
+/// Returns the root directory of each affected host.
 fn roots<'t>(turns: &'t [Turn<'_>]) -> std::collections::BTreeMap<&'t dkc_core::ids::HostAddress, String> {
     turns.iter().map(|turn| (&turn.place.host, turn.place.facts.root.clone())).collect()
 }
 
-/// The link changes while the node still serves, so that it is down for no longer than a restart.
+/// Adds the steps for one node. The link changes while the node still serves, so the downtime is only one
+/// restart.
 fn turn_steps(steps: &mut Steps, phase: Phase, request: &UpgradeRequest, turn: &Turn<'_>) {
     let Turn { place, goal, .. } = turn;
     if turn.is_linked {
@@ -257,7 +264,7 @@ fn turn_steps(steps: &mut Steps, phase: Phase, request: &UpgradeRequest, turn: &
     steps.node(phase, place, HostAction::WaitReady { dir: place.dir() });
 }
 
-/// From and to of each node, and what applications notice.
+/// Returns impact lines with each node's old and new program, and the effects on applications.
 fn impact(inventory: &Inventory, name: &ClusterName, turns: &[Turn<'_>]) -> Vec<String> {
     let mut lines: Vec<String> = turns.iter().map(from_to).collect();
     let down = turns.iter().filter(|turn| turn.is_started && turn.is_server_down()).count();
@@ -308,15 +315,16 @@ fn undo(name: &ClusterName, request: &UpgradeRequest, turns: &[Turn<'_>]) -> Str
     }
 }
 
-/// Why a node cannot go back to the program that it has.
+/// The point at which a rollback to a node's current program becomes impossible, with the reason.
 enum OneWay {
-    /// From its first start with the new one.
+    /// At the node's first start with the new program.
     AtOnce(String),
-    /// From the moment on that the new one writes a format of its own.
+    /// When the new program first writes a newer disk format.
     Later(String),
 }
 
-/// A server's directory is taken over when a program opens it that writes another format of the state.
+/// Returns whether and when the upgrade prevents a rollback of this server. That happens if the new program
+/// writes a disk format that the old one cannot read.
 fn one_way(turn: &Turn<'_>) -> Option<OneWay> {
     let (view, new) = (turn.view(), turn.goal.versions.as_ref()?);
     if !turn.is_linked || !turn.place.node.is_server() {
@@ -341,7 +349,7 @@ fn one_way(turn: &Turn<'_>) -> Option<OneWay> {
     }
 }
 
-/// A node with the refusals that concern it.
+/// Builds a refusal from the node's host and name.
 fn of_node(turn: &Turn<'_>, make: impl Fn(dkc_core::ids::HostAddress, NodeName) -> Refusal) -> Refusal {
     make(turn.place.host.clone(), turn.place.node.clone())
 }

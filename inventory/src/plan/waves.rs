@@ -1,23 +1,25 @@
-//! Which servers of a rolling change go together.
+//! Groups the servers of a rolling restart into waves that can restart together.
 //!
-//! *Invariant:* the servers of a wave lie in one zone, and no two of them vote in the same group: every
-//! tablet and the meta group miss one replica at most, as they do when servers go one by one.
+//! *Invariant:* the servers of a wave are in one zone, and no two of them vote in the same Raft group. Every
+//! tablet and the meta group therefore lack at most one replica, just as when servers restart one by one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use dkc_core::ids::NodeId;
 use dkc_core::ring::RingMap;
 
-/// A server, by its position among those that were given.
+/// The servers that restart together, as indices into the list passed to [`waves()`].
 pub(super) type Wave = Vec<usize>;
 
+/// A wave under construction, with its zone and the Raft groups in which its servers have replicas.
 struct Gathering<'a> {
     zone: Option<&'a str>,
     groups: BTreeSet<usize>,
     servers: Wave,
 }
 
-/// Waves of at most `at_once` servers, zone by zone; that of the last server is the last one.
+/// Returns waves of at most `at_once` servers, ordered by zone. The wave that contains the last of `servers`
+/// comes last.
 pub(super) fn waves(ring: &RingMap, meta_voters: &[NodeId], servers: &[NodeId], at_once: usize) -> Vec<Wave> {
     let mut groups_of: BTreeMap<NodeId, BTreeSet<usize>> = BTreeMap::new();
     let tablets = ring.tablets.iter().map(|place| Vec::from_iter(place.replicas()));

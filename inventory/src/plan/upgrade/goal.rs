@@ -1,4 +1,4 @@
-//! The program that each node goes to, and what it says of itself.
+//! Determines the target program of each node in an upgrade or rollback.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,11 +11,11 @@ use crate::observed::HostFacts;
 use crate::plan::steps::ObservedNode;
 use crate::plan::{Refusal, Refused};
 
-/// Where a node goes.
+/// The program that a node should run after the upgrade.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Goal {
     pub digest: String,
-    /// `None` for a program that says nothing.
+    /// The versions that the program supports, or `None` if it does not report them.
     pub versions: Option<ProgramVersions>,
 }
 
@@ -28,7 +28,7 @@ impl fmt::Display for Goal {
     }
 }
 
-/// One for each place, in their order.
+/// Returns the target of each node, in the order of `places`.
 pub(super) fn of(
     cluster: &ClusterName,
     to: &UpgradeTo,
@@ -49,7 +49,7 @@ pub(super) fn of(
         UpgradeTo::Before => collect(before(cluster, places)?.iter().zip(places).map(|(digest, place)| {
             match digest {
                 Some(digest) => kept(place, digest),
-                // Where it is already; one without a program is not installed, which is told later.
+                // The node keeps its current program. A node without one is refused later as not installed.
                 None => {
                     let digest = place.facts.node(&place.node).program.unwrap_or_default();
                     Ok(Goal { versions: versions_of(place.facts, &digest), digest })
@@ -86,9 +86,11 @@ fn versions_of(facts: &HostFacts, digest: &str) -> Option<ProgramVersions> {
     facts.program_versions.get(digest).cloned()
 }
 
-/// The program that each node had before; `None` for one that stays. After an upgrade that has paused, nodes
-/// that it did not reach remember an older change, which is not taken back: their program is what the others
-/// had before.
+/// Returns each node's rollback target, or `None` for a node that keeps its program.
+///
+/// After an interrupted upgrade, the nodes that it did not reach still remember an older change, which must
+/// not be rolled back. They are recognised because their current program is the previous program of other
+/// nodes.
 fn before(cluster: &ClusterName, places: &[ObservedNode<'_>]) -> Result<Vec<Option<String>>, Refused> {
     let changes: Vec<Option<(String, String)>> = places
         .iter()

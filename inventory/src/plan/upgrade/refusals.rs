@@ -1,5 +1,5 @@
-//! What speaks against a change of programs: a cluster that is not healthy, and a program that could not
-//! speak with those that run or not read what they wrote.
+//! Collects the reasons to refuse an upgrade: an unhealthy cluster, or a program that cannot communicate with
+//! the running programs or read their data.
 
 use dkc_core::versions::ProgramVersions;
 
@@ -29,8 +29,8 @@ pub(super) fn of(
     refusals
 }
 
-/// A program that says nothing may not be able to open the directory, and would be noticed only once the node
-/// is down.
+/// Refuses a program that does not report its versions. It might be unable to open the node's directory,
+/// which would show only after the node has stopped.
 fn untold(turn: &Turn<'_>) -> Option<Refusal> {
     if turn.goal.versions.is_some() {
         return None;
@@ -50,7 +50,8 @@ fn unreadable(turn: &Turn<'_>) -> Option<Refusal> {
     Some(of_node(turn, |host, node| refuse_disk_format(&host, &node, &why)))
 }
 
-/// While the nodes change one by one, each program must understand each other one, of slaves too.
+/// Refuses incompatible wire versions. During a rolling upgrade, each target program must communicate with
+/// every running program, including the slaves' programs.
 fn speechless(
     observed: &Observed,
     request: &UpgradeRequest,
@@ -65,7 +66,8 @@ fn speechless(
     Some(refuse_wire_versions(&request.cluster, &why))
 }
 
-/// Servers that are down where nothing can start them, and the one whose turn it is.
+/// Refuses if restarting one more server would lose the quorum. Servers that are down count against it unless
+/// the upgrade includes them.
 fn quorum(
     inventory: &Inventory,
     observed: &Observed,
@@ -86,8 +88,8 @@ fn quorum(
     is_refused.then(|| Refusal::quorum(name, down, servers, tolerates))
 }
 
-/// An upgrade begins in a cluster that is whole and at rest. A program is taken back because something is
-/// wrong.
+/// Refuses an upgrade while a merge is running or some data is not served. A rollback is exempt, because it
+/// is usually a response to such a problem.
 fn unhealthy(
     inventory: &Inventory,
     observed: &Observed,
@@ -102,7 +104,8 @@ fn unhealthy(
     if let Some(progress) = facts.progress() {
         return Some(Refusal::merging(&cluster, &progress.words()));
     }
-    // Without a leader nothing gets better by stopping a server, unless its own program is what is wrong.
+    // Restarting servers does not fix a missing leader. The exception is a server that is down, because its
+    // program may be the cause.
     let all_run = facts.down().is_empty() && !turns.iter().any(Turn::is_server_down);
     facts.trouble().filter(|_| all_run).map(|why| Refusal::not_serving(&cluster, &why))
 }
