@@ -1,4 +1,5 @@
-//! The third step of an operation: carries out the plan under the inventory's lock, now or from its journal.
+//! Carries out a new plan, or resumes one from its journal, while holding the inventory's lock. This is the
+//! third stage of an operation.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +15,8 @@ use super::steps::{Execution, Report};
 use crate::error::{CommandError, Exit};
 use crate::session::Session;
 
-/// Shows the plan, asks, carries it out, records the result.
+/// Shows the plan, asks for confirmation, runs the steps and records the result in the inventory. A dry run
+/// only shows the plan.
 pub async fn carry_out(
     session: &mut Session,
     plan: Plan,
@@ -34,7 +36,7 @@ pub async fn carry_out(
     }
     let locked = session.lock()?;
     let inventory = locked.load()?;
-    // Time has passed while the operator was asked.
+    // Query the ring again, because it may have changed while the operator was confirming.
     let ring_version = ring_version_now(session, &inventory, &plan).await;
     plan.check_fresh(inventory.generation, ring_version).map_err(super::refused(&plan.command))?;
     let inventory = record.begin(&locked, &plan, inventory)?;
@@ -49,7 +51,8 @@ pub async fn carry_out(
     record.end(&locked, &inventory)
 }
 
-/// Resumes an operation from its journal, with its steps as planned. Completed steps are not repeated.
+/// Resumes an operation from its journal, with the steps as originally planned. Completed steps are skipped,
+/// except where [`Plan::still_done`] requires a repetition.
 pub async fn resume(session: &mut Session, operation: &str) -> Result<(), CommandError> {
     let (journal, recorded) =
         Journal::reopen(&session.store.journal_dir(), operation).map_err(journal_error)?;
@@ -59,7 +62,7 @@ pub async fn resume(session: &mut Session, operation: &str) -> Result<(), Comman
     let left = plan.steps.len() - done.len();
     if left == 0 || recorded.is_complete {
         session.ui.say(&format!("{operation} ({}): nothing left to do", plan.command));
-        // Recorded already, by this operation or a later one.
+        // If the generation has advanced, this operation or a later one has already recorded its result.
         let is_recorded = plan.check_resumable(session.inventory()?.generation).is_err();
         if is_recorded || session.settings.dry_run {
             return Ok(());

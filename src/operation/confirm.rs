@@ -1,4 +1,4 @@
-//! The second step of an operation: shows the plan, and asks for confirmation unless it is a dry run.
+//! Shows a plan and asks the operator to confirm it. This is the second stage of an operation.
 
 use dkc_inventory::plan::{Danger, Plan};
 
@@ -6,7 +6,7 @@ use crate::error::CommandError;
 use crate::session::Session;
 use crate::ui::Format;
 
-/// The plan is the data of a dry run.
+/// Prints the plan as the result of a dry run, in the selected output format.
 pub fn show_dry(session: &Session, plan: &Plan) {
     let text = match session.settings.output {
         Some(Format::Json | Format::Jsonl) => {

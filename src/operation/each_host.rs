@@ -1,4 +1,4 @@
-//! Commands that do the same on each host that selectors name, without a plan: `exec`, `push` and `pull`.
+//! Runs the same task on every selected host, for the commands that have no plan: `exec`, `push` and `pull`.
 
 use dkc_core::ids::HostAddress;
 use dkc_inventory::model::Inventory;
@@ -11,7 +11,7 @@ use crate::selector::Selected;
 use crate::session::Session;
 use crate::world::{Host, WorldError};
 
-/// What the hosts answered, and why others did not.
+/// The results of the hosts that succeeded, and the error messages of the others.
 pub struct Answers<T> {
     pub said: Vec<(HostAddress, T)>,
     pub failures: Vec<String>,
@@ -20,7 +20,7 @@ pub struct Answers<T> {
 }
 
 impl<T> Answers<T> {
-    /// An error that names every failure.
+    /// Returns an error that lists every failure, or `Ok` if all hosts succeeded.
     pub fn ended(self, verb: &str, code: &'static Code) -> Result<(), CommandError> {
         if self.failures.is_empty() {
             return Ok(());
@@ -31,7 +31,7 @@ impl<T> Answers<T> {
     }
 }
 
-/// Does something on all selected hosts, several at a time, and pins the keys of hosts that were met.
+/// Runs `act` on the selected hosts, several at a time, and pins any newly accepted host keys.
 pub async fn on_each_host<T>(
     session: &Session,
     inventory: &Inventory,

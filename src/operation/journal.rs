@@ -1,7 +1,8 @@
-//! The journal of one operation: a file `operations/<operation>.jsonl` whose first line is the plan and each
-//! further line a finished step. *Invariant:* every line is synced before the next step begins, so that after
-//! any kill it is known which steps may have been done. Only the last line may be torn; it then counts as not
-//! written.
+//! Writes and reads the journal of an operation, `operations/<operation>.jsonl`. The first line is the plan.
+//! Each further line records a finished step or the end of a run.
+//!
+//! *Invariant:* every line is synced before the host's next step begins, so the journal shows which steps may
+//! have run even if the shell is killed. Only the last line can be torn, and a torn line is ignored.
 
 use std::collections::BTreeSet;
 use std::fs::{DirBuilder, File, OpenOptions};
@@ -16,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{CommandError, Exit};
 
-/// Journals kept; older completed ones are deleted.
+/// The number of recent journals to keep. Older journals are deleted if their operation completed.
 const KEPT_MAX: usize = 100;
 
 #[derive(Debug, thiserror::Error)]
@@ -37,6 +38,7 @@ enum Line {
     End { is_complete: bool },
 }
 
+/// A journal that is open for appending.
 pub struct Journal {
     path: PathBuf,
     file: Mutex<File>,
@@ -48,7 +50,7 @@ pub struct Recorded {
     pub plan: Plan,
     pub done: BTreeSet<u32>,
     pub is_complete: bool,
-    /// It ended, successfully or not; otherwise it was cut off.
+    /// Whether a run ended, successfully or not. Otherwise, the shell was killed or is still running.
     pub has_ended: bool,
 }
 
@@ -75,7 +77,7 @@ impl Journal {
         let path = path_of(dir, operation)?;
         let failed = |source| JournalError::File { what: "open", path: path.clone(), source };
         let mut file = OpenOptions::new().append(true).open(&path).map_err(failed)?;
-        // Terminates a torn last line.
+        // Terminate a torn last line, so that it does not corrupt the next one.
         let text = std::fs::read(&path).map_err(failed)?;
         if !text.ends_with(b"\n") {
             file.write_all(b"\n").map_err(failed)?;
@@ -120,21 +122,21 @@ pub fn read(dir: &Path, operation: &str) -> Result<Recorded, JournalError> {
     Ok(recorded)
 }
 
-/// All that are kept, newest first.
+/// Returns the operations of all readable journals, newest first.
 pub fn past(dir: &Path) -> Vec<PastPlan> {
     let read = newest_first(dir).into_iter().filter_map(|name| read(dir, &name).ok());
     read.map(|Recorded { plan, done, .. }| PastPlan { plan, done }).collect()
 }
 
 impl Recorded {
-    /// The newest unfinished operation that can still be resumed: the inventory is unchanged since, and the
-    /// operation was not refused entirely.
+    /// Returns the id of the newest unfinished operation that can be resumed. That requires an unchanged
+    /// inventory. An operation that ended without completing any step does not count.
     pub fn last_open(dir: &Path, now: Generation) -> Option<String> {
         newest_first(dir).into_iter().find(|name| read(dir, name).is_ok_and(|recorded| recorded.is_open(now)))
     }
 
-    /// The newest of the operations that this is about, if it can still be resumed: whoever did something
-    /// later has seen what an older one left.
+    /// Returns the plan of the newest operation that matches `is_about`, if it can be resumed. Older matches
+    /// are ignored, because the newer plan already took their effects into account.
     pub fn newest_if_open(dir: &Path, now: Generation, is_about: impl Fn(&Plan) -> bool) -> Option<Plan> {
         let mut recorded = newest_first(dir).into_iter().filter_map(|name| read(dir, &name).ok());
         let newest = recorded.find(|recorded| !recorded.was_refused() && is_about(&recorded.plan))?;
@@ -149,7 +151,7 @@ impl Recorded {
         !self.is_complete && !self.was_refused() && self.plan.check_resumable(now).is_ok()
     }
 
-    /// The operation that a command with this result has left half-way.
+    /// Returns the id of the operation to resume, if `result` says that a command was only partly applied.
     pub fn cut_off(dir: &Path, now: Generation, result: &Result<(), CommandError>) -> Option<String> {
         let is_partly = result.as_ref().is_err_and(|error| error.exit == Exit::PartlyApplied);
         is_partly.then(|| Recorded::last_open(dir, now)).flatten()
@@ -169,7 +171,7 @@ fn newest_first(dir: &Path) -> Vec<String> {
     names.into_iter().rev().map(|(_, name)| name).collect()
 }
 
-/// Deletes surplus journals, oldest first; only completed ones.
+/// Deletes the journals of completed operations that are not among the newest [`KEPT_MAX`].
 fn forget_old(dir: &Path) {
     for name in newest_first(dir).into_iter().skip(KEPT_MAX) {
         if read(dir, &name).is_ok_and(|recorded| recorded.is_complete) {
@@ -178,7 +180,8 @@ fn forget_old(dir: &Path) {
     }
 }
 
-/// The id becomes part of a path, here and on hosts, so only our own format is accepted.
+/// Returns the journal's path. The id becomes part of paths here and on hosts, so only dkc's own id format is
+/// accepted.
 fn path_of(dir: &Path, operation: &str) -> Result<PathBuf, JournalError> {
     let digits = operation.strip_prefix("op-").unwrap_or_default();
     let is_ours = digits.len() == 8 && digits.bytes().all(|byte| byte.is_ascii_hexdigit());

@@ -1,7 +1,13 @@
-//! The steps of every command that changes hosts, one file each: observe, confirm, carry out, record, report.
-//! Between observe and confirm a pure function of `dkc_inventory::plan` makes the plan.
+//! Runs the operations of all commands that change hosts.
+//!
+//! An operation has five stages, each in its own file: observe, confirm, carry out, record and report.
+//! Between the first two, a pure function in [`dkc_inventory::plan`] makes the plan. The `steps` module
+//! executes the individual steps.
+//!
 //! *Invariant:* a plan is carried out only under the inventory's lock, and only if the inventory and the ring
-//! have not changed since it was made. The operator always learns what was done and how to continue.
+//! have not changed since it was made.
+//!
+//! *Invariant:* the operator always learns which steps were completed and how to continue.
 
 mod carry_out;
 mod confirm;
@@ -28,7 +34,7 @@ use crate::error::{CommandError, codes};
 use crate::session::Session;
 use crate::world::WorldError;
 
-/// A new operation: its id and the line as typed.
+/// Creates an operation with a random id and the session's command line.
 pub fn begin(session: &Session) -> Operation {
     let id = format!("op-{}", &uuid::Uuid::new_v4().simple().to_string()[..8]);
     // Confirmation flags are not part of the command.
@@ -44,8 +50,8 @@ pub async fn meet(session: &Session, inventory: &Inventory, nodes: &[NodeName]) 
     session.world.meet(inventory.hosts.iter().filter(|(address, _)| hosts.contains(*address))).await;
 }
 
-/// Asks all nodes at once, and pins the keys of hosts that were met. What they said, and why others said
-/// nothing.
+/// Queries all nodes concurrently, and pins any newly accepted host keys. Returns the answers, and an error
+/// message for each node that failed.
 pub async fn ask_each<'n, T, F>(
     session: &Session,
     nodes: &'n [NodeName],
@@ -66,7 +72,7 @@ where
     Ok((said, failures))
 }
 
-/// An error from a host outside of a plan.
+/// Converts a host error that occurred outside a plan into a command error.
 pub fn world_error(error: WorldError) -> CommandError {
     match crate::observe::silence(error) {
         dkc_inventory::observed::HostView::Silent { kind, message } => unreachable_error(kind, message),
@@ -87,7 +93,7 @@ fn unreachable_error(kind: dkc_inventory::observed::Silence, message: String) ->
     CommandError::new(code, message)
 }
 
-/// Prefixes a refusal with the verb.
+/// Returns a function that converts a refusal into a command error, prefixed with `verb`.
 pub fn refused(verb: &str) -> impl Fn(Refused) -> CommandError + '_ {
     move |refused| refused.problem(verb).into()
 }

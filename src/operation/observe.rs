@@ -1,5 +1,6 @@
-//! The first step of an operation: observes hosts and rings. *Invariant:* it writes nothing but newly
-//! accepted host keys.
+//! Gathers the facts about hosts and rings that planning needs. This is the first stage of an operation.
+//!
+//! *Invariant:* observing writes nothing except newly accepted host keys.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -17,13 +18,13 @@ use crate::error::CommandError;
 use crate::observe::{self, Scope};
 use crate::session::Session;
 
-/// Longer than an election with default parameters.
+/// How long to keep observing while a tablet has no leader. It exceeds an election with default parameters.
 const LEADER_TIMEOUT: Duration = Duration::from_millis(1500);
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A server that does not report its ring version within this time is ignored.
 const RING_VERSION_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Observes hosts, and pins the keys of new ones.
+/// Observes the hosts and pins any newly accepted host keys. Returns the updated inventory and the facts.
 pub async fn observe(
     session: &mut Session,
     hosts: impl IntoIterator<Item = HostAddress>,
@@ -40,8 +41,8 @@ pub async fn observe_scope(
     Ok((pin_learned(session)?, observed))
 }
 
-/// Observes the hosts, and retries briefly if tablets of a cluster lack a leader: an election in progress is
-/// no reason to report a failure or to refuse a change.
+/// Observes the hosts, and retries briefly if a tablet has no leader. An election in progress is no reason to
+/// report a failure or to refuse a change.
 async fn look(session: &Session, inventory: &Inventory, scope: &Scope) -> Observed {
     let until = Instant::now() + LEADER_TIMEOUT;
     loop {
@@ -56,8 +57,11 @@ async fn look(session: &Session, inventory: &Inventory, scope: &Scope) -> Observ
     }
 }
 
-/// The same for an edit that a command writes with its plan. Refused if somebody has saved something else
-/// meanwhile: it would be lost. Returns the edit with the keys that were pinned.
+/// Observes the hosts for an inventory edit that the command saves together with its plan. Returns the edit,
+/// updated with the newly pinned host keys.
+///
+/// Refuses if the inventory on disk has changed in the meantime, because saving the edit would overwrite that
+/// change.
 pub async fn observe_planned(
     session: &mut Session,
     verb: &str,
@@ -70,7 +74,8 @@ pub async fn observe_planned(
     Ok((Edited { before: now, inventory, ..edited }, observed))
 }
 
-/// The same for an inventory that is not to be written as it is. Returns the one on disk, too.
+/// Observes the hosts for an inventory that has not been saved. Returns the inventory on disk, `planned` with
+/// the newly accepted host keys, and the facts.
 pub async fn observe_provisional(
     session: &mut Session,
     planned: &Inventory,
@@ -88,7 +93,7 @@ pub async fn observe_provisional(
             entry.host_key = vec![fingerprint];
         }
     }
-    // New keys of registered hosts make a generation of their own, before the plan's.
+    // New keys of registered hosts are saved now, in a separate generation before the plan's.
     let pinned = pin(session, registered)?;
     for (address, host) in &pinned.hosts {
         planned
@@ -102,8 +107,8 @@ pub async fn observe_provisional(
     Ok((pinned, planned, observed))
 }
 
-/// The newest ring version among the servers that the plan's version came from. `None` if the plan has none,
-/// or none answers.
+/// Returns the newest ring version that the plan's servers report now. Returns `None` if the plan does not
+/// depend on the ring or no server answers.
 pub async fn ring_version_now(session: &Session, inventory: &Inventory, plan: &Plan) -> Option<RingVersion> {
     plan.ring_version?;
     let asked = plan.endpoints().into_iter().map(|endpoint| async move {

@@ -1,4 +1,4 @@
-//! Asks the nodes of a cluster what they remember, and the audit log what operators did meanwhile.
+//! Collects a cluster's recent history: metrics from its nodes, and operator commands from the audit log.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::observe::{WIDTH, home_of};
 use crate::session::Session;
 use crate::store::audit::AuditEntry;
 
-/// Of these nodes, which are the cluster's, in about so many steps.
+/// Returns the history of the cluster's `nodes` for the period `since`, divided into about `steps` intervals.
 pub async fn recall(
     session: &Session,
     inventory: &Inventory,
@@ -47,11 +47,12 @@ pub async fn recall(
     past
 }
 
-/// Not what names only other clusters, and nothing about keys.
+/// Converts an audit entry into a history event. Skips commands that name only other clusters, and the `data`
+/// and `exec` commands.
 fn event(entry: &AuditEntry, inventory: &Inventory, name: &ClusterName) -> Option<PastEvent> {
     let has = |word: &str| entry.command.split([' ', '=']).any(|typed| typed == word);
     let is_other = !has(name.as_str()) && inventory.clusters.keys().any(|other| has(other.as_str()));
-    // Options may stand before the verb, and a cluster may have a verb's name.
+    // Options may precede the verb, and a cluster may have the same name as a verb.
     let words: Vec<&str> = entry.command.split(' ').collect();
     let is_verb =
         |at: usize| at == 0 || !["-n", "-c", "--name", "--cluster", "cluster"].contains(&words[at - 1]);

@@ -1,4 +1,4 @@
-//! The fourth step of an operation: records its result in the inventory.
+//! Records the result of a plan in the inventory. This is the fourth stage of an operation.
 
 use dkc_core::ids::ClusterName;
 use dkc_inventory::edit::{self, Edited};
@@ -16,13 +16,13 @@ pub struct InventoryChanges {
     pub founded: Vec<ClusterName>,
     /// Members that have left the ring.
     pub left: Vec<NodeName>,
-    /// Written before the first step: the inventory must know a member before the ring does, or a retry would
-    /// create it twice.
+    /// An edit to save before the first step. The inventory must know a new member before the ring does, or a
+    /// retry would create the member twice.
     pub first: Option<Edited>,
 }
 
 impl InventoryChanges {
-    /// Derived from the plan's steps, for a resumed operation.
+    /// Derives the changes from the plan's steps, for example for a resumed operation.
     pub fn of_plan(plan: &Plan) -> InventoryChanges {
         InventoryChanges {
             left: plan.leaves.clone(),
@@ -33,8 +33,8 @@ impl InventoryChanges {
         }
     }
 
-    /// The inventory that the steps go by, on disk before the first of them. Refused if it is not the one
-    /// that the plan was made from.
+    /// Saves the edit in `first`, if there is one, and returns the inventory that the steps use. Refuses if
+    /// `now` is not the inventory from which the plan was made.
     pub fn begin(&self, locked: &Locked, plan: &Plan, now: Inventory) -> Result<Inventory, CommandError> {
         let refused = super::refused(&plan.command);
         let Some(first) = self.first.as_ref().filter(|first| first.is_changed) else {
@@ -46,8 +46,10 @@ impl InventoryChanges {
         Ok(first.inventory.clone())
     }
 
-    /// Writes the record after the steps, which went by `planned`. The lock keeps out other shells, but no
-    /// editor and no `git pull`: what those have written meanwhile stays.
+    /// Saves the changes after the last step. `planned` is the inventory that the steps used.
+    ///
+    /// The lock excludes other shells, but not an editor or `git pull`. Changes that these have made in the
+    /// meantime are preserved.
     pub fn end(&self, locked: &Locked, planned: &Inventory) -> Result<(), CommandError> {
         let (recorded, now) = (self.apply(planned), locked.load()?);
         if recorded.generation == planned.generation {
@@ -60,7 +62,7 @@ impl InventoryChanges {
         locked.save(&Inventory { generation, ..edit::keep_recorded(now, &recorded) })
     }
 
-    /// Applies the record: the next generation, or the same one if nothing differs.
+    /// Returns the inventory with the changes applied. Its generation advances only if something changed.
     pub fn apply(&self, inventory: &Inventory) -> Inventory {
         let founded =
             |inventory: Inventory, name: &ClusterName| edit::record_founded(&inventory, name).inventory;
@@ -74,7 +76,7 @@ impl InventoryChanges {
         let deployed = edit::record_deployed(&remaining, &self.deployed).inventory;
         let forgotten = edit::forget_deployed(&deployed, &self.forgotten).inventory;
         let after = self.founded.iter().fold(forgotten, founded);
-        // All edits together make one generation.
+        // All edits together advance the generation only once.
         let is_changed = after.generation != inventory.generation;
         Inventory { generation: inventory.generation.next_if(is_changed), ..after }
     }

@@ -1,4 +1,4 @@
-//! The last step of an operation: reports its result as one error.
+//! Reports the failures of an operation as a single error. This is the last stage of an operation.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,8 @@ use super::steps::{Report, StepError};
 use crate::error::{CommandError, Exit, codes};
 use crate::world::WorldError;
 
-/// Turns a report into one error.
+/// Returns `Ok` if all steps completed. Otherwise, returns an error with the failures, each host's progress
+/// and the command to resume.
 pub fn judge(plan: &Plan, report: &Report) -> Result<(), CommandError> {
     if report.is_complete(plan) {
         return Ok(());
@@ -62,7 +63,7 @@ fn failed(error: CommandError, step: &StepError, place: Option<String>) -> Comma
     }
 }
 
-/// Why the operation could not start; nothing was changed.
+/// Returns the exit status for an operation that completed no step.
 fn exit_of(report: &Report) -> Exit {
     match report.failures.first().map(|failure| &failure.error) {
         None | Some(StepError::Interrupted) => Exit::Interrupted,
@@ -74,7 +75,7 @@ fn exit_of(report: &Report) -> Exit {
     }
 }
 
-/// The state of each host in a few words.
+/// Summarises the progress of each host in one line.
 fn standing(plan: &Plan, report: &Report) -> String {
     if report.done.is_empty() {
         return "no steps completed".into();

@@ -1,5 +1,9 @@
-//! The steps that write and restore a backup. *Invariant:* memory stays bounded by one page or batch,
-//! whatever the size; a repetition ends in the same backup or the same records.
+//! Executes the steps that write and restore a backup. In this file, a "cut" is the consistent snapshot that
+//! the servers keep while a backup reads it.
+//!
+//! *Invariant:* only one page or batch of records is in memory at a time, regardless of the backup's size.
+//!
+//! *Invariant:* repeating a step results in the same backup or the same restored records.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -21,22 +25,23 @@ use crate::archive::{
 };
 use crate::world::ControlClient;
 
-/// For taking the cut: several attempts over elections.
+/// The timeout for taking the snapshot. It allows for several attempts across elections.
 const CUT_LIMIT: Duration = Duration::from_secs(90);
-/// For one page or batch, also over a slow line and on slow disks.
+/// The timeout for one page or batch. It allows for slow networks and slow disks.
 pub(super) const PAGE_LIMIT: Duration = Duration::from_secs(60);
 const STATUS_LIMIT: Duration = Duration::from_secs(5);
-/// Moments that a backup begins with; servers that restart lose the one they keep.
+/// The most snapshots that one backup tries. A server loses its snapshot when it restarts.
 const CUTS_MAX: u32 = 3;
-/// Attempts at one batch or endpoint before the step fails.
+/// The most attempts to store one batch before the step fails.
 const ATTEMPTS_MAX: u32 = 20;
-/// Counts of a namespace that are to be what the backup has.
+/// The most times that a restored namespace is counted before a mismatch with the backup fails the step.
 const COUNTS_MAX: u32 = 60;
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(500);
 const BATCH_RECORDS_MAX: usize = 500;
-/// A batch ends with the record that reaches this.
+/// A batch is sent as soon as its records reach this size in bytes.
 const BATCH_BYTES: usize = 2 * 1024 * 1024;
-/// Bits of a cut's number that the servers add to.
+/// The number of random bits in a requested snapshot id. The rest of the 64-bit range is left for the
+/// servers, which add to the id.
 const CUT_BITS: u32 = 56;
 
 impl From<ArchiveError> for StepError {
@@ -50,24 +55,24 @@ impl From<ArchiveError> for StepError {
     }
 }
 
-/// What a backup is called.
+/// The parameters of a backup step, borrowed from `ClusterAction::BackUp`.
 pub struct BackUp<'a> {
     pub cluster: &'a ClusterName,
     pub name: &'a str,
     pub description: &'a str,
     pub directory: &'a str,
     pub operation: &'a str,
-    /// An empty list means that it is not encrypted.
+    /// The public keys of the recipients. If the list is empty, the backup is not encrypted.
     pub encrypt_to: &'a [String],
-    /// The backup beside it that it builds on.
+    /// For an incremental backup, the name of its parent in the same location.
     pub parent: Option<&'a str>,
-    /// A file: the key of the digests by which the next one recognises what is as it was.
+    /// The file with the key for the block digests, by which the next backup recognises unchanged data.
     pub blocks_key: Option<&'a str>,
 }
 
 enum Copied {
     Whole,
-    /// A server does not keep the moment any more.
+    /// A server no longer has the snapshot, so the backup must start over.
     MomentLost,
 }
 
@@ -107,7 +112,8 @@ impl Servers<'_> {
         )))
     }
 
-    /// Takes the moment. What was written before an earlier loss is gone already.
+    /// Takes a new snapshot and saves the initial progress. Any data from a lost snapshot has already been
+    /// discarded.
     async fn begin_backup(
         &self,
         backup: &BackUp<'_>,
@@ -203,7 +209,8 @@ impl Servers<'_> {
         }
     }
 
-    /// Servers forget an idle moment automatically; that nobody answers is no failure of the backup.
+    /// Releases the snapshot. A failure does not fail the backup, because servers drop an idle snapshot
+    /// automatically.
     async fn end_cut(&self, cut: u64) -> Result<(), StepError> {
         if let Err(error) = self.ask_any(&ControlRequest::EndCut { id: cut }, PAGE_LIMIT).await {
             (self.on_words)(&error.to_string());
@@ -211,8 +218,8 @@ impl Servers<'_> {
         Ok(())
     }
 
-    /// Reads the whole backup, then stores it record by record, then counts. What has changed in between is
-    /// refused piece by piece, before it is stored.
+    /// Verifies the selected data of the backup, stores its records, and checks the key counts. A piece of
+    /// the backup that has changed since the verification is refused before its records are stored.
     pub async fn restore(&self, from: &Restoration) -> Result<(), StepError> {
         let mut backup = Backup::open(&place(&from.directory)?)?;
         if backup.manifest.digest() != from.digest {
@@ -271,15 +278,15 @@ impl Servers<'_> {
         Ok(())
     }
 
-    /// The namespaces whose quota may evict any key, also during a restore.
+    /// Returns the namespaces whose quota may evict any key, even during a restore.
     async fn evicting_namespaces(&self) -> Result<Vec<Namespace>, StepError> {
         let RoleStatus::Server(server) = self.any_status().await?.role else { return Ok(Vec::new()) };
         let evicting = server.quotas.into_iter().filter(|status| status.quota.policy == Policy::Lru);
         Ok(evicting.map(|status| status.namespace).collect())
     }
 
-    /// Keys may have expired by now. A tablet that has just split counts anew, so a wrong number may become
-    /// right.
+    /// Checks that the namespace has between `least` and `most` keys. The range allows for expired keys. A
+    /// mismatch is retried, because a tablet that has just split is still recounting its keys.
     async fn check_count(&self, namespace: &Namespace, least: u64, most: u64) -> Result<(), StepError> {
         let request = ControlRequest::Data(DataRequest::Count { namespace: namespace.clone() });
         for attempt in 1.. {
@@ -306,7 +313,8 @@ impl Servers<'_> {
         if self.interrupt.is_requested() { Err(StepError::Interrupted) } else { Ok(()) }
     }
 
-    /// A server that answers, and the answer. An error reply is an answer, too.
+    /// Returns the reply of the first server that answers. An error reply fails the request without trying
+    /// another server.
     async fn ask_any(&self, request: &ControlRequest, limit: Duration) -> Result<ControlReply, StepError> {
         let mut last = "none of its servers is reachable".to_owned();
         for endpoint in self.endpoints {
@@ -326,7 +334,7 @@ impl Servers<'_> {
         }
     }
 
-    /// The endpoint of each server that answers.
+    /// Returns the endpoint of each server that answers, by node id.
     async fn keepers(&self) -> BTreeMap<NodeId, &Endpoint> {
         let each = self.endpoints.iter().map(|endpoint| async move {
             match self.ask(endpoint, &ControlRequest::STATUS, STATUS_LIMIT).await {
@@ -341,12 +349,13 @@ impl Servers<'_> {
     }
 }
 
-/// A later part of a list would be appended twice. Its restore has to begin again, which replaces the list.
+/// Returns whether the batch can safely be sent twice. A batch that starts in the middle of a list would
+/// append its items twice. The restore must then start over, which replaces the list.
 fn is_repeatable(batch: &[ExportedRecord]) -> bool {
     !matches!(batch, [ExportedRecord { continues: true, content: ExportedContent::List(_), .. }, ..])
 }
 
-/// Records on their way into the cluster.
+/// Sends the batches of a restore to the cluster and tracks the progress.
 struct Restored<'s, 'a> {
     steps: &'s Servers<'a>,
     client: Option<ControlClient>,
@@ -355,7 +364,8 @@ struct Restored<'s, 'a> {
 }
 
 impl Restored<'_, '_> {
-    /// A batch whose endpoint fails is stored again at the next one: the records are the same.
+    /// Stores one batch. If an endpoint fails and the batch is repeatable, it is retried at the next
+    /// endpoint.
     async fn store(&mut self, namespace: &Namespace, records: Vec<ExportedRecord>) -> Result<(), StepError> {
         let count = records.len() as u64;
         if count == 0 {
@@ -380,7 +390,8 @@ impl Restored<'_, '_> {
         Err(StepError::Refused(format!("records cannot be stored: {last}")))
     }
 
-    /// `None` if they are stored, else why a repetition may help.
+    /// Makes one attempt. Returns `None` if the records were stored, or the message of an error that is worth
+    /// retrying.
     async fn try_store(
         &mut self,
         attempt: u32,
@@ -409,7 +420,7 @@ impl Restored<'_, '_> {
     }
 }
 
-/// As a plan has it.
+/// Parses a backup's location from the text in a plan.
 pub(super) fn place(text: &str) -> Result<Place, StepError> {
     Place::parse(text).map_err(StepError::Illegal)
 }

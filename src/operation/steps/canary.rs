@@ -1,6 +1,7 @@
-//! The canary of a rolling change: a key of every tablet is written through the server that has just changed,
-//! read back and removed. Keys are in a namespace of their own and expire, so that a shell that is killed
-//! leaves nothing.
+//! Executes the canary check of a rolling change. It writes a key into every tablet through the server that
+//! has just changed, reads the key back and deletes it.
+//!
+//! The keys have their own namespace and expire, so a shell that is killed leaves nothing behind.
 
 use std::time::Duration;
 
@@ -13,25 +14,27 @@ use dkc_inventory::plan::Endpoint;
 use super::StepError;
 use super::servers::Servers;
 
-/// The namespace of canaries; nothing else belongs there.
+/// The namespace that is reserved for canary keys.
 const NAMESPACE: &str = "dkc-canary";
-/// Time for leaders to settle after a node has changed; a cluster without trouble needs one attempt.
+/// How long the canary is retried, so that leaders can settle after a node has changed. A healthy cluster
+/// needs only one attempt.
 const CANARY_LIMIT: Duration = Duration::from_secs(30);
-/// Longer than the default `request_deadline_ms`, so that the server's own answer arrives.
+/// The timeout for one reply. It exceeds the default `request_deadline_ms`, so that the server's own error
+/// arrives first.
 const ANSWER_LIMIT: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(300);
 const EXPIRY_MS: u64 = 60_000;
-/// Of a ring with more tablets, so many in equal distances are tried.
+/// The most tablets to test. In a larger ring, evenly spaced tablets are tested.
 const KEYS_MAX: usize = 64;
-/// Keys that are tried to find one for each tablet: far more than chance needs.
+/// The most key names to hash while searching for one key per tablet. Far fewer are normally needed.
 const CANDIDATES_MAX: usize = 65_536;
 
-/// Whether a reply is the right one, given the value that was written.
+/// A function that checks a reply, given the value that was written.
 type IsGood = fn(&Reply, &str) -> bool;
 
 impl Servers<'_> {
-    /// Tries until the cluster takes the writes or the limit has passed. It never asks another server than
-    /// the first: that one has changed, and it must be of use.
+    /// Retries the canary until it succeeds or [`CANARY_LIMIT`] has passed. It uses only the first endpoint,
+    /// because that is the changed server, which has to prove that it works.
     pub async fn canary(&self) -> Result<(), StepError> {
         let Some(endpoint) = self.endpoints.first() else { return Ok(()) };
         let deadline = tokio::time::Instant::now() + CANARY_LIMIT;
@@ -94,7 +97,7 @@ impl Servers<'_> {
     }
 }
 
-/// A key of each tablet, or of `KEYS_MAX` of them.
+/// Returns one key for each tablet, or for at most [`KEYS_MAX`] evenly spaced tablets.
 fn keys(ring: &RingMap, namespace: &Namespace, operation: &str) -> Vec<Key> {
     let every = ring.tablets.len().div_ceil(KEYS_MAX).max(1);
     let mut wanted: Vec<_> = ring.tablets.iter().step_by(every).collect();
@@ -128,7 +131,7 @@ mod tests {
     use dkc_inventory::model::{Host, Inventory};
     use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
-    /// What a canary says of a server that answers data requests so.
+    /// Asserts the result of a canary against a mock server that replies to data requests with `answer`.
     async fn check(answer: fn(&Command) -> ControlReply, want: Result<(), &str>) {
         let dir = tempfile::tempdir().unwrap();
         let socket = dir.path().join(layout::CONTROL_SOCKET);

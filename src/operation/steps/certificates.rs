@@ -1,6 +1,8 @@
-//! Steps for certificates: an authority next to the inventory, and the files of a node in `tls/`.
-//! *Invariant:* each file of a node is replaced as a whole, and a daemon that reads them at any moment finds
-//! a consistent set.
+//! Executes the certificate steps. They manage the authority next to the inventory and the files in a node's
+//! `tls/` directory.
+//!
+//! *Invariant:* each file of a node is replaced atomically, and a daemon that reads the files at any time
+//! finds a consistent set.
 
 use std::path::Path;
 
@@ -17,12 +19,14 @@ use crate::world::files::Replaces;
 
 const PUBLIC_MODE: u32 = 0o644;
 const PRIVATE_MODE: u32 = 0o600;
-/// What a join leaves until the machine is a slave: key and chain, and the trust anchors.
+/// The file in which `join` keeps the slave's key and certificate chain until the slave is installed.
 pub const STAGED_NODE: &str = "node.pem";
+/// The file in which `join` keeps the trust anchors until the slave is installed.
 pub const STAGED_ANCHORS: &str = "ca.pem";
 
 impl HostStep<'_> {
-    /// On this machine. A cluster founded since the plan was made keeps the authority that it trusts.
+    /// Creates the cluster's authority on this machine. If the cluster has been bootstrapped since the plan
+    /// was made, it keeps the authority that it already trusts.
     pub(super) fn make_authority(
         &self,
         name: &ClusterName,
@@ -38,7 +42,7 @@ impl HostStep<'_> {
         Ok(())
     }
 
-    /// On this machine. Idempotent.
+    /// Carries out one stage of an authority rotation on this machine. Each stage is idempotent.
     pub(super) fn rotate_authority(&self, name: &ClusterName, step: AuthorityStep) -> Result<(), StepError> {
         let id = self.cluster_id(name)?;
         Ok(match step {
@@ -76,7 +80,7 @@ impl HostStep<'_> {
         self.write_in(dir, layout::TLS_CERT_SHOWN, &shown(&files.node_pem), PUBLIC_MODE).await
     }
 
-    /// Of a join: the files lie on this machine.
+    /// Copies the files that `join` stored in the local directory `staged` into the node's directory.
     pub(super) async fn bring(&self, dir: &str, staged: &Path) -> Result<(), StepError> {
         let read = |name: &str| {
             let path = staged.join(name);

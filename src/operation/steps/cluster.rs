@@ -1,6 +1,9 @@
-//! Steps on the cluster as a whole, sent to any server that answers. *Invariants:* requests are idempotent,
-//! so a request whose endpoint fails is retried at the next one; refusals of the ring are reported verbatim.
-//! It never decides which members join or leave.
+//! Executes cluster actions by sending requests to any server that answers. It never decides which members
+//! join or leave.
+//!
+//! *Invariant:* requests are idempotent, so a request whose endpoint fails is retried at the next endpoint.
+//!
+//! *Invariant:* the meta group's refusals are reported verbatim.
 
 use std::time::Duration;
 
@@ -16,14 +19,15 @@ use super::backup::BackUp;
 use super::salvage::Salvage;
 use super::servers::Servers;
 
-/// Limit of one change over all retries: longer than several elections and a host that times out.
+/// The timeout for one change, including all retries. It allows for several elections and a host that times
+/// out.
 const CHANGE_LIMIT: Duration = Duration::from_secs(60);
-/// Timeout of one reply. A change waits up to 10 s for a leader of the meta group.
+/// The timeout for the reply to one change. A server waits up to 10 s for the meta group to have a leader.
 const CHANGE_ANSWER_LIMIT: Duration = Duration::from_secs(15);
 pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(5);
-/// A merge without progress for this long is stuck: it waits for a member that is down.
+/// A merge or split that makes no progress for this long counts as stuck, usually on a member that is down.
 const MERGE_STILL_LIMIT: Duration = Duration::from_secs(300);
-/// Time for leaders to settle and followers to catch up after the last move.
+/// How long a health check waits for leaders to settle and followers to catch up.
 const HEALTHY_LIMIT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(400);
 const ENDPOINT_PAUSE: Duration = Duration::from_millis(500);
@@ -42,7 +46,8 @@ impl Servers<'_> {
         match action {
             ClusterAction::BeginOperation { id, holder, what, .. } => {
                 let (id, holder, what) = (*id, holder.clone(), what.clone());
-                // No operator may see the lock and a holder that was never heard.
+                // Send the first heartbeat before locking, so that other operators never see a lock without
+                // one.
                 self.hold(id).await;
                 match self.change(&ControlRequest::BeginOperation { id, holder, what }).await {
                     Err(StepError::Illegal(why)) => Err(StepError::Held(why)),
@@ -61,8 +66,7 @@ impl Servers<'_> {
                 let (uuid, id, by) = (*uuid, *id, by.clone());
                 self.change(&ControlRequest::RevokeSlave { uuid, id, by }).await
             }
-            // Servers keep both in one list: what a certificate comes of is as good a name as who it belongs
-            // to.
+            // Servers keep revoked access ids and revoked identities in one list, so the request is the same.
             ClusterAction::TakeBack { access, slave, by, .. } => {
                 let (uuid, id, by) = (*access, *slave, by.clone());
                 self.change(&ControlRequest::RevokeSlave { uuid, id, by }).await
@@ -157,7 +161,7 @@ impl Servers<'_> {
         }
     }
 
-    /// Queries all endpoints concurrently; omits those that do not answer.
+    /// Queries all endpoints concurrently, and omits the ones that do not answer.
     pub(super) async fn look(&self) -> Answers {
         let each = self.endpoints.iter().map(|endpoint| async move {
             let status =
@@ -173,7 +177,7 @@ impl Servers<'_> {
         Answers(futures::future::join_all(each).await.into_iter().flatten().collect())
     }
 
-    /// The cluster completes splits automatically; this only watches.
+    /// Waits until the new tablets are in the ring map. The cluster completes splits automatically.
     async fn wait_split(&self, tablets: &[TabletId]) -> Result<(), StepError> {
         let mut still = StallDetector::new(MERGE_STILL_LIMIT);
         loop {
@@ -282,7 +286,8 @@ impl Servers<'_> {
         }
     }
 
-    /// The merge continues without us, so the first Ctrl-C is enough.
+    /// Sleeps until the next poll. The first Ctrl-C ends the wait, because the cluster continues its work
+    /// without the shell.
     async fn pause(&self) -> Result<(), StepError> {
         tokio::select! {
             () = self.interrupt.pressed(1) => Err(StepError::Interrupted),
@@ -291,7 +296,7 @@ impl Servers<'_> {
     }
 }
 
-/// Whether all members have joined and left as planned.
+/// Returns whether all members have joined and left as planned.
 fn is_at(view: &MetaView, come: &[NodeId], leave: &[NodeId]) -> bool {
     let has_come = |id: &NodeId| {
         let node = view.ring.node(*id);
@@ -301,7 +306,7 @@ fn is_at(view: &MetaView, come: &[NodeId], leave: &[NodeId]) -> bool {
     view.merge.is_none() && come.iter().all(has_come) && leave.iter().all(has_left)
 }
 
-/// The command that automerge will not issue by itself.
+/// Returns the MERGE or COMPMERGE command that is due, unless automerge will issue it.
 fn next_word(view: &MetaView) -> Option<MemberChange> {
     let is_automatic = view.is_automerge && !view.is_merge_suspended && !view.is_automerge_held;
     match &view.merge {
@@ -312,6 +317,7 @@ fn next_word(view: &MetaView) -> Option<MemberChange> {
     }
 }
 
+/// Returns the reason why the cluster is not healthy yet, or `None` if it is.
 fn lacks(facts: &RingFacts<'_>, failures: u32) -> Option<String> {
     if facts.view.merge.is_some() {
         return Some("a merge is running".into());

@@ -1,5 +1,7 @@
-//! The holder of the ring's lock: it says at every server that it lives, for as long as the plan is carried
-//! out, so that others know when it has ended; and whoever comes after it takes the lock over.
+//! Sends the heartbeats for the ring's lock, and takes over the lock of an abandoned operation.
+//!
+//! While a plan runs, the shell sends a heartbeat to every server. Other operators can therefore detect that
+//! the shell has exited.
 
 use std::time::Duration;
 
@@ -12,16 +14,16 @@ use super::servers::Servers;
 use super::{Execution, StepError};
 
 impl Servers<'_> {
-    /// Says at every server that the holder of this operation lives. One that does not answer, or is of an
-    /// earlier release, does not matter.
+    /// Sends one heartbeat for the operation to every server. Errors are ignored, because a server may be
+    /// down or run an earlier release.
     pub async fn hold(&self, id: OperationId) {
         let request = ControlRequest::HoldOperation { id };
         let told = self.endpoints.iter().map(|endpoint| self.ask(endpoint, &request, ANSWER_LIMIT));
         futures::future::join_all(told).await;
     }
 
-    /// Ends an operation whose holder has ended. Time has passed since the plan was made: who was heard since
-    /// keeps the lock.
+    /// Releases the lock of an abandoned operation. If its holder has sent a heartbeat since the plan was
+    /// made, the holder keeps the lock and the step fails.
     pub async fn take_over(&self, id: OperationId, holder: &str) -> Result<(), StepError> {
         let answers = self.look().await;
         let facts =
@@ -39,7 +41,8 @@ impl Servers<'_> {
 }
 
 impl Execution<'_> {
-    /// Never ends by itself.
+    /// Sends heartbeats for the plan's lock, if it has one. The future never completes, so the caller drops
+    /// it when the plan ends.
     pub(super) async fn hold_lock(&self) {
         let begins = self.plan.steps.iter().find_map(|step| match &step.action {
             dkc_inventory::plan::Action::Cluster {

@@ -1,5 +1,7 @@
-//! One step on one host: each action is a fixed script or a request to a daemon. *Invariant:* actions are
-//! idempotent, and nothing is written or removed without the right marker.
+//! Executes one step on one host. Each action is a fixed shell script or a request to a daemon.
+//!
+//! *Invariant:* actions are idempotent, and nothing is written to or removed from a directory that lacks the
+//! expected marker.
 
 use std::path::Path;
 use std::time::Duration;
@@ -21,23 +23,27 @@ use crate::world::files::{NewFile, Replaces, Upload};
 use crate::world::program::Program;
 use crate::world::{Host, Input, STEP_LIMIT, Script, WorldError};
 
-/// A node replays its log before it answers; after a power cut of a full cluster this takes longest.
+/// How long a node may take to become ready. It replays its log before it answers, which takes longest after
+/// a power cut of a full cluster.
 const READY_LIMIT: Duration = Duration::from_secs(120);
-/// What a node may wait for before its start, all together: two pauses of ten minutes, and five each for
-/// another service and a command.
+/// The total time allowed for a node's `before_start_*` waits: two pauses of ten minutes, five minutes for
+/// another service and five for a command.
 const BEFORE_START_LIMIT: Duration = Duration::from_secs(30 * 60);
-/// Founding waits until every tablet has a leader.
+/// The timeout for bootstrapping the ring, which waits until every tablet has a leader.
 const FOUND_LIMIT: Duration = Duration::from_secs(60);
 const PREPARE_LIMIT: Duration = Duration::from_secs(30);
 pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(5);
-/// For a node whose disk is full or failing; waiting rarely helps.
+/// How long to wait for a node that reports a full or failing disk. Waiting longer rarely helps.
 const TROUBLE_LIMIT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
-/// A starting node may look stopped this often before supervisor writes the pid; after that it has ended.
+/// After this many consecutive polls that find a starting node stopped, it counts as failed. It can look
+/// stopped until its supervisor has written the pid file.
 const STOPPED_SEEN_MAX: u32 = 8;
-/// The same with starts in between: where looking is slow, fewer looks fit into the pause before a restart.
+/// The same limit for all polls together, including across restarts. On a slow host, too few consecutive
+/// polls fit into the pause between the restarts of a crashing node.
 const STOPPED_SEEN_IN_ALL_MAX: u32 = 16;
 
+/// The reason why a step failed.
 #[derive(Debug, thiserror::Error)]
 pub enum StepError {
     #[error(transparent)]
@@ -56,10 +62,11 @@ pub enum StepError {
     OtherProgram { what: String, own: String, wanted: String },
     #[error("{0}")]
     Refused(String),
-    /// A node that did not start: its last log lines, and where the log is.
+    /// A node did not start or become ready. The error carries its last log lines and the log's location.
     #[error("{reason}")]
     NotReady { reason: String, log_tail: Vec<String>, log_place: String },
-    /// The ring refused: its state and which command comes next.
+    /// The step is not allowed in the current state. For a refusal of the meta group, the message gives the
+    /// ring's state and the next command.
     #[error("{0}")]
     Illegal(String),
     /// Another operation is changing the ring's members.
@@ -69,10 +76,10 @@ pub enum StepError {
     Interrupted,
 }
 
-/// Exit status of a script that found a foreign file or marker.
+/// The exit status of a script that found a foreign file or marker.
 const STATUS_NOT_OURS: i32 = 69;
 
-/// $1 root. The marker is written first, so a half-made root is marked too.
+/// Creates the root directory `$1`. The marker is written first, so that a partly created root has it too.
 const MAKE_ROOT: &str = with_root!(
     r#"set -eu
 umask 022
@@ -86,13 +93,13 @@ mkdir -p "$1/bin" "$1/receipts"
 sync"#
 );
 
-/// $1 root.
+/// Makes the root directory `$1` writable only by its owner.
 const CLOSE_ROOT: &str = r#"set -eu
 [ -e "$1/.dkc-root" ] || { echo "it has no dkc marker" >&2; exit 69; }
 chmod go-w "$1"
 sync"#;
 
-/// $1 root, $2 path.
+/// Removes the leftover `$2` of an interrupted step below the root directory `$1`.
 const REMOVE_LEFTOVER: &str = with_root!(
     r#"set -eu
 [ -e "$1/.dkc-root" ] || { echo "it has no dkc marker" >&2; exit 69; }
@@ -101,7 +108,7 @@ rm -rf "$2" 2>/dev/null || as_root rm -rf "$2"
 rmdir "${2%/*}" 2>/dev/null || :"#
 );
 
-/// $1 user. Without a home and a shell; nobody can log in as this user.
+/// Creates the system user `$1`. It has no home directory and no shell, so it cannot log in.
 const MAKE_USER: &str = with_root!(
     r#"set -eu
 id -u "$1" >/dev/null 2>&1 ||
@@ -110,14 +117,16 @@ id -u "$1" >/dev/null 2>&1 ||
 sync"#
 );
 
-/// $1 directory, $2 uuid, $3 operation, $4 the system user that it belongs to or `-`. Created under another
-/// name and renamed: the directory appears with its marker or not at all, and belongs to its owner from the
-/// beginning. The login user's group may read it and use its control socket, but has no access to keys and
-/// data. An empty marker is ours too: a power cut left it, and no other program creates a file of that name.
+/// Creates the node directory `$1` for the UUID `$2`. `$3` is the operation id, and `$4` is the system user
+/// that owns the directory, or `-` for the login user.
 ///
-/// A shell that was killed leaves a script behind that goes on beside the one of `resume`. So each builds in
-/// a directory of its own, which is removed only under a third name: the other script can no longer rename it
-/// into place meanwhile.
+/// The directory is built under a temporary name and then renamed, so it appears with its marker and owner or
+/// not at all. The login user's group may read it and use its control socket, but cannot access keys or data.
+/// An empty marker is accepted and rewritten: a power cut left it, since no other program creates that file.
+///
+/// If the shell is killed, its script may keep running concurrently with the script of `resume`. Each script
+/// therefore builds in its own temporary directory. A stale temporary directory is renamed before it is
+/// removed, so that the other script cannot move it into place during the removal.
 const MAKE_NODE: &str = with_root!(
     r#"set -eu
 umask 077
@@ -155,7 +164,8 @@ mkdir -p "$1/tls" "$1/run" "$1/log"
 sync"#
 );
 
-/// $1 directory, $2 digest, $3 operation, $4 "remember" the program before, for a roll-back, or "forget" it.
+/// Links the node directory `$1` to the program with the digest `$2`. `$3` is the operation id. `$4` is
+/// `remember` to keep the previous program for a rollback, or `forget` to drop it.
 const LINK: &str = r#"set -eu
 target="../bin/$2/dkc"
 [ -x "$1/$target" ] || { echo "$1/$target is missing" >&2; exit 1; }
@@ -171,11 +181,15 @@ mv -f "$1/dkcd.part-$3" "$1/dkcd"
 [ "$4" = remember ] || rm -f "$1/dkcd.before"
 sync "$1" 2>/dev/null || sync"#;
 
-/// $1 directory, $2 digest. The program is asked where it will run, beside the one that runs.
+/// Checks the node directory `$1` with the program that has the digest `$2`. The check runs on the node's
+/// host while the current program keeps running.
 const CHECK_PROGRAM: &str = r#"exec "$1/../bin/$2/dkc" daemon check-directory --dir "$1""#;
 
-/// $1 root, $2 how many stay that no node uses. A node or a process that may not be looked into could use any
-/// of them. Those of a cluster's system user may be: it is there because this login may become root.
+/// Removes the unused programs below the root directory `$1`, except for the newest `$2`.
+///
+/// If a node directory or a dkc process cannot be inspected, it could be using any program, so nothing is
+/// removed. Processes of a cluster's system user are inspected as root. Such a user exists only if the login
+/// user can become root.
 const PRUNE: &str = with_root!(
     r#"set -eu
 for node in "$1"/*/; do
@@ -215,7 +229,7 @@ sync"#
 const INITIALISE: &str = r#"exec "$1/dkcd" init --dir "$1" --uuid "$2""#;
 const CHECK_CONFIGURATION: &str = r#"exec "$1/dkcd" check-config --dir "$1""#;
 
-/// $1 directory, $2 uuid: removes only a directory with this node's marker.
+/// Removes the node directory `$1`, provided that its marker has the UUID `$2`.
 const REMOVE_NODE: &str = with_root!(
     r#"set -eu
 [ -e "$1" ] || exit 0
@@ -228,7 +242,8 @@ $as_remover rm -rf "$1"
 sync"#
 );
 
-/// $1 directory, $2 uuid, $3 operation.
+/// Marks the node directory `$1` as removed, provided that its marker has the UUID `$2`. `$3` is the
+/// operation id.
 const MARK_REMOVED: &str = r#"set -eu
 [ -e "$1" ] || exit 0
 [ "$(head -n 1 "$1/.dkc-node" 2>/dev/null)" = "$2" ] || { echo "it has a different marker" >&2; exit 69; }
@@ -236,7 +251,7 @@ umask 022
 echo "removed from its cluster by $3; it can never return, and this directory is no longer needed" > "$1/REMOVED"
 sync"#;
 
-/// $1 root. Refused while it contains nodes.
+/// Removes the root directory `$1`. Refuses while it contains nodes.
 const REMOVE_ROOT: &str = r#"set -eu
 [ -e "$1" ] || exit 0
 [ -e "$1/.dkc-root" ] || { echo "it has no dkc marker" >&2; exit 69; }
@@ -247,8 +262,8 @@ rm -rf "$1/bin" "$1/receipts"
 rm -f "$1/.dkc-root"
 rmdir "$1" 2>/dev/null || true"#;
 
-/// $1 root, $2 name, $3 text. Keeps the newest 300 receipts. If the disk is full the receipt is skipped; the
-/// step counts as done all the same.
+/// Writes the receipt named `$2` with the text `$3` below the root directory `$1`, and keeps the newest 300
+/// receipts. If the disk is full, the receipt is skipped and the step still counts as done.
 const RECEIPT: &str = r#"set -eu
 [ -e "$1/.dkc-root" ] || exit 0
 umask 022
@@ -256,16 +271,17 @@ umask 022
 { echo "$3" > "$1/receipts/$2" && { sync "$1/receipts/$2" "$1/receipts" || sync; }; } 2>/dev/null || true
 ls -t "$1/receipts" | tail -n +301 | while read -r old; do rm -f "$1/receipts/$old"; done"#;
 
-/// A step and its context.
+/// A host action with the context that its execution needs.
 pub struct HostStep<'a> {
     pub host: &'a Host,
     pub step: &'a Step,
-    /// What the step does.
+    /// The host action of `step`.
     pub action: &'a HostAction,
     pub plan: &'a Plan,
     pub inventory: &'a Inventory,
     pub authority_dir: &'a Path,
     pub interrupt: &'a Interrupt,
+    /// Reports progress text to the operator.
     pub on_words: &'a (dyn Fn(&str) + Send + Sync),
 }
 
@@ -361,13 +377,13 @@ impl HostStep<'_> {
         Ok(())
     }
 
-    /// Runs a script about a node's directory, its first argument, as the directory's owner. It refuses to
-    /// touch foreign files.
+    /// Runs a script on a node's directory, which is its first argument, as the directory's owner. If the
+    /// script finds foreign files, the result is [`StepError::NotOurs`].
     async fn in_node(&self, what: &'static str, text: &str, arguments: &[&str]) -> Result<(), StepError> {
         self.as_owner_of(arguments[0], what, text, arguments).await
     }
 
-    /// The same for a host's root directory, and for what lies in it.
+    /// Runs a script like [`Self::in_node`], but as the owner of the host's root directory.
     async fn in_root(&self, what: &'static str, text: &str, arguments: &[&str]) -> Result<(), StepError> {
         self.as_owner_of(self.action.root(), what, text, arguments).await
     }
@@ -427,7 +443,8 @@ impl HostStep<'_> {
     async fn start(&self, dir: &str, manager: ServiceManager) -> Result<(), StepError> {
         match service::start(self.host, manager, dir).await {
             Ok(()) if self.is_waited_for() => Ok(()),
-            // Without a quorum it does not become ready; that it answers shows that it runs.
+            // No later step waits for this node, for example because it has no quorum. Wait only until it
+            // answers, which shows that it runs.
             Ok(()) => self.wait_until(dir, &|_| None).await,
             Err(WorldError::Failed { status, stderr, .. }) if status != service::STATUS_FOR_NOW => {
                 let (log_tail, log_place) = service::log(self.host, manager, dir, service::LAST_LINES).await;
@@ -439,7 +456,7 @@ impl HostStep<'_> {
         }
     }
 
-    /// Whether another step of the plan shows that the node has started.
+    /// Returns whether another step of the plan waits for this node.
     fn is_waited_for(&self) -> bool {
         let mut steps = self.plan.steps.iter().filter(|step| step.node == self.step.node);
         steps.any(|step| {
@@ -450,8 +467,8 @@ impl HostStep<'_> {
         })
     }
 
-    /// Polls until the daemon is ready; stops early if the process has ended. What precedes its start does
-    /// not count.
+    /// Polls the daemon until `lacks` returns `None` for its status. Fails early if the process has exited or
+    /// keeps reporting a disk problem. Time spent in `before_start_*` waits extends the timeout.
     async fn wait_until(
         &self,
         dir: &str,
@@ -515,8 +532,9 @@ impl HostStep<'_> {
         accepted(control.ask(&ControlRequest::Found, FOUND_LIMIT).await?)
     }
 
-    /// Has the daemon read its files again. One that does not run reads them when it starts; one that runs
-    /// and does not answer goes on with the old ones.
+    /// Sends a reload request to the daemon. It succeeds if the daemon is not running, because the files are
+    /// read at its next start. It fails if a running daemon does not answer, because that daemon keeps its
+    /// old settings.
     pub(super) async fn read_again(&self, dir: &str, request: &ControlRequest) -> Result<(), StepError> {
         let until = tokio::time::Instant::now() + ANSWER_LIMIT;
         loop {
@@ -528,11 +546,11 @@ impl HostStep<'_> {
                 Ok(reply) => return accepted(reply),
                 Err(error) => error,
             };
-            // What it waits for before its start precedes the reading, too.
+            // A daemon that is still in its `before_start_*` waits reads the files afterwards.
             if service::state(self.host, dir).await? != service::NodeState::Running {
                 return Ok(());
             }
-            // It may have started a moment ago.
+            // Retry for a while, because the daemon may have only just started.
             if tokio::time::Instant::now() >= until {
                 return Err(error.into());
             }
@@ -540,8 +558,8 @@ impl HostStep<'_> {
         }
     }
 
-    /// A daemon that does not run, or hangs, has no leadership to transfer: the others have elected leaders.
-    /// What stops it comes next.
+    /// Asks the daemon to transfer its leaderships before the next step stops it. It succeeds if the daemon
+    /// is down or hangs, because the other servers have then already elected new leaders.
     async fn prepare_stop(&self, dir: &str) -> Result<(), StepError> {
         let Ok(mut control) = self.host.control(dir).await else { return Ok(()) };
         match control.ask(&ControlRequest::PrepareStop, PREPARE_LIMIT).await {
@@ -563,7 +581,7 @@ fn has_trouble(status: &NodeStatus) -> bool {
     matches!(&status.role, RoleStatus::Server(server) if server.trouble.is_some())
 }
 
-/// Why a node that answers is not ready yet.
+/// Returns the reason why a node that answers is not ready yet, or `None` if it is ready.
 fn not_ready(status: &NodeStatus) -> Option<String> {
     match &status.role {
         RoleStatus::Server(server) => match &server.trouble {
@@ -576,7 +594,7 @@ fn not_ready(status: &NodeStatus) -> Option<String> {
     }
 }
 
-/// Why a new server is not in the ring yet, by its own view.
+/// Returns the reason why a new server does not see itself in the ring yet, or `None` if it does.
 fn not_joined(status: &NodeStatus, node_id: NodeId) -> Option<String> {
     let RoleStatus::Server(server) = &status.role else { return Some("it is not a server".into()) };
     let is_member = server.members.iter().any(|member| member.node.node_id == node_id);
@@ -597,7 +615,7 @@ mod tests {
 
     use super::MAKE_NODE;
 
-    /// As when a shell was killed and `resume` begins the step again, while the first script still runs.
+    /// Simulates `resume` repeating the step while the script of a killed shell is still running.
     #[test]
     fn scripts_that_make_one_directory_at_once_make_it_whole_and_leave_nothing_else() {
         let root = tempfile::tempdir().unwrap();

@@ -1,6 +1,13 @@
-//! Carries out a plan: phases are barriers, hosts run concurrently, steps of one host in order. *Invariants:*
-//! the journal is on disk before the first step and after every step; after the first failure no host begins
-//! another step; every step is idempotent. It never decides which steps there are.
+//! Executes the steps of a plan. It never decides which steps there are.
+//!
+//! A phase starts when the previous one is complete on all hosts. Within a phase, hosts run concurrently, and
+//! each host runs its steps in order.
+//!
+//! # Invariants
+//!
+//! - The journal is synced to disk before the first step and after every step.
+//! - After the first failure, no host begins another step.
+//! - Every step is idempotent.
 
 mod backup;
 mod canary;
@@ -32,7 +39,7 @@ use crate::interrupt::Interrupt;
 use crate::ui::Progress;
 use crate::world::World;
 
-/// Hosts that run steps concurrently.
+/// The most hosts that run steps concurrently.
 const WIDTH: usize = 16;
 
 /// The context for carrying out a plan.
@@ -42,14 +49,14 @@ pub struct Execution<'a> {
     pub world: &'a World,
     pub progress: &'a dyn Progress,
     pub interrupt: &'a Interrupt,
-    /// Directory of the certificate authorities.
+    /// The directory of the certificate authorities.
     pub authority_dir: &'a Path,
 }
 
-/// The result.
+/// The outcome of executing a plan.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// Completed steps, including those of earlier attempts.
+    /// The numbers of the completed steps, including steps completed in earlier attempts.
     pub done: BTreeSet<u32>,
     pub failures: Vec<Failure>,
     pub was_interrupted: bool,
@@ -68,7 +75,7 @@ impl Report {
 }
 
 impl Execution<'_> {
-    /// Runs the steps that the journal does not record as done, and records each.
+    /// Runs the steps that are not in `done`, and records each result in the journal.
     pub async fn run(&self, journal: Journal, done: BTreeSet<u32>) -> Report {
         let state = State {
             plan_digest: self.plan.digest(),
@@ -177,7 +184,7 @@ impl Execution<'_> {
         }
     }
 
-    /// One line per host: done, failed, or not started.
+    /// Reports each host's final progress line: done, failed or stopped early.
     fn end_hosts(&self, report: &Report) {
         for host in self.hosts() {
             let all = self.steps_on(host).count();
@@ -193,12 +200,13 @@ impl Execution<'_> {
     }
 }
 
+/// The state that the concurrently running hosts share.
 struct State {
-    /// For receipts; it takes as long as the plan is.
+    /// The plan's digest for the receipts. It is computed once, because its cost grows with the plan.
     plan_digest: String,
     journal: Journal,
     report: Mutex<Report>,
-    /// A step failed: no host starts another one.
+    /// Set when a step has failed, so that no host starts another one.
     stop: AtomicBool,
 }
 
@@ -284,7 +292,8 @@ mod tests {
             }
         }
 
-        /// Carries the actions out on this machine: the steps that are done and what each failure says.
+        /// Runs the actions on this machine, and asserts the number of completed steps and the failure
+        /// messages.
         async fn check(&self, actions: Vec<HostAction>, want: (usize, &[&str])) {
             let plan = self.plan(actions);
             let local = Host { local: true, ..Host::with_defaults() };
@@ -395,7 +404,7 @@ mod tests {
         };
         let want = |names: &[&str]| names.iter().map(|name| name.to_string()).collect::<BTreeSet<_>>();
         assert_eq!(left(), want(&["young", "younger", "linked", "before"]));
-        // What is taken back remembers nothing.
+        // A rollback forgets the previous program.
         let back = HostAction::ReturnProgram { dir: here.node.clone(), digest: "before".into() };
         here.check(vec![back, prune()], (2, &[])).await;
         assert_eq!(

@@ -1,5 +1,7 @@
-//! The steps of a recovery: the backup of what stopped servers have, and its restore. *Invariant:* what is
-//! read is what the plan was made of: a log that ends elsewhere by now stops it.
+//! Executes the steps of a recovery: backing up the data of stopped servers, and restoring that backup.
+//!
+//! *Invariant:* the step reads the same data from which the plan was made. It fails if a replica's log now
+//! ends at another position.
 
 use dkc_core::control::{ControlReply, ControlRequest, CutPart};
 use dkc_core::ids::{ClusterId, ClusterName, RingVersion};
@@ -13,7 +15,7 @@ use super::servers::Servers;
 use crate::archive::{Backup, Form, Manifest, Progress, Selection, TabletWriter, Unfinished};
 use crate::world::salvage::Salvager;
 
-/// What the backup of a recovery is called, and what it is made of.
+/// The parameters of a salvage step, borrowed from `ClusterAction::Salvage`.
 pub struct Salvage<'a> {
     pub cluster: &'a ClusterName,
     pub cluster_id: ClusterId,
@@ -26,7 +28,8 @@ pub struct Salvage<'a> {
 }
 
 impl Servers<'_> {
-    /// Goes on with the tablets that are left.
+    /// Writes the data of the stopped servers into a backup. After an interruption, it continues with the
+    /// remaining tablets.
     pub async fn salvage(&self, salvage: Salvage<'_>) -> Result<(), StepError> {
         if let Some(unfinished) = Unfinished::open(&place(salvage.directory)?, salvage.operation)? {
             let mut progress = match unfinished.progress()? {
@@ -88,7 +91,7 @@ impl Servers<'_> {
             )));
         }
         let cluster = progress.manifest.cluster.clone();
-        // Its cluster is gone: no backup will build on this one.
+        // The old cluster is gone, so no incremental backup will use this one as its parent.
         let form = Form { cluster: &cluster, recipients: &[], key: None, parent: None };
         let mut copy = TabletWriter::begin(unfinished.store(), part.tablet, form)?;
         let (mut cursor, mut records) = (None, progress.manifest.records());
@@ -119,7 +122,7 @@ impl Servers<'_> {
         Ok(unfinished.save(progress)?)
     }
 
-    /// Only what this operation has written.
+    /// Restores the salvaged backup. Refuses a backup that another operation wrote.
     pub async fn restore_salvaged(&self, directory: &str, operation: &str) -> Result<(), StepError> {
         let backup = Backup::open(&place(directory)?)?;
         if backup.manifest.operation != operation {
@@ -131,7 +134,8 @@ impl Servers<'_> {
     }
 }
 
-/// The tablets are of different moments: the backup has the time of the newest.
+/// Returns the initial progress of a salvage. The tablets were last written at different times, and the
+/// manifest records the latest.
 fn begin(salvage: &Salvage<'_>, servers: usize, inventory: &Inventory) -> Progress {
     let parts = salvage.sources.iter().map(|source| &source.part);
     let manifest = Manifest {

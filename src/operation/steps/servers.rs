@@ -1,4 +1,4 @@
-//! The servers of a cluster as a step reaches them: the endpoints of the plan, asked one at a time.
+//! Connects a cluster step to the control sockets of the servers that the plan lists as its endpoints.
 
 use std::time::Duration;
 
@@ -9,13 +9,15 @@ use dkc_inventory::plan::Endpoint;
 use crate::interrupt::Interrupt;
 use crate::world::{ControlClient, World, WorldError};
 
+/// The servers of a cluster action, with the context that its execution needs.
 pub struct Servers<'a> {
-    /// The plan's id.
+    /// The plan's operation id.
     pub operation: &'a str,
     pub endpoints: &'a [Endpoint],
     pub inventory: &'a Inventory,
     pub world: &'a World,
     pub interrupt: &'a Interrupt,
+    /// Reports progress text to the operator.
     pub on_words: &'a (dyn Fn(&str) + Send + Sync),
 }
 

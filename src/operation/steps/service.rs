@@ -1,6 +1,10 @@
-//! Service managers: systemd (of the system or of the user) or dkcd's own supervisor, behind the same five
-//! operations. *Invariants:* a node that was started returns after a reboot if the host has systemd or cron;
-//! a stopped one does not. What was asked of a manager counts as done when it is seen, since `sudo` may
+//! Installs, starts, stops, removes and inspects a node's service. The service manager is the system's
+//! systemd, the user's systemd, or dkcd's own supervisor.
+//!
+//! *Invariant:* a started node starts again after a reboot if the host has systemd or cron. A stopped node
+//! does not.
+//!
+//! *Invariant:* a request to a manager counts as done only when its effect is observed, because `sudo` may
 //! refuse any part of it.
 
 use std::time::Duration;
@@ -12,14 +16,16 @@ use crate::world::digest::digest_of;
 use crate::world::files::with_digest;
 use crate::world::{Host, Input, STEP_LIMIT, Script, WorldError};
 
-/// A graceful stop transfers leaderships first; the unit's own limit is 60 s.
+/// The timeout for stopping a node. A graceful stop transfers leaderships first, and the unit's own limit is
+/// 60 s.
 const STOP_LIMIT: Duration = Duration::from_secs(90);
-/// Exit status of START and STOP if they did it for now, but not for the time after a reboot.
+/// The exit status of [`START`] and [`STOP`] if they succeeded but the effect will not survive a reboot.
 pub const STATUS_FOR_NOW: i32 = 68;
-/// Log lines shown after a failure.
+/// The number of log lines shown after a failure.
 pub const LAST_LINES: u32 = 12;
 
-/// `manage` calls the right systemd. $1 is always the manager.
+/// Prepends shell helpers to a script, such as `manage`, which calls the right systemd instance. The first
+/// argument is always the manager. It is shifted away, so the script sees the caller's `$2` as `$1`.
 macro_rules! with_systemd {
     ($script:literal) => {
         concat!(
@@ -70,7 +76,8 @@ manager=$1; shift
     };
 }
 
-/// $2 unit, $3 operation, $4 digest of the text that comes in: that of a killed shell ends early.
+/// Installs a unit from standard input. Arguments: manager, unit name, operation id and the digest of the
+/// text. The digest detects input that was truncated because the shell was killed.
 const INSTALL: &str = concat!(
     with_digest!(""),
     with_systemd!(
@@ -92,8 +99,8 @@ sync"#
     )
 );
 
-/// $2 directory, $3 unit. A node that can be started, but not for the time after a reboot, is started and
-/// said to be so.
+/// Starts a node. Arguments: manager, node directory and unit name. If the node cannot be enabled for
+/// reboots, it is still started, and the script exits with [`STATUS_FOR_NOW`].
 const START: &str = with_systemd!(
     r#"refused=
 case $manager in
@@ -125,7 +132,7 @@ esac
 [ -z "$refused" ] || { echo "it was started, but will not be after a reboot: $refused" >&2; exit 68; }"#
 );
 
-/// $2 directory, $3 unit.
+/// Stops a node and disables its start after a reboot. Arguments: manager, node directory and unit name.
 const STOP: &str = with_systemd!(
     r#"refused=
 case $manager in
@@ -159,8 +166,8 @@ if [ "$manager" = system ]; then as_root rm -f "$file"; else rm -f "$file"; fi |
 manage daemon-reload"#
 );
 
-/// $1 directory, $2 unit: `running`, `waiting for …` before its start, or why not. Finds this node's service
-/// manager itself.
+/// Prints `running`, `waiting for …` while the node's start is delayed, or the reason why it is not running.
+/// Arguments: node directory and unit name. The script detects the service manager itself.
 const STATE: &str = concat!(
     include_str!("../../world/alive.sh"),
     r#"XDG_RUNTIME_DIR=${XDG_RUNTIME_DIR:-/run/user/$(id -u)}; export XDG_RUNTIME_DIR
@@ -189,8 +196,9 @@ case $state in
 esac"#
 );
 
-/// $1 directory, $2 unit, $3 lines: first where the log is, then its end. `journalctl --user` would
-/// look only into the journal of that user, which not every host keeps.
+/// Prints the location of a node's log, followed by its last lines. Arguments: node directory, unit name and
+/// line count. It avoids `journalctl --user`, which reads only the per-user journal that not every host
+/// keeps.
 const LOG: &str = crate::with_root!(
     r#"XDG_RUNTIME_DIR=${XDG_RUNTIME_DIR:-/run/user/$(id -u)}; export XDG_RUNTIME_DIR
 if [ -e "/etc/systemd/system/$2" ]; then
@@ -220,7 +228,7 @@ fn word(manager: ServiceManager) -> &'static str {
     }
 }
 
-/// The unit of the node in this directory: both carry the node's name.
+/// Returns the unit name for the node in `dir`. The directory and the unit both carry the node's name.
 fn unit_of(dir: &str) -> String {
     format!("dkcd@{}.service", dir.rsplit('/').next().unwrap_or(dir))
 }
@@ -253,7 +261,7 @@ pub async fn stop(host: &Host, manager: ServiceManager, dir: &str) -> Result<(),
     run(host, "stop", STOP, &[word(manager), dir, &unit_of(dir)], STOP_LIMIT).await
 }
 
-/// Stops the node and removes its service; its directory stays.
+/// Stops the node and removes its service. Its directory stays.
 pub async fn remove(host: &Host, manager: ServiceManager, dir: &str) -> Result<(), WorldError> {
     stop(host, manager, dir).await?;
     run(host, "remove service", REMOVE, &[word(manager), dir, &unit_of(dir)], STEP_LIMIT).await
@@ -262,7 +270,8 @@ pub async fn remove(host: &Host, manager: ServiceManager, dir: &str) -> Result<(
 #[derive(Debug, PartialEq, Eq)]
 pub enum NodeState {
     Running,
-    /// For what its parameters want before its start.
+    /// The node's start is delayed, by a `before_start_*` parameter or by systemd. The text says for what it
+    /// waits.
     Waiting(String),
     Stopped(String),
 }
@@ -279,8 +288,8 @@ pub async fn state(host: &Host, dir: &str) -> Result<NodeState, WorldError> {
     })
 }
 
-/// The last lines of a node's log and where the log is. An unreadable log is empty: it is only read after
-/// another failure.
+/// Returns the last lines of a node's log, and the log's location. An unreadable log gives no lines instead
+/// of an error, because it is read only after another failure.
 pub async fn log(host: &Host, manager: ServiceManager, dir: &str, lines: u32) -> (Vec<String>, String) {
     let (tail, place) = log_anywhere(host, dir, lines).await;
     match (manager, tail.is_empty()) {
