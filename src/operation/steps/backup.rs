@@ -15,7 +15,7 @@ use dkc_core::control::{
 use dkc_core::ids::{ClusterName, Namespace, NodeId, TabletId};
 use dkc_core::kv::Reply;
 use dkc_core::kv::quota::Policy;
-use dkc_inventory::plan::{Endpoint, Restoration};
+use dkc_inventory::plan::{ClusterAction, Endpoint, Restoration};
 
 use super::StepError;
 use super::servers::Servers;
@@ -55,7 +55,7 @@ impl From<ArchiveError> for StepError {
     }
 }
 
-/// The parameters of a backup step, borrowed from `ClusterAction::BackUp`.
+/// The parameters of a backup step.
 pub struct BackUp<'a> {
     pub cluster: &'a ClusterName,
     pub name: &'a str,
@@ -68,6 +68,27 @@ pub struct BackUp<'a> {
     pub parent: Option<&'a str>,
     /// The file with the key for the block digests, by which the next backup recognises unchanged data.
     pub blocks_key: Option<&'a str>,
+}
+
+impl<'a> BackUp<'a> {
+    /// Borrows the parameters of a [`ClusterAction::BackUp`]. Panics for any other action.
+    pub fn of(action: &'a ClusterAction) -> BackUp<'a> {
+        let ClusterAction::BackUp {
+            cluster,
+            name,
+            description,
+            directory,
+            operation,
+            encrypt_to,
+            parent,
+            blocks_key,
+        } = action
+        else {
+            unreachable!("the caller has matched a backup action");
+        };
+        let (parent, blocks_key) = (parent.as_deref(), blocks_key.as_deref());
+        BackUp { cluster, name, description, directory, operation, encrypt_to, parent, blocks_key }
+    }
 }
 
 enum Copied {

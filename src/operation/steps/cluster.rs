@@ -42,17 +42,11 @@ impl Answers {
 }
 
 impl Servers<'_> {
+    /// Dispatches the action to the request or method that implements it.
     pub async fn run(&self, action: &ClusterAction) -> Result<(), StepError> {
         match action {
             ClusterAction::BeginOperation { id, holder, what, .. } => {
-                let (id, holder, what) = (*id, holder.clone(), what.clone());
-                // Send the first heartbeat before locking, so that other operators never see a lock without
-                // one.
-                self.hold(id).await;
-                match self.change(&ControlRequest::BeginOperation { id, holder, what }).await {
-                    Err(StepError::Illegal(why)) => Err(StepError::Held(why)),
-                    result => result,
-                }
+                self.acquire_lock(*id, holder, what).await
             }
             ClusterAction::TakeOver { id, holder } => self.take_over(*id, holder).await,
             ClusterAction::EndOperation { id } => {
@@ -78,53 +72,9 @@ impl Servers<'_> {
                 self.change(&ControlRequest::RevokeToken { id: *id, by: by.clone() }).await
             }
             ClusterAction::WaitSplit { tablets } => self.wait_split(tablets).await,
-            ClusterAction::BackUp {
-                cluster,
-                name,
-                description,
-                directory,
-                operation,
-                encrypt_to,
-                parent,
-                blocks_key,
-            } => {
-                let (parent, blocks_key) = (parent.as_deref(), blocks_key.as_deref());
-                self.back_up(BackUp {
-                    cluster,
-                    name,
-                    description,
-                    directory,
-                    operation,
-                    encrypt_to,
-                    parent,
-                    blocks_key,
-                })
-                .await
-            }
+            ClusterAction::BackUp { .. } => self.back_up(BackUp::of(action)).await,
             ClusterAction::Restore(records) => self.restore(records).await,
-            ClusterAction::Salvage {
-                cluster,
-                cluster_id,
-                name,
-                description,
-                directory,
-                operation,
-                sources,
-                missing,
-            } => {
-                let cluster_id = *cluster_id;
-                self.salvage(Salvage {
-                    cluster,
-                    cluster_id,
-                    name,
-                    description,
-                    directory,
-                    operation,
-                    sources,
-                    missing,
-                })
-                .await
-            }
+            ClusterAction::Salvage { .. } => self.salvage(Salvage::of(action)).await,
             ClusterAction::RestoreSalvaged { directory, operation } => {
                 self.restore_salvaged(directory, operation).await
             }
@@ -132,6 +82,17 @@ impl Servers<'_> {
             ClusterAction::Merge { operation, come, leave } => self.merge(*operation, come, leave).await,
             ClusterAction::Canary => self.canary().await,
             ClusterAction::WaitHealthy { failures } => self.wait_healthy(*failures).await,
+        }
+    }
+
+    /// Acquires the ring's lock. A refusal is reported as [`StepError::Held`].
+    async fn acquire_lock(&self, id: OperationId, holder: &str, what: &str) -> Result<(), StepError> {
+        let (holder, what) = (holder.to_owned(), what.to_owned());
+        // Send the first heartbeat before locking, so that other operators never see a lock without one.
+        self.hold(id).await;
+        match self.change(&ControlRequest::BeginOperation { id, holder, what }).await {
+            Err(StepError::Illegal(why)) => Err(StepError::Held(why)),
+            result => result,
         }
     }
 

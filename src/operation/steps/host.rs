@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use dkc_core::config::layout;
 use dkc_core::control::{ControlReply, ControlRequest, NodeStatus, RoleStatus};
-use dkc_core::ids::{HostAddress, NodeId};
+use dkc_core::ids::{HostAddress, NodeId, NodeUuid};
 use dkc_inventory::model::Inventory;
 use dkc_inventory::observed::ServiceManager;
 use dkc_inventory::plan::{HostAction, Plan, Step};
@@ -286,6 +286,7 @@ pub struct HostStep<'a> {
 }
 
 impl HostStep<'_> {
+    /// Dispatches the action to the script or method that implements it.
     pub async fn run(&self) -> Result<(), StepError> {
         let operation = self.plan.operation.as_str();
         match self.action {
@@ -301,11 +302,7 @@ impl HostStep<'_> {
                 self.in_root("remove leftover", REMOVE_LEFTOVER, &[root, path]).await
             }
             HostAction::MakeUser { user, .. } => self.must("create user", MAKE_USER, &[user]).await,
-            HostAction::MakeNode { dir, uuid, owner } => {
-                let owner = owner.as_deref().unwrap_or("-");
-                let arguments = [dir.as_str(), &uuid.to_string(), operation, owner];
-                self.in_node("make directory", MAKE_NODE, &arguments).await
-            }
+            HostAction::MakeNode { dir, uuid, owner } => self.make_node(dir, *uuid, owner.as_deref()).await,
             HostAction::WriteFile { path, text, mode, replaces, .. } => {
                 let replaces = replaces.as_deref().map_or(Replaces::Nothing, Replaces::Digest);
                 Ok(self.write(path, text, *mode, replaces).await?)
@@ -322,12 +319,8 @@ impl HostStep<'_> {
                 self.issue(dir, *uuid, *is_server, namespaces, addresses).await
             }
             HostAction::BringCertificate { dir, staged } => self.bring(dir, Path::new(staged)).await,
-            HostAction::LinkProgram { dir, digest } => {
-                self.in_node("link program", LINK, &[dir, digest, operation, "remember"]).await
-            }
-            HostAction::ReturnProgram { dir, digest } => {
-                self.in_node("link program", LINK, &[dir, digest, operation, "forget"]).await
-            }
+            HostAction::LinkProgram { dir, digest } => self.link_program(dir, digest, "remember").await,
+            HostAction::ReturnProgram { dir, digest } => self.link_program(dir, digest, "forget").await,
             HostAction::CheckProgram { dir, digest } => {
                 self.in_node("check program", CHECK_PROGRAM, &[dir, digest]).await
             }
@@ -346,18 +339,12 @@ impl HostStep<'_> {
             HostAction::FoundCluster { dir } => self.found(dir).await,
             HostAction::PrepareStop { dir } => self.prepare_stop(dir).await,
             HostAction::StopNode { dir, manager } => Ok(service::stop(self.host, *manager, dir).await?),
-            HostAction::RemoveNode { dir, uuid, manager } => {
-                service::remove(self.host, *manager, dir).await?;
-                self.in_root("remove directory", REMOVE_NODE, &[dir, &uuid.to_string()]).await
-            }
+            HostAction::RemoveNode { dir, uuid, manager } => self.remove_node(dir, *uuid, *manager).await,
             HostAction::RemoveRoot { root } => self.in_root("remove directory", REMOVE_ROOT, &[root]).await,
             HostAction::WaitJoined { dir, node_id } => {
                 self.wait_until(dir, &|status| not_joined(status, *node_id)).await
             }
-            HostAction::MarkRemoved { dir, uuid } => {
-                let arguments = [dir.as_str(), &uuid.to_string(), operation];
-                self.in_node("mark directory", MARK_REMOVED, &arguments).await
-            }
+            HostAction::MarkRemoved { dir, uuid } => self.mark_removed(dir, *uuid).await,
         }
     }
 
@@ -404,6 +391,27 @@ impl HostStep<'_> {
             STATUS_NOT_OURS => Err(StepError::NotOurs { host, dir, reason }),
             status => Err(self.host.failed(what, status, &output.stderr).into()),
         }
+    }
+
+    async fn make_node(&self, dir: &str, uuid: NodeUuid, owner: Option<&str>) -> Result<(), StepError> {
+        let arguments = [dir, &uuid.to_string(), self.plan.operation.as_str(), owner.unwrap_or("-")];
+        self.in_node("make directory", MAKE_NODE, &arguments).await
+    }
+
+    /// Points the node at a program. `previous` is `remember` or `forget`, as described for [`LINK`].
+    async fn link_program(&self, dir: &str, digest: &str, previous: &str) -> Result<(), StepError> {
+        self.in_node("link program", LINK, &[dir, digest, self.plan.operation.as_str(), previous]).await
+    }
+
+    /// Stops the node, then removes its service and its directory.
+    async fn remove_node(&self, dir: &str, uuid: NodeUuid, manager: ServiceManager) -> Result<(), StepError> {
+        service::remove(self.host, manager, dir).await?;
+        self.in_root("remove directory", REMOVE_NODE, &[dir, &uuid.to_string()]).await
+    }
+
+    async fn mark_removed(&self, dir: &str, uuid: NodeUuid) -> Result<(), StepError> {
+        let arguments = [dir, &uuid.to_string(), self.plan.operation.as_str()];
+        self.in_node("mark directory", MARK_REMOVED, &arguments).await
     }
 
     async fn upload(&self, root: &str, digest: &str, from: Option<&str>) -> Result<(), StepError> {

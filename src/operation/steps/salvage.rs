@@ -7,7 +7,7 @@ use dkc_core::control::{ControlReply, ControlRequest, CutPart};
 use dkc_core::ids::{ClusterId, ClusterName, RingVersion};
 use dkc_core::salvage::SalvagePart;
 use dkc_inventory::model::Inventory;
-use dkc_inventory::plan::{Endpoint, SalvageSource};
+use dkc_inventory::plan::{ClusterAction, Endpoint, SalvageSource};
 
 use super::StepError;
 use super::backup::{PAGE_LIMIT, place, unexpected};
@@ -15,7 +15,7 @@ use super::servers::Servers;
 use crate::archive::{Backup, Form, Manifest, Progress, Selection, TabletWriter, Unfinished};
 use crate::world::salvage::Salvager;
 
-/// The parameters of a salvage step, borrowed from `ClusterAction::Salvage`.
+/// The parameters of a salvage step.
 pub struct Salvage<'a> {
     pub cluster: &'a ClusterName,
     pub cluster_id: ClusterId,
@@ -25,6 +25,27 @@ pub struct Salvage<'a> {
     pub operation: &'a str,
     pub sources: &'a [SalvageSource],
     pub missing: &'a [String],
+}
+
+impl<'a> Salvage<'a> {
+    /// Borrows the parameters of a [`ClusterAction::Salvage`]. Panics for any other action.
+    pub fn of(action: &'a ClusterAction) -> Salvage<'a> {
+        let ClusterAction::Salvage {
+            cluster,
+            cluster_id,
+            name,
+            description,
+            directory,
+            operation,
+            sources,
+            missing,
+        } = action
+        else {
+            unreachable!("the caller has matched a salvage action");
+        };
+        let cluster_id = *cluster_id;
+        Salvage { cluster, cluster_id, name, description, directory, operation, sources, missing }
+    }
 }
 
 impl Servers<'_> {
