@@ -345,7 +345,7 @@ pub enum ClusterAction {
         /// The number of server failures that the cluster must tolerate.
         failures: u32,
     },
-    /// Waits until members have joined and left; sends MERGE and COMPMERGE if automerge is off.
+    /// Waits until members have joined and left. Sends MERGE and COMPMERGE if automerge is off.
     Merge {
         /// The operation that holds the ring's lock.
         operation: OperationId,

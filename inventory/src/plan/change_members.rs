@@ -301,7 +301,7 @@ impl<'a> Membership<'a> {
                 self.ring_step(steps, Phase::Merge, ClusterAction::RequireTolerance { failures });
             }
             self.split_steps(steps);
-            // One merge moves each tablet once; merging members one by one would move some tablets twice.
+            // One merge moves each tablet once. Merging members one by one would move some tablets twice.
             let is_several = come.len() + leave.len() > 1;
             if is_several {
                 self.change(

@@ -270,8 +270,8 @@ pub async fn remove(host: &Host, manager: ServiceManager, dir: &str) -> Result<(
 #[derive(Debug, PartialEq, Eq)]
 pub enum NodeState {
     Running,
-    /// The node's start is delayed, by a `before_start_*` parameter or by systemd. The text says for what it
-    /// waits.
+    /// The node's start is delayed, by a `before_start_*` parameter or by systemd. The text names the
+    /// cause.
     Waiting(String),
     Stopped(String),
 }
