@@ -9,8 +9,8 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use dkc_core::ids::GroupId;
-use dkcd::log::{GroupLog, LogOptions, SharedLog};
+use dkc_base::ids::GroupId;
+use dkc_log::{GroupLog, LogOptions, SharedLog};
 
 const GROUPS: u16 = 64;
 const PAYLOAD_BYTES: usize = 108;

@@ -5,14 +5,15 @@
 //! *Invariant:* every wait has an end, and whoever stops the node meanwhile ends it at once, with the
 //! command.
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
+use std::{fs, io};
 
-use dkc_core::config::{Parameters, layout};
+use dkc_cluster::config::{Parameters, layout};
+use dkc_platform::durable_file;
+use dkc_platform::notify::notify;
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
@@ -20,9 +21,6 @@ use sd_notify::NotifyState;
 use tokio::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{interval, sleep, timeout};
-
-use crate::durable_file;
-use crate::notify::notify;
 
 /// How long another service's process is waited for; then the node ends, and is started again.
 const PROCESS_MAX: Duration = Duration::from_secs(300);

@@ -9,22 +9,24 @@ use std::time::Duration;
 
 use clap::{Parser, Subcommand};
 #[cfg(not(feature = "simulation"))]
-use dkc_core::config::Protocol;
-use dkc_core::config::{NodeConfig, Role, layout};
+use dkc_base::ids::Namespace;
+use dkc_base::ids::NodeUuid;
 #[cfg(not(feature = "simulation"))]
-use dkc_core::ids::Namespace;
-use dkc_core::ids::NodeUuid;
+use dkc_cluster::config::Protocol;
+use dkc_cluster::config::{NodeConfig, Role, layout};
+use dkc_node::config::ConfigError;
+use dkc_node::{config, control, logging, versions};
+use dkc_platform::background::{BackgroundError, Detached};
+use dkc_platform::{background, confine, fatal, notify};
+use dkc_server::StartError;
+#[cfg(not(feature = "simulation"))]
+use dkc_slave::SlaveError;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-use crate::background::{self, BackgroundError, Detached};
 use crate::before_start::{self, BeforeStartError, Verdict};
-use crate::config::{self, ConfigError};
-use crate::daemon::{self, StartError};
 #[cfg(not(feature = "simulation"))]
 use crate::join::{JoinError, WantedPair, join_directory};
-#[cfg(not(feature = "simulation"))]
-use crate::slave::SlaveError;
-use crate::{confine, control, fatal, logging, notify, supervise, versions};
+use crate::supervise;
 
 /// Founding may take a minute; nothing else takes longer.
 const CTL_TIMEOUT: Duration = Duration::from_secs(90);
@@ -203,7 +205,7 @@ fn carry_out(command: Command) -> Result<ExitCode, Failure> {
         }
         Command::Stop(directory) => supervise::stop(&directory.path)?,
         Command::Init { directory, uuid } => {
-            let is_new = daemon::initialise(&directory.path, uuid)?;
+            let is_new = dkc_server::initialise(&directory.path, uuid)?;
             println!("{}", if is_new { "made" } else { "already there" });
         }
         Command::CheckConfig(directory) => {
@@ -215,7 +217,7 @@ fn carry_out(command: Command) -> Result<ExitCode, Failure> {
         #[cfg(not(feature = "simulation"))]
         Command::CheckDirectory(directory) => {
             config::read(&directory.path)?;
-            daemon::check_formats(&directory.path).map_err(StartError::from)?;
+            dkc_server::check_formats(&directory.path).map_err(StartError::from)?;
             println!("ok");
         }
         Command::Ctl { directory, words } => return ctl(&directory.path, &line_of(&words)?),
@@ -260,7 +262,7 @@ fn salvage(directory: &Path) -> Result<(), Failure> {
         runtime.map_err(|error| Failure { message: format!("cannot start threads: {error}"), status: 1 })?;
     // A caller that waits for it gives up by itself.
     let ready = || drop(detached.has_begun());
-    let result = runtime.block_on(daemon::salvage::run(directory, ready));
+    let result = runtime.block_on(dkc_server::salvage::run(directory, ready));
     runtime.shutdown_timeout(Duration::from_secs(1));
     result.map_err(|error| Failure { message: error.to_string(), status: 1 })
 }
@@ -288,7 +290,7 @@ fn run_config(directory: &Path, config: NodeConfig) -> Result<(), Failure> {
         .build();
     let runtime =
         runtime.map_err(|error| Failure { message: format!("cannot start threads: {error}"), status: 1 })?;
-    let result = runtime.block_on(daemon::run(directory.to_owned(), config));
+    let result = runtime.block_on(dkc_server::run(directory.to_owned(), config));
     // Blocking work in progress must not delay the exit.
     runtime.shutdown_timeout(Duration::from_secs(1));
     Ok(result?)

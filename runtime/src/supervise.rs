@@ -15,14 +15,12 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use dkc_core::config::layout;
+use dkc_cluster::config::layout;
+use dkc_node::directory_lock::{DirectoryLock, LockError};
+use dkc_platform::background::{BackgroundError, Detached, own_program};
+use dkc_platform::{background, durable_file, fatal};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-
-use crate::background::{self, BackgroundError, Detached, own_program};
-use crate::daemon::{DirectoryLock, LockError};
-use crate::durable_file;
-use crate::fatal;
 
 /// The log file is rotated at this size; the last ones are kept.
 const LOG_BYTES_MAX: u64 = 16 * 1024 * 1024;
@@ -319,8 +317,9 @@ impl Log {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::os::unix::process::ExitStatusExt;
+
+    use super::*;
 
     #[test]
     fn only_a_refused_configuration_or_a_removal_is_the_end() {

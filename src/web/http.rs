@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use dkc_net::http::RequestHead;
 use serde::Serialize;
 
 /// Head and body. Other programs on 127.0.0.1 add their cookies to the head.
 const REQUEST_MAX_BYTES: usize = 128 * 1024;
-const HEADERS_MAX: usize = 64;
 
 const OF_EVERY_RESPONSE: &str = "Cache-Control: no-store\r\n\
     Content-Security-Policy: default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
@@ -39,21 +39,10 @@ impl Request {
     /// Takes the first request off the input once it is whole.
     pub fn take(input: &mut Vec<u8>) -> Result<Option<Request>, Response> {
         let too_large = || Response::text(413, format!("a request has at most {REQUEST_MAX_BYTES} bytes"));
-        let mut room = [httparse::EMPTY_HEADER; HEADERS_MAX];
-        let mut head = httparse::Request::new(&mut room);
-        let httparse::Status::Complete(start) =
-            head.parse(input).map_err(|error| Response::text(400, error))?
-        else {
+        let Some(head) = RequestHead::parse(input).map_err(|error| Response::text(400, error))? else {
             return if input.len() > REQUEST_MAX_BYTES { Err(too_large()) } else { Ok(None) };
         };
-        let mut headers = BTreeMap::<String, String>::new();
-        for header in head.headers.iter() {
-            let value = String::from_utf8_lossy(header.value);
-            headers
-                .entry(header.name.to_ascii_lowercase())
-                .and_modify(|known| *known += &format!(",{value}"))
-                .or_insert_with(|| value.to_string());
-        }
+        let RequestHead { method, target: path, headers, bytes: start } = head;
         let length = headers.get("content-length").map_or(Some(0), |length| length.parse().ok());
         let length = length.filter(|_| !headers.contains_key("transfer-encoding"));
         let end = start
@@ -62,7 +51,6 @@ impl Request {
             return Err(too_large());
         }
         let Some(body) = input.get(start..end) else { return Ok(None) };
-        let [method, path] = [head.method, head.path].map(|word| word.unwrap_or_default().to_owned());
         let request = Request { method, path, headers, body: body.to_vec() };
         input.drain(..end);
         Ok(Some(request))

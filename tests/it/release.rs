@@ -5,7 +5,7 @@ use std::process::Command;
 /// The compiler's own words about the daemon's sources with the feature `simulation`. Without its
 /// dependencies nothing else is decided, but what forbids the build is.
 fn said(debug_assertions: &str) -> String {
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/runtime/src/lib.rs");
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/runtime/platform/src/lib.rs");
     let place = tempfile::tempdir().expect("a folder");
     let output = Command::new("rustc")
         .args(["--edition", "2024", "--crate-type", "lib", "--emit", "metadata", "--out-dir"])

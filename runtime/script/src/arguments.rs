@@ -1,7 +1,7 @@
 //! What the libraries' functions have in common: their arguments, their results, and the size of what they
 //! build.
 
-use dkc_core::kv::VALUE_MAX_BYTES_LIMIT;
+use dkc_kv::VALUE_MAX_BYTES_LIMIT;
 use mlua::{Error, FromLua, IntoLua, Lua, LuaString, Result, Table, Value};
 
 use crate::watch::check_time;

@@ -1,7 +1,7 @@
 //! `cjson` with its default settings. Not serde_json: strings are any bytes here, and applications compare
 //! what is written, byte for byte.
 
-use dkc_core::kv::decimal::float_text;
+use dkc_kv::decimal::float_text;
 use mlua::{Lua, Result, Table, Value};
 
 use crate::arguments::{Arguments, DEPTH_MAX, Native, check_size, fail, number_of, shape};

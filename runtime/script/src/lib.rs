@@ -21,15 +21,14 @@ mod watch;
 use std::cell::RefCell;
 use std::time::Duration;
 
+use arguments::{Arguments, Native};
 use bytes::Bytes;
-use dkc_core::kv::Value;
-use dkc_core::kv::operation::Script;
-use dkc_core::tablet::rehearsal::{Ended, Host};
+use dkc_kv::Value;
+use dkc_kv::operation::Script;
+use dkc_tablet::evaluation::{Ended, Host};
+pub use library::library;
 use mlua::chunk::ChunkMode;
 use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, VmState};
-
-use arguments::{Arguments, Native};
-pub use library::library;
 pub use watch::too_slow;
 use watch::{Watch, check_time, end};
 

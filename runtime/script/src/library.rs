@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use dkc_core::kv::operation::Script;
-use dkc_core::resp::settings::{self, Library};
-use dkc_core::tablet::rehearsal::Host;
+use dkc_kv::operation::Script;
+use dkc_resp::settings;
+use dkc_resp::settings::Library;
+use dkc_tablet::evaluation::Host;
 use mlua::{Function, LuaString, Table};
 
 use super::arguments::fail;

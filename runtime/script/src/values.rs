@@ -1,9 +1,9 @@
 //! Between answers and Lua's values, by the rules of Redis's "Lua API reference".
 
 use bytes::Bytes;
-use dkc_core::kv::decimal::score_text;
-use dkc_core::kv::{SCRIPT_DEPTH_MAX, Score, Value as Answer};
-use dkc_core::tablet::ANSWER_MAX_BYTES;
+use dkc_kv::decimal::score_text;
+use dkc_kv::{SCRIPT_DEPTH_MAX, Score, Value as Answer};
+use dkc_tablet::ANSWER_MAX_BYTES;
 use mlua::{Lua, LuaString, Result, Table, Value};
 
 use crate::arguments::{Arguments, check_size, fail, number_of};

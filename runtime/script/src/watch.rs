@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use dkc_core::tablet::rehearsal::Ended;
+use dkc_tablet::evaluation::Ended;
 use mlua::Lua;
 
 /// Stored in the interpreter while a script runs.

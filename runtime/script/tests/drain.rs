@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dkc_core::ids::Namespace;
-use dkc_core::kv::channels::Message;
-use dkc_core::kv::operation::{Act, Script};
-use dkc_core::kv::{Feature, Operation, Operations, Reply, VALUE_MAX_BYTES_DEFAULT, Value, Write};
-use dkc_core::resp::{Request, request};
-use dkc_core::ring::ALL_SLOTS;
-use dkc_core::tablet::rehearsal::{Ended, Host, Leader, Rehearsal};
-use dkc_core::tablet::rows::write_changes;
-use dkc_core::tablet::{Batch, Item, Outcome, Tablet};
+use dkc_base::ids::Namespace;
+use dkc_cluster::ring::ALL_SLOTS;
+use dkc_kv::channels::Message;
+use dkc_kv::operation::{Act, Script};
+use dkc_kv::{Feature, Operation, Operations, Reply, VALUE_MAX_BYTES_DEFAULT, Value, Write};
+use dkc_resp::{Request, request};
 use dkc_script::Interpreter;
+use dkc_tablet::evaluation::{Ended, Host, Leader, Rehearsal};
+use dkc_tablet::rows::write_changes;
+use dkc_tablet::{Batch, Item, Outcome, Tablet};
 
 const JOBS: usize = 50_000;
 const PREFIX: &str = "bull:outgoing-mail:";

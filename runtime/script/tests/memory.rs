@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dkc_core::kv::Value;
-use dkc_core::kv::operation::Script;
-use dkc_core::tablet::rehearsal::{Ended, Host};
+use dkc_kv::Value;
+use dkc_kv::operation::Script;
 use dkc_script::Interpreter;
+use dkc_tablet::evaluation::{Ended, Host};
 
 struct NoCommands;
 

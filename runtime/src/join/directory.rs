@@ -11,13 +11,14 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use dkc_core::certificate::shown;
-use dkc_core::config::{NodeConfig, layout};
+use dkc_cluster::certificate::shown;
+use dkc_cluster::config::{NodeConfig, layout};
+use dkc_net::{Identity, NodeRole, Tls};
+use dkc_node::directory_lock::DirectoryLock;
+use dkc_platform::durable_file;
 
 use super::{JoinError, NewSlave, StagedKey, WantedPair, enrol_somewhere, read_token};
-use crate::daemon::{DirectoryLock, initialise};
-use crate::durable_file;
-use crate::net::{Identity, NodeRole, Tls};
+use crate::start::initialise;
 
 const PRIVATE_DIR_MODE: u32 = 0o700;
 const PRIVATE_MODE: u32 = 0o600;
@@ -111,7 +112,7 @@ fn appear(staging: &Path, directory: &Path) -> Result<(), JoinError> {
 
 #[cfg(test)]
 mod tests {
-    use dkc_core::config::Protocol;
+    use dkc_cluster::config::Protocol;
 
     use super::*;
 
@@ -146,7 +147,7 @@ mod tests {
             fs::write(&token, text).expect("written");
             let error = join(&directory, &token).expect_err("refused");
             assert!(error.to_string().contains(want) && !error.to_string().contains("hunter2"), "{error}");
-            assert_eq!(error.exit_status(), crate::fatal::EXIT_CONFIG);
+            assert_eq!(error.exit_status(), dkc_platform::fatal::EXIT_CONFIG);
         }
         assert_eq!(fs::read_dir(folder.path()).expect("a folder").count(), 1, "only the token");
     }

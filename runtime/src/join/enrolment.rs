@@ -4,11 +4,11 @@
 
 use std::time::Duration;
 
-use dkc_core::token::JoinToken;
+use dkc_cluster::token::JoinToken;
+use dkc_net::enrol::{EnrolError, Enrolled, enrol};
 use tokio::time::Instant;
 
 use super::{JoinError, StagedKey};
-use crate::net::enrol::{EnrolError, Enrolled, enrol};
 
 /// How long a machine tries while no server answers.
 const TRY_MAX: Duration = Duration::from_secs(60);
@@ -44,7 +44,7 @@ async fn enrol_within(token: &JoinToken, key: &StagedKey, limit: Duration) -> Re
 
 #[cfg(test)]
 mod tests {
-    use dkc_core::token::{Secret, TokenId};
+    use dkc_cluster::token::{Secret, TokenId};
 
     use super::*;
 

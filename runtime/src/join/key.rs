@@ -1,13 +1,12 @@
 //! The key of a machine that joins, kept beside what it will be until the join is complete.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
+use dkc_platform::durable_file;
 use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
 
 use super::JoinError;
-use crate::durable_file;
 
 const PRIVATE_MODE: u32 = 0o600;
 

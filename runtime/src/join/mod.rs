@@ -14,18 +14,18 @@ mod key;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use dkc_core::config::{
+pub use directory::join_directory;
+use dkc_base::ids::Namespace;
+use dkc_cluster::config::{
     BadConfig, NODE_CONFIG_VERSION, NodeConfig, Pair, Parameters, Protocol, Role, SlaveRole,
 };
-use dkc_core::ids::Namespace;
-use dkc_core::token::{BadToken, JoinToken, TOKEN_TEXT_MAX_BYTES};
-use dkc_core::wire::Enrolment;
-
-use crate::daemon::{LockError, StartError};
-use crate::fatal;
-use crate::net::TlsError;
-use crate::net::enrol::{EnrolError, Enrolled};
-pub use directory::join_directory;
+use dkc_cluster::token::{BadToken, JoinToken, TOKEN_TEXT_MAX_BYTES};
+use dkc_cluster::wire::Enrolment;
+use dkc_net::TlsError;
+use dkc_net::enrol::{EnrolError, Enrolled};
+use dkc_node::directory_lock::LockError;
+use dkc_platform::fatal;
+use dkc_server::StartError;
 pub use enrolment::enrol_somewhere;
 pub use key::StagedKey;
 
@@ -144,7 +144,7 @@ fn config_of(token: &JoinToken, enrolment: Enrolment, wanted: &WantedPair) -> Re
         parameters,
     };
     // The same checks as of a file that somebody wrote.
-    Ok(NodeConfig::parse(&config.to_yaml(), dkc_core::config::layout::CONFIG)?)
+    Ok(NodeConfig::parse(&config.to_yaml(), dkc_cluster::config::layout::CONFIG)?)
 }
 
 /// Reads a token from a file, or from standard input for `-`. Never more than a token can have.

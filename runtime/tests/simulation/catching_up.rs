@@ -3,10 +3,11 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use dkc_core::control::ControlReply;
-use dkc_core::kv::{Command, Expiry, StoreMode, Write};
-use dkc_core::meta::MemberChange;
-use dkcd::simulation::{self, Mutant, set_active, world};
+use dkc_cluster::control::ControlReply;
+use dkc_cluster::meta::MemberChange;
+use dkc_kv::{Command, Expiry, StoreMode, Write};
+use dkc_platform::simulation;
+use dkc_platform::simulation::{Mutant, set_active, world};
 use tokio::time::Instant;
 
 use crate::clients::{Client, key};

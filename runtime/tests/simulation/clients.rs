@@ -8,15 +8,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dkc_core::config::ServerEntry;
-use dkc_core::ids::{Namespace, NodeId, NodeUuid};
-use dkc_core::kv::{Command, Expiry, Key, Read, Reply, StoreMode, Write};
+use dkc_base::ids::{Namespace, NodeId, NodeUuid};
+use dkc_cluster::config::ServerEntry;
 use dkc_history::{Call, Operation, Outcome, Reply as Told};
-use dkcd::net::{Alpn, Identity, NodeRole, Tls};
-use dkcd::router::{RouteError, Router, RouterOptions};
-use dkcd::simulation::process::Process;
-use dkcd::simulation::task::spawn_in;
-use dkcd::simulation::world;
+use dkc_kv::{Command, Expiry, Key, Read, Reply, StoreMode, Write};
+use dkc_net::{Alpn, Identity, NodeRole, Tls};
+use dkc_platform::simulation::process::Process;
+use dkc_platform::simulation::task::spawn_in;
+use dkc_platform::simulation::world;
+use dkc_router::{RouteError, Router, RouterOptions};
 use uuid::Uuid;
 
 use crate::cluster::{Cluster, pick};

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use dkc_core::control::ControlReply;
-use dkc_core::kv::{Command, Expiry, Read, Reply, StoreMode, Write};
-use dkc_core::meta::NewToken;
-use dkc_core::token::{SecretHash, TokenId};
-use dkcd::simulation::process::CrashKind;
-use dkcd::simulation::task::spawn_in;
-use dkcd::simulation::{self, Mutant, set_active, world};
+use dkc_cluster::control::ControlReply;
+use dkc_cluster::meta::NewToken;
+use dkc_cluster::token::{SecretHash, TokenId};
+use dkc_kv::{Command, Expiry, Read, Reply, StoreMode, Write};
+use dkc_platform::simulation;
+use dkc_platform::simulation::process::CrashKind;
+use dkc_platform::simulation::task::spawn_in;
+use dkc_platform::simulation::{Mutant, set_active, world};
 use uuid::Uuid;
 
 use crate::clients::{Client, key};

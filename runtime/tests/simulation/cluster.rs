@@ -5,18 +5,18 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_core::config::{
+use dkc_base::ids::{ClusterId, MemberNo, NodeId, NodeUuid};
+use dkc_cluster::config::{
     NODE_CONFIG_VERSION, NodeConfig, Parameters, ReadPolicy, Role, ServerEntry, ServerRole,
 };
-use dkc_core::control::ControlReply;
-use dkc_core::ids::{ClusterId, MemberNo, NodeId, NodeUuid};
-use dkc_core::meta::{MemberChange, OperationId};
-use dkcd::daemon::server::Server;
-use dkcd::daemon::simulated::Node;
-use dkcd::router::Router;
-use dkcd::simulation::process::{CrashKind, Process};
-use dkcd::simulation::task::spawn_in;
-use dkcd::simulation::world;
+use dkc_cluster::control::ControlReply;
+use dkc_cluster::meta::{MemberChange, OperationId};
+use dkc_platform::simulation::process::{CrashKind, Process};
+use dkc_platform::simulation::task::spawn_in;
+use dkc_platform::simulation::world;
+use dkc_router::Router;
+use dkc_server::server::Server;
+use dkc_server::simulated::Node;
 use uuid::Uuid;
 
 /// The longest that one question to a server is waited for.

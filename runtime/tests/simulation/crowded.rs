@@ -3,12 +3,13 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use dkc_core::ids::TabletId;
-use dkc_core::kv::{Command, Expiry, Read, Reply, StoreMode, Write};
-use dkc_core::tablet::{Item, SESSIONS_MAX};
-use dkc_core::wire::Answer;
-use dkcd::raft::{QueuedWrite, Respond};
-use dkcd::simulation::{self, Mutant, set_active, world};
+use dkc_base::ids::TabletId;
+use dkc_cluster::wire::Answer;
+use dkc_kv::{Command, Expiry, Read, Reply, StoreMode, Write};
+use dkc_platform::simulation;
+use dkc_platform::simulation::{Mutant, set_active, world};
+use dkc_raft::{QueuedWrite, Respond};
+use dkc_tablet::{Item, SESSIONS_MAX};
 use tokio::time::{Instant, sleep};
 
 use crate::clients::{Client, client_host, key, number_of};
@@ -69,7 +70,9 @@ async fn counts_twice() -> bool {
         let next = others(&cluster, &first)[0].id();
         let group = tablet_of(&first).expect("it has the tablet");
         let handing = async move { group.transfer_leader(next).await };
-        dkcd::simulation::task::spawn_in(&first.process().expect("it runs"), handing).await.expect("it ends");
+        dkc_platform::simulation::task::spawn_in(&first.process().expect("it runs"), handing)
+            .await
+            .expect("it ends");
         sleep(PHASE).await;
         assert!(known.get() > 100 && unknown.get() == 0, "{known:?} and {unknown:?} without a fault");
         // Writes arrive, and their answers do not.

@@ -3,9 +3,9 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use dkc_core::kv::{Command, Expiry, Read, StoreMode, Write};
-use dkcd::simulation;
-use dkcd::simulation::process::CrashKind;
+use dkc_kv::{Command, Expiry, Read, StoreMode, Write};
+use dkc_platform::simulation;
+use dkc_platform::simulation::process::CrashKind;
 use tokio::time::Instant;
 
 use crate::clients::{Client, key};

@@ -5,9 +5,9 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use dkc_core::meta::MemberChange;
-use dkcd::simulation::process::CrashKind;
-use dkcd::simulation::world;
+use dkc_cluster::meta::MemberChange;
+use dkc_platform::simulation::process::CrashKind;
+use dkc_platform::simulation::world;
 use tokio::time::Instant;
 
 use crate::clients::{CLIENTS, client_host};
@@ -216,7 +216,7 @@ async fn change_while_isolated(cluster: &Cluster, record: &Record, member: &Memb
     let word = change.word();
     let asking = member.change(None, change);
     let Ok(answer) = tokio::time::timeout(ISOLATED_FOR, asking).await else { return };
-    let is_done = matches!(answer, Some(dkc_core::control::ControlReply::Ok));
+    let is_done = matches!(answer, Some(dkc_cluster::control::ControlReply::Ok));
     if world().network().heals() != heals {
         return;
     }

@@ -7,11 +7,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_core::ids::{NodeId, TabletId};
-use dkc_core::meta::{MemberChange, Merge};
-use dkc_core::ring::{ActionProgress, InRing, MemberAction, RingMap};
-use dkcd::daemon::server::Server;
-use dkcd::simulation::world;
+use dkc_base::ids::{NodeId, TabletId};
+use dkc_cluster::meta::{MemberChange, Merge};
+use dkc_cluster::ring::{ActionProgress, InRing, MemberAction, RingMap};
+use dkc_platform::simulation::world;
+use dkc_server::server::Server;
 use tokio::time::Instant;
 
 use crate::cluster::{Cluster, Fate, Member, pick};
@@ -199,7 +199,7 @@ pub fn look(cluster: &Cluster, ring: &RingMap) -> Last {
             let Some(tablet) = group.id.tablet() else { continue };
             let (applied, state_hash) = group.machine.fingerprint();
             let is_listed = ring.place_of(tablet).is_some_and(|place| place.voters.contains(&member.id()));
-            let clock_ahead_ms = group.machine.clock_ms() as i64 - dkcd::clock::now_ms() as i64;
+            let clock_ahead_ms = group.machine.clock_ms() as i64 - dkc_platform::clock::now_ms() as i64;
             let replica = Replica { node: member.id(), applied, state_hash, is_listed, clock_ahead_ms };
             last.tablets.entry(tablet).or_default().push(replica);
         }

@@ -4,14 +4,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dkc_core::ids::Namespace;
-use dkc_core::kv::channels::{Delivery, Inquiry, Listen, Question, Topic, TopicKind};
-use dkc_core::kv::codec::unpack;
-use dkc_core::kv::operation::stream::IdRange;
-use dkc_core::kv::operation::{Act, Script, StreamAct};
-use dkc_core::kv::{Command, Operation, Operations, Read, Reply, Value, Write};
-use dkc_core::resp::{Request, request};
-use dkcd::simulation::world;
+use dkc_base::ids::Namespace;
+use dkc_kv::channels::{Delivery, Inquiry, Listen, Question, Topic, TopicKind};
+use dkc_kv::codec::unpack;
+use dkc_kv::operation::stream::IdRange;
+use dkc_kv::operation::{Act, Script, StreamAct};
+use dkc_kv::{Command, Operation, Operations, Read, Reply, Value, Write};
+use dkc_platform::simulation::world;
+use dkc_resp::{Request, request};
 
 use crate::clients::{Client, Clients, number_of};
 

@@ -1,10 +1,10 @@
 //! A namespace of its own whose keys are set and read one by one, and flushed, counted and listed as a whole:
 //! what names no key has to reach every tablet, also one that comes of a split meanwhile.
 
-use dkc_core::ids::TabletId;
-use dkc_core::kv::{Command, Expiry, Key, Read, Reply, StoreMode, Write};
-use dkcd::router::{RouteError, Router};
-use dkcd::simulation::world;
+use dkc_base::ids::TabletId;
+use dkc_kv::{Command, Expiry, Key, Read, Reply, StoreMode, Write};
+use dkc_platform::simulation::world;
+use dkc_router::{RouteError, Router};
 
 use crate::clients::{Client, Clients, number_of};
 use crate::record::{Flushable, FlushableCall};
@@ -13,7 +13,7 @@ const KEYS: u64 = 6;
 /// Keys of one page, so that a listing takes several.
 const PAGE_KEYS: u32 = 2;
 
-fn namespace() -> dkc_core::ids::Namespace {
+fn namespace() -> dkc_base::ids::Namespace {
     "flushed".parse().expect("a name")
 }
 

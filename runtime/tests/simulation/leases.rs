@@ -7,14 +7,15 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_core::ids::TabletId;
-use dkc_core::kv::{Expiry, Read, Reply, StoreMode, Write};
-use dkc_core::tablet::Item;
-use dkc_core::wire::Answer;
-use dkcd::raft::{Group, QueuedRead, QueuedWrite, Respond};
-use dkcd::simulation::process::CrashKind;
-use dkcd::simulation::task::spawn_in;
-use dkcd::simulation::{self, Mutant, set_active, world};
+use dkc_base::ids::TabletId;
+use dkc_cluster::wire::Answer;
+use dkc_kv::{Expiry, Read, Reply, StoreMode, Write};
+use dkc_platform::simulation;
+use dkc_platform::simulation::process::CrashKind;
+use dkc_platform::simulation::task::spawn_in;
+use dkc_platform::simulation::{Mutant, set_active, world};
+use dkc_raft::{Group, QueuedRead, QueuedWrite, Respond};
+use dkc_tablet::Item;
 use tokio::time::Instant;
 
 use crate::clients::key;

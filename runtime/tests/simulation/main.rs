@@ -45,7 +45,7 @@ fn number(name: &str) -> Option<u64> {
 /// Runs seeds side by side, each in a thread of its own, and gives each result to `take` until it has enough.
 pub fn run_all(
     seeds: std::ops::Range<u64>,
-    mutant: Option<dkcd::simulation::Mutant>,
+    mutant: Option<dkc_platform::simulation::Mutant>,
     take: impl Fn(Run) -> bool + Sync,
 ) {
     let next = AtomicU64::new(seeds.start);
@@ -82,9 +82,9 @@ struct SimulatedTime;
 
 impl tracing_subscriber::fmt::time::FormatTime for SimulatedTime {
     fn format_time(&self, writer: &mut tracing_subscriber::fmt::format::Writer<'_>) -> std::fmt::Result {
-        let process = dkcd::simulation::process::Process::current();
+        let process = dkc_platform::simulation::process::Process::current();
         let host = process.as_ref().map_or("-", |process| process.host.as_str());
-        write!(writer, "{:.3} {host}", dkcd::simulation::world().elapsed().as_secs_f64())
+        write!(writer, "{:.3} {host}", dkc_platform::simulation::world().elapsed().as_secs_f64())
     }
 }
 

@@ -1,8 +1,7 @@
 //! Known bugs, put back one at a time: each must be noticed, or the checkers prove nothing.
 
+use dkc_platform::simulation::Mutant;
 use parking_lot::Mutex;
-
-use dkcd::simulation::Mutant;
 
 use crate::{run_all, scenario};
 

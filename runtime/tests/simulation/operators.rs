@@ -4,12 +4,12 @@
 
 use std::time::Duration;
 
-use dkc_core::control::ControlReply;
-use dkc_core::ids::{NodeAddress, NodeId, NodeUuid, TabletId};
-use dkc_core::meta::{MemberChange, OperationId};
-use dkc_core::ring::{InRing, MemberAction, RingMap};
-use dkcd::simulation::process::CrashKind;
-use dkcd::simulation::world;
+use dkc_base::ids::{NodeAddress, NodeId, NodeUuid, TabletId};
+use dkc_cluster::control::ControlReply;
+use dkc_cluster::meta::{MemberChange, OperationId};
+use dkc_cluster::ring::{InRing, MemberAction, RingMap};
+use dkc_platform::simulation::process::CrashKind;
+use dkc_platform::simulation::world;
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -88,7 +88,7 @@ fn register(
     node_id: NodeId,
     uuid: NodeUuid,
     address: &NodeAddress,
-    number: dkc_core::ids::MemberNo,
+    number: dkc_base::ids::MemberNo,
 ) -> MemberChange {
     MemberChange::RegisterNode { node_id, uuid, number, address: address.clone(), zone: None }
 }

@@ -4,13 +4,14 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_core::control::ControlReply;
-use dkc_core::ids::TabletId;
-use dkc_core::kv::{Command, Write};
-use dkc_core::meta::{MemberChange, MetaState};
-use dkc_core::ring::{InRing, MemberAction, RingMap};
-use dkcd::simulation::process::CrashKind;
-use dkcd::simulation::{self, Mutant, set_active, world};
+use dkc_base::ids::TabletId;
+use dkc_cluster::control::ControlReply;
+use dkc_cluster::meta::{MemberChange, MetaState};
+use dkc_cluster::ring::{InRing, MemberAction, RingMap};
+use dkc_kv::{Command, Write};
+use dkc_platform::simulation;
+use dkc_platform::simulation::process::CrashKind;
+use dkc_platform::simulation::{Mutant, set_active, world};
 use tokio::time::{Instant, sleep};
 
 use crate::clients::{Client, key};

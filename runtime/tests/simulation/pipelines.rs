@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use dkc_core::kv::{Command, Operations, Read, Reply, Write};
-use dkc_core::resp::{Request, request};
-use dkcd::simulation::world;
+use dkc_kv::{Command, Operations, Read, Reply, Write};
+use dkc_platform::simulation::world;
+use dkc_resp::{Request, request};
 
 use crate::clients::{Client, Clients, key, number_of};
 use crate::record::PipelineStep;

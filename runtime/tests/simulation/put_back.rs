@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dkc_core::ids::GroupId;
-use dkcd::daemon::server::Server;
-use dkcd::simulation::disk::{GroupImage, LogDisk};
-use dkcd::simulation::process::{CrashKind, Process};
-use dkcd::simulation::{Mutant, world};
+use dkc_base::ids::GroupId;
+use dkc_platform::simulation::disk::{GroupImage, LogDisk};
+use dkc_platform::simulation::process::{CrashKind, Process};
+use dkc_platform::simulation::{Mutant, world};
+use dkc_server::server::Server;
 use tokio::time::Instant;
 
 use crate::cluster::{Cluster, Fate, Member, pick};

@@ -1,9 +1,9 @@
 //! A list that some push to and others pop from, as RESP's clients do: every value is pushed once.
 
 use bytes::Bytes;
-use dkc_core::kv::operation::{Act, End, ListAct, Span};
-use dkc_core::kv::{Command, Operation, Operations, Read, Reply, Value, Write};
-use dkcd::simulation::world;
+use dkc_kv::operation::{Act, End, ListAct, Span};
+use dkc_kv::{Command, Operation, Operations, Read, Reply, Value, Write};
+use dkc_platform::simulation::world;
 
 use crate::clients::{Client, Clients, key, number_of};
 use crate::record::{QueueCall, Queued};

@@ -5,9 +5,9 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
-use dkc_core::ids::{NodeId, TabletId};
+use dkc_base::ids::{NodeId, TabletId};
 use dkc_history::Operation;
-use dkcd::simulation::observe::Applied;
+use dkc_raft::observe::Applied;
 
 #[derive(Default)]
 pub struct Record {

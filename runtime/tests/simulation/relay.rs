@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
-use dkc_core::ids::NodeId;
-use dkc_core::kv::{Command, Expiry, Read, Reply, StoreMode, Write};
-use dkcd::router::{RouteError, Router};
-use dkcd::simulation::{self, world};
+use dkc_base::ids::NodeId;
+use dkc_kv::{Command, Expiry, Read, Reply, StoreMode, Write};
+use dkc_platform::simulation;
+use dkc_platform::simulation::world;
+use dkc_router::{RouteError, Router};
 use tokio::time::Instant;
 
 use crate::clients::{Client, client_host, key, number_of};

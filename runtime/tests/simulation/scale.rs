@@ -7,15 +7,16 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dkc_core::control::{ControlReply, RoleStatus, ServerStatus};
-use dkc_core::ids::NodeId;
-use dkc_core::kv::{Command, Expiry, Read, Reply, StoreMode, Write};
-use dkc_core::meta::MemberChange;
-use dkc_core::ring::{InRing, MemberAction, RingMap};
-use dkcd::daemon::server::Server;
-use dkcd::router::Router;
-use dkcd::simulation::process::{CrashKind, Traffic};
-use dkcd::simulation::{self, world};
+use dkc_base::ids::NodeId;
+use dkc_cluster::control::{ControlReply, RoleStatus, ServerStatus};
+use dkc_cluster::meta::MemberChange;
+use dkc_cluster::ring::{InRing, MemberAction, RingMap};
+use dkc_kv::{Command, Expiry, Read, Reply, StoreMode, Write};
+use dkc_platform::simulation;
+use dkc_platform::simulation::process::{CrashKind, Traffic};
+use dkc_platform::simulation::world;
+use dkc_router::Router;
+use dkc_server::server::Server;
 use tokio::time::{Instant, sleep};
 
 use crate::clients::{Client, client_host, key, number_of};

@@ -6,9 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use dkc_core::ids::{NodeId, TabletId};
-use dkcd::simulation::{self, Mutant, observe, set_active, world};
-use dkcd::storage::has_position_of;
+use dkc_base::ids::{NodeId, TabletId};
+use dkc_platform::simulation;
+use dkc_platform::simulation::{Mutant, set_active, world};
+use dkc_raft::observe;
+use dkc_storage::has_position_of;
 use tokio::time::Instant;
 
 use crate::clients::{CLIENTS, Client, Clients};

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use dkc_core::ids::{GroupId, NodeId, TabletId};
-use dkc_core::meta::MemberChange;
-use dkcd::simulation::Mutant;
-use dkcd::simulation::process::CrashKind;
-use dkcd::simulation::task::spawn_in;
+use dkc_base::ids::{GroupId, NodeId, TabletId};
+use dkc_cluster::meta::MemberChange;
+use dkc_platform::simulation::Mutant;
+use dkc_platform::simulation::process::CrashKind;
+use dkc_platform::simulation::task::spawn_in;
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::{Cluster, Member};

@@ -6,10 +6,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dkc_core::kv::Value;
-use dkc_core::kv::operation::Script;
-use dkc_core::tablet::rehearsal::{Ended, Host};
+use dkc_kv::Value;
+use dkc_kv::operation::Script;
 use dkc_script::{Interpreter, digest};
+use dkc_tablet::evaluation::{Ended, Host};
 use libfuzzer_sys::fuzz_target;
 
 const SOURCE: &[u8] = b"

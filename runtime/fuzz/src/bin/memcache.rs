@@ -3,7 +3,7 @@
 
 #![no_main]
 
-use dkc_core::memcache::testing::Server;
+use dkc_memcache::testing::Server;
 use libfuzzer_sys::fuzz_target;
 
 /// So that some records expire.

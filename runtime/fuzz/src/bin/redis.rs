@@ -4,13 +4,13 @@
 #![no_main]
 
 use bytes::{Bytes, BytesMut};
-use dkc_core::ids::Namespace;
-use dkc_core::kv::{Command, Key, Operation, Operations, Read, Reply, Write};
-use dkc_core::resp::acl::User;
-use dkc_core::resp::testing::parsed;
-use dkc_core::resp::{Parsed, Request, Version, request, write_value};
-use dkc_core::ring::slot_of;
-use dkc_core::tablet::testing::Replicas;
+use dkc_base::ids::Namespace;
+use dkc_cluster::ring::slot_of;
+use dkc_kv::{Command, Key, Operation, Operations, Read, Reply, Write};
+use dkc_resp::acl::User;
+use dkc_resp::testing::parsed;
+use dkc_resp::{Parsed, Request, Version, request, write_value};
+use dkc_tablet::testing::Replicas;
 use libfuzzer_sys::fuzz_target;
 
 const VALUE_MAX_BYTES: usize = 4096;

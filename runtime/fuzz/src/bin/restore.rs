@@ -4,8 +4,8 @@
 #![no_main]
 
 use bytes::Bytes;
-use dkc_core::kv::rdb::file::SaveFile;
-use dkc_core::kv::rdb::{decode, decode_any, decode_libraries, encode};
+use dkc_kv::rdb::file::SaveFile;
+use dkc_kv::rdb::{decode, decode_any, decode_libraries, encode};
 use libfuzzer_sys::fuzz_target;
 
 /// Version 10, and no checksum, which Redis allows.

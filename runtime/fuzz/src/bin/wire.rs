@@ -3,7 +3,7 @@
 #![no_main]
 
 use bytes::{Bytes, BytesMut};
-use dkc_core::wire::{
+use dkc_cluster::wire::{
     Answer, Enrol, EnrolAnswer, Frame, FrameDecoder, Hello, ReadAny, Reads, Refusal, Relay, Request, Run,
     WIRE_VERSION, decode_answers, decode_invalidate, decode_read_index, decode_ring, decode_ring_difference,
     decode_ring_watch,

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use dkc_core::ids::GroupId;
+use dkc_base::ids::GroupId;
 use dkc_history::Report;
 
 use crate::record::Record;

@@ -22,8 +22,9 @@ mod t1;
 mod t2;
 mod x1;
 
-use crate::record::Record;
 use dkc_history::{Kind, Report};
+
+use crate::record::Record;
 
 type Check = fn(&Record, &Report) -> Vec<String>;
 

@@ -1,0 +1,7 @@
+//! Identifiers, units and mutants.
+
+#![warn(missing_docs)]
+
+pub mod ids;
+pub mod mutant;
+pub mod units;

@@ -1,0 +1,300 @@
+//! One listener of a slave for applications, and what it does beyond the cluster.
+
+use dkc_base::ids::{Namespace, NodeAddress};
+use dkc_base::units::{Unit, UnitError};
+use serde::de::{DeserializeSeed, Error};
+use serde::{Deserialize, Deserializer, Serialize};
+
+use super::{PasswordHash, Protocol};
+
+/// One listener of a slave for applications.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Pair {
+    /// `ADDRESS:PORT`, on loopback unless there is a password, or the absolute path of a Unix socket.
+    pub listen: String,
+    /// What applications speak there.
+    pub protocol: Protocol,
+    /// Where every key of this listener lives; applications cannot choose another.
+    pub namespace: Namespace,
+    /// The store that applications move away from.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upstream: Option<Upstream>,
+    /// How that is reached, if it takes more than its address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upstream_access: Option<Box<UpstreamAccess>>,
+    /// Any replica answers reads, with all that was acknowledged longer ago than this. Without it the leader
+    /// does, with everything.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "optional_time_ms")]
+    pub staleness_max_ms: Option<u32>,
+    /// What was read is answered again from memory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cache: Option<PairCache>,
+    /// What applications have to know. Such a pair speaks TLS only.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password_sha256: Option<PasswordHash>,
+}
+
+/// The slave's memory of what a pair has read.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PairCache {
+    /// Beside `slave_memory_bytes`.
+    #[serde(deserialize_with = "size_bytes")]
+    pub bytes: u64,
+    /// What others wrote is seen after this time at the latest, also where no server can report it.
+    #[serde(deserialize_with = "time_ms")]
+    pub ttl_ms: u32,
+}
+
+fn size_bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+    Unit::Bytes.deserialize(deserializer)
+}
+
+fn time_ms<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u32, D::Error> {
+    let ms = Unit::Milliseconds.deserialize(deserializer)?;
+    ms.try_into().map_err(|_| D::Error::custom(UnitError::TooLarge))
+}
+
+fn optional_time_ms<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u32>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(transparent)]
+    struct Time(#[serde(deserialize_with = "time_ms")] u32);
+    Ok(Option::deserialize(deserializer)?.map(|Time(ms)| ms))
+}
+
+/// A shorter bound would send nearly every read to the leader all the same.
+const STALENESS_MIN_MS: u32 = 100;
+/// An hour; reading what is older is not needed.
+const STALENESS_LIMIT_MS: u32 = 3_600_000;
+/// A smaller cache holds next to nothing.
+const CACHE_MIN_BYTES: u64 = 64 * 1024;
+const CACHE_LIMIT_BYTES: u64 = 64 * 1024 * 1024 * 1024;
+
+impl Pair {
+    /// A pair that reads and writes in the cluster only.
+    pub fn new(listen: impl Into<String>, protocol: Protocol, namespace: Namespace) -> Pair {
+        Pair {
+            listen: listen.into(),
+            protocol,
+            namespace,
+            upstream: None,
+            upstream_access: None,
+            staleness_max_ms: None,
+            cache: None,
+            password_sha256: None,
+        }
+    }
+
+    /// What is wrong with its options: the value, and the rule that it breaks.
+    pub fn fault(&self) -> Option<(String, String)> {
+        if self.namespace.is_settings() {
+            return Some((
+                format!("namespace {}", self.namespace),
+                "it holds the users and functions of another one".into(),
+            ));
+        }
+        if let Some(rule) = self.upstream_access.as_ref().and_then(|access| access.fault(self)) {
+            return Some(("option of an upstream".into(), rule.into()));
+        }
+        if self.password_sha256.is_some() && self.listen.starts_with('/') {
+            let rule = "a Unix socket has none; the mode of its directory says who may connect";
+            return Some(("password".into(), rule.into()));
+        }
+        if let Some(ms) = self.staleness_max_ms
+            && !(STALENESS_MIN_MS..=STALENESS_LIMIT_MS).contains(&ms)
+        {
+            let rule = format!("from {STALENESS_MIN_MS} ms to an hour");
+            return Some((format!("bound of staleness {ms} ms"), rule));
+        }
+        if let Some(PairCache { bytes, ttl_ms }) = &self.cache {
+            if !(CACHE_MIN_BYTES..=CACHE_LIMIT_BYTES).contains(bytes) {
+                let rule = format!(
+                    "from {} to {}",
+                    Unit::Bytes.spell(CACHE_MIN_BYTES),
+                    Unit::Bytes.spell(CACHE_LIMIT_BYTES)
+                );
+                return Some((format!("cache of {bytes} bytes"), rule));
+            }
+            if !(1..=STALENESS_LIMIT_MS).contains(ttl_ms) {
+                return Some((format!("life of {ttl_ms} ms in the cache"), "from 1 ms to an hour".into()));
+            }
+        }
+        let is_near = self.staleness_max_ms.is_some() || self.cache.is_some();
+        (self.upstream.is_some() && is_near).then(|| {
+            let what = "pair with an upstream".into();
+            (what, "it reads from the leaders, without a cache, until the move is over".into())
+        })
+    }
+}
+
+/// An existing memcached or Redis, which speaks the protocol of its pair. Keys that the cluster does not have
+/// are looked up there.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Upstream {
+    /// Where it listens.
+    pub address: NodeAddress,
+    /// Whether it is notified of writes.
+    #[serde(default)]
+    pub writes: UpstreamWrites,
+}
+
+/// Files are on the slave's host, and are read for each new connection: no secret is in the inventory.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct UpstreamAccess {
+    /// Of Redis's ACL.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// Its first line is the password.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password_file: Option<String>,
+    /// TLS is spoken, and these authorities are trusted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca_file: Option<String>,
+    /// The one that stands for the pair's database 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub database: Option<u16>,
+    /// The address is that of a Sentinel, which knows a master of this name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sentinel: Option<String>,
+    /// The address is that of a node of a Redis Cluster.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cluster: bool,
+    /// More Sentinels or cluster nodes to ask, so that the slave can start while the first one is down.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub seeds: Vec<NodeAddress>,
+    /// The ACL user for the Sentinels.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sentinel_user: Option<String>,
+    /// Its first line is the Sentinels' password. Without it, the slave offers them the primary's password.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sentinel_password_file: Option<String>,
+}
+
+impl UpstreamAccess {
+    fn fault(&self, pair: &Pair) -> Option<&'static str> {
+        let only_tls = UpstreamAccess { ca_file: self.ca_file.clone(), ..UpstreamAccess::default() };
+        let files = [&self.password_file, &self.sentinel_password_file, &self.ca_file];
+        let rules = [
+            (pair.upstream.is_none(), "the pair has no upstream; name it with --upstream HOST:PORT"),
+            (
+                pair.protocol != Protocol::Redis && *self != only_tls,
+                "a memcached takes only --upstream-ca-file",
+            ),
+            (self.user.is_some() && self.password_file.is_none(), "a user needs --upstream-password-file"),
+            (
+                files.into_iter().flatten().any(|path| !path.starts_with('/')),
+                "a file is named by its whole path on the slave's host",
+            ),
+            (
+                self.cluster && (self.sentinel.is_some() || self.database > Some(0)),
+                "a Redis Cluster has neither Sentinels nor further databases",
+            ),
+            (
+                !self.seeds.is_empty() && !self.cluster && self.sentinel.is_none(),
+                "--upstream-seed needs --upstream-sentinel or --upstream-cluster",
+            ),
+            (
+                self.sentinel_password_file.is_some() && self.sentinel.is_none(),
+                "--upstream-sentinel-password-file needs --upstream-sentinel",
+            ),
+            (
+                self.sentinel_user.is_some() && self.sentinel_password_file.is_none(),
+                "--upstream-sentinel-user needs --upstream-sentinel-password-file",
+            ),
+        ];
+        rules.into_iter().find_map(|(is_broken, rule)| is_broken.then_some(rule))
+    }
+
+    /// With what is not said here taken from before.
+    pub fn over(self, before: UpstreamAccess) -> UpstreamAccess {
+        UpstreamAccess {
+            user: self.user.or(before.user),
+            password_file: self.password_file.or(before.password_file),
+            ca_file: self.ca_file.or(before.ca_file),
+            database: self.database.or(before.database),
+            sentinel: self.sentinel.or(before.sentinel),
+            cluster: self.cluster || before.cluster,
+            seeds: if self.seeds.is_empty() { before.seeds } else { self.seeds },
+            sentinel_user: self.sentinel_user.or(before.sentinel_user),
+            sentinel_password_file: self.sentinel_password_file.or(before.sentinel_password_file),
+        }
+    }
+
+    /// As a pair keeps it.
+    pub fn if_any(self) -> Option<Box<UpstreamAccess>> {
+        (self != UpstreamAccess::default()).then(|| Box::new(self))
+    }
+}
+
+/// Where the writes of a pair with an upstream go.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum UpstreamWrites {
+    /// To the cluster; the upstream stays as it is.
+    #[default]
+    Cluster,
+    /// To the cluster, and then to the upstream.
+    Both,
+}
+
+impl UpstreamWrites {
+    /// Its name, in files and on the command line.
+    pub const fn name(self) -> &'static str {
+        match self {
+            UpstreamWrites::Cluster => "cluster",
+            UpstreamWrites::Both => "both",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn fault_of(access: &str) -> Option<String> {
+        let pair = Pair {
+            upstream: Some(serde_yaml::from_str("address: 10.0.0.9:26379").unwrap()),
+            upstream_access: Some(serde_yaml::from_str(access).unwrap()),
+            ..Pair::new("127.0.0.1:6379", Protocol::Redis, Namespace::default())
+        };
+        pair.fault().map(|(_, rule)| rule)
+    }
+
+    #[test]
+    fn failover_settings_are_checked() {
+        let all = "{sentinel: m, seeds: ['10.0.0.8:26379'], sentinel_user: u, sentinel_password_file: /p}";
+        assert_eq!(fault_of(all), None);
+        for (access, want) in [
+            ("seeds: ['10.0.0.8:26379']", "--upstream-seed needs"),
+            ("{cluster: true, sentinel_password_file: /p}", "--upstream-sentinel-password-file needs"),
+            ("{sentinel: m, sentinel_user: u}", "--upstream-sentinel-user needs"),
+            ("{sentinel: m, sentinel_password_file: p}", "whole path"),
+        ] {
+            assert!(fault_of(access).is_some_and(|rule| rule.contains(want)), "{access}");
+        }
+    }
+
+    #[test]
+    fn sizes_and_times_are_read_with_units_and_written_as_numbers() {
+        let read = |fields: &str| {
+            serde_yaml::from_str::<Pair>(&format!("{{listen: /s, protocol: redis, namespace: a, {fields}}}"))
+        };
+        let pair = read("staleness_max_ms: 2s, cache: {bytes: 64 MiB, ttl_ms: 1m}").unwrap();
+        assert_eq!(pair, read("staleness_max_ms: 2000, cache: {bytes: 67108864, ttl_ms: 60000}").unwrap());
+        let written = serde_yaml::to_string(&pair).unwrap();
+        assert!(written.ends_with("staleness_max_ms: 2000\ncache:\n  bytes: 67108864\n  ttl_ms: 60000\n"));
+        assert_eq!(read("staleness_max_ms: null").unwrap().staleness_max_ms, None);
+        assert!(read("staleness_max_ms: 50d").unwrap_err().to_string().contains("too large"));
+        assert!(read("cache: {bytes: 5s, ttl_ms: 1}").unwrap_err().to_string().contains("this is a time"));
+    }
+
+    /// Older daemons refuse a configuration with a field that they do not know.
+    #[test]
+    fn unused_failover_settings_are_not_written() {
+        let access = UpstreamAccess { sentinel: Some("main".into()), ..UpstreamAccess::default() };
+        assert_eq!(serde_yaml::to_string(&access).unwrap(), "sentinel: main\n");
+    }
+}

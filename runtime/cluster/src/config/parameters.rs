@@ -1,0 +1,616 @@
+//! The one table of parameters: name, type, default, unit, range, whether a change needs a restart, and
+//! words. The type `Parameters`, its defaults, `show config`, the checks of what is typed and of `node.yaml`,
+//! and what a running node takes over all come from it.
+
+use std::collections::BTreeMap;
+
+use dkc_base::ids::Namespace;
+use dkc_base::units::{Unit, UnitError};
+use dkc_kv::quota::Quota;
+use dkc_kv::{VALUE_MAX_BYTES_DEFAULT, VALUE_MAX_BYTES_LIMIT, quota};
+use serde::de::{self, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
+
+use super::setting::{Setting, ValueKind, choice};
+
+/// An election may begin only after several heartbeats were missed, or one late packet replaces a leader.
+const HEARTBEATS_PER_ELECTION_MIN: u64 = 3;
+/// Of a heartbeat, for the disks and processors of both sides.
+const LEASE_MARGIN_MS: u64 = 25;
+/// A restart or an upgrade takes less; with a shorter time it would be taken for a loss.
+pub const SERVICEOUT_AFTER_MIN_MS: u64 = 60_000;
+/// What a log segment needs besides the largest value: its header, and the record's key, session and header.
+const SEGMENT_ROOM_BYTES: u64 = 1024 * 1024;
+
+/// One row of the table.
+pub struct Parameter {
+    /// As it is typed, and as files spell it.
+    pub name: &'static str,
+    /// Empty if it has none.
+    pub unit: &'static str,
+    /// Which values are allowed.
+    pub range: Range,
+    /// When a changed value takes effect.
+    pub change: Change,
+    /// One or two sentences for `show config`.
+    pub explanation: &'static str,
+    get: fn(&Parameters) -> Setting,
+    set: fn(&mut Parameters, &Setting) -> bool,
+}
+
+/// Which values are allowed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Range {
+    /// A whole number, both ends included.
+    Number {
+        /// The smallest.
+        min: u64,
+        /// The largest.
+        max: u64,
+    },
+    /// One of these words.
+    Words(&'static [&'static str]),
+    /// Printable text of at most so many bytes.
+    Text {
+        /// More is refused.
+        max_bytes: usize,
+    },
+}
+
+/// A parameter of the release before that files may still name. It has no effect.
+pub struct Retired {
+    /// As it stands in files.
+    pub name: &'static str,
+    /// The parameter that has its place.
+    pub instead: &'static str,
+}
+
+/// What `cache_bytes` said was the size of one cache; taken for the whole budget it would be far too little.
+pub const RETIRED: [Retired; 1] = [Retired { name: "cache_bytes", instead: "memory_bytes" }];
+
+/// When a changed value takes effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Change {
+    /// A running node takes it over when it reloads its configuration.
+    Dynamic,
+    /// The next start of the node takes it over.
+    RestartNeeded,
+}
+
+/// The value of a text that stands for nothing.
+pub const NONE: &str = "none";
+/// From nothing to everything.
+const LOG_LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
+/// Longest pause before a node starts; a gate of a plan waits for it.
+const BEFORE_START_PAUSE_MAX_S: u64 = 600;
+
+const KIB: u64 = 1024;
+const MIB: u64 = 1024 * KIB;
+
+choice! {
+    /// How reads are made linearizable.
+    ReadPolicy {
+        /// The leader's lease: fast, assumes that clocks run at nearly the same rate.
+        Lease = "lease",
+        /// A round of heartbeats for every batch of reads.
+        Index = "index",
+    }
+}
+
+choice! {
+    /// Whether something is done.
+    Switch {
+        /// It is done.
+        On = "on",
+        /// It is not done.
+        Off = "off",
+    }
+}
+
+choice! {
+    /// How an event is logged.
+    LogFormat {
+        /// A line for people.
+        Text = "text",
+        /// A JSON object, on one line.
+        Json = "json",
+    }
+}
+
+const fn number(min: u64, max: u64) -> Range {
+    Range::Number { min, max }
+}
+
+/// Reads a parameter's value from a file. A size or time may be written with its unit.
+fn next_value<'de, M: MapAccess<'de>, T: Deserialize<'de> + ValueKind>(
+    map: &mut M,
+    unit: &str,
+) -> Result<T, M::Error> {
+    let Some(unit) = Unit::named(unit) else { return map.next_value() };
+    let number = Setting::Number(map.next_value_seed(unit)?);
+    T::from_setting(&number).ok_or_else(|| de::Error::custom(UnitError::TooLarge))
+}
+
+macro_rules! parameters {
+    ($($name:ident: $type:ty = $default:expr, $unit:literal, $range:expr, $change:ident, $explanation:literal;)+) => {
+        /// Every parameter of a node. Names end with the unit.
+        #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+        pub struct Parameters {
+            $(#[doc = $explanation] pub $name: $type,)+
+            /// What a file of the release before may still say, so that a node starts when only its program
+            /// is upgraded. It has no effect, and is never written. It goes with the next release, and so
+            /// does `RETIRED`.
+            #[serde(rename = "cache_bytes", skip_serializing)]
+            pub retired_cache_bytes: Option<u64>,
+        }
+
+        impl Default for Parameters {
+            fn default() -> Parameters {
+                Parameters { $($name: $default,)+ retired_cache_bytes: None }
+            }
+        }
+
+        /// Not derived, because a field's unit decides which texts it accepts. Missing fields have their
+        /// defaults, and unknown or repeated fields are refused.
+        impl<'de> Deserialize<'de> for Parameters {
+            fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Parameters, D::Error> {
+                #[derive(Clone, Copy, Deserialize)]
+                #[serde(field_identifier)]
+                #[allow(non_camel_case_types)]
+                enum Field { $($name,)+ cache_bytes }
+                const NAMES: &[&str] = &[$(stringify!($name),)+ "cache_bytes"];
+
+                struct Fields;
+                impl<'de> Visitor<'de> for Fields {
+                    type Value = Parameters;
+                    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                        f.write_str("struct Parameters")
+                    }
+                    fn visit_map<M: MapAccess<'de>>(self, mut map: M) -> Result<Parameters, M::Error> {
+                        let (mut parameters, mut is_seen) = (Parameters::default(), [false; NAMES.len()]);
+                        while let Some(field) = map.next_key::<Field>()? {
+                            if std::mem::replace(&mut is_seen[field as usize], true) {
+                                return Err(de::Error::duplicate_field(NAMES[field as usize]));
+                            }
+                            match field {
+                                $(Field::$name => parameters.$name = next_value(&mut map, $unit)?,)+
+                                Field::cache_bytes => parameters.retired_cache_bytes = map.next_value()?,
+                            }
+                        }
+                        Ok(parameters)
+                    }
+                }
+                deserializer.deserialize_struct("Parameters", NAMES, Fields)
+            }
+        }
+
+        /// Every parameter, in the order of `Parameters`.
+        pub static PARAMETERS: &[Parameter] = &[$(Parameter {
+            name: stringify!($name),
+            unit: $unit,
+            range: $range,
+            change: Change::$change,
+            explanation: $explanation,
+            get: |parameters| parameters.$name.to_setting(),
+            set: |parameters, setting| {
+                ValueKind::from_setting(setting).map(|value| parameters.$name = value).is_some()
+            },
+        },)+];
+    };
+}
+
+parameters! {
+    heartbeat_ms: u64 = 75, "ms", number(10, 5_000), RestartNeeded,
+        "Time between a leader's heartbeats. Followers notice a dead leader after missing several.";
+    election_timeout_min_ms: u64 = 250, "ms", number(50, 60_000), RestartNeeded,
+        "Shortest time that a follower waits for a silent leader before it starts an election. Must be at \
+         least 3 heartbeats.";
+    election_timeout_max_ms: u64 = 450, "ms", number(50, 60_000), RestartNeeded,
+        "Longest time that a follower waits for a silent leader. Must be above election_timeout_min_ms, so \
+         that followers do not all start an election at once. A rolling restart is refused if this is below \
+         90 % of the election_timeout_min_ms of a running server.";
+    round_trip_ms: u64 = 0, "ms", number(0, 2_000), RestartNeeded,
+        "Usual round-trip time between servers in different regions. Set it if that exceeds 100 ms, to \
+         lengthen election timeouts and leases. `status` suggests a value.";
+    leader_zone: String = NONE.to_owned(), "", Range::Text { max_bytes: 64 }, Dynamic,
+        "Preferred zone for leaders, normally the zone of your applications (`register host --zone`). A \
+         tablet is led from there whenever it has a running replica there.";
+    read: ReadPolicy = ReadPolicy::Lease, "", Range::Words(ReadPolicy::WORDS), Dynamic,
+        "How a leader makes reads linearizable. `lease` is faster and assumes bounded clock drift. `index` \
+         asks a majority of the replicas.";
+    request_deadline_ms: u64 = 10_000, "ms", number(100, 600_000), Dynamic,
+        "How long a slave retries before it reports an error to the application.";
+    value_max_bytes: u64 = VALUE_MAX_BYTES_DEFAULT as u64, "bytes", number(KIB, VALUE_MAX_BYTES_LIMIT as u64), RestartNeeded,
+        "Size of the largest value. It cannot be changed after the cluster's first start.";
+    connections_max: u32 = 4096, "connections", number(16, 1_000_000), Dynamic,
+        "Maximum number of open connections of a node. Slaves never use up the connections between servers. \
+         A slave at the limit admits up to a quarter more from local users who have few connections.";
+    slave_memory_bytes: u64 = 256 * MIB, "bytes", number(16 * MIB, 1024 * 1024 * MIB), Dynamic,
+        "Memory that a slave may use for all application connections together. A quarter is reserved for \
+         new connections and small requests.";
+    client_idle_timeout_ms: u64 = 24 * 3_600_000, "ms", number(1_000, 366 * 24 * 3_600_000), Dynamic,
+        "How long an application's connection may be idle before the slave closes it.";
+    client_stall_timeout_ms: u64 = 60_000, "ms", number(1_000, 3_600_000), Dynamic,
+        "How long an application may take to finish sending a request or to read its replies. It drops to \
+         three seconds while other connections wait for memory.";
+    script_timeout_ms: u64 = 10_000, "ms", number(0, 20_000), Dynamic,
+        "How long a Lua script may run, blocking the writes of its tablet. A script that runs longer is \
+         stopped and changes nothing. 0 disables scripts.";
+    quotas: String = NONE.to_owned(), "", Range::Text { max_bytes: 8000 }, Dynamic,
+        "Size limits of namespaces, for example `cache:2GiB:lru,jobs:500MB:refuse`. At the limit, `lru` \
+         evicts the least recently used keys, `ttl` evicts the keys that expire soonest, and `refuse` \
+         refuses writes.";
+    tablet_queue_max: u32 = 16_384, "writes", number(16, 1_000_000), Dynamic,
+        "Maximum number of writes queued for one tablet. Further writes are refused as busy.";
+    log_segment_bytes: u64 = 64 * MIB, "bytes", number(2 * MIB, 1024 * MIB), Dynamic,
+        "Size of one file of the Raft log, capped at 1/16 of the disk. Must be at least 1 MiB more than \
+         value_max_bytes.";
+    memory_bytes: u64 = 256 * MIB, "bytes", number(64 * MIB, 1024 * 1024 * MIB), RestartNeeded,
+        "Memory budget of one server: 6/16 for recent writes that are not yet in table files, 2/16 for the \
+         block cache, 1/16 for the row cache, 1/16 for the newest log entries, 2/16 for writes that are not \
+         yet durable, and the rest for everything else.";
+    persist_interval_ms: u64 = 60_000, "ms", number(100, 600_000), Dynamic,
+        "Longest time before applied writes are flushed from memory to table files. Until then the Raft log \
+         keeps them durable.";
+    automerge: Switch = Switch::On, "", Range::Words(Switch::WORDS), Dynamic,
+        "Whether MERGE and COMPMERGE follow automatically after SERVICEIN and SERVICEOUT.";
+    serviceout_after_ms: u64 = 0, "ms", number(0, 30 * 24 * 3_600_000), Dynamic,
+        "Take a server out of the ring (SERVICEOUT) after it has been unreachable for this long, and \
+         rebuild its replicas on the others. 0 disables this, and the minimum is otherwise 1m. Nothing \
+         happens while two servers are unreachable, or unless there are more servers than replicas.";
+    merge_bytes_per_s: u64 = 32 * MIB, "bytes/s", number(64 * KIB, 1024 * 1024 * MIB), Dynamic,
+        "Bandwidth that one node may use to send snapshots to new replicas. The limit leaves capacity for \
+         applications during a merge.";
+    merge_incoming_max: u32 = 2, "tablets", number(1, 64), Dynamic,
+        "Maximum number of new replicas that catch up on one node at the same time.";
+    split_operations_per_s: u64 = 2_000, "operations/s", number(0, 1_000_000_000), Dynamic,
+        "Split a tablet when its load reaches this and also exceeds 1.5 times an average server's load. 0 \
+         disables splitting by load.";
+    split_after_ms: u64 = 60_000, "ms", number(600, 24 * 3_600_000), Dynamic,
+        "How long a tablet's load must stay that high (see split_operations_per_s) before it is split.";
+    metrics_port: u16 = 0, "", number(0, 65_535), Dynamic,
+        "Port on 127.0.0.1 where a server serves /metrics for Prometheus. 0 disables it. Only one server on \
+         a host can use the port.";
+    slave_metrics_port: u16 = 0, "", number(0, 65_535), Dynamic,
+        "Port on 127.0.0.1 where a slave serves /metrics for Prometheus. 0 disables it. Only one slave on a \
+         host can use the port.";
+    before_start_units: String = NONE.to_owned(), "", Range::Text { max_bytes: 500 }, Dynamic,
+        "systemd units to start before the node, for example `network.target app.service`. They are added \
+         to Wants= and After= of its unit. Ignored without systemd.";
+    before_start_pid_file: String = NONE.to_owned(), "", Range::Text { max_bytes: 500 }, Dynamic,
+        "PID file of another service. At each start the node waits until that process runs. After five \
+         minutes the start fails and is retried.";
+    before_start_pid_file_pause_s: u64 = 0, "s", number(0, BEFORE_START_PAUSE_MAX_S), Dynamic,
+        "Extra wait at each start, after the process in before_start_pid_file was found.";
+    before_start_pause_s: u64 = 0, "s", number(0, BEFORE_START_PAUSE_MAX_S), Dynamic,
+        "Wait at each start, before the node does anything else.";
+    before_start_command: String = NONE.to_owned(), "", Range::Text { max_bytes: 1000 }, Dynamic,
+        "Command that `sh -c` runs before each start, as the node's user and inside its sandbox, for at \
+         most five minutes. If it fails, the node does not start. DKC_DIR holds the node's directory.";
+    restart_pause_s: u64 = 2, "s", number(1, BEFORE_START_PAUSE_MAX_S), Dynamic,
+        "How long systemd waits before it restarts a failed node. Without systemd, dkc's supervisor starts \
+         with a wait of 100 ms.";
+    stop_max_s: u64 = 60, "s", number(20, 3_600), Dynamic,
+        "How long a stopping node may take to hand over leadership and shut down before systemd kills it. \
+         Without systemd, dkc's supervisor waits 20 s.";
+    log_level: String = "info".to_owned(), "", Range::Text { max_bytes: 200 }, Dynamic,
+        "Log level: error, warn, info, debug or trace. Modules can have their own, for example \
+         `info,dkcd::raft=debug`.";
+    log_format: LogFormat = LogFormat::Text, "", Range::Words(LogFormat::WORDS), Dynamic,
+        "Log each event as a line of text or as a JSON object.";
+}
+
+impl Parameter {
+    /// The parameter of this name.
+    pub fn named(name: &str) -> Option<&'static Parameter> {
+        PARAMETERS.iter().find(|parameter| parameter.name == name)
+    }
+
+    /// The documented default.
+    pub fn default_value(&self) -> Setting {
+        self.value_in(&Parameters::default())
+    }
+
+    /// Its value in these parameters.
+    pub fn value_in(&self, parameters: &Parameters) -> Setting {
+        (self.get)(parameters)
+    }
+
+    /// The value as it is stored: a size or time such as `2GiB` becomes a plain number. An invalid value is
+    /// returned unchanged, so that `check` can quote it as it was typed.
+    pub fn normalized(&self, value: Setting) -> Setting {
+        self.read(&value).unwrap_or(value)
+    }
+
+    /// A value for people, who can also type it so: `256MiB` instead of `268435456`.
+    pub fn spell(&self, value: &Setting) -> String {
+        match (Unit::named(self.unit), value) {
+            (Some(unit), Setting::Number(number)) => unit.spell(*number),
+            _ => value.to_string(),
+        }
+    }
+
+    /// The allowed values for people, such as `a time from 10ms to 5s`.
+    pub fn allowed(&self) -> String {
+        match (Unit::named(self.unit), self.range) {
+            (Some(unit), Range::Number { min, max }) => {
+                format!("{} from {} to {}", unit.noun(), unit.spell(min), unit.spell(max))
+            }
+            (_, range) => range.to_string(),
+        }
+    }
+
+    /// When a change has its effect, for people. The `before_start_*` parameters are `Dynamic` because
+    /// applying them restarts nothing, but a node only uses them when it starts.
+    pub fn takes_effect(&self) -> String {
+        if self.name.starts_with("before_start_") { "next start".into() } else { self.change.to_string() }
+    }
+
+    /// Says what is wrong with a value.
+    pub fn check(&self, value: &Setting) -> Result<(), String> {
+        self.read(value).map(|_| ())
+    }
+
+    /// The checked value, with a size or time as a plain number.
+    fn read(&self, typed: &Setting) -> Result<Setting, String> {
+        let value = match (Unit::named(self.unit), typed) {
+            (Some(unit), Setting::Text(text)) => {
+                Setting::Number(unit.parse(text).map_err(|why| match why {
+                    UnitError::NotASize | UnitError::NotATime | UnitError::TooLarge => self.refusal(typed),
+                    why => format!("{} cannot be {typed}: {why}", self.name),
+                })?)
+            }
+            _ => typed.clone(),
+        };
+        let is_good = match (self.range, &value) {
+            (Range::Number { min, max }, Setting::Number(number)) => (min..=max).contains(number),
+            (Range::Words(words), Setting::Text(word)) => words.contains(&word.as_str()),
+            (Range::Text { max_bytes }, Setting::Text(text)) => {
+                !text.is_empty() && text.len() <= max_bytes && !text.chars().any(char::is_control)
+            }
+            _ => false,
+        };
+        if is_good { Ok(value) } else { Err(self.refusal(typed)) }
+    }
+
+    fn refusal(&self, value: &Setting) -> String {
+        format!("{} is {}, not {}", self.name, self.allowed(), self.spell(value))
+    }
+
+    fn set(&self, parameters: &mut Parameters, value: &Setting) -> Result<(), String> {
+        if (self.set)(parameters, &self.read(value)?) { Ok(()) } else { Err(self.refusal(value)) }
+    }
+}
+
+impl Retired {
+    /// The retired parameter of this name.
+    pub fn named(name: &str) -> Option<&'static Retired> {
+        RETIRED.iter().find(|retired| retired.name == name)
+    }
+}
+
+impl std::fmt::Display for Range {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Range::Number { min, max } => write!(f, "a number from {min} to {max}"),
+            Range::Words(words) => f.write_str(&words.join(" or ")),
+            Range::Text { max_bytes } => write!(f, "a line of 1 to {max_bytes} bytes"),
+        }
+    }
+}
+
+impl std::fmt::Display for Change {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Change::Dynamic => "at once",
+            Change::RestartNeeded => "restart needed",
+        })
+    }
+}
+
+impl Parameters {
+    /// The defaults with some values replaced. Every name and value is checked, and that the whole fits
+    /// together.
+    pub fn with_overrides(overrides: &BTreeMap<String, Setting>) -> Result<Parameters, String> {
+        let mut parameters = Parameters::default();
+        for (name, value) in overrides {
+            Parameter::named(name).ok_or_else(|| unknown(name))?.set(&mut parameters, value)?;
+        }
+        parameters.check().map_err(|(_, why)| why)?;
+        Ok(parameters)
+    }
+
+    /// Checks values that somebody sets, more strictly than values that are read: earlier releases took
+    /// these.
+    pub fn check_new(overrides: &BTreeMap<String, Setting>) -> Result<(), String> {
+        match overrides.get("log_level") {
+            Some(Setting::Text(level)) => check_log_level(level),
+            _ => Ok(()),
+        }
+    }
+
+    /// Replaces sizes and times such as `2GiB` by plain numbers, which earlier releases can read.
+    pub fn normalize(overrides: &mut BTreeMap<String, Setting>) {
+        for (name, value) in overrides {
+            if let Some(parameter) = Parameter::named(name) {
+                *value = parameter.normalized(value.clone());
+            }
+        }
+    }
+
+    /// As they stand in `node.yaml`.
+    pub fn to_yaml(&self) -> String {
+        serde_yaml::to_string(self).expect("parameters are numbers and words")
+    }
+
+    /// Says which parameter is wrong, and why: each by its range, then all together.
+    pub fn check(&self) -> Result<(), (&'static str, String)> {
+        for parameter in PARAMETERS {
+            parameter.check(&parameter.value_in(self)).map_err(|why| (parameter.name, why))?;
+        }
+        self.check_elections()?;
+        self.check_serviceout()?;
+        self.check_segments()?;
+        self.quotas().map_err(|why| ("quotas", why))?;
+        self.check_before_start()
+    }
+
+    /// The namespaces that have one. Checked parameters give no error.
+    pub fn quotas(&self) -> Result<BTreeMap<Namespace, Quota>, String> {
+        quota::parse(some_text(&self.quotas).unwrap_or_default())
+    }
+
+    /// What is awaited before a start; `None` for `none`.
+    pub fn awaited_pid_file(&self) -> Option<&str> {
+        some_text(&self.before_start_pid_file)
+    }
+
+    /// What is run before a start; `None` for `none`.
+    pub fn command_before_start(&self) -> Option<&str> {
+        some_text(&self.before_start_command)
+    }
+
+    /// `None` for `none`.
+    pub fn zone_of_leaders(&self) -> Option<&str> {
+        some_text(&self.leader_zone)
+    }
+
+    /// What systemd starts before the node; `None` for `none`.
+    pub fn units_before_start(&self) -> Option<&str> {
+        some_text(&self.before_start_units)
+    }
+
+    /// The silence of a leader after which followers campaign, from the shortest to the longest. A change
+    /// from no round trip to one of 200 ms, or back, passes `check_beside`.
+    pub fn election_ms(&self) -> std::ops::Range<u64> {
+        let round_trip_ms = self.round_trip_ms;
+        self.election_timeout_min_ms + round_trip_ms * 5 / 4..self.election_timeout_max_ms + round_trip_ms * 2
+    }
+
+    /// How old the last confirmation by a majority may be for a read by lease. A follower that has confirmed
+    /// grants no vote else for the longest silence of its own configuration: by default this is half of that,
+    /// so that clocks may run at different rates.
+    pub fn read_lease_ms(&self) -> u64 {
+        self.election_ms().start * 9 / 10
+    }
+
+    /// Whether a leader always has a lease over this distance: heartbeats follow each other by a round trip,
+    /// and count from when they were sent.
+    pub fn has_lease_over(&self, round_trip_ms: u64) -> bool {
+        2 * round_trip_ms + LEASE_MARGIN_MS <= self.read_lease_ms()
+    }
+
+    /// Whether servers with these parameters and servers with `other` may be in one cluster: no lease
+    /// outlives the time in which followers grant no vote.
+    pub fn check_beside(&self, other: &Parameters) -> Result<(), String> {
+        for (leader, follower) in [(self, other), (other, self)] {
+            if leader.read_lease_ms() > follower.election_ms().end {
+                return Err(format!(
+                    "nine tenths of election_timeout_min_ms ({}) of one server are more than election_timeout_max_ms \
+                     ({}) of another",
+                    leader.election_ms().start,
+                    follower.election_ms().end
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_elections(&self) -> Result<(), (&'static str, String)> {
+        let shortest = self.heartbeat_ms * HEARTBEATS_PER_ELECTION_MIN;
+        if self.election_timeout_min_ms < shortest {
+            let why = format!(
+                "election_timeout_min_ms is {}, but must be at least {HEARTBEATS_PER_ELECTION_MIN} heartbeats \
+                 ({shortest} ms), or one late packet replaces a leader",
+                self.election_timeout_min_ms
+            );
+            return Err(("election_timeout_min_ms", why));
+        }
+        if self.election_timeout_max_ms <= self.election_timeout_min_ms {
+            let why = format!(
+                "election_timeout_max_ms is {}, but must be more than election_timeout_min_ms ({}), or elections \
+                 collide",
+                self.election_timeout_max_ms, self.election_timeout_min_ms
+            );
+            return Err(("election_timeout_max_ms", why));
+        }
+        Ok(())
+    }
+
+    fn check_serviceout(&self) -> Result<(), (&'static str, String)> {
+        match self.serviceout_after_ms {
+            0 | SERVICEOUT_AFTER_MIN_MS.. => Ok(()),
+            short => {
+                let why = format!(
+                    "serviceout_after_ms is {}, but must be 0 or at least {}, so that a restarting server is not removed",
+                    Unit::Milliseconds.spell(short),
+                    Unit::Milliseconds.spell(SERVICEOUT_AFTER_MIN_MS)
+                );
+                Err(("serviceout_after_ms", why))
+            }
+        }
+    }
+
+    fn check_before_start(&self) -> Result<(), (&'static str, String)> {
+        if self.awaited_pid_file().is_some_and(|path| !path.starts_with('/')) {
+            let why = format!(
+                "before_start_pid_file is {NONE} or begins with /, not {}",
+                self.before_start_pid_file
+            );
+            return Err(("before_start_pid_file", why));
+        }
+        let units = self.units_before_start().unwrap_or_default();
+        if let Some(unit) = units.split(' ').find(|unit| !unit.is_empty() && !is_unit(unit)) {
+            let why =
+                format!("before_start_units is {NONE} or names of units such as app.service, not {unit}");
+            return Err(("before_start_units", why));
+        }
+        Ok(())
+    }
+
+    fn check_segments(&self) -> Result<(), (&'static str, String)> {
+        let segment_min_bytes = self.value_max_bytes + SEGMENT_ROOM_BYTES;
+        if self.log_segment_bytes < segment_min_bytes {
+            let why = format!(
+                "log_segment_bytes is {}, but must be at least {} to hold a value of value_max_bytes ({})",
+                Unit::Bytes.spell(self.log_segment_bytes),
+                Unit::Bytes.spell(segment_min_bytes),
+                Unit::Bytes.spell(self.value_max_bytes)
+            );
+            return Err(("log_segment_bytes", why));
+        }
+        Ok(())
+    }
+}
+
+fn some_text(text: &str) -> Option<&str> {
+    (text != NONE).then_some(text)
+}
+
+/// A lone word that is no level is taken for the name of a part, and nothing else is logged any more.
+fn check_log_level(text: &str) -> Result<(), String> {
+    let is_level = |word: &str| LOG_LEVELS.iter().any(|level| level.eq_ignore_ascii_case(word));
+    let mut words = text.split(',').map(str::trim);
+    match words.find(|word| !word.is_empty() && !word.contains('=') && !is_level(word)) {
+        None => Ok(()),
+        Some(word) => {
+            let levels = LOG_LEVELS.join(" or ");
+            Err(format!("log_level is {levels}, or PART=LEVEL after a comma, not {word}"))
+        }
+    }
+}
+
+/// As in `systemd.unit(5)`: the text becomes a line of a unit, so nothing else may be in it.
+fn is_unit(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b":-_.\\@".contains(&byte);
+    let kinds = [".service", ".target", ".socket", ".mount", ".path", ".timer", ".device"];
+    name.bytes().all(is_allowed) && kinds.iter().any(|kind| name.len() > kind.len() && name.ends_with(kind))
+}
+
+fn unknown(name: &str) -> String {
+    if let Some(retired) = Retired::named(name) {
+        return format!("'{name}' is not a parameter any more; {} has its place", retired.instead);
+    }
+    let names: Vec<&str> = PARAMETERS.iter().map(|parameter| parameter.name).collect();
+    format!("'{name}' is not a parameter; there are: {}", names.join(", "))
+}

@@ -1,0 +1,253 @@
+//! What the programs of each release read of a node's configuration. A program refuses a file with a word
+//! that it does not know, and its node does not start: so whoever writes a file for a program of an earlier
+//! release leaves out what that one cannot read.
+//!
+//! *Invariant:* the words of a release that is out never change. What a later one adds is in no list, and
+//! belongs to the newest.
+
+use serde::{Deserialize, Serialize};
+use serde_yaml::Value;
+
+use super::{NodeConfig, Parameters, Protocol, Role};
+
+/// The words that a program reads: a number for each release that added some.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Vocabulary(pub u32);
+
+/// Parameters of the first release that are still there.
+const FIRST: &[&str] = &[
+    "heartbeat_ms",
+    "election_timeout_min_ms",
+    "election_timeout_max_ms",
+    "read",
+    "request_deadline_ms",
+    "value_max_bytes",
+    "connections_max",
+    "tablet_queue_max",
+    "log_segment_bytes",
+    "persist_interval_ms",
+    "automerge",
+    "merge_bytes_per_s",
+    "merge_incoming_max",
+    "log_level",
+    "log_format",
+];
+/// Parameters that the second release added.
+const SECOND: &[&str] = &[
+    "slave_memory_bytes",
+    "client_idle_timeout_ms",
+    "client_stall_timeout_ms",
+    "memory_bytes",
+    "serviceout_after_ms",
+    "split_operations_per_s",
+    "split_after_ms",
+    "metrics_port",
+    "slave_metrics_port",
+    "before_start_units",
+    "before_start_pid_file",
+    "before_start_pid_file_pause_s",
+    "before_start_pause_s",
+    "before_start_command",
+    "restart_pause_s",
+    "stop_max_s",
+];
+/// Parameters that the third release added.
+const THIRD: &[&str] = &["round_trip_ms", "leader_zone", "script_timeout_ms", "quotas"];
+/// What the first release says of a pair.
+const PAIR_FIRST: &[&str] = &["listen", "protocol", "namespace"];
+/// What the second release added to that.
+const PAIR_SECOND: &[&str] = &["upstream", "staleness_max_ms", "cache", "password_sha256"];
+/// Fields of a pair that the third release added.
+const PAIR_THIRD: &[&str] = &["upstream_access"];
+/// The sections inside a pair, each with its fields as of the third release. The second release has the same
+/// fields in the sections that it knows.
+const PAIR_SECTIONS: &[(&str, &[&str])] = &[
+    ("upstream", &["address", "writes"]),
+    ("upstream_access", &["user", "password_file", "ca_file", "database", "sentinel", "cluster"]),
+    ("cache", &["bytes", "ttl_ms"]),
+];
+
+/// A parameter that only the first release has.
+const CACHE_BYTES: &str = "cache_bytes";
+/// The word of the first release for what is called `redis` since.
+const RESP: &str = "resp";
+/// A parameter whose default has changed since the first release, and what it was.
+const PERSIST_INTERVAL_FIRST_MS: u64 = 5_000;
+
+impl Vocabulary {
+    /// Of programs that do not say what they read.
+    pub const FIRST: Vocabulary = Vocabulary(1);
+    /// Of the release that says which versions it speaks, but not this one.
+    pub const SECOND: Vocabulary = Vocabulary(2);
+    /// Of the first release that reports its vocabulary.
+    pub const THIRD: Vocabulary = Vocabulary(3);
+    /// Of this program.
+    pub const NEWEST: Vocabulary = Vocabulary(4);
+
+    /// `added` lists the words that each release added, oldest first.
+    fn has(self, added: &[&[&str]], word: &str) -> bool {
+        self >= Vocabulary::NEWEST || added.iter().take(self.0 as usize).any(|words| words.contains(&word))
+    }
+
+    /// The fields of a pair that this program does not know, such as `cache` or `upstream.address`.
+    fn unknown_fields(self, pair: &Value) -> Vec<String> {
+        let names = |section: &Value| -> Vec<String> {
+            let keys = section.as_mapping().into_iter().flat_map(|fields| fields.keys());
+            keys.map(|key| key.as_str().unwrap_or_default().to_owned()).collect()
+        };
+        let mut unknown = Vec::new();
+        for name in names(pair) {
+            if !self.has(&[PAIR_FIRST, PAIR_SECOND, PAIR_THIRD], &name) {
+                unknown.push(name);
+            } else if let Some((_, known)) = PAIR_SECTIONS.iter().find(|(section, _)| *section == name) {
+                let inner = names(&pair[&name]).into_iter().filter(|field| !self.has(&[known], field));
+                unknown.extend(inner.map(|field| format!("{name}.{field}")));
+            }
+        }
+        unknown
+    }
+
+    fn has_parameter(self, name: &str) -> bool {
+        self.has(&[FIRST, SECOND, THIRD], name) || (self == Vocabulary::FIRST && name == CACHE_BYTES)
+    }
+
+    /// Whether a file has no other words.
+    pub fn reads(self, file: &str) -> bool {
+        let Ok(file) = serde_yaml::from_str::<Value>(file) else { return false };
+        let has_only = |fields: Option<&Value>, is_known: &dyn Fn(&str) -> bool| {
+            let fields = fields.and_then(Value::as_mapping);
+            fields.is_none_or(|fields| fields.keys().all(|name| name.as_str().is_some_and(is_known)))
+        };
+        let pairs = file.get("role").and_then(|role| role.get("slave")?.get("pairs")?.as_sequence());
+        let is_resp =
+            |pair: &Value| pair.get("protocol").and_then(Value::as_str) != Some(Protocol::Redis.name());
+        has_only(file.get("parameters"), &|name| self.has_parameter(name))
+            && (self >= Vocabulary::THIRD || file.get("moved").is_none())
+            && pairs.into_iter().flatten().all(|pair| {
+                self.unknown_fields(pair).is_empty() && (self > Vocabulary::FIRST || is_resp(pair))
+            })
+    }
+}
+
+impl NodeConfig {
+    /// The content of a file for a program that knows these words only. Parameters that it does not know are
+    /// left out: it could not go by them. What a pair has beyond its words cannot be left out, and is named:
+    /// without its password a pair would be open to everybody.
+    pub fn in_words_of(&self, vocabulary: Vocabulary) -> Result<Value, String> {
+        if vocabulary < Vocabulary::THIRD && !self.moved.is_empty() {
+            return Err("changed addresses of servers".into());
+        }
+        let mut said = self.clone();
+        if vocabulary == Vocabulary::FIRST
+            && said.parameters.persist_interval_ms == Parameters::default().persist_interval_ms
+        {
+            said.parameters.persist_interval_ms = PERSIST_INTERVAL_FIRST_MS;
+        }
+        let mut file = serde_yaml::to_value(&said).expect("a configuration is plain data");
+        if let Some(Value::Mapping(parameters)) = file.get_mut("parameters") {
+            parameters.retain(|name, _| name.as_str().is_some_and(|name| vocabulary.has_parameter(name)));
+            if let Some(bytes) =
+                self.parameters.retired_cache_bytes.filter(|_| vocabulary == Vocabulary::FIRST)
+            {
+                parameters.insert(CACHE_BYTES.into(), bytes.into());
+            }
+        }
+        if let Role::Slave(_) = &self.role
+            && let Some(Value::Sequence(pairs)) =
+                file.get_mut("role").and_then(|role| role.get_mut("slave")?.get_mut("pairs"))
+        {
+            pairs.iter_mut().try_for_each(|pair| pair_in_words_of(vocabulary, pair))?;
+        }
+        Ok(file)
+    }
+}
+
+fn pair_in_words_of(vocabulary: Vocabulary, pair: &mut Value) -> Result<(), String> {
+    let unknown = vocabulary.unknown_fields(pair);
+    let Value::Mapping(fields) = pair else { return Ok(()) };
+    if !unknown.is_empty() {
+        return Err(format!("{} of a pair", unknown.join(", ")));
+    }
+    if vocabulary == Vocabulary::FIRST
+        && fields.get("protocol").and_then(Value::as_str) == Some(Protocol::Redis.name())
+    {
+        fields.insert("protocol".into(), RESP.into());
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use dkc_base::ids::{ClusterId, NodeUuid, SlaveId};
+
+    use super::super::{PARAMETERS, Pair, PairCache, Role, SlaveRole};
+    use super::*;
+
+    fn slave(pair: Pair) -> NodeConfig {
+        NodeConfig {
+            version: 1,
+            moved: Default::default(),
+            cluster: "c0".parse().unwrap(),
+            cluster_id: ClusterId(uuid::Uuid::from_u128(1)),
+            node_uuid: NodeUuid(uuid::Uuid::from_u128(2)),
+            role: Role::Slave(SlaveRole { id: SlaveId(0), pairs: vec![pair] }),
+            servers: Vec::new(),
+            parameters: Parameters { memory_bytes: 1 << 30, ..Parameters::default() },
+        }
+    }
+
+    fn redis() -> Pair {
+        Pair::new("127.0.0.1:6379", Protocol::Redis, Default::default())
+    }
+
+    #[test]
+    fn a_program_is_told_what_it_reads_and_no_more() {
+        let config = slave(redis());
+        let newest = config.in_words_of(Vocabulary::NEWEST).unwrap();
+        assert_eq!(newest["parameters"].as_mapping().unwrap().len(), PARAMETERS.len());
+        let second = config.in_words_of(Vocabulary::SECOND).unwrap();
+        assert_eq!(second["parameters"].as_mapping().unwrap().len(), FIRST.len() + SECOND.len());
+        assert_eq!(second["parameters"]["memory_bytes"], Value::from(1 << 30));
+        let first = config.in_words_of(Vocabulary::FIRST).unwrap();
+        let names: Vec<&str> =
+            first["parameters"].as_mapping().unwrap().keys().map(|name| name.as_str().unwrap()).collect();
+        assert_eq!(names, FIRST);
+        assert_eq!(first["parameters"]["persist_interval_ms"], Value::from(5_000));
+        assert_eq!(first["role"]["slave"]["pairs"][0]["protocol"], Value::from("resp"));
+        let text = |content: &Value| serde_yaml::to_string(content).unwrap();
+        let reads =
+            |vocabulary: Vocabulary| [&first, &second, &newest].map(|file| vocabulary.reads(&text(file)));
+        assert_eq!(reads(Vocabulary::FIRST), [true, false, false]);
+        assert_eq!(reads(Vocabulary::SECOND), [true, true, false]);
+        assert_eq!(reads(Vocabulary::NEWEST), [true, true, true]);
+    }
+
+    #[test]
+    fn the_third_release_reads_its_own_words_and_no_later_ones() {
+        let third = slave(redis()).in_words_of(Vocabulary::THIRD).unwrap();
+        assert_eq!(third["parameters"].as_mapping().unwrap().len(), FIRST.len() + SECOND.len() + THIRD.len());
+        let text = serde_yaml::to_string(&third).unwrap();
+        assert!(Vocabulary::THIRD.reads(&text) && !Vocabulary::SECOND.reads(&text));
+
+        let readers = |file: &str| {
+            [Vocabulary::SECOND, Vocabulary::THIRD, Vocabulary::NEWEST].map(|words| words.reads(file))
+        };
+        let with_pair = |pair: &str| readers(&format!("role: {{slave: {{pairs: [{pair}]}}}}"));
+        assert_eq!(readers("moved: {}"), [false, true, true]);
+        assert_eq!(readers("parameters: {later: 1}"), [false, false, true]);
+        assert_eq!(with_pair("{upstream: {address: a}}"), [true, true, true]);
+        assert_eq!(with_pair("{upstream_access: {sentinel: a}}"), [false, true, true]);
+        assert_eq!(with_pair("{upstream_access: {later: a}}"), [false, false, true]);
+        let mut pair: Value = serde_yaml::from_str("upstream: {address: a, later: b}").unwrap();
+        assert_eq!(pair_in_words_of(Vocabulary::THIRD, &mut pair).unwrap_err(), "upstream.later of a pair");
+    }
+
+    #[test]
+    fn what_a_pair_cannot_do_without_is_named() {
+        let near = Pair { cache: Some(PairCache { bytes: 1 << 20, ttl_ms: 9 }), ..redis() };
+        let config = slave(near);
+        config.in_words_of(Vocabulary::SECOND).unwrap();
+        assert_eq!(config.in_words_of(Vocabulary::FIRST).unwrap_err(), "cache of a pair");
+    }
+}

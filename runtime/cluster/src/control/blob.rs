@@ -1,0 +1,118 @@
+//! Bytes inside JSON: text where they are UTF-8, so that a person can read them, else base64 (RFC 4648,
+//! standard alphabet, padded).
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
+use super::Blob;
+
+/// `Blob::compact` leaves text of this length alone, whatever its characters.
+const SHORT_BYTES: usize = 256;
+/// Escaped text up to this length fits into a line of the control socket, and so does any value as base64.
+const ESCAPED_MAX_BYTES: usize = dkc_kv::VALUE_MAX_BYTES_LIMIT;
+
+/// The length of text inside a JSON string.
+fn escaped_bytes(text: &[u8]) -> usize {
+    let of_byte = |byte: &u8| match byte {
+        b'"' | b'\\' | b'\n' | b'\r' | b'\t' | 0x08 | 0x0c => 2,
+        ..0x20 => 6,
+        _ => 1,
+    };
+    text.iter().map(of_byte).sum()
+}
+
+/// Text that is not base64.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("not base64: {0}")]
+pub struct BadBase64(#[from] base64::DecodeError);
+
+impl Blob {
+    /// Text if the bytes are UTF-8, unless JSON's escapes would make it too long to send.
+    pub fn from_bytes(bytes: &[u8]) -> Blob {
+        match std::str::from_utf8(bytes) {
+            Ok(text) if bytes.len() <= ESCAPED_MAX_BYTES / 6 || escaped_bytes(bytes) <= ESCAPED_MAX_BYTES => {
+                Blob::Text(text.to_owned())
+            }
+            _ => Blob::Base64(STANDARD.encode(bytes)),
+        }
+    }
+
+    /// Like `from_bytes`, but also uses base64 if escapes would more than double the length. A bitmap of zero
+    /// bytes is valid UTF-8, and takes six times its size as JSON text.
+    pub fn compact(bytes: &[u8]) -> Blob {
+        if bytes.len() > SHORT_BYTES && escaped_bytes(bytes) > 2 * bytes.len() {
+            Blob::Base64(STANDARD.encode(bytes))
+        } else {
+            Blob::from_bytes(bytes)
+        }
+    }
+
+    /// Fails only for a `Base64` that a person or another program wrote.
+    pub fn to_bytes(&self) -> Result<Vec<u8>, BadBase64> {
+        match self {
+            Blob::Text(text) => Ok(text.clone().into_bytes()),
+            Blob::Base64(text) => Ok(STANDARD.decode(text)?),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn base64_is_that_of_the_rfc() {
+        let rfc = [
+            ("", ""),
+            ("f", "Zg=="),
+            ("fo", "Zm8="),
+            ("foo", "Zm9v"),
+            ("foob", "Zm9vYg=="),
+            ("fooba", "Zm9vYmE="),
+        ];
+        for (plain, coded) in rfc {
+            assert_eq!(STANDARD.encode(plain), coded);
+            assert_eq!(Blob::Base64(coded.into()).to_bytes().unwrap(), plain.as_bytes());
+        }
+    }
+
+    #[test]
+    fn what_is_not_base64_is_refused() {
+        for bad in ["Z", "Zg", "Zg=", "Z===", "====", "Zh==", "Zm9=", "Zg==Zg==", "Zm 9", "Zm9é"] {
+            assert!(Blob::Base64(bad.into()).to_bytes().is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn text_stays_readable_and_the_rest_does_not_get_lost() {
+        assert_eq!(Blob::from_bytes("Grüße\n".as_bytes()), Blob::Text("Grüße\n".into()));
+        assert_eq!(Blob::from_bytes(&[0xff, 0xfe]), Blob::Base64("//4=".into()));
+    }
+
+    #[test]
+    fn control_characters_do_not_make_a_value_too_long_for_a_line() {
+        let is_text = |blob: Blob| matches!(blob, Blob::Text(_));
+        assert!(is_text(Blob::compact(&[0; SHORT_BYTES])) && !is_text(Blob::compact(&[0; SHORT_BYTES + 1])));
+        assert!(is_text(Blob::compact(&[b'"'; 1000])) && is_text(Blob::from_bytes(&[0; 1000])));
+        assert!(!is_text(Blob::from_bytes(&vec![0; ESCAPED_MAX_BYTES / 6 + 1])));
+        let ascii: String = (0..128_u8).map(char::from).collect();
+        assert_eq!(escaped_bytes(ascii.as_bytes()) + 2, serde_json::to_string(&ascii).unwrap().len());
+    }
+
+    proptest! {
+        #[test]
+        fn any_bytes_come_back(bytes in prop::collection::vec(any::<u8>(), 0..100)) {
+            prop_assert_eq!(Blob::from_bytes(&bytes).to_bytes().unwrap(), bytes.clone());
+            prop_assert_eq!(Blob::Base64(STANDARD.encode(&bytes)).to_bytes().unwrap(), bytes);
+        }
+
+        #[test]
+        fn any_text_is_decoded_or_refused(text in ".{0,40}") {
+            if let Ok(bytes) = Blob::Base64(text.clone()).to_bytes() {
+                prop_assert_eq!(STANDARD.encode(&bytes), text);
+            }
+        }
+    }
+}

@@ -1,0 +1,319 @@
+//! Turns an exported record into the writes that store it. Servers use this to import and restore, and the
+//! shell uses it to check a backup, so both accept exactly the same records.
+//!
+//! *Invariant:* a record is checked completely before its first write is returned, and every write is within
+//! the size limit of a request, however large the collection and however long its key.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use dkc_base::ids::Namespace;
+use dkc_kv::operation::stream::{NAME_MAX_BYTES, StreamId, StreamPart};
+use dkc_kv::operation::{
+    Act, AddHow, End, FieldAct, HashAct, KeyAct, ListAct, SetAct, SortedSetAct, StreamAct,
+};
+use dkc_kv::{
+    Expiry, KEY_MAX_BYTES, Key, OPERATIONS_ROOM_BYTES, Operation, Operations, OverLimit, Recache, Score,
+    StoreMode, Write,
+};
+
+use super::{Blob, ELEMENT_REST_BYTES, ExportedContent, ExportedRecord, split};
+
+/// Bytes of keys and elements in one write of a collection. This fits whatever `value_max_bytes` is.
+const PIECE_BYTES: usize = OPERATIONS_ROOM_BYTES * 3 / 4;
+/// Characters of a key or score that an error message quotes.
+const SHOWN_CHARS_MAX: usize = 80;
+
+impl ExportedRecord {
+    /// The writes that store this record, in order. The error names the key and says why a cluster with this
+    /// `value_max_bytes` refuses the record.
+    ///
+    /// With `keeps_existing`, the first write is not applied if the key exists. The caller must then skip the
+    /// other writes.
+    pub fn writes(
+        &self,
+        namespace: &Namespace,
+        keeps_existing: bool,
+        value_max_bytes: usize,
+    ) -> Result<Vec<Write>, String> {
+        let key = Key { namespace: namespace.clone(), bytes: bytes(&self.key)? };
+        self.writes_to(&key, keeps_existing, value_max_bytes)
+            .map_err(|why| format!("key \"{}\": {why}", shown(&key.bytes)))
+    }
+
+    fn writes_to(
+        &self,
+        key: &Key,
+        keeps_existing: bool,
+        value_max_bytes: usize,
+    ) -> Result<Vec<Write>, String> {
+        key.check_limit().map_err(|error| error.to_string())?;
+        let largest = self.content.largest_value_bytes();
+        if largest > value_max_bytes {
+            return Err(OverLimit::Value { bytes: largest, limit_bytes: value_max_bytes }.to_string());
+        }
+        let expiry = self.expires_at_ms.map_or(Expiry::Never, Expiry::At);
+        if let ExportedContent::String(value) = &self.content {
+            let mode = match (keeps_existing, self.recache == Recache::default()) {
+                (false, true) => StoreMode::Set,
+                (true, true) => StoreMode::Add,
+                (false, false) => StoreMode::SetAs(self.recache),
+                (true, false) => StoreMode::AddAs(self.recache),
+            };
+            let (key, flags, value) = (key.clone(), self.flags, bytes(value)?);
+            return Ok(vec![Write::Store { key, mode, flags, expiry, value }]);
+        }
+        // Earlier releases ended a list with an empty part if its length was a multiple of the part size.
+        if self.continues && self.content.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut packer = Packer { key, bytes_max: value_max_bytes + OPERATIONS_ROOM_BYTES, all: Vec::new() };
+        // A write holds the key at least twice: once for routing, and once in each operation.
+        for (number, mut acts) in
+            pieces(&self.content, PIECE_BYTES - 2 * key.bytes.len())?.into_iter().enumerate()
+        {
+            let mut watched = Vec::new();
+            match (number == 0 && !self.continues, keeps_existing) {
+                // Version 0 means that the key does not exist.
+                (true, true) => watched.push((key.bytes.clone(), 0)),
+                (true, false) => acts.insert(0, Act::Key(KeyAct::Delete { others: Vec::new() })),
+                (false, _) => {}
+            }
+            // Every piece sets the expiry, because the key may have expired after the piece before.
+            if expiry != Expiry::Never {
+                acts.push(Act::Key(KeyAct::Expire { expiry, condition: None }));
+            }
+            packer.push(watched, acts)?;
+        }
+        Ok(packer.all.into_iter().map(|operations| Write::Operations(Box::new(operations))).collect())
+    }
+}
+
+/// Packs the operations on one key into writes of at most `bytes_max`.
+struct Packer<'k> {
+    key: &'k Key,
+    bytes_max: usize,
+    all: Vec<Operations>,
+}
+
+impl Packer<'_> {
+    /// Adds the operations of one piece. They share one atomic write unless a long key or a large element
+    /// makes that write too large.
+    fn push(&mut self, watched: Vec<(Bytes, u64)>, acts: Vec<Act>) -> Result<(), String> {
+        let key = self.key;
+        let begin = |watched| Operations { key: key.clone(), watched: Some(watched), all: Vec::new() };
+        let mut write = begin(watched);
+        // The number of operations is encoded in up to three bytes, of which one is counted already.
+        let mut bytes = write.payload_bytes() + 2;
+        for act in acts {
+            let operation = Operation { key: key.bytes.clone(), act };
+            let more = postcard::experimental::serialized_size(&operation).unwrap_or(0);
+            if bytes + more > self.bytes_max && !write.all.is_empty() {
+                self.all.push(std::mem::replace(&mut write, begin(Vec::new())));
+                bytes = write.payload_bytes() + 2;
+            }
+            bytes += more;
+            write.all.push(operation);
+            if bytes > self.bytes_max && write.payload_bytes() > self.bytes_max {
+                let limit_bytes = self.bytes_max - OPERATIONS_ROOM_BYTES;
+                return Err(OverLimit::Value { bytes, limit_bytes }.to_string());
+            }
+        }
+        self.all.push(write);
+        Ok(())
+    }
+}
+
+/// The operations that add the elements of a collection, in pieces of one element or at most `bytes_max`.
+fn pieces(content: &ExportedContent, bytes_max: usize) -> Result<Vec<Vec<Act>>, String> {
+    let size = |bytes: &Bytes| ELEMENT_REST_BYTES + bytes.len();
+    let hash = |fields: Result<Vec<Field>, String>| {
+        let pieces = split(fields?, bytes_max, |(field, value, _)| size(field) + size(value));
+        Ok(pieces.into_iter().map(set_fields).collect())
+    };
+    let acts: Vec<Act> = match content {
+        ExportedContent::String(_) => Vec::new(),
+        ExportedContent::List(all) | ExportedContent::Set(all) if all.is_empty() => {
+            return Err("a collection has at least one element".into());
+        }
+        ExportedContent::Hash(all) => {
+            return hash(all.iter().map(|(field, value)| Ok((name(field)?, bytes(value)?, None))).collect());
+        }
+        ExportedContent::ExpiringHash(all) => {
+            return hash(
+                all.iter().map(|(field, value, at)| Ok((name(field)?, bytes(value)?, *at))).collect(),
+            );
+        }
+        ExportedContent::List(all) => {
+            let push =
+                |elements| Act::List(ListAct::Push { end: End::Right, elements, only_if_present: false });
+            split(all.iter().map(bytes).collect::<Result<_, _>>()?, bytes_max, size)
+                .into_iter()
+                .map(push)
+                .collect()
+        }
+        ExportedContent::Set(all) => {
+            let add = |members| Act::Set(SetAct::Add { members });
+            split(all.iter().map(name).collect::<Result<_, _>>()?, bytes_max, size)
+                .into_iter()
+                .map(add)
+                .collect()
+        }
+        ExportedContent::SortedSet(all) => {
+            let element = |(member, text): &(Blob, String)| Ok((score(text)?, name(member)?));
+            let all = all.iter().map(element).collect::<Result<_, String>>()?;
+            let add = |elements| Act::SortedSet(SortedSetAct::Add { how: AddHow::default(), elements });
+            split(all, bytes_max, |(_, member)| size(member)).into_iter().map(add).collect()
+        }
+        ExportedContent::Stream(all) => {
+            let all = all.iter().map(stream_part).collect::<Result<_, _>>()?;
+            let part_size = |part: &StreamPart<Bytes>| {
+                4 * ELEMENT_REST_BYTES + part.texts().into_iter().map(size).sum::<usize>()
+            };
+            let import = |parts| Act::Stream(StreamAct::Import(parts));
+            split(all, bytes_max, part_size).into_iter().map(import).collect()
+        }
+    };
+    Ok(acts.into_iter().map(|act| vec![act]).collect())
+}
+
+/// The name, value and expiry time of a hash field.
+type Field = (Bytes, Bytes, Option<u64>);
+
+/// Sets the fields, then their expiry times. Fields with the same time share an operation.
+fn set_fields(fields: Vec<Field>) -> Vec<Act> {
+    let mut by_time: BTreeMap<u64, Vec<Bytes>> = BTreeMap::new();
+    for (field, _, at_ms) in &fields {
+        if let Some(at_ms) = at_ms {
+            by_time.entry(*at_ms).or_default().push(field.clone());
+        }
+    }
+    let pairs = fields.into_iter().map(|(field, value, _)| (field, value)).collect();
+    let expire = |(at_ms, fields)| Act::Fields(fields, FieldAct::Expire(Expiry::At(at_ms), None));
+    let set = Act::Hash(HashAct::Set { pairs, says_okay: false });
+    std::iter::once(set).chain(by_time.into_iter().map(expire)).collect()
+}
+
+fn stream_part(part: &StreamPart<Blob>) -> Result<StreamPart<Bytes>, String> {
+    let part = part.spelled(bytes)?;
+    match &part {
+        StreamPart::Entry { id, fields } => {
+            if *id == StreamId::MIN || fields.is_empty() || fields.len() % 2 == 1 {
+                return Err("a stream entry needs an id above 0-0, and pairs of names and values".into());
+            }
+        }
+        other => {
+            if other.texts().iter().any(|name| name.len() > NAME_MAX_BYTES) {
+                return Err(format!("the name of a group or consumer has at most {NAME_MAX_BYTES} bytes"));
+            }
+        }
+    }
+    Ok(part)
+}
+
+fn bytes(blob: &Blob) -> Result<Bytes, String> {
+    blob.to_bytes().map(Bytes::from).map_err(|error| error.to_string())
+}
+
+/// Decodes a hash field or a set member.
+fn name(blob: &Blob) -> Result<Bytes, String> {
+    let name = bytes(blob)?;
+    match name.len() {
+        0..=KEY_MAX_BYTES => Ok(name),
+        length => Err(format!("a field or member has {length} bytes; the limit is {KEY_MAX_BYTES}")),
+    }
+}
+
+fn score(text: &str) -> Result<Score, String> {
+    match text.parse::<f64>() {
+        Ok(score) if !score.is_nan() => Ok(Score(score)),
+        _ => Err(format!("'{}' is not a score", shown(text.as_bytes()))),
+    }
+}
+
+fn shown(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).chars().take(SHOWN_CHARS_MAX).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const VALUE_MAX_BYTES: usize = 1024;
+
+    fn text(length: usize) -> Blob {
+        Blob::Text("x".repeat(length))
+    }
+
+    fn record(key_bytes: usize, content: ExportedContent) -> ExportedRecord {
+        let (key, recache) = (text(key_bytes), Recache::default());
+        ExportedRecord { key, content, flags: 0, expires_at_ms: Some(9), continues: false, recache }
+    }
+
+    fn writes(record: &ExportedRecord) -> Result<Vec<Write>, String> {
+        record.writes(&Namespace::default(), false, VALUE_MAX_BYTES)
+    }
+
+    #[test]
+    fn every_write_is_within_the_limit_whatever_the_key_and_the_elements() {
+        let (name, value) = (text(KEY_MAX_BYTES), text(VALUE_MAX_BYTES));
+        let entry = StreamPart::Entry { id: StreamId(1, 0), fields: vec![text(65_000), value.clone()] };
+        let contents = [
+            ExportedContent::String(value.clone()),
+            ExportedContent::List(vec![value.clone(); 500]),
+            ExportedContent::Set(vec![name.clone(); 4]),
+            ExportedContent::SortedSet(vec![(name.clone(), "-inf".into()); 4]),
+            ExportedContent::ExpiringHash(vec![(name, value, Some(7)); 4]),
+            ExportedContent::ExpiringHash((0..50).map(|at_ms| (text(1), text(0), Some(at_ms))).collect()),
+            ExportedContent::Stream(vec![entry; 4]),
+        ];
+        for content in contents {
+            for (key_bytes, keeps_existing) in [(0, false), (KEY_MAX_BYTES, false), (KEY_MAX_BYTES, true)] {
+                let record = record(key_bytes, content.clone());
+                for write in record.writes(&Namespace::default(), keeps_existing, VALUE_MAX_BYTES).unwrap() {
+                    assert_eq!(write.check_limits(VALUE_MAX_BYTES), Ok(()));
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_small_collection_is_replaced_in_one_write() {
+        let hash =
+            ExportedContent::ExpiringHash(vec![(text(1), text(1), Some(7)), (text(2), text(1), Some(8))]);
+        let writes = writes(&record(1, hash)).unwrap();
+        let [Write::Operations(write)] = &writes[..] else { panic!("{writes:?}") };
+        assert_eq!(write.all.len(), 5, "delete, set, two field times and the expiry");
+    }
+
+    #[test]
+    fn the_empty_last_part_of_a_list_in_an_earlier_backup_writes_nothing() {
+        let part = ExportedRecord { continues: true, ..record(1, ExportedContent::List(Vec::new())) };
+        assert_eq!(writes(&part), Ok(Vec::new()));
+    }
+
+    #[test]
+    fn an_invalid_record_is_refused_with_its_key_and_the_cause() {
+        let scored = |score: &str| ExportedContent::SortedSet(vec![(text(1), score.into())]);
+        let entry = |id, fields| ExportedContent::Stream(vec![StreamPart::Entry { id, fields }]);
+        let group =
+            StreamPart::Group { group: text(NAME_MAX_BYTES + 1), last: StreamId::MIN, entries_read: None };
+        for (content, cause) in [
+            (scored("NaN"), "is not a score"),
+            (scored("x"), "is not a score"),
+            (scored(""), "is not a score"),
+            (ExportedContent::List(Vec::new()), "at least one element"),
+            (ExportedContent::List(vec![text(1), text(VALUE_MAX_BYTES + 1)]), "value_max_bytes"),
+            (ExportedContent::Set(vec![text(KEY_MAX_BYTES + 1)]), "a field or member has 65025 bytes"),
+            (ExportedContent::String(Blob::Base64("Z".into())), "not base64"),
+            (entry(StreamId::MIN, vec![text(1), text(1)]), "above 0-0"),
+            (entry(StreamId(1, 0), vec![text(1)]), "pairs of names and values"),
+            (ExportedContent::Stream(vec![group]), "group or consumer"),
+        ] {
+            let why = writes(&record(1, content)).unwrap_err();
+            assert!(why.starts_with("key \"x\": ") && why.contains(cause), "{why}");
+        }
+        let why = writes(&record(KEY_MAX_BYTES + 1, scored("1"))).unwrap_err();
+        assert!(why.contains("the key has 65025 bytes"), "{why}");
+    }
+}

@@ -1,0 +1,161 @@
+//! Replicas that have stopped or that differ from each other, and the requests that repair them.
+
+use dkc_base::ids::{NodeId, TabletId};
+use serde::{Deserialize, Serialize};
+
+use super::Blob;
+
+/// A request about one server's replica of a tablet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ReplicaRequest {
+    /// Returns the log entry at which the replica has stopped.
+    ReadEntry {
+        /// Refused unless the replica has stopped at this index.
+        index: u64,
+    },
+    /// Makes every replica skip a log entry. Only the tablet's leader accepts it.
+    SkipEntry {
+        /// Refused unless the leader has stopped at this index and no reachable replica has passed it.
+        index: u64,
+    },
+    /// Replaces the replica's data with a copy of another replica's.
+    Rebuild {
+        /// The server to copy from.
+        from: NodeId,
+    },
+    /// Compares all replicas at one log index. Only the tablet's leader accepts it.
+    Compare,
+}
+
+/// The problems that one server knows of in the tablets that it holds.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaProblems {
+    /// This server's replicas that apply no entries.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stopped: Vec<StoppedReplica>,
+    /// The latest comparison of each tablet whose replicas differ.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub differences: Vec<Comparison>,
+}
+
+impl ReplicaProblems {
+    /// True if there are no problems.
+    pub fn is_empty(&self) -> bool {
+        self.stopped.is_empty() && self.differences.is_empty()
+    }
+}
+
+/// A replica that applies no entries. It still votes and stores the log.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoppedReplica {
+    /// The replica's tablet.
+    pub tablet: TabletId,
+    /// The first log entry that it has not applied.
+    pub index: u64,
+    /// Why that entry could not be applied. `None` if the replica only pauses while it is rebuilt.
+    pub failure: Option<String>,
+}
+
+/// A log entry that could not be applied.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailedEntry {
+    /// The tablet whose log holds the entry.
+    pub tablet: TabletId,
+    /// The entry's position in that log.
+    pub index: u64,
+    /// Why it could not be applied.
+    pub failure: String,
+    /// A readable description of each write in it. Long ones are shortened.
+    pub writes: Vec<String>,
+    /// The complete entry as the log stores it.
+    pub entry: Blob,
+}
+
+/// The checksums of a tablet's replicas at one log index.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Comparison {
+    /// The compared tablet.
+    pub tablet: TabletId,
+    /// The log index at which every checksum was taken.
+    pub index: u64,
+    /// One for each replica that answered.
+    pub checksums: Vec<ReplicaChecksum>,
+    /// Replicas that gave no checksum, for example because their server is down.
+    pub missing: Vec<NodeId>,
+}
+
+/// The checksum of one replica.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaChecksum {
+    /// The server that holds the replica.
+    pub node: NodeId,
+    /// In hex.
+    pub checksum: String,
+}
+
+impl Comparison {
+    /// True if at least two checksums differ.
+    pub fn differs(&self) -> bool {
+        self.checksums.windows(2).any(|pair| pair[0].checksum != pair[1].checksum)
+    }
+
+    /// The servers whose checksum more than half of the compared replicas share. Empty if there are none.
+    pub fn majority(&self) -> Vec<NodeId> {
+        let sharing = |one: &ReplicaChecksum| -> Vec<NodeId> {
+            let equal = self.checksums.iter().filter(|other| other.checksum == one.checksum);
+            equal.map(|other| other.node).collect()
+        };
+        let mut groups = self.checksums.iter().map(sharing);
+        groups.find(|nodes| nodes.len() * 2 > self.checksums.len()).unwrap_or_default()
+    }
+
+    /// Whether this comparison replaces another one. A difference is not forgotten only because one of the
+    /// replicas involved is down.
+    pub fn supersedes(&self, earlier: &Comparison) -> bool {
+        let covers = earlier.checksums.iter().all(|replica| !self.missing.contains(&replica.node));
+        self.index > earlier.index && (covers || self.differs() || !earlier.differs())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// One letter for each replica's checksum, or `-` for a replica that gave none.
+    fn compared(index: u64, letters: &str) -> Comparison {
+        let all = || (1..).map(NodeId).zip(letters.chars());
+        let checksums = all().filter(|(_, letter)| *letter != '-');
+        Comparison {
+            tablet: TabletId(0),
+            index,
+            checksums: checksums.map(|(node, it)| ReplicaChecksum { node, checksum: it.into() }).collect(),
+            missing: all().filter(|(_, letter)| *letter == '-').map(|(node, _)| node).collect(),
+        }
+    }
+
+    #[test]
+    fn a_majority_needs_more_than_half_of_the_checksums() {
+        let check = |letters: &str, differs: bool, majority: &[u64]| {
+            let comparison = compared(1, letters);
+            let found: Vec<u64> = comparison.majority().iter().map(|node| node.0).collect();
+            assert_eq!((comparison.differs(), &found[..]), (differs, majority), "{letters}");
+        };
+        check("aaa", false, &[1, 2, 3]);
+        check("baa", true, &[2, 3]);
+        check("aba", true, &[1, 3]);
+        check("ab-", true, &[]);
+        check("abc", true, &[]);
+        check("aabb", true, &[]);
+    }
+
+    #[test]
+    fn a_difference_is_kept_until_the_same_replicas_are_compared_again() {
+        let difference = compared(5, "aab");
+        assert!(compared(6, "aaa").supersedes(&difference));
+        assert!(compared(6, "-ab").supersedes(&difference));
+        assert!(!compared(6, "aa-").supersedes(&difference));
+        assert!(!compared(4, "aaa").supersedes(&difference));
+        assert!(compared(6, "aa-").supersedes(&compared(5, "aaa")));
+    }
+}

@@ -1,0 +1,99 @@
+//! Which silent member SERVICEOUT is given to without an operator (`serviceout_after_ms`). *Invariant:* never
+//! while anything else changes, never when more than one member is silent, and only where the others can hold
+//! every replica: with fewer servers than replicas nothing would be gained.
+
+use std::time::Duration;
+
+use dkc_base::ids::NodeId;
+
+use super::MetaState;
+use crate::ring::{MemberAction, Node};
+
+impl MetaState {
+    /// The member in service that has been silent for too long. `silent` says for how long one has been.
+    pub fn overdue_member(
+        &self,
+        after: Duration,
+        silent: impl Fn(NodeId) -> Option<Duration>,
+    ) -> Option<NodeId> {
+        let ring = self.ring.as_ref()?;
+        let is_busy = self.operation.is_some()
+            || self.merge.is_some()
+            || !self.splits.pending.is_empty()
+            || self.is_merge_suspended
+            || self.is_automerge_held
+            || !self.is_automerge
+            || ring.nodes.iter().any(|node| node.action != MemberAction::None);
+        if is_busy {
+            return None;
+        }
+        let in_service: Vec<&Node> = ring.nodes.iter().filter(|node| node.stays()).collect();
+        let mut quiet = in_service.iter().filter_map(|node| Some((node.node_id, silent(node.node_id)?)));
+        let (dead, since) = quiet.next()?;
+        let is_alone = quiet.next().is_none();
+        let others_suffice = in_service.len() > ring.replicas as usize;
+        (is_alone && others_suffice && since >= after).then_some(dead)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dkc_base::ids::{ClusterId, MemberNo, NodeUuid};
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::meta::{Founder, MemberChange, MetaCommand, OperationId};
+
+    const AFTER: Duration = Duration::from_secs(600);
+
+    fn founded(servers: u64, replicas: u32) -> MetaState {
+        let founder = |n: u64| Founder {
+            node_id: NodeId(n),
+            uuid: NodeUuid(Uuid::from_u128(n.into())),
+            number: MemberNo(n as u32 - 1),
+            address: format!("h{n}:8020").parse().unwrap(),
+            zone: None,
+        };
+        let mut state = MetaState::default();
+        let cluster = ClusterId(Uuid::from_u128(99));
+        let nodes = (1..=servers).map(founder).collect();
+        state.apply(&MetaCommand::Found { cluster, nodes, tablets: 3, replicas });
+        state
+    }
+
+    /// The servers of `dead` have been silent for so many seconds.
+    fn overdue(state: &MetaState, dead: &[(u64, u64)]) -> Option<u64> {
+        let silent = |node: NodeId| {
+            let found = dead.iter().find(|(id, _)| *id == node.0);
+            found.map(|(_, seconds)| Duration::from_secs(*seconds))
+        };
+        state.overdue_member(AFTER, silent).map(|node| node.0)
+    }
+
+    #[test]
+    fn one_silent_server_goes_when_its_time_has_come_and_the_others_suffice() {
+        let state = founded(4, 3);
+        assert_eq!(overdue(&state, &[]), None);
+        assert_eq!(overdue(&state, &[(2, 599)]), None);
+        assert_eq!(overdue(&state, &[(2, 600)]), Some(2));
+        assert_eq!(overdue(&state, &[(2, 6000), (3, 1)]), None, "it may be we who are cut off");
+        assert_eq!(overdue(&founded(3, 3), &[(2, 6000)]), None, "three replicas need three servers");
+        assert_eq!(overdue(&MetaState::default(), &[(2, 6000)]), None);
+    }
+
+    #[test]
+    fn nothing_is_taken_out_while_anything_else_changes() {
+        let check = |commands: &[MetaCommand]| {
+            let mut state = founded(4, 3);
+            commands.iter().for_each(|command| drop(state.apply(command)));
+            assert_eq!(overdue(&state, &[(2, 6000)]), None, "{commands:?}");
+        };
+        let change = |change| MetaCommand::Change { operation: None, change };
+        let id = OperationId(Uuid::from_u128(7));
+        check(&[MetaCommand::BeginOperation { id, holder: "ann".into(), what: "grow".into() }]);
+        check(&[MetaCommand::SetAutomerge { is_on: false }]);
+        check(&[change(MemberChange::SuspendMerge)]);
+        check(&[change(MemberChange::ServiceOut { node: NodeId(2) })]);
+        check(&[change(MemberChange::ServiceOut { node: NodeId(1) }), change(MemberChange::Merge)]);
+    }
+}

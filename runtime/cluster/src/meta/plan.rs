@@ -1,0 +1,49 @@
+//! A placement that the meta group's leader has computed, so that the other servers need not.
+//!
+//! *Invariant:* it is taken only for the ring map that it was computed from.
+
+use std::collections::BTreeSet;
+
+use dkc_base::ids::{NodeId, RingVersion};
+use serde::{Deserialize, Serialize};
+
+use super::Refused;
+use crate::ring::{Assigned, Assignment, REPLICAS_MAX, RingMap, placement_after};
+
+/// How the placement of a merge differs from that of a ring map.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MergePlan {
+    /// Of that map.
+    pub ring_version: RingVersion,
+    /// By a tablet's position in the map; only those that get other voters or another leader.
+    pub changes: Vec<(u16, Assigned)>,
+}
+
+impl MergePlan {
+    /// Computes the placement over all members that stay or come.
+    pub fn of(ring: &RingMap) -> MergePlan {
+        let (now, target) = (Assignment::from(ring), placement_after(ring, &[], &[]));
+        let changes = (0..).zip(target.tablets).filter(|(at, new)| now.tablets[usize::from(*at)] != *new);
+        MergePlan { ring_version: ring.version, changes: changes.collect() }
+    }
+
+    /// The whole placement.
+    pub(super) fn target(&self, ring: &RingMap) -> Result<Assignment, Refused> {
+        if ring.version != self.ring_version {
+            return Err(Refused::PlanOutdated);
+        }
+        let mut target = Assignment::from(ring);
+        for (at, assigned) in &self.changes {
+            target.tablets.get_mut(usize::from(*at)).ok_or(Refused::BadPlan)?.clone_from(assigned);
+        }
+        let staying: BTreeSet<NodeId> =
+            ring.nodes.iter().filter(|node| node.stays()).map(|node| node.node_id).collect();
+        let is_sound = |Assigned { voters, preferred_leader }: &Assigned| {
+            voters.len() <= REPLICAS_MAX as usize
+                && voters.is_sorted_by(|one, next| one < next)
+                && voters.contains(preferred_leader)
+                && voters.iter().all(|voter| staying.contains(voter))
+        };
+        if target.tablets.iter().all(is_sound) { Ok(target) } else { Err(Refused::BadPlan) }
+    }
+}

@@ -1,0 +1,277 @@
+use bytes::Bytes;
+use dkc_base::ids::Namespace;
+
+use super::tests::{founded, words};
+use super::*;
+use crate::token::{SecretHash, TokenId};
+
+const ISSUED_MS: u64 = 1_800_000_000_000;
+const HOUR_MS: u64 = 3_600_000;
+const DAY_MS: u64 = 24 * HOUR_MS;
+
+fn id(n: u64) -> TokenId {
+    TokenId(uuid::Uuid::from_u128(u128::from(n)))
+}
+
+fn hash(n: u64) -> SecretHash {
+    SecretHash([n as u8; 32])
+}
+
+fn slave(n: u64) -> NodeUuid {
+    NodeUuid(uuid::Uuid::from_u128(u128::from(n) << 64))
+}
+
+fn token(n: u64) -> NewToken {
+    NewToken {
+        id: id(n),
+        hash: hash(n),
+        namespaces: vec!["sessions".parse::<Namespace>().unwrap()],
+        uses: 1,
+        ttl_ms: HOUR_MS,
+        label: "web".into(),
+        by: "ann@admin1".into(),
+    }
+}
+
+fn issue(state: &mut MetaState, token: NewToken) -> String {
+    words(&state.apply(&MetaCommand::IssueToken { token, now_ms: ISSUED_MS }))
+}
+
+fn redeem(state: &mut MetaState, n: u64, of: u64, now_ms: u64) -> String {
+    let command = MetaCommand::RedeemToken { id: id(n), hash: hash(n), slave: slave(of), now_ms };
+    words(&state.apply(&command))
+}
+
+fn issued(token: NewToken) -> MetaState {
+    let mut state = founded(3);
+    assert_eq!(issue(&mut state, token), "done");
+    state
+}
+
+fn end_of(state: &MetaState) -> Option<TokenEnd> {
+    state.tokens()[0].end.clone()
+}
+
+#[test]
+fn a_thousand_racers_on_a_token_of_one_use_and_one_is_enrolled() {
+    let mut state = issued(token(1));
+    let won: Vec<u64> =
+        (0..1000).filter(|racer| redeem(&mut state, 1, *racer, ISSUED_MS) == "slave 1000000").collect();
+    assert_eq!((won, state.enrolled().count()), (vec![0], 1));
+    assert_eq!(end_of(&state), Some(TokenEnd::UsedUp));
+    assert!(redeem(&mut state, 1, 5, ISSUED_MS).contains("is used up"));
+}
+
+#[test]
+fn a_retry_of_the_same_slave_takes_no_second_use_and_gets_the_same_answer() {
+    let mut state = issued(NewToken { uses: 2, ..token(1) });
+    assert_eq!(redeem(&mut state, 1, 5, ISSUED_MS), "slave 1000000");
+    assert_eq!(redeem(&mut state, 1, 5, ISSUED_MS + 1), "slave 1000000");
+    assert_eq!(state.tokens()[0].uses_left, 1);
+    assert_eq!(redeem(&mut state, 1, 6, ISSUED_MS), "slave 1000001");
+    assert_eq!(redeem(&mut state, 1, 5, ISSUED_MS + DAY_MS), "slave 1000000", "its reply may have been lost");
+    assert_eq!(issue(&mut state, NewToken { uses: 2, ..token(1) }), "done");
+    assert_eq!(state.tokens()[0].uses_left, 0, "issued again by a retry only");
+}
+
+#[test]
+fn an_expired_token_stays_expired_whatever_the_next_clock_says() {
+    let mut state = issued(token(1));
+    assert!(redeem(&mut state, 1, 5, ISSUED_MS + HOUR_MS).contains("has expired"));
+    assert!(redeem(&mut state, 1, 5, ISSUED_MS).contains("has expired"));
+    let mut state = issued(token(1));
+    assert_eq!(state.apply(&MetaCommand::ExpireTokens { now_ms: ISSUED_MS + HOUR_MS - 1 }), MetaReply::Done);
+    assert_eq!(end_of(&state), None);
+    assert_eq!(state.apply(&MetaCommand::ExpireTokens { now_ms: ISSUED_MS + HOUR_MS }), MetaReply::Done);
+    assert_eq!(end_of(&state), Some(TokenEnd::Expired));
+    assert_eq!(state.enrolled().count(), 0);
+}
+
+#[test]
+fn a_server_whose_clock_is_a_day_late_enrols_nobody_and_one_a_day_early_spoils_no_later_token() {
+    let mut state = issued(token(1));
+    assert!(redeem(&mut state, 1, 5, ISSUED_MS - DAY_MS).contains("clock is late"));
+    assert_eq!(redeem(&mut state, 1, 5, ISSUED_MS - HOUR_MS), "slave 1000000", "as far as is tolerated");
+    state = issued(token(1));
+    assert!(redeem(&mut state, 1, 5, ISSUED_MS + DAY_MS).contains("has expired"));
+    assert_eq!(issue(&mut state, token(2)), "done");
+    assert_eq!(redeem(&mut state, 2, 5, ISSUED_MS), "slave 1000000");
+}
+
+#[test]
+fn a_revoked_token_enrols_nobody_not_even_whom_it_had_enrolled() {
+    let mut state = issued(NewToken { uses: 2, ..token(1) });
+    assert_eq!(redeem(&mut state, 1, 5, ISSUED_MS), "slave 1000000");
+    let revoke = |n, by: &str| MetaCommand::RevokeToken { id: id(n), by: by.into() };
+    assert_eq!(state.apply(&revoke(1, "ann@admin1")), MetaReply::Done);
+    assert_eq!(state.apply(&revoke(1, "bob@admin1")), MetaReply::Done);
+    assert_eq!(end_of(&state), Some(TokenEnd::Revoked("ann@admin1".into())));
+    assert!(redeem(&mut state, 1, 6, ISSUED_MS).contains("was revoked by ann@admin1"));
+    assert!(redeem(&mut state, 1, 5, ISSUED_MS).contains("was revoked by ann@admin1"));
+    assert!(words(&state.apply(&revoke(2, "ann@admin1"))).contains("no such token"));
+    assert_eq!(state.enrolled().count(), 1);
+}
+
+#[test]
+fn an_unknown_token_and_a_wrong_secret_are_answered_alike() {
+    let mut state = issued(token(1));
+    let unknown = redeem(&mut state, 2, 5, ISSUED_MS);
+    let wrong = MetaCommand::RedeemToken { id: id(1), hash: hash(2), slave: slave(5), now_ms: ISSUED_MS };
+    assert_eq!(words(&state.apply(&wrong)), unknown);
+    assert_eq!((state.tokens()[0].uses_left, state.enrolled().count()), (1, 0));
+}
+
+#[test]
+fn an_identity_that_is_taken_enrols_never() {
+    let mut state = issued(NewToken { uses: 3, ..token(1) });
+    let server = state.ring().unwrap().nodes[0].uuid;
+    let as_server = MetaCommand::RedeemToken { id: id(1), hash: hash(1), slave: server, now_ms: ISSUED_MS };
+    assert!(words(&state.apply(&as_server)).contains("belongs to a server"));
+    let revoked = MetaCommand::RevokeSlave { uuid: slave(5), id: SlaveId(7), by: "ann@admin1".into() };
+    assert_eq!(state.apply(&revoked), MetaReply::Done);
+    assert!(redeem(&mut state, 1, 5, ISSUED_MS).contains("make a new key"));
+    assert_eq!(redeem(&mut state, 1, 6, ISSUED_MS), "slave 1000000");
+    assert_eq!(issue(&mut state, token(2)), "done");
+    assert!(redeem(&mut state, 2, 6, ISSUED_MS).contains("another token enrolled this key"));
+}
+
+#[test]
+fn no_token_is_without_an_end_and_every_limit_is_kept() {
+    let check = |change: fn(&mut NewToken), want: &str| {
+        let mut bad = token(1);
+        change(&mut bad);
+        let mut state = founded(1);
+        let said = issue(&mut state, bad);
+        assert!(said.contains(want), "{said}");
+        assert!(state.tokens().is_empty());
+    };
+    check(|token| token.ttl_ms = 0, "7 days");
+    check(|token| token.ttl_ms = TOKEN_TTL_MAX_MS + 1, "7 days");
+    check(|token| token.uses = 0, "uses are 1 to");
+    check(|token| token.uses = TOKEN_USES_MAX + 1, "uses are 1 to");
+    check(|token| token.label = "x".repeat(TOKEN_LABEL_MAX_BYTES + 1), "label");
+    check(|token| token.namespaces.clear(), "no namespace");
+    check(|token| token.namespaces = vec![token.namespaces[0].clone(); TOKEN_NAMESPACES_MAX + 1], "too many");
+    let mut state = issued(token(1));
+    let other = NewToken { hash: hash(9), ..token(1) };
+    assert!(issue(&mut state, other).contains("another token has its id"));
+    assert!(issue(&mut MetaState::default(), token(1)).contains("not founded"));
+}
+
+#[test]
+fn the_oldest_dead_token_makes_room_and_living_ones_never_do() {
+    let mut state = founded(1);
+    for n in 0..TOKENS_MAX as u64 {
+        assert_eq!(issue(&mut state, token(n)), "done");
+    }
+    let one_more = TOKENS_MAX as u64;
+    assert!(issue(&mut state, token(one_more)).contains("revoke some"));
+    state.apply(&MetaCommand::RevokeToken { id: id(7), by: String::new() });
+    assert_eq!(issue(&mut state, token(one_more)), "done");
+    assert_eq!(state.tokens().len(), TOKENS_MAX);
+    assert!(redeem(&mut state, 7, 5, ISSUED_MS).contains("no such token"));
+}
+
+#[test]
+fn a_state_with_tokens_is_read_back_whole_or_not_at_all_and_shows_no_hash() {
+    let mut state = issued(token(1));
+    redeem(&mut state, 1, 5, ISSUED_MS);
+    let bytes = state.encode();
+    assert_eq!((bytes[0], MetaState::decode(&bytes)), (4, Ok(state.clone())));
+    for cut in 1..bytes.len() {
+        assert!(MetaState::decode(&bytes[..cut]).is_err(), "cut at {cut}");
+    }
+    assert!(MetaState::decode(&[&bytes[..], &[0]].concat()).is_err());
+    let shown = serde_json::to_string(&(state.tokens(), MetaView::of(&state))).unwrap();
+    assert!(!shown.contains("hash") && shown.contains("used_up"), "{shown}");
+}
+
+/// A cluster that enrols slaves by the thousand, and the rows that its servers store.
+struct Fleet {
+    state: MetaState,
+    stored: MetaState,
+    rows: BTreeMap<Vec<u8>, Bytes>,
+    count: u64,
+}
+
+impl Fleet {
+    fn new() -> Fleet {
+        Fleet { state: founded(3), stored: MetaState::default(), rows: BTreeMap::new(), count: 0 }
+    }
+
+    fn enrol(&mut self, all_know_pages: bool) -> String {
+        let of_token = self.count / u64::from(TOKEN_USES_MAX);
+        if self.count.is_multiple_of(u64::from(TOKEN_USES_MAX)) {
+            assert_eq!(issue(&mut self.state, NewToken { uses: TOKEN_USES_MAX, ..token(of_token) }), "done");
+        }
+        let (id, hash, slave, now_ms) = (id(of_token), hash(of_token), slave(self.count), ISSUED_MS);
+        self.count += 1;
+        words(&self.state.apply(&if all_know_pages && self.state.wants_pages() {
+            MetaCommand::RedeemTokenToPage { id, hash, slave, now_ms }
+        } else {
+            MetaCommand::RedeemToken { id, hash, slave, now_ms }
+        }))
+    }
+
+    fn enrol_until(&mut self, count: usize, all_know_pages: bool) {
+        for number in self.count..count as u64 {
+            assert_eq!(self.enrol(all_know_pages), format!("slave {}", 1_000_000 + number));
+        }
+    }
+
+    /// Returns how many rows were written or removed.
+    fn store(&mut self) -> usize {
+        let changes = self.state.rows_since(&self.stored);
+        for (row, bytes) in &changes {
+            match bytes {
+                Some(bytes) => self.rows.insert(row.clone(), bytes.clone()),
+                None => self.rows.remove(row),
+            };
+        }
+        self.stored = self.state.clone();
+        assert!(self.read() == Ok(self.state.clone()), "it reads back");
+        changes.len()
+    }
+
+    fn read(&self) -> Result<MetaState, BadBytes> {
+        MetaState::decode_with(&self.rows[META_ROW], |row| Ok(self.rows.get(row).cloned()))
+    }
+}
+
+#[test]
+fn slaves_come_and_go_without_end_and_each_costs_one_page() {
+    let mut fleet = Fleet::new();
+    fleet.enrol_until(PAGE_SLAVES, true);
+    assert_eq!((fleet.store(), fleet.state.format_version()), (1, 4), "few slaves keep the way back open");
+    fleet.enrol_until(PAGE_SLAVES + ENROLLED_MAX - 1, true);
+    assert_eq!((fleet.store(), fleet.state.format_version()), (257, 5));
+    fleet.enrol_until(PAGE_SLAVES + ENROLLED_MAX, true);
+    assert_eq!((fleet.store(), fleet.state.enrolled().count()), (2, PAGE_SLAVES + ENROLLED_MAX));
+    assert!(fleet.rows.values().all(|row| row.len() < 128 * 1024));
+    assert_eq!(redeem(&mut fleet.state, 100, 100_000, ISSUED_MS), "slave 1100000", "a retry");
+    assert!(redeem(&mut fleet.state, 263, 100_000, ISSUED_MS).contains("another token enrolled this key"));
+
+    // By the earlier command, too: a server may have asked before it knew of pages.
+    fleet.enrol_until(PAGE_SLAVES + ENROLLED_MAX + 1, false);
+    assert_eq!((fleet.store(), fleet.rows.len()), (3, 257));
+    let is_known = |number: usize| fleet.state.enrolled_slave(slave(number as u64)).is_some();
+    let around_the_oldest_page = [PAGE_SLAVES - 1, PAGE_SLAVES, 2 * PAGE_SLAVES - 1, 2 * PAGE_SLAVES];
+    assert_eq!(around_the_oldest_page.map(is_known), [true, false, false, true]);
+
+    fleet.rows.pop_last();
+    let said = fleet.read().err().map(|error| error.to_string());
+    assert_eq!(
+        said.as_deref(),
+        Some("the meta snapshot is damaged: page 256 of its enrolled slaves is missing")
+    );
+}
+
+#[test]
+fn beside_servers_of_an_earlier_release_enrolment_ends_where_theirs_does() {
+    let mut fleet = Fleet::new();
+    fleet.enrol_until(16_384, false);
+    assert!(fleet.enrol(false).contains("16384 slaves are enrolled; for more, upgrade all servers"));
+    assert_eq!((fleet.store(), fleet.state.format_version()), (1, 4));
+    assert_eq!(fleet.enrol(true), "slave 1016384");
+    assert_eq!((fleet.store(), fleet.state.format_version()), (2, 5));
+}

@@ -1,0 +1,173 @@
+//! What a ring map has that an earlier one has not: all that a slave which knows the earlier one is sent.
+//!
+//! *Invariant:* applied to the map that it was made from it gives the newer one exactly; applied to any other
+//! it gives that, too, or nothing.
+
+use std::collections::BTreeMap;
+
+use dkc_base::ids::RingVersion;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{Node, RingMap, TabletPlace};
+
+/// From one ring map to a later one, or to itself.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RingDifference {
+    version: RingVersion,
+    replicas: u32,
+    nodes: Vec<Piece<Node>>,
+    tablets: Vec<Piece<TabletPlace>>,
+    /// Of the later map.
+    digest: u64,
+}
+
+/// A part of the later list.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+enum Piece<T> {
+    /// So many of the earlier list, from this position on.
+    Kept {
+        from: u32,
+        count: u32,
+    },
+    New(T),
+}
+
+impl RingDifference {
+    /// What makes `later` of `earlier`.
+    pub fn between(earlier: &RingMap, later: &RingMap) -> RingDifference {
+        RingDifference {
+            version: later.version,
+            replicas: later.replicas,
+            nodes: pieces(&earlier.nodes, &later.nodes, |node| node.node_id),
+            tablets: pieces(&earlier.tablets, &later.tablets, |place| place.tablet),
+            digest: digest(later),
+        }
+    }
+
+    /// That of the later map.
+    pub fn version(&self) -> RingVersion {
+        self.version
+    }
+
+    /// The later map; `None` if it was made from another one than `earlier`.
+    pub fn applied_to(&self, earlier: &RingMap) -> Option<RingMap> {
+        let later = RingMap {
+            cluster: earlier.cluster,
+            version: self.version,
+            replicas: self.replicas,
+            nodes: joined(&earlier.nodes, &self.nodes)?,
+            tablets: joined(&earlier.tablets, &self.tablets)?,
+        };
+        (digest(&later) == self.digest && later.covers_every_slot_once()).then_some(later)
+    }
+}
+
+fn digest(ring: &RingMap) -> u64 {
+    xxh3_64(&encoded(ring))
+}
+
+fn encoded(value: &impl Serialize) -> Vec<u8> {
+    postcard::to_extend(value, Vec::new()).expect("plain data always encodes")
+}
+
+fn pieces<T: Clone + PartialEq, K: Ord>(earlier: &[T], later: &[T], key: impl Fn(&T) -> K) -> Vec<Piece<T>> {
+    let positions: BTreeMap<K, u32> = earlier.iter().map(&key).zip(0..).collect();
+    let mut pieces = Vec::new();
+    for item in later {
+        let kept = positions.get(&key(item)).copied().filter(|at| earlier[*at as usize] == *item);
+        match (kept, pieces.last_mut()) {
+            (Some(at), Some(Piece::Kept { from, count })) if *from + *count == at => *count += 1,
+            (Some(at), _) => pieces.push(Piece::Kept { from: at, count: 1 }),
+            (None, _) => pieces.push(Piece::New(item.clone())),
+        }
+    }
+    pieces
+}
+
+/// No more is kept than there was, so that a few bytes never stand for a list without bound.
+fn joined<T: Clone>(earlier: &[T], pieces: &[Piece<T>]) -> Option<Vec<T>> {
+    let (mut later, mut left) = (Vec::new(), earlier.len());
+    for piece in pieces {
+        match piece {
+            Piece::New(item) => later.push(item.clone()),
+            Piece::Kept { from, count } => {
+                left = left.checked_sub(*count as usize)?;
+                later.extend_from_slice(earlier.get(*from as usize..)?.get(..*count as usize)?);
+            }
+        }
+    }
+    Some(later)
+}
+
+#[cfg(test)]
+mod tests {
+    use dkc_base::ids::{ClusterId, MemberNo, NodeId, NodeUuid};
+    use proptest::prelude::*;
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::ring::{ActionProgress, InRing, MemberAction, tablet_ranges};
+
+    fn ring(servers: impl IntoIterator<Item = u64>, tablets: u16) -> RingMap {
+        let node = |id: u64| Node {
+            node_id: NodeId(id),
+            uuid: NodeUuid(Uuid::from_u128(id.into())),
+            number: MemberNo(id as u32),
+            address: format!("server-{id}.example:8020").parse().unwrap(),
+            zone: None,
+            in_ring: InRing::ServiceIn,
+            action: MemberAction::None,
+            operate: ActionProgress::Nothing,
+        };
+        let place = |(tablet, first_slot, last_slot)| TabletPlace {
+            tablet,
+            first_slot,
+            last_slot,
+            epoch: 1,
+            voters: [1, 2, 3].map(NodeId).into(),
+            learners: Vec::new(),
+            preferred_leader: NodeId(1),
+        };
+        RingMap {
+            cluster: ClusterId(Uuid::nil()),
+            version: RingVersion(1),
+            replicas: 3,
+            nodes: servers.into_iter().map(node).collect(),
+            tablets: tablet_ranges(tablets).map(place).collect(),
+        }
+    }
+
+    #[test]
+    fn a_change_of_a_large_ring_takes_a_few_bytes() {
+        let earlier = ring(1..=1000, 10_000);
+        let mut later = RingMap { version: RingVersion(2), ..ring(1..=1001, 10_000) };
+        later.tablets[5000].learners.push(NodeId(1001));
+        let bytes = |later| encoded(&RingDifference::between(&earlier, later)).len();
+        assert!(encoded(&later).len() > 150_000);
+        assert!(bytes(&later) < 128 && bytes(&earlier) < 32, "{}, {}", bytes(&later), bytes(&earlier));
+    }
+
+    #[test]
+    fn another_map_of_the_same_version_gives_nothing() {
+        let difference = RingDifference::between(&ring(1..=3, 4), &ring(1..=4, 4));
+        for other in [ring([1, 2, 5], 4), ring(1..=2, 4), ring(1..=3, 8)] {
+            assert_eq!(difference.applied_to(&other), None);
+        }
+        assert_eq!(joined(&[1, 2], &[0, 0].map(|from| Piece::Kept { from, count: 2 })), None);
+    }
+
+    proptest! {
+        #[test]
+        fn it_leads_from_any_map_to_any_other(
+            servers in [(); 2].map(|()| proptest::sample::subsequence(Vec::from_iter(1..12), 0..11).prop_shuffle()),
+            tablets in [(); 2].map(|()| 6..9_u16),
+            moved in proptest::collection::vec(0..6_usize, 0..4),
+        ) {
+            let earlier = ring(servers[0].clone(), tablets[0]);
+            let mut later = RingMap { version: RingVersion(9), replicas: 5, ..ring(servers[1].clone(), tablets[1]) };
+            moved.into_iter().for_each(|at| later.tablets[at].epoch += 1);
+            prop_assert_eq!(RingDifference::between(&earlier, &later).applied_to(&earlier), Some(later));
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Reads that take place at a position in the log, between two writes of a pipeline.
+//!
+//! They travel as writes that every release can apply. `Operations` that only read are such a write already.
+//! No write returns a whole record without changing it, so `Read::Get` travels as an empty list of
+//! operations. The leader answers that list in a rehearsal, and logs only the answer.
+
+use crate::{Key, Operations, Read, Recache, Record, Reply, Value, Write};
+
+impl Read {
+    /// The write that answers this read from the log. `None` if the read is not about keys.
+    pub fn logged(&self) -> Option<Write> {
+        let operations = match self {
+            Read::Get { key } => Box::new(Operations { key: key.clone(), watched: None, all: Vec::new() }),
+            Read::Operations(operations) => operations.clone(),
+            _ => return None,
+        };
+        Some(Write::Operations(operations))
+    }
+}
+
+impl Operations {
+    /// The key, if these operations stand for a `Read::Get`.
+    pub fn record_to_read(&self) -> Option<&Key> {
+        (self.all.is_empty() && self.watched.is_none()).then_some(&self.key)
+    }
+}
+
+/// Packs the reply to a `Read::Get` as a value, which sessions can keep for retries.
+pub fn pack(reply: Reply) -> Value {
+    let number = |number: u64| Value::Integer(number.cast_signed());
+    Value::Array(match reply {
+        Reply::Record(record) => vec![
+            Value::Text(record.value),
+            number(record.flags.into()),
+            number(record.version),
+            record.expires_at_ms.map_or(Value::Nil, number),
+            number(record.recache.with_time(record.modified_at_ms)),
+        ],
+        Reply::WrongType => vec![Value::Nil],
+        _ => Vec::new(),
+    })
+}
+
+/// The reverse of `pack`. `None` for any other reply, for example from a leader before wire version 11.
+pub fn unpack(reply: &Reply) -> Option<Reply> {
+    let Reply::Value(Value::Array(parts)) = reply else { return None };
+    let number = |part: &Value| if let Value::Integer(it) = part { Some(it.cast_unsigned()) } else { None };
+    match &parts[..] {
+        [] => Some(Reply::NotFound),
+        [Value::Nil] => Some(Reply::WrongType),
+        [Value::Text(value), flags, version, expiry, time] => {
+            let (modified_at_ms, recache) = Recache::split(number(time)?);
+            Some(Reply::Record(Record {
+                value: value.clone(),
+                flags: number(flags)?.try_into().ok()?,
+                version: number(version)?,
+                expires_at_ms: number(expiry),
+                modified_at_ms,
+                recache,
+            }))
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Winner;
+
+    #[test]
+    fn every_reply_to_a_get_survives_packing() {
+        let record = |expires_at_ms| {
+            Reply::Record(Record {
+                value: "v".into(),
+                flags: u32::MAX,
+                version: u64::MAX,
+                expires_at_ms,
+                modified_at_ms: 7,
+                recache: Recache { is_stale: true, winner: Winner::Other },
+            })
+        };
+        for reply in [Reply::NotFound, Reply::WrongType, record(None), record(Some(u64::MAX))] {
+            assert_eq!(unpack(&Reply::Value(pack(reply.clone()))), Some(reply));
+        }
+        assert_eq!(unpack(&Reply::Value(Value::Nil)), None);
+    }
+}

@@ -1,0 +1,326 @@
+//! Operations on streams, and which of them write. *Invariant:* variants and fields are only ever added at
+//! the end of their lists.
+
+// Fields are the arguments of the command that their variant names.
+#![allow(missing_docs)]
+
+use std::fmt;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::usage::{OtherKeys, Usage};
+use crate::{Feature, OPERATIONS_ROOM_BYTES};
+
+/// Longest name of a group or a consumer: both stand in the key of one row.
+pub const NAME_MAX_BYTES: usize = 16 * 1024;
+
+/// The id of an entry: milliseconds, and a number among the entries of one.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct StreamId(pub u64, pub u64);
+
+impl StreamId {
+    pub const MIN: StreamId = StreamId(0, 0);
+    pub const MAX: StreamId = StreamId(u64::MAX, u64::MAX);
+
+    /// Both parts as one number, in the same order.
+    pub fn number(self) -> u128 {
+        u128::from(self.0) << 64 | u128::from(self.1)
+    }
+
+    pub fn of_number(number: u128) -> StreamId {
+        StreamId((number >> 64) as u64, number as u64)
+    }
+
+    pub fn next(self) -> Option<StreamId> {
+        self.number().checked_add(1).map(StreamId::of_number)
+    }
+
+    pub fn previous(self) -> Option<StreamId> {
+        self.number().checked_sub(1).map(StreamId::of_number)
+    }
+}
+
+impl fmt::Display for StreamId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.0, self.1)
+    }
+}
+
+/// At most `count` ids from `start` to `end`, both included.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IdRange {
+    pub start: StreamId,
+    pub end: StreamId,
+    pub count: u64,
+}
+
+impl IdRange {
+    pub const ALL: IdRange = IdRange::first(u64::MAX);
+
+    pub const fn first(count: u64) -> IdRange {
+        IdRange { start: StreamId::MIN, end: StreamId::MAX, count }
+    }
+
+    pub fn behind(id: StreamId, count: u64) -> IdRange {
+        id.next().map_or(IdRange::first(0), |start| IdRange { start, ..IdRange::first(count) })
+    }
+}
+
+/// The id that `XADD` asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NewId {
+    /// `*`
+    Any,
+    /// `MILLISECONDS-*`
+    Within(u64),
+    Exact(StreamId),
+}
+
+/// Which entries stay.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Keep {
+    /// `MAXLEN`
+    Newest(u64),
+    /// `MINID`
+    From(StreamId),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Trim {
+    pub keep: Keep,
+    /// With `~`: entries go by the hundred, and at most so many.
+    pub limit: Option<u64>,
+}
+
+/// How far a group has read; without an id, to the stream's end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    pub id: Option<StreamId>,
+    pub entries_read: Option<u64>,
+}
+
+/// What `XCLAIM` and `XAUTOCLAIM` do with an entry.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Claim {
+    pub consumer: Bytes,
+    pub idle_min_ms: u64,
+    /// `IDLE`
+    pub idle_ms: Option<u64>,
+    /// `TIME`
+    pub delivered_ms: Option<u64>,
+    /// `RETRYCOUNT`
+    pub deliveries: Option<u64>,
+    pub is_forced: bool,
+    pub only_ids: bool,
+    pub last_id: StreamId,
+}
+
+/// On a consumer group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum GroupAct {
+    /// `XGROUP CREATE`
+    Create { progress: Progress, makes_stream: bool },
+    /// `XGROUP SETID`
+    SetId(Progress),
+    /// `XGROUP DESTROY`
+    Destroy,
+    /// `XGROUP CREATECONSUMER`
+    CreateConsumer(Bytes),
+    /// `XGROUP DELCONSUMER`
+    DeleteConsumer(Bytes),
+    /// `XACK`
+    Acknowledge(Vec<StreamId>),
+    /// `XCLAIM`
+    Claim { claim: Box<Claim>, ids: Vec<StreamId> },
+    /// `XAUTOCLAIM`
+    AutoClaim { claim: Box<Claim>, start: StreamId, count: u64 },
+    /// `XPENDING` with a range. It tells idle times, so it needs the clock of an entry.
+    Pending { range: Box<IdRange>, idle_min_ms: u64, consumer: Option<Bytes> },
+    /// `XINFO CONSUMERS`; likewise.
+    Consumers,
+}
+
+impl GroupAct {
+    pub(super) fn usage(&self) -> Usage {
+        use GroupAct::*;
+        match self {
+            Create { .. }
+            | SetId(..)
+            | Destroy
+            | CreateConsumer(..)
+            | DeleteConsumer(..)
+            | Acknowledge(..)
+            | Claim { .. }
+            | AutoClaim { .. }
+            | Pending { .. }
+            | Consumers => Usage::write(Feature::Scripts),
+        }
+    }
+}
+
+/// On streams. Unlike other collections, one without entries goes on existing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StreamAct {
+    /// `XADD`, with names and values in turn.
+    Add {
+        id: NewId,
+        fields: Vec<Bytes>,
+        trim: Option<Trim>,
+        only_if_present: bool,
+    },
+    /// `XTRIM`
+    Trim(Trim),
+    /// `XDEL`
+    Delete(Vec<StreamId>),
+    /// `XSETID`
+    SetId {
+        last: StreamId,
+        added: Option<u64>,
+        deleted_max: StreamId,
+    },
+    /// `XLEN`
+    Length,
+    /// `XRANGE` and `XREVRANGE`
+    Range {
+        range: IdRange,
+        is_reversed: bool,
+    },
+    /// `XREAD`, with an id for each key; `None` is `$`.
+    Read {
+        others: Vec<Bytes>,
+        after: Vec<Option<StreamId>>,
+        count: u64,
+    },
+    /// `XREADGROUP`, with the names of group and consumer; `None` is `>`.
+    ReadGroup {
+        others: Vec<Bytes>,
+        after: Vec<Option<StreamId>>,
+        count: u64,
+        reader: Box<(Bytes, Bytes)>,
+        needs_ack: bool,
+    },
+    /// `XPENDING` without a range.
+    PendingSummary {
+        group: Bytes,
+    },
+    /// `XINFO STREAM`; with a count, `FULL`.
+    Info {
+        full: Option<u64>,
+    },
+    /// `XINFO GROUPS`
+    Groups,
+    Group {
+        group: Bytes,
+        act: GroupAct,
+    },
+    /// What `$` means now for each key: a packed `Vec<StreamId>`.
+    LastIds {
+        others: Vec<Bytes>,
+    },
+    /// 0 if `XREADGROUP` would have nothing to say.
+    HasUndelivered {
+        others: Vec<Bytes>,
+        group: Bytes,
+    },
+    /// A packed `StreamPage` of an export.
+    Export {
+        from: Bytes,
+    },
+    /// Adds what was exported.
+    Import(Vec<StreamPart<Bytes>>),
+}
+
+impl StreamAct {
+    pub(super) fn usage(&self) -> Usage {
+        use StreamAct::*;
+        match self {
+            Add { .. } | Trim(..) | Delete(..) | SetId { .. } | ReadGroup { .. } | Import(..) => {
+                Usage::write(Feature::Scripts)
+            }
+            Group { act, .. } => act.usage(),
+            Length
+            | Range { .. }
+            | Read { .. }
+            | PendingSummary { .. }
+            | Info { .. }
+            | Groups
+            | LastIds { .. }
+            | HasUndelivered { .. }
+            | Export { .. } => Usage::read(Feature::Scripts),
+        }
+    }
+
+    pub(super) fn other_keys(&self) -> OtherKeys<'_> {
+        use StreamAct::*;
+        match self {
+            Read { others, .. }
+            | ReadGroup { others, .. }
+            | HasUndelivered { others, .. }
+            | LastIds { others } => OtherKeys::list(others),
+            Add { .. }
+            | Trim(..)
+            | Delete(..)
+            | SetId { .. }
+            | Length
+            | Range { .. }
+            | PendingSummary { .. }
+            | Info { .. }
+            | Groups
+            | Group { .. }
+            | Export { .. }
+            | Import(..) => OtherKeys::NONE,
+        }
+    }
+}
+
+/// Parts of a stream, and where the next ones begin.
+pub type StreamPage = (Vec<StreamPart<Bytes>>, Option<Bytes>);
+
+/// A piece of a stream in an export, which has them in this order. `B` is how bytes are spelled.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StreamPart<B> {
+    Entry { id: StreamId, fields: Vec<B> },
+    State { last: StreamId, added: u64, deleted_max: StreamId },
+    Group { group: B, last: StreamId, entries_read: Option<u64> },
+    Consumer { group: B, consumer: B, seen_ms: u64 },
+    Pending { group: B, consumer: B, id: StreamId, delivered_ms: u64, deliveries: u64 },
+}
+
+impl<B> StreamPart<B> {
+    /// The same in another spelling.
+    pub fn spelled<T, E>(&self, mut spell: impl FnMut(&B) -> Result<T, E>) -> Result<StreamPart<T>, E> {
+        use StreamPart::*;
+        Ok(match *self {
+            Entry { id, ref fields } => {
+                Entry { id, fields: fields.iter().map(spell).collect::<Result<_, _>>()? }
+            }
+            State { last, added, deleted_max } => State { last, added, deleted_max },
+            Group { ref group, last, entries_read } => Group { group: spell(group)?, last, entries_read },
+            Consumer { ref group, ref consumer, seen_ms } => {
+                Consumer { group: spell(group)?, consumer: spell(consumer)?, seen_ms }
+            }
+            Pending { ref group, ref consumer, id, delivered_ms, deliveries } => {
+                Pending { group: spell(group)?, consumer: spell(consumer)?, id, delivered_ms, deliveries }
+            }
+        })
+    }
+
+    /// All its bytes.
+    pub fn texts(&self) -> Vec<&B> {
+        match self {
+            StreamPart::Entry { fields, .. } => fields.iter().collect(),
+            StreamPart::State { .. } => Vec::new(),
+            StreamPart::Group { group, .. } => vec![group],
+            StreamPart::Consumer { group, consumer, .. } | StreamPart::Pending { group, consumer, .. } => {
+                vec![group, consumer]
+            }
+        }
+    }
+}
+
+/// What counts of an entry whose fields and values are so long: it is one value, with some room for names.
+pub fn entry_value_bytes(lengths: impl Iterator<Item = usize>) -> usize {
+    lengths.map(|length| length + 1).sum::<usize>().saturating_sub(OPERATIONS_ROOM_BYTES / 4)
+}

@@ -1,0 +1,236 @@
+//! How much a namespace may hold, and what happens then: the parameter `quotas`.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use bytes::Bytes;
+use dkc_base::ids::Namespace;
+use serde::{Deserialize, Serialize};
+
+use crate::operation::stream::GroupAct;
+use crate::operation::{
+    Act, HashAct, KeyAct, ListAct, Operation, Operations, SetAct, SortedSetAct, StreamAct, StringAct,
+};
+
+/// What a refusal for want of space begins with; it is Redis's word.
+pub const NO_SPACE: &str = "OOM ";
+/// What the refusal begins with if the cause is a full disk and not a quota.
+pub const DISKS_FULL: &str = "OOM the servers' disks are full";
+/// A smaller quota is a forgotten unit, and would empty the namespace.
+const BYTES_MIN: u64 = 1_000_000;
+
+/// What is done at the bound.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Policy {
+    /// Keys go that were not used for long.
+    Lru,
+    /// Keys go that expire soon; those without a time to live stay.
+    Ttl,
+    /// Writes that add something are refused.
+    Refuse,
+}
+
+/// Of one namespace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Quota {
+    /// Of one replica of everything: keys, values and `ROW_OVERHEAD_BYTES` for each key.
+    pub bytes_max: u64,
+    /// What is done then.
+    pub policy: Policy,
+}
+
+impl Policy {
+    /// Its `maxmemory-policy`.
+    pub fn in_redis(self) -> &'static str {
+        match self {
+            Policy::Lru => "allkeys-lru",
+            Policy::Ttl => "volatile-ttl",
+            Policy::Refuse => "noeviction",
+        }
+    }
+}
+
+impl fmt::Display for Policy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Policy::Lru => "lru",
+            Policy::Ttl => "ttl",
+            Policy::Refuse => "refuse",
+        })
+    }
+}
+
+/// `cache:2GiB:lru,{jobs}:500MB:refuse`. No policy is taken for granted: one of them deletes.
+pub fn parse(text: &str) -> Result<BTreeMap<Namespace, Quota>, String> {
+    let mut all = BTreeMap::new();
+    for one in text.split([',', ';']).map(str::trim).filter(|one| !one.is_empty()) {
+        let [name, size, policy] = one.split([':', '=']).map(str::trim).collect::<Vec<_>>()[..] else {
+            return Err(format!("a quota is NAMESPACE:SIZE:POLICY, as in cache:2GiB:lru, not {one}"));
+        };
+        let namespace = name.parse::<Namespace>().map_err(|error| error.to_string())?;
+        if namespace.is_settings() {
+            return Err(format!("{namespace} holds users and functions, and has no quota"));
+        }
+        let bytes_max = bytes_of(size)
+            .filter(|bytes| *bytes >= BYTES_MIN)
+            .ok_or_else(|| format!("the size of a quota is 1MB or more, as in 500MB or 2GiB, not {size}"))?;
+        let is_meant = |known: &Policy| {
+            [&known.to_string(), known.in_redis()].iter().any(|word| word.eq_ignore_ascii_case(policy))
+        };
+        let policy = [Policy::Lru, Policy::Ttl, Policy::Refuse]
+            .into_iter()
+            .find(is_meant)
+            .ok_or_else(|| format!("the policy of a quota is lru, ttl or refuse, not {policy}"))?;
+        if all.insert(namespace, Quota { bytes_max, policy }).is_some() {
+            return Err(format!("{name} has two quotas"));
+        }
+    }
+    Ok(all)
+}
+
+fn bytes_of(size: &str) -> Option<u64> {
+    dkc_base::units::parse_size_rounding_down(size).ok().filter(|bytes| *bytes < 1 << 60)
+}
+
+/// Whether an act may add data, so that it is refused when space has run out. False for reads, and for the
+/// writes with which a cache is emptied or a queue is drained. The matches name every act, so that a new one
+/// does not compile without a decision.
+pub fn may_grow(act: &Act) -> bool {
+    let grows = match act {
+        Act::Key(act) => {
+            use KeyAct::*;
+            match act {
+                Copy { .. } | Restore { .. } => true,
+                Delete { .. } | Expire { .. } | Persist | Rename { .. } | Evict { .. } => false,
+                Exists { .. } | Remaining { .. } | ExpiresAt { .. } | Type | Encoding | Version => false,
+                IdleTime | References | Frequency | Dump | Size | BadRestore(_) => false,
+            }
+        }
+        Act::String(act) => {
+            use StringAct::*;
+            match act {
+                Set { .. } | SetMany { .. } | Append { .. } | SetRange { .. } | Increment { .. } => true,
+                IncrementFloat { .. } | SetBit { .. } | BitOperation { .. } | BitFields { .. } => true,
+                GetAndDelete | GetAndExpire { .. } => false,
+                Get | GetMany { .. } | Length | GetRange { .. } | GetBit { .. } | BitCount { .. } => false,
+                BitPosition { .. } | LongestCommon { .. } | CommonRanges { .. } => false,
+            }
+        }
+        Act::List(act) => {
+            use ListAct::*;
+            match act {
+                Push { .. } | Set { .. } | Insert { .. } => true,
+                Pop { .. } | Trim { .. } | Remove { .. } | Move { .. } | PopFirst { .. } => false,
+                PopOne { .. } | Length | Range { .. } | Index { .. } | Position { .. } => false,
+            }
+        }
+        Act::Hash(act) => {
+            use HashAct::*;
+            match act {
+                Set { .. } | SetIfAbsent { .. } | Increment { .. } | IncrementFloat { .. } => true,
+                Delete { .. } | Get { .. } | GetMany { .. } | All | Fields | Values | Length => false,
+                Exists { .. } | ValueLength { .. } | Scan { .. } | Random { .. } => false,
+            }
+        }
+        Act::Set(act) => {
+            use SetAct::*;
+            match act {
+                Add { .. } | CombineInto { .. } => true,
+                Remove { .. } | Pop { .. } | Move { .. } | Contains { .. } | ContainsMany { .. } => false,
+                Members | Length | Random { .. } | Combine { .. } | IntersectionLength { .. } => false,
+                Scan { .. } => false,
+            }
+        }
+        Act::SortedSet(act) => {
+            use SortedSetAct::*;
+            match act {
+                Add { .. } | IncrementBy { .. } | RangeInto { .. } | MergeInto { .. } => true,
+                Remove { .. } | RemoveRange { .. } | Pop { .. } | PopOne { .. } | PopFirst { .. } => false,
+                Score { .. } | Scores { .. } | Length | Count { .. } | Rank { .. } | Range { .. } => false,
+                Merged { .. } | IntersectionLength { .. } | Random { .. } | Scan { .. } => false,
+            }
+        }
+        Act::Stream(act) => {
+            use StreamAct::*;
+            match act {
+                Add { .. } | Import(_) => true,
+                Group { act, .. } => group_may_grow(act),
+                Trim(_) | Delete(_) | SetId { .. } | ReadGroup { .. } | Length | Range { .. } => false,
+                Read { .. } | PendingSummary { .. } | Info { .. } | Groups | LastIds { .. } => false,
+                HasUndelivered { .. } | Export { .. } => false,
+            }
+        }
+        Act::Script(script) => !script.is_read_only,
+        Act::Geo(_) | Act::HyperLogLog(_) | Act::Sort(_) => true,
+        Act::Fields(..) | Act::Namespace(_) | Act::Publish(_) => false,
+    };
+    grows && act.is_write()
+}
+
+fn group_may_grow(act: &GroupAct) -> bool {
+    use GroupAct::*;
+    match act {
+        Create { .. } | CreateConsumer(_) => true,
+        SetId(_) | Destroy | DeleteConsumer(_) | Acknowledge(_) | Claim { .. } | AutoClaim { .. } => false,
+        Pending { .. } | Consumers => false,
+    }
+}
+
+/// Whether an act counts as a use of its keys under the policy `lru`. As in Redis, asking for a key's type,
+/// size or expiry does not. `EXISTS` does count, because `TOUCH` is the same act.
+pub fn is_use(act: &Act) -> bool {
+    use KeyAct::*;
+    !matches!(
+        act,
+        Act::Namespace(_)
+            | Act::Publish(_)
+            | Act::Key(
+                Remaining { .. }
+                    | ExpiresAt { .. }
+                    | Type
+                    | Encoding
+                    | Version
+                    | IdleTime
+                    | References
+                    | Frequency
+                    | Size
+                    | Evict { .. }
+            )
+    )
+}
+
+/// The keys that a command or transaction uses. A transaction that asks for a version comes from a listing,
+/// an export or another tool, because clients have no such command. It uses no key.
+pub fn used_keys(operations: &Operations) -> impl Iterator<Item = &Bytes> {
+    let is_inspection = operations.has(|act| matches!(act, Act::Key(KeyAct::Version)));
+    let uses = operations.all.iter().filter(move |operation| !is_inspection && is_use(&operation.act));
+    uses.flat_map(Operation::keys)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quotas_are_read_as_they_are_typed_or_refused_with_the_cause() {
+        let read = |text| {
+            parse(text).map(|all| all.values().map(|it| (it.bytes_max, it.policy)).collect::<Vec<_>>())
+        };
+        for text in ["a:1.5GiB:lru,{b}:2MB:refuse", " {b} = 2000000 : NoEviction; a:1536 mib:LRU, "] {
+            assert_eq!(read(text), Ok(vec![(3 << 29, Policy::Lru), (2_000_000, Policy::Refuse)]), "{text}");
+        }
+        for (text, cause) in [
+            ("a:2GB", "NAMESPACE:SIZE:POLICY"),
+            ("a:64:lru", "1MB or more"),
+            ("a:-2GB:lru", "1MB or more"),
+            ("a:1,5GB:lru", "not a:1"),
+            ("a:2GB:lfu", "not lfu"),
+            ("a:2GB:lru,a:3GB:ttl", "two quotas"),
+            ("a b:2GB:lru", "not a namespace"),
+            ("a.settings:2GB:lru", "has no quota"),
+        ] {
+            assert!(read(text).unwrap_err().contains(cause), "{text}");
+        }
+    }
+}

@@ -1,0 +1,262 @@
+//! The file of a `SAVE` of Redis or Valkey, key by key: only one of them is in memory. The numbers are those
+//! of their `rdb.h`; from type 22 on they mean something else in each.
+
+use std::io;
+
+use bytes::Bytes;
+
+use super::packed::listpack;
+use super::read::{content, is_empty};
+use super::source::Source;
+use super::{BadDump, Read, kind};
+use crate::number::parse_exact;
+use crate::operation::Content;
+
+const MODULE: u8 = 7;
+const VALKEY_EXPIRING_HASH: u8 = 22;
+const REDIS_EXPIRING_HASH: u8 = 24;
+const REDIS_EXPIRING_LISTPACK: u8 = 25;
+const REDIS_ARRAY: u8 = 28;
+const SLOT_INFO: u8 = 244;
+const MODULE_AUX: u8 = 247;
+const IDLE: u8 = 248;
+const FREQUENCY: u8 = 249;
+const AUX: u8 = 250;
+const SIZES: u8 = 251;
+const EXPIRES_MS: u8 = 252;
+const EXPIRES_S: u8 = 253;
+const DATABASE: u8 = 254;
+const END: u8 = 255;
+
+/// Files of earlier versions end without a checksum.
+const VERSION_WITH_CHECKSUM: u64 = 5;
+
+/// Fields of a hash, and when they expire.
+pub type FieldExpiries = Vec<(Bytes, u64)>;
+
+/// A key of the file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Saved {
+    /// The number of `SELECT`.
+    pub database: u64,
+    /// Any bytes.
+    pub key: Bytes,
+    /// `None` for a type that dkc does not have: a module's type, or an array of Redis 8.8.
+    pub content: Option<Content>,
+    /// Milliseconds since the Unix epoch.
+    pub expires_at_ms: Option<u64>,
+    /// Empty for most.
+    pub field_expiries: FieldExpiries,
+}
+
+/// Whether a file begins as one of these.
+pub fn is_one(beginning: &[u8]) -> bool {
+    beginning.starts_with(b"REDIS") || beginning.starts_with(b"VALKEY")
+}
+
+/// Why the server wrote a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// A complete snapshot.
+    Snapshot,
+    /// The beginning of an append-only file of Redis 6 or earlier. Commands may follow in the same file.
+    Preamble,
+    /// The base file of an append-only directory. The later commands are in other files.
+    Base,
+}
+
+/// A file that is being read.
+pub struct SaveFile<'r> {
+    from: Source<'r>,
+    is_of_valkey: bool,
+    version: u64,
+    purpose: Purpose,
+    database: u64,
+    unknown: Option<u8>,
+    /// Libraries of functions so far.
+    pub libraries: u64,
+}
+
+impl<'r> SaveFile<'r> {
+    /// At its beginning.
+    pub fn new(from: &'r mut dyn io::Read) -> SaveFile<'r> {
+        SaveFile {
+            from: Source::new(from),
+            is_of_valkey: false,
+            version: 0,
+            purpose: Purpose::Snapshot,
+            database: 0,
+            unknown: None,
+            libraries: 0,
+        }
+    }
+
+    /// Known after the first call of `next_key`.
+    pub fn purpose(&self) -> Purpose {
+        self.purpose
+    }
+
+    /// The number of bytes read so far, and the unread bytes. After the last key these are the commands of an
+    /// append-only file, so a caller must not ignore them.
+    pub fn rest(&mut self) -> (u64, &mut dyn io::Read) {
+        (self.from.at, self.from.rest())
+    }
+
+    /// `None` at the end, if the checksum is right. The error is for people.
+    pub fn next_key(&mut self) -> Result<Option<Saved>, String> {
+        self.read_key().map_err(|bad| match (&self.from.failure, self.unknown, self.from.at) {
+            (Some(error), ..) if error.kind() == io::ErrorKind::UnexpectedEof => "it is cut short".to_owned(),
+            (Some(error), ..) => error.to_string(),
+            (_, Some(kind), at) => {
+                format!(
+                    "byte {at}: this release can neither read nor skip type {kind} of RDB version {}",
+                    self.version
+                )
+            }
+            _ if bad == BadDump::Footer => "its checksum is wrong".to_owned(),
+            (.., at) => format!("it is damaged before byte {at}"),
+        })
+    }
+
+    fn read_header(&mut self) -> Read<()> {
+        let header = self.from.array::<9>()?;
+        self.is_of_valkey = header.starts_with(b"VALKEY");
+        let digits = header.strip_prefix(b"REDIS").or(header.strip_prefix(b"VALKEY"));
+        let version = digits.and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
+        self.version = version.ok_or(BadDump::Content)?;
+        Ok(())
+    }
+
+    fn read_key(&mut self) -> Read<Option<Saved>> {
+        if self.from.at == 0 {
+            self.read_header()?;
+        }
+        let mut expires_at_ms = None;
+        loop {
+            let from = &mut self.from;
+            match from.byte()? {
+                END if self.version < VERSION_WITH_CHECKSUM => return Ok(None),
+                END => {
+                    // With `rdbchecksum no` it is 0.
+                    let right = [0, from.crc];
+                    return if right.contains(&u64::from_le_bytes(from.array()?)) {
+                        Ok(None)
+                    } else {
+                        Err(BadDump::Footer)
+                    };
+                }
+                DATABASE => self.database = from.number()?,
+                EXPIRES_S => {
+                    expires_at_ms = Some((u64::from(u32::from_le_bytes(from.array()?)) * 1000).max(1))
+                }
+                // The time is signed, and a stored time of 0 would mean that the key never expires.
+                EXPIRES_MS => expires_at_ms = Some((from.time_ms()? as i64).max(1) as u64),
+                SIZES => from.skip_numbers(2)?,
+                AUX => match (&from.text()?[..], &from.text()?[..]) {
+                    (b"aof-preamble", b"1") => self.purpose = Purpose::Preamble,
+                    (b"aof-base", b"1") => self.purpose = Purpose::Base,
+                    _ => {}
+                },
+                FREQUENCY => drop(from.byte()?),
+                IDLE => from.skip_numbers(1)?,
+                SLOT_INFO => from.skip_numbers(3)?,
+                MODULE_AUX => skip_module(from)?,
+                kind::LIBRARY => {
+                    from.text()?;
+                    self.libraries += 1;
+                }
+                kind => {
+                    let saved = self.read_value(kind, expires_at_ms.take())?;
+                    if !saved.content.as_ref().is_some_and(is_empty) {
+                        return Ok(Some(saved));
+                    }
+                }
+            }
+        }
+    }
+
+    fn read_value(&mut self, kind: u8, expires_at_ms: Option<u64>) -> Read<Saved> {
+        let is_known = match kind {
+            0..=5 | MODULE | 9..=21 => true,
+            VALKEY_EXPIRING_HASH => self.is_of_valkey,
+            REDIS_EXPIRING_HASH..=REDIS_ARRAY => !self.is_of_valkey,
+            _ => false,
+        };
+        if !is_known {
+            self.unknown = Some(kind);
+            return Err(BadDump::Content);
+        }
+        let from = &mut self.from;
+        let (key, mut field_expiries) = (from.text()?, Vec::new());
+        let content = match kind {
+            MODULE => skip_module(from).map(|()| None)?,
+            REDIS_ARRAY => skip_array(from).map(|()| None)?,
+            VALKEY_EXPIRING_HASH..=REDIS_EXPIRING_LISTPACK => {
+                let fields = expiring_hash(kind, from)?;
+                field_expiries.extend(
+                    fields
+                        .iter()
+                        .filter(|(.., at_ms)| *at_ms > 0)
+                        .map(|(field, _, at_ms)| (field.clone(), *at_ms as u64)),
+                );
+                Some(Content::Hash(fields.into_iter().map(|(field, value, _)| (field, value)).collect()))
+            }
+            _ => Some(content(kind, from)?),
+        };
+        Ok(Saved { database: self.database, key, content, expires_at_ms, field_expiries })
+    }
+}
+
+/// Fields, values and times; a time of 0 or less is none.
+fn expiring_hash(kind: u8, from: &mut Source<'_>) -> Read<Vec<(Bytes, Bytes, i64)>> {
+    if kind == VALKEY_EXPIRING_HASH {
+        return (0..from.length()?)
+            .map(|_| Ok((from.text()?, from.text()?, from.time_ms()? as i64)))
+            .collect();
+    }
+    let earliest_ms = from.time_ms()?;
+    if kind == REDIS_EXPIRING_LISTPACK {
+        let field =
+            |three: &[Bytes]| Some((three[0].clone(), three.get(1)?.clone(), parse_exact(three.get(2)?)?));
+        return from.packed(listpack)?.chunks(3).map(field).collect::<Option<_>>().ok_or(BadDump::Content);
+    }
+    (0..from.length()?)
+        .map(|_| {
+            let at_ms =
+                from.number()?.checked_sub(1).map_or(0, |later_ms| earliest_ms.wrapping_add(later_ms));
+            Ok((from.text()?, from.text()?, at_ms as i64))
+        })
+        .collect()
+}
+
+/// The module's number, then values that each say what they are.
+fn skip_module(from: &mut Source<'_>) -> Read<()> {
+    from.skip_numbers(1)?;
+    loop {
+        match from.length()? {
+            0 => return Ok(()),
+            1 | 2 => from.skip_numbers(1)?,
+            3 => drop(from.array::<4>()?),
+            4 => drop(from.array::<8>()?),
+            5 => drop(from.text()?),
+            _ => return Err(BadDump::Content),
+        }
+    }
+}
+
+/// A count, an optional insert position, then the index, the type and the value of each element.
+fn skip_array(from: &mut Source<'_>) -> Read<()> {
+    let count = from.length()?;
+    if from.length()? != 0 {
+        from.skip_numbers(1)?;
+    }
+    for _ in 0..count {
+        from.skip_numbers(1)?;
+        match from.length()? {
+            0 | 3 => drop(from.text()?),
+            1 | 2 => drop(from.array::<8>()?),
+            _ => return Err(BadDump::Content),
+        }
+    }
+    Ok(())
+}

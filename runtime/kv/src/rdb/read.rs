@@ -1,0 +1,134 @@
+//! Payloads to values.
+
+use bytes::Bytes;
+
+use super::allowance::Allowance;
+use super::packed::{intset, listpack, ziplist, zipmap};
+use super::source::Source;
+use super::{BadDump, FOOTER_BYTES, RESTORE_ITEMS_MAX, Read, VERSION, crc64, kind, stream};
+use crate::decimal::parse_float;
+use crate::operation::Content;
+use crate::{RESTORE_MAX_BYTES, Score};
+
+/// The value of a payload.
+pub fn decode(payload: &Bytes) -> Read<Content> {
+    decode_until(payload, VERSION)
+}
+
+/// The same of any release. What a type means never changes; a later one has further types.
+pub fn decode_any(payload: &Bytes) -> Read<Content> {
+    decode_until(payload, u16::MAX)
+}
+
+/// Like `decode_any`, for a payload that a client sent. Returns `None` if the value is larger than
+/// `RESTORE_MAX_BYTES` without compression, or has more than `RESTORE_ITEMS_MAX` strings and numbers.
+pub fn decode_bounded(payload: &Bytes) -> Read<Option<Content>> {
+    let mut body = body_of(payload, u16::MAX)?;
+    let mut from = Source::new(&mut body);
+    from.allowance = Allowance::new(RESTORE_MAX_BYTES, RESTORE_ITEMS_MAX);
+    match whole_content(&mut from) {
+        Err(_) if from.allowance.is_exceeded => Ok(None),
+        decoded => Ok(Some(decoded?).filter(|content| content.size_bytes() <= RESTORE_MAX_BYTES)),
+    }
+}
+
+/// The sources in a payload of `FUNCTION DUMP`.
+pub fn decode_libraries(payload: &[u8]) -> Read<Vec<Bytes>> {
+    let (mut body, mut all) = (body_of(payload, u16::MAX)?, Vec::new());
+    while let [kind::LIBRARY, rest @ ..] = body {
+        body = rest;
+        all.push(Source::new(&mut body).text()?);
+    }
+    if body.is_empty() { Ok(all) } else { Err(BadDump::Content) }
+}
+
+fn body_of(payload: &[u8], version_max: u16) -> Read<&[u8]> {
+    let length = payload.len().checked_sub(FOOTER_BYTES).ok_or(BadDump::Footer)?;
+    let (body, footer) = payload.split_at(length);
+    let version = u16::from_le_bytes([footer[0], footer[1]]);
+    let crc = footer[2..].first_chunk::<8>().map_or(0, |bytes| u64::from_le_bytes(*bytes));
+    // As Redis: a checksum of 0 is none.
+    if version > version_max || crc != 0 && crc != crc64(0, &payload[..length + 2]) {
+        return Err(BadDump::Footer);
+    }
+    Ok(body)
+}
+
+fn decode_until(payload: &Bytes, version_max: u16) -> Read<Content> {
+    whole_content(&mut Source::new(&mut body_of(payload, version_max)?))
+}
+
+fn whole_content(from: &mut Source<'_>) -> Read<Content> {
+    let kind = from.byte().map_err(|_| BadDump::Footer)?;
+    let content = content(kind, from)?;
+    if is_empty(&content) || from.byte().is_ok() { Err(BadDump::Content) } else { Ok(content) }
+}
+
+pub fn is_empty(content: &Content) -> bool {
+    match content {
+        Content::String(_) | Content::Stream(_) => false,
+        Content::List(all) | Content::Set(all) => all.is_empty(),
+        Content::Hash(all) => all.is_empty(),
+        Content::SortedSet(all) => all.is_empty(),
+    }
+}
+
+pub fn content(kind: u8, from: &mut Source<'_>) -> Read<Content> {
+    Ok(match kind {
+        kind::STREAM | kind::STREAM_2 | kind::STREAM_3 | kind::STREAM_4 | kind::STREAM_5 => {
+            Content::Stream(stream::read(kind, from)?)
+        }
+        kind::STRING => Content::String(from.text()?),
+        kind::LIST => Content::List(from.texts(1)?),
+        kind::SET => Content::Set(from.texts(1)?),
+        kind::HASH => Content::Hash(pairs(from.texts(2)?)?),
+        kind::SORTED_SET | kind::SORTED_SET_TEXT => {
+            let count = from.length()?;
+            let mut all = Vec::new();
+            for _ in 0..count {
+                let member = from.text()?;
+                all.push((from.score(kind == kind::SORTED_SET)?, member));
+            }
+            Content::SortedSet(all)
+        }
+        kind::SET_INTSET => Content::Set(from.packed(intset)?),
+        kind::SET_LISTPACK => Content::Set(from.packed(listpack)?),
+        kind::LIST_ZIPLIST => Content::List(from.packed(ziplist)?),
+        kind::HASH_ZIPMAP => Content::Hash(from.packed(zipmap)?),
+        kind::HASH_ZIPLIST => Content::Hash(pairs(from.packed(ziplist)?)?),
+        kind::HASH_LISTPACK => Content::Hash(pairs(from.packed(listpack)?)?),
+        kind::SORTED_SET_ZIPLIST => scored(from.packed(ziplist)?)?,
+        kind::SORTED_SET_LISTPACK => scored(from.packed(listpack)?)?,
+        kind::QUICKLIST | kind::QUICKLIST_2 => {
+            let count = from.length()?;
+            let mut all = Vec::new();
+            for _ in 0..count {
+                let container = if kind == kind::QUICKLIST_2 { from.length()? } else { 0 };
+                let node = from.text()?;
+                match (kind, container) {
+                    (kind::QUICKLIST, _) => all.extend(ziplist(&node, &mut from.allowance)?),
+                    (_, 1) => all.push(node),
+                    (_, 2) => all.extend(listpack(&node, &mut from.allowance)?),
+                    _ => return Err(BadDump::Content),
+                }
+            }
+            Content::List(all)
+        }
+        _ => return Err(BadDump::Content),
+    })
+}
+
+fn pairs(all: Vec<Bytes>) -> Read<Vec<(Bytes, Bytes)>> {
+    if all.len().is_multiple_of(2) {
+        Ok(all.chunks(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect())
+    } else {
+        Err(BadDump::Content)
+    }
+}
+
+/// Members and scores in turn.
+fn scored(all: Vec<Bytes>) -> Read<Content> {
+    let score = |text: &Bytes| parse_float(text).map(Score).ok_or(BadDump::Content);
+    let all = pairs(all)?.into_iter().map(|(member, text)| Ok((score(&text)?, member)));
+    all.collect::<Read<_>>().map(Content::SortedSet)
+}

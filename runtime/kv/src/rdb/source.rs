@@ -1,0 +1,184 @@
+//! Lengths, texts and numbers as Redis writes them.
+
+use std::io::{self, Read as _};
+
+use bytes::Bytes;
+
+use super::allowance::Allowance;
+use super::{BadDump, Read, crc64};
+use crate::Score;
+use crate::decimal::parse_float;
+
+/// Compressed texts may become so many times as long.
+const EXPANSION_MAX: usize = 512;
+
+/// Made before a text is read; further room is made as its bytes come.
+const ROOM_MAX_BYTES: usize = 64 * 1024;
+
+/// The bytes that are left.
+pub struct Source<'r> {
+    from: &'r mut dyn io::Read,
+    /// Bytes that were read, and their checksum.
+    pub at: u64,
+    pub crc: u64,
+    /// Why no more could be read.
+    pub failure: Option<io::Error>,
+    pub allowance: Allowance,
+}
+
+/// A length, or how a text is written instead.
+enum Length {
+    Plain(u64),
+    Special(u8),
+}
+
+impl<'r> Source<'r> {
+    pub fn new(from: &'r mut dyn io::Read) -> Source<'r> {
+        Source { from, at: 0, crc: 0, failure: None, allowance: Allowance::UNLIMITED }
+    }
+
+    /// The bytes that have not been read yet.
+    pub fn rest(&mut self) -> &mut dyn io::Read {
+        self.from
+    }
+
+    fn note(&mut self, read: io::Result<()>, bytes: &[u8]) -> Read<()> {
+        (self.at, self.crc, self.failure) =
+            (self.at + bytes.len() as u64, crc64(self.crc, bytes), read.err());
+        if self.failure.is_some() { Err(BadDump::Content) } else { Ok(()) }
+    }
+
+    fn take(&mut self, count: usize) -> Read<Bytes> {
+        let mut bytes = Vec::with_capacity(count.min(ROOM_MAX_BYTES));
+        let read = (&mut *self.from).take(count as u64).read_to_end(&mut bytes);
+        self.note(
+            read.and_then(|got| if got == count { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }),
+            &bytes,
+        )?;
+        Ok(bytes.into())
+    }
+
+    pub fn byte(&mut self) -> Read<u8> {
+        self.array().map(|[byte]| byte)
+    }
+
+    pub fn array<const N: usize>(&mut self) -> Read<[u8; N]> {
+        let mut bytes = [0; N];
+        let read = self.from.read_exact(&mut bytes);
+        self.note(read, &bytes).map(|()| bytes)
+    }
+
+    pub fn time_ms(&mut self) -> Read<u64> {
+        self.array().map(u64::from_le_bytes)
+    }
+
+    /// Written as lengths are.
+    pub fn number(&mut self) -> Read<u64> {
+        self.length().map(|number| number as u64)
+    }
+
+    pub fn skip_numbers(&mut self, count: usize) -> Read<()> {
+        (0..count).try_for_each(|_| self.length().map(drop))
+    }
+
+    fn any_length(&mut self) -> Read<Length> {
+        let first = self.byte()?;
+        Ok(match first >> 6 {
+            0 => Length::Plain(u64::from(first)),
+            1 => Length::Plain(u64::from(u16::from_be_bytes([first & 0x3f, self.byte()?]))),
+            3 => Length::Special(first & 0x3f),
+            _ if first == 0x80 => Length::Plain(u64::from(u32::from_be_bytes(self.array()?))),
+            _ if first == 0x81 => Length::Plain(u64::from_be_bytes(self.array()?)),
+            _ => return Err(BadDump::Content),
+        })
+    }
+
+    pub fn length(&mut self) -> Read<usize> {
+        match self.any_length()? {
+            Length::Plain(length) => usize::try_from(length).map_err(|_| BadDump::Content),
+            Length::Special(_) => Err(BadDump::Content),
+        }
+    }
+
+    pub fn text(&mut self) -> Read<Bytes> {
+        self.allowance.count_items(1)?;
+        let number = match self.any_length()? {
+            Length::Plain(length) => {
+                return self.take(usize::try_from(length).map_err(|_| BadDump::Content)?);
+            }
+            Length::Special(0) => i64::from(i8::from_le_bytes(self.array()?)),
+            Length::Special(1) => i64::from(i16::from_le_bytes(self.array()?)),
+            Length::Special(2) => i64::from(i32::from_le_bytes(self.array()?)),
+            Length::Special(3) => {
+                let (packed, length) = (self.length()?, self.length()?);
+                let packed = self.take(packed)?;
+                return if length <= packed.len().saturating_mul(EXPANSION_MAX) {
+                    self.allowance.count_expanded(length)?;
+                    decompress(&packed, length)
+                } else {
+                    Err(BadDump::Content)
+                };
+            }
+            Length::Special(_) => return Err(BadDump::Content),
+        };
+        Ok(number.to_string().into())
+    }
+
+    /// Reads a text that holds a packed collection, and returns its elements.
+    pub fn packed<T>(&mut self, unpack: fn(&Bytes, &mut Allowance) -> Read<T>) -> Read<T> {
+        unpack(&self.text()?, &mut self.allowance)
+    }
+
+    /// A count, and so many texts or groups of them.
+    pub fn texts(&mut self, width: usize) -> Read<Vec<Bytes>> {
+        let count = self.length()?.checked_mul(width).ok_or(BadDump::Content)?;
+        // Room is made as they come: each takes a byte at least.
+        let mut all = Vec::new();
+        for _ in 0..count {
+            all.push(self.text()?);
+        }
+        Ok(all)
+    }
+
+    pub fn score(&mut self, is_binary: bool) -> Read<Score> {
+        let score = if is_binary {
+            f64::from_le_bytes(self.array()?)
+        } else {
+            match self.byte()? {
+                253 => f64::NAN,
+                254 => f64::INFINITY,
+                255 => f64::NEG_INFINITY,
+                length => parse_float(&self.take(usize::from(length))?).ok_or(BadDump::Content)?,
+            }
+        };
+        if score.is_nan() { Err(BadDump::Content) } else { Ok(Score(score)) }
+    }
+}
+
+/// LZF: texts as they are, and repetitions of what came before.
+fn decompress(packed: &[u8], length: usize) -> Read<Bytes> {
+    let mut out: Vec<u8> = Vec::new();
+    let mut at = 0;
+    let byte = |at: &mut usize| {
+        *at += 1;
+        packed.get(*at - 1).copied().map(usize::from).ok_or(BadDump::Content)
+    };
+    while at < packed.len() && out.len() <= length {
+        let control = byte(&mut at)?;
+        if control < 0x20 {
+            let text = packed.get(at..at + control + 1).ok_or(BadDump::Content)?;
+            out.extend_from_slice(text);
+            at += control + 1;
+            continue;
+        }
+        let mut count = control >> 5;
+        if count == 7 {
+            count += byte(&mut at)?;
+        }
+        let back = ((control & 0x1f) << 8) + byte(&mut at)? + 1;
+        let begin = out.len().checked_sub(back).ok_or(BadDump::Content)?;
+        // What is repeated may reach into the repetition.
+        (begin..begin + count + 2).for_each(|at| out.push(out[at]));
+    }
+    if out.len() == length && at == packed.len() { Ok(out.into()) } else { Err(BadDump::Content) }
+}

@@ -1,0 +1,178 @@
+//! Values to payloads.
+
+use std::collections::BTreeMap;
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+use super::packed::to_listpack;
+use super::{VERSION, VERSION_OLDEST, crc64, kind};
+use crate::operation::Content;
+use crate::operation::stream::{StreamId, StreamPart};
+
+/// The payload of a value.
+pub fn encode(content: &Content) -> Bytes {
+    encode_as(content, VERSION)
+}
+
+/// The same for a server of any release.
+pub fn encode_any(content: &Content) -> Bytes {
+    encode_as(content, VERSION_OLDEST)
+}
+
+fn encode_as(content: &Content, version: u16) -> Bytes {
+    let mut out = BytesMut::new();
+    match content {
+        Content::String(text) => {
+            out.put_u8(kind::STRING);
+            put_text(text, &mut out);
+        }
+        Content::Stream(parts) => {
+            put_stream(parts, &mut out);
+            return sealed(out, VERSION);
+        }
+        Content::List(all) => put_texts(kind::LIST, all, &mut out),
+        Content::Set(all) => put_texts(kind::SET, all, &mut out),
+        Content::Hash(pairs) => {
+            out.put_u8(kind::HASH);
+            put_length(pairs.len(), &mut out);
+            for (field, value) in pairs {
+                put_text(field, &mut out);
+                put_text(value, &mut out);
+            }
+        }
+        Content::SortedSet(all) => {
+            out.put_u8(kind::SORTED_SET);
+            put_length(all.len(), &mut out);
+            for (score, member) in all {
+                put_text(member, &mut out);
+                out.put_f64_le(score.0);
+            }
+        }
+    }
+    sealed(out, version)
+}
+
+/// The payload of `FUNCTION DUMP`.
+pub fn encode_libraries<'s>(sources: impl Iterator<Item = &'s str>) -> Bytes {
+    let mut out = BytesMut::new();
+    for source in sources {
+        out.put_u8(kind::LIBRARY);
+        put_text(source.as_bytes(), &mut out);
+    }
+    sealed(out, VERSION)
+}
+
+#[derive(Default)]
+struct Group<'p> {
+    progress: [u64; 3],
+    /// When each entry was delivered, and how often.
+    pending: BTreeMap<StreamId, (u64, u64)>,
+    /// When each was seen, and its entries.
+    consumers: BTreeMap<&'p Bytes, (u64, Vec<StreamId>)>,
+}
+
+/// Each entry gets a node of its own; see `stream` for the layout.
+fn put_stream(parts: &[StreamPart<Bytes>], out: &mut BytesMut) {
+    let (mut entries, mut state, mut groups) =
+        (Vec::new(), Default::default(), BTreeMap::<_, Group<'_>>::new());
+    for part in parts {
+        match part {
+            StreamPart::Entry { id, fields } => entries.push((*id, fields)),
+            StreamPart::State { last, added, deleted_max } => state = (*last, *added, *deleted_max),
+            StreamPart::Group { group, last, entries_read } => {
+                groups.entry(group).or_default().progress = [last.0, last.1, entries_read.unwrap_or(u64::MAX)]
+            }
+            StreamPart::Consumer { group, consumer, seen_ms } => {
+                groups.entry(group).or_default().consumers.entry(consumer).or_default().0 = *seen_ms
+            }
+            StreamPart::Pending { group, consumer, id, delivered_ms, deliveries } => {
+                let group = groups.entry(group).or_default();
+                group.pending.insert(*id, (*delivered_ms, *deliveries));
+                group.consumers.entry(consumer).or_default().1.push(*id);
+            }
+        }
+    }
+    let put_numbers =
+        |all: &[u64], out: &mut BytesMut| all.iter().for_each(|number| put_length(*number as usize, out));
+    out.put_u8(kind::STREAM_2);
+    put_length(entries.len(), out);
+    for (id, fields) in &entries {
+        let numbers =
+            |all: &[usize]| all.iter().map(|number| Bytes::from(number.to_string())).collect::<Vec<_>>();
+        let (half, count) =
+            (|first| fields.iter().skip(first).step_by(2).cloned().collect(), fields.len() / 2);
+        put_text(&id.number().to_be_bytes(), out);
+        put_text(
+            &to_listpack(
+                &[numbers(&[1, 0, count]), half(0), numbers(&[0, 2, 0, 0]), half(1), numbers(&[count + 3])]
+                    .concat(),
+            ),
+            out,
+        );
+    }
+    let ((last, added, deleted), first) = (state, entries.first().map_or(StreamId::MIN, |(id, _)| *id));
+    put_numbers(
+        &[
+            entries.len() as u64,
+            last.0,
+            last.1,
+            first.0,
+            first.1,
+            deleted.0,
+            deleted.1,
+            added,
+            groups.len() as u64,
+        ],
+        out,
+    );
+    for (name, group) in groups {
+        put_text(name, out);
+        put_numbers(&group.progress, out);
+        put_length(group.pending.len(), out);
+        for (id, (delivered_ms, deliveries)) in group.pending {
+            out.put_u128(id.number());
+            out.put_u64_le(delivered_ms);
+            put_numbers(&[deliveries], out);
+        }
+        put_length(group.consumers.len(), out);
+        for (name, (seen_ms, ids)) in group.consumers {
+            put_text(name, out);
+            out.put_u64_le(seen_ms);
+            put_length(ids.len(), out);
+            ids.iter().for_each(|id| out.put_u128(id.number()));
+        }
+    }
+}
+
+fn sealed(mut out: BytesMut, version: u16) -> Bytes {
+    out.put_u16_le(version);
+    let crc = crc64(0, &out);
+    out.put_u64_le(crc);
+    out.freeze()
+}
+
+fn put_texts(kind: u8, all: &[Bytes], out: &mut BytesMut) {
+    out.put_u8(kind);
+    put_length(all.len(), out);
+    all.iter().for_each(|text| put_text(text, out));
+}
+
+fn put_text(text: &[u8], out: &mut BytesMut) {
+    put_length(text.len(), out);
+    out.put_slice(text);
+}
+
+fn put_length(length: usize, out: &mut BytesMut) {
+    match length {
+        0..0x40 => out.put_u8(length as u8),
+        0x40..0x4000 => out.put_u16(length as u16 | 0x4000),
+        0x4000..=0xffff_ffff => {
+            out.put_u8(0x80);
+            out.put_u32(length as u32);
+        }
+        _ => {
+            out.put_u8(0x81);
+            out.put_u64(length as u64);
+        }
+    }
+}

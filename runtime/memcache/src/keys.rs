@@ -1,0 +1,49 @@
+//! The keys of one get, made one at a time, so that a line of a hundred thousand keys costs the memory of the
+//! line.
+
+use bytes::{Buf, Bytes};
+use dkc_base::ids::Namespace;
+use dkc_kv::Key;
+
+use crate::KEY_MAX_BYTES;
+use crate::line::next_word;
+
+/// Iterates over the keys of a line. Every key is within memcached's limit.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Keys {
+    namespace: Namespace,
+    /// The words that are not taken yet.
+    words: Bytes,
+}
+
+impl Keys {
+    /// `None` when a key is too long.
+    pub(super) fn new(namespace: &Namespace, words: Bytes) -> Option<Keys> {
+        let mut at = 0;
+        while let Some(word) = next_word(&words, at) {
+            if word.len() > KEY_MAX_BYTES {
+                return None;
+            }
+            at = word.end;
+        }
+        Some(Keys { namespace: namespace.clone(), words })
+    }
+
+    /// The key, when there is exactly one.
+    pub fn single(mut self) -> Result<Key, Keys> {
+        let is_single = next_word(&self.words, 0)
+            .is_some_and(|word| self.words[word.end..].iter().all(|byte| *byte == b' '));
+        if is_single { self.next().ok_or(self) } else { Err(self) }
+    }
+}
+
+impl Iterator for Keys {
+    type Item = Key;
+
+    fn next(&mut self) -> Option<Key> {
+        let word = next_word(&self.words, 0)?;
+        self.words.advance(word.start);
+        let bytes = self.words.split_to(word.len());
+        Some(Key { namespace: self.namespace.clone(), bytes })
+    }
+}

@@ -1,0 +1,162 @@
+//! How an application logs in over memcached's text protocol (`memcached -Y`): a `set` of any key has
+//! `USER PASSWORD` for its value. Until one is right, every other line is refused.
+//!
+//! *Invariant:* a line and a value are waited for up to `LOGIN_MAX_BYTES` each, whatever length is announced.
+
+use bytes::{Buf, Bytes, BytesMut};
+use dkc_kv::number;
+use memchr::memchr;
+
+use crate::line::{Line, next_word};
+
+/// A line that is longer and not ended closes the connection, as in memcached. A longer value does so, too.
+pub const LOGIN_MAX_BYTES: usize = 2048;
+/// The answer to a right password.
+pub const LOGGED_IN: &[u8] = b"STORED\r\n";
+/// The answer to a wrong one.
+pub const WRONG_LOGIN: &[u8] = b"CLIENT_ERROR authentication failure\r\n";
+const NO_LOGIN: &[u8] = b"CLIENT_ERROR unauthenticated\r\n";
+const BAD_END: &[u8] = b"CLIENT_ERROR bad command line termination\r\n";
+const BAD_LOGIN: &[u8] = b"CLIENT_ERROR bad authentication token format\r\n";
+
+/// What `LoginParser::next` found at the beginning of the buffer. Everything but `NeedMore` has been taken
+/// out of it. Without `Debug`: nothing logs a password.
+pub enum Login {
+    /// At least so many bytes are missing.
+    NeedMore {
+        /// At least 1.
+        bytes_min: usize,
+    },
+    /// To be compared; answered with `LOGGED_IN` or `WRONG_LOGIN`.
+    Shown {
+        /// Without spaces.
+        user: Bytes,
+        /// Without spaces.
+        password: Bytes,
+    },
+    /// No login: this is the answer.
+    Refused(&'static [u8]),
+    /// Close the connection once the answers before are sent.
+    Close,
+}
+
+/// The state of one connection before it has logged in.
+#[derive(Debug, Default)]
+pub struct LoginParser {
+    /// Of the value that is on its way, with its line's end.
+    value_bytes: Option<usize>,
+    is_over: bool,
+}
+
+impl LoginParser {
+    /// Takes the next login, or what is none, out of the buffer.
+    pub fn next(&mut self, buffer: &mut BytesMut) -> Login {
+        if self.is_over {
+            return Login::Close;
+        }
+        let bytes = match self.value_bytes.take() {
+            Some(bytes) => bytes,
+            None => match self.line(buffer) {
+                Ok(bytes) => bytes,
+                Err(found) => return found,
+            },
+        };
+        if buffer.len() < bytes {
+            self.value_bytes = Some(bytes);
+            return Login::NeedMore { bytes_min: bytes - buffer.len() };
+        }
+        login(&buffer.split_to(bytes).freeze())
+    }
+
+    /// Takes a line, and returns the length of the value behind it with its line's end.
+    fn line(&mut self, buffer: &mut BytesMut) -> Result<usize, Login> {
+        let Some(end) = memchr(b'\n', buffer) else {
+            self.is_over = buffer.len() > LOGIN_MAX_BYTES;
+            return Err(if self.is_over { Login::Close } else { Login::NeedMore { bytes_min: 1 } });
+        };
+        let line = Line::split(buffer, end + 1);
+        let is_set = line.count > 4 && &buffer[line.words[0].clone()] == b"set";
+        let announced = if is_set { number::parse(&buffer[line.words[4].clone()]) } else { None };
+        buffer.advance(line.end);
+        let Some(bytes) = announced else { return Err(Login::Refused(NO_LOGIN)) };
+        // Nothing behind it is read: it would be taken for lines.
+        self.is_over = bytes > LOGIN_MAX_BYTES as u64;
+        if self.is_over { Err(Login::Refused(NO_LOGIN)) } else { Ok(bytes as usize + 2) }
+    }
+}
+
+fn login(value: &Bytes) -> Login {
+    let Some(text) = value.strip_suffix(b"\r\n") else { return Login::Refused(BAD_END) };
+    let text = &text[..memchr(0, text).unwrap_or(text.len())];
+    let words = next_word(text, 0).and_then(|user| Some((user.clone(), next_word(text, user.end)?)));
+    match words {
+        Some((user, password)) => Login::Shown { user: value.slice(user), password: value.slice(password) },
+        None => Login::Refused(BAD_LOGIN),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What is answered to these bytes, however they are cut; a login as `USER/PASSWORD`.
+    fn check(sent: &str, want: &[&str]) {
+        for piece_bytes in [1, 7, sent.len().max(1)] {
+            let (mut parser, mut buffer, mut got) = (LoginParser::default(), BytesMut::new(), Vec::new());
+            for piece in sent.as_bytes().chunks(piece_bytes) {
+                buffer.extend_from_slice(piece);
+                loop {
+                    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+                    match parser.next(&mut buffer) {
+                        Login::NeedMore { bytes_min } => {
+                            assert!((1..=LOGIN_MAX_BYTES + 2).contains(&bytes_min), "{bytes_min}");
+                            break;
+                        }
+                        Login::Close if got.last().is_some_and(|last| last == "close") => break,
+                        Login::Close => got.push("close".into()),
+                        Login::Refused(answer) => got.push(text(answer).replace("CLIENT_ERROR ", "")),
+                        Login::Shown { user, password } => {
+                            got.push(format!("{}/{}", text(&user), text(&password)));
+                        }
+                    }
+                }
+            }
+            let got: Vec<&str> = got.iter().map(|line| line.trim_end()).collect();
+            assert_eq!(got, want, "{:?} in pieces of {piece_bytes}", &sent[..sent.len().min(80)]);
+        }
+    }
+
+    /// As a memcached 1.6.18 with `-Y` answers, one command at a time.
+    #[test]
+    fn a_login_is_a_set_with_a_user_and_a_password() {
+        check("set a 0 0 14\r\ndefault secret\r\n", &["default/secret"]);
+        check("set  k  1  2  17  extra\r\n default  secret \r\n", &["default/secret"]);
+        check("set a 0 0 20 noreply\ndefault secret again\r\n", &["default/secret"]);
+        check("set a 0 0 16\r\ndefault secret\0x\r\n", &["default/secret"]);
+        check(
+            "set a 0 0 7\r\ndefault\r\nset a 0 0 0\r\n\r\n",
+            &["bad authentication token format", "bad authentication token format"],
+        );
+        check("set a 0 0 3\r\ndefau", &["bad command line termination"]);
+    }
+
+    #[test]
+    fn everything_else_is_refused_before_a_login() {
+        let lines =
+            ["get a", "quit", "", "set a 0 0", "set a 0 0 x", "set a 0 0 -1", "add a 0 0 14", "SET a 0 0 1"];
+        for line in lines {
+            check(&format!("{line}\r\n"), &["unauthenticated"]);
+        }
+        check("get a\r\nset a 0 0 3\r\na b\r\n", &["unauthenticated", "a/b"]);
+    }
+
+    #[test]
+    fn nothing_long_is_waited_for() {
+        check(&"x".repeat(LOGIN_MAX_BYTES + 1), &["close"]);
+        let value = "x".repeat(LOGIN_MAX_BYTES - 2);
+        check(&format!("set a 0 0 {LOGIN_MAX_BYTES}\r\na {value}\r\n"), &[format!("a/{value}").as_str()]);
+        for bytes in [LOGIN_MAX_BYTES + 1, 1 << 20, usize::MAX >> 1] {
+            check(&format!("set a 0 0 {bytes}\r\nflush_all\r\n"), &["unauthenticated", "close"]);
+        }
+    }
+}

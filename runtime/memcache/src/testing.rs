@@ -1,0 +1,178 @@
+//! For tests and fuzz targets: a listener without a network in front of a real tablet.
+
+use bytes::BytesMut;
+use dkc_base::ids::Namespace;
+use dkc_kv::{Key, Read, Reply, VALUE_MAX_BYTES_DEFAULT};
+use dkc_tablet::testing::Replicas;
+
+use crate::binary::{
+    BINARY_REQUEST, BinaryParser, BinaryRequest, Head, Packet, Status, write_mechanisms, write_packet,
+    write_stats, write_status, write_text,
+};
+use crate::*;
+
+/// A listener without a network: one connection to one tablet.
+pub struct Server {
+    parser: Parser,
+    /// From the first byte on, where that is the binary protocol's.
+    binary: Option<BinaryParser>,
+    has_begun: bool,
+    input: BytesMut,
+    output: BytesMut,
+    replicas: Replicas,
+    uses: Uses,
+    is_closed: bool,
+}
+
+impl Server {
+    /// Each write moves the clock so far.
+    pub fn new(step_ms: u64) -> Server {
+        Server {
+            parser: Parser::new(Namespace::default(), VALUE_MAX_BYTES_DEFAULT),
+            binary: None,
+            has_begun: false,
+            input: BytesMut::new(),
+            output: BytesMut::new(),
+            replicas: Replicas::new(step_ms),
+            uses: Uses::default(),
+            is_closed: false,
+        }
+    }
+
+    /// Carries out and answers what is whole.
+    pub fn receive(&mut self, bytes: &[u8]) {
+        self.input.extend_from_slice(bytes);
+        if let (false, Some(first)) = (self.has_begun, self.input.first()) {
+            self.has_begun = true;
+            let parser = || BinaryParser::new(Namespace::default(), VALUE_MAX_BYTES_DEFAULT);
+            self.binary = (*first == BINARY_REQUEST).then(parser);
+        }
+        while !self.is_closed {
+            if let Some(parser) = &mut self.binary {
+                match parser.next(&mut self.input, true) {
+                    Packet::NeedMore { .. } => return,
+                    Packet::Close => self.is_closed = true,
+                    Packet::Request(head, request) => self.serve_packet(head, request),
+                }
+                continue;
+            }
+            match self.parser.next(&mut self.input) {
+                Parsed::NeedMore { .. } => return,
+                Parsed::Close | Parsed::Foreign(_) => self.is_closed = true,
+                Parsed::Answer(answer) => self.output.extend_from_slice(answer),
+                Parsed::Request(request) => self.serve(request),
+            }
+        }
+    }
+
+    fn serve(&mut self, request: Request) {
+        match request.kind {
+            RequestKind::Get { keys, with_version } => {
+                for key in keys {
+                    let reply = self.carry_out(Command::Read(Read::Get { key: key.clone() }));
+                    self.value(&key, reply, with_version);
+                }
+                write_end(&mut self.output);
+            }
+            RequestKind::GetAndTouch { keys, expiry, with_version } => {
+                for key in keys {
+                    let reply =
+                        self.carry_out(Command::Write(Write::GetAndTouch { key: key.clone(), expiry }));
+                    self.value(&key, reply, with_version);
+                }
+                write_end(&mut self.output);
+            }
+            RequestKind::Write(write) => self.answer(write, request.noreply),
+            RequestKind::Unstored { key, why } => {
+                self.answer(Write::Delete { key, version: None }, true);
+                self.output.extend_from_slice(if request.noreply { b"" } else { why });
+            }
+            RequestKind::Meta { command, meta } => {
+                let key = command.key().unwrap().clone();
+                let mut reply = self.carry_out(command);
+                while let Some(next) = meta.next(&key, &reply, self.replicas.now_ms()) {
+                    let next = self.carry_out(next);
+                    meta.follow(&mut reply, next, self.replicas.now_ms());
+                }
+                let usage = self.uses.note_meta(&meta, &key.bytes, &reply, self.replicas.now_ms());
+                if write_meta(&mut self.output, &meta, &reply, usage, self.replicas.now_ms())
+                    && let Reply::Record(record) = reply
+                {
+                    self.output.extend_from_slice(&record.value);
+                    self.output.extend_from_slice(b"\r\n");
+                }
+            }
+            RequestKind::FlushAll { when } => {
+                let after_ms = match when {
+                    Expiry::After(ms) => ms,
+                    Expiry::At(ms) => ms.saturating_sub(self.replicas.now_ms()),
+                    Expiry::Never => panic!("a flush has a time"),
+                };
+                self.answer(Write::Flush { namespace: Namespace::default(), after_ms }, request.noreply);
+            }
+            RequestKind::Version => write_version(&mut self.output, "1.6.18"),
+            RequestKind::Stats { word } if word.is_empty() => write_end(&mut self.output),
+            RequestKind::Stats { .. } => self.output.extend_from_slice(ERROR),
+            RequestKind::Detail(Detail::On | Detail::Off) => write_reply(&mut self.output, &Reply::Done),
+            RequestKind::Detail(Detail::Dump) | RequestKind::List(_) => write_end(&mut self.output),
+        }
+    }
+
+    fn serve_packet(&mut self, head: Head, request: BinaryRequest) {
+        match request {
+            BinaryRequest::Command(command) => {
+                let key = command.key().expect("every packet with a command has a key").bytes.clone();
+                let reply = self.carry_out(command);
+                if write_packet(&mut self.output, head, &key, &reply)
+                    && let Reply::Record(record) = reply
+                {
+                    self.output.extend_from_slice(&record.value);
+                }
+            }
+            BinaryRequest::Unstored { key, status } => {
+                self.answer(Write::Delete { key, version: None }, true);
+                write_status(&mut self.output, head, status);
+            }
+            BinaryRequest::Flush { .. } => {
+                self.answer(Write::Flush { namespace: Namespace::default(), after_ms: 0 }, true);
+                write_status(&mut self.output, head, Status::Success);
+            }
+            BinaryRequest::Stats { .. } => write_stats(&mut self.output, head, b"END\r\n"),
+            BinaryRequest::Answer(status) => write_status(&mut self.output, head, status),
+            BinaryRequest::Version => write_text(&mut self.output, head, "1.6.18"),
+            BinaryRequest::Mechanisms => write_mechanisms(&mut self.output, head),
+            BinaryRequest::Login { .. } => write_status(&mut self.output, head, Status::Unknown),
+        }
+    }
+
+    fn carry_out(&mut self, command: Command) -> Reply {
+        self.replicas.carry_out(command).expect("the parser knows the limits")
+    }
+
+    fn answer(&mut self, write: Write, noreply: bool) {
+        let key = write.key().map(|key| key.bytes.clone());
+        let reply = self.carry_out(Command::Write(write));
+        key.into_iter().for_each(|key| self.uses.note(&key, &reply, self.replicas.now_ms()));
+        if !noreply {
+            write_reply(&mut self.output, &reply);
+        }
+    }
+
+    fn value(&mut self, key: &Key, reply: Reply, with_version: bool) {
+        self.uses.note(&key.bytes, &reply, self.replicas.now_ms());
+        if let Reply::Record(record) = reply {
+            write_value_head(&mut self.output, &key.bytes, &record, with_version);
+            self.output.extend_from_slice(&record.value);
+            self.output.extend_from_slice(b"\r\n");
+        }
+    }
+
+    /// All that was answered, and whether the connection was closed.
+    pub fn said(mut self) -> String {
+        if self.is_closed {
+            self.output.extend_from_slice(b"<closed>");
+        }
+        self.replicas.end();
+        self.output.escape_ascii().to_string()
+    }
+}

@@ -1,0 +1,560 @@
+//! The connecting side. Many requests are in flight at once, distinguished by their id; a reply goes to its
+//! `Receive` on the reader's task, without a task or a timer per request. A silent peer is detected within
+//! `SILENCE_TICKS_MAX` of a request, and every request in flight then fails.
+//!
+//! *Invariant:* every receiver is called exactly once.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use dkc_base::ids::GroupId;
+use dkc_cluster::wire::{Frame, Hello, Kind, Progress, Refusal, WIRE_VERSION_PROGRESS};
+use dkc_platform::clock::grid;
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use crate::connection::{FrameReader, HelloError, Sender};
+use crate::identity::Identity;
+use crate::progress::{Confirmations, ExtensionLimits};
+use crate::quality::{Look, Quality};
+use crate::script_sources::ScriptSources;
+use crate::target::Target;
+use crate::tls::{Alpn, Tls, TlsError};
+use crate::{NetError, connection, stream};
+
+/// Timeout of connect, handshake and Hello together.
+pub const CONNECT_MAX: Duration = Duration::from_secs(3);
+/// Requests in flight on one connection; far above the sum of the callers' bounds.
+pub const PENDING_MAX: usize = 65_536;
+/// Interval of checks for silence and deadlines, which is the precision of deadlines.
+const TICK: Duration = Duration::from_millis(250);
+/// Ticks without a frame after which a Ping is sent.
+const QUIET_TICKS_BEFORE_PING: u32 = 2;
+/// Ticks without a frame after which another way is tried, if there is one: a Ping was not answered within a
+/// tick.
+const SILENT_TICKS: u32 = 3;
+/// Ticks without a frame after which the peer counts as dead: 1.75 s.
+const SILENCE_TICKS_MAX: u32 = 7;
+/// How long a connection that another one replaces stays for what is in flight.
+const REPLACED_MAX: Duration = Duration::from_secs(10);
+/// Ticks between two looks at what the kernel counts.
+const PACKETS_TICKS: u32 = 4;
+
+/// The half of an id that is a slot's number.
+const SLOT_MASK: u64 = 0xffff_ffff;
+
+/// Receives the reply to one request. Runs on the task that reads the connection, so it must not block.
+pub trait Receive: Send {
+    fn receive(self: Box<Self>, answer: Result<Frame, NetError>);
+
+    /// Lets the request wait beyond its timeout while the server confirms that it leads (`progress`).
+    fn extension_limits(&self) -> Option<ExtensionLimits> {
+        None
+    }
+
+    /// Called just before `receive` gets a timeout. `is_leading` says that the server has recently confirmed
+    /// that it leads. May return another receiver, which waits for the late reply until the given time.
+    fn timed_out(&mut self, _is_leading: bool) -> Option<(Box<dyn Receive>, Instant)> {
+        None
+    }
+}
+
+impl Receive for oneshot::Sender<Result<Frame, NetError>> {
+    fn receive(self: Box<Self>, answer: Result<Frame, NetError>) {
+        // The caller may have timed out.
+        let _ = (*self).send(answer);
+    }
+}
+
+/// Receives what a server says without having been asked. Runs on the task that reads the connection, so it
+/// must not block.
+pub trait Unrequested: Send + Sync {
+    /// A `Kind::Invalidate`.
+    fn invalidate(&self, body: Bytes);
+    /// The connection has ended: nothing more will be said on it.
+    fn ended(&self);
+}
+
+struct Waiting {
+    receiver: Box<dyn Receive>,
+    group: GroupId,
+    since: Instant,
+    deadline: Instant,
+    /// The server has been asked for its progress because of this request.
+    is_queried: bool,
+}
+
+/// Requests in flight, one slot each: the slot's number is the low half of the id, its use count the high
+/// half.
+#[derive(Default)]
+struct Pending {
+    slots: Vec<(u32, Option<Waiting>)>,
+    free: Vec<u32>,
+    is_over: bool,
+    confirmations: Confirmations,
+}
+
+/// What one tick finds among the requests in flight.
+#[derive(Default)]
+struct Review {
+    timed_out: Vec<Waiting>,
+    /// The groups that have slow requests.
+    to_query: BTreeSet<GroupId>,
+}
+
+impl Pending {
+    /// Allocates an id; its slot is still empty.
+    fn reserve(&mut self) -> u64 {
+        let slot = self.free.pop().unwrap_or_else(|| {
+            self.slots.push((0, None));
+            (self.slots.len() - 1) as u32
+        });
+        let uses = &mut self.slots[slot as usize].0;
+        *uses = uses.wrapping_add(1);
+        (u64::from(*uses) << 32) | u64::from(slot)
+    }
+
+    fn fill(&mut self, id: u64, waiting: Waiting) {
+        self.slots[(id & SLOT_MASK) as usize].1 = Some(waiting);
+    }
+
+    fn release(&mut self, id: u64) {
+        self.free.push((id & SLOT_MASK) as u32);
+    }
+
+    fn remove(&mut self, id: u64) -> Option<Waiting> {
+        let slot = (id & SLOT_MASK) as usize;
+        let entry = self.slots.get_mut(slot).filter(|entry| u64::from(entry.0) == id >> 32)?;
+        let waiting = entry.1.take()?;
+        self.free.push(slot as u32);
+        Some(waiting)
+    }
+
+    fn len(&self) -> usize {
+        self.slots.len() - self.free.len()
+    }
+
+    /// Removes the requests that have timed out. `may_query`: the server knows `Kind::ProgressQuery`.
+    fn review(&mut self, now: Instant, may_query: bool) -> Review {
+        let mut review = Review::default();
+        self.confirmations.remove_expired(now);
+        for (slot, (_, entry)) in self.slots.iter_mut().enumerate() {
+            let Some(waiting) = entry else { continue };
+            let mut keeps_waiting = now < waiting.deadline;
+            if may_query && let Some(limits) = waiting.receiver.extension_limits() {
+                // Before a request fails for good, the server gets one tick to confirm.
+                keeps_waiting |= !waiting.is_queried && limits.leading <= now;
+                keeps_waiting |= self.confirmations.extends(waiting.group, limits, now);
+                if keeps_waiting && (waiting.since + TICK <= now || waiting.deadline <= now + TICK) {
+                    waiting.is_queried = true;
+                    review.to_query.insert(waiting.group);
+                }
+            }
+            if keeps_waiting {
+                continue;
+            }
+            let late = waiting.receiver.timed_out(self.confirmations.is_leading(waiting.group));
+            let late = late.map(|(receiver, deadline)| Waiting { receiver, deadline, ..*waiting });
+            review.timed_out.extend(std::mem::replace(entry, late));
+            if entry.is_none() {
+                self.free.push(slot as u32);
+            }
+        }
+        review
+    }
+}
+
+struct Shared {
+    sender: Sender,
+    pending: Mutex<Pending>,
+    peer: Identity,
+    hello: Hello,
+    address: SocketAddr,
+    /// Nothing has come for a while, not even the answer to a Ping.
+    is_silent: AtomicBool,
+    quality: Arc<Quality>,
+    unrequested: OnceLock<Arc<dyn Unrequested>>,
+}
+
+impl Shared {
+    fn pending(&self) -> MutexGuard<'_, Pending> {
+        self.pending.lock()
+    }
+}
+
+/// A connection to one server. Cloned freely; it ends when the last clone is dropped or either side closes.
+#[derive(Clone)]
+pub struct Client {
+    shared: Arc<Shared>,
+    _guard: Arc<CloseOnDrop>,
+}
+
+struct CloseOnDrop(Sender);
+impl Drop for CloseOnDrop {
+    fn drop(&mut self) {
+        self.0.close("no longer needed");
+    }
+}
+
+impl Client {
+    /// Connects, authenticates the peer and exchanges Hello.
+    pub async fn connect(tls: &Tls, alpn: Alpn, target: &Target, hello: &Hello) -> Result<Client, NetError> {
+        Client::connect_measured(tls, alpn, target, hello, Arc::default()).await
+    }
+
+    /// The same; `quality` learns how well the server is reached.
+    pub async fn connect_measured(
+        tls: &Tls,
+        alpn: Alpn,
+        target: &Target,
+        hello: &Hello,
+        quality: Arc<Quality>,
+    ) -> Result<Client, NetError> {
+        let is_taken = AtomicBool::new(false);
+        let connecting = connect(tls, alpn, target, hello, (&quality, &is_taken));
+        match tokio::time::timeout(CONNECT_MAX, connecting).await {
+            Ok(result) => {
+                // A host that refuses a connection has said something.
+                quality.not_connected(false);
+                result
+            }
+            Err(_) => {
+                quality.not_connected(is_taken.load(Ordering::Relaxed));
+                Err(NetError::not_sent(format_args!(
+                    "no connection to {} within {} ms",
+                    target.address,
+                    CONNECT_MAX.as_millis()
+                )))
+            }
+        }
+    }
+
+    /// To be called before the first request; without it, what is said unrequested is ignored.
+    pub fn listen(&self, unrequested: Arc<dyn Unrequested>) {
+        let _ = self.shared.unrequested.set(unrequested);
+    }
+
+    /// Sends a request and passes the reply to `receiver`, also when it fails at once.
+    pub fn submit<R: Receive + 'static>(
+        &self,
+        kind: Kind,
+        group: GroupId,
+        deadline: Instant,
+        receiver: Box<R>,
+        body: impl FnOnce(&mut BytesMut),
+    ) {
+        self.submit_held(kind, group, deadline, receiver, |_, out| body(out));
+    }
+
+    /// Like `submit`, for a receiver that holds the body to encode.
+    pub fn submit_held<R: Receive + 'static>(
+        &self,
+        kind: Kind,
+        group: GroupId,
+        deadline: Instant,
+        receiver: Box<R>,
+        body: impl FnOnce(&R, &mut BytesMut),
+    ) {
+        let mut pending = self.shared.pending();
+        if pending.is_over || pending.len() >= PENDING_MAX {
+            let why =
+                if pending.is_over { "the connection has ended" } else { "too many requests in flight" };
+            drop(pending);
+            return receiver.receive(Err(NetError::not_sent(why)));
+        }
+        // The lock is held until the receiver is in its slot, so that no reply can arrive before.
+        let id = pending.reserve();
+        match self.shared.sender.send_with(kind, id, group, |out| body(&receiver, out)) {
+            Ok(()) => pending
+                .fill(id, Waiting { receiver, group, since: Instant::now(), deadline, is_queried: false }),
+            Err(error) => {
+                pending.release(id);
+                drop(pending);
+                receiver.receive(Err(error));
+            }
+        }
+    }
+
+    /// Sends a request and waits for its reply, for about `timeout`.
+    pub async fn request(
+        &self,
+        kind: Kind,
+        group: GroupId,
+        body: &[u8],
+        timeout: Duration,
+    ) -> Result<Frame, NetError> {
+        let (answer, answered) = oneshot::channel();
+        let deadline = Instant::now() + timeout;
+        self.submit(kind, group, deadline, Box::new(answer), |out| out.extend_from_slice(body));
+        answered.await.unwrap_or_else(|_| Err(NetError::Lost("the connection has ended".into())))
+    }
+
+    /// Sends a frame without a reply.
+    pub fn notify(&self, kind: Kind, group: GroupId, body: &[u8]) -> Result<(), NetError> {
+        self.shared.sender.send(kind, 0, group, body)
+    }
+
+    /// Waits while too many bytes are queued. For bulk data: snapshots, large batches.
+    pub async fn ready(&self) {
+        self.shared.sender.ready().await;
+    }
+
+    pub fn is_open(&self) -> bool {
+        self.shared.sender.closed().is_none()
+    }
+
+    /// Keeps the connection until nothing is in flight, for `REPLACED_MAX` at most.
+    pub(super) async fn finish(self) {
+        let until = Instant::now() + REPLACED_MAX;
+        while self.is_busy() && Instant::now() < until {
+            tokio::time::sleep(TICK).await;
+        }
+    }
+
+    /// A request is in flight.
+    pub(super) fn is_busy(&self) -> bool {
+        let pending = self.shared.pending();
+        !pending.is_over && pending.len() > 0
+    }
+
+    /// The peer has not answered a Ping for a moment: it is slow, or the way to it is cut. Long before the
+    /// connection counts as lost.
+    pub fn is_silent(&self) -> bool {
+        self.shared.is_silent.load(Ordering::Relaxed)
+    }
+
+    /// Why the connection is closed, when it is.
+    pub fn closed(&self) -> Option<Arc<str>> {
+        self.shared.sender.closed()
+    }
+
+    pub fn close(&self, why: &str) {
+        self.shared.sender.close(why);
+    }
+
+    pub fn peer(&self) -> Identity {
+        self.shared.peer
+    }
+
+    /// The server's Hello.
+    pub fn hello(&self) -> &Hello {
+        &self.shared.hello
+    }
+
+    /// Use it only while writing the body of a frame, so that it changes in the order of the frames.
+    pub fn script_sources(&self) -> &ScriptSources {
+        self.shared.sender.script_sources()
+    }
+
+    /// The wire version of the connection.
+    pub fn wire_version(&self) -> u8 {
+        self.shared.sender.wire_version()
+    }
+
+    pub fn address(&self) -> SocketAddr {
+        self.shared.address
+    }
+}
+
+async fn connect(
+    tls: &Tls,
+    alpn: Alpn,
+    target: &Target,
+    hello: &Hello,
+    (quality, is_taken): (&Arc<Quality>, &AtomicBool),
+) -> Result<Client, NetError> {
+    let at = |why: String| NetError::not_sent(format_args!("{}: {why}", target.address));
+    let (stream, wire, peer, address) = stream::open(tls, alpn, target, is_taken).await.map_err(at)?;
+    let packets = stream::packet_counts(&stream);
+    let (mut frames, sender) = connection::open(stream, wire);
+    let greeted = exchange_hello(&mut frames, &sender, hello, peer).await;
+    if let Some(wanted) = target.node.filter(|wanted| *wanted != peer.node) {
+        sender.close("another node was expected");
+        // Another member may have taken over the address. It may know that this node was removed, and after a
+        // long absence no other node may be left to report it.
+        return Err(match greeted {
+            Err(NetError::Refused(Refusal::Removed)) => NetError::Refused(Refusal::Removed),
+            _ => at(format!("node {} answered, expected node {wanted}", peer.node)),
+        });
+    }
+    let theirs = greeted.map_err(|error| match error {
+        NetError::Refused(refusal) => NetError::Refused(refusal),
+        other => at(other.to_string()),
+    })?;
+    frames.allow_large_frames();
+    let shared = Arc::new(Shared {
+        sender: sender.clone(),
+        pending: Default::default(),
+        peer,
+        hello: theirs,
+        address,
+        is_silent: AtomicBool::new(false),
+        quality: quality.clone(),
+        unrequested: OnceLock::new(),
+    });
+    dkc_platform::task::spawn(read_answers(frames, shared.clone(), packets));
+    Ok(Client { shared, _guard: Arc::new(CloseOnDrop(sender)) })
+}
+
+async fn exchange_hello(
+    frames: &mut FrameReader,
+    sender: &Sender,
+    hello: &Hello,
+    peer: Identity,
+) -> Result<Hello, NetError> {
+    sender.send(Kind::Hello, 0, GroupId::META, &hello.encode())?;
+    let answer = match frames.next_frame().await {
+        Ok(frame) => frame,
+        Err(HelloError::Net(error)) => return Err(error),
+        Err(HelloError::Frame(error)) => return Err(NetError::not_sent(error)),
+    };
+    match answer.kind {
+        Kind::HelloAccepted => accepted(&answer.body, peer),
+        Kind::Refused => {
+            let refusal = Refusal::decode(&answer.body);
+            Err(NetError::Refused(
+                refusal.unwrap_or_else(|_| Refusal::Other("without a valid reason".into())),
+            ))
+        }
+        other => Err(NetError::not_sent(format_args!("unexpected reply to Hello: {other:?}"))),
+    }
+}
+
+fn accepted(body: &Bytes, peer: Identity) -> Result<Hello, NetError> {
+    let hello = Hello::decode(body).map_err(|_| NetError::not_sent("invalid Hello"))?;
+    if hello.node != peer.node || hello.cluster != peer.cluster {
+        return Err(NetError::not_sent(TlsError::OtherInHello(hello.node)));
+    }
+    Ok(hello)
+}
+
+/// Delivers replies until the connection ends, then fails every request still in flight.
+async fn read_answers(mut frames: FrameReader, shared: Arc<Shared>, packets: stream::PacketCounts) {
+    let mut tick = grid::interval(TICK);
+    let mut silence = IdleWatch::default();
+    let (mut look, mut ticks) = (Look::default(), 0_u32);
+    let end = loop {
+        tokio::select! {
+            biased;
+            batch = frames.next_batch() => match batch {
+                Ok(batch) => dispatch(&shared, batch),
+                Err(error) => break error,
+            },
+            _ = tick.tick() => {
+                // After a stall the peer gets its time to answer.
+                tick.reset_at(grid::next(TICK));
+                if silence.is_excused(&shared) {
+                    shared.quality.heard();
+                    continue;
+                }
+                silence.look(&shared.sender);
+                shared.is_silent.store(silence.is_silent(), Ordering::Relaxed);
+                let counts = ticks.is_multiple_of(PACKETS_TICKS).then(|| packets.read()).flatten();
+                look.take(&shared.quality, shared.sender.received_count(), counts);
+                ticks = ticks.wrapping_add(1);
+                expire_overdue(&shared);
+            }
+        }
+    };
+    let everybody = {
+        let mut pending = shared.pending();
+        pending.is_over = true;
+        std::mem::take(&mut pending.slots)
+    };
+    for waiting in everybody.into_iter().filter_map(|(_, waiting)| waiting) {
+        waiting.receiver.receive(Err(end.clone()));
+    }
+    if let Some(unrequested) = shared.unrequested.get() {
+        unrequested.ended();
+    }
+}
+
+fn dispatch(shared: &Shared, batch: Vec<Frame>) {
+    let mut invalidated = Vec::new();
+    let answered: Vec<(Waiting, Frame)> = {
+        let mut pending = shared.pending();
+        let answered = |frame: Frame| match frame.kind {
+            Kind::Invalidate => {
+                invalidated.push(frame.body);
+                None
+            }
+            Kind::ProgressIs => {
+                let progress = Progress::decode(&frame.body).unwrap_or(Progress::NotLeading);
+                pending.confirmations.note(frame.group, progress, Instant::now());
+                None
+            }
+            _ => Some((pending.remove(frame.id)?, frame)),
+        };
+        batch.into_iter().filter_map(answered).collect()
+    };
+    if let Some(unrequested) = shared.unrequested.get() {
+        invalidated.into_iter().for_each(|body| unrequested.invalidate(body));
+    }
+    if let Some(last) = answered.iter().map(|(waiting, _)| waiting.since).max() {
+        let now = Instant::now();
+        shared.quality.answered(now, now.saturating_duration_since(last));
+    }
+    for (waiting, frame) in answered {
+        waiting.receiver.receive(Ok(frame));
+    }
+}
+
+fn expire_overdue(shared: &Shared) {
+    let now = Instant::now();
+    let may_query = shared.sender.wire_version() >= WIRE_VERSION_PROGRESS;
+    let Review { timed_out, to_query } = shared.pending().review(now, may_query);
+    for group in to_query {
+        // A failed send is noticed at the next read.
+        let _ = shared.sender.send(Kind::ProgressQuery, 0, group, &[]);
+    }
+    for waiting in timed_out {
+        let after_ms = now.duration_since(waiting.since).as_millis() as u64;
+        waiting.receiver.receive(Err(NetError::NoAnswer { after_ms }));
+    }
+}
+
+/// Counts ticks without a received frame.
+#[derive(Default)]
+struct IdleWatch {
+    seen_count: u64,
+    ticks: u32,
+    /// Before those.
+    excused_ticks: u32,
+}
+
+impl IdleWatch {
+    /// Whether this tick is one of patience, and does not count.
+    fn is_excused(&mut self, shared: &Shared) -> bool {
+        if shared.sender.received_count() != self.seen_count {
+            self.excused_ticks = 0;
+            return false;
+        }
+        let is_excused = self.ticks == 0
+            && TICK * (self.excused_ticks + 1) <= shared.quality.patience()
+            && shared.pending().len() == 0;
+        self.excused_ticks += u32::from(is_excused);
+        is_excused
+    }
+
+    fn is_silent(&self) -> bool {
+        self.ticks >= SILENT_TICKS
+    }
+
+    fn look(&mut self, sender: &Sender) {
+        let count = sender.received_count();
+        self.ticks = if count == self.seen_count { self.ticks + 1 } else { 0 };
+        self.seen_count = count;
+        if self.ticks >= SILENCE_TICKS_MAX {
+            let silent_ms = (TICK * SILENCE_TICKS_MAX).as_millis();
+            sender.close(&format!("nothing received from the peer for {silent_ms} ms"));
+        } else if self.ticks == QUIET_TICKS_BEFORE_PING {
+            // A failed send is noticed at the next read.
+            let _ = sender.send(Kind::Ping, 0, GroupId::META, &[]);
+        }
+    }
+}

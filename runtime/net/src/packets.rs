@@ -1,0 +1,69 @@
+//! What the kernel counts of a connection's packets.
+
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+
+use nix::libc;
+
+use crate::quality::Packets;
+
+/// Of a connection that another part of the program uses. To be dropped when that ends: until then the
+/// connection is not closed.
+pub(super) struct PacketCounts(Option<OwnedFd>);
+
+/// `struct tcp_info` in `linux/tcp.h` up to the last field that is read here, as words of 32 bits.
+const INFO_WORDS: usize = 55;
+/// `tcpi_total_retrans`
+const SENT_AGAIN: usize = 25;
+/// `tcpi_data_segs_out`, from Linux 4.6 on.
+const SENT: usize = 39;
+/// `tcpi_dsack_dups`: those sent again that had arrived, as the peer says. From Linux 4.19 on.
+const SENT_IN_VAIN: usize = 54;
+
+impl PacketCounts {
+    /// Of a socket; without a free file descriptor nothing is counted.
+    pub fn of(socket: &impl AsFd) -> PacketCounts {
+        PacketCounts(socket.as_fd().try_clone_to_owned().ok())
+    }
+
+    /// `None` where the kernel does not tell.
+    pub fn read(&self) -> Option<Packets> {
+        let (info, words) = tcp_info(self.0.as_ref()?)?;
+        let again = info[SENT_AGAIN].saturating_sub(info[SENT_IN_VAIN]);
+        (words > SENT).then(|| Packets { sent: info[SENT].into(), again: again.into() })
+    }
+}
+
+/// The structure, and how much of it the kernel has written; the rest is zero.
+#[expect(unsafe_code, reason = "nix refuses a structure that the kernel fills in part, as older ones do")]
+fn tcp_info(socket: &OwnedFd) -> Option<([u32; INFO_WORDS], usize)> {
+    let mut info = [0_u32; INFO_WORDS];
+    let mut length = size_of_val(&info) as libc::socklen_t;
+    let (socket, pointer) = (socket.as_raw_fd(), info.as_mut_ptr().cast());
+    // SAFETY: the kernel writes no more than `length` bytes, which is the size of the array.
+    let failed =
+        unsafe { libc::getsockopt(socket, libc::IPPROTO_TCP, libc::TCP_INFO, pointer, &raw mut length) };
+    (failed == 0).then_some((info, length as usize / size_of::<u32>()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, Write};
+    use std::net::{Ipv4Addr, TcpListener, TcpStream};
+
+    use super::*;
+
+    #[test]
+    fn packets_with_data_are_counted() {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
+        let mut stream = TcpStream::connect(listener.local_addr().expect("bound")).expect("it listens");
+        let (mut other, _) = listener.accept().expect("a connection");
+        let counts = PacketCounts::of(&stream);
+        assert_eq!(counts.read(), Some(Packets::default()));
+        let mut byte = [0];
+        for _ in 0..5 {
+            stream.write_all(&byte).expect("sent");
+            other.read_exact(&mut byte).expect("received");
+        }
+        assert_eq!(counts.read(), Some(Packets { sent: 5, again: 0 }));
+    }
+}

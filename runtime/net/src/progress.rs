@@ -1,0 +1,92 @@
+//! Tells a slow leader from a failed one. While a request is slow, the connection asks the server on every
+//! tick whether it still leads the request's group (`Kind::ProgressQuery`). As long as the server confirms
+//! that, the request does not time out.
+//!
+//! *Invariant:* only a confirmation extends a timeout. A server that is dead, frozen or cut off sends none,
+//! so a request to it times out as usual.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dkc_base::ids::GroupId;
+use dkc_cluster::wire::Progress;
+use tokio::time::Instant;
+
+/// How long one confirmation is valid.
+const CONFIRMATION_VALID: Duration = Duration::from_secs(1);
+
+/// How far confirmations may extend the timeout of a request.
+#[derive(Debug, Clone, Copy)]
+pub struct ExtensionLimits {
+    /// The limit while the server leads the group.
+    pub leading: Instant,
+    /// The limit while the server leads the group and is not waiting for its replicas.
+    pub executing: Instant,
+}
+
+/// When the server last reported each state of one group.
+struct Confirmed {
+    leading: Instant,
+    executing: Option<Instant>,
+}
+
+/// The recent confirmations on one connection.
+#[derive(Default)]
+pub(super) struct Confirmations(BTreeMap<GroupId, Confirmed>);
+
+impl Confirmations {
+    pub fn note(&mut self, group: GroupId, progress: Progress, now: Instant) {
+        let earlier = self.0.remove(&group).and_then(|confirmed| confirmed.executing);
+        let executing = match progress {
+            Progress::NotLeading => return,
+            // A command that has finished executing needs a moment to be replicated.
+            Progress::Replicating => earlier,
+            Progress::Executing => Some(now),
+        };
+        self.0.insert(group, Confirmed { leading: now, executing });
+    }
+
+    pub fn remove_expired(&mut self, now: Instant) {
+        self.0.retain(|_, confirmed| now < confirmed.leading + CONFIRMATION_VALID);
+    }
+
+    pub fn is_leading(&self, group: GroupId) -> bool {
+        self.0.contains_key(&group)
+    }
+
+    /// Whether a request to this group keeps waiting although its own timeout has passed.
+    pub fn extends(&self, group: GroupId, limits: ExtensionLimits, now: Instant) -> bool {
+        let is_valid = |at: Instant, limit: Instant| now < limit.min(at + CONFIRMATION_VALID);
+        self.0.get(&group).is_some_and(|confirmed| {
+            is_valid(confirmed.leading, limits.leading)
+                || confirmed.executing.is_some_and(|at| is_valid(at, limits.executing))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_confirmation_extends_a_timeout_until_it_expires_or_is_withdrawn() {
+        use Progress::*;
+        let start = Instant::now();
+        let at = |ms| start + Duration::from_millis(ms);
+        let limits = ExtensionLimits { leading: at(5_000), executing: at(9_000) };
+        let extends = |reports: &[(u64, Progress)], now_ms| {
+            let mut confirmations = Confirmations::default();
+            reports.iter().for_each(|(ms, progress)| confirmations.note(GroupId(1), *progress, at(*ms)));
+            assert!(!confirmations.extends(GroupId(2), limits, at(now_ms)), "another group");
+            confirmations.extends(GroupId(1), limits, at(now_ms))
+        };
+        assert!(!extends(&[], 1_000));
+        assert!(extends(&[(500, Replicating)], 1_499));
+        assert!(!extends(&[(500, Executing)], 1_500));
+        assert!(!extends(&[(500, Executing), (750, NotLeading)], 1_000));
+        assert!(!extends(&[(4_900, Replicating)], 5_000));
+        assert!(extends(&[(6_000, Executing), (6_250, Replicating)], 6_500));
+        assert!(!extends(&[(6_000, Executing), (6_900, Replicating)], 7_000));
+        assert!(!extends(&[(8_900, Executing)], 9_000));
+    }
+}

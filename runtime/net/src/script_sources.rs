@@ -1,0 +1,64 @@
+//! One end's dictionary of the scripts that a connection has carried (`dkc_cluster::wire::sources`).
+
+use std::borrow::Cow;
+
+use bytes::BytesMut;
+use dkc_cluster::wire::sources::{Dictionary, UnknownSource, WIRE_VERSION_SOURCES};
+use dkc_cluster::wire::{Request, Run};
+use dkc_kv::{Command, Write};
+use parking_lot::Mutex;
+
+/// Holds no dictionary if the peer is too old for one. Every request then carries its sources.
+pub struct ScriptSources(Option<Mutex<Dictionary>>);
+
+impl ScriptSources {
+    pub(super) fn new(wire_version: u8) -> ScriptSources {
+        ScriptSources((wire_version >= WIRE_VERSION_SOURCES).then(Mutex::default))
+    }
+
+    fn dictionary_for(&self, command: &Command) -> Option<&Mutex<Dictionary>> {
+        self.0.as_ref().filter(|_| matches!(command, Command::Write(write) if write.has_script()))
+    }
+
+    /// Appends the body of a request, without the sources that the server has.
+    pub fn encode(&self, request: &Request, out: &mut BytesMut) {
+        self.stripped(request).encode(out);
+    }
+
+    /// The same for a run.
+    pub fn encode_run<'r>(
+        &self,
+        first: &Request,
+        followers: impl Iterator<Item = &'r Request>,
+        out: &mut BytesMut,
+    ) {
+        let first = self.stripped(first);
+        let followers: Vec<_> = followers.map(|request| self.stripped(request)).collect();
+        Run::encode(&first, followers.iter().map(Cow::as_ref), out);
+    }
+
+    fn stripped<'r>(&self, request: &'r Request) -> Cow<'r, Request> {
+        let Some(dictionary) = self.dictionary_for(&request.command) else { return Cow::Borrowed(request) };
+        let mut request = request.clone();
+        dictionary.lock().strip(&mut request.command);
+        Cow::Owned(request)
+    }
+
+    /// The server must call this for every request in the order of arrival, even if it then refuses it.
+    pub fn restore(&self, command: &mut Command) -> Result<(), UnknownSource> {
+        self.dictionary_for(command).map_or(Ok(()), |dictionary| dictionary.lock().restore(command))
+    }
+
+    /// Puts the script sources back into every write of a run. Writes that the server will refuse are
+    /// included, so that both dictionaries stay equal.
+    pub fn restore_run(&self, mut run: Run) -> Result<Run, UnknownSource> {
+        let restore = |(sequence, write): (u64, Write)| {
+            let mut command = Command::Write(write);
+            self.restore(&mut command)?;
+            let Command::Write(write) = command else { unreachable!("it was made of a write") };
+            Ok((sequence, write))
+        };
+        run.writes = run.writes.into_iter().map(restore).collect::<Result<_, UnknownSource>>()?;
+        Ok(run)
+    }
+}

@@ -1,0 +1,110 @@
+//! From an address to an authenticated stream: TCP, then TLS with a certificate on both sides.
+//! A simulation replaces only this part of a connection; frames, Hello and timeouts are the same there.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use dkc_base::ids::NodeAddress;
+use dkc_platform::names;
+use rustls::server::Acceptor;
+use tokio::io::BufReader;
+use tokio::net::{TcpListener, TcpStream};
+use tokio_rustls::{LazyConfigAcceptor, TlsStream};
+
+use crate::identity::Identity;
+pub(super) use crate::packets::PacketCounts;
+use crate::target::Target;
+use crate::tls::{Alpn, Caller, DOWNLOAD_ALPN, ENROL_ALPN, Opener, Tls, TlsError, explain, server_name};
+
+/// A stream after the handshake.
+pub(crate) type Stream = TlsStream<BufReader<TcpStream>>;
+/// rustls asks for 4 KiB at a time.
+const READ_BYTES: usize = 32 * 1024;
+/// A stream before the handshake.
+pub(super) type Incoming = TcpStream;
+
+/// Connects and performs the handshake: the stream with its wire version, and the peer's identity and
+/// address, or the error. `is_taken` becomes true as soon as the other host has taken the connection.
+pub(super) async fn open(
+    tls: &Tls,
+    alpn: Alpn,
+    target: &Target,
+    is_taken: &AtomicBool,
+) -> Result<(Stream, u8, Identity, SocketAddr), String> {
+    let connecting = names::connect(target.address.host.as_str(), target.address.port);
+    let stream = connecting.await.map_err(|error| error.to_string())?;
+    is_taken.store(true, Ordering::Relaxed);
+    stream.set_nodelay(true).map_err(|error| error.to_string())?;
+    let address = stream.peer_addr().map_err(|error| error.to_string())?;
+    let stream = BufReader::with_capacity(READ_BYTES, stream);
+    let stream = tls.connector(alpn).connect(server_name(), stream).await.map_err(|error| explain(&error))?;
+    let (peer, wire) = tls.check_opened(stream.get_ref().1, alpn).map_err(|error| error.to_string())?;
+    Ok((stream.into(), wire, peer, address))
+}
+
+pub(super) fn packet_counts(stream: &Stream) -> PacketCounts {
+    PacketCounts::of(stream.get_ref().0.get_ref())
+}
+
+/// A listening socket.
+pub(super) struct Socket(TcpListener);
+
+impl Socket {
+    pub async fn bind(address: &NodeAddress) -> std::io::Result<Socket> {
+        let mut addresses = names::addresses(address.host.as_str(), address.port).await?;
+        // What Debian's installer gives a host's own name: others know the host by another address.
+        if address.host.ip().is_none() && addresses == [([127, 0, 1, 1], address.port).into()] {
+            addresses[0].set_ip(std::net::Ipv4Addr::UNSPECIFIED.into());
+        }
+        Ok(Socket(TcpListener::bind(addresses.as_slice()).await?))
+    }
+
+    pub fn local_address(&self) -> std::io::Result<SocketAddr> {
+        self.0.local_addr()
+    }
+
+    pub async fn accept(&self) -> std::io::Result<(Incoming, SocketAddr)> {
+        self.0.accept().await
+    }
+}
+
+/// The addresses that a host name resolves to; none if it cannot be resolved.
+pub(super) async fn resolve(address: &NodeAddress) -> Vec<IpAddr> {
+    let found = names::addresses(address.host.as_str(), address.port).await;
+    found.map(|addresses| addresses.iter().map(|address| address.ip()).collect()).unwrap_or_default()
+}
+
+/// The accepting side's handshake: the stream with its wire version, and the peer's identity and purpose, or
+/// the refusal.
+pub(super) async fn shake_hands(
+    tls: &Tls,
+    stream: Incoming,
+) -> Result<(Stream, u8, Result<Caller, TlsError>), TlsError> {
+    let failed = |error: std::io::Error| TlsError::Handshake(explain(&error));
+    stream.set_nodelay(true).map_err(failed)?;
+    let stream = BufReader::with_capacity(READ_BYTES, stream);
+    let hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await.map_err(failed)?;
+    let names: Vec<&[u8]> = hello.client_hello().alpn().map(Iterator::collect).unwrap_or_default();
+    let opener = opener(&names);
+    // The peer gets an alert, which it tells as well; this side can say more.
+    let names = if opener == Opener::Node { tls.check_names(&names) } else { Ok(()) };
+    let stream = hello.into_stream(tls.server_config(opener)).await;
+    names?;
+    let stream = stream.map_err(failed)?;
+    let checked = match opener {
+        Opener::Newcomer => Ok(Caller::Newcomer),
+        Opener::Downloader => Ok(Caller::Downloader),
+        Opener::Node => tls.check_accepted(stream.get_ref().1).map(|(peer, alpn)| Caller::Node(peer, alpn)),
+    };
+    let wire = tls.wire_version(stream.get_ref().1);
+    Ok((stream.into(), wire, checked))
+}
+
+/// A client that names one purpose that needs no certificate, and no other, has no certificate.
+fn opener(names: &[&[u8]]) -> Opener {
+    match names {
+        [name] if *name == ENROL_ALPN.as_bytes() => Opener::Newcomer,
+        [name] if *name == DOWNLOAD_ALPN.as_bytes() => Opener::Downloader,
+        _ => Opener::Node,
+    }
+}

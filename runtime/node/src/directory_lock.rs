@@ -1,0 +1,151 @@
+//! One process per directory: a file with the process's pid and an advisory lock, which the kernel releases
+//! when the process ends, however it ends.
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, Read, Seek, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use nix::errno::Errno;
+use nix::fcntl::{Flock, FlockArg};
+
+/// Replaces the pid on a clean release: the process may exist for a moment longer, and a
+/// reader of the file must not take it for a running node.
+const LET_GO: &[u8] = b"-\n";
+/// The same if the holder ends with an error.
+const FAILED: &[u8] = b"!\n";
+/// Longest time without a pid in a locked file: between locking and writing it, or between clearing it and
+/// unlocking.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+const POLLS_MAX: u32 = 1000;
+
+#[derive(Debug, thiserror::Error)]
+pub enum LockError {
+    #[error("{}: held by process {pid}; this node is already running", path.display())]
+    Held { path: PathBuf, pid: u32 },
+    #[error("{}: {source}", path.display())]
+    Io { path: PathBuf, source: io::Error },
+}
+
+/// Held as long as this lives.
+pub struct DirectoryLock {
+    file: Flock<File>,
+    follows_failure: bool,
+    last_line: &'static [u8],
+}
+
+impl Drop for DirectoryLock {
+    fn drop(&mut self) {
+        // If this fails the pid stays, as after a crash: readers then check whether the process exists.
+        let rewound = self.file.seek(io::SeekFrom::Start(0));
+        let _ = rewound
+            .and_then(|_| self.file.write_all(self.last_line))
+            .and_then(|()| self.file.set_len(self.last_line.len() as u64));
+    }
+}
+
+impl DirectoryLock {
+    /// Takes the lock and writes this process's pid into the file.
+    pub fn take(path: &Path) -> Result<DirectoryLock, LockError> {
+        let fail = |source| LockError::Io { path: path.to_owned(), source };
+        if let Some(folder) = path.parent() {
+            std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(fail)?;
+        }
+        let options =
+            OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(path);
+        let mut file = match Flock::lock(options.map_err(fail)?, FlockArg::LockExclusiveNonblock) {
+            Ok(file) => file,
+            Err((_, Errno::EWOULDBLOCK)) => {
+                return Err(LockError::Held { path: path.to_owned(), pid: read_pid(path).unwrap_or(0) });
+            }
+            Err((_, errno)) => return Err(fail(errno.into())),
+        };
+        let mut before = Vec::new();
+        file.read_to_end(&mut before).and_then(|_| file.rewind()).map_err(fail)?;
+        // In place: on a full disk a truncated file could not be written again.
+        let line = format!("{}\n", std::process::id());
+        file.write_all(line.as_bytes()).and_then(|()| file.set_len(line.len() as u64)).map_err(fail)?;
+        Ok(DirectoryLock { file, follows_failure: !before.is_empty() && before != LET_GO, last_line: LET_GO })
+    }
+
+    /// The holder before this one crashed, was killed, or noted a failure.
+    pub fn follows_failure(&self) -> bool {
+        self.follows_failure
+    }
+
+    /// For the next holder.
+    pub fn note_failure(&mut self) {
+        self.last_line = FAILED;
+    }
+
+    /// The process that holds the lock now.
+    pub fn holder(path: &Path) -> io::Result<Option<u32>> {
+        for _ in 0..POLLS_MAX {
+            match look(path) {
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => std::thread::sleep(POLL_INTERVAL),
+                looked => return looked,
+            }
+        }
+        look(path)
+    }
+}
+
+fn look(path: &Path) -> io::Result<Option<u32>> {
+    let file = match OpenOptions::new().read(true).open(path) {
+        Ok(file) => file,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(error),
+    };
+    match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
+        Ok(_) => Ok(None),
+        Err((_, Errno::EWOULDBLOCK)) => read_pid(path).map(Some),
+        Err((_, errno)) => Err(errno.into()),
+    }
+}
+
+pub fn read_pid(path: &Path) -> io::Result<u32> {
+    let mut text = String::new();
+    File::open(path)?.read_to_string(&mut text)?;
+    text.trim().parse().map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "contains no pid"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_second_holder_is_refused_and_told_who_holds_it() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("run/lock");
+        assert_eq!(DirectoryLock::holder(&path).expect("readable"), None);
+        let lock = DirectoryLock::take(&path).expect("free");
+        let mine = std::process::id();
+        assert!(matches!(DirectoryLock::take(&path), Err(LockError::Held { pid, .. }) if pid == mine));
+        assert_eq!(DirectoryLock::holder(&path).expect("readable"), Some(mine));
+        drop(lock);
+        assert_eq!(DirectoryLock::holder(&path).expect("readable"), None);
+        assert_eq!(
+            std::fs::read_to_string(&path).expect("readable"),
+            "-\n",
+            "who has let go is not looked for"
+        );
+        std::fs::write(&path, "12345678901\n").expect("written");
+        let _lock = DirectoryLock::take(&path).expect("free");
+        assert_eq!(DirectoryLock::holder(&path).expect("readable"), Some(mine));
+    }
+
+    #[test]
+    fn a_holder_knows_whether_the_one_before_has_failed() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("lock");
+        let take = || DirectoryLock::take(&path).expect("free");
+        assert!(!take().follows_failure(), "there was none");
+        assert!(!take().follows_failure(), "it has let go");
+        take().note_failure();
+        assert!(take().follows_failure());
+        assert!(!take().follows_failure());
+        std::fs::write(&path, "4711\n").expect("written");
+        assert!(take().follows_failure(), "it was killed");
+    }
+}

@@ -1,0 +1,61 @@
+//! Samples on the disk: a line of JSON each, in two files of which the older one is replaced.
+//!
+//! *Invariant:* a node needs neither. They are not synced, and a line that is not whole is skipped.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, BufRead, BufReader, Write};
+use std::path::Path;
+
+use dkc_cluster::control::Sample;
+
+/// The number is that of the format.
+const NEWER: &str = "history-1.jsonl";
+const OLDER: &str = "history-1.old.jsonl";
+/// A day of samples of 2 kB; that of a busy server has less than one.
+const FILE_MAX_BYTES: u64 = 3 << 20;
+
+pub fn append(directory: &Path, sample: &Sample) -> io::Result<()> {
+    let path = directory.join(NEWER);
+    if fs::metadata(&path).is_ok_and(|file| file.len() >= FILE_MAX_BYTES) {
+        fs::rename(&path, directory.join(OLDER))?;
+    }
+    // The line before may have been cut off.
+    let line = format!("\n{}", serde_json::to_string(sample)?);
+    OpenOptions::new().append(true).create(true).open(path)?.write_all(line.as_bytes())
+}
+
+pub fn read(directory: &Path) -> impl Iterator<Item = Sample> {
+    let files = [OLDER, NEWER].into_iter().filter_map(|name| File::open(directory.join(name)).ok());
+    let lines = files.flat_map(|file| BufReader::new(file).split(b'\n').map_while(Result::ok));
+    lines.filter_map(|line| serde_json::from_slice(&line).ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_week_takes_bounded_space_and_its_last_day_is_whole() {
+        let directory = tempfile::tempdir().unwrap();
+        for at_s in 0..7 * 1440 {
+            append(directory.path(), &Sample { at_s, heat: vec![99_999_999; 64], ..Sample::default() })
+                .unwrap();
+        }
+        let kept: Vec<u64> = read(directory.path()).map(|sample| sample.at_s).collect();
+        assert!(kept[0] > 0 && kept.ends_with(&Vec::from_iter(6 * 1440..7 * 1440)));
+        let files = fs::read_dir(&directory).unwrap();
+        assert!(files.map(|file| file.unwrap().metadata().unwrap().len()).sum::<u64>() <= 2 * FILE_MAX_BYTES);
+    }
+
+    #[test]
+    fn format_1_is_read_around_what_a_power_cut_left() {
+        let directory = tempfile::tempdir().unwrap();
+        let line = include_str!("../../../tests/formats/history-1.jsonl").trim();
+        fs::write(directory.path().join(NEWER), [line.as_bytes(), b"\n{\"at_s\":1\xff\0\0"].concat())
+            .unwrap();
+        append(directory.path(), &Sample::default()).unwrap();
+        let found: Vec<Sample> = read(directory.path()).collect();
+        assert_eq!(serde_json::to_string(&found[0]).unwrap(), line);
+        assert_eq!(found[1..], [Sample::default()]);
+    }
+}

@@ -1,0 +1,158 @@
+//! Logging: one line per event on stderr, which goes to journald or the supervisor's log file.
+
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use dkc_cluster::config::{LogFormat, Parameters};
+use tracing::{Event, Subscriber};
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::ParseError;
+use tracing_subscriber::fmt::format::{Format, Full, Json, Writer, format};
+use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
+use tracing_subscriber::registry::LookupSpan;
+
+/// Replaces the filter. One per process; empty until logging has started.
+static EXCHANGE: OnceLock<Box<dyn Fn(EnvFilter) + Send + Sync>> = OnceLock::new();
+
+/// What `log_format` says. One per process.
+static IS_JSON: AtomicBool = AtomicBool::new(false);
+
+/// The part names that `log_level` accepts from releases up to 0.2.0, when the daemon was one crate, and the
+/// prefixes of today's targets for each.
+const RELEASED_PARTS: &[(&str, &[&str])] = &[
+    ("dkcd", &["dkc_"]),
+    ("dkcd::raft", &["dkc_raft", "dkc_services"]),
+    ("dkcd::certificates", &["dkc_net::certificates"]),
+    ("dkcd::config", &["dkc_node::config"]),
+    ("dkcd::control", &["dkc_node::control"]),
+    ("dkcd::daemon", &["dkc_server"]),
+    ("dkcd::log", &["dkc_log"]),
+    ("dkcd::net", &["dkc_net"]),
+    ("dkcd::router", &["dkc_router"]),
+    ("dkcd::slave", &["dkc_slave"]),
+    ("dkcd::storage", &["dkc_storage"]),
+];
+
+/// Builds the filter for the parameter `log_level`. openraft logs each round at `info`, so it gets a level of its
+/// own.
+fn filter(level: &str, openraft_level: &str) -> Result<EnvFilter, ParseError> {
+    let translated: String = level.split(',').flat_map(with_current_targets).collect();
+    EnvFilter::try_new(format!("{level},{translated}openraft={openraft_level}"))
+}
+
+/// Repeats a directive such as `dkcd::raft=debug` for the crates that now hold that part, each with a comma after
+/// it. Returns nothing for other directives.
+fn with_current_targets(directive: &str) -> Vec<String> {
+    let Some((part, level)) = directive.trim().split_once('=') else { return Vec::new() };
+    let matches = RELEASED_PARTS.iter().filter_map(|(old, new)| {
+        let rest = part.strip_prefix(old).filter(|rest| rest.is_empty() || rest.starts_with("::"))?;
+        Some((rest, *new))
+    });
+    let Some((rest, targets)) = matches.min_by_key(|(rest, _)| rest.len()) else { return Vec::new() };
+    targets.iter().map(|target| format!("{target}{rest}={level},")).collect()
+}
+
+/// Replaces the filter of the running logger. An invalid level changes nothing.
+fn replace_filter(level: &str, openraft_level: &str) -> Result<(), ParseError> {
+    let filter = filter(level, openraft_level)?;
+    if let Some(exchange) = EXCHANGE.get() {
+        exchange(filter);
+    }
+    Ok(())
+}
+
+pub fn begin(parameters: &Parameters) {
+    let filter =
+        filter(&parameters.log_level, "error").unwrap_or_else(|_| EnvFilter::new("info,openraft=error"));
+    set_format(parameters.log_format);
+    let builder = tracing_subscriber::fmt()
+        .with_env_filter(filter)
+        .with_writer(std::io::stderr)
+        .with_ansi(false)
+        // A line that cannot be written is dropped. Reporting that on standard error would panic: the
+        // supervisor that read it may have been killed.
+        .log_internal_errors(false)
+        .event_format(TextOrJson::default())
+        .with_filter_reloading();
+    let handle = builder.reload_handle();
+    let _ = EXCHANGE.set(Box::new(move |filter| drop(handle.reload(filter))));
+    // Already initialised: only in tests with several daemons in one process.
+    let _begun = builder.try_init();
+}
+
+/// Writes an event in the format that `log_format` asks for at that moment.
+struct TextOrJson {
+    text: Format<Full>,
+    json: Format<Json>,
+}
+
+impl Default for TextOrJson {
+    fn default() -> TextOrJson {
+        // Events of ours stand in no spans; the fields of others' spans would be text where JSON is expected.
+        let json = format().with_target(false).json().with_current_span(false).with_span_list(false);
+        TextOrJson { text: format().with_target(false), json }
+    }
+}
+
+impl<S, N> FormatEvent<S, N> for TextOrJson
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    N: for<'a> FormatFields<'a> + 'static,
+{
+    fn format_event(
+        &self,
+        context: &FmtContext<'_, S, N>,
+        writer: Writer<'_>,
+        event: &Event<'_>,
+    ) -> std::fmt::Result {
+        if IS_JSON.load(Ordering::Relaxed) {
+            self.json.format_event(context, writer, event)
+        } else {
+            self.text.format_event(context, writer, event)
+        }
+    }
+}
+
+/// Changes the format of the lines to come.
+pub fn set_format(format: LogFormat) {
+    IS_JSON.store(format == LogFormat::Json, Ordering::Relaxed);
+}
+
+/// Before the groups are closed: the consensus library calls each message to a closed one an error.
+pub fn end_of_groups(level: &str) {
+    let _ = replace_filter(level, "off");
+}
+
+/// Changes the log level. An invalid one changes nothing.
+pub fn set_level(level: &str) -> Result<(), ParseError> {
+    replace_filter(level, "error")
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing::Level;
+    use tracing_subscriber::layer::SubscriberExt;
+
+    use super::*;
+
+    /// Returns whether debug events of Raft, of the services and of the slave pass the filter.
+    fn debugged(level: &str) -> [bool; 3] {
+        let subscriber = tracing_subscriber::registry().with(filter(level, "error").unwrap());
+        tracing::subscriber::with_default(subscriber, || {
+            [
+                tracing::enabled!(target: "dkc_raft::group", Level::DEBUG),
+                tracing::enabled!(target: "dkc_services::scripts", Level::DEBUG),
+                tracing::enabled!(target: "dkc_slave::resp", Level::DEBUG),
+            ]
+        })
+    }
+
+    #[test]
+    fn parts_are_selected_by_their_released_names_and_by_their_crates() {
+        assert_eq!(debugged("info"), [false, false, false]);
+        assert_eq!(debugged("info,dkcd::raft=debug"), [true, true, false]);
+        assert_eq!(debugged("info,dkcd::slave::resp=debug"), [false, false, true]);
+        assert_eq!(debugged("warn,dkcd=debug,dkcd::raft=info"), [false, false, true]);
+        assert_eq!(debugged("info,dkc_raft=debug"), [true, false, false]);
+    }
+}

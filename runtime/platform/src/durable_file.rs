@@ -1,0 +1,152 @@
+//! Atomic, durable file writes: to a temporary file in the same directory, synced, renamed, and the
+//! directory synced. Used for the shell's files and the daemon's small ones.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+/// Replaces a file. After success the new content survives a power cut; on failure the old content remains.
+/// The file is created with its final mode, so that a secret is never readable by others.
+pub fn replace(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
+    write_and_rename(path, content, mode)?;
+    sync_directory_of(path)
+}
+
+/// Like `replace`, for a file of a backup. See `sync_backup_directory`.
+pub fn replace_in_backup(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
+    write_and_rename(path, content, mode)?;
+    sync_backup_directory_of(path)
+}
+
+fn write_and_rename(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
+    let unfinished = beside(path);
+    let written = write_new(&unfinished, content, mode).and_then(|()| fs::rename(&unfinished, path));
+    if written.is_err() {
+        // Best-effort cleanup: the next writer removes it too.
+        let _ = fs::remove_file(&unfinished);
+    }
+    written
+}
+
+/// Syncs the directory of a file: without it a power cut may undo what was created or renamed there.
+pub fn sync_directory_of(path: &Path) -> io::Result<()> {
+    match path.parent() {
+        Some(directory) if directory.as_os_str().is_empty() => sync_directory(Path::new(".")),
+        Some(directory) => sync_directory(directory),
+        None => Ok(()),
+    }
+}
+
+/// Fails on a file system that cannot sync directories, because a rename there may not be durable.
+pub fn sync_directory(directory: &Path) -> io::Result<()> {
+    File::open(directory)?.sync_all()
+}
+
+/// Syncs a directory that holds backups. Backups often go to network shares, and some of those answer
+/// `EINVAL` because they cannot sync directories. That answer is accepted here and nowhere else.
+pub fn sync_backup_directory(directory: &Path) -> io::Result<()> {
+    accept_unsupported(sync_directory(directory))
+}
+
+/// Like `sync_backup_directory`, for the directory that contains `path`.
+pub fn sync_backup_directory_of(path: &Path) -> io::Result<()> {
+    accept_unsupported(sync_directory_of(path))
+}
+
+fn accept_unsupported(synced: io::Result<()>) -> io::Result<()> {
+    match synced {
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
+        synced => synced,
+    }
+}
+
+fn beside(path: &Path) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(".part");
+    name.into()
+}
+
+/// A new file of this name, which belongs to who makes it and has this mode. What had the name is removed: an
+/// earlier writer's unfinished file, or what somebody else put into a directory that is open to him, such as
+/// a link to another file.
+pub fn create_new(path: &Path, mode: u32) -> io::Result<File> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    OpenOptions::new().write(true).create_new(true).mode(mode).open(path)
+}
+
+fn write_new(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
+    let mut file = create_new(path, mode)?;
+    file.write_all(content)?;
+    file.sync_all()
+}
+
+/// Returns whether the error means that the disk is full or the user has reached a disk quota.
+pub fn is_disk_full(error: &io::Error) -> bool {
+    use nix::errno::Errno;
+    error
+        .raw_os_error()
+        .map(Errno::from_raw)
+        .is_some_and(|errno| matches!(errno, Errno::ENOSPC | Errno::EDQUOT))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn a_file_is_replaced_whole_with_its_mode_and_nothing_is_left_beside_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("key.pem");
+        fs::write(beside(&path), "left over, readable by all").unwrap();
+        replace(&path, b"one", 0o600).unwrap();
+        replace(&path, b"two", 0o600).unwrap();
+        assert_eq!(fs::read(&path).unwrap(), b"two");
+        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+    }
+
+    /// Like some network shares, procfs answers `EINVAL` to the sync of a directory.
+    #[test]
+    fn only_backups_accept_a_directory_that_cannot_be_synced() {
+        let (directory, file) = (Path::new("/proc"), Path::new("/proc/version"));
+        assert_eq!(sync_directory(directory).unwrap_err().kind(), io::ErrorKind::InvalidInput);
+        assert_eq!(sync_directory_of(file).unwrap_err().kind(), io::ErrorKind::InvalidInput);
+        sync_backup_directory(directory).unwrap();
+        sync_backup_directory_of(file).unwrap();
+        sync_backup_directory(Path::new("/proc/missing")).unwrap_err();
+    }
+
+    #[test]
+    fn a_link_or_a_file_of_somebody_else_is_not_written_into() {
+        let folder = tempfile::tempdir().unwrap();
+        let (path, theirs) = (folder.path().join("new"), folder.path().join("theirs"));
+        fs::write(&theirs, "precious").unwrap();
+        std::os::unix::fs::symlink(&theirs, &path).unwrap();
+        create_new(&path, 0o600).unwrap().write_all(b"one").unwrap();
+        assert_eq!(
+            (fs::read(&theirs).unwrap(), fs::read(&path).unwrap()),
+            (b"precious".into(), b"one".into())
+        );
+        fs::hard_link(&theirs, folder.path().join("other")).unwrap();
+        fs::set_permissions(&theirs, fs::Permissions::from_mode(0o666)).unwrap();
+        create_new(&theirs, 0o600).unwrap();
+        assert_eq!(fs::metadata(&theirs).unwrap().permissions().mode() & 0o777, 0o600);
+        assert_eq!(fs::read(folder.path().join("other")).unwrap(), b"precious");
+    }
+
+    #[test]
+    fn what_cannot_be_replaced_stays_and_nothing_is_left_beside_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("place");
+        fs::create_dir_all(path.join("inside")).unwrap();
+        replace(&path, b"a file over a directory", 0o600).unwrap_err();
+        assert!(path.join("inside").exists());
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+    }
+}

@@ -1,0 +1,20 @@
+//! The memory of this process.
+
+/// Resident memory; 0 if the kernel does not report it.
+pub fn resident_bytes() -> u64 {
+    let pages = || std::fs::read_to_string("/proc/self/statm").ok()?.split(' ').nth(1)?.parse::<u64>().ok();
+    let page_bytes = nix::unistd::sysconf(nix::unistd::SysconfVar::PAGE_SIZE).ok().flatten().unwrap_or(4096);
+    pages().unwrap_or(0) * page_bytes as u64
+}
+
+/// Returns the allocator's free pages to the system. glibc otherwise keeps all that lie below a block in use.
+#[cfg(target_env = "gnu")]
+#[expect(unsafe_code, reason = "neither nix nor rustix wraps malloc_trim")]
+pub fn release_free_memory() {
+    // SAFETY: the function has no preconditions, and is thread-safe.
+    unsafe { nix::libc::malloc_trim(0) };
+}
+
+/// Other C libraries have no such call.
+#[cfg(not(target_env = "gnu"))]
+pub fn release_free_memory() {}

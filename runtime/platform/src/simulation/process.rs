@@ -1,0 +1,204 @@
+//! A process on a simulated host: the tasks that began in it, whether it runs, is paused or has ended, and
+//! how far its clock is off.
+
+use std::cell::RefCell;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering};
+use std::sync::{Arc, Once};
+use std::task::Waker;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::task::AbortHandle;
+use tokio::time::Instant;
+
+use super::{WORLD, world};
+
+/// How a process ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CrashKind {
+    /// `kill -9`: the page cache survives, and its peers see the connections close.
+    Kill,
+    /// A power cut: peers see nothing, and what was not synced is lost, all or in part.
+    PowerCut,
+}
+
+const ALIVE: u8 = 0;
+const KILLED: u8 = 1;
+const WITHOUT_POWER: u8 = 2;
+
+pub struct Process {
+    /// The host's name, which is also its address.
+    pub host: String,
+    state: AtomicU8,
+    is_paused: AtomicBool,
+    clock_offset_ms: AtomicI64,
+    /// When the whole host began to stand still, if it does.
+    still_since: Mutex<Option<Instant>>,
+    /// For how long it has stood still.
+    stood_still: Mutex<Duration>,
+    /// Tasks that were ready while the process was paused.
+    parked: Mutex<Vec<Waker>>,
+    tasks: Mutex<Tasks>,
+    traffic: Mutex<Traffic>,
+}
+
+/// What a process has given to the network, and what was sent to it.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Traffic {
+    /// Writes to a connection; one may carry several frames.
+    pub messages: u64,
+    pub bytes: u64,
+    pub received_bytes: u64,
+}
+
+#[derive(Default)]
+struct Tasks {
+    handles: Vec<AbortHandle>,
+    /// At this length ended ones are removed.
+    sweep_at: usize,
+}
+
+thread_local! {
+    static CURRENT: RefCell<Option<Arc<Process>>> = const { RefCell::new(None) };
+}
+
+/// While it exists, running code belongs to a process.
+pub struct ProcessGuard(Option<Arc<Process>>);
+
+impl Drop for ProcessGuard {
+    fn drop(&mut self) {
+        CURRENT.set(self.0.take());
+    }
+}
+
+impl Process {
+    /// A new process on a host. What ran there before must have ended.
+    pub fn begin(host: &str, clock_offset_ms: i64) -> Arc<Process> {
+        let process = Arc::new(Process {
+            host: host.to_owned(),
+            state: AtomicU8::new(ALIVE),
+            is_paused: AtomicBool::new(false),
+            clock_offset_ms: AtomicI64::new(clock_offset_ms),
+            still_since: Mutex::default(),
+            stood_still: Mutex::default(),
+            parked: Mutex::default(),
+            tasks: Mutex::default(),
+            traffic: Mutex::default(),
+        });
+        world().network().register(&process);
+        process
+    }
+
+    /// The process whose code runs now.
+    pub fn current() -> Option<Arc<Process>> {
+        CURRENT.with_borrow(|current| current.clone())
+    }
+
+    pub fn enter(self: &Arc<Process>) -> ProcessGuard {
+        ProcessGuard(CURRENT.replace(Some(self.clone())))
+    }
+
+    pub fn traffic(&self) -> Traffic {
+        *self.traffic.lock()
+    }
+
+    pub fn note_sent(&self, to: &Process, bytes: usize) {
+        to.traffic.lock().received_bytes += bytes as u64;
+        let mut sent = self.traffic.lock();
+        (sent.messages, sent.bytes) = (sent.messages + 1, sent.bytes + bytes as u64);
+    }
+
+    pub fn is_alive(&self) -> bool {
+        self.state.load(Ordering::Relaxed) == ALIVE
+    }
+
+    pub fn is_without_power(&self) -> bool {
+        self.state.load(Ordering::Relaxed) == WITHOUT_POWER
+    }
+
+    pub fn is_paused(&self) -> bool {
+        self.is_paused.load(Ordering::Relaxed)
+    }
+
+    pub fn clock_offset_ms(&self) -> i64 {
+        self.clock_offset_ms.load(Ordering::Relaxed)
+    }
+
+    pub fn set_clock_offset_ms(&self, offset_ms: i64) {
+        self.clock_offset_ms.store(offset_ms, Ordering::Relaxed);
+    }
+
+    pub(super) fn park(&self, waker: &Waker) {
+        self.parked.lock().push(waker.clone());
+    }
+
+    pub(super) fn keep(&self, task: AbortHandle) {
+        let mut tasks = self.tasks.lock();
+        if tasks.handles.len() >= tasks.sweep_at {
+            tasks.handles.retain(|task| !task.is_finished());
+            tasks.sweep_at = 2 * tasks.handles.len() + 32;
+        }
+        tasks.handles.push(task);
+    }
+
+    /// Paused, as by a signal: time passes, no task runs.
+    pub fn pause(&self) {
+        self.is_paused.store(true, Ordering::Relaxed);
+    }
+
+    /// The host is suspended, or its virtual machine paused: besides, its clock for durations stands still.
+    /// The time of day is right again when it resumes.
+    pub fn suspend(&self) {
+        self.pause();
+        *self.still_since.lock() = Some(Instant::now());
+    }
+
+    /// The time that the host's clock for durations lacks.
+    pub fn stood_still(&self) -> Duration {
+        *self.stood_still.lock()
+    }
+
+    pub fn resume(&self) {
+        if let Some(since) = self.still_since.lock().take() {
+            *self.stood_still.lock() += since.elapsed();
+        }
+        self.is_paused.store(false, Ordering::Relaxed);
+        self.parked.lock().drain(..).for_each(Waker::wake);
+    }
+
+    /// Ends it immediately. Its disk decides what survives.
+    pub fn end(&self, how: CrashKind) {
+        let state = if how == CrashKind::Kill { KILLED } else { WITHOUT_POWER };
+        self.state.store(state, Ordering::Relaxed);
+        world().disk(&self.host).crash(how);
+        self.tasks.lock().handles.drain(..).for_each(|task| task.abort());
+        self.parked.lock().clear();
+        world().network().wake_all();
+    }
+}
+
+/// Ends the current process. Anything but a clean exit is a violation.
+pub fn exit(is_orderly: bool, words: &str) -> ! {
+    let process = Process::current().expect("only processes end themselves");
+    if is_orderly {
+        process.end(CrashKind::Kill);
+    }
+    panic!("{words}");
+}
+
+/// A panic inside a world is a violation, even when a task catches it.
+pub(super) fn catch_panics() {
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| {
+        let before = std::panic::take_hook();
+        std::panic::set_hook(Box::new(move |info| {
+            let world = WORLD.with(|world| world.try_borrow().ok().and_then(|world| world.clone()));
+            match (world, Process::current()) {
+                // A clean end goes this way too, when the process has ended already.
+                (Some(_), Some(process)) if !process.is_alive() => {}
+                (Some(world), Some(process)) => world.fail(format!("{} panicked: {info}", process.host)),
+                _ => before(info),
+            }
+        }));
+    });
+}

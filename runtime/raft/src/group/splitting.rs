@@ -1,0 +1,51 @@
+//! A leader's part in the split of its tablet: it proposes the entry, and as long as the entry may be
+//! committed without having been applied here, it answers no read of what it gives away (`read`).
+
+use std::time::Duration;
+
+use dkc_base::mutant;
+use dkc_base::mutant::Mutant;
+use dkc_tablet::Split;
+use openraft::ServerState;
+use openraft::async_runtime::watch::WatchReceiver;
+use tokio::time::Instant;
+
+use super::{Group, GroupError};
+use crate::types::{Applied, Proposal};
+use crate::write::propose::{NotProposed, propose};
+
+impl Group {
+    /// Proposes a split of this tablet, which this node leads, with its members as they are now.
+    pub async fn split(&self, split: &Split, timeout: Duration) -> Result<(), GroupError> {
+        let failed = |why: String| GroupError::Split { group: self.id, why };
+        if self.machine.is_stopped() {
+            return Err(failed("its leader has stopped".into()));
+        }
+        let members = self.membership();
+        let are_voters = members.voters.iter().eq(split.voters.iter()) && members.nodes == members.voters;
+        if (members.is_joint || !are_voters) && !mutant::is_active(Mutant::SplitDuringMove) {
+            return Err(failed(format!("its members are {members:?}")));
+        }
+        self.splitting.close(split.first_slot).await;
+        self.hibernation.touch();
+        #[cfg(feature = "simulation")]
+        dkc_platform::simulation::disk::fill_now_and_then();
+        // Without a result it stays as it is: an earlier attempt may be in the log, and the next one will
+        // tell.
+        match propose(&self.raft, Proposal(split.encode()), Instant::now() + timeout).await {
+            Ok(Applied::Split) => *self.splitting.first_slot.lock() = None,
+            Ok(_) => return Err(failed("its leader has stopped".into())),
+            Err(NotProposed::NotLeader(leader)) => return Err(failed(format!("the leader is {leader:?}"))),
+            Err(NotProposed::Unknown) => return Err(failed("it may have been proposed".into())),
+        }
+        Ok(())
+    }
+
+    /// Stands for election, unless there is a leader.
+    pub async fn stand(&self) {
+        let is_follower = self.metrics().borrow_watched().state == ServerState::Follower;
+        if is_follower && self.leader().is_none() {
+            let _ = self.raft.trigger().elect(true).await;
+        }
+    }
+}

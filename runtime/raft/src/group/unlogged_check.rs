@@ -1,0 +1,30 @@
+//! The checks that a group makes before a script is answered without a log entry (`unlogged`).
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+
+use super::Group;
+use crate::write::unlogged::Confirm;
+
+impl Confirm for Group {
+    fn is_readable_before(&self, index: u64) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            // The slots are read before the applied index. An unchanged index then proves that the rehearsal
+            // saw the same slots.
+            let slots = self.machine.slots();
+            let applied = self.machine.applied().filter(|applied| applied.index + 1 == index);
+            let Some((slots, applied)) = slots.zip(applied) else { return false };
+            self.term_if_leader().await == Some(applied.leader_id.term) && !self.awaits_split(*slots.end())
+        })
+    }
+}
+
+impl Group {
+    /// Shares a tablet's group. From now on its scripts can be answered without an entry.
+    pub fn into_shared(self) -> Arc<Group> {
+        let group = Arc::new(self);
+        group.read_check.connect(Arc::<Group>::downgrade(&group));
+        group
+    }
+}

@@ -1,0 +1,74 @@
+//! Admits writes to the queue of a tablet's proposer.
+//!
+//! *Invariant:* a write of a run is queued only together with all writes before it.
+
+use dkc_base::mutant;
+use dkc_base::mutant::Mutant;
+use dkc_cluster::wire::{Answer, first_version_with};
+use dkc_kv::{Feature, NOT_EVERYWHERE, Write};
+
+use super::Group;
+use crate::limits::BATCH_BYTES_MAX;
+use crate::write::propose::{Queued, QueuedWrite, size_bytes};
+use crate::write_budget::Room;
+
+impl Group {
+    /// Queues a write for the next entry; a full queue refuses it at once. An entry reaches every replica, so
+    /// what one of them may not know is refused.
+    pub fn write(&self, write: QueuedWrite) {
+        match self.admit(&write.item.write, 0) {
+            Ok(room) => self.enqueue(Queued { write, room, followers: Vec::new() }),
+            Err(answer) => write.respond.send(answer),
+        }
+    }
+
+    /// Queues writes that go into one entry in this order. The run ends before the first write that is not
+    /// admitted or does not fit into the entry, and the writes behind that one are answered with `Busy`.
+    pub fn write_run(&self, writes: impl Iterator<Item = QueuedWrite>) {
+        let (mut run, mut bytes, mut has_ended) = (Vec::new(), 0, false);
+        for write in writes {
+            bytes += size_bytes(&write.item.write);
+            has_ended |= !run.is_empty() && bytes > BATCH_BYTES_MAX;
+            match if has_ended { Err(Answer::Busy) } else { self.admit(&write.item.write, run.len()) } {
+                Ok(room) => run.push(Queued { write, room, followers: Vec::new() }),
+                Err(answer) => {
+                    has_ended = true;
+                    write.respond.send(answer);
+                }
+            }
+        }
+        if mutant::is_active(Mutant::RunReordered)
+            && let [.., before, last] = &mut run[..]
+        {
+            std::mem::swap(before, last);
+        }
+        if !run.is_empty() {
+            let first = run.remove(0);
+            self.enqueue(Queued { followers: run, ..first });
+        }
+    }
+
+    /// Reserves room for a write that follows `before` others in its run, or returns its answer.
+    fn admit(&self, write: &Write, before: usize) -> Result<Room, Answer> {
+        if let Some(answer) = self.answer_while_stopped() {
+            return Err(answer);
+        }
+        if write.has_script() && self.tuning.script_timeout().is_zero() {
+            return Err(Answer::Refused("scripts are switched off: script_timeout_ms is 0".into()));
+        }
+        // The log gets the effects of a rehearsed write.
+        let least = if write.needs_rehearsal() { Feature::Scripts } else { Feature::Basic };
+        let feature = write.feature().max(least);
+        if feature > Feature::Basic && !self.transport.all_speak(first_version_with(feature)) {
+            return Err(Answer::Refused(NOT_EVERYWHERE.into()));
+        }
+        let queued = self.writes.max_capacity() - self.writes.capacity() + before;
+        self.tuning.room.take(size_bytes(write)).filter(|_| self.tuning.has_room(queued)).ok_or(Answer::Busy)
+    }
+
+    fn enqueue(&self, queued: Queued) {
+        if let Err(error) = self.writes.try_send(queued) {
+            error.into_inner().answer_all(&Answer::Busy);
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! Faults that whole-program tests inject into a server. Only builds with debug assertions have this module.
+//!
+//! A test creates the file `injected-faults` in the server's directory before the server starts, and may
+//! rewrite it at any time. Each line names a fault and a word, for example `panic-apply poison`.
+
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+
+use dkc_tablet::{Batch, Changes};
+
+static FILE: OnceLock<PathBuf> = OnceLock::new();
+
+/// Turns injection on if the server's directory has the file.
+pub fn look_in(directory: &Path) {
+    let file = directory.join("injected-faults");
+    if !cfg!(feature = "simulation") && file.exists() {
+        let _ = FILE.set(file);
+    }
+}
+
+/// The word that follows this fault's name.
+pub fn word(fault: &str) -> Option<String> {
+    let text = std::fs::read_to_string(FILE.get()?).ok()?;
+    text.lines().find_map(|line| Some(line.strip_prefix(fault)?.strip_prefix(' ')?.to_owned()))
+}
+
+/// Panics if the request contains the fault's word.
+pub fn panic_at(fault: &str, request: &dyn std::fmt::Debug) {
+    if word(fault).is_some_and(|word| format!("{request:?}").contains(&word)) {
+        panic!("injected {fault}");
+    }
+}
+
+/// Panics for `panic-apply`, or flips the last bit of every value that ends with the word of `flip-value`.
+pub fn after_apply(batch: &Batch, mut changes: Changes) -> Changes {
+    panic_at("panic-apply", batch);
+    let Some(word) = word("flip-value") else { return changes };
+    for value in changes.values_mut().flatten().filter(|value| value.ends_with(word.as_bytes())) {
+        let mut flipped = value.to_vec();
+        flipped[value.len() - 1] ^= 1;
+        *value = flipped.into();
+    }
+    changes
+}

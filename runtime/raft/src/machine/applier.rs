@@ -1,0 +1,247 @@
+//! Applies the committed entries of a tablet, and stops the replica at an entry that cannot be applied.
+//!
+//! A stopped replica still votes and stores the log, and Raft goes on handing it committed entries. The
+//! replica only looks for skip markers among them. It applies the backlog from its log once a marker lets it
+//! pass the failed entry, or once its state has been replaced with a copy from another replica.
+//!
+//! *Invariant:* the log is purged only up to the state's durable position, so the backlog is in the log.
+//! *Invariant (R1):* a replica passes a skip marker only if it has skipped the entry that the marker names.
+//! A replica that has applied that entry stops at the marker.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+
+use dkc_kv::Feature;
+use dkc_services::key_events::Outbox;
+use dkc_tablet::{Batch, Outcome};
+use futures::{Stream, TryStreamExt};
+use openraft::storage::{ApplyResponder, EntryResponder};
+use tokio::sync::{Mutex, MutexGuard};
+
+use super::{Machine, MachineError, Stop, io_error};
+use crate::codec;
+use crate::limits::READ_BYTES_MAX;
+use crate::machine::marker::Marker;
+use crate::machine::skipped::SkippedEntries;
+use crate::replication::log_store::LogStore;
+use crate::snapshot::SnapshotData;
+use crate::types::{Applied, Entry, Payload, SnapshotMeta, Types};
+
+pub struct Applier {
+    machine: Arc<Machine>,
+    outbox: Arc<Outbox>,
+    log: LogStore,
+    files: Arc<SkippedEntries>,
+    /// Held while entries are applied or the state is replaced.
+    backlog: Mutex<Backlog>,
+}
+
+struct Backlog {
+    /// The index after the last entry that Raft has handed over.
+    end: u64,
+    /// The proposers of entries in the backlog, each with its answer if the entry is never applied here.
+    waiting: BTreeMap<u64, (ApplyResponder<Types>, Applied)>,
+    /// The entries that skip markers in the backlog name.
+    to_skip: BTreeSet<u64>,
+    /// The entries that this server has skipped.
+    skipped: BTreeSet<u64>,
+}
+
+impl Applier {
+    pub(crate) fn new(
+        machine: Arc<Machine>,
+        outbox: Arc<Outbox>,
+        log: LogStore,
+        files: Arc<SkippedEntries>,
+    ) -> Applier {
+        let (end, skipped) = (machine.next_index(), files.of(machine.group));
+        let backlog = Backlog { end, waiting: BTreeMap::new(), to_skip: BTreeSet::new(), skipped };
+        Applier { machine, outbox, log, files, backlog: Mutex::new(backlog) }
+    }
+
+    async fn lock(&self) -> MutexGuard<'_, Backlog> {
+        match self.backlog.try_lock() {
+            Ok(backlog) => backlog,
+            Err(_) => self.backlog.lock().await,
+        }
+    }
+
+    /// Takes the next committed entries from Raft.
+    pub(super) async fn take<S>(&self, mut entries: S) -> io::Result<()>
+    where
+        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + Send,
+    {
+        let backlog = &mut *self.lock().await;
+        while let Some((entry, responder)) = entries.try_next().await? {
+            backlog.end = entry.log_id.index + 1;
+            if !self.machine.is_stopped()
+                && let Some(applied) = self.apply(backlog, &entry, responder.is_some()).await?
+            {
+                if let Some(responder) = responder {
+                    responder.send(applied);
+                }
+                continue;
+            }
+            self.defer(backlog, &entry, responder).await?;
+        }
+        Ok(())
+    }
+
+    /// Leaves an entry in the backlog.
+    async fn defer(
+        &self,
+        backlog: &mut Backlog,
+        entry: &Entry,
+        responder: Option<ApplyResponder<Types>>,
+    ) -> io::Result<()> {
+        let marker = Marker::of(entry);
+        if let Some(Marker::Skip(index)) = marker {
+            backlog.to_skip.insert(index);
+            if self.machine.stop().is_some_and(|stop| stop.index == index && stop.failure.is_some()) {
+                self.catch_up(backlog).await?;
+            }
+        }
+        match (responder, unapplied(entry)) {
+            // While a batch is unanswered the proposer adds no more than one other to the log.
+            (Some(responder), batch @ Applied::Batch(_)) => {
+                backlog.waiting.insert(entry.log_id.index, (responder, batch));
+            }
+            (Some(responder), applied) => responder.send(applied),
+            (None, _) => {}
+        }
+        Ok(())
+    }
+
+    /// Applies or skips the next entry. Returns `None` if the replica has stopped at it.
+    async fn apply(
+        &self,
+        backlog: &mut Backlog,
+        entry: &Entry,
+        is_proposed_here: bool,
+    ) -> io::Result<Option<Applied>> {
+        let (machine, index, marker) = (&self.machine, entry.log_id.index, Marker::of(entry));
+        machine.store.room().await;
+        if backlog.to_skip.contains(&index) && backlog.skipped.insert(index) {
+            dkc_platform::blocking::in_place(|| {
+                self.files.add(machine.group, index, &codec::encode_entry(entry))
+            })?;
+        }
+        if backlog.skipped.contains(&index) {
+            machine.skip(entry).map_err(io_error)?;
+            return Ok(Some(unapplied(entry)));
+        }
+        let applied = match marker {
+            Some(Marker::Skip(named)) if !backlog.skipped.contains(&named) => {
+                Err(MachineError::Entry(format!("it has applied entry {named}, which had to be skipped")))
+            }
+            _ => machine.apply(entry),
+        };
+        let applied = match applied {
+            Ok(applied) => applied,
+            Err(MachineError::Entry(failure)) => {
+                tracing::error!(group = %machine.group, index, failure, "replica stopped; see dkc status");
+                *machine.stop.lock() = Some(Stop { index, failure: Some(failure) });
+                return Ok(None);
+            }
+            Err(error) => return Err(io_error(error)),
+        };
+        // This is not part of `Machine::apply`, because a salvage must change nothing on the disk.
+        let feature = std::mem::take(&mut *machine.feature.lock());
+        if feature > Feature::Basic {
+            machine.store.note_feature(feature).map_err(|error| io_error(error.into()))?;
+        }
+        let events = std::mem::take(&mut *machine.events.lock());
+        if is_proposed_here {
+            self.outbox.put(events);
+        }
+        if marker == Some(Marker::Checksum) {
+            let (_, snapshot, slots) = machine.copy().map_err(|error| io_error(error.into()))?;
+            machine.checksum.keep(index, snapshot, slots);
+        }
+        Ok(Some(if marker.is_some() { Applied::Marker(index) } else { applied }))
+    }
+
+    /// Applies the backlog. The replica runs again unless another entry fails.
+    async fn catch_up(&self, backlog: &mut Backlog) -> io::Result<()> {
+        let later = backlog.waiting.split_off(&self.machine.next_index());
+        for (responder, applied) in std::mem::replace(&mut backlog.waiting, later).into_values() {
+            responder.send(applied);
+        }
+        while self.machine.next_index() < backlog.end {
+            for entry in self.read(self.machine.next_index(), backlog.end)? {
+                let index = entry.log_id.index;
+                let is_proposed_here = backlog.waiting.contains_key(&index);
+                let Some(applied) = self.apply(backlog, &entry, is_proposed_here).await? else {
+                    return Ok(());
+                };
+                if let Some((responder, _)) = backlog.waiting.remove(&index) {
+                    responder.send(applied);
+                }
+            }
+            tokio::task::yield_now().await;
+        }
+        backlog.to_skip.clear();
+        if self.machine.stop.lock().take().is_some() {
+            tracing::info!(group = %self.machine.group, "replica runs again");
+        }
+        Ok(())
+    }
+
+    /// Reads at least the first entry of this range from the log.
+    pub(crate) fn read(&self, from: u64, end: u64) -> io::Result<Vec<Entry>> {
+        let entries = self.log.read(from, end, READ_BYTES_MAX)?;
+        match entries.first() {
+            Some(first) if first.log_id.index == from => Ok(entries),
+            _ => Err(io::Error::other(format!("the log of group {} lacks entry {from}", self.machine.group))),
+        }
+    }
+
+    /// Replaces the state with a snapshot and applies the committed entries that follow it. Returns false,
+    /// and changes nothing, if the state is already past the snapshot.
+    pub(crate) async fn install(&self, meta: SnapshotMeta, data: SnapshotData) -> io::Result<bool> {
+        let backlog = &mut *self.lock().await;
+        if meta.last_log_id < self.machine.applied() {
+            return Ok(false);
+        }
+        let machine = self.machine.clone();
+        let installing = dkc_platform::task::spawn_blocking(move || machine.install(&meta, data));
+        installing.await.map_err(io::Error::other)?.map_err(io_error)?;
+        backlog.end = backlog.end.max(self.machine.next_index());
+        self.catch_up(backlog).await.map(|()| true)
+    }
+
+    /// Whether Raft has handed over the entry with this index.
+    pub(crate) async fn is_committed(&self, index: u64) -> bool {
+        self.lock().await.end > index
+    }
+
+    /// Stops applying entries until `resume` or `install` is called. Returns the index of the next entry.
+    pub(crate) async fn pause(&self) -> u64 {
+        let _backlog = self.lock().await;
+        let index = self.machine.next_index();
+        self.machine.stop.lock().get_or_insert(Stop { index, failure: None });
+        index
+    }
+
+    /// Ends a pause. A replica that has stopped at a failed entry stays stopped.
+    pub(crate) async fn resume(&self) -> io::Result<()> {
+        let backlog = &mut *self.lock().await;
+        if self.machine.stop().is_some_and(|stop| stop.failure.is_none()) {
+            self.catch_up(backlog).await?;
+        }
+        Ok(())
+    }
+}
+
+/// The answer to the proposer of an entry that this replica does not apply.
+fn unapplied(entry: &Entry) -> Applied {
+    match &entry.payload {
+        Payload::Normal(_) if Marker::of(entry).is_some() => Applied::Marker(entry.log_id.index),
+        Payload::Normal(proposal) => match dkc_platform::contain::catch(|| Batch::decode(&proposal.0)) {
+            Ok(Ok(batch)) => Applied::Batch(vec![Outcome::Unknown; batch.items.len()]),
+            _ => Applied::Nothing,
+        },
+        Payload::Blank | Payload::Membership(_) => Applied::Nothing,
+    }
+}

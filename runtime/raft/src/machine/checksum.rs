@@ -1,0 +1,133 @@
+//! The checksum of one replica at a checksum marker. Applying the marker only takes a storage snapshot. The
+//! rows are hashed on a thread of their own once the leader asks for the result, so writes never wait.
+//!
+//! Only the tablet's own rows count. After a split a replica may still store rows of the sibling tablet, and
+//! compaction removes those at different times on different servers.
+
+use std::cell::Cell;
+use std::ops::RangeInclusive;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use dkc_cluster::ring::SlotId;
+use dkc_storage::{StorageError, TabletSnapshot};
+use dkc_tablet::{OwnRows, Rows, rows};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+/// A snapshot that the leader has not asked about for this long is released.
+const IDLE_MAX: Duration = Duration::from_secs(60);
+/// The hashing thread pauses, and checks whether it is still needed, after this many bytes.
+const STEP_BYTES: usize = 256 * 1024;
+/// Added for each row, because small rows cost more time than their size suggests.
+const ROW_COST_BYTES: usize = 64;
+/// The pause after each step of a background comparison, which limits it to 8 MiB a second.
+const BACKGROUND_PAUSE: Duration = Duration::from_millis(32);
+
+/// A replica's answer when it is asked for its checksum at a log index.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Progress {
+    /// The replica has not reached the index yet.
+    Behind,
+    Hashing,
+    Done(u64),
+    /// The replica has no state at that index, or cannot read it.
+    Unavailable,
+}
+
+/// The state at the last checksum marker, or its checksum.
+#[derive(Default)]
+pub struct Checksum(Mutex<Option<Job>>);
+
+struct Job {
+    index: u64,
+    /// `None` once hashing has begun.
+    state: Option<(TabletSnapshot, Option<RangeInclusive<SlotId>>)>,
+    /// Hashing ends early when this is dropped.
+    result: Arc<OnceLock<Progress>>,
+    asked: Instant,
+}
+
+impl Checksum {
+    /// `slots` are given if the snapshot may contain rows of siblings.
+    pub fn keep(&self, index: u64, snapshot: TabletSnapshot, slots: Option<RangeInclusive<SlotId>>) {
+        let state = Some((snapshot, slots));
+        *self.0.lock() = Some(Job { index, state, result: Arc::default(), asked: Instant::now() });
+    }
+
+    /// Begins to hash the state at this index, unless that has begun.
+    pub fn poll(&self, index: u64, is_background: bool) -> Progress {
+        let mut job = self.0.lock();
+        let Some(job) = job.as_mut().filter(|job| job.index == index) else { return Progress::Unavailable };
+        job.asked = Instant::now();
+        if let Some((snapshot, slots)) = job.state.take() {
+            let pause = if is_background { BACKGROUND_PAUSE } else { Duration::ZERO };
+            let rows =
+                PacedRows { snapshot, pause, bytes: Cell::new(0), result: Arc::downgrade(&job.result) };
+            dkc_platform::task::spawn_blocking(move || rows.hash(slots));
+        }
+        job.result.get().copied().unwrap_or(Progress::Hashing)
+    }
+
+    pub fn release_if_idle(&self) {
+        self.0.lock().take_if(|job| job.asked.elapsed() > IDLE_MAX);
+    }
+
+    pub fn release(&self) {
+        self.0.lock().take();
+    }
+}
+
+struct PacedRows {
+    snapshot: TabletSnapshot,
+    pause: Duration,
+    /// Bytes read since the last pause.
+    bytes: Cell<usize>,
+    result: Weak<OnceLock<Progress>>,
+}
+
+impl PacedRows {
+    fn hash(self, slots: Option<RangeInclusive<SlotId>>) {
+        let hashed = dkc_platform::contain::catch(|| rows::state_hash(&OwnRows::new(&self, slots)));
+        let progress = match hashed.and_then(|hashed| hashed.map_err(|error| error.to_string())) {
+            Ok(checksum) => Progress::Done(checksum),
+            Err(error) => {
+                tracing::error!(error, "a replica cannot be read for its checksum");
+                Progress::Unavailable
+            }
+        };
+        if let Some(result) = self.result.upgrade() {
+            let _ = result.set(progress);
+        }
+    }
+}
+
+impl Rows for PacedRows {
+    type Error = StorageError;
+
+    fn get(&self, row: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        self.snapshot.get(row)
+    }
+
+    fn scan(&self, from: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), StorageError> {
+        self.scan_range(from, &[dkc_storage::SYSTEM_KIND], visit)
+    }
+
+    fn scan_range(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), StorageError> {
+        self.snapshot.scan_range(from, to, &mut |row, value| {
+            let bytes = self.bytes.get() + row.len() + value.len() + ROW_COST_BYTES;
+            self.bytes.set(bytes % STEP_BYTES);
+            if bytes >= STEP_BYTES {
+                std::thread::sleep(self.pause * (bytes / STEP_BYTES) as u32);
+            }
+            self.result.strong_count() > 0 && visit(row, value)
+        })
+    }
+}

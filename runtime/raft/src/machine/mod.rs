@@ -1,0 +1,795 @@
+//! The replicated state of one group on this node: a tablet or the meta state, hot state in memory, durable
+//! state in the state store. openraft drives it through `StateMachine`; readers come in beside it.
+//!
+//! *Invariant (D5):* rows, applied log id and membership of an entry go to the store in one commit.
+//! *Invariant:* readers see the state of one applied index, because applying holds the lock from the first
+//! change in memory until the commit is done.
+
+mod applier;
+pub(crate) mod checksum;
+pub(crate) mod marker;
+pub(crate) mod skipped;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+pub use applier::Applier;
+use bytes::Bytes;
+use dkc_base::ids::{GroupId, Namespace, NodeId};
+use dkc_base::mutant;
+use dkc_base::mutant::Mutant;
+use dkc_cluster::meta::{META_ROW, MemberChange, MetaCommand, MetaReply, MetaState};
+use dkc_cluster::ring::{SlotId, slot_of};
+use dkc_kv::channels::Published;
+use dkc_kv::quota::Quota;
+use dkc_kv::{Feature, Read, Reply, Value, channels};
+use dkc_platform::blocking::LongRwLock;
+use dkc_platform::contain::catch;
+use dkc_services::pubsub::Channels;
+use dkc_services::tracking::Tracking;
+use dkc_services::wait_queues::Lines;
+use dkc_storage::{Install, NewTablet, StorageError, TabletSnapshot, TabletStore, TimedRows, WhenLong};
+use dkc_tablet::evaluation::{Ended, Leader, Rehearsal, Rehearsed};
+use dkc_tablet::eviction::{Hand, Usage, Victims};
+use dkc_tablet::{Batch, Changes, EntryTerms, Layout, Outcome, Rows, Split, Tablet, rows};
+use futures::{Stream, TryStreamExt};
+use openraft::impls::EmptyNode;
+use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
+use openraft::type_config::alias::SnapshotOf;
+use parking_lot::{Mutex, RwLockReadGuard, RwLockWriteGuard};
+use tokio::sync::watch;
+
+use crate::codec;
+use crate::machine::checksum::Checksum;
+use crate::respond::failed_read;
+use crate::snapshot::SnapshotData;
+use crate::types::{
+    Applied, Entry, LogId, Membership, Payload, SnapshotMeta, StoredMembership, Types, first_log_id,
+};
+
+/// Of those that are committed.
+const META_ENTRIES_AT_ONCE: usize = 1024;
+
+enum Kind {
+    Tablet(Box<Tablet>),
+    Meta(Box<MetaState>),
+}
+
+struct State {
+    kind: Kind,
+    applied: Option<LogId>,
+    membership: StoredMembership,
+}
+
+impl State {
+    fn tablet(&self) -> Option<&Tablet> {
+        match &self.kind {
+            Kind::Tablet(tablet) => Some(tablet),
+            Kind::Meta(_) => None,
+        }
+    }
+
+    fn next_index(&self) -> u64 {
+        self.applied.map_or(0, |applied| applied.index + 1)
+    }
+}
+
+/// The rows for as long as the entry with this index is the next one. The lock is taken for each look, so
+/// that a slow script holds up no applying.
+struct RowsBefore<'m> {
+    machine: &'m Machine,
+    rows: TimedRows<'m>,
+    index: u64,
+}
+
+impl RowsBefore<'_> {
+    fn look<T>(
+        &self,
+        look: impl FnOnce(&TimedRows<'_>) -> Result<T, StorageError>,
+    ) -> Result<T, StorageError> {
+        let state = self.machine.state.read_recursive();
+        if state.next_index() != self.index {
+            return Err(StorageError::Dropped("the state of a rehearsal".into()));
+        }
+        look(&self.rows)
+    }
+}
+
+impl Rows for RowsBefore<'_> {
+    type Error = StorageError;
+
+    fn get(&self, row: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        #[cfg(debug_assertions)]
+        crate::injected::panic_at("panic-rehearsal", &String::from_utf8_lossy(row));
+        self.look(|store| store.get(row))
+    }
+
+    fn scan(&self, from: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), StorageError> {
+        self.look(|store| store.scan(from, visit))
+    }
+
+    fn scan_range(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), StorageError> {
+        self.look(|store| store.scan_range(from, to, visit))
+    }
+}
+
+/// The consensus library's handle of a group.
+pub type Raft = openraft::Raft<Types, StateMachine>;
+
+/// What a tablet is opened with. Unused by the meta group.
+#[derive(Debug, Clone)]
+pub struct TabletBounds {
+    /// For the entries that this node proposes, and those of releases that name none.
+    pub value_max_bytes: usize,
+    /// Those that it was founded with, the same on every replica.
+    pub slots: RangeInclusive<SlotId>,
+    /// This node.
+    pub node: NodeId,
+}
+
+/// What reads found, in one applied state.
+pub struct ReadState {
+    /// `None`: not here.
+    pub replies: Vec<Option<Reply>>,
+    pub applied: Option<LogId>,
+    /// The last slot of the tablet then.
+    pub last_slot: SlotId,
+    /// One of them has something that has expired by the clock of the servers, and not yet by that of the
+    /// log.
+    pub is_overdue: bool,
+}
+
+/// Where and why a replica has stopped applying entries.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Stop {
+    /// The first entry that is not applied.
+    pub index: u64,
+    /// `None` if the replica only pauses for a rebuild.
+    pub failure: Option<String>,
+}
+
+/// Shared between the group's Raft task and its readers.
+pub struct Machine {
+    group: GroupId,
+    store: TabletStore,
+    bounds: TabletBounds,
+    state: LongRwLock<State>,
+    /// Of what slaves keep.
+    pub tracking: Tracking,
+    /// For the meta group: notified after every change.
+    meta: watch::Sender<Arc<MetaState>>,
+    pub(crate) channels: Channels,
+    pub(crate) lines: Lines,
+    /// Key events of the last entry whose channels another tablet has.
+    events: Mutex<Vec<Published>>,
+    /// The newest kind of write since the store was last told.
+    feature: Mutex<Feature>,
+    stop: Mutex<Option<Stop>>,
+    pub(crate) checksum: Checksum,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum MachineError {
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    #[error("group {group}: {source}")]
+    Codec { group: GroupId, source: codec::CodecError },
+    #[error("group {group} cannot begin with these voters: {why}")]
+    Voters { group: GroupId, why: String },
+    #[error("group {group}: {source}")]
+    Meta { group: GroupId, source: dkc_cluster::meta::BadBytes },
+    /// A tablet's entry panicked or met invalid bytes. The state is as it was before the entry.
+    #[error("{0}")]
+    Entry(String),
+}
+
+impl Machine {
+    /// Loads the state from the store.
+    pub fn open(group: GroupId, store: TabletStore, bounds: TabletBounds) -> Result<Machine, MachineError> {
+        let state = load(group, &store, &bounds)?;
+        let meta = match &state.kind {
+            Kind::Meta(meta) => Arc::new((**meta).clone()),
+            Kind::Tablet(_) => Arc::default(),
+        };
+        let channels = Channels::behind(state.tablet().map_or(0, Tablet::position));
+        let (state, meta) = (LongRwLock::new(state), watch::channel(meta).0);
+        let (tracking, feature) = (Tracking::new(group), Mutex::default());
+        Ok(Machine {
+            group,
+            store,
+            bounds,
+            state,
+            tracking,
+            meta,
+            channels,
+            feature,
+            lines: Lines::default(),
+            events: Mutex::default(),
+            stop: Mutex::default(),
+            checksum: Checksum::default(),
+        })
+    }
+
+    fn read_state(&self) -> RwLockReadGuard<'_, State> {
+        self.state.read()
+    }
+    fn write_state(&self) -> RwLockWriteGuard<'_, State> {
+        self.state.write()
+    }
+
+    pub(crate) fn value_max_bytes(&self) -> usize {
+        self.bounds.value_max_bytes
+    }
+
+    pub(crate) fn stop(&self) -> Option<Stop> {
+        self.stop.lock().clone()
+    }
+
+    pub fn is_stopped(&self) -> bool {
+        self.stop.lock().is_some()
+    }
+
+    /// Whether this server has given up the replica.
+    pub(crate) fn is_dropped(&self) -> bool {
+        matches!(self.store.snapshot(), Err(StorageError::Dropped(_)))
+    }
+
+    pub fn applied(&self) -> Option<LogId> {
+        self.read_state().applied
+    }
+
+    /// The meta state, and a signal for each change. Always empty in a tablet's group.
+    pub fn meta(&self) -> watch::Receiver<Arc<MetaState>> {
+        self.meta.subscribe()
+    }
+
+    pub fn next_expiry_ms(&self) -> Option<u64> {
+        self.read_state().tablet().and_then(Tablet::next_expiry_ms)
+    }
+
+    /// See `Tablet::needs`.
+    pub(crate) fn needs(&self, layout: Layout, batch: &Batch) -> bool {
+        self.read_state().tablet().is_some_and(|tablet| tablet.needs(layout, batch))
+    }
+
+    /// The server that has this replica.
+    pub(crate) fn node(&self) -> NodeId {
+        self.bounds.node
+    }
+
+    /// About how many bytes the records of the tablet have.
+    pub fn size_bytes(&self) -> u64 {
+        self.read_state().tablet().map_or(0, Tablet::size_bytes)
+    }
+
+    /// The slots that the tablet answers for.
+    pub fn slots(&self) -> Option<RangeInclusive<SlotId>> {
+        self.read_state().tablet().map(|tablet| tablet.slots().clone())
+    }
+
+    /// Reads from one applied state, each with the epoch that it was sent by; the caller checks whether the
+    /// replies may be used. Answers at least one read, and stops once the values of the replies exceed
+    /// `bytes_max`. What has expired by `now_ms` is overdue.
+    pub fn read<'a>(
+        &self,
+        reads: impl Iterator<Item = (&'a Read, u32)>,
+        bytes_max: usize,
+        now_ms: u64,
+    ) -> ReadState {
+        self.read_rows(&self.read_state(), WhenLong::LeaveRuntime, reads, bytes_max, now_ms)
+            .unwrap_or_else(|error| dkc_platform::fatal::disk(&error))
+    }
+
+    /// The same for a task that serves other tablets, too: what takes long is done again on another thread.
+    pub async fn read_aside<'a>(
+        self: &Arc<Self>,
+        reads: impl Iterator<Item = (&'a Read, u32)> + Clone,
+        bytes_max: usize,
+        now_ms: u64,
+    ) -> ReadState {
+        let at_once = self
+            .state
+            .try_read()
+            .map(|state| self.read_rows(&state, WhenLong::GiveUp, reads.clone(), bytes_max, now_ms));
+        let found = match at_once {
+            None | Some(Err(StorageError::TooLong)) => {
+                let (machine, reads): (_, Vec<_>) =
+                    (self.clone(), reads.map(|(read, epoch)| (read.clone(), epoch)).collect());
+                let reading = dkc_platform::task::spawn_blocking(move || {
+                    let reads = reads.iter().map(|(read, epoch)| (read, *epoch));
+                    machine.read_rows(&machine.read_state(), WhenLong::GoOn, reads, bytes_max, now_ms)
+                });
+                // It fails only when the process ends.
+                let Ok(found) = reading.await else { return std::future::pending().await };
+                found
+            }
+            Some(found) => found,
+        };
+        match found {
+            Ok(found) => found,
+            // The replica was given up meanwhile.
+            Err(StorageError::Dropped(_)) => {
+                ReadState { replies: vec![None], applied: None, last_slot: SlotId(0), is_overdue: false }
+            }
+            Err(error) => dkc_platform::fatal::disk(&error),
+        }
+    }
+
+    fn read_rows<'a>(
+        &self,
+        state: &State,
+        when_long: WhenLong,
+        reads: impl Iterator<Item = (&'a Read, u32)>,
+        bytes_max: usize,
+        now_ms: u64,
+    ) -> Result<ReadState, StorageError> {
+        let Kind::Tablet(tablet) = &state.kind else { panic!("group {} is not a tablet", self.group) };
+        let rows = TimedRows::new(&self.store, when_long);
+        let (mut replies, mut bytes, mut is_overdue) = (Vec::new(), 0, false);
+        for (read, epoch) in reads {
+            let reading = catch(|| {
+                #[cfg(debug_assertions)]
+                crate::injected::panic_at("panic-read", read);
+                let reply = tablet.read(&rows, read, epoch)?;
+                if let Some(reply) = &reply {
+                    is_overdue |= tablet.is_overdue(&rows, read, reply, now_ms)?;
+                }
+                Ok::<_, StorageError>(reply)
+            });
+            let reply = reading.unwrap_or_else(|_| Ok(Some(failed_read())))?;
+            bytes += reply.as_ref().map_or(0, Reply::value_bytes);
+            replies.push(reply);
+            if bytes >= bytes_max {
+                break;
+            }
+        }
+        Ok(ReadState { replies, applied: state.applied, last_slot: *tablet.slots().end(), is_overdue })
+    }
+
+    /// The index of the entry that is applied next.
+    pub(crate) fn next_index(&self) -> u64 {
+        self.read_state().next_index()
+    }
+
+    /// What a batch comes to as the next entry. `None` if another one was applied meanwhile.
+    pub(crate) fn rehearse(&self, batch: &Batch, leader: &dyn Leader) -> Option<Rehearsed> {
+        let state = self.read_state();
+        let index = state.next_index();
+        let rehearsal = Rehearsal::new(state.tablet()?, batch, index);
+        drop(state);
+        let rows =
+            RowsBefore { machine: self, rows: TimedRows::new(&self.store, WhenLong::LeaveRuntime), index };
+        match catch(|| rehearsal.run(&rows, batch, leader)) {
+            Ok(Ok(rehearsed)) => Some(rehearsed),
+            Ok(Err(StorageError::Dropped(_))) => None,
+            Ok(Err(error)) => dkc_platform::fatal::disk(&error),
+            Err(_) => self.rehearse_after_panic(batch, leader, index),
+        }
+    }
+
+    /// Finds the write that panicked by rehearsing the first one alone. The senders of the others retry.
+    fn rehearse_after_panic(&self, batch: &Batch, leader: &dyn Leader, index: u64) -> Option<Rehearsed> {
+        let first = batch.items.first()?;
+        let only = |item| Batch { items: vec![item], ..*batch };
+        if batch.items.len() > 1 {
+            return self.rehearse(&only(first.clone()), leader);
+        }
+        let item = if first.write.needs_rehearsal() {
+            let Ended(why) = Ended::because("ran into a bug in the server");
+            first.with_effects(index, first.write.key()?, Vec::new(), Some(Value::error(why)))
+        } else {
+            first.clone()
+        };
+        Some(Rehearsed { batch: only(item), ..Rehearsed::default() })
+    }
+
+    pub fn usage(&self, namespace: &Namespace, quota: Quota) -> Option<Usage> {
+        self.read_state().tablet()?.usage(namespace, quota)
+    }
+
+    /// See `Tablet::victims`. Blocks.
+    pub fn victims(&self, of: (&Namespace, Quota), hand: &mut Hand, read_ms: &dyn Fn(u64) -> u64) -> Victims {
+        let victims = |tablet: &Tablet| catch(|| tablet.victims(&self.store, of, hand, read_ms)).ok();
+        match self.read_state().tablet().and_then(victims) {
+            Some(Ok(victims)) => victims,
+            None | Some(Err(StorageError::Dropped(_))) => Victims::default(),
+            Some(Err(error)) => dkc_platform::fatal::disk(&error),
+        }
+    }
+
+    /// Records and bytes of all namespaces of a tablet.
+    pub fn counted(&self) -> (u64, u64) {
+        self.read_state().tablet().map_or((0, 0), Tablet::counted)
+    }
+
+    /// The time that the writes of a tablet have reached.
+    pub fn clock_ms(&self) -> u64 {
+        self.read_state().tablet().map_or(0, Tablet::clock_ms)
+    }
+
+    pub fn membership(&self) -> StoredMembership {
+        self.read_state().membership.clone()
+    }
+
+    /// Applies the next entries of the meta group. Its state is large with many tablets, so it is stored and
+    /// told once for all of them.
+    fn apply_meta<'a>(&self, entries: impl Iterator<Item = &'a Entry>) -> Result<Vec<Applied>, MachineError> {
+        let mut guard = self.write_state();
+        let state = &mut *guard;
+        let Kind::Meta(meta) = &mut state.kind else { panic!("group {} is a tablet", self.group) };
+        let (mut results, mut membership) = (Vec::new(), None);
+        for entry in entries {
+            debug_assert_eq!(
+                state.applied.map_or(0, |id| id.index + 1),
+                entry.log_id.index,
+                "in order, each once"
+            );
+            results.push(match &entry.payload {
+                Payload::Blank => Applied::Nothing,
+                Payload::Membership(members) => {
+                    state.membership = StoredMembership::new(Some(entry.log_id), members.clone());
+                    membership = Some(codec::encode_stored_membership(&state.membership));
+                    Applied::Nothing
+                }
+                Payload::Normal(proposal) => {
+                    let command = MetaCommand::decode(&proposal.0)
+                        .map_err(|source| MachineError::Meta { group: self.group, source })?;
+                    let reply = match command {
+                        // These compute a placement, which must not hold up heartbeats.
+                        MetaCommand::Found { .. }
+                        | MetaCommand::Change { change: MemberChange::Merge, .. } => {
+                            dkc_platform::blocking::in_place(|| meta.apply(&command))
+                        }
+                        _ => meta.apply(&command),
+                    };
+                    if let MetaReply::Refused(why) = &reply {
+                        tracing::info!(?command, %why, "meta command refused");
+                    }
+                    Applied::Meta(reply)
+                }
+            });
+            state.applied = Some(entry.log_id);
+        }
+        let is_changed =
+            results.iter().any(|result| matches!(result, Applied::Meta(_))) && **meta != **self.meta.borrow();
+        let rows = if is_changed { meta.rows_since(&self.meta.borrow()) } else { Changes::new() };
+        self.store.commit(rows, codec::encode_log_id(state.applied.as_ref()), membership)?;
+        if is_changed {
+            self.meta.send_replace(Arc::new((**meta).clone()));
+        }
+        Ok(results)
+    }
+
+    /// Applies the next entry of the log.
+    pub(crate) fn apply(&self, entry: &Entry) -> Result<Applied, MachineError> {
+        if self.group == GroupId::META {
+            return Ok(self.apply_meta(std::iter::once(entry))?.remove(0));
+        }
+        let mut state = self.write_state();
+        let failure = match self.apply_to(&mut state, entry) {
+            Err(MachineError::Entry(failure)) => failure,
+            Err(MachineError::Storage(error @ (StorageError::BadBytes(_) | StorageError::BadRow(_))))
+                if !cfg!(feature = "simulation") =>
+            {
+                error.to_string()
+            }
+            result => return result,
+        };
+        // The store has nothing of the entry, but the tablet's counters and sessions in memory may.
+        *state = load(self.group, &self.store, &self.bounds)?;
+        Err(MachineError::Entry(failure))
+    }
+
+    /// Passes the next entry, a batch or a split, without any other effect.
+    pub(crate) fn skip(&self, entry: &Entry) -> Result<(), MachineError> {
+        let mut state = self.write_state();
+        tracing::warn!(group = %self.group, index = entry.log_id.index, "entry skipped");
+        state.applied = Some(entry.log_id);
+        Ok(self.store.commit(Changes::new(), codec::encode_log_id(Some(&entry.log_id)), None)?)
+    }
+
+    /// Only the tablet's own code may panic here. A panic in the store, which all tablets share, ends the
+    /// process.
+    fn apply_to(&self, state: &mut State, entry: &Entry) -> Result<Applied, MachineError> {
+        debug_assert_eq!(
+            state.next_index(),
+            entry.log_id.index,
+            "group {}: entries are applied in order, each once",
+            self.group
+        );
+        let (result, changes) = match &entry.payload {
+            Payload::Blank => (Applied::Nothing, Changes::new()),
+            Payload::Membership(membership) => {
+                state.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
+                (Applied::Nothing, Changes::new())
+            }
+            Payload::Normal(proposal) => match Split::decode(&proposal.0) {
+                Some(split) => {
+                    return self.split(state, entry, &split.map_err(StorageError::from)?);
+                }
+                None => catch(|| self.carry_out(&mut state.kind, &proposal.0, entry.log_id.index))
+                    .map_err(MachineError::Entry)??,
+            },
+        };
+        state.applied = Some(entry.log_id);
+        #[cfg(feature = "simulation")]
+        self.observe(entry, &result)?;
+        let membership = matches!(entry.payload, Payload::Membership(_))
+            .then(|| codec::encode_stored_membership(&state.membership));
+        let entry_bytes = match &entry.payload {
+            Payload::Normal(proposal) => Some(proposal.0.len()),
+            Payload::Blank | Payload::Membership(_) => None,
+        };
+        self.store.commit_entry(
+            changes,
+            codec::encode_log_id(Some(&entry.log_id)),
+            membership,
+            entry_bytes,
+        )?;
+        Ok(result)
+    }
+
+    fn carry_out(
+        &self,
+        kind: &mut Kind,
+        proposal: &Bytes,
+        index: u64,
+    ) -> Result<(Applied, Changes), MachineError> {
+        let Kind::Tablet(tablet) = kind else { panic!("group {} is not a tablet", self.group) };
+        let (mut batch, terms) = Batch::decode_with_terms(proposal).map_err(StorageError::from)?;
+        if mutant::is_active(Mutant::ExpiryByLocalClock) {
+            batch.now_ms = dkc_platform::clock::now_ms();
+        }
+        let starts = Batch::starts(proposal);
+        let features = batch.items.iter().map(|item| item.write.feature());
+        *self.feature.lock() = features.chain(starts.map(Layout::feature)).max().unwrap_or_default();
+        if batch.is_void_at(index) {
+            return Ok((Applied::Batch(vec![Outcome::NotHere; batch.items.len()]), Changes::new()));
+        }
+        let flushed = self.tracking.is_used().then(|| tablet.flushed());
+        let value_max_bytes = self.bounds.value_max_bytes;
+        tablet.set_terms(terms.unwrap_or(EntryTerms { value_max_bytes, has_budget: false, starts }));
+        let (outcomes, changes) =
+            tablet.apply(&TimedRows::new(&self.store, WhenLong::LeaveRuntime), &batch)?;
+        #[cfg(debug_assertions)]
+        let changes = crate::injected::after_apply(&batch, changes);
+        // For rehearsals, whose entries have this node's.
+        tablet.set_value_max_bytes(value_max_bytes);
+        match flushed {
+            Some(before) if before != tablet.flushed() => self.tracking.changed_all(),
+            Some(_) => self.tracking.changed(rows::changed_keys(&changes)),
+            None => {}
+        }
+        self.lines.changed(rows::changed_keys(&changes));
+        let published = tablet.take_published().into_iter();
+        let (here, elsewhere) =
+            published.partition(|it| tablet.slots().contains(&slot_of(&it.namespace, &channels::KEY)));
+        self.channels.add(here, tablet.position());
+        *self.events.lock() = elsewhere;
+        Ok((Applied::Batch(outcomes), changes))
+    }
+
+    /// The tablet becomes two; this node gets a replica of the new one if it is among its voters.
+    fn split(&self, state: &mut State, entry: &Entry, split: &Split) -> Result<Applied, MachineError> {
+        let Kind::Tablet(tablet) = &mut state.kind else { panic!("group {} is not a tablet", self.group) };
+        state.applied = Some(entry.log_id);
+        let applied = codec::encode_log_id(Some(&entry.log_id));
+        let Some((changes, birth)) = catch(|| tablet.split(split)).map_err(MachineError::Entry)? else {
+            self.store.commit(Changes::new(), applied, None)?;
+            return Ok(Applied::Split);
+        };
+        // The new tablet does not know who keeps what.
+        self.tracking.changed_all();
+        let mut voters: BTreeSet<u64> = split.voters.iter().map(|voter| voter.0).collect();
+        if mutant::is_active(Mutant::ChildAlone) {
+            voters = [self.bounds.node.0].into();
+        }
+        let nodes: BTreeMap<u64, EmptyNode> = voters.iter().map(|voter| (*voter, EmptyNode {})).collect();
+        let membership = Membership::new(vec![voters], nodes)
+            .map_err(|error| MachineError::Voters { group: split.child.group(), why: error.to_string() })?;
+        let membership = StoredMembership::new(Some(first_log_id()), membership);
+        let new = split.voters.contains(&self.bounds.node).then(|| NewTablet {
+            group: split.child.group(),
+            slots: birth.slots,
+            rows: birth.rows,
+            applied: codec::encode_log_id(Some(&first_log_id())),
+            membership: codec::encode_stored_membership(&membership),
+        });
+        tracing::info!(group = %self.group, child = %split.child, first_slot = split.first_slot.0, "tablet split");
+        self.store.commit_split(changes, applied, tablet.slots().clone(), new)?;
+        Ok(Applied::Split)
+    }
+
+    #[cfg(feature = "simulation")]
+    fn observe(&self, entry: &Entry, applied: &Applied) -> Result<(), MachineError> {
+        if let (Payload::Normal(proposal), Applied::Batch(outcomes)) = (&entry.payload, applied) {
+            let batch = Batch::decode(&proposal.0).map_err(StorageError::from)?;
+            crate::observe::applied(self.group, entry.log_id.index, batch.epoch, outcomes);
+        }
+        Ok(())
+    }
+
+    /// The applied index, and a checksum of the state at it.
+    #[cfg(feature = "simulation")]
+    pub fn fingerprint(&self) -> (u64, u64) {
+        let state = self.read_state();
+        let hash = match &state.kind {
+            Kind::Tablet(tablet) => {
+                let hash = tablet.state_hash(&self.store);
+                hash.unwrap_or_else(|error| dkc_platform::fatal::disk(&error))
+            }
+            Kind::Meta(meta) => meta
+                .encode()
+                .iter()
+                .fold(0, |hash: u64, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01B3)),
+        };
+        (state.applied.map_or(0, |applied| applied.index), hash)
+    }
+
+    /// Replaces everything with a snapshot and returns once it is durable: the log before it
+    /// may be purged at once.
+    fn install(&self, meta: &SnapshotMeta, data: SnapshotData) -> Result<(), MachineError> {
+        let mut state = self.write_state();
+        let applied = codec::encode_log_id(meta.last_log_id.as_ref());
+        let membership = codec::encode_stored_membership(&meta.last_membership);
+        data.install(applied, membership)?;
+        *state = load(self.group, &self.store, &self.bounds)?;
+        if let Some(tablet) = state.tablet() {
+            self.store.note_feature(tablet.feature())?;
+            self.channels.skip_to(tablet.position());
+        }
+        self.tracking.changed_all();
+        if let Kind::Meta(meta) = &state.kind {
+            self.meta.send_replace(Arc::new((**meta).clone()));
+        }
+        Ok(())
+    }
+
+    /// The state at one applied index, to be streamed while applying continues.
+    fn snapshot(&self) -> Result<(SnapshotMeta, SnapshotData), MachineError> {
+        let state = self.read_state();
+        let meta = SnapshotMeta { last_log_id: state.applied, last_membership: state.membership.clone() };
+        let (bytes, slots) = match &state.kind {
+            Kind::Tablet(tablet) => (tablet.size_bytes(), tablet.slots_among_siblings()),
+            Kind::Meta(_) => (0, None),
+        };
+        Ok((meta, SnapshotData::outgoing(self.store.snapshot()?, bytes, slots)))
+    }
+
+    /// The state at one applied index, with the tablet's slots if rows of siblings may lie beside its own.
+    pub(crate) fn copy(
+        &self,
+    ) -> Result<(SnapshotMeta, TabletSnapshot, Option<RangeInclusive<SlotId>>), StorageError> {
+        let state = self.read_state();
+        let meta = SnapshotMeta { last_log_id: state.applied, last_membership: state.membership.clone() };
+        Ok((meta, self.store.snapshot()?, state.tablet().and_then(Tablet::slots_among_siblings)))
+    }
+
+    /// Starts receiving a snapshot next to the current state.
+    pub fn begin_install(&self) -> Result<Install, StorageError> {
+        Install::begin(self.store.clone())
+    }
+
+    /// The applied position that survives a power cut; the log may be purged up to it.
+    pub fn persisted(&self) -> Result<Option<LogId>, MachineError> {
+        let group = self.group;
+        let decode =
+            |bytes| codec::decode_log_id(bytes).map_err(|source| MachineError::Codec { group, source });
+        Ok(self.store.durable_applied().map(decode).transpose()?.flatten())
+    }
+
+    /// The state at one applied index, and the bounds of the tablet in it, for a cut.
+    pub fn cut(&self) -> Result<(Option<LogId>, TabletSnapshot, TabletBounds), StorageError> {
+        let state = self.read_state();
+        let mut bounds = self.bounds.clone();
+        if let Kind::Tablet(tablet) = &state.kind {
+            bounds.slots = tablet.slots().clone();
+        }
+        Ok((state.applied, self.store.snapshot()?, bounds))
+    }
+
+    fn snapshot_meta(&self) -> SnapshotMeta {
+        let state = self.read_state();
+        SnapshotMeta { last_log_id: state.applied, last_membership: state.membership.clone() }
+    }
+}
+
+fn load(group: GroupId, store: &TabletStore, bounds: &TabletBounds) -> Result<State, MachineError> {
+    let broken = |source| MachineError::Codec { group, source };
+    let applied = match store.applied() {
+        Some(bytes) => codec::decode_log_id(bytes).map_err(broken)?,
+        None => None,
+    };
+    let membership = match store.membership() {
+        Some(bytes) => codec::decode_stored_membership(bytes).map_err(broken)?,
+        None => StoredMembership::default(),
+    };
+    let kind = if group == GroupId::META {
+        let meta = match store.get(META_ROW)? {
+            Some(bytes) => {
+                let row = |row: &[u8]| store.get(row).map_err(|error| error.to_string());
+                MetaState::decode_with(&bytes, row).map_err(|source| MachineError::Meta { group, source })?
+            }
+            None => MetaState::default(),
+        };
+        Kind::Meta(Box::new(meta))
+    } else {
+        let tablet = Tablet::open(store, bounds.value_max_bytes, bounds.slots.clone())?;
+        if let Some(slots) = tablet.slots_among_siblings() {
+            store.keep_slots(slots)?;
+        }
+        Kind::Tablet(Box::new(tablet))
+    };
+    Ok(State { kind, applied, membership })
+}
+
+/// The handle that openraft owns.
+pub struct StateMachine(pub Arc<Machine>, pub Arc<Applier>);
+
+fn io_error(error: MachineError) -> io::Error {
+    io::Error::other(error)
+}
+
+impl RaftStateMachine<Types> for StateMachine {
+    type SnapshotData = SnapshotData;
+    type SnapshotBuilder = SnapshotPoint;
+
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
+        let state = self.0.read_state();
+        Ok((state.applied, state.membership.clone()))
+    }
+
+    async fn apply<S>(&mut self, entries: S) -> io::Result<()>
+    where
+        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + Send,
+    {
+        if self.0.group == GroupId::META {
+            let mut chunks = entries.try_chunks(META_ENTRIES_AT_ONCE).map_err(|failed| failed.1);
+            while let Some(chunk) = chunks.try_next().await? {
+                self.0.store.room().await;
+                let results = self.0.apply_meta(chunk.iter().map(|(entry, _)| entry)).map_err(io_error)?;
+                for ((_, responder), applied) in chunk.into_iter().zip(results) {
+                    if let Some(responder) = responder {
+                        responder.send(applied);
+                    }
+                }
+            }
+            return Ok(());
+        }
+        self.1.take(entries).await
+    }
+
+    async fn get_snapshot_builder(&mut self) -> SnapshotPoint {
+        SnapshotPoint(self.0.clone())
+    }
+
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: SnapshotData) -> io::Result<()> {
+        // Raft only installs a snapshot that is ahead of everything committed here.
+        self.1.install(meta.clone(), data).await.map(drop)
+    }
+
+    /// Any moment's state is as good as a stored snapshot: taking it costs nothing, and it is never older
+    /// than what has been purged.
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, SnapshotData>>> {
+        let (meta, snapshot) = self.0.snapshot().map_err(io_error)?;
+        Ok(meta.last_log_id.is_some().then_some(openraft::storage::Snapshot { meta, snapshot }))
+    }
+}
+
+/// "Building" a snapshot only names the point up to which the log may be purged; no byte is copied.
+pub struct SnapshotPoint(Arc<Machine>);
+
+impl RaftSnapshotBuilder<Types> for SnapshotPoint {
+    type SnapshotData = SnapshotData;
+
+    async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, SnapshotData>> {
+        Ok(openraft::storage::Snapshot { meta: self.0.snapshot_meta(), snapshot: SnapshotData::none() })
+    }
+}

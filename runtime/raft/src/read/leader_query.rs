@@ -1,0 +1,32 @@
+//! Answers what slaves ask about channels, blocked clients and quotas.
+//! It begins as a linearizable read of the tablet's position, so only
+//! the leader answers.
+
+use dkc_cluster::ring::slot_of;
+use dkc_cluster::wire::Answer;
+use dkc_kv::{Read, Reply};
+use dkc_services::leader_query::{self, WAIT_MAX};
+use tokio::time::Instant;
+
+use super::QueuedRead;
+use crate::group::Group;
+
+impl Group {
+    pub async fn answer_inquiry(&self, read: QueuedRead) {
+        let until = read.until.min(Instant::now() + WAIT_MAX);
+        let answer = match (self.answers(std::slice::from_ref(&read)).await.pop(), &read.read) {
+            (Some(Answer::Reply(Reply::Number { version: now, .. })), Read::Channels(inquiry)) => {
+                let value = leader_query::answer(&*self.services, inquiry, now, until).await;
+                // After a split during the wait this tablet's position says nothing of the channels (P1).
+                let slot = slot_of(&inquiry.key.namespace, &inquiry.key.bytes);
+                if self.machine.slots().is_some_and(|slots| slots.contains(&slot)) {
+                    Answer::Reply(Reply::Value(value))
+                } else {
+                    Answer::NotHere { ring_version: self.ring_version.get() }
+                }
+            }
+            (answer, _) => answer.unwrap_or(Answer::Busy),
+        };
+        read.respond.send(answer);
+    }
+}

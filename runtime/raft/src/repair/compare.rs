@@ -1,0 +1,99 @@
+//! Compares the replicas of a tablet. The leader commits a checksum marker, collects every replica's
+//! checksum of the state at that entry, and tells all replicas the result.
+//!
+//! Results are kept in memory. A replica that knows of a difference keeps exchanging it with the others, so
+//! the difference survives a rolling restart, and a replica that missed a later result hears of it.
+
+use std::time::Duration;
+
+use dkc_base::ids::NodeId;
+use dkc_cluster::control::{Comparison, ReplicaChecksum};
+use tokio::time::Instant;
+
+use super::stopped::RepairError;
+use crate::group::Group;
+use crate::group::repair_state::Question;
+use crate::machine::checksum::Progress;
+use crate::machine::marker::Marker;
+
+/// The pause between two questions for a checksum doubles from the first value to the second.
+const POLL_MIN: Duration = Duration::from_millis(10);
+const POLL_MAX: Duration = Duration::from_secs(1);
+/// A replica that has not reached the marker after this time is left out.
+const BEHIND_MAX: Duration = Duration::from_secs(30);
+/// A replica that fails to answer this many times in a row is left out.
+const FAILURES_MAX: u32 = 3;
+const HASHING_MAX: Duration = Duration::from_secs(12 * 3600);
+
+impl Group {
+    /// Only the leader can begin a comparison. A background comparison reads slowly.
+    pub async fn compare(&self, is_background: bool) -> Result<Comparison, RepairError> {
+        let Some(tablet) = self.id.tablet().filter(|_| !self.machine.is_stopped()) else {
+            return Err(RepairError::Refused("the leader's replica has stopped".into()));
+        };
+        let index = self.propose_marker(Marker::Checksum).await?;
+        let nodes = self.membership().nodes;
+        let collecting = nodes.iter().map(|node| self.collect_checksum(*node, index, is_background));
+        let collected = futures::future::join_all(collecting).await;
+        let mut comparison = Comparison { tablet, index, checksums: Vec::new(), missing: Vec::new() };
+        for (node, checksum) in nodes.into_iter().zip(collected) {
+            match checksum {
+                Some(sum) => {
+                    comparison.checksums.push(ReplicaChecksum { node, checksum: format!("{sum:016x}") })
+                }
+                None => comparison.missing.push(node),
+            }
+        }
+        if comparison.differs() {
+            tracing::error!(%tablet, index, checksums = ?comparison.checksums, "replicas differ; see dkc status");
+        }
+        self.note_comparison(&comparison);
+        self.exchange_views().await;
+        Ok(comparison)
+    }
+
+    async fn collect_checksum(&self, node: NodeId, index: u64, is_background: bool) -> Option<u64> {
+        let (began, mut pause, mut failures) = (Instant::now(), POLL_MIN, 0);
+        while began.elapsed() < HASHING_MAX && failures < FAILURES_MAX {
+            let progress = if node == self.node {
+                Some(self.checksum_at(index, is_background))
+            } else {
+                self.ask_replica(node, Question::Checksum { index, is_background }).await
+            };
+            failures = match progress {
+                Some(Progress::Done(checksum)) => return Some(checksum),
+                Some(Progress::Unavailable) => return None,
+                Some(Progress::Behind) if began.elapsed() > BEHIND_MAX => return None,
+                Some(Progress::Behind | Progress::Hashing) => 0,
+                None => failures + 1,
+            };
+            tokio::time::sleep(pause).await;
+            pause = POLL_MAX.min(pause * 2);
+        }
+        None
+    }
+
+    pub(crate) fn checksum_at(&self, index: u64, is_background: bool) -> Progress {
+        // The snapshot is kept a moment after the marker is applied. Raft's metrics change later than both.
+        let is_behind = self.progress().applied_index < index;
+        match self.machine.checksum.poll(index, is_background) {
+            Progress::Unavailable if is_behind => Progress::Behind,
+            progress => progress,
+        }
+    }
+
+    pub(crate) fn note_comparison(&self, comparison: &Comparison) {
+        let mut known = self.repair.comparison.lock();
+        if known.as_ref().is_none_or(|known| comparison.supersedes(known)) {
+            *known = Some(comparison.clone());
+        }
+    }
+
+    /// The latest comparison, if it found a difference between servers that still hold the tablet.
+    pub fn difference(&self) -> Option<Comparison> {
+        let mut comparison = self.repair.comparison.lock().clone().filter(Comparison::differs)?;
+        let members = self.membership().nodes;
+        comparison.checksums.retain(|replica| members.contains(&replica.node));
+        comparison.differs().then_some(comparison)
+    }
+}

@@ -1,0 +1,163 @@
+//! Rebuilds a replica: it pauses, copies the state of another replica, and applies the rest of its own log.
+//!
+//! *Invariant (D4):* the replica keeps its log and its vote throughout, so it forgets nothing that it has
+//! acknowledged and keeps counting towards the quorum.
+//! *Invariant (D6):* the copy replaces the state whole or not at all.
+//! *Invariant:* the copy is at a committed entry of this replica's log, and not behind its own state.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use bytes::{Buf, Bytes};
+use dkc_base::ids::{GroupId, NodeId};
+use dkc_cluster::wire::Kind;
+use dkc_storage::{Install, StorageError};
+use tokio::time::Instant;
+
+use super::stopped::RepairError;
+use crate::codec;
+use crate::group::Group;
+use crate::group::repair_state::{OutgoingCopy, Question};
+use crate::snapshot::{SnapshotData, chunk_after, rows_of, step};
+use crate::types::{SnapshotMeta, Vote};
+
+/// Timeout of one request to the source, and of waiting for either replica to reach the other's position.
+const STEP_MAX: Duration = Duration::from_secs(30);
+/// How long a leader waits for its successor before it pauses anyway.
+const HANDOVER_MAX: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The source releases a state that has not been read for this long.
+const IDLE_MAX: Duration = Duration::from_secs(60);
+
+fn refused(why: impl Display) -> RepairError {
+    RepairError::Refused(why.to_string())
+}
+
+impl Group {
+    /// Replaces this replica's state with that of the replica on `source`. Must be polled to its end.
+    pub async fn rebuild(&self, source: NodeId, bytes_per_s: u64) -> Result<(), RepairError> {
+        if source == self.node || !self.voters().contains(&source) {
+            return Err(refused("the source must be another replica of the tablet"));
+        }
+        let _only = self.repair.rebuilding.try_lock().map_err(|_| refused("it is already being rebuilt"))?;
+        if self.is_leader() && !self.is_stopped_at(source) {
+            self.transfer_leader(source).await;
+            let until = Instant::now() + HANDOVER_MAX;
+            while self.is_leader() && Instant::now() < until {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        }
+        tracing::warn!(group = %self.id, %source, "rebuilding the replica");
+        let next_index = self.applier.pause().await;
+        let installed = match self.fetch_copy(source, next_index, bytes_per_s).await {
+            Ok((meta, install)) => self.applier.install(meta, SnapshotData::incoming(install)).await.map(Ok),
+            Err(error) => Ok(Err(error)),
+        };
+        let resumed = match installed {
+            Ok(outcome) => self.applier.resume().await.map(|()| outcome),
+            Err(error) => Err(error),
+        };
+        self.exchange_views().await;
+        match resumed {
+            Ok(Ok(true)) => Ok(()),
+            Ok(Ok(false)) => Err(refused("the replica received newer data meanwhile")),
+            Ok(Err(error)) => Err(error),
+            Err(_) if self.machine.is_dropped() => Err(refused("the replica has moved to another server")),
+            Err(error) => dkc_platform::fatal::disk(&error),
+        }
+    }
+
+    /// Writes the source's state next to this replica's.
+    async fn fetch_copy(
+        &self,
+        source: NodeId,
+        next_index: u64,
+        bytes_per_s: u64,
+    ) -> Result<(SnapshotMeta, Box<Install>), RepairError> {
+        let until = Instant::now() + STEP_MAX;
+        let meta = loop {
+            let head = self.ask_source(source, Question::BeginCopy { next_index }).await?;
+            match codec::decode_snapshot_head(head) {
+                Ok((_, meta)) => break meta,
+                Err(_) if Instant::now() < until => tokio::time::sleep(POLL_INTERVAL).await,
+                Err(_) => return Err(refused("the source replica has stopped or is too far behind")),
+            }
+        };
+        let index = meta.last_log_id.map_or(0, |last| last.index);
+        let machine = self.machine.clone();
+        let mut install = off_runtime(move || machine.begin_install().map(Box::new)).await?;
+        let mut after = None;
+        loop {
+            let mut chunk = self.ask_source(source, Question::CopyRows { index, after }).await?;
+            let pause = Duration::from_secs_f64(chunk.len() as f64 / bytes_per_s.max(1) as f64);
+            let rows = match chunk.try_get_u8() {
+                Ok(step::END) => break,
+                Ok(step::CHUNK) => rows_of(chunk).filter(|rows| !rows.is_empty()),
+                _ => None,
+            };
+            let rows = rows.ok_or_else(|| refused("the source ended the copy early"))?;
+            after = rows.last().map(|(row, _)| row.to_vec());
+            let writing = off_runtime(move || install.add_chunk(rows).map(|()| install));
+            install = tokio::join!(writing, tokio::time::sleep(pause)).0?;
+        }
+        let until = Instant::now() + STEP_MAX;
+        while !self.applier.is_committed(index).await {
+            if Instant::now() >= until {
+                return Err(refused("the replica does not receive the log from the tablet's leader"));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok((meta, install))
+    }
+
+    /// Uses the connection for relayed requests, so that rows never delay a heartbeat.
+    async fn ask_source(&self, source: NodeId, question: Question) -> Result<Bytes, RepairError> {
+        let link = self.transport.relay_link(source).ok_or_else(|| refused("the source is not a member"))?;
+        let body = self.message(question);
+        let asking =
+            async { link.client().await?.request(Kind::PeerControl, GroupId::META, &body, STEP_MAX).await };
+        match tokio::time::timeout(STEP_MAX, asking).await {
+            Ok(Ok(answer)) => Ok(answer.body),
+            Ok(Err(error)) => Err(refused(format_args!("the source does not answer: {error}"))),
+            Err(_) => Err(refused("the source does not answer")),
+        }
+    }
+
+    /// Keeps the current state for another server to copy, and returns its position.
+    pub(crate) fn begin_copy(&self, to: NodeId, next_index: u64) -> Option<Bytes> {
+        if self.machine.is_stopped() || self.machine.next_index() < next_index {
+            return None;
+        }
+        let (meta, snapshot, slots) = self.machine.copy().ok()?;
+        let copy = OutgoingCopy { index: meta.last_log_id?.index, snapshot, slots, asked: Instant::now() };
+        self.repair.copies.lock().insert(to, copy);
+        // The receiver ignores the vote.
+        Some(codec::encode_snapshot_head(&Vote::new(0, self.node.0), &meta))
+    }
+
+    pub(crate) async fn copy_rows(&self, to: NodeId, index: u64, after: Option<Vec<u8>>) -> Option<Bytes> {
+        let OutgoingCopy { snapshot, slots, .. } = {
+            let mut copies = self.repair.copies.lock();
+            let copy = copies.get_mut(&to).filter(|copy| copy.index == index)?;
+            copy.asked = Instant::now();
+            copy.clone()
+        };
+        let chunk = off_runtime(move || chunk_after(&snapshot, after.as_deref(), slots)).await;
+        match chunk.inspect_err(|error| tracing::error!(group = %self.id, %error, "copy failed")).ok()? {
+            Some((rows, _)) => Some(rows),
+            None => self.repair.copies.lock().remove(&to).map(|_| Bytes::from_static(&[step::END])),
+        }
+    }
+
+    /// Releases storage snapshots that were kept for a copy or a checksum and are no longer read.
+    pub fn release_unused_snapshots(&self) {
+        self.repair.copies.lock().retain(|_, copy| copy.asked.elapsed() < IDLE_MAX);
+        self.machine.checksum.release_if_idle();
+    }
+}
+
+async fn off_runtime<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
+) -> Result<T, RepairError> {
+    dkc_platform::task::spawn_blocking(work).await.map_err(refused)?.map_err(refused)
+}

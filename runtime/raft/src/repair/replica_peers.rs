@@ -1,0 +1,79 @@
+//! The exchange between the replicas of a tablet about stops, checksums and copies. It does not go through
+//! Raft and does not wake a hibernating group.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dkc_base::ids::{GroupId, NodeId};
+use dkc_cluster::wire::Kind;
+use serde::de::DeserializeOwned;
+use tokio::time::Instant;
+
+use crate::group::Group;
+use crate::group::repair_state::{Question, ReplicaMessage, ReplicaView, json};
+
+const ANSWER_MAX: Duration = Duration::from_secs(2);
+/// A stopped replica reports itself far more often than this.
+const STOP_REMEMBERED: Duration = Duration::from_secs(10);
+
+impl Group {
+    /// Answers another replica. An empty answer is a refusal.
+    pub async fn answer_replica(&self, from: NodeId, question: Question) -> Bytes {
+        match question {
+            Question::View(view) => {
+                self.hear(from, &view);
+                json(&self.view())
+            }
+            Question::Checksum { index, is_background } => json(&self.checksum_at(index, is_background)),
+            Question::BeginCopy { next_index } => self.begin_copy(from, next_index).unwrap_or_default(),
+            Question::CopyRows { index, after } => {
+                self.copy_rows(from, index, after).await.unwrap_or_default()
+            }
+        }
+    }
+
+    pub(crate) fn message(&self, question: Question) -> Bytes {
+        ReplicaMessage { group: self.id.0, from: self.node, question }.encode()
+    }
+
+    /// Returns `None` if the server does not answer or has no replica of this tablet.
+    pub(crate) async fn ask_replica<T: DeserializeOwned>(
+        &self,
+        node: NodeId,
+        question: Question,
+    ) -> Option<T> {
+        let body = self.message(question);
+        let asking = self.transport.ask(node, Kind::PeerControl, GroupId::META, body, ANSWER_MAX);
+        serde_json::from_slice(&tokio::time::timeout(ANSWER_MAX, asking).await.ok()?.ok()?).ok()
+    }
+
+    /// Sends this replica's view to all others, and returns the views of those that answer.
+    pub async fn exchange_views(&self) -> Vec<(NodeId, ReplicaView)> {
+        let exchange = async |node: NodeId| {
+            let view = self.ask_replica(node, Question::View(self.view())).await?;
+            self.hear(node, &view);
+            Some((node, view))
+        };
+        let others = self.membership().nodes.into_iter().filter(|node| *node != self.node);
+        futures::future::join_all(others.map(exchange)).await.into_iter().flatten().collect()
+    }
+
+    /// Whether that server has recently said that its replica has stopped.
+    pub fn is_stopped_at(&self, node: NodeId) -> bool {
+        self.repair.stopped_peers.lock().get(&node).is_some_and(|at| at.elapsed() < STOP_REMEMBERED)
+    }
+
+    fn view(&self) -> ReplicaView {
+        let (is_stopped, next_index) = (self.machine.is_stopped(), self.machine.next_index());
+        ReplicaView { is_stopped, next_index, comparison: self.repair.comparison.lock().clone() }
+    }
+
+    fn hear(&self, from: NodeId, view: &ReplicaView) {
+        if view.is_stopped {
+            self.repair.stopped_peers.lock().insert(from, Instant::now());
+        } else {
+            self.repair.stopped_peers.lock().remove(&from);
+        }
+        view.comparison.iter().for_each(|comparison| self.note_comparison(comparison));
+    }
+}

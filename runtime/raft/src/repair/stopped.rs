@@ -1,0 +1,132 @@
+//! A replica that has stopped applying entries (`machine::applier`): what its clients are told, how it hands
+//! its leadership to a replica that still works, and how the leader makes all replicas skip an entry.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use dkc_base::ids::NodeId;
+use dkc_cluster::control::{Blob, FailedEntry, StoppedReplica};
+use dkc_cluster::wire::{Answer, WIRE_VERSION_SAFETY};
+use dkc_tablet::{Batch, Split};
+use tokio::time::Instant;
+
+use crate::codec;
+use crate::group::Group;
+use crate::group::repair_state::ReplicaView;
+use crate::machine::marker::Marker;
+use crate::types::{Applied, Payload};
+use crate::write::propose::propose;
+
+/// Timeout for committing a marker.
+const MARKER_MAX: Duration = Duration::from_secs(30);
+/// A replica whose log is at most this many entries behind can take over the leadership.
+const LAG_MAX_ENTRIES: u64 = 16;
+/// Longest description of one write of a failed entry.
+const DESCRIPTION_MAX_CHARS: usize = 1_000;
+
+/// Why a repair was not carried out.
+#[derive(Debug, thiserror::Error)]
+pub enum RepairError {
+    /// Nothing was changed.
+    #[error("{0}")]
+    Refused(String),
+    #[error("the tablet's replicas did not confirm the request in time")]
+    Unconfirmed,
+}
+
+impl Group {
+    pub fn stopped(&self) -> Option<StoppedReplica> {
+        let stop = self.machine.stop()?;
+        Some(StoppedReplica { tablet: self.id.tablet()?, index: stop.index, failure: stop.failure })
+    }
+
+    /// The answer to every client request while this replica is stopped. Clients retry as long as another
+    /// replica may take over.
+    pub fn answer_while_stopped(&self) -> Option<Answer> {
+        let StoppedReplica { tablet, index, failure } = self.stopped()?;
+        Some(if failure.is_some() && self.repair.is_tablet_stopped.load(Ordering::Relaxed) {
+            Answer::Refused(format!(
+                "tablet {tablet} has stopped because log entry {index} cannot be applied; see dkc status"
+            ))
+        } else {
+            Answer::Busy
+        })
+    }
+
+    /// Tells the other replicas that this one has stopped. A leader hands over to a replica that got further.
+    pub async fn report_stop(&self) {
+        let Some(stop) = self.machine.stop() else {
+            return self.repair.is_tablet_stopped.store(false, Ordering::Relaxed);
+        };
+        let (mut views, voters) = (self.exchange_views().await, self.voters());
+        views.retain(|(node, _)| voters.contains(node));
+        self.repair.is_tablet_stopped.store(views.iter().all(|(_, it)| it.is_stopped), Ordering::Relaxed);
+        let caught_up = self.caught_up(LAG_MAX_ENTRIES);
+        let can_lead = |(node, view): &&(NodeId, ReplicaView)| {
+            caught_up.contains(node)
+                && (view.next_index > stop.index || (stop.failure.is_none() && !view.is_stopped))
+        };
+        let best = views.iter().filter(can_lead).max_by_key(|(_, view)| (!view.is_stopped, view.next_index));
+        if let Some((to, _)) = best.filter(|_| self.is_leader() && self.machine.is_stopped()) {
+            self.transfer_leader(*to).await;
+        }
+    }
+
+    /// The entry at which this replica has stopped, if it has this index.
+    pub fn failed_entry(&self, index: u64) -> Result<FailedEntry, RepairError> {
+        let Some(StoppedReplica { tablet, failure: Some(failure), .. }) =
+            self.stopped().filter(|stopped| stopped.index == index)
+        else {
+            return Err(RepairError::Refused(format!("the replica has not stopped at entry {index}")));
+        };
+        let read = self.applier.read(index, index + 1);
+        let entry = read.map_err(|error| RepairError::Refused(error.to_string()))?.remove(0);
+        let writes = dkc_platform::contain::catch(|| describe(&entry.payload)).unwrap_or_default();
+        Ok(FailedEntry {
+            tablet,
+            index,
+            failure,
+            writes,
+            entry: Blob::from_bytes(&codec::encode_entry(&entry)),
+        })
+    }
+
+    /// Commits the decision to skip the entry at which this leader has stopped.
+    pub async fn skip_entry(&self, index: u64) -> Result<(), RepairError> {
+        let views = self.exchange_views().await;
+        self.failed_entry(index)?;
+        if views.iter().any(|(_, view)| view.next_index > index) {
+            return Err(RepairError::Refused(format!("another replica is already past entry {index}")));
+        }
+        tracing::warn!(group = %self.id, index, "proposing to skip an entry");
+        self.propose_marker(Marker::Skip(index)).await.map(drop)
+    }
+
+    /// Returns the marker's index.
+    pub(crate) async fn propose_marker(&self, marker: Marker) -> Result<u64, RepairError> {
+        if !self.transport.all_speak(WIRE_VERSION_SAFETY) {
+            return Err(RepairError::Refused("a server runs an older release; finish the upgrade".into()));
+        }
+        self.hibernation.touch();
+        let proposing = propose(&self.raft, marker.proposal(), Instant::now() + MARKER_MAX);
+        match tokio::time::timeout(MARKER_MAX, proposing).await {
+            Ok(Ok(Applied::Marker(index))) => Ok(index),
+            Ok(Err(crate::write::propose::NotProposed::NotLeader(_))) => {
+                Err(RepairError::Refused("the server does not lead the tablet".into()))
+            }
+            _ => Err(RepairError::Unconfirmed),
+        }
+    }
+}
+
+fn describe(payload: &Payload) -> Vec<String> {
+    let Payload::Normal(proposal) = payload else { return Vec::new() };
+    if let Some(split) = Split::decode(&proposal.0) {
+        return split.iter().map(|split| format!("{split:?}")).collect();
+    }
+    let items = Batch::decode(&proposal.0).unwrap_or_default().items;
+    items
+        .iter()
+        .map(|item| format!("{:?}", item.write).chars().take(DESCRIPTION_MAX_CHARS).collect())
+        .collect()
+}

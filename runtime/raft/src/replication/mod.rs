@@ -1,0 +1,7 @@
+//! Stores log entries and sends them to the other replicas.
+
+pub(crate) mod log_ends;
+pub(crate) mod log_store;
+mod pacing;
+pub(crate) mod peer_set;
+pub mod transport;

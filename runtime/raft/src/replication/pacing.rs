@@ -1,0 +1,250 @@
+//! When the next append goes to one follower. Each costs both servers several wake-ups and the follower a
+//! sync, so two kinds wait up to `DEFER_MAX`: one that only tells of a commit, which the next entry carries
+//! along, and those for a follower that the majority has not needed lately, which gets several entries at
+//! once. openraft makes a request of all that there is when it is asked for one, so waiting is all that it
+//! takes.
+//!
+//! *Invariant (L1):* an answer counts for the lease from the time of its own request. openraft takes that of
+//! the last request which ends at the same entry, and that one may never arrive: such an answer is left out.
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::stream::{self, Stream, StreamExt};
+use openraft::LogIdOptionExt;
+use openraft::errors::RPCError;
+use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use tokio::time::{Instant, Sleep};
+
+use super::log_ends::LogEnds;
+use crate::codec::payload_bytes;
+use crate::types::Types;
+
+/// Appends in flight to one follower of one group: openraft's own bound for its receiving side.
+const IN_FLIGHT_MAX: usize = 64;
+/// What a write loses at most when the follower that made the majority stalls.
+const DEFER_MAX: Duration = Duration::from_millis(10);
+/// Half of the lag with which a follower may still be handed the leadership.
+const DEFER_ENTRIES_MAX: u64 = 8;
+/// Beyond this the bytes cost more than the round, and waiting entries would leave the log's cache.
+const DEFER_BYTES_MAX: usize = 256 * 1024;
+/// Answers in a row that came after the commit. With fewer, two followers would often wait at once.
+const LATE_ANSWERS: u32 = 3;
+
+pub type Append = AppendEntriesRequest<Types>;
+pub type AppendResult = Result<StreamAppendResult<Types>, RPCError<Types>>;
+
+/// The connection to a follower.
+pub trait Follower: Send + Sync {
+    type Answer: Future<Output = AppendResult> + Send + Unpin;
+
+    /// Waits for room on the way there.
+    fn ready(&self) -> impl Future<Output = ()> + Send;
+
+    fn send(&self, request: &Append) -> Self::Answer;
+
+    /// The least time between two requests, for one that no commit waits for.
+    fn pause(&self) -> Option<Duration> {
+        None
+    }
+}
+
+struct Replication<S, F: Follower> {
+    requests: stream::Fuse<S>,
+    follower: F,
+    ends: Arc<LogEnds>,
+    /// Each with the index of its first entry, if it has one.
+    in_flight: VecDeque<(Option<u64>, F::Answer)>,
+    sent_end: u64,
+    /// Not behind the first request: heartbeats and probes end there, and openraft waits for that.
+    is_paced: bool,
+    is_bulky: bool,
+    late_answers: u32,
+    not_before: Option<Instant>,
+    due: Pin<Box<Sleep>>,
+}
+
+/// Sends `first` at once and the others in their turn.
+pub fn replicate(
+    first: Append,
+    requests: impl Stream<Item = Append> + Unpin,
+    follower: impl Follower,
+    ends: Arc<LogEnds>,
+) -> impl Stream<Item = AppendResult> {
+    let mut replication = Replication {
+        requests: requests.fuse(),
+        follower,
+        ends,
+        in_flight: VecDeque::new(),
+        sent_end: 0,
+        is_paced: false,
+        is_bulky: false,
+        late_answers: 0,
+        not_before: None,
+        due: Box::pin(tokio::time::sleep(DEFER_MAX)),
+    };
+    replication.send(&first);
+    stream::unfold(replication, |mut it| async { Some((it.next_answer().await?, it)) })
+}
+
+impl<S: Stream<Item = Append> + Unpin, F: Follower> Replication<S, F> {
+    fn send(&mut self, request: &Append) {
+        let first = request.entries.first().map(|entry| entry.log_id.index);
+        self.in_flight.push_back((first, self.follower.send(request)));
+        self.sent_end = request.prev_log_id.next_index() + request.entries.len() as u64;
+        self.not_before = self.follower.pause().map(|pause| Instant::now() + pause);
+        self.is_bulky = request.entries.iter().map(payload_bytes).sum::<usize>() > DEFER_BYTES_MAX;
+    }
+
+    async fn next_answer(&mut self) -> Option<AppendResult> {
+        loop {
+            let is_idle = self.in_flight.is_empty();
+            let may_send = !self.requests.is_done() && self.in_flight.len() < IN_FLIGHT_MAX;
+            let is_spare = self.late_answers >= LATE_ANSWERS && !self.is_bulky;
+            let request = async {
+                if self.is_paced {
+                    if let Some(at) = self.not_before {
+                        tokio::time::sleep_until(at).await;
+                    }
+                    let enough = if is_spare { DEFER_ENTRIES_MAX } else { 1 };
+                    tokio::select! {
+                        biased;
+                        () = self.ends.reach(self.sent_end + enough) => {}
+                        () = &mut self.due, if is_idle || is_spare => {}
+                    }
+                    if !is_idle {
+                        self.ends.reach(self.sent_end + 1).await;
+                    }
+                }
+                self.follower.ready().await;
+                self.requests.next().await
+            };
+            let oldest = async { Some((&mut self.in_flight.front_mut()?.1).await) };
+            tokio::select! {
+                biased;
+                Some(answer) = oldest => if self.counts(&answer) { return Some(answer) },
+                request = request, if may_send => if let Some(request) = request {
+                    self.send(&request);
+                    self.is_paced = true;
+                    self.due.as_mut().reset(Instant::now() + DEFER_MAX);
+                },
+                else => return None,
+            }
+        }
+    }
+
+    /// Takes the answer to the oldest request.
+    fn counts(&mut self, answer: &AppendResult) -> bool {
+        if let Some((Some(first), _)) = self.in_flight.pop_front() {
+            let is_late = first < self.ends.committed();
+            self.late_answers = if is_late { self.late_answers.saturating_add(1) } else { 0 };
+        }
+        !matches!((answer, self.in_flight.front()), (Ok(Ok(_)), Some((None, _))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+    use futures::channel::{mpsc, oneshot};
+    use futures::future::BoxFuture;
+    use futures::stream::BoxStream;
+    use parking_lot::Mutex;
+
+    use super::*;
+    use crate::types::{Entry, Payload, Vote, log_id};
+
+    type Unanswered = Arc<Mutex<VecDeque<oneshot::Sender<()>>>>;
+
+    impl Follower for Unanswered {
+        type Answer = BoxFuture<'static, AppendResult>;
+
+        async fn ready(&self) {}
+
+        fn send(&self, _: &Append) -> Self::Answer {
+            let (answer, answered) = oneshot::channel();
+            self.lock().push_back(answer);
+            answered.map(|_| Ok(Ok(None))).boxed()
+        }
+    }
+
+    /// Timers fire only when a test awaits.
+    struct Leader {
+        requests: mpsc::UnboundedSender<Append>,
+        unanswered: Unanswered,
+        ends: Arc<LogEnds>,
+        answers: BoxStream<'static, AppendResult>,
+    }
+
+    fn append(indexes: std::ops::Range<u64>) -> Append {
+        Append {
+            vote: Vote::new_committed(1, 1),
+            prev_log_id: Some(log_id(1, indexes.start - 1)),
+            leader_commit: None,
+            entries: indexes
+                .map(|index| Entry { log_id: log_id(1, index), payload: Payload::Blank })
+                .collect(),
+        }
+    }
+
+    impl Leader {
+        /// With one entry in flight.
+        fn new() -> Leader {
+            let ((requests, asked), unanswered, ends) =
+                (mpsc::unbounded(), Unanswered::default(), Arc::<LogEnds>::default());
+            ends.set_appended(2);
+            let answers = replicate(append(1..2), asked, unanswered.clone(), ends.clone()).boxed();
+            Leader { requests, unanswered, ends, answers }
+        }
+
+        /// How many requests are in flight then.
+        fn offer(&mut self, entries: u64) -> usize {
+            let from = self.ends.appended();
+            self.ends.set_appended(from + entries);
+            self.requests.unbounded_send(append(from..from + entries)).unwrap();
+            assert!(self.answers.next().now_or_never().is_none());
+            self.unanswered.lock().len()
+        }
+
+        /// Whether openraft learns of it.
+        fn answer(&mut self) -> bool {
+            self.unanswered.lock().pop_front().unwrap();
+            self.answers.next().now_or_never().is_some()
+        }
+
+        async fn wait(&mut self) -> usize {
+            assert!(tokio::time::timeout(DEFER_MAX * 2, self.answers.next()).await.is_err());
+            self.unanswered.lock().len()
+        }
+    }
+
+    #[tokio::test]
+    async fn an_answer_does_not_stand_for_a_later_request_without_entries() {
+        let mut leader = Leader::new();
+        assert_eq!(leader.offer(0), 2);
+        assert_eq!((leader.answer(), leader.answer()), (false, true));
+    }
+
+    #[tokio::test]
+    async fn a_commit_alone_is_told_once_nothing_is_in_flight() {
+        let mut leader = Leader::new();
+        assert_eq!((leader.offer(1), leader.offer(0), leader.wait().await), (2, 2, 2));
+        assert!(leader.answer() && leader.answer());
+        assert_eq!(leader.wait().await, 1);
+    }
+
+    #[tokio::test]
+    async fn a_follower_waits_only_while_the_majority_does_without_it() {
+        let mut leader = Leader::new();
+        for late in 1..=LATE_ANSWERS {
+            leader.ends.set_committed(leader.ends.appended());
+            assert!(leader.answer());
+            assert_eq!(leader.offer(1), usize::from(late < LATE_ANSWERS));
+        }
+        assert_eq!((leader.wait().await, leader.offer(DEFER_ENTRIES_MAX)), (1, 2));
+        assert!(leader.answer() && leader.answer());
+        assert_eq!(leader.offer(1), 1);
+    }
+}

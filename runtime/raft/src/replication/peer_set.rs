@@ -1,0 +1,113 @@
+//! The servers that this one keeps a connection to. In a small ring these are all; in a large one those that
+//! it shares a tablet with and the voters of the meta group, who keep one to everybody and tell the others
+//! what they see (`daemon::state::hearsay`). Anybody else is connected to when there is something to send.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use dkc_base::ids::NodeId;
+use dkc_net::{ALL_CONNECTED_MAX, is_large};
+
+/// See `patience`: for each `ALL_CONNECTED_MAX` servers beyond the first.
+const PATIENCE_STEP: Duration = Duration::from_millis(250);
+const PATIENCE_MAX: Duration = Duration::from_secs(3);
+
+/// How much longer than partners a voter and another server may be silent to each other in a ring of this
+/// size. Pings with everybody are most of what a voter does, and no key waits for what they find.
+pub fn patience(servers: usize) -> Duration {
+    (PATIENCE_STEP * (servers / ALL_CONNECTED_MAX).saturating_sub(1) as u32).min(PATIENCE_MAX)
+}
+
+/// None of its sets has this server.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Circle {
+    /// Those that rely on what this server acknowledges.
+    pub partners: BTreeSet<NodeId>,
+    /// Of the meta group.
+    pub voters: BTreeSet<NodeId>,
+    /// Both of them, and everybody for a voter.
+    pub watched: BTreeSet<NodeId>,
+    /// `watched` has all other servers.
+    pub is_whole: bool,
+}
+
+impl Circle {
+    /// Everybody is a partner.
+    pub fn of_all(others: &BTreeSet<NodeId>, voters: &BTreeSet<NodeId>) -> Circle {
+        Circle { partners: others.clone(), voters: voters & others, watched: others.clone(), is_whole: true }
+    }
+
+    /// `sharing`: who has a replica of one of this server's tablets. Until the voters are known, they are
+    /// looked for among the lowest ids.
+    pub fn new(
+        own: NodeId,
+        others: &BTreeSet<NodeId>,
+        voters: &BTreeSet<NodeId>,
+        sharing: &BTreeSet<NodeId>,
+    ) -> Circle {
+        if !is_large(others.len() + 1) {
+            return Circle::of_all(others, voters);
+        }
+        let (is_voter, mut voters, mut partners) = (voters.contains(&own), voters & others, sharing & others);
+        if is_voter {
+            partners.extend(&voters);
+        } else if voters.is_empty() {
+            voters.extend(others.iter().take(ALL_CONNECTED_MAX));
+        }
+        let watched = if is_voter { others.clone() } else { &partners | &voters };
+        Circle { is_whole: watched.len() == others.len(), partners, voters, watched }
+    }
+
+    /// Partners and voters: a few dozen at most, however large the ring is.
+    pub fn near(&self) -> impl Iterator<Item = NodeId> {
+        self.partners.union(&self.voters).copied()
+    }
+
+    pub fn is_near(&self, node: NodeId) -> bool {
+        self.partners.contains(&node) || self.voters.contains(&node)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ids(ids: impl IntoIterator<Item = u64>) -> BTreeSet<NodeId> {
+        ids.into_iter().map(NodeId).collect()
+    }
+
+    fn circle(own: u64, servers: u64, voters: &[u64], sharing: &[u64]) -> Circle {
+        let others = ids((1..=servers).filter(|id| *id != own));
+        Circle::new(NodeId(own), &others, &ids(voters.to_vec()), &ids(sharing.to_vec()))
+    }
+
+    #[test]
+    fn in_a_small_ring_everybody_is_a_partner() {
+        let small = circle(4, 4, &[1, 2, 3], &[]);
+        assert_eq!((small.partners, small.watched, small.is_whole), (ids(1..=3), ids(1..=3), true));
+    }
+
+    #[test]
+    fn in_a_large_ring_only_voters_watch_everybody() {
+        let plain = circle(50, 100, &[1, 2, 3], &[2, 50, 77, 200]);
+        assert_eq!(
+            (plain.partners, plain.watched, plain.is_whole),
+            (ids([2, 77]), ids([1, 2, 3, 77]), false)
+        );
+        let voter = circle(1, 100, &[1, 2, 3], &[77]);
+        assert_eq!((voter.partners, voter.watched, voter.is_whole), (ids([2, 3, 77]), ids(2..=100), true));
+    }
+
+    #[test]
+    fn patience_grows_with_the_ring_up_to_three_seconds() {
+        let in_ms = [1, 2, 4, 13, 64].map(|times| patience(times * ALL_CONNECTED_MAX).as_millis());
+        assert_eq!(in_ms, [0, 250, 750, 3_000, 3_000]);
+    }
+
+    #[test]
+    fn voters_that_are_unknown_or_gone_are_looked_for_among_the_first() {
+        for voters in [&[][..], &[101, 102, 103]] {
+            assert_eq!(circle(50, 100, voters, &[]).watched, ids(1..=ALL_CONNECTED_MAX as u64));
+        }
+    }
+}

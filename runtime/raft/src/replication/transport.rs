@@ -1,0 +1,419 @@
+//! Raft's transport to other nodes: one multiplexed connection for all groups of a pair of nodes, and a
+//! separate one for snapshots, so that bulk data never delays a heartbeat.
+//!
+//! Two pitfalls are avoided here. openraft pauses after a failure only when the stream of requests is
+//! polled, so the first request is taken BEFORE connecting; otherwise a dead peer costs a whole core. And its
+//! timeout of an append is the heartbeat interval, which a slow disk or a large batch can always exceed, so
+//! appends have their own timeout.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use dkc_base::ids::{GroupId, NodeId};
+use dkc_cluster::config::Moved;
+use dkc_cluster::wire::{Kind, WIRE_VERSION, WIRE_VERSION_READ_ANY, decode_read_index};
+use dkc_net::{Client, Link, NetError, Peers, Target};
+use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream, Stream, StreamExt};
+use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
+};
+use parking_lot::RwLock;
+use tokio::sync::{oneshot, watch};
+use tokio::time::Instant;
+
+use super::log_ends::LogEnds;
+use super::pacing::{Append, AppendResult, Follower, replicate};
+use super::peer_set::Circle;
+use crate::election::tie_break::Rivals;
+use crate::heartbeat_timeout::APPEND_MAX;
+use crate::snapshot::SnapshotData;
+use crate::snapshot::sends::SnapshotSends;
+use crate::types::{LogId, Types, Vote};
+use crate::{codec, snapshot};
+
+/// Slowest link that still carries the largest entry: an append's timeout grows with its size.
+const APPEND_BYTES_PER_S_MIN: usize = 2 * 1024 * 1024;
+/// Timeout of votes and transfers, which are answered after one sync of a small record. Much shorter fails on
+/// a slow disk, longer delays an election.
+const VOTE_MAX: Duration = Duration::from_secs(2);
+/// What servers are told must not delay whoever tells it: a node that stops, for one.
+const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
+/// A learner of the meta group has no timer to calm. In a large ring it is told the same only so often.
+const LEARNER_HEARTBEAT: Duration = Duration::from_secs(1);
+/// And between two appends to it lies so much for each server of the ring: the leader sends 10,000 a second
+/// at most, and learners apply several entries at once.
+const LEARNER_PAUSE_PER_SERVER: Duration = Duration::from_micros(100);
+
+/// The addresses of the nodes, and the connections to them.
+pub struct Transport {
+    messages: Peers,
+    snapshots: Peers,
+    /// Requests of slaves that are passed on, so that they never stand before the messages of a group.
+    relays: Peers,
+    targets: RwLock<BTreeMap<NodeId, Target>>,
+    circle: watch::Sender<Arc<Circle>>,
+    /// The oldest wire version in the ring, as a voter of the meta group has told.
+    oldest_wire_heard: AtomicU8,
+    pub sending: SnapshotSends,
+}
+
+impl Transport {
+    /// `sending` bounds what goes out in snapshots.
+    pub fn new(messages: Peers, snapshots: Peers, relays: Peers, sending: SnapshotSends) -> Transport {
+        let (targets, circle) = Default::default();
+        let oldest_wire_heard = AtomicU8::new(WIRE_VERSION);
+        Transport { messages, snapshots, relays, targets, circle, oldest_wire_heard, sending }
+    }
+
+    /// Sets the reachable nodes; closes connections to all others.
+    pub fn set_targets(&self, targets: BTreeMap<NodeId, Target>) {
+        if *self.targets.read() == targets {
+            return;
+        }
+        let wanted: HashSet<&Target> = targets.values().collect();
+        let is_wanted = |target: &Target| wanted.contains(target);
+        self.messages.retain(is_wanted);
+        self.snapshots.retain(is_wanted);
+        self.relays.retain(is_wanted);
+        *self.targets.write() = targets;
+    }
+
+    pub fn set_moved(&self, moved: &Moved) {
+        for peers in [&self.messages, &self.snapshots, &self.relays] {
+            peers.set_moved(moved);
+        }
+    }
+
+    pub fn circle(&self) -> Arc<Circle> {
+        self.circle.borrow().clone()
+    }
+
+    pub fn circle_changes(&self) -> watch::Receiver<Arc<Circle>> {
+        self.circle.subscribe()
+    }
+
+    pub fn set_circle(&self, circle: Circle) {
+        if *self.circle() != circle {
+            self.circle.send_replace(Arc::new(circle));
+        }
+    }
+
+    /// Closes the connections to servers outside the circle that were not used since the last call.
+    pub fn disconnect_unused(&self) {
+        let watched: HashSet<Target> =
+            self.circle().watched.iter().filter_map(|node| self.target(*node)).collect();
+        let links = [&self.messages, &self.snapshots, &self.relays].into_iter().flat_map(Peers::links);
+        links.filter(|link| !watched.contains(link.target())).for_each(|link| link.rest_if_unused());
+    }
+
+    /// Connections for messages that this server has open.
+    pub fn connections(&self) -> usize {
+        self.messages.links().iter().filter(|link| link.connected_for().is_some()).count()
+    }
+
+    pub fn target(&self, node: NodeId) -> Option<Target> {
+        self.targets.read().get(&node).cloned()
+    }
+
+    /// All other servers.
+    pub fn others(&self) -> BTreeSet<NodeId> {
+        self.targets.read().keys().copied().collect()
+    }
+
+    /// The size of the ring, if that is large and this is a learner of its meta group.
+    fn ring_of_learner(&self, group: GroupId, node: NodeId) -> Option<usize> {
+        let servers = (group == GroupId::META).then(|| self.targets.read().len() + 1)?;
+        (dkc_net::is_large(servers) && !self.circle().voters.contains(&node)).then_some(servers)
+    }
+
+    /// The link for messages of every group.
+    pub fn link(&self, node: NodeId) -> Option<Arc<Link>> {
+        Some(self.messages.link(&self.target(node)?))
+    }
+
+    /// Whether every server speaks at least this version, as far as is known: of one that was not connected
+    /// since this node started it is taken for granted, so that a dead server refuses nothing.
+    pub fn all_speak(&self, version: u8) -> bool {
+        self.oldest_wire() >= version
+    }
+
+    /// The same of one server, without taking anything for granted. One that was never connected, as a
+    /// newcomer, is tried now.
+    pub async fn is_known_to_speak(&self, node: NodeId, version: u8, timeout: Duration) -> bool {
+        let Some(link) = self.link(node) else { return false };
+        if link.wire_version().is_none() {
+            let _ = tokio::time::timeout(timeout, link.client_now()).await;
+        }
+        link.wire_version() >= Some(version)
+    }
+
+    /// See `all_speak`.
+    pub fn oldest_wire(&self) -> u8 {
+        let circle = self.circle();
+        let heard =
+            if circle.is_whole { WIRE_VERSION } else { self.oldest_wire_heard.load(Ordering::Relaxed) };
+        circle.watched.iter().filter_map(|node| self.link(*node)?.wire_version()).fold(heard, u8::min)
+    }
+
+    pub fn hear_oldest_wire(&self, version: u8) {
+        self.oldest_wire_heard.store(version, Ordering::Relaxed);
+    }
+
+    /// The link for requests that are passed on. It connects on first use.
+    pub fn relay_link(&self, node: NodeId) -> Option<Arc<Link>> {
+        Some(self.relays.link(&self.target(node)?)).inspect(|link| link.note_use())
+    }
+
+    async fn client(&self, node: NodeId) -> Result<Client, NetError> {
+        let unknown = || NetError::NotSent(format!("node {node} is not in the ring map").into());
+        self.link(node).inspect(|link| link.note_use()).ok_or_else(unknown)?.client().await
+    }
+
+    async fn snapshot_client(&self, node: NodeId) -> Result<Client, NetError> {
+        let unknown = || NetError::NotSent(format!("node {node} is not in the ring map").into());
+        let link = self.snapshots.link(&self.target(node).ok_or_else(unknown)?);
+        link.note_use();
+        link.client().await
+    }
+
+    /// Sends one message and returns the reply's body.
+    pub async fn ask(
+        &self,
+        node: NodeId,
+        kind: Kind,
+        group: GroupId,
+        body: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, NetError> {
+        let client = self.client(node).await?;
+        Ok(client.request(kind, group, &body, timeout).await?.body)
+    }
+
+    /// The index up to which a replica has to have applied; `None` if the leader does not say.
+    pub async fn ask_read_index(&self, leader: NodeId, group: GroupId, timeout: Duration) -> Option<u64> {
+        let client = self.client(leader).await.ok()?;
+        if client.wire_version() < WIRE_VERSION_READ_ANY {
+            return None;
+        }
+        let answer = client.request(Kind::ReadIndex, group, &[], timeout).await.ok()?;
+        decode_read_index(&answer.body)
+    }
+
+    /// Tells every connected server of the circle something of which no answer is awaited for long.
+    pub async fn tell_connected(&self, body: Bytes) {
+        let is_connected = |node: &NodeId| self.link(*node).is_some_and(|link| link.state().is_connected);
+        let circle = self.circle();
+        let telling = circle.watched.iter().copied().filter(is_connected).map(|node| {
+            let asking = self.ask(node, Kind::PeerControl, GroupId::META, body.clone(), REPORT_TIMEOUT);
+            tokio::time::timeout(REPORT_TIMEOUT, asking)
+        });
+        futures::future::join_all(telling).await;
+    }
+}
+
+/// Makes the connections of one group.
+pub struct NetworkOfGroup {
+    pub ends: Arc<LogEnds>,
+    pub rivals: Arc<Rivals>,
+    pub transport: Arc<Transport>,
+    pub group: GroupId,
+}
+
+impl RaftNetworkFactory<Types> for NetworkOfGroup {
+    type Network = Network;
+    async fn new_client(&mut self, target: u64, _: &openraft::impls::EmptyNode) -> Network {
+        Network {
+            rivals: self.rivals.clone(),
+            ends: self.ends.clone(),
+            transport: self.transport.clone(),
+            group: self.group,
+            target: NodeId(target),
+            last_heartbeat: None,
+        }
+    }
+}
+
+/// One group's connection to one node.
+pub struct Network {
+    ends: Arc<LogEnds>,
+    rivals: Arc<Rivals>,
+    transport: Arc<Transport>,
+    group: GroupId,
+    target: NodeId,
+    /// Of the meta group: when it was sent, and what it said.
+    last_heartbeat: Option<(Instant, Heartbeat)>,
+}
+
+/// All that an append without entries says: the leader's vote, the previous entry and the commit.
+type Heartbeat = (Vote, Option<LogId>, Option<LogId>);
+
+type Rpc<T> = Result<T, RPCError<Types>>;
+
+/// After a message that was certainly not sent openraft pauses before the next attempt; a lost reply is
+/// retried sooner.
+fn rpc_error(error: NetError) -> RPCError<Types> {
+    if error.is_never_sent() {
+        RPCError::Unreachable(Unreachable::new(&error))
+    } else {
+        RPCError::Network(NetworkError::new(&error))
+    }
+}
+fn bad_answer(error: codec::CodecError) -> RPCError<Types> {
+    RPCError::Network(NetworkError::new(&error))
+}
+
+impl Network {
+    /// Whether this only repeats what a learner of a large meta group was just told. The library has one
+    /// interval of heartbeats for voters and learners, and takes no offence at one that fails.
+    fn is_spared(&mut self, request: &Append) -> bool {
+        if self.group != GroupId::META || !request.entries.is_empty() {
+            return false;
+        }
+        let said = (request.vote, request.prev_log_id, request.leader_commit);
+        let is_repeated =
+            self.last_heartbeat.is_some_and(|(at, last)| last == said && at.elapsed() < LEARNER_HEARTBEAT);
+        if is_repeated && self.transport.ring_of_learner(self.group, self.target).is_some() {
+            return true;
+        }
+        self.last_heartbeat = Some((Instant::now(), said));
+        false
+    }
+
+    async fn ask(&self, kind: Kind, body: Bytes, timeout: Duration) -> Rpc<Bytes> {
+        let asking = self.transport.ask(self.target, kind, self.group, body, timeout);
+        match tokio::time::timeout(timeout, asking).await {
+            Ok(answer) => answer.map_err(rpc_error),
+            Err(_) => Err(rpc_error(NetError::NoAnswer { after_ms: timeout.as_millis() as u64 })),
+        }
+    }
+
+    async fn ask_vote(&self, request: VoteRequest<Types>, is_pre_vote: bool) -> Rpc<VoteResponse<Types>> {
+        let body =
+            self.ask(Kind::RaftVote, codec::encode_vote_request(&request, is_pre_vote), VOTE_MAX).await?;
+        codec::decode_vote_answer(body).map_err(bad_answer)
+    }
+}
+
+fn append_timeout(bytes: usize) -> Duration {
+    APPEND_MAX + Duration::from_secs_f64(bytes as f64 / APPEND_BYTES_PER_S_MIN as f64)
+}
+
+/// A member of a group, over one connection.
+struct Connected {
+    client: Client,
+    transport: Arc<Transport>,
+    group: GroupId,
+    node: NodeId,
+}
+
+impl Follower for Connected {
+    type Answer = BoxFuture<'static, AppendResult>;
+
+    async fn ready(&self) {
+        self.client.ready().await;
+    }
+
+    fn pause(&self) -> Option<Duration> {
+        Some(LEARNER_PAUSE_PER_SERVER * self.transport.ring_of_learner(self.group, self.node)? as u32)
+    }
+
+    fn send(&self, request: &Append) -> Self::Answer {
+        let previous: Option<LogId> = request.prev_log_id;
+        let last = request.entries.last().map(|entry| entry.log_id).or(previous);
+        let (answer, answered) = oneshot::channel();
+        let deadline =
+            Instant::now() + append_timeout(request.entries.iter().map(codec::payload_bytes).sum());
+        self.client.submit(Kind::RaftAppend, self.group, deadline, Box::new(answer), |out| {
+            codec::put_append(out, request)
+        });
+        Box::pin(async move {
+            let frame =
+                answered.await.unwrap_or_else(|_| Err(NetError::Lost("the connection has ended".into())));
+            let body = frame.map_err(rpc_error)?.body;
+            Ok(codec::decode_append_answer(body).map_err(bad_answer)?.into_stream_result(previous, last))
+        })
+    }
+}
+
+impl RaftNetworkV2<Types> for Network {
+    type SnapshotData = SnapshotData;
+
+    async fn append_entries(
+        &mut self,
+        request: AppendEntriesRequest<Types>,
+        _: RPCOption,
+    ) -> Rpc<AppendEntriesResponse<Types>> {
+        let body = codec::encode_append(&request);
+        let timeout = append_timeout(body.len());
+        let body = self.ask(Kind::RaftAppend, body, timeout).await?;
+        codec::decode_append_answer(body).map_err(bad_answer)
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        mut input: S,
+        _: RPCOption,
+    ) -> BoxFuture<'s, Rpc<BoxStream<'s, Rpc<StreamAppendResult<Types>>>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
+    {
+        Box::pin(async move {
+            let Some(first) = input.next().await else {
+                return Ok(stream::empty().boxed());
+            };
+            let client = self.transport.client(self.target).await.map_err(rpc_error)?;
+            if self.is_spared(&first) {
+                return Err(rpc_error(NetError::NotSent("a learner was just told the same".into())));
+            }
+            client.ready().await;
+            let follower =
+                Connected { client, transport: self.transport.clone(), group: self.group, node: self.target };
+            Ok(replicate(first, input, follower, self.ends.clone()).boxed())
+        })
+    }
+
+    async fn vote(&mut self, request: VoteRequest<Types>, _: RPCOption) -> Rpc<VoteResponse<Types>> {
+        self.ask_vote(request, false).await
+    }
+
+    async fn pre_vote(&mut self, request: VoteRequest<Types>, _: RPCOption) -> Rpc<VoteResponse<Types>> {
+        self.rivals.ask(self.target, &request);
+        let answer = self.ask_vote(request, true).await;
+        self.rivals.answered(self.target);
+        answer
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: openraft::type_config::alias::SnapshotOf<Types, SnapshotData>,
+        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
+        _: RPCOption,
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        let sending = async {
+            let client = self.transport.snapshot_client(self.target).await.map_err(rpc_error)?;
+            let way = (&self.transport.sending, self.target);
+            snapshot::send(&client, self.group, vote, snapshot, way).await
+        };
+        tokio::select! {
+            result = sending => result,
+            closed = cancel => Err(StreamingError::Closed(closed)),
+        }
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<Types>,
+        _: RPCOption,
+    ) -> Rpc<TransferLeaderResponse<Types>> {
+        let body = self.ask(Kind::RaftTransfer, codec::encode_transfer(&request), VOTE_MAX).await?;
+        codec::decode_transfer_answer(body).map_err(bad_answer)
+    }
+}

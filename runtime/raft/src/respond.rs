@@ -1,0 +1,212 @@
+//! The destination of a reply to a key-value request: the connection that the request arrived on, or a task
+//! of this process.
+//!
+//! *Invariant:* small replies always fit: when a connection is behind, a large one is replaced by "unknown",
+//! and the caller may retry.
+
+use std::sync::Arc;
+
+use dkc_base::ids::GroupId;
+use dkc_cluster::wire::{Answer, FRAME_MAX_BYTES, Kind, REPLY_BOUNDED_MAX_BYTES, encode_answers};
+use dkc_kv::{Reply, Value};
+use dkc_net::{NetError, Sender, TurnOfBulk};
+use dkc_platform::activity::refused;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+/// The values in the answers to one run, so that they fit into a frame.
+const RUN_ANSWERS_MAX_BYTES: usize = FRAME_MAX_BYTES - 8 * 1024 * 1024;
+
+const READ_FAILED: &str = "the read failed because of a bug in the server; its log has the details";
+
+/// Stands in for the reply to a read that panicked. It is sent as a refusal, which every protocol can report.
+pub(super) fn failed_read() -> Reply {
+    Reply::Value(Value::Error(READ_FAILED.into()))
+}
+
+enum Destination {
+    Connection {
+        sender: Sender,
+        id: u64,
+        group: GroupId,
+    },
+    Task(oneshot::Sender<Answer>),
+    /// One of several answers that go in one frame.
+    Part {
+        all: Arc<Answers>,
+        index: usize,
+    },
+}
+
+/// The answers to requests that came in one frame. The last one sends them.
+struct Answers {
+    sender: Sender,
+    id: u64,
+    group: GroupId,
+    /// `Busy` until there is another one.
+    given: Mutex<(Vec<Answer>, usize)>,
+    /// The answers to a run cannot be asked for again, so they wait for room on the connection.
+    is_run: bool,
+}
+
+impl Answers {
+    fn give(&self, index: usize, answer: Answer) {
+        let mut given = self.given.lock();
+        given.0[index] = answer;
+        given.1 += 1;
+        if given.1 < given.0.len() {
+            return;
+        }
+        let answers = std::mem::take(&mut given.0);
+        let bytes: usize = answers.iter().map(value_bytes).sum();
+        let has_room = bytes <= REPLY_BOUNDED_MAX_BYTES || self.sender.has_room_for_large();
+        if self.is_run {
+            return self.send_run(answers, has_room);
+        }
+        let sent = self.sender.send_with(Kind::Answer, self.id, self.group, |out| {
+            if has_room {
+                encode_answers(answers.iter(), out)
+            } else {
+                encode_answers(answers.iter().map(|_| &Answer::Busy), out)
+            }
+        });
+        report(sent);
+    }
+
+    fn send_run(&self, mut answers: Vec<Answer>, has_room: bool) {
+        let mut left_bytes = RUN_ANSWERS_MAX_BYTES;
+        for answer in &mut answers {
+            match left_bytes.checked_sub(value_bytes(answer)) {
+                Some(left) => left_bytes = left,
+                None => *answer = Answer::Unknown,
+            }
+        }
+        let (sender, id, group) = (self.sender.clone(), self.id, self.group);
+        let send = move |sender: &Sender| {
+            report(sender.send_with(Kind::Answer, id, group, |out| encode_answers(answers.iter(), out)));
+        };
+        if has_room {
+            return send(&sender);
+        }
+        // The connection takes no further requests while it is behind, which bounds these tasks.
+        dkc_platform::task::spawn(async move {
+            let _turn = sender.turn_of_bulk().await;
+            send(&sender);
+        });
+    }
+}
+
+fn value_bytes(answer: &Answer) -> usize {
+    if let Answer::Reply(reply) = answer { reply.value_bytes() } else { 0 }
+}
+
+fn report(sent: Result<(), NetError>) {
+    if let Err(error) = sent {
+        tracing::debug!(%error, "reply not sent");
+    }
+}
+
+/// Takes exactly one answer.
+pub struct Respond(Option<Destination>);
+
+impl Respond {
+    pub fn connection(sender: Sender, id: u64, group: GroupId) -> Respond {
+        Respond(Some(Destination::Connection { sender, id, group }))
+    }
+
+    pub fn task() -> (Respond, oneshot::Receiver<Answer>) {
+        let (sender, receiver) = oneshot::channel();
+        (Respond(Some(Destination::Task(sender))), receiver)
+    }
+
+    /// For so many requests that came in one frame.
+    pub fn together(sender: Sender, id: u64, group: GroupId, count: usize) -> impl Iterator<Item = Respond> {
+        Respond::parts(sender, id, group, count, false)
+    }
+
+    /// Creates one responder for each of the `count` writes of a run. Their answers share one frame.
+    pub fn run(sender: Sender, id: u64, group: GroupId, count: usize) -> impl Iterator<Item = Respond> {
+        Respond::parts(sender, id, group, count, true)
+    }
+
+    fn parts(
+        sender: Sender,
+        id: u64,
+        group: GroupId,
+        count: usize,
+        is_run: bool,
+    ) -> impl Iterator<Item = Respond> {
+        let given = Mutex::new((vec![Answer::Busy; count], 0));
+        let all = Arc::new(Answers { sender, id, group, given, is_run });
+        (0..count).map(move |index| Respond(Some(Destination::Part { all: all.clone(), index })))
+    }
+
+    /// For a request without a waiting caller.
+    pub fn nobody() -> Respond {
+        Respond(None)
+    }
+
+    /// Waits for its turn as a bulk sender on its connection, and for room in the queue.
+    pub async fn turn_of_bulk(&self) -> Option<TurnOfBulk> {
+        match &self.0 {
+            Some(Destination::Connection { sender, .. }) => Some(sender.turn_of_bulk().await),
+            Some(Destination::Part { all, .. }) => Some(all.sender.turn_of_bulk().await),
+            _ => None,
+        }
+    }
+
+    /// Never blocks. If the connection is closed, the reply is dropped.
+    pub fn send(mut self, answer: Answer) {
+        self.deliver(answer);
+    }
+
+    fn deliver(&mut self, answer: Answer) {
+        let answer = match answer {
+            Answer::Reply(Reply::Value(Value::Error(text))) if text == READ_FAILED => {
+                Answer::Refused(READ_FAILED.into())
+            }
+            answer => answer,
+        };
+        match answer {
+            Answer::Reply(_) | Answer::TooLarge { .. } => {}
+            Answer::NoSession => refused("no room for a session"),
+            Answer::Refused(_) => refused("limit or right"),
+            Answer::NotLeader { .. } => refused("not the leader"),
+            Answer::NotHere { .. } => refused("tablet moved"),
+            Answer::Busy => refused("busy"),
+            Answer::Unknown => refused("outcome unknown"),
+        }
+        match self.0.take() {
+            Some(Destination::Connection { sender, id, group }) => {
+                let is_large = value_bytes(&answer) > REPLY_BOUNDED_MAX_BYTES;
+                let answer = if is_large && !sender.has_room_for_large() { Answer::Unknown } else { answer };
+                report(sender.send_with(Kind::Answer, id, group, |out| answer.encode(out)));
+            }
+            Some(Destination::Part { all, index }) => all.give(index, answer),
+            Some(Destination::Task(sender)) => {
+                let _ = sender.send(answer);
+            }
+            None => {}
+        }
+    }
+}
+
+/// A request that is dropped without a reply (because its group was closed, for example) is answered with an
+/// unknown outcome.
+impl Drop for Respond {
+    fn drop(&mut self) {
+        if self.0.is_some() {
+            self.deliver(Answer::Unknown);
+        }
+    }
+}
+
+/// Of a large reply only the size, where the caller wants it so.
+pub(super) fn bounded(answer: Answer, is_bounded: bool) -> Answer {
+    match &answer {
+        Answer::Reply(reply) if is_bounded && reply.value_bytes() > REPLY_BOUNDED_MAX_BYTES => {
+            Answer::TooLarge { bytes: reply.value_bytes() }
+        }
+        _ => answer,
+    }
+}

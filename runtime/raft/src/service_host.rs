@@ -1,0 +1,86 @@
+//! Gives the services of `dkc-services` access to one replica.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dkc_base::ids::Namespace;
+use dkc_kv::quota::Quota;
+use dkc_kv::{Read, Reply};
+use dkc_platform::clock::agreed::AgreedClock;
+use dkc_services::ServiceHost;
+use dkc_services::pubsub::Channels;
+use dkc_services::quotas::Quotas;
+use dkc_services::wait_queues::Lines;
+use dkc_tablet::Batch;
+use dkc_tablet::evaluation::{Leader, Rehearsed};
+use dkc_tablet::eviction::Usage;
+
+use crate::machine::Machine;
+use crate::replication::transport::Transport;
+use crate::tuning::Tuning;
+
+/// After this time of evaluating scripts, an entry takes no further write. The senders of the others retry.
+const ENTRY_TIME_MAX: Duration = Duration::from_millis(250);
+
+/// The parts of a group that the services use.
+pub struct ReplicaHost {
+    pub machine: Arc<Machine>,
+    pub transport: Arc<Transport>,
+    pub tuning: Arc<Tuning>,
+    pub clock: Arc<AgreedClock>,
+}
+
+impl ServiceHost for ReplicaHost {
+    fn channels(&self) -> &Channels {
+        &self.machine.channels
+    }
+
+    fn wait_queues(&self) -> &Lines {
+        &self.machine.lines
+    }
+
+    fn quotas(&self) -> &Quotas {
+        &self.tuning.quotas
+    }
+
+    fn usage(&self, namespace: &Namespace, quota: Quota) -> Option<Usage> {
+        self.machine.usage(namespace, quota)
+    }
+
+    fn read_unchecked(&self, read: &Read) -> Option<Reply> {
+        self.machine.read(std::iter::once((read, 0)), usize::MAX, 0).replies.pop().flatten()
+    }
+
+    fn evaluate(&self, batch: &Batch, leader: &dyn Leader) -> Option<Rehearsed> {
+        self.machine.rehearse(batch, leader)
+    }
+
+    fn next_index(&self) -> u64 {
+        self.machine.next_index()
+    }
+
+    fn all_speak(&self, wire_version: u8) -> bool {
+        self.transport.all_speak(wire_version)
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.clock.now_ms()
+    }
+
+    fn value_max_bytes(&self) -> usize {
+        self.machine.value_max_bytes()
+    }
+
+    fn script_timeout(&self) -> Duration {
+        self.tuning.script_timeout()
+    }
+
+    fn entry_time_max(&self) -> Duration {
+        // A test that counts entries raises the limit, so that the count does not depend on the machine's speed.
+        #[cfg(debug_assertions)]
+        if let Some(ms) = crate::injected::word("entry-time-max-ms").and_then(|ms| ms.parse().ok()) {
+            return Duration::from_millis(ms);
+        }
+        ENTRY_TIME_MAX
+    }
+}

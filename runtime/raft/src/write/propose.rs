@@ -1,0 +1,536 @@
+//! The writing side of one tablet: a bounded queue, and one task that turns the writes it finds there into
+//! one log entry. The next one accumulates while the disks sync (see `pace`); that is where the throughput
+//! comes from.
+//!
+//! *Invariant:* every queued write is answered exactly once, and with a definite result only if that is
+//! certain: `Unknown` whenever the entry may have been appended.
+//! *Invariant:* a run is never divided among entries. An entry applies a prefix of its items, so a write of a
+//! run is never applied before its predecessor.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dkc_base::ids::NodeId;
+use dkc_cluster::ring::{SlotId, slot_of};
+use dkc_cluster::wire::Answer;
+use dkc_kv::{Reply, Value, Write};
+use dkc_platform::clock::grid;
+use dkc_platform::histogram::Histogram;
+use dkc_services::scripts::Rehearser;
+use dkc_tablet::evaluation::Rehearsed;
+use dkc_tablet::{Batch, EntryTerms, Item, Outcome};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader, RaftError};
+use openraft::impls::OneshotResponder;
+use openraft::type_config::TypeConfigExt;
+use tokio::sync::{Notify, mpsc};
+use tokio::time::Instant;
+
+use super::batching::Pace;
+use super::entry_clock::EntryClock;
+use super::layout_upgrade;
+use super::pause::Hold;
+use super::split_fence::{Permit, SplitFence};
+use super::unlogged::ReadCheck;
+use crate::hibernate::Hibernation;
+use crate::limits::{BATCH_BYTES_MAX, ITEM_REST_MAX_BYTES};
+use crate::machine::{Machine, Raft};
+use crate::replication::transport::Transport;
+use crate::respond::{Respond, bounded};
+use crate::ring_version::RingVersionSource;
+use crate::types::{Applied, LogId, Proposal, Types};
+use crate::write_budget::Room;
+
+/// Writes per entry; with more a reader would wait for all of them.
+const BATCH_ITEMS_MAX: usize = 4096;
+/// Pause before a proposal is retried that a new leader could not accept yet.
+const LEASE_PAUSE: Duration = Duration::from_millis(10);
+/// Interval at which the leader checks for expired records.
+const EXPIRY_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The same after an entry that has left some: the disk must not fill faster than it is cleared.
+const REMOVAL_PAUSE: Duration = Duration::from_millis(20);
+/// Timeout of a proposal without a sender's own (an idle tick).
+const TICK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Why a meta command was not carried out.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum NotProposed {
+    NotLeader(Option<NodeId>),
+    /// It may be applied, now or later. Every meta command can be retried.
+    Unknown,
+}
+
+/// A queued write.
+pub struct QueuedWrite {
+    pub item: Item,
+    /// The tablet's epoch in the ring map under which the write was admitted.
+    pub epoch: u32,
+    /// The caller's deadline.
+    pub until: Instant,
+    /// Of a record larger than `REPLY_BOUNDED_MAX_BYTES` only the size is returned.
+    pub reply_is_bounded: bool,
+    pub respond: Respond,
+}
+
+/// The same with the room that it takes.
+pub struct Queued {
+    pub write: QueuedWrite,
+    pub room: Room,
+    /// The remaining writes of the run that this write begins.
+    pub followers: Vec<Queued>,
+}
+
+impl Queued {
+    fn all(&self) -> impl Iterator<Item = &Queued> {
+        std::iter::once(self).chain(&self.followers)
+    }
+
+    fn into_all(mut self) -> impl Iterator<Item = Queued> {
+        let followers = std::mem::take(&mut self.followers);
+        std::iter::once(self).chain(followers)
+    }
+
+    /// Gives every write the same answer.
+    pub fn answer_all(self, answer: &Answer) {
+        self.into_all().for_each(|queued| queued.write.respond.send(answer.clone()));
+    }
+
+    /// The lowest and the highest slot of a run on several slots.
+    fn slot_range(&self) -> Option<(SlotId, SlotId)> {
+        self.followers.first()?;
+        let keys = self.all().filter_map(|queued| queued.write.item.write.key());
+        let slots = keys.map(|key| slot_of(&key.namespace, &key.bytes));
+        let range = slots.map(|slot| (slot, slot)).reduce(|all, one| (all.0.min(one.0), all.1.max(one.1)));
+        range.filter(|(lowest, highest)| lowest != highest)
+    }
+}
+
+fn count_writes(waiting: &[Queued]) -> usize {
+    waiting.iter().map(|queued| 1 + queued.followers.len()).sum()
+}
+
+/// The state of a tablet's proposing task.
+pub struct Proposer {
+    pub raft: Raft,
+    pub machine: Arc<Machine>,
+    pub clock: EntryClock,
+    pub ring_version: RingVersionSource,
+    pub hibernation: Arc<Hibernation>,
+    pub hold: Arc<Hold>,
+    /// Does not wait for the next look.
+    pub overdue: Arc<Notify>,
+    pub latency: Arc<Histogram>,
+    pub rehearser: Rehearser,
+    pub transport: Arc<Transport>,
+    pub splitting: Arc<SplitFence>,
+    pub read_check: ReadCheck,
+}
+
+type PendingReplies = Vec<Waiting>;
+
+/// Who waits for a write of an entry.
+struct Waiting {
+    respond: Respond,
+    until: Instant,
+    reply_is_bounded: bool,
+    /// The entry takes it, until it is applied.
+    _room: Room,
+}
+
+impl Proposer {
+    /// Runs until the queue's senders are dropped.
+    pub async fn run(self, mut queue: mpsc::Receiver<Queued>) {
+        let mut in_flight = FuturesUnordered::new();
+        let mut look = grid::interval(EXPIRY_POLL_INTERVAL);
+        let mut waiting: Vec<Queued> = Vec::new();
+        let mut pace = Pace::new(Instant::now());
+        let mut holds = self.hold.changes();
+        // An entry that is rehearsed is in flight alone: any other could come between the state that it saw
+        // and itself.
+        let mut is_alone = false;
+        loop {
+            let held_until = self.hold.held_until();
+            // Rehearsed entries may follow each other without a gap; what has expired is removed between two
+            // of them.
+            if is_alone
+                && in_flight.is_empty()
+                && held_until.is_none()
+                && look.tick().now_or_never().is_some()
+                && self.is_something_expired()
+            {
+                pace.began();
+                in_flight.push(self.propose(Batch::default(), Vec::new(), None));
+            }
+            if held_until.is_some() && in_flight.is_empty() {
+                self.hold.say_drained();
+            }
+            let awaits_time = !waiting.is_empty() && self.clock.is_awaited();
+            while held_until.is_none()
+                && !awaits_time
+                && pace.may_begin(count_writes(&waiting), Instant::now())
+            {
+                let needs_rehearsal =
+                    waiting.iter().flat_map(Queued::all).any(|queued| queued.write.item.needs_rehearsal());
+                if !in_flight.is_empty() && (is_alone || needs_rehearsal) {
+                    break;
+                }
+                let permit = self.fence_runs(&mut waiting);
+                if waiting.is_empty() {
+                    break;
+                }
+                is_alone = needs_rehearsal;
+                let (batch, taken) = next_batch(&mut waiting);
+                if !batch.items.is_empty() {
+                    pace.began();
+                    in_flight.push(self.propose(batch, taken, permit));
+                }
+            }
+            is_alone &= !in_flight.is_empty();
+            let time_at = awaits_time.then(|| Instant::now() + LEASE_PAUSE);
+            let look_again_at = held_until.or(time_at).or_else(|| pace.look_again_at(waiting.len()));
+            tokio::select! {
+                biased;
+                Some(answered) = in_flight.next() => {
+                    pace.ended(answered, count_writes(&waiting), Instant::now());
+                    if answered == 0 && self.machine.next_expiry_ms().is_some_and(|at| at <= self.machine.clock_ms()) {
+                        look.reset_after(REMOVAL_PAUSE);
+                    }
+                }
+                count = queue.recv_many(&mut waiting, BATCH_ITEMS_MAX), if waiting.len() < BATCH_ITEMS_MAX => {
+                    if count == 0 { break }
+                }
+                () = until(look_again_at), if look_again_at.is_some() => {}
+                Ok(()) = holds.changed() => {}
+                () = self.wait_for_expiry(&mut look), if held_until.is_none() && pace.has_room() && !is_alone => {
+                    if self.is_something_expired() {
+                        pace.began();
+                        in_flight.push(self.propose(Batch::default(), Vec::new(), None));
+                    }
+                }
+            }
+        }
+        while in_flight.next().await.is_some() {}
+    }
+
+    /// Returns the permit that runs on several slots need, and sends back the runs that it does not cover.
+    fn fence_runs(&self, waiting: &mut Vec<Queued>) -> Option<Permit<'_>> {
+        waiting.iter().find_map(Queued::slot_range)?;
+        let permit = self.splitting.permit(&self.machine);
+        let is_covered = |slot| permit.as_ref().is_some_and(|permit| permit.slots.contains(&slot));
+        let is_fenced = |queued: &mut Queued| {
+            queued.slot_range().is_some_and(|(lowest, highest)| !is_covered(lowest) || !is_covered(highest))
+        };
+        waiting.extract_if(.., is_fenced).for_each(|queued| queued.answer_all(&Answer::Busy));
+        permit
+    }
+
+    async fn wait_for_expiry(&self, look: &mut tokio::time::Interval) {
+        tokio::select! {
+            _ = look.tick() => {}
+            () = self.overdue.notified() => {}
+        }
+    }
+
+    fn is_something_expired(&self) -> bool {
+        let is_due = |at: u64| at <= self.clock.now_ms();
+        let has_work = self.machine.next_expiry_ms().is_some_and(is_due)
+            || layout_upgrade::layout_to_start(&self.machine, &self.transport, &Batch::default()).is_some();
+        has_work && self.raft.is_leader() && self.clock.is_known()
+    }
+
+    /// Proposes one entry and replies to every write in it. Returns their number.
+    async fn propose(
+        &self,
+        mut batch: Batch,
+        mut taken: PendingReplies,
+        permit: Option<Permit<'_>>,
+    ) -> usize {
+        self.hibernation.touch();
+        if !self.clock.is_known() {
+            let (count, ring_version) = (taken.len(), self.ring_version.get());
+            taken
+                .into_iter()
+                .for_each(|it| it.respond.send(Answer::NotLeader { leader: None, ring_version }));
+            return count;
+        }
+        batch.now_ms = self.clock.now_ms();
+        let began = Instant::now();
+        let starts = layout_upgrade::layout_to_start(&self.machine, &self.transport, &batch);
+        let terms = EntryTerms { starts, ..self.rehearser.terms() };
+        let (mut large_answers, mut unlogged) = (Vec::new(), None);
+        if batch.items.iter().any(|item| item.needs_rehearsal()) {
+            let first;
+            Rehearsed { first, batch, large_answers, unlogged } = self.rehearser.rehearse(batch, terms).await;
+            let behind = taken.split_off(first + batch.items.len());
+            taken.drain(..first).chain(behind).for_each(|left_out| left_out.respond.send(Answer::Busy));
+            if taken.is_empty() {
+                return 0;
+            }
+            self.hibernation.touch();
+        }
+        let (count, mut large_answers) = (batch.items.len(), large_answers.into_iter());
+        let deadline =
+            taken.iter().map(|waiting| waiting.until).max().unwrap_or_else(|| Instant::now() + TICK_TIMEOUT);
+        let after = permit.as_ref().map(|permit| permit.applied);
+        let applied = match self.read_check.confirm(unlogged).await {
+            Some(outcomes) => Ok(Applied::Batch(outcomes)),
+            None => {
+                propose_after(&self.raft, Proposal(batch.encode_with_terms(terms)), deadline, after).await
+            }
+        };
+        let answers = match applied {
+            Ok(Applied::Batch(outcomes)) if outcomes.len() == count => {
+                self.latency.record(began.elapsed(), count as u64);
+                // The writes after the last applied one did not fit into the budget. This leader takes them
+                // again.
+                let last = outcomes.iter().rposition(|outcome| *outcome != Outcome::NotHere);
+                outcomes
+                    .into_iter()
+                    .take(last.map_or(count, |last| last + 1))
+                    .map(|outcome| self.answer(outcome, large_answers.next().flatten()))
+                    .chain(std::iter::repeat(Answer::Busy))
+                    .take(count)
+                    .collect()
+            }
+            Ok(other) => panic!("unexpected outcome of a batch of {count} writes: {other:?}"),
+            Err(NotProposed::Unknown) => vec![Answer::Unknown; count],
+            Err(NotProposed::NotLeader(leader)) => {
+                vec![Answer::NotLeader { leader, ring_version: self.ring_version.get() }; count]
+            }
+        };
+        for (waiting, answer) in taken.into_iter().zip(answers) {
+            waiting.respond.send(bounded(answer, waiting.reply_is_bounded));
+        }
+        count
+    }
+
+    fn answer(&self, outcome: Outcome, large: Option<Value>) -> Answer {
+        match outcome {
+            Outcome::Reply(reply) => Answer::Reply(reply),
+            Outcome::Unknown => large.map(Reply::Value).map_or(Answer::Unknown, Answer::Reply),
+            Outcome::NoSession => Answer::NoSession,
+            Outcome::NotHere => Answer::NotHere { ring_version: self.ring_version.get() },
+        }
+    }
+}
+
+/// Proposes to the group that this node leads. While a new leader cannot accept it yet, it is retried
+/// until `until`.
+pub async fn propose(raft: &Raft, proposal: Proposal, until: Instant) -> Result<Applied, NotProposed> {
+    propose_after(raft, proposal, until, None).await
+}
+
+/// The same. If `after` is given, the entry is appended only in the term of that entry.
+async fn propose_after(
+    raft: &Raft,
+    proposal: Proposal,
+    until: Instant,
+    after: Option<LogId>,
+) -> Result<Applied, NotProposed> {
+    loop {
+        let written = match after {
+            None => raft.client_write(proposal.clone()).await,
+            Some(after) => {
+                let (sender, written) = Types::oneshot();
+                let responder = OneshotResponder::new(sender);
+                let request = raft.write(proposal.clone()).with_leader(after.leader_id).responder(responder);
+                request.await.map_err(|_| NotProposed::Unknown)?;
+                written.await.map_err(|_| NotProposed::Unknown)?.map_err(RaftError::APIError)
+            }
+        };
+        match written {
+            Ok(written) => return Ok(written.data),
+            Err(error) => match not_written(&error) {
+                None => return Err(NotProposed::Unknown),
+                Some(forward) if forward.reason == ForwardReason::LeaseExpired && Instant::now() < until => {
+                    tokio::time::sleep(LEASE_PAUSE).await;
+                }
+                Some(forward) => return Err(NotProposed::NotLeader(forward.leader_id.map(NodeId))),
+            },
+        }
+    }
+}
+
+/// The reason, if the entry was certainly not appended.
+fn not_written(error: &RaftError<Types, ClientWriteError<Types>>) -> Option<&ForwardToLeader<Types>> {
+    match error {
+        RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => Some(forward),
+        _ => None,
+    }
+}
+
+/// All queued writes admitted under the same epoch, up to the bounds of one entry, without a time. The others
+/// stay queued; expired requests are dropped.
+fn next_batch(waiting: &mut Vec<Queued>) -> (Batch, PendingReplies) {
+    let now = Instant::now();
+    let count = fitting(waiting);
+    let mut batch = Batch { now_ms: 0, epoch: waiting[0].write.epoch, items: Vec::with_capacity(count + 1) };
+    let mut taken = PendingReplies::with_capacity(count);
+    // The writes of a run have the same deadline, so they expire together.
+    for Queued { write, room, .. } in waiting.drain(..count).flat_map(Queued::into_all) {
+        if write.until <= now {
+            write.respond.send(Answer::Busy);
+        } else {
+            let QueuedWrite { item, until, reply_is_bounded, respond, .. } = write;
+            batch.items.push(item);
+            taken.push(Waiting { respond, until, reply_is_bounded, _room: room });
+        }
+    }
+    (batch, taken)
+}
+
+/// The number of single writes and whole runs that fit into one entry, at least one.
+fn fitting(waiting: &[Queued]) -> usize {
+    let (mut count, mut items, mut bytes) = (0, 0, 0);
+    for queued in waiting {
+        items += 1 + queued.followers.len();
+        bytes += queued.all().map(|queued| queued.room.bytes).sum::<usize>();
+        let is_too_much = items > BATCH_ITEMS_MAX || bytes > BATCH_BYTES_MAX;
+        if count > 0 && (is_too_much || queued.write.epoch != waiting[0].write.epoch) {
+            break;
+        }
+        count += 1;
+    }
+    count
+}
+
+async fn until(at: Option<Instant>) {
+    if let Some(at) = at {
+        tokio::time::sleep_until(at).await;
+    }
+}
+
+/// Upper bound of the bytes that a write adds to an entry.
+pub(crate) fn size_bytes(write: &Write) -> usize {
+    ITEM_REST_MAX_BYTES + write.payload_bytes()
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use dkc_base::ids::NAME_MAX_BYTES;
+    use dkc_kv::{
+        Adjustment, Command, Delta, Expiry, Initial, KEY_MAX_BYTES, Key, StoreMode, VALUE_MAX_BYTES_LIMIT,
+    };
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::limits::ENTRY_MAX_BYTES;
+    use crate::write_budget::QueueRoom;
+
+    fn room_for(write: &Write) -> Room {
+        QueueRoom::new(0).take(size_bytes(write)).expect("nothing else is there")
+    }
+
+    fn write(sequence: u64, value_bytes: usize, is_late: bool) -> Queued {
+        let key = Key { namespace: Default::default(), bytes: Bytes::from_static(b"k") };
+        let value = Bytes::from(vec![0; value_bytes]);
+        let write = Write::Store { key, mode: StoreMode::Set, flags: 0, expiry: Expiry::Never, value };
+        let until = if is_late { Instant::now() } else { Instant::now() + Duration::from_secs(60) };
+        let item = Item { session: 1, sequence, answered_below: 0, is_retry: false, write };
+        let (room, respond) = (room_for(&item.write), Respond::nobody());
+        Queued {
+            write: QueuedWrite { item, epoch: 1, until, reply_is_bounded: false, respond },
+            room,
+            followers: Vec::new(),
+        }
+    }
+
+    fn check(sizes: &[(usize, bool)], want_batches: &[&[u64]]) {
+        let sizes = sizes.iter().enumerate();
+        let mut waiting: Vec<Queued> =
+            sizes.map(|(sequence, (bytes, is_late))| write(sequence as u64, *bytes, *is_late)).collect();
+        let mut batches = Vec::new();
+        while !waiting.is_empty() {
+            let (batch, _) = next_batch(&mut waiting);
+            batches.push(batch.items.iter().map(|item| item.sequence).collect::<Vec<_>>());
+        }
+        assert_eq!(batches, want_batches);
+    }
+
+    #[test]
+    fn what_waits_becomes_one_entry_within_the_bounds_of_bytes() {
+        check(&[(10, false), (10, false), (10, false)], &[&[0, 1, 2]]);
+        let half = BATCH_BYTES_MAX / 2;
+        check(&[(half, false), (half, false), (half, false)], &[&[0], &[1], &[2]]);
+        check(&[(BATCH_BYTES_MAX * 2, false), (10, false)], &[&[0], &[1]]);
+        check(&[(10, false), (BATCH_BYTES_MAX * 2, false), (10, false)], &[&[0], &[1], &[2]]);
+    }
+
+    fn write_of(kind: usize, key_bytes: usize, value: Bytes) -> Write {
+        let key = Key {
+            namespace: "n".repeat(NAME_MAX_BYTES).parse().unwrap(),
+            bytes: vec![b'k'; key_bytes].into(),
+        };
+        let (expiry, version) = (Expiry::At(u64::MAX), Some(u64::MAX));
+        let initial = Some(Initial { value: value.clone(), expiry });
+        let delta = Delta::Unsigned { by: u64::MAX, is_decrement: true };
+        let adjustment = Box::new(Adjustment { delta, initial, version, expiry: Some(expiry) });
+        match kind {
+            0 => Write::Store { key, mode: StoreMode::PrependIf(u64::MAX), flags: u32::MAX, expiry, value },
+            1 => Write::Adjust { key, adjustment },
+            2 => Write::Delete { key, version },
+            _ => Write::GetAndTouch { key, expiry },
+        }
+    }
+
+    fn near(limit: usize) -> impl Strategy<Value = usize> {
+        prop_oneof![limit - 2..=limit + 2, Just(0), Just(limit / 2)]
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(48))]
+
+        /// What the limits let in makes an entry that fits into an append, next to whatever else is read with
+        /// it; sizes on both sides of every limit.
+        #[test]
+        fn what_is_let_in_can_be_sent(
+            kind in 0..4_usize,
+            key_bytes in near(KEY_MAX_BYTES),
+            (limit, value_bytes) in prop_oneof![Just(1024_usize), Just(1024 * 1024), Just(VALUE_MAX_BYTES_LIMIT)]
+                .prop_flat_map(|limit| (Just(limit), near(limit))),
+        ) {
+            let write = write_of(kind, key_bytes, vec![0; value_bytes].into());
+            let carried = if kind < 2 { value_bytes } else { 0 };
+            let is_within = key_bytes <= KEY_MAX_BYTES && carried <= limit;
+            prop_assert_eq!(write.check_limits(limit).is_ok(), is_within);
+            prop_assert_eq!(Command::Write(write.clone()).check_limits(limit).is_ok(), is_within);
+            let bound = size_bytes(&write);
+            let item = Item { session: 1, sequence: u64::MAX, answered_below: 0, is_retry: true, write };
+            let one = Batch { now_ms: 1, epoch: 1, items: vec![item.clone()] }.encode().len();
+            let two = Batch { now_ms: 1, epoch: 1, items: vec![item.clone(), item] }.encode().len();
+            prop_assert!(two - one <= bound, "{} bytes, thought to be at most {bound}", two - one);
+            prop_assert!(!is_within || one <= ENTRY_MAX_BYTES);
+        }
+    }
+
+    #[test]
+    fn values_of_every_kind_of_write_count_for_an_entry() {
+        let value = Bytes::from(vec![b'1'; BATCH_BYTES_MAX / 2]);
+        let waiting: Vec<Queued> = (0..3)
+            .map(|sequence| {
+                let (mut queued, adjust) = (write(sequence, 0, false), write_of(1, 1, value.clone()));
+                queued.room = room_for(&adjust);
+                queued.write.item.write = adjust;
+                queued
+            })
+            .collect();
+        assert_eq!(fitting(&waiting), 1);
+    }
+
+    #[test]
+    fn a_run_is_not_divided_among_entries() {
+        let third = BATCH_BYTES_MAX / 3;
+        let run = Queued { followers: vec![write(2, third, false)], ..write(1, third, false) };
+        let mut waiting = vec![write(0, third, false), run, write(3, 10, false)];
+        let mut next =
+            || next_batch(&mut waiting).0.items.iter().map(|item| item.sequence).collect::<Vec<_>>();
+        assert_eq!([next(), next()], [vec![0], vec![1, 2, 3]]);
+    }
+
+    #[test]
+    fn what_nobody_waits_for_is_not_begun() {
+        check(&[(10, true), (10, false), (10, true)], &[&[1]]);
+    }
+}

@@ -1,0 +1,143 @@
+//! A real tablet with one replica is split while it receives a run on slots of both halves.
+
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use bytes::Bytes;
+use dkc_base::ids::{GroupId, NodeId, TabletId};
+use dkc_cluster::config::Parameters;
+use dkc_cluster::ring::{ALL_SLOTS, SLOTS, SlotId, slot_of};
+use dkc_cluster::wire::Answer;
+use dkc_kv::{Key, Reply, Write};
+use dkc_log::{LogOptions, SharedLog};
+use dkc_net::testing::{Authority, hello_of};
+use dkc_net::{Alpn, NodeRole, Peers};
+use dkc_storage::{Storage, StorageOptions};
+use dkc_tablet::{Item, Split};
+use futures::future::try_join_all;
+use tokio::sync::{oneshot, watch};
+use tokio::time::Instant;
+
+use crate::group::Group;
+use crate::machine::skipped::SkippedEntries;
+use crate::respond::Respond;
+use crate::snapshot::sends::SnapshotSends;
+use crate::write::propose::QueuedWrite;
+use crate::{GroupContext, Machine, TabletBounds, Transport, Tuning};
+
+const LIMIT: Duration = Duration::from_secs(60);
+const NODE: NodeId = NodeId(1);
+/// The first slot that the split gives away.
+const MIDDLE: SlotId = SlotId(SLOTS as u16 / 2);
+/// The answer to a delete that was applied.
+const APPLIED: Answer = Answer::Reply(Reply::NotFound);
+
+struct Leader {
+    group: Group,
+    log: SharedLog,
+    _storage: Storage,
+    _directory: tempfile::TempDir,
+}
+
+impl Leader {
+    async fn open() -> Leader {
+        let directory = tempfile::tempdir().unwrap();
+        let options = LogOptions { segment_bytes: 1 << 20, ..LogOptions::default() };
+        let log = SharedLog::open(&directory.path().join("log"), options).unwrap();
+        let storage = Storage::open(&directory.path().join("state"), StorageOptions::default()).unwrap();
+        let tls = Authority::new().tls(NodeRole::Server);
+        let identity = tls.identity();
+        let peers = || Peers::new(tls.clone(), Alpn::Peer, Arc::new(move || hello_of(identity)));
+        let parameters = Parameters::default();
+        let context = GroupContext {
+            node: NODE,
+            transport: Arc::new(Transport::new(peers(), peers(), peers(), SnapshotSends::new(1))),
+            tuning: Tuning::of(&parameters, 1 << 20),
+            parameters,
+            write_latency: Arc::default(),
+            ring_version: Default::default(),
+            takes_part: watch::channel(true).1,
+            began: Instant::now(),
+            clock: Arc::default(),
+            standstill: Arc::default(),
+            skipped: Arc::new(SkippedEntries::open(directory.path()).unwrap()),
+        };
+        let (tablet, bounds) =
+            (TabletId(0), TabletBounds { value_max_bytes: 1024, slots: ALL_SLOTS, node: NODE });
+        let machine = Machine::open(tablet.group(), storage.tablet(tablet).unwrap(), bounds).unwrap();
+        let group = Group::open(&context, machine, log.group(tablet.group()), None).await.unwrap();
+        group.initialise(&[NODE]).await.unwrap();
+        let leader = Leader { group, log, _storage: storage, _directory: directory };
+        let until = Instant::now() + LIMIT;
+        while leader.run([keys(false)[0].clone(), keys(true)[0].clone()]).await != [APPLIED; 2] {
+            assert!(Instant::now() < until, "a tablet that is not splitting takes runs on all of its slots");
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        leader
+    }
+
+    /// Queues deletes of these keys as one run, under the epoch before the split.
+    fn run(&self, keys: [Key; 2]) -> impl Future<Output = Vec<Answer>> + use<> {
+        let (until, mut answers) = (Instant::now() + LIMIT, Vec::new());
+        self.group.write_run(keys.into_iter().map(|key| {
+            let write = Write::Delete { key, version: None };
+            let item = Item { session: 0, sequence: 0, answered_below: 0, is_retry: false, write };
+            let (respond, answer) = Respond::task();
+            answers.push(answer);
+            QueuedWrite { item, epoch: 1, until, reply_is_bounded: false, respond }
+        }));
+        async move { tokio::time::timeout(LIMIT, try_join_all(answers)).await.unwrap().unwrap() }
+    }
+
+    async fn split(&self) {
+        let split = Split { child: TabletId(1), first_slot: MIDDLE, epoch: 1, voters: vec![NODE] };
+        self.group.split(&split, LIMIT).await.unwrap();
+    }
+
+    /// Blocks the log's writer thread until the result is dropped.
+    async fn stall_log(&self) -> mpsc::Sender<()> {
+        let ((resume, resumed), (stalled, is_stalled)) = (mpsc::channel(), oneshot::channel());
+        let stall = move |_| {
+            stalled.send(()).unwrap();
+            let _ = resumed.recv();
+        };
+        self.log.group(GroupId::META).save_vote(Bytes::from_static(b"any"), Box::new(stall));
+        is_stalled.await.unwrap();
+        resume
+    }
+}
+
+/// Two keys in the half that the split gives away, or in the other half.
+fn keys(is_given_away: bool) -> [Key; 2] {
+    let all = (0..).map(|n| Key { namespace: Default::default(), bytes: format!("k{n}").into() });
+    let mut half = all.filter(|key| (slot_of(&key.namespace, &key.bytes) >= MIDDLE) == is_given_away);
+    [half.next().unwrap(), half.next().unwrap()]
+}
+
+/// Without the fence, the tablet refuses the first write of this run and applies the second.
+fn across_the_split() -> [Key; 2] {
+    [keys(true)[0].clone(), keys(false)[0].clone()]
+}
+
+#[tokio::test]
+async fn a_run_on_both_halves_does_not_follow_an_unapplied_split_into_the_log() {
+    let leader = Leader::open().await;
+    let resume = leader.stall_log().await;
+    let run = async {
+        let answers = leader.run(across_the_split());
+        // The proposer takes the run while the split waits for the disk.
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        drop(resume);
+        answers.await
+    };
+    let ((), answers) = futures::join!(leader.split(), run);
+    assert_eq!(answers, [Answer::Busy, Answer::Busy]);
+}
+
+#[tokio::test]
+async fn after_a_split_a_tablet_takes_only_runs_on_its_own_slots() {
+    let leader = Leader::open().await;
+    leader.split().await;
+    assert_eq!(leader.run(across_the_split()).await, [Answer::Busy, Answer::Busy]);
+    assert_eq!(leader.run(keys(false)).await, [APPLIED; 2]);
+}

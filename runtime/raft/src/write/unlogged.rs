@@ -1,0 +1,31 @@
+//! Answers a rehearsed batch that changes nothing without a log entry. The rehearsal counts as a read, and
+//! passes the same checks afterwards (see `read`). If a check fails, the batch is proposed like any other.
+
+use std::sync::{Arc, OnceLock, Weak};
+
+use dkc_tablet::Outcome;
+use dkc_tablet::evaluation::Unlogged;
+use futures::future::BoxFuture;
+
+/// The read checks of a group.
+pub(crate) trait Confirm: Send + Sync {
+    /// Whether a rehearsal that has seen all entries before this index is valid as a read.
+    fn is_readable_before(&self, index: u64) -> BoxFuture<'_, bool>;
+}
+
+/// The proposer's access to the read checks of its group, which is created after the proposer.
+#[derive(Clone, Default)]
+pub struct ReadCheck(Arc<OnceLock<Weak<dyn Confirm>>>);
+
+impl ReadCheck {
+    pub(crate) fn connect(&self, group: Weak<dyn Confirm>) {
+        self.0.get_or_init(|| group);
+    }
+
+    /// Returns the outcomes if they may be sent as they are.
+    pub async fn confirm(&self, unlogged: Option<Unlogged>) -> Option<Vec<Outcome>> {
+        let Unlogged { index, outcomes } = unlogged?;
+        let group = self.0.get()?.upgrade()?;
+        group.is_readable_before(index).await.then_some(outcomes)
+    }
+}

@@ -1,0 +1,27 @@
+//! The commands of each ACL category, collected from the command table.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
+
+use crate::command::{CATEGORIES, rows};
+
+pub type Names = BTreeSet<&'static str>;
+
+/// The command of a subcommand.
+pub fn command_of(name: &str) -> &str {
+    name.split('|').next().unwrap_or(name)
+}
+
+/// The commands and subcommands of a category, or of `all`.
+pub fn commands_in(category: &str) -> Option<&'static Names> {
+    static ALL: LazyLock<BTreeMap<&str, Names>> = LazyLock::new(|| {
+        let mut all: BTreeMap<&str, Names> = CATEGORIES.split(' ').map(|name| (name, Names::new())).collect();
+        for command in rows() {
+            for category in command.categories().chain(["all"]) {
+                all.entry(category).or_default().insert(command.name);
+            }
+        }
+        all
+    });
+    ALL.get(category)
+}

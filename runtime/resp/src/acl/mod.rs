@@ -1,0 +1,213 @@
+//! Users and their rights, in the rules of Redis 7.0's `ACL SETUSER`.
+//!
+//! *Invariant:* the text of a user, read again, is the same user. That text is what the cluster keeps.
+
+mod categories;
+mod selector;
+
+use std::fmt;
+
+use bytes::Bytes;
+pub use categories::commands_in;
+use dkc_cluster::config::PasswordHash;
+use dkc_kv::Value;
+use dkc_kv::channels::Topic;
+pub use selector::Denied;
+use selector::Selector;
+
+pub use crate::command::CATEGORIES;
+use crate::command::{Request, whole_name};
+
+/// The user of the pair's own password, who may do everything.
+pub const DEFAULT: &str = "default";
+/// What needs neither a password nor a right.
+pub const ALWAYS_ALLOWED: [&str; 4] = ["auth", "hello", "quit", "reset"];
+/// Of a user's rules: every command is held against them, and every script carries them.
+const RULES_MAX_BYTES: usize = 16 * 1024;
+const NAME_MAX_BYTES: usize = 256;
+const BAD_HASH: &str =
+    "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters";
+
+/// A new one is off, and may do nothing.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct User {
+    is_on: bool,
+    needs_no_password: bool,
+    passwords: Vec<PasswordHash>,
+    root: Selector,
+    further: Vec<Selector>,
+}
+
+/// The name of a user that can be made or removed.
+pub fn user_name(name: &[u8]) -> Result<&str, String> {
+    match std::str::from_utf8(name) {
+        Ok(DEFAULT) => {
+            Err("The 'default' user belongs to the pair: modify pair --password gives it a password".into())
+        }
+        Ok(name) if name.contains(|letter: char| letter.is_whitespace() || letter.is_control()) => {
+            Err("Usernames can't contain spaces or null characters".into())
+        }
+        Ok(name) if (1..=NAME_MAX_BYTES).contains(&name.len()) => Ok(name),
+        _ => Err(format!("a user's name has 1 to {NAME_MAX_BYTES} bytes of UTF-8")),
+    }
+}
+
+impl User {
+    /// From its text. What this release cannot read gives no rights.
+    pub fn of_text(text: &str) -> User {
+        User::default().with(text.split(' ')).unwrap_or_default()
+    }
+
+    /// The user `default` of a pair. The digest of its password is not told.
+    pub fn of_pair(has_password: bool) -> User {
+        User { needs_no_password: !has_password, ..User::of_text("on ~* &* +@all") }
+    }
+
+    /// The same after these rules.
+    pub fn with<'r>(mut self, rules: impl IntoIterator<Item = &'r str>) -> Result<User, String> {
+        let too_long = || format!("the rules of a user have at most {RULES_MAX_BYTES} bytes");
+        let rules: Vec<&str> = rules.into_iter().collect();
+        if rules.iter().map(|rule| rule.len()).sum::<usize>() > RULES_MAX_BYTES {
+            return Err(too_long());
+        }
+        let mut rules = rules.into_iter();
+        while let Some(first) = rules.next() {
+            let mut rule = first.to_owned();
+            while rule.starts_with('(') && !rule.ends_with(')') {
+                rule.push(' ');
+                rule += rules
+                    .next()
+                    .ok_or_else(|| format!("Unmatched parenthesis in acl selector starting at '{first}'."))?;
+            }
+            self.apply(&rule).map_err(|why| format!("Error in ACL SETUSER modifier '{rule}': {why}"))?;
+        }
+        if self.to_string().len() > RULES_MAX_BYTES { Err(too_long()) } else { Ok(self) }
+    }
+
+    fn apply(&mut self, rule: &str) -> Result<(), String> {
+        match rule.to_ascii_lowercase().as_str() {
+            state @ ("on" | "off") => self.is_on = state == "on",
+            how @ ("nopass" | "resetpass") => {
+                (self.needs_no_password, self.passwords) = (how == "nopass", Vec::new())
+            }
+            // Every payload is checked here.
+            "" | "sanitize-payload" | "skip-sanitize-payload" => {}
+            "clearselectors" => self.further.clear(),
+            "reset" => *self = User::default(),
+            _ if rule.starts_with(['>', '<', '#', '!']) => self.apply_to_passwords(rule.split_at(1))?,
+            _ if rule.starts_with('(') => {
+                let mut selector = Selector::default();
+                for rule in rule[1..rule.len() - 1].split_whitespace() {
+                    if rule.ends_with(')') {
+                        return Err("Syntax error".into());
+                    }
+                    selector.apply(rule)?;
+                }
+                self.further.push(selector);
+            }
+            _ => self.root.apply(rule)?,
+        }
+        Ok(())
+    }
+
+    fn apply_to_passwords(&mut self, (sign, text): (&str, &str)) -> Result<(), &'static str> {
+        let password = match sign {
+            ">" | "<" => PasswordHash::of(text.as_bytes()),
+            _ => PasswordHash::try_from(text.to_owned())
+                .ok()
+                .filter(|hash| String::from(*hash) == text)
+                .ok_or(BAD_HASH)?,
+        };
+        match (sign, self.passwords.contains(&password)) {
+            (">" | "#", true) => {}
+            (">" | "#", false) => self.passwords.push(password),
+            (_, true) => self.passwords.retain(|known| *known != password),
+            (_, false) => return Err("The password you are trying to remove from the user does not exist"),
+        }
+        self.needs_no_password = false;
+        Ok(())
+    }
+
+    /// Whether it may log in so.
+    pub fn admits(&self, password: &[u8]) -> bool {
+        self.is_on && (self.needs_no_password || self.passwords.iter().any(|known| known.is_of(password)))
+    }
+
+    fn selectors(&self) -> impl Iterator<Item = &Selector> {
+        std::iter::once(&self.root).chain(&self.further)
+    }
+
+    /// One selector has to allow all of a command.
+    pub fn check(&self, words: &[Bytes], request: &Request) -> Result<(), Denied> {
+        let name = whole_name(words);
+        if ALWAYS_ALLOWED.contains(&name) {
+            return Ok(());
+        }
+        let denials: Option<Vec<Denied>> =
+            self.selectors().map(|selector| selector.check(name, words, request).err()).collect();
+        denials.into_iter().flatten().max().map_or(Ok(()), Err)
+    }
+
+    /// Whether a subscription may go on.
+    pub fn may_hear(&self, topic: &Topic) -> bool {
+        self.selectors().any(|selector| selector.allows_channel(topic.kind, &topic.name))
+    }
+
+    /// Its rules without its passwords.
+    pub fn rights(&self) -> String {
+        self.further.iter().fold(self.root.text(), |all, selector| all + " (" + &selector.text() + ")")
+    }
+
+    /// `on` or `off`, and perhaps `nopass`.
+    pub fn flags(&self) -> Vec<&'static str> {
+        [if self.is_on { "on" } else { "off" }]
+            .into_iter()
+            .chain(self.needs_no_password.then_some("nopass"))
+            .collect()
+    }
+
+    /// The answer of `ACL GETUSER`.
+    pub fn described(&self) -> Value {
+        let rights = |of: &Selector| {
+            [("commands", of.commands_text()), ("keys", of.keys_text()), ("channels", of.channels_text())]
+                .map(|(name, text)| (name, Value::Text(text.into())))
+        };
+        let flags = Value::Set(self.flags().into_iter().map(|flag| Value::Text(flag.into())).collect());
+        let passwords = Value::texts(self.passwords.iter().map(|hash| String::from(*hash).into()));
+        let further =
+            Value::Array(self.further.iter().map(|selector| Value::fields(rights(selector))).collect());
+        Value::fields(
+            [("flags", flags), ("passwords", passwords)]
+                .into_iter()
+                .chain(rights(&self.root))
+                .chain([("selectors", further)]),
+        )
+    }
+}
+
+impl fmt::Display for User {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.flags().join(" "))?;
+        self.passwords.iter().try_for_each(|hash| write!(f, " #{}", String::from(*hash)))?;
+        write!(f, " {}", self.rights())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const RULE: &str = r"on|nopass|[><]é|reset(keys|channels)|\(?([+-](@all|@read|get|client(\|id)?|debug)|(%[RW])?~[a*)]{0,2}|&[a*])\)?";
+
+    proptest! {
+        #[test]
+        fn the_text_of_a_user_is_that_user(steps in prop::collection::vec([RULE; 2], 0..12)) {
+            let user = steps.iter().fold(User::default(), |user, rules| {
+                user.clone().with(rules.iter().map(String::as_str)).unwrap_or(user)
+            });
+            prop_assert_eq!(User::of_text(&user.to_string()), user);
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Publish and subscribe.
+
+use bytes::Bytes;
+use dkc_kv::channels;
+use dkc_kv::channels::TopicKind::{Channel, Pattern, Shard};
+use dkc_kv::channels::{Message, Question, TopicKind};
+use dkc_kv::operation::Act;
+
+use super::row::*;
+use super::subcommands::{bad_syntax, help};
+use super::words::Words;
+use super::{Parse, Request, on};
+
+#[rustfmt::skip]
+pub const ROWS: &[CommandInfo] = &group("pubsub", [
+    row("psubscribe", -2, NoData, PerItem, Scripts, NO_KEYS, PUBSUB | SLOW,
+        |words| subscription(words, Pattern, false)),
+    row("publish", 3, Publishes, ServerState, Scripts, NO_KEYS, PUBSUB | FAST, |words| publish(words, false)),
+    container("pubsub", NO_KEYS, QUESTIONS),
+    row("punsubscribe", -1, NoData, PerItem, Scripts, NO_KEYS, PUBSUB | SLOW,
+        |words| subscription(words, Pattern, true)),
+    row("spublish", 3, Publishes, ServerState, Scripts, NO_KEYS, PUBSUB | FAST, |words| publish(words, true)),
+    row("ssubscribe", -2, NoData, PerItem, Scripts, NO_KEYS, PUBSUB | SLOW,
+        |words| subscription(words, Shard, false)),
+    row("subscribe", -2, NoData, PerItem, Scripts, NO_KEYS, PUBSUB | SLOW,
+        |words| subscription(words, Channel, false)),
+    row("sunsubscribe", -1, NoData, PerItem, Scripts, NO_KEYS, PUBSUB | SLOW,
+        |words| subscription(words, Shard, true)),
+    row("unsubscribe", -1, NoData, PerItem, Scripts, NO_KEYS, PUBSUB | SLOW,
+        |words| subscription(words, Channel, true)),
+]);
+
+#[rustfmt::skip]
+const QUESTIONS: &[Subcommand] = &[
+    subcommand(
+        row("pubsub|channels", -2, NoData, ServerState, Scripts, NO_KEYS, PUBSUB | SLOW,
+            |words| names(words, Channel)),
+        &["CHANNELS [<pattern>]", "    List the channels that have subscribers."],
+    ),
+    subcommand(
+        row("pubsub|numpat", 2, NoData, Constant, Scripts, NO_KEYS, PUBSUB | SLOW,
+            |_| Ok(Request::Channels(Question::Patterns))),
+        &["NUMPAT", "    Count the patterns that have subscribers."],
+    ),
+    subcommand(
+        row("pubsub|numsub", -2, NoData, PerItem, Scripts, NO_KEYS, PUBSUB | SLOW,
+            |words| subscribers(words, Channel)),
+        &["NUMSUB [<channel> ...]", "    Count the subscribers of channels."],
+    ),
+    subcommand(
+        row("pubsub|shardchannels", -2, NoData, ServerState, Scripts, NO_KEYS, PUBSUB | SLOW,
+            |words| names(words, Shard)),
+        &["SHARDCHANNELS [<pattern>]", "    List the shard channels that have subscribers."],
+    ),
+    subcommand(
+        row("pubsub|shardnumsub", -2, NoData, PerItem, Scripts, NO_KEYS, PUBSUB | SLOW,
+            |words| subscribers(words, Shard)),
+        &["SHARDNUMSUB [<channel> ...]", "    Count the subscribers of shard channels."],
+    ),
+    help("pubsub|help", SLOW),
+];
+
+/// A change of what a connection is subscribed to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Subscription {
+    /// The command, which its confirmations repeat.
+    pub verb: &'static str,
+    /// What the names are.
+    pub kind: TopicKind,
+    /// None: all of that kind end.
+    pub names: Vec<Bytes>,
+    /// Otherwise they begin.
+    pub is_ending: bool,
+}
+
+fn subscription(words: &mut Words<'_>, kind: TopicKind, is_ending: bool) -> Parse {
+    Ok(Request::Subscription(Subscription { verb: words.name, kind, names: words.rest(), is_ending }))
+}
+
+fn publish(words: &mut Words<'_>, is_sharded: bool) -> Parse {
+    on(channels::KEY, Act::Publish(Message { channel: words.next()?, payload: words.next()?, is_sharded }))
+}
+
+fn names(words: &mut Words<'_>, kind: TopicKind) -> Parse {
+    if words.left() > 1 {
+        return Err(bad_syntax(words));
+    }
+    Ok(Request::Channels(Question::Names(kind, words.next().ok())))
+}
+
+fn subscribers(words: &mut Words<'_>, kind: TopicKind) -> Parse {
+    Ok(Request::Channels(Question::Subscribers(kind, words.rest())))
+}

@@ -1,0 +1,217 @@
+//! Commands on keys, whatever they hold.
+
+use dkc_kv::number::parse_exact;
+use dkc_kv::operation::{Act, ExpireCondition, KeyAct, Sort};
+use dkc_kv::{Expiry, RESTORE_MAX_BYTES, rdb};
+
+use super::row::*;
+use super::subcommands::help;
+use super::words::{MILLISECONDS, SECONDS, Words};
+use super::{NOT_AN_INTEGER, Parse, Refused, Request, SYNTAX, on, scans};
+
+#[rustfmt::skip]
+pub const ROWS: &[CommandInfo] = &group("generic", [
+    row("copy", -3, Grows, Linear, Basic, two(READ, REPLACE), KEYSPACE | SLOW, copy),
+    row("del", -2, Writes, Linear, Basic, all(REMOVE, REMOVE), KEYSPACE | SLOW, delete),
+    row("dump", 2, Reads, Linear, Basic, one(READ), KEYSPACE | SLOW, |words| on(words.next()?, KeyAct::Dump)),
+    row("exists", -2, Reads, PerItem, Basic, all(INSPECT, INSPECT), KEYSPACE | FAST, exists),
+    row("expire", -3, Writes, Constant, Basic, one(UPDATE), KEYSPACE | FAST,
+        |words| expire(words, SECONDS, false)),
+    row("expireat", -3, Writes, Constant, Basic, one(UPDATE), KEYSPACE | FAST,
+        |words| expire(words, SECONDS, true)),
+    row("expiretime", 2, Reads, Constant, Basic, one(READ), KEYSPACE | FAST,
+        |words| on(words.next()?, KeyAct::ExpiresAt { in_seconds: true })),
+    row("keys", 2, Reads, Linear, Settings, NO_KEYS, KEYSPACE | SLOW | DANGEROUS,
+        |words| Ok(Request::Keys { pattern: words.next()? })),
+    row("move", 3, Writes, Constant, Basic, one(UPDATE), KEYSPACE | FAST, |_| Err(NO_MOVE.into())),
+    container("object", second(INSPECT), OBJECT),
+    row("persist", 2, Writes, Constant, Basic, one(UPDATE), KEYSPACE | FAST,
+        |words| on(words.next()?, KeyAct::Persist)),
+    row("pexpire", -3, Writes, Constant, Basic, one(UPDATE), KEYSPACE | FAST,
+        |words| expire(words, MILLISECONDS, false)),
+    row("pexpireat", -3, Writes, Constant, Basic, one(UPDATE), KEYSPACE | FAST,
+        |words| expire(words, MILLISECONDS, true)),
+    row("pexpiretime", 2, Reads, Constant, Basic, one(READ), KEYSPACE | FAST,
+        |words| on(words.next()?, KeyAct::ExpiresAt { in_seconds: false })),
+    row("pttl", 2, Reads, Constant, Basic, one(READ), KEYSPACE | FAST,
+        |words| on(words.next()?, KeyAct::Remaining { in_seconds: false })),
+    row("randomkey", 1, Reads, Constant, Basic, NO_KEYS, KEYSPACE | SLOW, |_| Ok(Request::RandomKey)),
+    row("rename", 3, Writes, Constant, Basic, two(TAKE, REPLACE), KEYSPACE | SLOW,
+        |words| rename(words, false)),
+    row("renamenx", 3, Writes, Constant, Basic, two(TAKE, CREATE), KEYSPACE | FAST,
+        |words| rename(words, true)),
+    row("restore", -4, Grows, PerItem, Settings, one(REPLACE), KEYSPACE | SLOW | DANGEROUS,
+        |words| on(words.next()?, restore(words)?)),
+    row("scan", -2, Reads, Constant, Settings, NO_KEYS, KEYSPACE | SLOW, scans::of_keys),
+    row("sort", -2, Grows, Linear, Settings, one_and(READ, REPLACE), SET | ZSET | LIST | SLOW | DANGEROUS,
+        |words| sort(words, true)),
+    row("sort_ro", -2, Reads, Linear, Settings, one(READ), SET | ZSET | LIST | SLOW | DANGEROUS,
+        |words| sort(words, false)),
+    row("touch", -2, Reads, PerItem, Basic, all(INSPECT, INSPECT), KEYSPACE | FAST, exists),
+    row("ttl", 2, Reads, Constant, Basic, one(READ), KEYSPACE | FAST,
+        |words| on(words.next()?, KeyAct::Remaining { in_seconds: true })),
+    row("type", 2, Reads, Constant, Basic, one(INSPECT), KEYSPACE | FAST,
+        |words| on(words.next()?, KeyAct::Type)),
+    row("unlink", -2, Writes, PerItem, Basic, all(REMOVE, REMOVE), KEYSPACE | FAST, delete),
+]);
+
+#[rustfmt::skip]
+const OBJECT: &[Subcommand] = &[
+    subcommand(
+        row("object|encoding", 3, Reads, Constant, Basic, second(INSPECT), KEYSPACE | SLOW,
+            |words| on(words.next()?, KeyAct::Encoding)),
+        &[
+            "ENCODING <key>",
+            "    Return the kind of internal representation used in order to store the value",
+            "    associated with a <key>.",
+        ],
+    ),
+    subcommand(
+        row("object|freq", 3, Reads, Constant, Basic, second(INSPECT), KEYSPACE | SLOW,
+            |words| on(words.next()?, KeyAct::Frequency)),
+        &[
+            "FREQ <key>",
+            "    Return the access frequency index of the <key>. The returned integer is",
+            "    proportional to the logarithm of the recent access frequency of the key.",
+        ],
+    ),
+    subcommand(
+        row("object|idletime", 3, Reads, Constant, Basic, second(INSPECT), KEYSPACE | SLOW,
+            |words| on(words.next()?, KeyAct::IdleTime)),
+        &[
+            "IDLETIME <key>",
+            "    Return the idle time of the <key>, that is the approximated number of",
+            "    seconds elapsed since the last access to the key.",
+        ],
+    ),
+    subcommand(
+        row("object|refcount", 3, Reads, Constant, Basic, second(INSPECT), KEYSPACE | SLOW,
+            |words| on(words.next()?, KeyAct::References)),
+        &[
+            "REFCOUNT <key>",
+            "    Return the number of references of the value associated with the specified",
+            "    <key>.",
+        ],
+    ),
+    help("object|help", KEYSPACE | SLOW),
+];
+
+const NO_MOVE: &str = "ERR MOVE is not supported: databases lie on different servers; use DUMP and RESTORE";
+
+fn delete(words: &mut Words<'_>) -> Parse {
+    on(words.next()?, KeyAct::Delete { others: words.rest() })
+}
+
+fn exists(words: &mut Words<'_>) -> Parse {
+    on(words.next()?, KeyAct::Exists { others: words.rest() })
+}
+
+fn rename(words: &mut Words<'_>, only_if_absent: bool) -> Parse {
+    on(words.next()?, KeyAct::Rename { to: words.next()?, only_if_absent })
+}
+
+fn expire(words: &mut Words<'_>, unit_ms: i64, is_absolute: bool) -> Parse {
+    let (key, number) = (words.next()?, words.next()?);
+    let (mut nx, mut xx, mut gt, mut lt) = (false, false, false, false);
+    while words.left() > 0 {
+        let all = [("nx", &mut nx), ("xx", &mut xx), ("gt", &mut gt), ("lt", &mut lt)];
+        let Some((_, flag)) = all.into_iter().find(|(word, _)| words.takes(word)) else {
+            return Err(format!("ERR Unsupported option {}", String::from_utf8_lossy(&words.next()?)).into());
+        };
+        *flag = true;
+    }
+    if nx && (xx || gt || lt) {
+        return Err("ERR NX and XX, GT or LT options at the same time are not compatible".into());
+    }
+    if gt && lt {
+        return Err("ERR GT and LT options at the same time are not compatible".into());
+    }
+    let all = [number];
+    let mut number = Words { name: words.name, all: &all, at: 0, seed: 0 };
+    let expiry: Expiry = number.any_expiry(unit_ms, is_absolute)?;
+    let all = [
+        (nx, ExpireCondition::Never),
+        (gt, ExpireCondition::Later),
+        (lt && xx, ExpireCondition::SoonerIfExpires),
+        (lt, ExpireCondition::Sooner),
+        (xx, ExpireCondition::Expires),
+    ];
+    let condition = all.into_iter().find(|(is, _)| *is).map(|(_, condition)| condition);
+    on(key, KeyAct::Expire { expiry, condition })
+}
+
+/// `IDLETIME` and `FREQ` are looked at and forgotten: nothing here goes by them.
+fn restore(words: &mut Words<'_>) -> Result<KeyAct, Refused> {
+    let (time, payload) = (words.next()?, words.next()?);
+    let (mut replaces, mut is_absolute) = (false, false);
+    while words.left() > 0 {
+        if words.takes("replace") {
+            replaces = true;
+        } else if words.takes("absttl") {
+            is_absolute = true;
+        } else if words.left() > 1 && words.takes("idletime") {
+            if words.integer()? < 0 {
+                return Err("ERR Invalid IDLETIME value, must be >= 0".into());
+            }
+        } else if words.left() > 1 && words.takes("freq") {
+            if !(0..=255).contains(&words.integer()?) {
+                return Err("ERR Invalid FREQ value, must be >= 0 and <= 255".into());
+            }
+        } else {
+            return Err(SYNTAX);
+        }
+    }
+    let ms = parse_exact(&time).ok_or(NOT_AN_INTEGER)?;
+    let ms = u64::try_from(ms).map_err(|_| "ERR Invalid TTL value, must be >= 0")?;
+    let expiry = match (ms, is_absolute) {
+        (0, _) => Expiry::Never,
+        (ms, true) => Expiry::At(ms),
+        (ms, false) => Expiry::After(ms),
+    };
+    match rdb::decode_bounded(&payload) {
+        Ok(Some(content)) => Ok(KeyAct::Restore { content, expiry, replaces }),
+        Ok(None) => Err(format!(
+            "ERR the payload of RESTORE expands to more than {RESTORE_MAX_BYTES} bytes or {} strings and numbers",
+            rdb::RESTORE_ITEMS_MAX
+        )
+        .into()),
+        Err(why) if replaces => Err(why.to_string().into()),
+        Err(why) => Ok(KeyAct::BadRestore(why.to_string())),
+    }
+}
+
+fn sort(words: &mut Words<'_>, may_store: bool) -> Parse {
+    let (key, mut sort) = (words.next()?, Sort::default());
+    while let Ok(option) = words.next() {
+        match &option.to_ascii_lowercase()[..] {
+            order @ (b"asc" | b"desc") => sort.is_descending = order == b"desc",
+            b"alpha" => sort.by_bytes = true,
+            b"by" => sort.by = Some(words.next()?),
+            b"get" => sort.gets.push(words.next()?),
+            b"store" if may_store => sort.into = Some(words.next()?),
+            b"limit" if words.left() > 1 => {
+                (sort.offset, sort.count) = (words.integer()?.max(0) as u64, words.integer()?.try_into().ok())
+            }
+            _ => return Err(SYNTAX),
+        }
+    }
+    on(key, Act::Sort(Box::new(sort)))
+}
+
+fn copy(words: &mut Words<'_>) -> Parse {
+    let (key, to) = (words.next()?, words.next()?);
+    let mut replaces = false;
+    while words.left() > 0 {
+        if words.takes("replace") {
+            replaces = true;
+        } else if words.takes("db") {
+            return Err("ERR COPY to another database is not supported".into());
+        } else {
+            return Err(SYNTAX);
+        }
+    }
+    if to == key {
+        return Err("ERR source and destination objects are the same".into());
+    }
+    on(key, KeyAct::Copy { to, replaces })
+}

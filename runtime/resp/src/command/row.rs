@@ -1,0 +1,288 @@
+//! The row that defines a Redis command, and the vocabulary of its columns.
+//!
+//! *Invariant:* `row` is the only way to make a row and takes every column as an argument, so a command that
+//! lacks a part does not compile. To add a column, add an argument.
+
+pub use Access::*;
+pub use Complexity::*;
+pub use Feature::{Basic, Scripts, Settings};
+use dkc_kv::Feature;
+
+use super::Parse;
+use super::words::Words;
+
+/// One Redis command or subcommand. Where its arguments make a difference, as `STORE` does for `SORT`, the
+/// row describes the form that does the most.
+#[derive(Debug, Clone, Copy)]
+pub struct CommandInfo {
+    /// In lower case. The name of a subcommand includes its command: `client|id`.
+    pub name: &'static str,
+    /// The number of words, including the name. A negative number is a minimum.
+    pub arity: i32,
+    /// The `write` flag in the answer to `COMMAND`. It follows from `access`.
+    pub is_write: bool,
+    /// The positions of the keys: first, last (negative counts from the end) and step. All are zero if the
+    /// command has no key at a fixed position.
+    pub keys: (i32, i32, i32),
+    /// The group in Redis's command reference. It is empty for a subcommand.
+    pub group: &'static str,
+    /// Whether the command reads, writes or may add data.
+    pub access: Access,
+    /// How the work of the command grows in Redis. It must not grow faster here.
+    pub complexity: Complexity,
+    /// Every server must know this feature before the command can run.
+    pub feature: Feature,
+    /// In the order of `HELP`. Most commands have none.
+    pub subcommands: &'static [Subcommand],
+    /// The flags of the key that routes the command, and the flags of its other keys.
+    pub(super) key_flags: (KeyFlags, KeyFlags),
+    categories: Categories,
+    /// Is called after the arity was checked, with the words that follow the name.
+    pub(super) parser: fn(&mut Words<'_>) -> Parse,
+}
+
+/// Names are unique, and function pointers cannot be compared reliably.
+impl PartialEq for CommandInfo {
+    fn eq(&self, other: &CommandInfo) -> bool {
+        self.name == other.name
+    }
+}
+
+impl Eq for CommandInfo {}
+
+/// A subcommand such as `CLIENT ID`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Subcommand {
+    /// Its row. The arity counts both words of the name.
+    pub command: CommandInfo,
+    /// Its lines in the answer to `HELP`. There are none if Redis 7.0 lacks the subcommand.
+    pub help: &'static [&'static str],
+}
+
+/// What a command does with stored data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Access {
+    /// It is in neither of the ACL categories `read` and `write`.
+    NoData,
+    /// It only reads.
+    Reads,
+    /// It only reads, but goes through the log because it needs the log's clock.
+    ReadsViaLog,
+    /// It changes or removes data, and is accepted when a quota or a disk is full.
+    Writes,
+    /// It may add data, and is refused when a quota or a disk is full.
+    Grows,
+    /// It sends a message through the log and stores nothing.
+    Publishes,
+    /// It runs a script that may write. Each command that the script calls has its own row.
+    RunsScript,
+    /// It runs a script that may only read.
+    RunsReader,
+}
+
+/// The time complexity that Redis documents for a command (`COMMAND DOCS`). N is the size of the value or of
+/// the database. M is the number of arguments, or of the elements that the command returns or changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Complexity {
+    /// O(1).
+    Constant,
+    /// O(M).
+    PerItem,
+    /// O(log N), either for each of M elements or in addition to O(M).
+    Logarithmic,
+    /// Proportional to the distance from the end of the list at which the command starts.
+    Distance,
+    /// Proportional to the smallest input of an intersection.
+    SmallestInput,
+    /// O(N), or O(N log N) for a command that sorts.
+    Linear,
+    /// Proportional to the product of the lengths of two strings.
+    Quadratic,
+    /// Grows with the number of clients, channels, users or functions, but not with the data.
+    ServerState,
+    /// The sum of the commands that the script or transaction runs.
+    Delegated,
+}
+
+/// Defines a command. `categories` leaves out `read` and `write`, which follow from `access`.
+#[expect(clippy::too_many_arguments, reason = "each column is an argument, so that none can be forgotten")]
+pub const fn row(
+    name: &'static str,
+    arity: i32,
+    access: Access,
+    complexity: Complexity,
+    feature: Feature,
+    keys: Keys,
+    categories: Categories,
+    parser: fn(&mut Words<'_>) -> Parse,
+) -> CommandInfo {
+    assert!((categories & FAST == 0) != (categories & SLOW == 0), "a command is either FAST or SLOW");
+    let (is_write, implied) = match access {
+        Reads | ReadsViaLog => (false, READ_CATEGORY),
+        Writes | Grows => (true, WRITE_CATEGORY),
+        RunsScript => (true, 0),
+        NoData | Publishes | RunsReader => (false, 0),
+    };
+    CommandInfo {
+        name,
+        arity,
+        is_write,
+        keys: keys.positions,
+        group: "",
+        access,
+        complexity,
+        feature,
+        subcommands: &[],
+        key_flags: keys.flags,
+        categories: categories | implied,
+        parser,
+    }
+}
+
+/// Defines a command that only exists with a subcommand. `COMMAND` reports `keys` for it, and reports a write
+/// if all its subcommands other than `HELP` write. ACL rules apply to the rows of the subcommands.
+pub const fn container(name: &'static str, keys: Keys, subcommands: &'static [Subcommand]) -> CommandInfo {
+    let (mut writers, mut at) = (0, 0);
+    while at < subcommands.len() {
+        writers += subcommands[at].command.is_write as usize;
+        at += 1;
+    }
+    let bare =
+        row(name, -2, NoData, Constant, Basic, keys, SLOW, |words| Err(super::wrong_number(words.name)));
+    CommandInfo { is_write: writers + 1 == subcommands.len(), subcommands, ..bare }
+}
+
+/// Defines a subcommand.
+pub const fn subcommand(command: CommandInfo, help: &'static [&'static str]) -> Subcommand {
+    Subcommand { command, help }
+}
+
+/// Puts rows into a group of Redis's command reference.
+pub const fn group<const N: usize>(name: &'static str, mut rows: [CommandInfo; N]) -> [CommandInfo; N] {
+    let mut at = 0;
+    while at < N {
+        rows[at].group = name;
+        at += 1;
+    }
+    rows
+}
+
+impl CommandInfo {
+    /// For a command that also works without a subcommand.
+    pub(super) const fn with_subcommands(self, subcommands: &'static [Subcommand]) -> CommandInfo {
+        CommandInfo { subcommands, ..self }
+    }
+
+    /// Its subcommand of that name, in any case.
+    pub fn subcommand(&self, word: &[u8]) -> Option<&'static CommandInfo> {
+        let mut all = self.subcommands.iter().map(|subcommand| &subcommand.command);
+        all.find(|row| {
+            row.name.split_once('|').is_some_and(|(_, own)| word.eq_ignore_ascii_case(own.as_bytes()))
+        })
+    }
+
+    /// The names of its ACL categories, without `@`.
+    pub fn categories(&self) -> impl Iterator<Item = &'static str> + use<> {
+        let bits = self.categories;
+        CATEGORIES.split(' ').enumerate().filter(move |(bit, _)| bits & (1 << bit) != 0).map(|(_, name)| name)
+    }
+}
+
+/// The ACL categories, in Redis's order.
+pub const CATEGORIES: &str = "keyspace read write set sortedset list hash string bitmap hyperloglog geo \
+    stream pubsub admin fast slow blocking dangerous connection transaction scripting";
+
+/// A set of ACL categories, with one bit for each word of `CATEGORIES`.
+pub type Categories = u32;
+
+pub const KEYSPACE: Categories = 1;
+const READ_CATEGORY: Categories = 1 << 1;
+const WRITE_CATEGORY: Categories = 1 << 2;
+pub const SET: Categories = 1 << 3;
+pub const ZSET: Categories = 1 << 4;
+pub const LIST: Categories = 1 << 5;
+pub const HASH: Categories = 1 << 6;
+pub const STRING: Categories = 1 << 7;
+pub const BITMAP: Categories = 1 << 8;
+pub const HYPERLOGLOG: Categories = 1 << 9;
+pub const GEO: Categories = 1 << 10;
+pub const STREAM: Categories = 1 << 11;
+pub const PUBSUB: Categories = 1 << 12;
+/// As in Redis, every administrative command is also dangerous.
+pub const ADMIN: Categories = (1 << 13) | DANGEROUS;
+pub const FAST: Categories = 1 << 14;
+pub const SLOW: Categories = 1 << 15;
+pub const BLOCKING: Categories = 1 << 16;
+pub const DANGEROUS: Categories = 1 << 17;
+pub const CONNECTION: Categories = 1 << 18;
+pub const TRANSACTION: Categories = 1 << 19;
+pub const SCRIPTING: Categories = 1 << 20;
+
+/// How a command uses a key, in the flags of `COMMAND GETKEYSANDFLAGS`. ACL key patterns are checked against
+/// them: `access` needs the right to read, and every flag but `RO` needs the right to write.
+pub type KeyFlags = &'static str;
+
+/// Returns facts about the value, but not the value.
+pub const INSPECT: KeyFlags = "RO";
+pub const READ: KeyFlags = "RO access";
+pub const INSERT: KeyFlags = "RW insert";
+pub const UPDATE: KeyFlags = "RW update";
+pub const DELETE: KeyFlags = "RW delete";
+pub const READ_INSERT: KeyFlags = "RW access insert";
+pub const READ_UPDATE: KeyFlags = "RW access update";
+/// Returns the data that it deletes.
+pub const TAKE: KeyFlags = "RW access delete";
+/// Writes a whole value if the key is absent.
+pub const CREATE: KeyFlags = "OW insert";
+/// Writes a whole value.
+pub const REPLACE: KeyFlags = "OW update";
+/// Deletes the whole key.
+pub const REMOVE: KeyFlags = "RM delete";
+
+/// Where the keys of a command are, and how it uses them.
+pub struct Keys {
+    positions: (i32, i32, i32),
+    flags: (KeyFlags, KeyFlags),
+}
+
+pub const NO_KEYS: Keys = at((0, 0, 0), READ, READ);
+
+/// `first` is for the key that routes the command, and `others` is for all other keys.
+pub const fn at(positions: (i32, i32, i32), first: KeyFlags, others: KeyFlags) -> Keys {
+    Keys { positions, flags: (first, others) }
+}
+
+/// The first argument is the only key.
+pub const fn one(flags: KeyFlags) -> Keys {
+    at((1, 1, 1), flags, flags)
+}
+
+/// The first argument is a key. An option or a count introduces more keys.
+pub const fn one_and(first: KeyFlags, others: KeyFlags) -> Keys {
+    at((1, 1, 1), first, others)
+}
+
+/// The key follows a subcommand.
+pub const fn second(flags: KeyFlags) -> Keys {
+    at((2, 2, 1), flags, flags)
+}
+
+/// The first two arguments are keys.
+pub const fn two(first: KeyFlags, other: KeyFlags) -> Keys {
+    at((1, 2, 1), first, other)
+}
+
+/// All arguments are keys.
+pub const fn all(first: KeyFlags, others: KeyFlags) -> Keys {
+    at((1, -1, 1), first, others)
+}
+
+/// All arguments are keys, except for the timeout at the end.
+pub const fn but_last(flags: KeyFlags) -> Keys {
+    at((1, -2, 1), flags, flags)
+}
+
+/// Only the parser can find the keys, because they follow a count or a keyword.
+pub const fn movable(flags: KeyFlags) -> Keys {
+    at((0, 0, 0), flags, flags)
+}

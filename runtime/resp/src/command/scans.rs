@@ -1,0 +1,57 @@
+//! The cursors and options of `SCAN`, `HSCAN`, `SSCAN` and `ZSCAN`.
+
+use bytes::Bytes;
+use dkc_kv::number::parse_exact;
+use dkc_kv::operation::Act;
+
+use super::words::Words;
+use super::{NOT_AN_INTEGER, Parse, Refused, Request, SCAN_COUNT_DEFAULT, SYNTAX, Scan, operation};
+
+/// `SCAN`
+pub fn of_keys(words: &mut Words<'_>) -> Parse {
+    arguments(words, true).map(Request::Scan)
+}
+
+/// A scan of one collection. `act` gets the cursor and the count. `in_pairs` says that a value or a score
+/// follows each name in the answer.
+pub fn of_collection<A: Into<Act>>(words: &mut Words<'_>, in_pairs: bool, act: fn(u64, u32) -> A) -> Parse {
+    let key = words.next()?;
+    let Scan { cursor, pattern, count, .. } = arguments(words, false)?;
+    let operation = operation(key, act(cursor, count));
+    Ok(match pattern {
+        Some(pattern) => Request::Matching { operation, pattern, in_pairs },
+        None => Request::Operation(operation),
+    })
+}
+
+/// Cursors are decimal numbers.
+fn cursor(word: &Bytes) -> Result<u64, Refused> {
+    let cursor = std::str::from_utf8(word).ok().and_then(|word| word.parse().ok());
+    cursor.ok_or("ERR invalid cursor".into())
+}
+
+fn arguments(words: &mut Words<'_>, takes_type: bool) -> Result<Scan, Refused> {
+    let mut options =
+        Scan { cursor: cursor(&words.next()?)?, pattern: None, count: SCAN_COUNT_DEFAULT, kind: None };
+    while words.left() > 0 {
+        let is_pattern = words.takes("match");
+        let is_count = !is_pattern && words.takes("count");
+        let is_kind = !is_pattern && !is_count && takes_type && words.takes("type");
+        if !(is_pattern || is_count || is_kind) || words.left() == 0 {
+            return Err(SYNTAX);
+        }
+        let word = words.next()?;
+        if is_pattern {
+            options.pattern = Some(word).filter(|pattern| pattern != "*");
+        } else if is_kind {
+            options.kind = Some(word.to_ascii_lowercase().into());
+        } else {
+            let count = parse_exact(&word).ok_or(NOT_AN_INTEGER)?;
+            if count < 1 {
+                return Err(SYNTAX);
+            }
+            options.count = u32::try_from(count).unwrap_or(u32::MAX);
+        }
+    }
+    Ok(options)
+}

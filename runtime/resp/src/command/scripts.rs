@@ -1,0 +1,120 @@
+//! `EVAL` and its like, `SCRIPT` and `FUNCTION`.
+
+use dkc_kv::operation::Script;
+
+use super::connection::for_slave;
+use super::row::*;
+use super::subcommands::help;
+use super::words::Words;
+use super::{Parse, Request};
+
+#[rustfmt::skip]
+pub const ROWS: &[CommandInfo] = &group("scripting", [
+    row("eval", -3, RunsScript, Delegated, Scripts, movable(READ_UPDATE), SCRIPTING | SLOW,
+        |words| call(words, By::Source, false)),
+    row("eval_ro", -3, RunsReader, Delegated, Scripts, movable(READ), SCRIPTING | SLOW,
+        |words| call(words, By::Source, true)),
+    row("evalsha", -3, RunsScript, Delegated, Scripts, movable(READ_UPDATE), SCRIPTING | SLOW,
+        |words| call(words, By::Digest, false)),
+    row("evalsha_ro", -3, RunsReader, Delegated, Scripts, movable(READ), SCRIPTING | SLOW,
+        |words| call(words, By::Digest, true)),
+    row("fcall", -3, RunsScript, Delegated, Scripts, movable(READ_UPDATE), SCRIPTING | SLOW,
+        |words| call(words, By::Function, false)),
+    row("fcall_ro", -3, RunsReader, Delegated, Scripts, movable(READ), SCRIPTING | SLOW,
+        |words| call(words, By::Function, true)),
+    container("function", NO_KEYS, FUNCTION),
+    container("script", NO_KEYS, SCRIPT),
+]);
+
+#[rustfmt::skip]
+const FUNCTION: &[Subcommand] = &[
+    subcommand(
+        row("function|delete", 3, Writes, Constant, Settings, NO_KEYS, SCRIPTING | SLOW, for_slave),
+        &["DELETE <library>", "    Remove a library."],
+    ),
+    subcommand(
+        row("function|dump", 2, NoData, ServerState, Settings, NO_KEYS, SCRIPTING | SLOW, for_slave),
+        &["DUMP", "    Pack all libraries for RESTORE."],
+    ),
+    subcommand(
+        row("function|flush", -2, Writes, ServerState, Settings, NO_KEYS, SCRIPTING | SLOW,
+            |words| flush(words, "ERR FUNCTION FLUSH only supports SYNC|ASYNC option")),
+        &["FLUSH [ASYNC|SYNC]", "    Remove all libraries."],
+    ),
+    subcommand(
+        row("function|kill", 2, NoData, Constant, Basic, NO_KEYS, SCRIPTING | SLOW, |_| Err(NOT_BUSY.into())),
+        &["KILL", "    Not needed: a function is ended after script_timeout_ms."],
+    ),
+    subcommand(
+        row("function|list", -2, NoData, ServerState, Settings, NO_KEYS, SCRIPTING | SLOW, for_slave),
+        &["LIST [LIBRARYNAME <pattern>] [WITHCODE]", "    Describe the libraries."],
+    ),
+    subcommand(
+        row("function|load", -3, Grows, Constant, Settings, NO_KEYS, SCRIPTING | SLOW, for_slave),
+        &["LOAD [REPLACE] <code>", "    Keep a library in the cluster."],
+    ),
+    subcommand(
+        row("function|restore", -3, Grows, PerItem, Settings, NO_KEYS, SCRIPTING | SLOW, for_slave),
+        &["RESTORE <payload> [FLUSH|APPEND|REPLACE]", "    Load what DUMP has packed."],
+    ),
+    subcommand(
+        row("function|stats", 2, NoData, Constant, Settings, NO_KEYS, SCRIPTING | SLOW, for_slave),
+        &["STATS", "    Count libraries and functions."],
+    ),
+    help("function|help", SCRIPTING | SLOW),
+];
+
+#[rustfmt::skip]
+const SCRIPT: &[Subcommand] = &[
+    subcommand(
+        row("script|exists", -3, NoData, PerItem, Basic, NO_KEYS, SCRIPTING | SLOW, for_slave),
+        &["EXISTS <sha1> [<sha1> ...]", "    Tell which of these scripts this slave knows."],
+    ),
+    subcommand(
+        row("script|flush", -2, NoData, ServerState, Basic, NO_KEYS, SCRIPTING | SLOW,
+            |words| flush(words, "ERR SCRIPT FLUSH only support SYNC|ASYNC option")),
+        &["FLUSH [ASYNC|SYNC]", "    Forget all scripts."],
+    ),
+    subcommand(
+        row("script|kill", 2, NoData, Constant, Basic, NO_KEYS, SCRIPTING | SLOW, |_| Err(NOT_BUSY.into())),
+        &["KILL", "    Not needed: a script is ended after script_timeout_ms."],
+    ),
+    subcommand(
+        row("script|load", 3, NoData, PerItem, Basic, NO_KEYS, SCRIPTING | SLOW, for_slave),
+        &["LOAD <script>", "    Remember a script for EVALSHA."],
+    ),
+    help("script|help", SCRIPTING | SLOW),
+];
+
+const NOT_BUSY: &str = "NOTBUSY No scripts in execution right now.";
+
+/// How a call names the code to run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum By {
+    Source,
+    Digest,
+    Function,
+}
+
+fn call(words: &mut Words<'_>, by: By, is_read_only: bool) -> Parse {
+    let named = words.next()?;
+    let count = usize::try_from(words.integer()?).map_err(|_| "ERR Number of keys can't be negative")?;
+    if count > words.left() {
+        return Err("ERR Number of keys can't be greater than number of args".into());
+    }
+    let mut keys = words.rest();
+    let arguments = keys.split_off(count);
+    let mut script = Script { keys, arguments, is_read_only, seed: words.seed, ..Script::default() };
+    match by {
+        By::Source => script.source = named,
+        By::Digest => script.digest = named.to_ascii_lowercase().into(),
+        By::Function => script.caller.function = Some(String::from_utf8_lossy(&named).into()),
+    }
+    Ok(Request::Script { script: Box::new(script), is_by_digest: by == By::Digest })
+}
+
+fn flush(words: &mut Words<'_>, bad_option: &'static str) -> Parse {
+    words.takes_any(&["async", "sync"]);
+    words.end().map_err(|_| bad_option)?;
+    for_slave(words)
+}

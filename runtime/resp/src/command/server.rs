@@ -1,0 +1,257 @@
+//! Commands about the server. The slave answers most of them from its own state.
+
+use bytes::Bytes;
+use dkc_kv::Value;
+use dkc_kv::operation::KeyAct;
+
+use super::connection::for_slave;
+use super::key_uses::key_uses;
+use super::row::*;
+use super::subcommands::help;
+use super::words::Words;
+use super::{Parse, Refused, Request, has_arity, named, on, whole_name};
+
+#[rustfmt::skip]
+pub const ROWS: &[CommandInfo] = &group("server", [
+    container("acl", NO_KEYS, ACL),
+    row("command", -1, NoData, ServerState, Basic, NO_KEYS, CONNECTION | SLOW,
+        for_slave).with_subcommands(COMMAND),
+    container("config", NO_KEYS, CONFIG),
+    row("dbsize", 1, Reads, Constant, Settings, NO_KEYS, KEYSPACE | FAST, |_| Ok(Request::Count)),
+    row("flushall", -1, Writes, Linear, Settings, NO_KEYS, KEYSPACE | SLOW | DANGEROUS, flush),
+    row("flushdb", -1, Writes, Linear, Settings, NO_KEYS, KEYSPACE | SLOW | DANGEROUS, flush),
+    row("info", -1, NoData, Constant, Basic, NO_KEYS, SLOW | DANGEROUS, for_slave),
+    row("lastsave", 1, NoData, Constant, Basic, NO_KEYS, FAST | ADMIN, for_slave),
+    container("latency", NO_KEYS, LATENCY),
+    container("memory", NO_KEYS, MEMORY),
+    row("monitor", 1, NoData, Constant, Basic, NO_KEYS, SLOW | ADMIN, for_slave),
+    row("role", 1, NoData, Constant, Basic, NO_KEYS, FAST | ADMIN, role),
+    container("slowlog", NO_KEYS, SLOWLOG),
+    row("swapdb", 3, Writes, ServerState, Basic, NO_KEYS, KEYSPACE | FAST | DANGEROUS,
+        |_| Err(NO_SWAP.into())),
+    row("time", 1, NoData, Constant, Basic, NO_KEYS, FAST, for_slave),
+    row("wait", 3, NoData, Constant, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+    row("waitaof", 4, NoData, Constant, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+]);
+
+#[rustfmt::skip]
+const ACL: &[Subcommand] = &[
+    subcommand(
+        row("acl|cat", -2, NoData, Constant, Basic, NO_KEYS, SLOW, for_slave),
+        &["CAT [<category>]", "    List the categories, or the commands of one."],
+    ),
+    subcommand(
+        row("acl|deluser", -3, NoData, Constant, Settings, NO_KEYS, SLOW | ADMIN, for_slave),
+        &["DELUSER <username> [<username> ...]", "    Remove users."],
+    ),
+    subcommand(
+        row("acl|dryrun", -4, NoData, Constant, Settings, NO_KEYS, SLOW | ADMIN, for_slave),
+        &["DRYRUN <username> <command> [<arg> ...]", "    Tell whether a user may do this."],
+    ),
+    subcommand(
+        row("acl|genpass", -2, NoData, Constant, Basic, NO_KEYS, SLOW, for_slave),
+        &["GENPASS [<bits>]", "    Make a password."],
+    ),
+    subcommand(
+        row("acl|getuser", 3, NoData, ServerState, Settings, NO_KEYS, SLOW | ADMIN, for_slave),
+        &["GETUSER <username>", "    Describe a user."],
+    ),
+    subcommand(
+        row("acl|list", 2, NoData, ServerState, Settings, NO_KEYS, SLOW | ADMIN, for_slave),
+        &["LIST", "    List the users with their rules."],
+    ),
+    subcommand(
+        row("acl|log", -2, NoData, PerItem, Basic, NO_KEYS, SLOW | ADMIN, for_slave),
+        &["LOG [<count> | RESET]", "    List what this pair has denied lately."],
+    ),
+    subcommand(
+        row("acl|save", 2, NoData, ServerState, Basic, NO_KEYS, SLOW | ADMIN, okay),
+        &["SAVE", "    Not needed: users are kept by the cluster."],
+    ),
+    subcommand(
+        row("acl|setuser", -3, NoData, PerItem, Settings, NO_KEYS, SLOW | ADMIN, for_slave),
+        &["SETUSER <username> [<rule> ...]", "    Make or change a user."],
+    ),
+    subcommand(
+        row("acl|users", 2, NoData, ServerState, Settings, NO_KEYS, SLOW | ADMIN, for_slave),
+        &["USERS", "    List the names of the users."],
+    ),
+    subcommand(
+        row("acl|whoami", 2, NoData, Constant, Basic, NO_KEYS, SLOW, for_slave),
+        &["WHOAMI", "    Tell the user of this connection."],
+    ),
+    help("acl|help", SLOW),
+];
+
+#[rustfmt::skip]
+const COMMAND: &[Subcommand] = &[
+    subcommand(
+        row("command|count", 2, NoData, Constant, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+        &["COUNT", "    Return the total number of commands in this Redis server."],
+    ),
+    subcommand(
+        row("command|list", -2, NoData, ServerState, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+        &["LIST", "    Return a list of all commands in this Redis server."],
+    ),
+    subcommand(
+        row("command|info", -2, NoData, PerItem, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+        &["INFO [<command-name> ...]", "    Return details about multiple Redis commands.", ALL[0], ALL[1]],
+    ),
+    subcommand(
+        row("command|docs", -2, NoData, PerItem, Basic, NO_KEYS, CONNECTION | SLOW, for_slave),
+        &[
+            "DOCS [<command-name> ...]",
+            "    Return documentation details about multiple Redis commands.",
+            ALL[0],
+            ALL[1],
+        ],
+    ),
+    subcommand(
+        row("command|getkeys", -4, NoData, PerItem, Basic, NO_KEYS, CONNECTION | SLOW,
+            |words| keys(words, false)),
+        &["GETKEYS <full-command>", "    Return the keys from a full Redis command."],
+    ),
+    subcommand(
+        row("command|getkeysandflags", -4, NoData, PerItem, Basic, NO_KEYS, CONNECTION | SLOW,
+            |words| keys(words, true)),
+        &["GETKEYSANDFLAGS <full-command>", "    Return the keys and the access flags"],
+    ),
+    help("command|help", CONNECTION | SLOW),
+];
+
+const ALL: [&str; 2] =
+    ["    If no command names are given, documentation details for all", "    commands are returned."];
+
+#[rustfmt::skip]
+const CONFIG: &[Subcommand] = &[
+    subcommand(
+        row("config|get", -3, NoData, PerItem, Basic, NO_KEYS, SLOW | ADMIN, for_slave),
+        &["GET <pattern>", "    Return parameters matching the glob-like <pattern> and their values."],
+    ),
+    subcommand(
+        row("config|set", -4, NoData, PerItem, Settings, NO_KEYS, SLOW | ADMIN, for_slave),
+        &["SET <directive> <value>", "    Set the configuration <directive> to <value>."],
+    ),
+    subcommand(
+        row("config|resetstat", 2, NoData, Constant, Basic, NO_KEYS, SLOW | ADMIN, for_slave),
+        &["RESETSTAT", "    Reset statistics reported by the INFO command."],
+    ),
+    help("config|help", SLOW),
+];
+
+#[rustfmt::skip]
+const LATENCY: &[Subcommand] = &[
+    subcommand(
+        row("latency|doctor", 2, NoData, Constant, Basic, NO_KEYS, SLOW | ADMIN,
+            |_| Ok(Request::Known(Value::Text(DOCTOR.into())))),
+        &["DOCTOR", "    Tell where latencies are found."],
+    ),
+    subcommand(
+        row("latency|histogram", -2, NoData, PerItem, Basic, NO_KEYS, SLOW | ADMIN,
+            |_| Ok(Request::Known(Value::Map(Vec::new())))),
+        &["HISTOGRAM [<command> ...]", "    Empty."],
+    ),
+    subcommand(
+        row("latency|history", 3, NoData, Constant, Basic, NO_KEYS, SLOW | ADMIN, empty),
+        &["HISTORY <event>", "    Empty."],
+    ),
+    subcommand(
+        row("latency|latest", 2, NoData, Constant, Basic, NO_KEYS, SLOW | ADMIN, empty),
+        &["LATEST", "    Empty."],
+    ),
+    subcommand(
+        row("latency|reset", -2, NoData, Constant, Basic, NO_KEYS, SLOW | ADMIN, zero),
+        &["RESET [<event> ...]", "    Does nothing."],
+    ),
+    help("latency|help", SLOW),
+];
+
+#[rustfmt::skip]
+const MEMORY: &[Subcommand] = &[
+    subcommand(
+        row("memory|usage", -3, Reads, PerItem, Settings, second(INSPECT), SLOW, memory_usage),
+        &["USAGE <key> [SAMPLES <count>]", "    Tell the bytes of a key, as a quota counts them."],
+    ),
+    help("memory|help", SLOW),
+];
+
+/// No command is logged for being slow, and `CONFIG GET` says so.
+#[rustfmt::skip]
+const SLOWLOG: &[Subcommand] = &[
+    subcommand(
+        row("slowlog|get", -2, NoData, PerItem, Basic, NO_KEYS, SLOW | ADMIN, empty),
+        &["GET [<count>]", "    Return top <count> entries from the slowlog (default: 10, -1 mean all)."],
+    ),
+    subcommand(
+        row("slowlog|len", 2, NoData, Constant, Basic, NO_KEYS, SLOW | ADMIN, zero),
+        &["LEN", "    Return the length of the slowlog."],
+    ),
+    subcommand(
+        row("slowlog|reset", 2, NoData, ServerState, Basic, NO_KEYS, SLOW | ADMIN, okay),
+        &["RESET", "    Reset the slowlog."],
+    ),
+    help("slowlog|help", SLOW),
+];
+
+const DOCTOR: &str = "Latencies are told by `dkc top` and `dkc metrics`.\n";
+const NO_SWAP: &str = "ERR SWAPDB is not supported: databases lie on different servers";
+
+/// The answer of `TIME`.
+pub fn time(now_ms: u64) -> Value {
+    Value::texts([(now_ms / 1000).to_string().into(), (now_ms % 1000 * 1000).to_string().into()])
+}
+
+fn okay(_: &mut Words<'_>) -> Parse {
+    Ok(Request::Known(Value::OKAY))
+}
+
+fn zero(_: &mut Words<'_>) -> Parse {
+    Ok(Request::Known(Value::Integer(0)))
+}
+
+fn empty(_: &mut Words<'_>) -> Parse {
+    Ok(Request::Known(Value::Array(Vec::new())))
+}
+
+fn flush(words: &mut Words<'_>) -> Parse {
+    words.takes_any(&["async", "sync"]);
+    words.end().map(|()| Request::Flush)
+}
+
+fn role(_: &mut Words<'_>) -> Parse {
+    let master = Value::Text(Bytes::from_static(b"master"));
+    Ok(Request::Known(Value::Array(vec![master, Value::Integer(0), Value::Array(Vec::new())])))
+}
+
+fn memory_usage(words: &mut Words<'_>) -> Parse {
+    let key = words.next()?;
+    if words.takes("samples") {
+        words.integer()?;
+    }
+    words.end()?;
+    on(key, KeyAct::Size)
+}
+
+/// The keys of a whole command. It is understood for that, as if it were to be carried out.
+fn keys(words: &mut Words<'_>, with_flags: bool) -> Parse {
+    const NONE: Refused = Refused::Borrowed("ERR The command has no key arguments");
+    let words = &words.rest();
+    let command = named(&words[0]).ok_or("ERR Invalid command specified")?;
+    // Checked first: a `COMMAND GETKEYS` may hold thousands of itself.
+    if matches!(command.group, "connection" | "server" | "pubsub") && command.name != "memory" {
+        return Err(NONE);
+    }
+    if !has_arity(command.arity, words) {
+        return Err("ERR Invalid number of arguments specified for command".into());
+    }
+    let request = super::request(words, 0).map_err(|_| "ERR Invalid arguments specified for command")?;
+    let uses = key_uses(whole_name(words), &request);
+    if uses.is_empty() && !matches!(request, Request::Script { .. }) {
+        return Err(NONE);
+    }
+    let told = uses.into_iter().map(|(key, flags)| {
+        let (key, flags) = (Value::Text(key.clone()), flags.split(' ').map(|flag| Value::Word(flag.into())));
+        if with_flags { Value::Array(vec![key, Value::Set(flags.collect())]) } else { key }
+    });
+    Ok(Request::Known(Value::Array(told.collect())))
+}

@@ -1,0 +1,49 @@
+//! Ids of entries as commands spell them.
+
+use dkc_kv::operation::stream::{NewId, StreamId};
+
+use crate::command::Refused;
+
+const INVALID: Refused = Refused::Borrowed("ERR Invalid stream ID specified as stream command argument");
+
+fn number(digits: &[u8]) -> Result<u64, Refused> {
+    std::str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok()).ok_or(INVALID)
+}
+
+fn with_sequence(word: &[u8], missing: u64) -> Result<StreamId, Refused> {
+    Ok(match memchr::memchr(b'-', word) {
+        Some(at) => StreamId(number(&word[..at])?, number(&word[at + 1..])?),
+        None => StreamId(number(word)?, missing),
+    })
+}
+
+pub fn exact(word: &[u8]) -> Result<StreamId, Refused> {
+    with_sequence(word, 0)
+}
+
+/// Also `-` and `+`.
+pub fn bound(word: &[u8], missing: u64) -> Result<StreamId, Refused> {
+    match word {
+        b"-" => Ok(StreamId::MIN),
+        b"+" => Ok(StreamId::MAX),
+        _ => with_sequence(word, missing),
+    }
+}
+
+pub fn start(word: &[u8]) -> Result<StreamId, Refused> {
+    let Some(before) = word.strip_prefix(b"(") else { return bound(word, 0) };
+    exact(before)?.next().ok_or("ERR invalid start ID for the interval".into())
+}
+
+pub fn end(word: &[u8]) -> Result<StreamId, Refused> {
+    let Some(behind) = word.strip_prefix(b"(") else { return bound(word, u64::MAX) };
+    with_sequence(behind, u64::MAX)?.previous().ok_or("ERR invalid end ID for the interval".into())
+}
+
+pub fn new(word: &[u8]) -> Result<NewId, Refused> {
+    Ok(match word {
+        b"*" => NewId::Any,
+        [ms @ .., b'-', b'*'] => NewId::Within(number(ms)?),
+        _ => NewId::Exact(exact(word)?),
+    })
+}

@@ -1,0 +1,43 @@
+//! What commands with subcommands share: `HELP`, and errors in Redis's words.
+
+use bytes::Bytes;
+use dkc_kv::Value;
+
+use super::row::{Basic, Categories, Constant, NO_KEYS, NoData, Subcommand, row, subcommand};
+use super::words::Words;
+use super::{Parse, Refused, Request, find};
+
+/// Defines the subcommand `HELP` of a command.
+pub const fn help(name: &'static str, categories: Categories) -> Subcommand {
+    subcommand(
+        row(name, 2, NoData, Constant, Basic, NO_KEYS, categories, help_text),
+        &["HELP", "    Prints this help."],
+    )
+}
+
+fn help_text(words: &mut Words<'_>) -> Parse {
+    let name = words.command();
+    let title =
+        format!("{} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:", name.to_ascii_uppercase());
+    let alone: &[&str] = match name {
+        "command" => &["(no subcommand)", "    Return details about all Redis commands."],
+        _ => &[],
+    };
+    let lines = find(name).into_iter().flat_map(|command| command.subcommands).flat_map(|known| known.help);
+    let lines = alone.iter().chain(lines).map(|line| Bytes::from_static(line.as_bytes()));
+    Ok(Request::Known(Value::Array(
+        std::iter::once(Bytes::from(title)).chain(lines).map(Value::Word).collect(),
+    )))
+}
+
+/// The error for a subcommand that the command `name` does not have.
+pub fn unknown(name: &str, word: &[u8]) -> Refused {
+    let (name, sub) = (name.to_ascii_uppercase(), String::from_utf8_lossy(word));
+    format!("ERR unknown subcommand '{sub}'. Try {name} HELP.").into()
+}
+
+/// The error for arguments that a subcommand does not take.
+pub fn bad_syntax(words: &Words<'_>) -> Refused {
+    let (name, sub) = (words.command().to_ascii_uppercase(), String::from_utf8_lossy(&words.all[1]));
+    format!("ERR unknown subcommand or wrong number of arguments for '{sub}'. Try {name} HELP.").into()
+}

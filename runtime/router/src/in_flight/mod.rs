@@ -1,0 +1,580 @@
+//! One command in flight. The same box is passed from the first attempt through every retry to its reply,
+//! without a task of its own.
+
+mod run;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use dkc_base::ids::{NodeId, NodeUuid, RingVersion, TabletId};
+use dkc_base::mutant;
+use dkc_base::mutant::Mutant;
+use dkc_cluster::wire::{Answer, BadBody, Frame, Kind, ReadAny, Relay, Request, WIRE_VERSION_TRACKING};
+use dkc_kv::{Command, Read, Reply};
+use dkc_net::{Client, ExtensionLimits, Link, NetError, Receive};
+use dkc_platform::activity::refused;
+use run::{Followers, LoggedRead};
+use tokio::time::Instant;
+
+use crate::batch::ReplyBatch;
+use crate::late_reply::LateReply;
+use crate::routes::View;
+use crate::session::{Session, TabletState};
+use crate::{Call, RouteError, Shared, TOO_SLOW, nearest_replica, relay};
+
+/// Backoff before the second retry; it doubles up to the maximum.
+const BACKOFF_MIN: Duration = Duration::from_millis(2);
+/// The maximum. An election takes some hundred milliseconds; a retry every 20 ms notices its end soon and
+/// costs little.
+const BACKOFF_MAX: Duration = Duration::from_millis(20);
+/// Redirects followed at once; later ones with backoff, in case two servers name each other.
+const REDIRECTIONS_AT_ONCE_MAX: u32 = 2;
+
+/// Retries of "unknown". A leader that is stepping down returns it for a moment, and a retry resolves it; a
+/// tablet that has forgotten the session returns it on every attempt.
+const UNKNOWN_ANSWERS_MAX: u32 = 16;
+/// Timeout of the first attempt, doubled for every further one: a leader that is partitioned from
+/// the other servers still answers pings but commits nothing, while another replica already leads. Longer
+/// than an election. An attempt does not time out while its leader confirms that it still leads.
+pub(super) const ATTEMPT_MIN: Duration = Duration::from_secs(1);
+/// How long after its deadline a write waits for a leader that is still executing commands. Giving up would
+/// leave the outcome unknown. The largest command needs this long only on a host that is badly overloaded.
+const WRITE_OVERTIME_MAX: Duration = Duration::from_secs(120);
+/// Attempts that may find the connection not open yet (30 ms in all) before another replica is tried.
+const CONNECTING_FAILURES_MAX: u32 = 4;
+
+pub(super) struct InFlight {
+    shared: Arc<Shared>,
+    request: Request,
+    /// For commands without a key.
+    tablet: Option<TabletId>,
+    /// Set by the first attempt; writes keep it, because their sequence belongs to its session.
+    state: Option<Arc<TabletState>>,
+    /// For a write that was sent, unless its tablet has no room for one.
+    session: Option<Arc<Session>>,
+    /// The node of the last attempt.
+    node: NodeId,
+    /// Through which server the last attempt went, if not straight to the node.
+    relay: Option<NodeUuid>,
+    /// The last relay did not reach the node either, so the next attempt goes without.
+    is_relay_useless: bool,
+    /// For a read that any replica may answer, until one did not.
+    staleness_max_ms: Option<u32>,
+    /// The cache keeps the reply. Whether the last attempt could be tracked, the request says.
+    is_cached: bool,
+    /// When the last attempt went to any replica.
+    asked_any: Option<Instant>,
+    began: Instant,
+    deadline: Instant,
+    failures: u32,
+    redirections: u32,
+    unknown_answers: u32,
+    /// Attempts that timed out.
+    timeouts: u32,
+    /// When the server stops accepting the last attempt.
+    start_by: Instant,
+    /// An attempt has expired in the leader's queue, so further attempts may queue until the deadline.
+    has_queued_too_long: bool,
+    /// The last attempt timed out although its leader had just confirmed that it leads.
+    is_leader_slow: bool,
+    /// Set once an attempt has timed out.
+    late_reply: Option<LateReply>,
+    /// An attempt got no definite reply, so the write may have been applied.
+    is_ambiguous: bool,
+    last_error: LastError,
+    batch: Arc<ReplyBatch>,
+    index: usize,
+    /// Empty unless this command is the head of a run.
+    followers: Followers,
+    logged_read: Option<LoggedRead>,
+}
+
+/// The last error. Formatted only when it is reported: most errors disappear with the next attempt.
+enum LastError {
+    None,
+    NoRing,
+    NotAMember(NodeId),
+    Net(NodeId, NetError),
+    /// On the way to a server through another one.
+    Relay(NodeId, NodeUuid, NetError),
+    NoLeader(NodeId),
+    NotHere(NodeId),
+    Busy(NodeId),
+    Slow(NodeId),
+    Unknown(NodeId),
+    BadAnswer(NodeId, String),
+}
+
+enum Next {
+    Done(Result<Reply, RouteError>),
+    AtOnce,
+    Later,
+}
+
+impl InFlight {
+    /// Makes the first attempt.
+    pub fn begin(shared: &Arc<Shared>, call: Call, began: Instant, batch: Arc<ReplyBatch>, index: usize) {
+        InFlight::new(shared, call, began, batch, index).send();
+    }
+
+    fn new(
+        shared: &Arc<Shared>,
+        call: Call,
+        began: Instant,
+        batch: Arc<ReplyBatch>,
+        index: usize,
+    ) -> Box<InFlight> {
+        let deadline = began + shared.deadline();
+        let request = Request {
+            ring_version: RingVersion(0),
+            epoch: 0,
+            session: 0,
+            sequence: 0,
+            answered_below: 0,
+            is_retry: false,
+            reply_is_bounded: call.reply_is_bounded,
+            is_tracked: false,
+            timeout_ms: 0,
+            command: call.command,
+        };
+        Box::new(InFlight {
+            shared: shared.clone(),
+            request,
+            tablet: call.tablet,
+            state: None,
+            session: None,
+            node: NodeId(0),
+            relay: None,
+            is_relay_useless: false,
+            staleness_max_ms: call.staleness_max_ms,
+            is_cached: call.is_tracked,
+            asked_any: None,
+            began,
+            deadline,
+            failures: 0,
+            redirections: 0,
+            unknown_answers: 0,
+            timeouts: 0,
+            start_by: deadline,
+            has_queued_too_long: false,
+            is_leader_slow: false,
+            late_reply: None,
+            is_ambiguous: false,
+            last_error: LastError::None,
+            batch,
+            index,
+            followers: Followers::default(),
+            logged_read: None,
+        })
+    }
+
+    /// Sends it to the presumed leader, or schedules a retry.
+    pub fn send(mut self: Box<Self>) {
+        if let Some(outcome) = self.late_reply.as_ref().and_then(LateReply::take) {
+            return self.finish(outcome);
+        }
+        let shared = self.shared.clone();
+        let Some(view) = shared.view() else {
+            shared.ask_for_first_ring();
+            self.last_error = LastError::NoRing;
+            return self.later();
+        };
+        let route = match (self.request.command.key(), self.tablet) {
+            (Some(key), _) => view.of_key(key),
+            (None, Some(tablet)) => match view.of_tablet(tablet) {
+                Some(route) => route,
+                None => return self.finish(Err(RouteError::Refused(format!("there is no tablet {tablet}")))),
+            },
+            (None, None) => {
+                return self
+                    .finish(Err(RouteError::Refused("the command names neither key nor tablet".into())));
+            }
+        };
+        let until = self.attempt_until();
+        self.prepare(route.state, route.place.epoch, route.version);
+        // The server still gives up on it in time if it has not begun, and says so.
+        let until = if self.is_sent_once() { self.deadline } else { until };
+        let (leader, voters) = (route.state.leader(), &route.place.voters);
+        if let Some(staleness_max_ms) = self.staleness_max_ms.take() {
+            let reads = shared.reads_any.fetch_add(1, Ordering::Relaxed);
+            if let Some((node, client)) = nearest_replica::choose(&view, voters, reads) {
+                self.node = node;
+                self.asked_any = Some(Instant::now());
+                self.track_by(Some(&client));
+                let group = route.place.tablet.group();
+                return client.submit_held(Kind::ReadAny, group, until, self, |held, out| {
+                    ReadAny::encode(staleness_max_ms, &held.request, out);
+                });
+            }
+        }
+        self.node = leader;
+        let Some(link) = view.use_link(leader) else {
+            self.last_error = LastError::NotAMember(leader);
+            route.state.leader_failed(leader, voters);
+            return self.later();
+        };
+        let group = route.place.tablet.group();
+        if let Some(client) = self.detour(&view, link, voters) {
+            self.relay = Some(client.peer().node);
+            self.track_by(None);
+            return client.submit_held(Kind::Relay, group, until, self, |held, out| {
+                Relay::encode(held.node, &held.request, out);
+            });
+        }
+        self.relay = None;
+        match link.current() {
+            Ok(client) => {
+                self.track_by(Some(&client));
+                if let count @ 1.. = self.followers_for(&client, &view, route.place.tablet) {
+                    return self.submit_run(&client, group, until, count);
+                }
+                client.submit_held(Kind::Request, group, until, self, |held, out| {
+                    client.script_sources().encode(&held.request, out);
+                });
+            }
+            Err(error) => {
+                self.last_error = LastError::Net(leader, error);
+                if !link.is_connecting() || self.failures >= CONNECTING_FAILURES_MAX {
+                    route.state.leader_failed(leader, voters);
+                }
+                self.later();
+            }
+        }
+    }
+
+    /// Only who answers on a connection of its own can tell changes there, and not in an earlier wire
+    /// version.
+    fn track_by(&mut self, client: Option<&Client>) {
+        let is_able = |client: &Client| client.wire_version() >= WIRE_VERSION_TRACKING;
+        self.request.is_tracked = self.is_cached && client.is_some_and(is_able);
+    }
+
+    /// Another server to send it through, if this node's is not reached.
+    fn detour(&mut self, view: &View, link: &Arc<Link>, voters: &[NodeId]) -> Option<Client> {
+        let is_useless = std::mem::take(&mut self.is_relay_useless);
+        let is_wanted = !is_useless && relay::is_wanted(link);
+        is_wanted.then(|| relay::through(view, self.node, voters)).flatten()
+    }
+
+    /// When this attempt times out. Also sets the time after which the server does not start it.
+    fn attempt_until(&mut self) -> Instant {
+        let now = if self.state.is_none() { self.began } else { Instant::now() };
+        let until = self.deadline.min(now + ATTEMPT_MIN.saturating_mul(1 << self.timeouts.min(10)));
+        self.start_by = if self.has_queued_too_long { self.deadline } else { until };
+        self.request.timeout_ms = self.start_by.saturating_duration_since(now).as_millis().max(1) as u32;
+        until
+    }
+
+    /// Sets the fields that depend on the route. Where the tablet was split meanwhile, the new one knows the
+    /// session of the old one.
+    fn prepare(&mut self, state: &Arc<TabletState>, epoch: u32, version: RingVersion) {
+        self.request.epoch = epoch;
+        self.request.ring_version = version;
+        self.request.is_retry = self.is_ambiguous;
+        match self.state.replace(state.clone()) {
+            None => {
+                self.followers.all.iter_mut().for_each(|follower| follower.state = Some(state.clone()));
+                if self.is_write() && !state.is_crowded(self.began) {
+                    let ticket = state.begin_many(1 + self.followers.all.len());
+                    for (follower, sequence) in self.followers.all.iter_mut().zip(ticket.sequence + 1..) {
+                        (follower.request.session, follower.request.sequence) = (ticket.session.id, sequence);
+                        follower.session = Some(ticket.session.clone());
+                    }
+                    self.request.session = ticket.session.id;
+                    self.request.sequence = ticket.sequence;
+                    self.request.answered_below = ticket.answered_below;
+                    self.session = Some(ticket.session);
+                }
+            }
+            Some(_) => {
+                if mutant::is_active(Mutant::RetryWithNewSequence) && self.session.is_some() {
+                    self.request.session = dkc_platform::random::unique_u64().max(1);
+                    self.request.is_retry = false;
+                }
+                if let Some(session) = &self.session {
+                    self.request.answered_below = session.answered_below();
+                }
+            }
+        }
+    }
+
+    /// Handles a reply: finishes the command or retries it.
+    fn judge(&mut self, answer: Result<Frame, NetError>) -> Next {
+        if let Some(outcome) = self.late_reply.as_ref().and_then(LateReply::take) {
+            return Next::Done(outcome);
+        }
+        if std::mem::take(&mut self.is_leader_slow) {
+            self.is_ambiguous = true;
+            self.last_error = LastError::Slow(self.node);
+            return Next::Later;
+        }
+        if let Some(asked) = self.asked_any.take() {
+            return self.judge_any(asked, answer);
+        }
+        let node = self.node;
+        let answer = match answer {
+            Ok(frame) => Answer::decode(frame.body),
+            Err(error) => {
+                self.is_ambiguous |= !error.is_never_sent();
+                self.timeouts += u32::from(matches!(error, NetError::NoAnswer { .. }));
+                self.last_error = match self.relay {
+                    None => LastError::Net(node, error),
+                    Some(relay) => LastError::Relay(node, relay, error),
+                };
+                self.suspect_leader();
+                return Next::Later;
+            }
+        };
+        self.judge_answer(answer)
+    }
+
+    fn judge_answer(&mut self, answer: Result<Answer, BadBody>) -> Next {
+        let node = self.node;
+        if self.relay.is_some() {
+            self.judge_relay(&answer);
+        }
+        match answer {
+            Ok(Answer::Reply(reply)) => return Next::Done(Ok(reply)),
+            Ok(Answer::TooLarge { bytes }) => return Next::Done(Err(RouteError::NoRoom { bytes })),
+            Ok(Answer::Refused(why)) if self.may_have_happened() => {
+                return Next::Done(Err(self.unknown(why)));
+            }
+            Ok(Answer::Refused(why)) => return Next::Done(Err(RouteError::Refused(why))),
+            Ok(Answer::NotLeader { leader, ring_version }) => return self.redirect(leader, ring_version),
+            Ok(Answer::NotHere { ring_version }) => {
+                self.shared.notice_ring(ring_version);
+                self.last_error = LastError::NotHere(node);
+                self.suspect_leader();
+            }
+            Ok(Answer::NoSession) if self.session.is_some() && !self.is_ambiguous => {
+                self.leave_session();
+                return Next::AtOnce;
+            }
+            Ok(Answer::Busy | Answer::NoSession) => {
+                self.has_queued_too_long |= Instant::now() >= self.start_by;
+                self.last_error = LastError::Busy(node);
+            }
+            // A read has no outcome to lose. The server had no room for the reply, or closed the tablet.
+            Ok(Answer::Unknown) if !self.is_write() => self.last_error = LastError::Busy(node),
+            Ok(Answer::Unknown) => {
+                self.is_ambiguous = true;
+                self.last_error = LastError::Unknown(node);
+                self.unknown_answers += 1;
+                if self.unknown_answers > UNKNOWN_ANSWERS_MAX {
+                    return Next::Done(Err(self.unknown(self.why())));
+                }
+            }
+            Err(error) => {
+                self.is_ambiguous = true;
+                self.last_error = LastError::BadAnswer(node, error.to_string());
+            }
+        }
+        Next::Later
+    }
+
+    /// Goes on without a session, as the next writes to this tablet do.
+    fn leave_session(&mut self) {
+        self.followers.all.iter_mut().rev().for_each(|follower| follower.leave_session());
+        self.state.iter().for_each(|state| state.note_crowded());
+        if let Some(session) = self.session.take() {
+            session.finish(self.request.sequence);
+        }
+        (self.request.session, self.request.sequence, self.request.answered_below) = (0, 0, 0);
+    }
+
+    fn is_write(&self) -> bool {
+        matches!(self.request.command, Command::Write(_))
+    }
+
+    /// A write without a session, which would be applied as often as it arrives.
+    fn is_sent_once(&self) -> bool {
+        self.session.is_none() && self.is_write()
+    }
+
+    /// What a replica does not answer the leader is asked for.
+    fn judge_any(&mut self, asked: Instant, answer: Result<Frame, NetError>) -> Next {
+        if let Some(pace) = self.shared.view().as_ref().and_then(|view| view.pace(self.node)) {
+            pace.note(asked.elapsed());
+        }
+        match answer.ok().and_then(|frame| Answer::decode(frame.body).ok()) {
+            Some(Answer::Reply(reply)) => Next::Done(Ok(reply)),
+            Some(Answer::TooLarge { bytes }) => Next::Done(Err(RouteError::NoRoom { bytes })),
+            Some(Answer::Refused(why)) => Next::Done(Err(RouteError::Refused(why))),
+            Some(Answer::NotLeader { ring_version, .. } | Answer::NotHere { ring_version }) => {
+                self.shared.notice_ring(ring_version);
+                Next::AtOnce
+            }
+            _ => Next::AtOnce,
+        }
+    }
+
+    /// Whether the relay has reached the node.
+    fn judge_relay(&mut self, answer: &Result<Answer, BadBody>) {
+        let reached = !matches!(answer, Ok(Answer::NotLeader { .. } | Answer::Busy));
+        let number = |view: Arc<View>| view.ring.node(self.node).map(|node| node.number);
+        if reached {
+            self.shared.view().and_then(number).into_iter().for_each(|it| self.shared.relayed.note(it))
+        } else {
+            self.is_relay_useless = true
+        }
+    }
+
+    fn redirect(&mut self, leader: Option<NodeId>, ring_version: RingVersion) -> Next {
+        self.shared.notice_ring(ring_version);
+        self.last_error = LastError::NoLeader(self.node);
+        match (leader, &self.state) {
+            (Some(leader), Some(state)) if leader != self.node => {
+                state.set_leader(leader);
+                self.redirections += 1;
+                if self.redirections <= REDIRECTIONS_AT_ONCE_MAX { Next::AtOnce } else { Next::Later }
+            }
+            _ => {
+                self.suspect_leader();
+                Next::Later
+            }
+        }
+    }
+
+    /// The next attempt goes to another replica.
+    fn suspect_leader(&self) {
+        if let Some(state) = &self.state {
+            self.shared.suspect_leader(state, self.node);
+        }
+    }
+
+    /// Schedules the next attempt, or gives up if the deadline comes first, or none can ever succeed.
+    fn later(mut self: Box<Self>) {
+        let is_cut_off =
+            matches!(self.last_error, LastError::NoRing | LastError::Net(..) | LastError::Relay(..));
+        if is_cut_off && let Some(why) = self.shared.revoked() {
+            return self.give_up(why);
+        }
+        let pause = BACKOFF_MIN.saturating_mul(1 << self.failures.min(10)).min(BACKOFF_MAX);
+        self.failures += 1;
+        let due = Instant::now() + pause;
+        let is_final =
+            self.is_ambiguous && self.is_sent_once() && !mutant::is_active(Mutant::RetryWithoutSession);
+        if due >= self.deadline || is_final {
+            let why = self.why();
+            return self.give_up(why);
+        }
+        let shared = self.shared.clone();
+        shared.retries.put(due, self);
+    }
+
+    fn may_have_happened(&self) -> bool {
+        let is_told = !mutant::is_active(Mutant::UnknownReportedAsFailed);
+        is_told && self.is_ambiguous && self.is_write()
+    }
+
+    fn unknown(&self, why: String) -> RouteError {
+        RouteError::Unknown { after_ms: self.began.elapsed().as_millis() as u64, why }
+    }
+
+    fn give_up(self: Box<Self>, why: String) {
+        let after_ms = self.began.elapsed().as_millis() as u64;
+        let error = if self.may_have_happened() {
+            RouteError::Unknown { after_ms, why }
+        } else {
+            RouteError::Unreachable { after_ms, why }
+        };
+        self.finish(Err(error));
+    }
+
+    fn await_late_reply(&mut self) -> LateReply {
+        self.late_reply.get_or_insert_with(|| LateReply::to(&self.request.command)).clone()
+    }
+
+    fn proceed(self: Box<Self>, next: Next) {
+        match next {
+            Next::Done(outcome) => self.finish(outcome),
+            Next::AtOnce => self.send(),
+            Next::Later => self.later(),
+        }
+    }
+
+    fn finish(self: Box<Self>, outcome: Result<Reply, RouteError>) {
+        if self.followers.all.is_empty() && self.logged_read.is_none() {
+            self.complete(outcome)
+        } else {
+            self.finish_head(outcome)
+        }
+    }
+
+    /// Hands the outcome of this one command to the caller.
+    fn complete(&self, outcome: Result<Reply, RouteError>) {
+        let outcome = if self.logged_read.is_some() { self.outcome_of_read(outcome) } else { outcome };
+        match outcome {
+            Ok(_) | Err(RouteError::NoRoom { .. }) => {}
+            Err(RouteError::Refused(_)) => refused("refused by a server"),
+            Err(RouteError::Unreachable { .. }) => refused("no server in time"),
+            Err(RouteError::Unknown { .. }) => refused("outcome unknown"),
+        }
+        if let Some(session) = &self.session {
+            session.finish(self.request.sequence);
+        }
+        if self.is_cached
+            && !self.request.is_tracked
+            && matches!(outcome, Ok(_) | Err(RouteError::NoRoom { .. }))
+        {
+            self.shared.cache.iter().for_each(|cache| cache.note_untracked());
+        }
+        // What a write took away exists nowhere else.
+        let is_kept = self.is_write() && !self.request.reply_is_bounded && self.logged_read.is_none();
+        self.batch.complete(self.index, outcome, is_kept);
+    }
+
+    fn why(&self) -> String {
+        let name = |node: &NodeId| match self.shared.view().as_ref().and_then(|view| view.link(*node)) {
+            Some(link) => link.target().address.to_string(),
+            None => format!("node {node}"),
+        };
+        match &self.last_error {
+            LastError::None => "not tried".into(),
+            LastError::NoRing => self.shared.no_ring(),
+            LastError::NotAMember(node) => format!("the presumed leader, node {node}, is not in the ring"),
+            LastError::Net(node, error) => format!("{}: {error}", name(node)),
+            LastError::Relay(node, relay, error) => {
+                format!("{}, not reached from here; through node {relay}: {error}", name(node))
+            }
+            LastError::NoLeader(node) => format!("{} knows no leader", name(node)),
+            LastError::NotHere(node) => format!("{} does not hold the tablet", name(node)),
+            LastError::Busy(node) => format!("{TOO_SLOW}: {} is busy", name(node)),
+            LastError::Slow(node) => format!("{TOO_SLOW}: {} is still working on it", name(node)),
+            LastError::Unknown(node) => format!("{} does not know the outcome", name(node)),
+            LastError::BadAnswer(node, why) => format!("{} sent an invalid reply: {why}", name(node)),
+        }
+    }
+}
+
+impl Receive for InFlight {
+    fn receive(mut self: Box<Self>, answer: Result<Frame, NetError>) {
+        if self.followers.sent > 0 {
+            return self.receive_run(answer);
+        }
+        let next = self.judge(answer);
+        self.proceed(next);
+    }
+
+    fn extension_limits(&self) -> Option<ExtensionLimits> {
+        // A relay cannot confirm anything for the leader, and a poll for messages is always slow.
+        let is_poll = matches!(self.request.command, Command::Read(Read::Channels(_)));
+        let overtime = if self.is_write() { WRITE_OVERTIME_MAX } else { Duration::ZERO };
+        let limits = ExtensionLimits { leading: self.deadline, executing: self.deadline + overtime };
+        (self.relay.is_none() && !is_poll).then_some(limits)
+    }
+
+    fn timed_out(&mut self, is_leading: bool) -> Option<(Box<dyn Receive>, Instant)> {
+        let has_time = Instant::now() < self.deadline;
+        self.is_leader_slow = is_leading && !has_time && self.relay.is_none();
+        // Whether a reply is tracked depends on the attempt, so a cached read takes only the latest reply.
+        if !has_time || self.is_cached {
+            return None;
+        }
+        if self.followers.sent > 0 {
+            return Some((self.late_replies(), self.deadline));
+        }
+        Some((Box::new(self.await_late_reply()), self.deadline))
+    }
+}

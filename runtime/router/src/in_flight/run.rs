@@ -1,0 +1,226 @@
+//! Commands that take effect in a given order. The first unanswered command is the head of the run. It makes
+//! the attempts and holds the others as its followers.
+//!
+//! An attempt sends the head together with the followers that belong to the same tablet (`wire::Run`).
+//! Through a relay, or to a server before wire version 11, the head goes alone.
+//!
+//! *Invariant:* every attempt begins with the head, and a leader applies a prefix of an attempt. So no
+//! command is applied before its predecessor, even if an old attempt arrives late.
+//! *Invariant:* if the head fails, its followers fail with it and are never sent again.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use dkc_base::ids::{GroupId, TabletId};
+use dkc_cluster::wire::{Answer, Frame, Kind, RUN_MAX, WIRE_VERSION_RUNS, decode_answers};
+use dkc_kv::{Command, Read, Reply, logged_read};
+use dkc_net::{Client, NetError, Receive};
+use tokio::time::Instant;
+
+use super::{InFlight, LastError, Next};
+use crate::batch::{Outcome, ReplyBatch};
+use crate::late_reply::{LateReplies, LateReply};
+use crate::routes::View;
+use crate::{Call, RouteError, Shared};
+
+/// The keys and values in one attempt, unless the head alone is larger. A log entry takes no more.
+const ATTEMPT_MAX_BYTES: usize = 4 * 1024 * 1024;
+
+/// The commands behind the head of a run.
+#[derive(Default)]
+pub(super) struct Followers {
+    pub all: VecDeque<Box<InFlight>>,
+    /// How many of them the current attempt carries.
+    pub sent: usize,
+}
+
+/// The kind of read for which a write of a run stands (`kv::logged_read`).
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum LoggedRead {
+    Record,
+    Operations,
+}
+
+impl InFlight {
+    /// Makes the first attempt of a run.
+    pub fn begin_run(shared: &Arc<Shared>, commands: Vec<Command>, batch: &Arc<ReplyBatch>) {
+        let began = Instant::now();
+        let member = |(index, command): (usize, Command)| {
+            let (logged_read, command) = match command {
+                Command::Read(read) => {
+                    let is_get = matches!(read, Read::Get { .. });
+                    let kind = if is_get { LoggedRead::Record } else { LoggedRead::Operations };
+                    (Some(kind), Command::Write(read.logged().expect("the reads of a run are about keys")))
+                }
+                write => (None, write),
+            };
+            let mut member = InFlight::new(shared, Call::from(command), began, batch.clone(), index);
+            member.logged_read = logged_read;
+            member
+        };
+        if let Some(head) = InFlight::head_of(commands.into_iter().enumerate().map(member).collect()) {
+            head.send();
+        }
+    }
+
+    fn head_of(mut members: VecDeque<Box<InFlight>>) -> Option<Box<InFlight>> {
+        let mut head = members.pop_front()?;
+        head.followers.all = members;
+        Some(head)
+    }
+
+    /// The number of followers that can go to this server together with the head.
+    pub(super) fn followers_for(&self, client: &Client, view: &View, tablet: TabletId) -> usize {
+        if self.followers.all.is_empty() || client.wire_version() < WIRE_VERSION_RUNS {
+            return 0;
+        }
+        let mut bytes = self.payload_bytes();
+        let fitting = self.followers.all.iter().take(RUN_MAX - 1).take_while(|follower| {
+            bytes += follower.payload_bytes();
+            let key = follower.request.command.key();
+            bytes <= ATTEMPT_MAX_BYTES && key.is_some_and(|key| view.of_key(key).place.tablet == tablet)
+        });
+        fitting.count()
+    }
+
+    fn payload_bytes(&self) -> usize {
+        if let Command::Write(write) = &self.request.command { write.payload_bytes() } else { 0 }
+    }
+
+    pub(super) fn submit_run(
+        mut self: Box<Self>,
+        client: &Client,
+        group: GroupId,
+        until: Instant,
+        count: usize,
+    ) {
+        self.followers.sent = count;
+        for follower in self.followers.all.iter_mut().take(count) {
+            follower.node = self.node;
+            follower.start_by = self.start_by;
+            follower.request.is_retry = follower.is_ambiguous;
+        }
+        client.submit_held(Kind::Run, group, until, self, |head, out| {
+            let followers = head.followers.all.iter().take(count).map(|follower| &follower.request);
+            client.script_sources().encode_run(&head.request, followers, out);
+        });
+    }
+
+    /// Handles the reply to an attempt that carried followers.
+    pub(super) fn receive_run(mut self: Box<Self>, answer: Result<Frame, NetError>) {
+        let sent = std::mem::take(&mut self.followers.sent);
+        let is_never_sent = answer.as_ref().is_err_and(NetError::is_never_sent);
+        let next = match answer.map(|frame| decode_answers(frame.body)) {
+            Ok(Ok(answers)) if (1..=1 + sent).contains(&answers.len()) => return self.take_answers(answers),
+            Ok(_) => {
+                self.is_ambiguous = true;
+                self.last_error = LastError::BadAnswer(self.node, "not the answers to a run".into());
+                Next::Later
+            }
+            Err(error) => self.judge(Err(error)),
+        };
+        self.followers.all.iter_mut().take(sent).for_each(|follower| follower.is_ambiguous |= !is_never_sent);
+        self.proceed(next);
+    }
+
+    fn take_answers(mut self: Box<Self>, answers: Vec<Answer>) {
+        let mut members = std::mem::take(&mut self.followers.all);
+        members.push_front(self);
+        let last_reply = answers.iter().rposition(|answer| matches!(answer, Answer::Reply(_)));
+        let (mut answers, mut left, mut answer_of_head) = (answers.into_iter(), VecDeque::new(), None);
+        for (place, mut member) in members.into_iter().enumerate() {
+            match answers.next() {
+                Some(Answer::Reply(reply)) => member.complete(Ok(reply)),
+                // A later command was applied, so this one was too. Its reply was too large to be kept.
+                Some(Answer::Unknown) if Some(place) < last_reply => {
+                    let late = member.late_reply.as_ref().and_then(LateReply::take);
+                    let outcome = late.unwrap_or_else(|| Err(member.unknown("its reply was lost".into())));
+                    member.complete(outcome);
+                }
+                answer => {
+                    member.is_ambiguous |= answer == Some(Answer::Unknown);
+                    if left.is_empty() {
+                        answer_of_head = answer;
+                    }
+                    left.push_back(member);
+                }
+            }
+        }
+        let Some(mut head) = InFlight::head_of(left) else { return };
+        if last_reply.is_some() {
+            head.renew_deadline();
+        }
+        let next = match answer_of_head {
+            None => Next::AtOnce,
+            // The entry was full, and the next one takes the rest.
+            Some(Answer::Busy) if last_reply.is_some() => Next::AtOnce,
+            Some(answer) => head.judge_answer(Ok(answer)),
+        };
+        head.proceed(next);
+    }
+
+    /// The deadline of a run counts from its last progress.
+    fn renew_deadline(&mut self) {
+        self.deadline = Instant::now() + self.shared.deadline();
+    }
+
+    /// Completes the head, and continues with the next command or fails all of them.
+    pub(super) fn finish_head(mut self: Box<Self>, outcome: Outcome) {
+        let followers = std::mem::take(&mut self.followers.all);
+        let error = match outcome {
+            Ok(reply) if self.is_unanswered_get(&reply) => self.unanswered_get(),
+            Err(error) => error,
+            outcome => {
+                self.complete(outcome);
+                if let Some(mut head) = InFlight::head_of(followers) {
+                    head.renew_deadline();
+                    head.send();
+                }
+                return;
+            }
+        };
+        // The last one ends first. Otherwise `answered_below` could stop inside the run, and a late attempt
+        // would skip the head and apply a follower.
+        for follower in followers.into_iter().rev() {
+            let error = match &error {
+                _ if follower.may_have_happened() => follower.unknown(error.to_string()),
+                RouteError::Unknown { after_ms, why } => {
+                    RouteError::Unreachable { after_ms: *after_ms, why: why.clone() }
+                }
+                other => other.clone(),
+            };
+            follower.complete(Err(error));
+        }
+        self.complete(Err(error));
+    }
+
+    /// Whether the reply comes from a leader that does not know how to read a record in the log.
+    fn is_unanswered_get(&self, reply: &Reply) -> bool {
+        self.logged_read == Some(LoggedRead::Record) && logged_read::unpack(reply).is_none()
+    }
+
+    /// A refusal tells the caller that no later command has started, so it can send an ordinary read.
+    fn unanswered_get(&self) -> RouteError {
+        let why = "the leader does not answer reads from its log".to_owned();
+        if self.is_ambiguous { self.unknown(why) } else { RouteError::Refused(why) }
+    }
+
+    /// Turns the outcome of the write that stands for a read into the outcome of that read.
+    pub(super) fn outcome_of_read(&self, outcome: Outcome) -> Outcome {
+        match outcome {
+            Ok(reply) if self.logged_read == Some(LoggedRead::Record) => logged_read::unpack(&reply)
+                .ok_or_else(|| RouteError::Unreachable { after_ms: 0, why: "its reply was lost".into() }),
+            // A read has no effect that could be unknown.
+            Err(RouteError::Unknown { after_ms, why }) => Err(RouteError::Unreachable { after_ms, why }),
+            outcome => outcome,
+        }
+    }
+
+    /// The receiver for the reply to the current attempt, which has timed out.
+    pub(super) fn late_replies(&mut self) -> Box<dyn Receive> {
+        let head = self.await_late_reply();
+        let sent = self.followers.all.iter_mut().take(self.followers.sent);
+        let followers = sent.map(|follower| follower.await_late_reply());
+        Box::new(LateReplies(std::iter::once(head).chain(followers).collect()))
+    }
+}

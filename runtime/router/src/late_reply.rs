@@ -1,0 +1,71 @@
+//! Keeps the reply to an attempt that has timed out. A tablet does not remember large replies, so the reply
+//! to the first attempt may be the only copy of what a write has removed.
+
+use std::sync::Arc;
+
+use dkc_cluster::wire::{Answer, Frame, decode_answers};
+use dkc_kv::Command;
+use dkc_net::{NetError, Receive};
+use dkc_tablet::evaluation::is_final_for_all_attempts;
+use parking_lot::Mutex;
+
+use crate::RouteError;
+use crate::batch::Outcome;
+
+/// Shared by a command and the connections that still listen for its earlier attempts.
+#[derive(Clone)]
+pub(super) struct LateReply {
+    outcome: Arc<Mutex<Option<Outcome>>>,
+    has_script: bool,
+}
+
+impl LateReply {
+    pub fn to(command: &Command) -> LateReply {
+        let has_script = matches!(command, Command::Write(write) if write.has_script());
+        LateReply { outcome: Arc::default(), has_script }
+    }
+
+    /// The reply to a script counts only if it is final; see `is_final_for_all_attempts`.
+    fn keep(&self, answer: Answer, is_final: bool) {
+        // Any other answer is about this one attempt, and a later attempt may still succeed.
+        let outcome = match answer {
+            Answer::Reply(_) if self.has_script && !is_final => return,
+            Answer::Reply(reply) => Ok(reply),
+            Answer::TooLarge { bytes } => Err(RouteError::NoRoom { bytes }),
+            _ => return,
+        };
+        self.outcome.lock().get_or_insert(outcome);
+    }
+
+    pub fn take(&self) -> Option<Outcome> {
+        self.outcome.lock().take()
+    }
+}
+
+fn is_final(answer: &Answer) -> bool {
+    matches!(answer, Answer::Reply(reply) if is_final_for_all_attempts(reply))
+}
+
+impl Receive for LateReply {
+    fn receive(self: Box<Self>, answer: Result<Frame, NetError>) {
+        if let Ok(Ok(answer)) = answer.map(|frame| Answer::decode(frame.body)) {
+            let is_final = is_final(&answer);
+            self.keep(answer, is_final);
+        }
+    }
+}
+
+/// The same for the commands of one attempt of a run, in their order.
+pub(super) struct LateReplies(pub Vec<LateReply>);
+
+impl Receive for LateReplies {
+    fn receive(self: Box<Self>, answer: Result<Frame, NetError>) {
+        let Ok(Ok(answers)) = answer.map(|frame| decode_answers(frame.body)) else { return };
+        // The answers come from one rehearsal. Using only some of them could put an older read after a newer
+        // one.
+        let is_final = answers.iter().any(is_final);
+        for (late, answer) in self.0.iter().zip(answers) {
+            late.keep(answer, is_final);
+        }
+    }
+}

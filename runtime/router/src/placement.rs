@@ -1,0 +1,26 @@
+//! Tells a slave which keys share a tablet, so that it can plan the runs of a pipeline.
+
+use std::sync::Arc;
+
+use dkc_base::ids::TabletId;
+use dkc_cluster::wire::WIRE_VERSION_RUNS;
+use dkc_kv::Key;
+
+use crate::read_batch::leader_of;
+use crate::routes::View;
+
+/// A snapshot of the ring map. It is only a hint: a run keeps its order even if its keys have moved.
+#[derive(Clone)]
+pub struct Placement(pub(super) Arc<View>);
+
+impl Placement {
+    pub fn tablet_of(&self, key: &Key) -> TabletId {
+        self.0.of_key(key).place.tablet
+    }
+
+    /// Whether the presumed leader of the key is connected and accepts runs.
+    pub fn takes_runs(&self, key: &Key) -> bool {
+        let leader = leader_of(&self.0, &self.0.of_key(key));
+        leader.is_some_and(|(_, client)| client.wire_version() >= WIRE_VERSION_RUNS)
+    }
+}

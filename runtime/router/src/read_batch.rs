@@ -1,0 +1,170 @@
+//! Reads of one tablet that were started together go to its leader in one frame and come back in one, so that
+//! a key of a multi-get costs neither side a request of its own. Whatever is not answered by that is sent
+//! alone, with all its retries.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dkc_base::ids::NodeId;
+use dkc_cluster::wire::{Answer, Frame, Kind, READS_MAX, Reads, WIRE_VERSION_READS, decode_answers};
+use dkc_kv::Command;
+use dkc_net::{Client, ExtensionLimits, NetError, Receive};
+use dkc_platform::activity::refused;
+use tokio::time::Instant;
+
+use crate::batch::ReplyBatch;
+use crate::in_flight::{ATTEMPT_MIN, InFlight};
+use crate::routes::{Route, View};
+use crate::session::TabletState;
+use crate::{Call, RouteError, Shared, TOO_SLOW, relay};
+
+/// A call and its place among those that were started together.
+pub(super) type Numbered = (usize, Call);
+
+struct ReadsInFlight {
+    shared: Arc<Shared>,
+    calls: Vec<Numbered>,
+    state: Arc<TabletState>,
+    /// Whom they were sent to.
+    node: NodeId,
+    began: Instant,
+    deadline: Instant,
+    /// The deadline has passed although the leader had just confirmed that it leads.
+    is_leader_slow: bool,
+    batch: Arc<ReplyBatch>,
+}
+
+/// Whether some of these might share a frame. Most calls come alone, and cost no list.
+pub(super) fn may_share(calls: &[Call]) -> bool {
+    calls.iter().filter(|call| may_go_together(call)).nth(1).is_some()
+}
+
+/// Sends what can go together; returns the rest.
+pub(super) fn send(
+    shared: &Arc<Shared>,
+    calls: Vec<Call>,
+    began: Instant,
+    batch: &Arc<ReplyBatch>,
+) -> Vec<Numbered> {
+    let calls = calls.into_iter().enumerate();
+    let Some(view) = shared.view() else { return calls.collect() };
+    let share = calls.len().div_ceil(view.ring.tablets.len());
+    let mut by_tablet: BTreeMap<usize, Vec<Numbered>> = BTreeMap::new();
+    let mut rest = Vec::new();
+    for (index, call) in calls {
+        match call.command.key().filter(|_| may_go_together(&call)) {
+            Some(key) => {
+                let room = || Vec::with_capacity(share + share / 2);
+                by_tablet.entry(view.place_of_key(key)).or_insert_with(room).push((index, call));
+            }
+            None => rest.push((index, call)),
+        }
+    }
+    for (at, calls) in by_tablet {
+        let route = view.route(at);
+        match (calls.len() > 1).then(|| leader_of(&view, &route)).flatten() {
+            Some((node, client)) => {
+                let mut calls = calls.into_iter().peekable();
+                while calls.peek().is_some() {
+                    let some = calls.by_ref().take(READS_MAX).collect();
+                    let (shared, state, batch) = (shared.clone(), route.state.clone(), batch.clone());
+                    let deadline = began + shared.deadline();
+                    let together = ReadsInFlight {
+                        shared,
+                        calls: some,
+                        state,
+                        node,
+                        began,
+                        deadline,
+                        is_leader_slow: false,
+                        batch,
+                    };
+                    together.submit(&client, &route);
+                }
+            }
+            None => rest.extend(calls),
+        }
+    }
+    rest
+}
+
+/// A large value is worth a frame of its own.
+fn may_go_together(call: &Call) -> bool {
+    let is_read = matches!(call.command, Command::Read(_));
+    is_read && call.reply_is_bounded && call.tablet.is_none() && call.staleness_max_ms.is_none()
+}
+
+/// The presumed leader, if it is connected and takes such frames.
+pub(super) fn leader_of(view: &View, route: &Route<'_>) -> Option<(NodeId, Client)> {
+    let leader = route.state.leader();
+    let link = view.use_link(leader).filter(|link| !relay::is_wanted(link))?;
+    let client = link.current().ok()?;
+    (client.wire_version() >= WIRE_VERSION_READS).then_some((leader, client))
+}
+
+impl ReadsInFlight {
+    fn submit(self, client: &Client, route: &Route<'_>) {
+        let timeout = self.shared.deadline().min(ATTEMPT_MIN);
+        let (epoch, timeout_ms) =
+            (route.place.epoch, timeout.max(Duration::from_millis(1)).as_millis() as u32);
+        let group = route.place.tablet.group();
+        let are_tracked = self.calls.iter().any(|(_, call)| call.is_tracked);
+        client.submit_held(Kind::Reads, group, self.began + timeout, Box::new(self), |held, out| {
+            let commands = held.calls.iter().map(|(_, call)| &call.command);
+            Reads::encode(epoch, timeout_ms, are_tracked, commands, out);
+        });
+    }
+
+    fn alone(&self, (index, call): Numbered) {
+        InFlight::begin(&self.shared, call, self.began, self.batch.clone(), index);
+    }
+}
+
+impl Receive for ReadsInFlight {
+    fn receive(mut self: Box<Self>, answer: Result<Frame, NetError>) {
+        let calls = std::mem::take(&mut self.calls);
+        if self.is_leader_slow {
+            let after_ms = self.began.elapsed().as_millis() as u64;
+            let why = format!("{TOO_SLOW}: node {} is still working on it", self.node);
+            for (index, _) in calls {
+                refused("no server in time");
+                self.batch.complete(
+                    index,
+                    Err(RouteError::Unreachable { after_ms, why: why.clone() }),
+                    false,
+                );
+            }
+            return;
+        }
+        let answers = match answer {
+            Ok(frame) => decode_answers(frame.body).unwrap_or_default(),
+            Err(_) => {
+                self.shared.suspect_leader(&self.state, self.node);
+                Vec::new()
+            }
+        };
+        // One answer to all of them, as that another server leads, is told to each that is sent alone.
+        if answers.len() != calls.len() {
+            return calls.into_iter().for_each(|call| self.alone(call));
+        }
+        for ((index, call), answer) in calls.into_iter().zip(answers) {
+            match answer {
+                Answer::Reply(reply) => self.batch.complete(index, Ok(reply), false),
+                Answer::TooLarge { bytes } => {
+                    self.batch.complete(index, Err(RouteError::NoRoom { bytes }), false);
+                }
+                _ => self.alone((index, call)),
+            }
+        }
+    }
+
+    fn extension_limits(&self) -> Option<ExtensionLimits> {
+        Some(ExtensionLimits { leading: self.deadline, executing: self.deadline })
+    }
+
+    fn timed_out(&mut self, is_leading: bool) -> Option<(Box<dyn Receive>, Instant)> {
+        self.is_leader_slow = is_leading && Instant::now() >= self.deadline;
+        None
+    }
+}

@@ -1,0 +1,116 @@
+//! One ring map prepared for routing: links and tablet states are looked up once instead of per request.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use dkc_base::ids::{NodeId, RingVersion, TabletId};
+use dkc_cluster::ring::{Node, RingMap, TabletPlace, slot_of};
+use dkc_kv::Key;
+use dkc_net::{Link, Peers, Target, is_large};
+
+use crate::latency::Pace;
+use crate::session::TabletState;
+
+/// The states of all tablets ever seen.
+pub(super) type Tablets = HashMap<TabletId, Arc<TabletState>>;
+
+pub(super) struct View {
+    pub ring: Arc<RingMap>,
+    /// In the order of `ring.tablets`.
+    states: Vec<Arc<TabletState>>,
+    /// In the order of the ids.
+    links: Vec<(NodeId, Arc<Link>)>,
+    /// In the order of `links`.
+    paces: Vec<Pace>,
+}
+
+/// The route of a command.
+pub(super) struct Route<'a> {
+    pub place: &'a TabletPlace,
+    pub state: &'a Arc<TabletState>,
+    pub version: RingVersion,
+}
+
+pub(super) fn target_of(node: &Node) -> Target {
+    Target { address: node.address.clone(), node: Some(node.uuid) }
+}
+
+impl View {
+    /// `before`: the ring map until now.
+    pub fn new(ring: Arc<RingMap>, before: Option<&RingMap>, peers: &Peers, tablets: &mut Tablets) -> View {
+        let states = ring.tablets.iter().map(|place| state_of(place, before, tablets)).collect();
+        let mut links: Vec<_> =
+            ring.nodes.iter().map(|node| (node.node_id, peers.link(&target_of(node)))).collect();
+        links.sort_by_key(|(node, _)| *node);
+        let paces = ring.nodes.iter().map(|_| Pace::default()).collect();
+        View { ring, states, links, paces }
+    }
+
+    /// Starts connecting to every server; in a large ring, to those that are in use.
+    pub fn connect(&self) {
+        let is_wanted = |link: &&Arc<Link>| !is_large(self.links.len()) || link.has_failed();
+        // Errors are noticed when the link is used.
+        self.links.iter().map(|(_, link)| link).filter(is_wanted).for_each(|link| drop(link.current()));
+    }
+
+    /// In a large ring, gives up the servers that were not used since the last call.
+    pub fn disconnect_unused(&self) {
+        if is_large(self.links.len()) {
+            self.links.iter().for_each(|(_, link)| link.rest_if_unused());
+        }
+    }
+
+    pub fn of_key(&self, key: &Key) -> Route<'_> {
+        self.route(self.place_of_key(key))
+    }
+
+    /// In the order of `ring.tablets`.
+    pub fn place_of_key(&self, key: &Key) -> usize {
+        let slot = slot_of(&key.namespace, &key.bytes);
+        self.ring.tablets.partition_point(|place| place.first_slot <= slot).saturating_sub(1)
+    }
+
+    pub fn of_tablet(&self, tablet: TabletId) -> Option<Route<'_>> {
+        let at = self.ring.tablets.iter().position(|place| place.tablet == tablet)?;
+        Some(self.route(at))
+    }
+
+    pub fn route(&self, at: usize) -> Route<'_> {
+        Route { place: &self.ring.tablets[at], state: &self.states[at], version: self.ring.version }
+    }
+
+    pub fn pace(&self, node: NodeId) -> Option<&Pace> {
+        self.paces.get(self.position(node)?)
+    }
+
+    pub fn link(&self, node: NodeId) -> Option<&Arc<Link>> {
+        Some(&self.links[self.position(node)?].1)
+    }
+
+    /// The same for a request, which keeps it connected.
+    pub fn use_link(&self, node: NodeId) -> Option<&Arc<Link>> {
+        self.link(node).inspect(|link| link.note_use())
+    }
+
+    fn position(&self, node: NodeId) -> Option<usize> {
+        self.links.binary_search_by_key(&node, |(id, _)| *id).ok()
+    }
+}
+
+/// Forgets a leader that is no longer a replica. A tablet that was split off another goes on with its
+/// session: what that one has applied is answered again by this one.
+fn state_of(place: &TabletPlace, before: Option<&RingMap>, tablets: &mut Tablets) -> Arc<TabletState> {
+    let before = before.filter(|_| !tablets.contains_key(&place.tablet));
+    let parent = before.and_then(|ring| tablets.get(&ring.tablet_of_slot(place.first_slot)).cloned());
+    let fresh = || {
+        Arc::new(match parent {
+            Some(parent) => TabletState::split_off(&parent, place.tablet, place.preferred_leader),
+            None => TabletState::new(place.tablet, place.preferred_leader),
+        })
+    };
+    let state = tablets.entry(place.tablet).or_insert_with(fresh).clone();
+    if !place.voters.contains(&state.leader()) {
+        state.set_leader(place.preferred_leader);
+    }
+    state
+}

@@ -1,0 +1,386 @@
+//! Servers on loopback that answer as a test's script says: real certificates and connections, no Raft.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::BytesMut;
+use dkc_base::ids::{GroupId, MemberNo, NodeAddress, NodeId, NodeUuid, RingVersion, TabletId};
+use dkc_cluster::config::ServerEntry;
+use dkc_cluster::ring::{ActionProgress, InRing, MemberAction, Node, RingMap, TabletPlace, tablet_ranges};
+use dkc_cluster::wire::{
+    Answer, Certified, Frame, Kind, Progress, ReadAny, Reads, Relay, Request, Run, decode_ring_watch,
+    encode_answers, encode_invalidate,
+};
+use dkc_net::testing::{AdmitAll, Authority, free_address};
+use dkc_net::{Alpn, Connection, Listener, NodeRole, Sender, Tls};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use crate::ring_answers::RingAnswers;
+use crate::{CachedReads, Router, RouterOptions};
+
+/// What a scripted server does with a request.
+pub enum Act {
+    Answer(Answer),
+    /// Answers after this time, and serves other requests meanwhile.
+    Slow(Duration, Answer),
+    /// Answers just before the next answer on this connection.
+    Late(Answer),
+    /// Never answers.
+    Silence,
+    /// Closes the connection without an answer.
+    Hang,
+}
+
+pub type Relayed = Arc<Mutex<Vec<(NodeId, NodeId)>>>;
+
+type Script = Arc<dyn Fn(NodeId, &Request, TabletId) -> Act + Send + Sync>;
+
+pub struct Cluster {
+    pub authority: Authority,
+    pub servers: Vec<ServerEntry>,
+    pub ring: watch::Sender<RingMap>,
+    /// Who was asked to pass a request on, and to whom.
+    pub relayed: Relayed,
+    stops: Vec<Arc<Stop>>,
+}
+
+/// A server that is down closes what comes.
+#[derive(Default)]
+struct Stop {
+    is_down: AtomicBool,
+    senders: Mutex<Vec<Sender>>,
+    watches: Watches,
+    /// The answer to queries for progress. Without one, they are ignored.
+    progress: Mutex<Option<Progress>>,
+}
+
+/// How watches of the ring were answered.
+type Watches = Arc<Mutex<Vec<Kind>>>;
+
+impl Cluster {
+    /// Nodes 1 to `servers`, every tablet on all of them, node 1 preferred. Needs a runtime.
+    pub async fn start(
+        servers: usize,
+        tablets: u16,
+        script: impl Fn(NodeId, &Request, TabletId) -> Act + Send + Sync + 'static,
+    ) -> Cluster {
+        let authority = Authority::new();
+        let script: Script = Arc::new(script);
+        let ring = watch::Sender::new(RingMap {
+            cluster: authority.cluster,
+            version: RingVersion(1),
+            replicas: servers as u32,
+            nodes: Vec::new(),
+            tablets: Vec::new(),
+        });
+        let mut cluster =
+            Cluster { authority, servers: Vec::new(), ring, relayed: Relayed::default(), stops: Vec::new() };
+        for number in 1..=servers as u64 {
+            cluster.add(NodeId(number), script.clone()).await;
+        }
+        let map = cluster.map(tablets);
+        cluster.ring.send_replace(map);
+        cluster
+    }
+
+    async fn add(&mut self, node_id: NodeId, script: Script) {
+        let tls = self.authority.tls(NodeRole::Server);
+        let address: NodeAddress = free_address().to_string().parse().unwrap();
+        let listener = Listener::bind(&address, tls.clone(), 100).await.unwrap();
+        let stop = Arc::new(Stop::default());
+        let (ring, stopped, relayed) = (self.ring.clone(), stop.clone(), self.relayed.clone());
+        tokio::spawn(listener.run(Arc::new(AdmitAll(tls.identity())), move |connection| {
+            stopped.senders.lock().push(connection.sender.clone());
+            serve(connection, node_id, script.clone(), ring.subscribe(), stopped.clone(), relayed.clone())
+        }));
+        let (number, node_uuid) = (MemberNo(node_id.0 as u32), tls.identity().node);
+        self.servers.push(ServerEntry { number, node_id, node_uuid, address, zone: None });
+        self.stops.push(stop);
+    }
+
+    fn map(&self, tablets: u16) -> RingMap {
+        let voters: Vec<NodeId> = self.servers.iter().map(|server| server.node_id).collect();
+        let place = |(tablet, first_slot, last_slot)| TabletPlace {
+            tablet,
+            first_slot,
+            last_slot,
+            epoch: 1,
+            voters: voters.clone(),
+            learners: Vec::new(),
+            preferred_leader: voters[0],
+        };
+        RingMap {
+            tablets: tablet_ranges(tablets).map(place).collect(),
+            nodes: self.servers.iter().map(node_of).collect(),
+            ..self.ring.borrow().clone()
+        }
+    }
+
+    /// Connections to the node end, new ones too, until it is up again.
+    pub fn set_down(&self, node: NodeId, is_down: bool) {
+        let stop = &self.stops[node.0 as usize - 1];
+        stop.is_down.store(is_down, Ordering::SeqCst);
+        if is_down {
+            stop.senders.lock().drain(..).for_each(|sender| sender.close("down"));
+        }
+    }
+
+    /// The node reports this about every tablet when a request is slow.
+    pub fn set_progress(&self, node: NodeId, progress: Progress) {
+        *self.stops[node.0 as usize - 1].progress.lock() = Some(progress);
+    }
+
+    /// The node says on its connections that these keys have changed.
+    pub fn invalidate(&self, node: NodeId, fingerprints: &[u64]) {
+        for sender in self.stops[node.0 as usize - 1].senders.lock().iter() {
+            let body = |out: &mut BytesMut| encode_invalidate(fingerprints, out);
+            // Some may have ended.
+            let _ = sender.send_with(Kind::Invalidate, 0, GroupId::META, body);
+        }
+    }
+
+    /// Of each node.
+    pub fn connections(&self) -> Vec<usize> {
+        let open = |stop: &Arc<Stop>| stop.senders.lock().iter().filter(|it| it.closed().is_none()).count();
+        self.stops.iter().map(open).collect()
+    }
+
+    /// How the nodes have answered watches since the last call.
+    pub fn take_watches(&self) -> Vec<Kind> {
+        self.stops.iter().flat_map(|stop| std::mem::take(&mut *stop.watches.lock())).collect()
+    }
+
+    pub fn tls(&self) -> Arc<Tls> {
+        self.authority.tls(NodeRole::Slave)
+    }
+
+    /// A slave's router that knows no more than the list of servers.
+    pub fn router(&self, deadline: Duration) -> Router {
+        self.router_with(self.tls(), deadline)
+    }
+
+    /// The same with a certificate and wire versions of its own.
+    pub fn router_with(&self, tls: Arc<Tls>, deadline: Duration) -> Router {
+        self.caching_router(tls, deadline, None)
+    }
+
+    pub fn caching_router(
+        &self,
+        tls: Arc<Tls>,
+        deadline: Duration,
+        cache: Option<Arc<dyn CachedReads>>,
+    ) -> Router {
+        Router::new(RouterOptions {
+            tls,
+            alpn: Alpn::Slave,
+            node_id: NodeId(0),
+            servers: self.servers.clone(),
+            ring: None,
+            deadline,
+            is_following: true,
+            cache,
+        })
+    }
+}
+
+pub fn node_of(server: &ServerEntry) -> Node {
+    Node {
+        node_id: server.node_id,
+        uuid: NodeUuid(server.node_uuid.0),
+        number: server.number,
+        address: server.address.clone(),
+        zone: None,
+        in_ring: InRing::ServiceIn,
+        action: MemberAction::None,
+        operate: ActionProgress::Nothing,
+    }
+}
+
+async fn serve(
+    mut connection: Connection,
+    node: NodeId,
+    script: Script,
+    ring: watch::Receiver<RingMap>,
+    stop: Arc<Stop>,
+    relayed: Relayed,
+) {
+    let mut replies = Replies { sender: connection.sender.clone(), late: Vec::new() };
+    while let Ok(batch) = connection.frames.next_batch().await {
+        for frame in batch {
+            if stop.is_down.load(Ordering::SeqCst) {
+                return;
+            }
+            match frame.kind {
+                // A long run asks for a renewal of its certificate, which is good for a day.
+                Kind::Certify => {
+                    let refused = Certified::Refused("a script signs nothing".into()).encode();
+                    let _ = connection.sender.send(Kind::CertifyAnswer, frame.id, frame.group, &refused);
+                }
+                Kind::ProgressQuery => {
+                    if let Some(progress) = *stop.progress.lock() {
+                        let _ = connection.sender.send(Kind::ProgressIs, 0, frame.group, &progress.encode());
+                    }
+                }
+                Kind::RingWatch => {
+                    answer_watch(&connection.sender, frame, ring.clone(), stop.watches.clone())
+                }
+                Kind::ReadAny => {
+                    let ReadAny { request, .. } = ReadAny::decode(frame.body.clone()).unwrap();
+                    if !replies.act(script(node, &request, frame.group.tablet().unwrap()), frame) {
+                        return;
+                    }
+                }
+                Kind::Reads | Kind::Run => match together(&frame, &connection.sender, |request, tablet| {
+                    script(node, request, tablet)
+                }) {
+                    Ok(answers) => {
+                        let mut body = BytesMut::new();
+                        encode_answers(answers.iter(), &mut body);
+                        let _ = connection.sender.send(Kind::Answer, frame.id, frame.group, &body);
+                    }
+                    Err(Act::Hang) => return,
+                    Err(_) => {}
+                },
+                Kind::Request | Kind::Relay => {
+                    // The way from server to server always stands.
+                    let (answering, request) = match frame.kind {
+                        Kind::Request => {
+                            // The test sees the request as it was sent. A later run may need its sources.
+                            let request = Request::decode(frame.body.clone()).unwrap();
+                            connection.sender.script_sources().restore(&mut request.command.clone()).unwrap();
+                            (node, request)
+                        }
+                        _ => {
+                            let Relay { leader, request } = Relay::decode(frame.body.clone()).unwrap();
+                            relayed.lock().push((node, leader));
+                            (leader, request)
+                        }
+                    };
+                    if !replies.act(script(answering, &request, frame.group.tablet().unwrap()), frame) {
+                        return;
+                    }
+                }
+                other => panic!("{other:?} was not expected"),
+            }
+        }
+    }
+}
+
+/// Sends the answers on one connection.
+struct Replies {
+    sender: Sender,
+    late: Vec<(Frame, Answer)>,
+}
+
+impl Replies {
+    /// Returns false if the connection is to be closed.
+    fn act(&mut self, act: Act, frame: Frame) -> bool {
+        match act {
+            Act::Answer(answer) => {
+                self.late.drain(..).for_each(|(frame, answer)| send(&self.sender, &frame, &answer));
+                send(&self.sender, &frame, &answer);
+            }
+            Act::Slow(delay, answer) => {
+                let sender = self.sender.clone();
+                tokio::spawn(async move {
+                    tokio::time::sleep(delay).await;
+                    send(&sender, &frame, &answer);
+                });
+            }
+            Act::Late(answer) => self.late.push((frame, answer)),
+            Act::Silence => {}
+            Act::Hang => return false,
+        }
+        true
+    }
+}
+
+/// The script's answers to reads of one frame; what is none counts for all of them.
+fn together(
+    frame: &Frame,
+    sender: &Sender,
+    script: impl Fn(&Request, TabletId) -> Act,
+) -> Result<Vec<Answer>, Act> {
+    if frame.kind == Kind::Run {
+        return in_order(frame, sender, script);
+    }
+    let Reads { epoch, timeout_ms, are_tracked, commands } = Reads::decode(frame.body.clone()).unwrap();
+    let tablet = frame.group.tablet().unwrap();
+    let answer = |command| {
+        let request = Request {
+            ring_version: RingVersion(0),
+            epoch,
+            session: 0,
+            sequence: 0,
+            answered_below: 0,
+            is_retry: false,
+            reply_is_bounded: true,
+            is_tracked: are_tracked,
+            timeout_ms,
+            command,
+        };
+        match script(&request, tablet) {
+            Act::Answer(answer) => Ok(answer),
+            other => Err(other),
+        }
+    };
+    commands.into_iter().map(answer).collect()
+}
+
+/// The script's answers to the writes of a run. Like a server, it stops at the first write that is not
+/// applied.
+fn in_order(
+    frame: &Frame,
+    sender: &Sender,
+    script: impl Fn(&Request, TabletId) -> Act,
+) -> Result<Vec<Answer>, Act> {
+    let Run { epoch, session, answered_below, is_retry, timeout_ms, writes } =
+        sender.script_sources().restore_run(Run::decode(frame.body.clone()).unwrap()).unwrap();
+    let mut answers = Vec::new();
+    for (sequence, write) in writes {
+        let request = Request {
+            ring_version: RingVersion(0),
+            epoch,
+            session,
+            sequence,
+            answered_below,
+            is_retry,
+            reply_is_bounded: false,
+            is_tracked: false,
+            timeout_ms,
+            command: dkc_kv::Command::Write(write),
+        };
+        match script(&request, frame.group.tablet().unwrap()) {
+            Act::Answer(answer @ (Answer::Reply(_) | Answer::Unknown)) => answers.push(answer),
+            Act::Answer(answer) => {
+                answers.push(answer);
+                break;
+            }
+            other => return Err(other),
+        }
+    }
+    Ok(answers)
+}
+
+fn answer_watch(sender: &Sender, frame: Frame, mut ring: watch::Receiver<RingMap>, watches: Watches) {
+    let newer_than = decode_ring_watch(frame.body.clone()).unwrap();
+    let sender = sender.clone();
+    tokio::spawn(async move {
+        let mut answers = RingAnswers::default();
+        answers.add(Arc::new(ring.borrow().clone()));
+        if let Ok(ring) = ring.wait_for(|ring| ring.version > newer_than && !ring.tablets.is_empty()).await {
+            answers.add(Arc::new(ring.clone()));
+            let (kind, body) = answers.answer(newer_than, sender.wire_version()).unwrap();
+            watches.lock().push(kind);
+            let _ = sender.send(kind, frame.id, frame.group, &body);
+        }
+    });
+}
+
+fn send(sender: &Sender, frame: &Frame, answer: &Answer) {
+    let mut body = BytesMut::new();
+    answer.encode(&mut body);
+    let _ = sender.send(Kind::Answer, frame.id, frame.group, &body);
+}

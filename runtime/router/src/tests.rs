@@ -1,0 +1,456 @@
+//! The router against scripted servers: what it does when leaders move, answers are lost or nobody answers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dkc_base::ids::{Namespace, NodeId, RingVersion, TabletId};
+use dkc_cluster::versions::VersionRange;
+use dkc_cluster::wire::{Answer, Request, WIRE_VERSION_RELAY, WIRE_VERSION_TRACKING};
+use dkc_kv::{Command, Expiry, Key, Read, Reply, StoreMode, Write};
+use dkc_net::NodeRole;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::testing::{Act, Cluster};
+use crate::*;
+
+const LONG: Duration = Duration::from_secs(20);
+const SHORT: Duration = Duration::from_millis(700);
+/// Enough for some pauses between attempts, on a busy machine too.
+const SOME_PAUSES: Duration = Duration::from_secs(3);
+
+fn key(name: &str) -> Key {
+    Key { namespace: Namespace::default(), bytes: name.to_owned().into() }
+}
+fn set(name: &str) -> Command {
+    let (key, value) = (key(name), "value".into());
+    Command::Write(Write::Store { key, mode: StoreMode::Set, flags: 0, expiry: Expiry::Never, value })
+}
+fn get(name: &str) -> Command {
+    Command::Read(Read::Get { key: key(name) })
+}
+fn stored() -> Act {
+    Act::Answer(Answer::Reply(Reply::Stored { version: 1 }))
+}
+fn not_leader(leader: Option<u64>) -> Act {
+    Act::Answer(Answer::NotLeader { leader: leader.map(NodeId), ring_version: RingVersion(1) })
+}
+
+/// Every request in the order in which servers saw them.
+type Seen = Arc<Mutex<Vec<(u64, Request)>>>;
+
+/// One set against three servers; the script gets the node and how many requests came before. The outcome,
+/// and what the servers saw: `node:sequence`, with `!` for a retry.
+async fn check(
+    deadline: Duration,
+    script: impl Fn(u64, usize) -> Act + Send + Sync + 'static,
+    want: &str,
+    want_seen: &str,
+) {
+    let seen = Seen::default();
+    let seeing = seen.clone();
+    let cluster = Cluster::start(3, 4, move |node, request, _| {
+        let mut seen = seeing.lock();
+        seen.push((node.0, request.clone()));
+        script(node.0, seen.len() - 1)
+    })
+    .await;
+    let outcome = match cluster.router(deadline).execute(set("k")).await {
+        Ok(reply) => format!("{reply:?}"),
+        Err(RouteError::Unknown { .. }) => "unknown".into(),
+        Err(RouteError::Unreachable { why, .. }) => {
+            why.split_once(": ").map_or(why.clone(), |(_, why)| why.into())
+        }
+        Err(RouteError::Refused(why)) => format!("refused {why}"),
+        Err(RouteError::NoRoom { bytes }) => panic!("{bytes} bytes were not admitted, and nobody was asked"),
+    };
+    assert!(outcome.contains(want), "{outcome:?} does not contain {want:?}");
+    let seen: Vec<String> = seen.lock().iter().map(describe).collect();
+    let seen = seen.join(" ");
+    assert!(seen.starts_with(want_seen), "servers saw {seen:?}, wanted {want_seen:?}");
+}
+
+fn describe((node, request): &(u64, Request)) -> String {
+    format!("{node}:{}{}", request.sequence, if request.is_retry { "!" } else { "" })
+}
+
+#[tokio::test]
+async fn a_write_goes_to_the_preferred_leader() {
+    check(LONG, |_, _| stored(), "Stored", "1:1").await;
+}
+
+#[tokio::test]
+async fn a_moved_leader_is_followed_with_the_same_sequence_and_without_a_retry_mark() {
+    check(LONG, |node, _| if node == 3 { stored() } else { not_leader(Some(3)) }, "Stored", "1:1 3:1").await;
+}
+
+#[tokio::test]
+async fn without_a_leader_the_others_are_asked_until_there_is_one() {
+    check(
+        LONG,
+        |_, count| if count == 4 { stored() } else { not_leader(None) },
+        "Stored",
+        "1:1 2:1 3:1 1:1 2:1",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_busy_leader_is_asked_again() {
+    let script = |_, count| if count == 2 { stored() } else { Act::Answer(Answer::Busy) };
+    check(LONG, script, "Stored", "1:1 1:1 1:1").await;
+}
+
+#[tokio::test]
+async fn a_lost_answer_makes_the_next_sending_a_retry_elsewhere() {
+    check(LONG, |_, count| if count == 0 { Act::Hang } else { stored() }, "Stored", "1:1 2:1!").await;
+}
+
+#[tokio::test]
+async fn a_leader_that_is_silent_while_its_connection_stands_is_not_waited_for_until_the_deadline() {
+    check(LONG, |node, _| if node == 1 { Act::Silence } else { stored() }, "Stored", "1:1 2:1!").await;
+    // The second still takes the first for the leader, for a while.
+    let script = |node, count| match (node, count) {
+        (1, _) => Act::Silence,
+        (_, 1) => not_leader(Some(1)),
+        _ => stored(),
+    };
+    check(LONG, script, "Stored", "1:1 2:1! 1:1! 2:1!").await;
+}
+
+#[tokio::test]
+async fn an_unknown_outcome_is_asked_again_as_a_retry() {
+    let script = |_, count| if count == 0 { Act::Answer(Answer::Unknown) } else { stored() };
+    check(LONG, script, "Stored", "1:1 1:1!").await;
+    check(LONG, |_, _| Act::Answer(Answer::Unknown), "unknown", "1:1 1:1! 1:1!").await;
+}
+
+#[tokio::test]
+async fn a_write_goes_without_a_session_where_there_is_no_room_for_one() {
+    let after = |then: fn(usize) -> Act| {
+        move |_, count| if count == 0 { Act::Answer(Answer::NoSession) } else { then(count) }
+    };
+    check(LONG, after(|_| stored()), "Stored", "1:1 1:0").await;
+    let moved = |count| if count == 1 { not_leader(Some(3)) } else { stored() };
+    check(LONG, after(moved), "Stored", "1:1 1:0 3:0").await;
+    // Another attempt would be answered.
+    let lost = |count| if count == 1 { Act::Hang } else { stored() };
+    check(LONG, after(lost), "unknown", "1:1 1:0").await;
+    let unknown = |count| if count == 1 { Act::Answer(Answer::Unknown) } else { stored() };
+    check(LONG, after(unknown), "unknown", "1:1 1:0").await;
+}
+
+#[tokio::test]
+async fn at_the_deadline_a_write_that_may_have_happened_is_unknown() {
+    check(SHORT, |_, _| Act::Silence, "unknown", "1:1").await;
+    check(SHORT, |_, count| if count == 0 { Act::Hang } else { not_leader(None) }, "unknown", "1:1 2:1!")
+        .await;
+}
+
+#[tokio::test]
+async fn at_the_deadline_a_write_that_did_not_happen_is_a_definite_error() {
+    check(SHORT, |_, _| Act::Answer(Answer::Busy), "is busy", "1:1").await;
+    check(SHORT, |_, _| not_leader(None), "knows no leader", "1:1").await;
+    // Two servers that keep naming each other are asked with pauses.
+    check(SOME_PAUSES, |node, _| not_leader(Some(3 - node)), "knows no leader", "1:1 2:1 1:1").await;
+}
+
+#[tokio::test]
+async fn a_refusal_is_final_unless_an_earlier_sending_may_have_been_applied() {
+    let refused = || Act::Answer(Answer::Refused("no room".into()));
+    check(LONG, move |_, _| refused(), "refused no room", "1:1").await;
+    check(LONG, move |_, count| if count == 0 { Act::Hang } else { refused() }, "unknown", "1:1 2:1!").await;
+}
+
+#[tokio::test]
+async fn a_read_that_fails_is_never_unknown() {
+    let cluster = Cluster::start(1, 1, |_, _, _| Act::Silence).await;
+    let outcome = cluster.router(SHORT).execute(get("k")).await;
+    assert!(matches!(outcome, Err(RouteError::Unreachable { .. })), "{outcome:?}");
+}
+
+#[tokio::test]
+async fn an_unreachable_cluster_is_said_with_the_reason() {
+    let cluster = Cluster::start(2, 1, |_, _, _| stored()).await;
+    cluster.set_down(NodeId(1), true);
+    cluster.set_down(NodeId(2), true);
+    let error = cluster.router(SHORT).execute(set("k")).await.unwrap_err();
+    assert!(error.to_string().contains("no ring map yet"), "{error}");
+    assert!(!error.is_outcome_unknown());
+}
+
+#[tokio::test]
+async fn service_resumes_when_the_leader_dies_and_when_it_comes_back() {
+    let cluster = Cluster::start(2, 1, |_, _, _| stored()).await;
+    let router = cluster.router(LONG);
+    router.execute(set("k")).await.unwrap();
+    for down in [NodeId(1), NodeId(2), NodeId(1)] {
+        cluster.set_down(down, true);
+        assert!(router.execute(set("k")).await.is_ok(), "with {down} down");
+        cluster.set_down(down, false);
+    }
+}
+
+#[tokio::test]
+async fn a_newer_ring_is_followed() {
+    let cluster = Cluster::start(3, 1, |node, _, _| match node.0 {
+        3 => stored(),
+        _ => Act::Answer(Answer::NotHere { ring_version: RingVersion(2) }),
+    })
+    .await;
+    let router = cluster.router(LONG);
+    assert_eq!(router.tablets().await.unwrap(), [TabletId(0)]);
+    let setting = router.execute(set("k"));
+    cluster.ring.send_modify(|ring| {
+        ring.version = RingVersion(2);
+        ring.tablets[0].voters = vec![NodeId(3)];
+        ring.tablets[0].preferred_leader = NodeId(3);
+        ring.tablets[0].epoch = 2;
+    });
+    assert!(setting.await.is_ok());
+    let ring = router.ring().borrow().clone().unwrap();
+    assert_eq!(ring.version, RingVersion(2));
+    assert!(
+        !router.set_ring(RingMap { version: RingVersion(1), ..(*ring).clone() }),
+        "an older ring is not taken"
+    );
+}
+
+#[tokio::test]
+async fn many_calls_come_back_in_order_and_each_once() {
+    let sequences: Arc<Mutex<Vec<(u16, u64)>>> = Arc::default();
+    let seen = sequences.clone();
+    let cluster = Cluster::start(3, 4, move |node, request, tablet| {
+        // Each node leads the tablets whose number it divides out.
+        let leader = u64::from(tablet.0) % 3 + 1;
+        if node.0 != leader {
+            return not_leader(Some(leader));
+        }
+        seen.lock().push((tablet.0, request.sequence));
+        let Command::Write(Write::Increment { by, .. }) = &request.command else { panic!("only increments") };
+        Act::Answer(Answer::Reply(Reply::Number { value: *by, version: 1 }))
+    })
+    .await;
+    let router = cluster.router(LONG);
+    let call = |by: u64| {
+        let key = key(&format!("key{by}"));
+        Call::from(Command::Write(Write::Increment { key, by, is_decrement: false }))
+    };
+    for round in 0..10 {
+        let replies = router.execute_all((0..200).map(|n| call(round * 200 + n)).collect()).await;
+        for (n, reply) in replies.into_iter().enumerate() {
+            assert_eq!(reply, Ok(Reply::Number { value: round * 200 + n as u64, version: 1 }));
+        }
+    }
+    let mut sequences = std::mem::take(&mut *sequences.lock());
+    let count = sequences.len();
+    sequences.sort();
+    sequences.dedup();
+    assert_eq!((count, sequences.len()), (2000, 2000), "a sequence was used twice or lost");
+    assert_eq!(router.operations(), 2000);
+}
+
+#[tokio::test]
+async fn a_command_for_every_tablet_reaches_every_tablet() {
+    let seen: Arc<Mutex<Vec<u16>>> = Arc::default();
+    let seeing = seen.clone();
+    let cluster = Cluster::start(1, 6, move |_, _, tablet| {
+        seeing.lock().push(tablet.0);
+        Act::Answer(Answer::Reply(Reply::Done))
+    })
+    .await;
+    let flush = Command::Write(Write::Flush { namespace: Namespace::default(), after_ms: 0 });
+    let replies = cluster.router(LONG).execute_everywhere(flush).await.unwrap();
+    assert_eq!(replies, vec![Ok(Reply::Done); 6]);
+    let mut seen = seen.lock().clone();
+    seen.sort();
+    assert_eq!(seen, [0, 1, 2, 3, 4, 5]);
+}
+
+#[tokio::test]
+async fn links_show_who_is_reached() {
+    let cluster = Cluster::start(2, 1, |_, _, _| stored()).await;
+    let router = cluster.router(LONG);
+    router.execute(set("k")).await.unwrap();
+    cluster.set_down(NodeId(1), true);
+    router.execute(set("k")).await.unwrap();
+    let until = Instant::now() + LONG;
+    loop {
+        let links = router.links();
+        if !links[0].is_connected && links[0].error.is_some() && links[1].is_connected {
+            return;
+        }
+        assert!(Instant::now() < until, "{links:?}");
+        tokio::task::yield_now().await;
+    }
+}
+
+/// Node 1 leads; the others name it.
+fn led_by_the_first(node: NodeId, _: &Request, _: TabletId) -> Act {
+    if node == NodeId(1) { stored() } else { not_leader(Some(1)) }
+}
+
+/// Three servers of which the first leads, and the requests that it sees.
+async fn seen_by_the_leader() -> (Cluster, Seen) {
+    let seen = Seen::default();
+    let seeing = seen.clone();
+    let cluster = Cluster::start(3, 1, move |node, request, tablet| {
+        if node == NodeId(1) {
+            seeing.lock().push((node.0, request.clone()));
+        }
+        led_by_the_first(node, request, tablet)
+    })
+    .await;
+    (cluster, seen)
+}
+
+#[tokio::test]
+async fn a_leader_that_is_not_reached_is_reached_through_another_server() {
+    let (cluster, seen) = seen_by_the_leader().await;
+    let router = cluster.router(LONG);
+    router.execute(set("k")).await.unwrap();
+    assert!(cluster.relayed.lock().is_empty(), "a first connection is waited for");
+    cluster.set_down(NodeId(1), true);
+    for _ in 0..3 {
+        router.execute(set("k")).await.unwrap();
+    }
+    let relayed = std::mem::take(&mut *cluster.relayed.lock());
+    assert!(relayed.len() >= 3 && relayed.iter().all(|way| *way == (NodeId(2), NodeId(1))), "{relayed:?}");
+    let sequences: Vec<u64> = seen.lock().iter().map(|(_, request)| request.sequence).collect();
+    assert_eq!(sequences, [1, 2, 3, 4], "each request reached the leader once");
+    let link = &router.links()[0];
+    assert!(link.relayed == 3 && link.is_relayed && !link.is_connected, "{link:?}");
+    // Without the second the third does it.
+    cluster.set_down(NodeId(2), true);
+    router.execute(set("k")).await.unwrap();
+    assert_eq!(cluster.relayed.lock().last(), Some(&(NodeId(3), NodeId(1))));
+}
+
+#[tokio::test]
+async fn servers_of_the_release_before_are_not_asked_to_pass_requests_on() {
+    let cluster = Cluster::start(3, 1, led_by_the_first).await;
+    let old = VersionRange::new(1, u32::from(WIRE_VERSION_RELAY) - 1);
+    let router = cluster.router_with(cluster.authority.tls_speaking(old, NodeRole::Slave), SHORT);
+    router.execute(set("k")).await.unwrap();
+    cluster.set_down(NodeId(1), true);
+    let error = router.execute(set("k")).await.unwrap_err();
+    assert!(matches!(error, RouteError::Unreachable { .. } | RouteError::Unknown { .. }), "{error}");
+    assert_eq!(*cluster.relayed.lock(), []);
+}
+
+#[tokio::test]
+async fn a_relay_that_does_not_reach_the_leader_either_is_not_the_last_try() {
+    // The second says so; it leads itself a little later.
+    let asked = Arc::new(Mutex::new(0));
+    let cluster = Cluster::start(3, 1, move |node, _, _| match node.0 {
+        1 => {
+            *asked.lock() += 1;
+            if *asked.lock() == 1 { stored() } else { not_leader(None) }
+        }
+        2 if *asked.lock() > 3 => stored(),
+        _ => not_leader(Some(1)),
+    })
+    .await;
+    let router = cluster.router(LONG);
+    router.execute(set("k")).await.unwrap();
+    cluster.set_down(NodeId(1), true);
+    router.execute(set("k")).await.unwrap();
+    assert!(cluster.relayed.lock().len() >= 3);
+}
+
+/// A cache that counts the replies that no server tracks.
+#[derive(Default)]
+struct Untracked(AtomicU64);
+
+impl CachedReads for Untracked {
+    fn forget(&self, _: &[u64]) {}
+    fn forget_all(&self) {}
+    fn note_untracked(&self) {
+        self.0.fetch_add(1, Ordering::SeqCst);
+    }
+}
+
+/// Two tracked reads of which the second one goes through another server: whether the leader was asked to
+/// track them.
+async fn tracked_by_the_leader(newest: u8) -> Vec<bool> {
+    let (cluster, seen) = seen_by_the_leader().await;
+    let tls = cluster.authority.tls_speaking(VersionRange::new(1, newest.into()), NodeRole::Slave);
+    let cache = Arc::new(Untracked::default());
+    let router = cluster.caching_router(tls, LONG, Some(cache.clone()));
+    for is_down in [false, true] {
+        cluster.set_down(NodeId(1), is_down);
+        let call = Call { is_tracked: true, ..Call::from(get("k")) };
+        only(router.execute_all(vec![call]).await).unwrap();
+    }
+    let tracked: Vec<bool> = seen.lock().iter().map(|(_, request)| request.is_tracked).collect();
+    let untracked = tracked.iter().filter(|is_tracked| !**is_tracked).count() as u64;
+    assert_eq!(cache.0.load(Ordering::SeqCst), untracked, "the cache knows of {tracked:?}");
+    tracked
+}
+
+#[tokio::test]
+async fn only_who_answers_by_itself_and_knows_how_is_asked_to_track_a_read() {
+    assert_eq!(tracked_by_the_leader(WIRE_VERSION_TRACKING).await, [true, false]);
+    assert_eq!(tracked_by_the_leader(WIRE_VERSION_TRACKING - 1).await, [false, false]);
+}
+
+/// A get that takes no large value, as a slave sends it.
+fn bounded_get(name: String) -> Call {
+    Call { reply_is_bounded: true, ..Call::from(get(&name)) }
+}
+
+/// 100 gets against three servers. What they saw: how many by one frame with others, and how many alone.
+async fn many_gets(
+    tls: impl FnOnce(&Cluster) -> Arc<Tls>,
+    script: impl Fn(u64, &Request) -> Act + Send + Sync + 'static,
+) -> (usize, usize) {
+    let (together, alone) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+    let counts = (together.clone(), alone.clone());
+    let cluster = Cluster::start(3, 4, move |node, request, _| {
+        // Only a request of its own carries the ring version.
+        let count = if request.ring_version.0 == 0 { &counts.0 } else { &counts.1 };
+        count.fetch_add(1, Ordering::SeqCst);
+        script(node.0, request)
+    })
+    .await;
+    let router = cluster.router_with(tls(&cluster), LONG);
+    router.execute(get("first")).await.unwrap();
+    let calls = (0..100).map(|number| bounded_get(format!("k{number}"))).collect();
+    for (number, outcome) in router.execute_all(calls).await.into_iter().enumerate() {
+        let want = Reply::Stored { version: number as u64 };
+        assert_eq!(outcome, Ok(want), "each reply belongs to its call");
+    }
+    (together.load(Ordering::SeqCst) as usize, alone.load(Ordering::SeqCst) as usize - 1)
+}
+
+/// Answers with the number in the key.
+fn number_of(request: &Request) -> Act {
+    let key = request.command.key().unwrap();
+    let number = String::from_utf8_lossy(&key.bytes).trim_start_matches('k').parse().unwrap_or(0);
+    Act::Answer(Answer::Reply(Reply::Stored { version: number }))
+}
+
+#[tokio::test]
+async fn gets_of_one_tablet_share_a_frame_and_what_it_does_not_answer_goes_alone() {
+    assert_eq!(many_gets(Cluster::tls, |_, request| number_of(request)).await, (100, 0));
+    let busy_once = |_, request: &Request| {
+        if request.command.key().unwrap().bytes.ends_with(b"7") && request.ring_version.0 == 0 {
+            Act::Answer(Answer::Busy)
+        } else {
+            number_of(request)
+        }
+    };
+    assert_eq!(many_gets(Cluster::tls, busy_once).await, (100, 10));
+    let moved = |node, request: &Request| {
+        if request.command.key().unwrap().bytes.starts_with(b"k") && node != 2 {
+            not_leader(Some(2))
+        } else {
+            number_of(request)
+        }
+    };
+    let (_, alone) = many_gets(Cluster::tls, moved).await;
+    assert!(alone >= 100, "{alone}");
+    let hang =
+        |_, request: &Request| if request.ring_version.0 == 0 { Act::Hang } else { number_of(request) };
+    assert_eq!(many_gets(Cluster::tls, hang).await.1, 100);
+}

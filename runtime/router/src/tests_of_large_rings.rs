@@ -1,0 +1,106 @@
+//! What a slave costs the servers of a ring that it hardly uses.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use dkc_base::ids::{NodeId, RingVersion};
+use dkc_cluster::wire::{Answer, Kind};
+use dkc_kv::{Command, Key, Read, Reply};
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::Router;
+use crate::testing::{Act, Cluster};
+
+const LONG: Duration = Duration::from_secs(60);
+
+async fn cluster(servers: usize) -> Cluster {
+    Cluster::start(servers, 4, |_, _, _| Act::Answer(Answer::Reply(Reply::NotFound))).await
+}
+
+async fn get(router: &Router) {
+    let key = Key { namespace: Default::default(), bytes: "k".into() };
+    assert_eq!(router.execute(Command::Read(Read::Get { key })).await, Ok(Reply::NotFound));
+}
+
+async fn until(what: &str, is_so: impl Fn() -> bool) {
+    let waiting = async {
+        while !is_so() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(LONG, waiting).await.expect(what);
+}
+
+#[tokio::test]
+async fn slaves_keep_one_connection_each_and_those_that_they_use() {
+    let cluster = cluster(20).await;
+    let routers: Vec<Router> = (0..12).map(|_| cluster.router(LONG)).collect();
+    let is_idle = || {
+        routers.iter().all(|router| router.ring().borrow().is_some() && router.links().len() == 1)
+            && cluster.connections().iter().sum::<usize>() == routers.len()
+    };
+    until("one connection each", is_idle).await;
+    assert!(cluster.connections().iter().filter(|count| **count > 0).count() > 2, "they spread");
+    for _ in 0..2 {
+        futures::future::join_all(routers.iter().map(get)).await;
+        until("one connection each again", is_idle).await;
+    }
+    assert!(cluster.relayed.lock().is_empty(), "a server that was given up has not failed");
+    cluster.set_down(NodeId(1), true);
+    futures::future::join_all(routers.iter().map(get)).await;
+    until("a server that is down and not needed is not named", is_idle).await;
+}
+
+#[tokio::test]
+async fn a_slave_whose_connections_take_long_gets_the_ring_without_trying_all_servers() {
+    let mut cluster = cluster(40).await;
+    let tried = Arc::new(AtomicUsize::new(0));
+    for server in &mut cluster.servers {
+        let far = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let near =
+            std::mem::replace(&mut server.address, far.local_addr().unwrap().to_string().parse().unwrap());
+        let tried = tried.clone();
+        tokio::spawn(async move {
+            let (mut slave, _) = far.accept().await?;
+            tried.fetch_add(1, Ordering::Relaxed);
+            tokio::time::sleep(Duration::from_millis(600)).await;
+            tokio::io::copy_bidirectional(&mut slave, &mut TcpStream::connect(near.to_string()).await?).await
+        });
+    }
+    let router = cluster.router(LONG);
+    until("the ring", || router.ring().borrow().is_some()).await;
+    assert!(tried.load(Ordering::Relaxed) < 30);
+}
+
+#[tokio::test]
+async fn a_slave_of_a_small_ring_is_connected_to_all() {
+    let cluster = cluster(16).await;
+    let router = cluster.router(LONG);
+    until("all connections", || cluster.connections() == [1; 16]).await;
+    assert_eq!(router.links().len(), 16);
+}
+
+#[tokio::test]
+async fn a_slave_gets_differences_and_the_whole_map_if_they_do_not_fit() {
+    let cluster = cluster(1).await;
+    let router = cluster.router(LONG);
+    let is_current = || router.ring().borrow().as_deref() == Some(&*cluster.ring.borrow());
+    until("the first map", is_current).await;
+    assert_eq!(cluster.take_watches(), [Kind::RingIs]);
+    // Its answer is behind the next watch, which so has arrived.
+    get(&router).await;
+    cluster.ring.send_modify(|ring| (ring.version, ring.tablets[1].epoch) = (RingVersion(2), 2));
+    until("the second map", is_current).await;
+    assert_eq!(cluster.take_watches(), [Kind::RingDiffers]);
+
+    let mut other = cluster.ring.borrow().clone();
+    (other.version, other.tablets[3].epoch) = (RingVersion(3), 7);
+    assert!(router.set_ring(other));
+    cluster.ring.send_modify(|ring| ring.version = RingVersion(3));
+    until("the answer to the last watch", || !cluster.take_watches().is_empty()).await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    cluster.ring.send_modify(|ring| ring.version = RingVersion(4));
+    until("the fourth map", is_current).await;
+    assert_eq!(cluster.take_watches().last(), Some(&Kind::RingIs));
+}

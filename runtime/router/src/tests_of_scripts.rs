@@ -1,0 +1,55 @@
+//! Tests how the router sends scripts, and which replies it accepts.
+
+use std::time::Duration;
+
+use bytes::BytesMut;
+use dkc_cluster::wire::sources::WIRE_VERSION_SOURCES;
+use dkc_cluster::wire::{Answer, Progress};
+use dkc_kv::operation::{Act as Work, Script};
+use dkc_kv::{Command, Operation, Operations, Reply, Value, Write};
+
+use crate::Call;
+use crate::testing::Act;
+use crate::tests_of_slow_commands::run;
+
+const LONG: Duration = Duration::from_secs(60);
+const SOURCE_BYTES: usize = 40_000;
+
+fn script() -> Call {
+    let source = vec![b' '; SOURCE_BYTES].into();
+    let script = Script { digest: vec![b'a'; 40].into(), source, ..Script::default() };
+    let operation = Operation { key: "k".into(), act: Work::Script(Box::new(script)) };
+    Command::Write(Write::Operations(Box::new(Operations::one(Default::default(), operation)))).into()
+}
+
+/// The size of the requests for twenty calls of one script.
+async fn bytes_sent(wire_version: u8) -> usize {
+    let (calls, leader) = ((0..20).map(|_| script()).collect(), (LONG, Progress::Executing, wire_version));
+    let (_, seen) = run(calls, leader, |_| Act::Answer(Answer::Reply(Reply::Done))).await;
+    assert_eq!(seen.len(), 20);
+    let mut sent = BytesMut::new();
+    seen.iter().for_each(|request| request.encode(&mut sent));
+    sent.len()
+}
+
+#[tokio::test]
+async fn a_source_is_sent_once_unless_the_server_is_too_old() {
+    let bytes = bytes_sent(WIRE_VERSION_SOURCES).await;
+    assert!((SOURCE_BYTES..SOURCE_BYTES + 20 * 150).contains(&bytes), "{bytes}");
+    assert!(bytes_sent(WIRE_VERSION_SOURCES - 1).await > 20 * SOURCE_BYTES);
+}
+
+/// The first attempt found no job and wrote no log entry. The retry may then pop one.
+#[tokio::test]
+async fn a_late_reply_to_a_script_counts_only_if_it_is_large() {
+    let reply = |bytes| Reply::Value(Value::Text(vec![b'j'; bytes].into()));
+    let outcome = async |late_bytes| {
+        let server = move |count| match count {
+            0 => Act::Late(Answer::Reply(reply(late_bytes))),
+            _ => Act::Answer(Answer::Reply(reply(3))),
+        };
+        run(vec![script()], (LONG, Progress::NotLeading, WIRE_VERSION_SOURCES), server).await.0
+    };
+    let (small, large) = tokio::join!(outcome(0), outcome(2000));
+    assert_eq!((small, large), (vec![Ok(reply(3))], vec![Ok(reply(2000))]));
+}

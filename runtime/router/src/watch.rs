@@ -1,0 +1,131 @@
+//! Follows the servers: connections to them, and the ring map.
+//!
+//! The ring map is watched at one server at a time, which replies with the difference once it has a newer map
+//! than ours. Any server will do; if it fails, the next one is used.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dkc_base::ids::{GroupId, RingVersion};
+use dkc_cluster::wire::{Kind, decode_ring, decode_ring_difference, encode_ring_watch};
+use dkc_net::{Client, Link, NetError, Target};
+use tokio::time::Instant;
+
+use crate::Shared;
+
+/// Timeout of a ring watch. A dead server is detected much earlier by its silence.
+const WATCH_MAX: Duration = Duration::from_secs(60);
+/// Pause after a server that failed, or that replied at once without a newer map.
+const PAUSE: Duration = Duration::from_millis(200);
+/// When another server has mentioned a newer ring, the watched server has this long to deliver it.
+const NEWER_RING_MAX: Duration = Duration::from_millis(300);
+/// A server that is not connected within this time is passed over; its attempt goes on. Hosts that are gone
+/// take seconds to fail, and two of them would leave requests with an old ring map for longer than their
+/// deadline.
+const CONNECTED_MAX: Duration = Duration::from_millis(300);
+
+/// As many as are passed over while the first of them may still be connecting.
+const PASSED_OVER_MAX: usize = 10;
+/// Interval of reconnecting lost connections: a server that has returned is connected before it leads again.
+const CONNECT_INTERVAL: Duration = Duration::from_millis(250);
+/// In a large ring a server that was not used for so many of those is given up, at the latest after twice as
+/// many: within a minute.
+const UNUSED_INTERVALS: u32 = if cfg!(any(test, feature = "simulation")) { 4 } else { 120 };
+
+pub(super) async fn keep_connected(shared: Arc<Shared>) {
+    for count in (1..=UNUSED_INTERVALS).cycle() {
+        if let Some(view) = shared.view() {
+            if count == UNUSED_INTERVALS {
+                view.disconnect_unused();
+            }
+            view.connect();
+        }
+        tokio::time::sleep(CONNECT_INTERVAL).await;
+    }
+}
+
+pub(super) async fn follow(shared: Arc<Shared>) {
+    // The slaves of a large ring spread over its servers.
+    let is_large = dkc_net::is_large(shared.ring_sources().len());
+    let first = if is_large { dkc_platform::random::unique_u64() as u16 } else { 0 };
+    let mut passed_over: VecDeque<Target> = VecDeque::new();
+    for turn in usize::from(first).. {
+        let targets = shared.ring_sources();
+        if targets.is_empty() {
+            set_ring_error(&shared, "no server is configured");
+            tokio::time::sleep(PAUSE).await;
+            continue;
+        }
+        // Far from the servers every attempt takes too long, and in a large ring its turn comes late again.
+        let is_connected =
+            |target: &Target| targets.contains(target) && shared.peers.link(target).answering().is_some();
+        let connected = passed_over.iter().position(is_connected).and_then(|at| passed_over.remove(at));
+        let target = connected.unwrap_or_else(|| targets[turn % targets.len()].clone());
+        let link = shared.peers.link(&target);
+        link.note_use();
+        let Ok(client) = tokio::time::timeout(CONNECTED_MAX, link.client()).await else {
+            let last = link.state().error;
+            set_ring_error(&shared, &last.unwrap_or_else(|| format!("connecting to {}", target.address)));
+            passed_over.truncate(PASSED_OVER_MAX - 1);
+            passed_over.push_front(target);
+            continue;
+        };
+        if let Err(error) = async { follow_one(&shared, &link, client?).await }.await {
+            set_ring_error(&shared, &error.to_string());
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+}
+
+fn set_ring_error(shared: &Shared, why: &str) {
+    *shared.ring_error.lock() = why.to_owned();
+}
+
+/// Watches one server for as long as it replies. Ends if it lacks a version that is known to exist.
+async fn follow_one(shared: &Shared, link: &Link, client: Client) -> Result<(), NetError> {
+    let target = link.target();
+    let mut wants_whole = false;
+    loop {
+        link.note_use();
+        let known = shared.view().map(|view| view.ring.clone()).filter(|_| !std::mem::take(&mut wants_whole));
+        let body = encode_ring_watch(known.as_ref().map_or(RingVersion(0), |known| known.version));
+        let asked = Instant::now();
+        let asking = client.request(Kind::RingWatch, GroupId::META, &body, WATCH_MAX);
+        tokio::pin!(asking);
+        let answer = tokio::select! {
+            answer = &mut asking => answer,
+            () = shared.ring_wanted.notified() => match tokio::time::timeout(NEWER_RING_MAX, asking).await {
+                Ok(answer) => answer,
+                Err(_) => return Ok(()),
+            },
+        };
+        let is_newer = match answer {
+            Ok(frame) if frame.kind == Kind::RingIs => {
+                let ring = decode_ring(&frame.body).map_err(|error| NetError::not_sent(error.to_string()))?;
+                shared.set_ring(ring)
+            }
+            Ok(frame) if frame.kind == Kind::RingDiffers => {
+                let difference = decode_ring_difference(&frame.body)
+                    .map_err(|error| NetError::not_sent(error.to_string()))?;
+                match known.filter(|known| known.version < difference.version()) {
+                    Some(known) => {
+                        let ring = difference.applied_to(&known);
+                        wants_whole = ring.is_none();
+                        ring.is_some_and(|ring| shared.set_ring(ring))
+                    }
+                    None => false,
+                }
+            }
+            Ok(_) => return Err(NetError::not_sent(format_args!("{} has no ring map yet", target.address))),
+            Err(NetError::NoAnswer { .. }) => false,
+            Err(error) => return Err(error),
+        };
+        if !is_newer && asked.elapsed() < PAUSE {
+            tokio::time::sleep(PAUSE).await;
+        }
+        if !shared.ring_sources().contains(target) {
+            return Ok(());
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Servers that are near each other (`raft::circle`) tell what time it is (`clock::agreed`).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dkc_base::ids::{GroupId, NodeId};
+use dkc_cluster::wire::Kind;
+use dkc_platform::clock::agreed::AgreedClock;
+use dkc_platform::clock::{grid, now_ms};
+use dkc_raft::Transport;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::state::replicas::Replicas;
+
+/// Body of a `PeerControl`, and of its answer before a u64. A release that does not know it answers
+/// differently.
+const TIME: &[u8] = b"\x01time";
+
+/// How often it is looked who has to be asked: a server that was not heard yet, or longer ago than
+/// `ASK_AGAIN`.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const ASK_AGAIN: Duration = Duration::from_secs(5);
+const ASK_MAX: Duration = Duration::from_millis(1_000);
+
+pub struct Clocks {
+    agreed: Arc<AgreedClock>,
+    transport: Arc<Transport>,
+    heard: Mutex<BTreeMap<NodeId, Instant>>,
+}
+
+impl Clocks {
+    pub fn new(agreed: Arc<AgreedClock>, transport: Arc<Transport>) -> Clocks {
+        Clocks { agreed, transport, heard: Mutex::default() }
+    }
+
+    /// Keeps asking and comparing, for as long as it is polled.
+    pub async fn run(self: Arc<Self>, replicas: Arc<Replicas>) {
+        loop {
+            let circle = self.transport.circle();
+            self.agreed.retain(|node| circle.is_near(node));
+            self.heard.lock().retain(|node, _| circle.is_near(*node));
+            let due = circle.near().filter(|node| self.is_due(*node));
+            futures::future::join_all(due.map(|node| self.ask(node, ASK_MAX))).await;
+            replicas.tablets().iter().for_each(|group| self.agreed.note_logged(group.machine.clock_ms()));
+            self.agreed.compare();
+            grid::pause(POLL_INTERVAL).await;
+        }
+    }
+
+    fn is_due(&self, node: NodeId) -> bool {
+        let is_connected = self.transport.link(node).is_some_and(|link| link.state().is_connected);
+        is_connected && self.heard.lock().get(&node).is_none_or(|at| at.elapsed() >= ASK_AGAIN)
+    }
+
+    /// Asks a server what time it is. What comes late is taken for earlier than it was, never for later.
+    pub async fn ask(&self, node: NodeId, timeout: Duration) {
+        let asking = self.transport.ask(node, Kind::PeerControl, GroupId::META, TIME.into(), timeout);
+        let Ok(Ok(answer)) = tokio::time::timeout(timeout, asking).await else { return };
+        let told = answer.strip_prefix(TIME).and_then(|told| told.try_into().ok()).map(u64::from_be_bytes);
+        self.agreed.hear(node, told);
+        self.heard.lock().insert(node, Instant::now());
+    }
+
+    /// Answers another server by this host's own clock; `None` for other messages.
+    pub fn answer(&self, body: &[u8]) -> Option<Bytes> {
+        (body == TIME).then(|| [TIME, &now_ms().to_be_bytes()].concat().into())
+    }
+}

@@ -1,0 +1,153 @@
+//! Snapshots of single tablets, from which an export reads a large collection while applications change it.
+//! The tablet's leader takes the snapshot and keeps it. The exporting server reads it through peer messages.
+//!
+//! Unlike a cut of the whole cluster, a snapshot pauses no writes and does not exclude a backup.
+//!
+//! *Invariant:* a server keeps at most `KEPT_MAX` snapshots, and drops those that are idle for `IDLE_MAX`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use dkc_base::ids::{GroupId, NodeId, TabletId};
+use dkc_cluster::ring::{RingMap, SlotId, slot_of};
+use dkc_cluster::wire::{Kind, WIRE_VERSION_SAFETY};
+use dkc_kv::codec::{decode_command, decode_reply, encode_command, encode_reply};
+use dkc_kv::{Command, Key, Read, Reply};
+use dkc_platform::{blocking, random};
+use dkc_raft::Transport;
+use dkc_raft::read::consistent_snapshot::OpenCut;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::state::replicas::Replicas;
+
+/// Begins the body of a `PeerControl`, before a step, a snapshot id and the step's arguments. It also begins
+/// the answer of a step that succeeded.
+const SNAPSHOT: &[u8] = b"\x01key-snapshot";
+/// The arguments are a tablet and a slot that it must have.
+const TAKE: u8 = 1;
+/// The argument is an encoded read, and the answer is its reply.
+const READ: u8 = 2;
+const RELEASE: u8 = 3;
+
+/// One more snapshot replaces the least recently used one.
+const KEPT_MAX: usize = 32;
+const IDLE_MAX: Duration = Duration::from_secs(120);
+/// Timeout for connecting, and for taking or releasing a snapshot.
+const SHORT_STEP_MAX: Duration = Duration::from_secs(4);
+const READ_MAX: Duration = Duration::from_secs(20);
+
+/// Identifies a snapshot and the server that keeps it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SnapshotId {
+    pub node: NodeId,
+    pub number: u64,
+}
+
+pub struct Snapshots {
+    replicas: Arc<Replicas>,
+    transport: Arc<Transport>,
+    /// By number, with the time of the last use.
+    kept: Mutex<BTreeMap<u64, (Arc<OpenCut>, Instant)>>,
+}
+
+impl Snapshots {
+    pub fn new(replicas: Arc<Replicas>, transport: Arc<Transport>) -> Snapshots {
+        Snapshots { replicas, transport, kept: Mutex::default() }
+    }
+
+    /// Takes a snapshot of the key's tablet. Returns `None` during an election, or if the leader runs an
+    /// earlier release.
+    pub async fn take(&self, ring: &RingMap, key: &Key) -> Option<SnapshotId> {
+        let (place, slot) = (ring.route(key), slot_of(&key.namespace, &key.bytes));
+        let arguments = [place.tablet.0.to_be_bytes(), slot.0.to_be_bytes()].concat();
+        let mut voters = place.voters.clone();
+        voters.sort_by_key(|node| *node != place.preferred_leader);
+        for node in voters {
+            let id = SnapshotId { node, number: random::unique_u64() };
+            if self.ask(id, TAKE, &arguments).await.is_some() {
+                return Some(id);
+            }
+        }
+        None
+    }
+
+    /// Returns `None` if the snapshot is gone or its server does not answer.
+    pub async fn read(&self, id: SnapshotId, read: Read) -> Option<Reply> {
+        let mut arguments = BytesMut::new();
+        encode_command(&Command::Read(read), &mut arguments);
+        decode_reply(&self.ask(id, READ, &arguments).await?).ok()
+    }
+
+    /// A failure is harmless, because an idle snapshot is dropped anyway.
+    pub async fn release(&self, id: SnapshotId) {
+        self.ask(id, RELEASE, &[]).await;
+    }
+
+    pub fn drop_idle(&self) {
+        self.kept.lock().retain(|_, (_, used_at)| used_at.elapsed() <= IDLE_MAX);
+    }
+
+    async fn ask(&self, id: SnapshotId, step: u8, arguments: &[u8]) -> Option<Bytes> {
+        let body: Bytes = [SNAPSHOT, &[step], &id.number.to_be_bytes(), arguments].concat().into();
+        let answer = if id.node == self.replicas.node() {
+            self.answer(&body).await?
+        } else if self.transport.is_known_to_speak(id.node, WIRE_VERSION_SAFETY, SHORT_STEP_MAX).await {
+            let timeout = if step == READ { READ_MAX } else { SHORT_STEP_MAX };
+            self.transport.ask(id.node, Kind::PeerControl, GroupId::META, body, timeout).await.ok()?
+        } else {
+            return None;
+        };
+        answer.starts_with(SNAPSHOT).then(|| answer.slice(SNAPSHOT.len()..))
+    }
+
+    /// Answers a server. Returns `None` if the message is about something else, and an empty answer if the
+    /// step failed.
+    pub async fn answer(&self, body: &[u8]) -> Option<Bytes> {
+        let (step, rest) = body.strip_prefix(SNAPSHOT)?.split_first()?;
+        let (number, arguments) = rest.split_first_chunk()?;
+        let number = u64::from_be_bytes(*number);
+        let mut answer = BytesMut::new();
+        answer.put_slice(SNAPSHOT);
+        let done = match *step {
+            TAKE => self.take_here(number, arguments).await,
+            READ => self.read_here(number, arguments).map(|reply| encode_reply(&reply, &mut answer)),
+            RELEASE => self.kept.lock().remove(&number).map(drop),
+            _ => None,
+        };
+        Some(done.map_or_else(Bytes::new, |()| answer.freeze()))
+    }
+
+    async fn take_here(&self, number: u64, arguments: &[u8]) -> Option<()> {
+        let ([tablet, slot], []) = arguments.as_chunks() else { return None };
+        let group = self.replicas.get(TabletId(u16::from_be_bytes(*tablet)).group())?;
+        let cut = group.snapshot_if_leader().await.ok()??;
+        // The ring map of the other server may not know of a split yet.
+        if !cut.slots().contains(&SlotId(u16::from_be_bytes(*slot))) {
+            return None;
+        }
+        let open = Arc::new(blocking::in_place(|| cut.open()).ok()?);
+        let mut kept = self.kept.lock();
+        if kept.len() >= KEPT_MAX {
+            let oldest = *kept.iter().min_by_key(|(_, (_, used_at))| *used_at)?.0;
+            kept.remove(&oldest);
+        }
+        kept.insert(number, (open, Instant::now()));
+        Some(())
+    }
+
+    fn read_here(&self, number: u64, arguments: &[u8]) -> Option<Reply> {
+        let Command::Read(read) = decode_command(&Bytes::copy_from_slice(arguments)).ok()? else {
+            return None;
+        };
+        let open = {
+            let mut kept = self.kept.lock();
+            let (open, used_at) = kept.get_mut(&number)?;
+            *used_at = Instant::now();
+            open.clone()
+        };
+        blocking::in_place(|| open.read(&read)).ok()
+    }
+}

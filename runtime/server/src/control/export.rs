@@ -1,0 +1,567 @@
+//! Pages of an export: keys with their contents, tablet by tablet. Each key is read at one moment, and
+//! different keys at different moments.
+//!
+//! A collection that needs several pages is read from a snapshot of its tablet, so applications can keep
+//! changing it. If that snapshot is lost, the collection is sent again from its beginning. If no snapshot can
+//! be taken, the live collection is read, and each change starts it over.
+
+use bytes::Bytes;
+use dkc_base::ids::{Namespace, NodeId, TabletId};
+use dkc_cluster::control::{Blob, ControlReply, ExportedContent, ExportedRecord};
+use dkc_kv::codec::unpack;
+use dkc_kv::operation::stream::StreamPage;
+use dkc_kv::operation::{Act, FieldAct, HashAct, KeyAct, ListAct, SetAct, SortedSetAct, Span, StreamAct};
+use dkc_kv::{Command, Fault, Key, Operation, Operations, Read, Recache, Reply, Value};
+use dkc_raft::read::consistent_snapshot::OpenCut;
+use dkc_router::{RouteError, Router};
+use dkc_tablet::rows::data_row;
+use futures::{StreamExt, TryStreamExt, stream};
+
+use super::ServerControl;
+use super::kv::{Cursor, Failed, SCANS_MAX, failed, not_given_out, shown};
+use crate::consistent_snapshot::snapshots::{SnapshotId, Snapshots};
+
+/// Keys of one page.
+pub(super) const PAGE_KEYS_MAX: u32 = 1000;
+/// A page ends with the record that reaches this.
+const PAGE_BYTES: usize = 4 * 1024 * 1024;
+/// Keys that are read at once; as many of the largest values may stand in memory.
+const READ_AT_ONCE: usize = 16;
+/// Elements of one part of a collection.
+const PART_ELEMENTS: u32 = 10_000;
+/// Limit of restarts for one collection, after it changed or after its snapshot was lost.
+const ATTEMPTS_MAX: u32 = 20;
+
+/// Where an export goes on: behind a key, and within that key if it is a large collection. Opaque to callers.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Place {
+    pub at: Cursor,
+    pub within: Option<Within>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Within {
+    pub key: Vec<u8>,
+    version: u64,
+    position: Position,
+    attempts: u32,
+    /// The snapshot that the earlier parts came from, if any.
+    snapshot: Option<SnapshotId>,
+}
+
+/// Where a part of a collection begins.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct Position {
+    /// Elements before it, or the cursor of a scan.
+    number: u64,
+    /// Of a stream.
+    row: Bytes,
+}
+
+/// The result of reading a key, or the next part of a collection.
+pub(super) enum Found {
+    /// With the start of the next part, if there may be one.
+    Record(ExportedRecord, Option<Within>),
+    /// The key does not exist.
+    Nothing,
+    /// The collection changed between two reads, so they do not belong together.
+    Changed,
+}
+
+type Page = (Vec<ExportedRecord>, Option<Place>);
+
+impl ServerControl {
+    pub async fn export(&self, namespace: Namespace, prefix: &Blob, cursor: Option<&str>) -> ControlReply {
+        let page = async {
+            let prefix = prefix.to_bytes().map_err(|error| Failed::Bad(error.to_string()))?;
+            let place = cursor.map_or(Ok(Place::default()), Place::parse)?;
+            self.export_page(&namespace, &prefix, place).await
+        };
+        match page.await {
+            Ok((records, next)) => ControlReply::Exported { records, next: next.map(|place| place.text()) },
+            Err(error) => failed(error),
+        }
+    }
+
+    async fn export_page(
+        &self,
+        namespace: &Namespace,
+        prefix: &[u8],
+        Place { mut at, within }: Place,
+    ) -> Result<Page, Failed> {
+        let keys = Keys::Now(&self.router);
+        if let Some(within) = within {
+            let key = Key { namespace: namespace.clone(), bytes: within.key.clone().into() };
+            return Ok(self.next_part(&key, within).await?.into_page(at));
+        }
+        let tablets = self.router.tablets().await?;
+        for _ in 0..SCANS_MAX {
+            let Some(scanned) = self.scan(&tablets, at, namespace, PAGE_KEYS_MAX).await? else {
+                return Ok((Vec::new(), None));
+            };
+            let wanted = scanned.keys.into_iter().filter(|key| key.starts_with(prefix)).collect();
+            let (mut records, end) = keys.read_all(scanned.tablet, namespace, wanted).await?;
+            if let Some(End { at, large }) = end {
+                let Some((key, _)) = large else { return Ok((records, Some(Place { at, within: None }))) };
+                // The live read is discarded, because all parts have to come from the same snapshot.
+                let (first, next) = self.first_part(&key, 0).await?.into_page(at);
+                records.extend(first);
+                return Ok((records, next));
+            }
+            at = scanned.next;
+            if !records.is_empty() {
+                return Ok((records, Some(Place { at, within: None })));
+            }
+        }
+        Ok((Vec::new(), Some(Place { at, within: None })))
+    }
+
+    /// Starts reading a collection that is large or changes quickly, from a snapshot if possible.
+    async fn first_part(&self, key: &Key, attempts: u32) -> Result<Found, Failed> {
+        for attempts in attempts..ATTEMPTS_MAX {
+            let snapshot = match self.server.ring().map() {
+                Some(ring) => self.server.cuts().snapshots().take(&ring, key).await,
+                None => None,
+            };
+            match self.read_from(snapshot, attempts, key, None).await? {
+                Found::Changed => {}
+                found => return Ok(found),
+            }
+        }
+        Err(Failed::Bad(format!(
+            "{} changes faster than it can be read, and the leader of its tablet keeps no snapshot of it; \
+             upgrade all servers, or make a backup instead",
+            shown(&key.bytes)
+        )))
+    }
+
+    async fn next_part(&self, key: &Key, within: Within) -> Result<Found, Failed> {
+        let Within { snapshot, attempts, .. } = within;
+        match self.read_from(snapshot, attempts, key, Some(&within)).await? {
+            // The parts that were sent already must not pass for the whole collection.
+            Found::Changed => match self.first_part(key, attempts + 1).await? {
+                Found::Nothing => Err(Failed::Bad(format!(
+                    "{} was deleted after a part of it was exported; run the export again",
+                    shown(&key.bytes)
+                ))),
+                found => Ok(found),
+            },
+            found => Ok(found),
+        }
+    }
+
+    /// Reads one part from the snapshot, or from the live cluster if there is none. Releases the snapshot
+    /// after the last part.
+    async fn read_from(
+        &self,
+        snapshot: Option<SnapshotId>,
+        attempts: u32,
+        key: &Key,
+        from: Option<&Within>,
+    ) -> Result<Found, Failed> {
+        let snapshots = self.server.cuts().snapshots();
+        let keys = snapshot.map_or(Keys::Now(&self.router), |id| Keys::Snapshot(snapshots, id));
+        let found = match from {
+            None => keys.record(key).await,
+            Some(_) => keys.part(key, from).await,
+        };
+        if let Ok(Found::Record(record, Some(next))) = found {
+            return Ok(Found::Record(record, Some(Within { snapshot, attempts, ..next })));
+        }
+        if let Some(id) = snapshot {
+            snapshots.release(id).await;
+        }
+        match found {
+            Err(Failed::Route(RouteError::Unreachable { .. })) if snapshot.is_some() => Ok(Found::Changed),
+            found => found,
+        }
+    }
+}
+
+impl Found {
+    /// `at` is the cursor behind the key.
+    pub fn into_page(self, at: Cursor) -> Page {
+        match self {
+            // A list whose length is a multiple of the part size ends with an empty part.
+            Found::Record(record, within) if !record.content.is_empty() => {
+                (vec![record], Some(Place { at, within }))
+            }
+            _ => (Vec::new(), Some(Place { at, within: None })),
+        }
+    }
+}
+
+/// Where keys are read.
+pub(super) enum Keys<'a> {
+    /// In the cluster as it is.
+    Now(&'a Router),
+    /// In the state of a tablet at an earlier moment.
+    Cut(&'a OpenCut),
+    /// In a snapshot that this server or another one keeps.
+    Snapshot(&'a Snapshots, SnapshotId),
+}
+
+/// Why and where `Keys::read_all` stopped early.
+pub(super) struct End {
+    /// The cursor behind the last key that was looked at.
+    pub at: Cursor,
+    /// That key and its first part, if it is a collection that the caller has to read part by part.
+    pub large: Option<(Key, Found)>,
+}
+
+impl Keys<'_> {
+    pub async fn read(&self, read: Read) -> Result<Reply, Failed> {
+        match self {
+            Keys::Now(router) => Ok(router.execute(Command::Read(read)).await?),
+            Keys::Cut(cut) => cut.read(&read).map_err(|error| Failed::Bad(error.to_string())),
+            Keys::Snapshot(snapshots, id) => snapshots.read(*id, read).await.ok_or_else(|| {
+                Failed::Route(RouteError::Unreachable { after_ms: 0, why: "the snapshot is lost".into() })
+            }),
+        }
+    }
+
+    /// Reads these keys in order, until the page is full or a collection cannot be read in one step.
+    pub async fn read_all(
+        &self,
+        tablet: TabletId,
+        namespace: &Namespace,
+        keys: Vec<Bytes>,
+    ) -> Result<(Vec<ExportedRecord>, Option<End>), Failed> {
+        let key_of = |bytes| Key { namespace: namespace.clone(), bytes };
+        let reads = keys.into_iter().map(|bytes| {
+            let key = key_of(bytes);
+            async move { self.record(&key).await.map(|found| (key, found)) }
+        });
+        let mut found = stream::iter(reads).buffered(READ_AT_ONCE);
+        let (mut records, mut bytes, mut last) = (Vec::new(), 0, None);
+        let behind = |key: &Key| Cursor { tablet, after: data_row(key)[1..].to_vec() };
+        while let Some((key, found)) = found.try_next().await? {
+            let size = match &found {
+                Found::Nothing => continue,
+                Found::Record(record, _) => record.size_bytes(),
+                Found::Changed => 0,
+            };
+            // A very large record gets a page of its own, so that the reply stays within the line limit.
+            if let Some(last) = last.filter(|_| size > PAGE_BYTES) {
+                return Ok((records, Some(End { at: behind(&last), large: None })));
+            }
+            let Found::Record(record, None) = found else {
+                return Ok((records, Some(End { at: behind(&key), large: Some((key, found)) })));
+            };
+            bytes += size;
+            records.push(record);
+            if bytes >= PAGE_BYTES {
+                return Ok((records, Some(End { at: behind(&key), large: None })));
+            }
+            last = Some(key);
+        }
+        Ok((records, None))
+    }
+
+    async fn record(&self, key: &Key) -> Result<Found, Failed> {
+        match self.read(Read::Get { key: key.clone() }).await? {
+            Reply::Record(record) => {
+                let content = ExportedContent::String(Blob::compact(&record.value));
+                let record = ExportedRecord {
+                    key: Blob::from_bytes(&key.bytes),
+                    content,
+                    flags: record.flags,
+                    expires_at_ms: record.expires_at_ms,
+                    continues: false,
+                    recache: record.recache,
+                };
+                Ok(Found::Record(record, None))
+            }
+            Reply::NotFound => Ok(Found::Nothing),
+            Reply::WrongType => self.part(key, None).await,
+            other => Err(Failed::Bad(format!("unexpected reply to a read: {other:?}"))),
+        }
+    }
+
+    /// Reads elements of a collection, from its beginning or from where the previous part ended.
+    pub async fn part(&self, key: &Key, from: Option<&Within>) -> Result<Found, Failed> {
+        let Some(kind) = self.kind(key).await? else { return Ok(Found::Changed) };
+        let position = from.map(|within| within.position.clone()).unwrap_or_default();
+        let read = self.read_part(key, kind, &position).await?;
+        let Some(read) = read.filter(|read| from.is_none_or(|within| within.version == read.version)) else {
+            return Ok(Found::Changed);
+        };
+        let next = read.next.map(|position| Within {
+            key: key.bytes.to_vec(),
+            version: read.version,
+            position,
+            attempts: 0,
+            snapshot: None,
+        });
+        let record = ExportedRecord {
+            key: Blob::from_bytes(&key.bytes),
+            content: read.content,
+            flags: 0,
+            expires_at_ms: read.expires_at_ms,
+            continues: from.is_some(),
+            recache: Recache::default(),
+        };
+        Ok(Found::Record(record, next))
+    }
+
+    async fn kind(&self, key: &Key) -> Result<Option<Kind>, Failed> {
+        let answers = self.read_operations(key, vec![Act::Key(KeyAct::Type)]).await?;
+        match &answers[..] {
+            [Value::Word(word)] => Ok(Kind::of(word)),
+            other => Err(unexpected(key, other)),
+        }
+    }
+
+    /// `None` if the key is of another type by now, or has gone.
+    async fn read_part(
+        &self,
+        key: &Key,
+        kind: Kind,
+        position: &Position,
+    ) -> Result<Option<PartRead>, Failed> {
+        let head = [KeyAct::Version, KeyAct::ExpiresAt { in_seconds: false }].map(Act::Key);
+        let mut count = PART_ELEMENTS;
+        let answers = loop {
+            let acts = head.iter().cloned().chain([kind.act(position, count)]).collect();
+            let answers = self.read_operations(key, acts).await?;
+            if count == 1 || answers.last() != Some(&Value::Fault(Fault::AnswerTooLarge)) {
+                break answers;
+            }
+            count /= 10;
+        };
+        let [Value::Integer(version), Value::Integer(expires_at_ms), elements] = &answers[..] else {
+            return Err(unexpected(key, &answers));
+        };
+        if *version == 0 || *elements == Value::Fault(Fault::WrongType) {
+            return Ok(None);
+        }
+        let (content, next) = kind
+            .content(elements, position.number, count)
+            .ok_or_else(|| unexpected(key, std::slice::from_ref(elements)))?;
+        let content = match content {
+            ExportedContent::Hash(pairs) => match self.field_times(key, *version, &pairs).await? {
+                Some(times) => ExportedContent::of_hash(pairs, times),
+                None => return Ok(None),
+            },
+            other => other,
+        };
+        let expires_at_ms = u64::try_from(*expires_at_ms).ok();
+        Ok(Some(PartRead { version: *version as u64, expires_at_ms, content, next }))
+    }
+
+    /// `None` if some expire, and the hash has changed since it was read.
+    async fn field_times(
+        &self,
+        key: &Key,
+        version: i64,
+        pairs: &[(Blob, Blob)],
+    ) -> Result<Option<Vec<Option<u64>>>, Failed> {
+        let fields =
+            pairs.iter().map(|(field, _)| Ok(field.to_bytes()?.into())).collect::<Result<_, Failed>>()?;
+        let acts = vec![
+            Act::Key(KeyAct::Version),
+            Act::Fields(fields, FieldAct::Time { is_absolute: true, in_seconds: false }),
+        ];
+        let answers = match self.read_operations(key, acts).await {
+            // A server that does not know the question has no such fields.
+            Err(Failed::Route(RouteError::Refused(_))) => return Ok(Some(Vec::new())),
+            answers => answers?,
+        };
+        let [Value::Integer(now), Value::Array(times)] = &answers[..] else { return Ok(None) };
+        let time =
+            |time: &Value| if let Value::Integer(at_ms @ 0..) = time { Some(*at_ms as u64) } else { None };
+        let is_of_that_moment = *now == version || times.iter().all(|time| *time == Value::Integer(-1));
+        Ok(is_of_that_moment.then(|| times.iter().map(time).collect()))
+    }
+
+    async fn read_operations(&self, key: &Key, acts: Vec<Act>) -> Result<Vec<Value>, Failed> {
+        let all = acts.into_iter().map(|act| Operation { key: key.bytes.clone(), act }).collect();
+        let operations = Operations { key: key.clone(), watched: Some(Vec::new()), all };
+        match self.read(Read::Operations(Box::new(operations))).await? {
+            Reply::Value(Value::Array(answers)) => Ok(answers),
+            other => Err(Failed::Bad(format!("unexpected reply to a read: {other:?}"))),
+        }
+    }
+}
+
+struct PartRead {
+    version: u64,
+    expires_at_ms: Option<u64>,
+    content: ExportedContent,
+    /// Where the next part begins.
+    next: Option<Position>,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Kind {
+    List,
+    Hash,
+    Set,
+    SortedSet,
+    Stream,
+}
+
+impl Kind {
+    /// `None` for a key that is no collection by now; it was one when it was scanned.
+    fn of(word: &[u8]) -> Option<Kind> {
+        match word {
+            b"list" => Some(Kind::List),
+            b"hash" => Some(Kind::Hash),
+            b"set" => Some(Kind::Set),
+            b"zset" => Some(Kind::SortedSet),
+            b"stream" => Some(Kind::Stream),
+            _ => None,
+        }
+    }
+
+    fn act(self, from: &Position, count: u32) -> Act {
+        let position = from.number;
+        match self {
+            Kind::Stream => Act::Stream(StreamAct::Export { from: from.row.clone() }),
+            Kind::List => {
+                let start = position as i64;
+                Act::List(ListAct::Range { span: Span { start, end: start + i64::from(count) - 1 } })
+            }
+            Kind::Hash => Act::Hash(HashAct::Scan { after: position, count }),
+            Kind::Set => Act::Set(SetAct::Scan { after: position, count }),
+            Kind::SortedSet => Act::SortedSet(SortedSetAct::Scan { after: position, count }),
+        }
+    }
+
+    /// What an answer to `act` holds, and the position behind it if there may be more.
+    fn content(
+        self,
+        elements: &Value,
+        position: u64,
+        count: u32,
+    ) -> Option<(ExportedContent, Option<Position>)> {
+        let (elements, next) = match (self, elements) {
+            (Kind::Stream, Value::Text(page)) => return stream_content(page),
+            (Kind::List, Value::Array(elements)) => {
+                let is_more = elements.len() == count as usize;
+                (elements, is_more.then_some(position + elements.len() as u64))
+            }
+            (_, Value::Array(page)) => match &page[..] {
+                [Value::Text(next), Value::Array(elements)] => {
+                    let next: u64 = std::str::from_utf8(next).ok()?.parse().ok()?;
+                    (elements, (next != 0).then_some(next))
+                }
+                _ => return None,
+            },
+            _ => return None,
+        };
+        let content = match self {
+            Kind::Stream => return None,
+            Kind::List => ExportedContent::List(elements.iter().map(blob).collect::<Option<_>>()?),
+            Kind::Set => ExportedContent::Set(elements.iter().map(blob).collect::<Option<_>>()?),
+            Kind::Hash => {
+                let pair = |pair: &[Value]| Some((blob(pair.first()?)?, blob(pair.get(1)?)?));
+                ExportedContent::Hash(elements.chunks(2).map(pair).collect::<Option<_>>()?)
+            }
+            Kind::SortedSet => {
+                let pair = |pair: &[Value]| Some((blob(pair.first()?)?, score(pair.get(1)?)?));
+                ExportedContent::SortedSet(elements.chunks(2).map(pair).collect::<Option<_>>()?)
+            }
+        };
+        Some((content, next.map(|number| Position { number, row: Bytes::new() })))
+    }
+}
+
+fn stream_content(page: &[u8]) -> Option<(ExportedContent, Option<Position>)> {
+    let (parts, next): StreamPage = unpack(page, "part of a stream").ok()?;
+    Some((ExportedContent::of_stream(&parts), next.map(|row| Position { number: 0, row })))
+}
+
+fn blob(value: &Value) -> Option<Blob> {
+    match value {
+        Value::Text(bytes) => Some(Blob::compact(bytes)),
+        _ => None,
+    }
+}
+
+fn score(value: &Value) -> Option<String> {
+    match value {
+        Value::Double(score) => Some(score.0.to_string()),
+        Value::Text(text) => Some(String::from_utf8_lossy(text).into_owned()),
+        _ => None,
+    }
+}
+
+fn unexpected(key: &Key, answers: &[Value]) -> Failed {
+    let fault = answers.iter().find_map(|answer| match answer {
+        Value::Fault(fault) => Some(fault.to_string()),
+        _ => None,
+    });
+    Failed::Bad(format!("{}: {}", shown(&key.bytes), fault.unwrap_or_else(|| "unexpected reply".into())))
+}
+
+impl Place {
+    /// The cursor, and behind it the place within a collection.
+    pub fn text(&self) -> String {
+        let mut text = self.at.text();
+        if let Some(Within { key, version, position, attempts, snapshot }) = &self.within {
+            text += &format!(":{}:{version}:{}:{attempts}", hex::encode(key), position.number);
+            if !position.row.is_empty() {
+                text += &format!("/{}", hex::encode(&position.row));
+            }
+            if let Some(SnapshotId { node, number }) = snapshot {
+                text += &format!("@{}.{number}", node.0);
+            }
+        }
+        text
+    }
+
+    pub fn parse(text: &str) -> Result<Place, Failed> {
+        let second_colon = text.match_indices(':').nth(1).map(|(at, _)| at);
+        let (cursor, within) = text.split_at(second_colon.unwrap_or(text.len()));
+        let within = match within.strip_prefix(':') {
+            Some(within) => Some(Within::parse(within).ok_or_else(|| not_given_out(text))?),
+            None => None,
+        };
+        Ok(Place { at: Cursor::parse(cursor.as_bytes())?, within })
+    }
+}
+
+impl Within {
+    fn parse(text: &str) -> Option<Within> {
+        let (text, snapshot) = match text.split_once('@') {
+            Some((text, snapshot)) => {
+                let (node, number) = snapshot.split_once('.')?;
+                (text, Some(SnapshotId { node: NodeId(node.parse().ok()?), number: number.parse().ok()? }))
+            }
+            None => (text, None),
+        };
+        let (text, row) = text.split_once('/').unwrap_or((text, ""));
+        let [key, version, position, attempts] = text.split(':').collect::<Vec<_>>()[..] else { return None };
+        Some(Within {
+            key: hex::decode(key).ok()?,
+            version: version.parse().ok()?,
+            position: Position { number: position.parse().ok()?, row: hex::decode(row).ok()?.into() },
+            attempts: attempts.parse().ok()?,
+            snapshot,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_place_reads_back_as_written_and_nothing_else_is_one() {
+        let within = |row: &'static str| Within {
+            key: vec![0, 255],
+            version: 7,
+            position: Position { number: 10_000, row: row.into() },
+            attempts: 1,
+            snapshot: (!row.is_empty()).then_some(SnapshotId { node: NodeId(2), number: u64::MAX }),
+        };
+        for within in [None, Some(within("")), Some(within("e1"))] {
+            let place = Place { at: Cursor { tablet: TabletId(3), after: vec![1, 2] }, within };
+            assert_eq!(Place::parse(&place.text()).ok(), Some(place));
+        }
+        for text in ["", "7", "x:00", "7:0", "7:00:00", "7:00:00:1:2", "7:00:zz:1:2:3", "7:00:00:-1:2:3"] {
+            assert!(Place::parse(text).is_err(), "{text}");
+        }
+    }
+}

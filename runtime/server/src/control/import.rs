@@ -1,0 +1,138 @@
+//! Records of an export, written back. Each is one write, or several if it is a large collection; records of
+//! one key keep their order.
+//!
+//! *Invariant:* importing the same records again leads to the same state, unless existing keys are kept.
+
+use std::collections::HashSet;
+
+use dkc_base::ids::Namespace;
+use dkc_cluster::control::{BadBase64, Blob, ControlReply, ExportedRecord, IMPORT_RECORDS};
+use dkc_kv::{Command, Reply, Value, Write};
+use futures::{StreamExt, TryStreamExt, stream};
+
+use super::ServerControl;
+use super::kv::{Failed, failed, shown};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Imported {
+    Stored,
+    /// The key exists, and stays as it is.
+    Kept,
+}
+
+impl From<BadBase64> for Failed {
+    fn from(error: BadBase64) -> Failed {
+        Failed::Bad(error.to_string())
+    }
+}
+
+impl ServerControl {
+    pub async fn import(
+        &self,
+        namespace: Namespace,
+        records: Vec<ExportedRecord>,
+        keeps_existing: bool,
+    ) -> ControlReply {
+        let mut kept = Vec::new();
+        for mut run in runs(records) {
+            // Nothing is added to a key that stays as it is.
+            let rest: Vec<Blob> = run
+                .extract_if(.., |record| record.continues && kept.contains(&record.key))
+                .map(|record| record.key)
+                .collect();
+            kept.extend(rest);
+            let writes = run.into_iter().map(|record| self.write(&namespace, record, keeps_existing));
+            let written: Result<Vec<_>, Failed> =
+                stream::iter(writes).buffered(IMPORT_RECORDS).try_collect().await;
+            match written {
+                Ok(written) => {
+                    let not_stored = written.into_iter().filter(|(_, imported)| *imported == Imported::Kept);
+                    kept.extend(not_stored.map(|(key, _)| key));
+                }
+                Err(error) => return failed(error),
+            }
+        }
+        ControlReply::Imported { kept }
+    }
+
+    async fn write(
+        &self,
+        namespace: &Namespace,
+        record: ExportedRecord,
+        keeps_existing: bool,
+    ) -> Result<(Blob, Imported), Failed> {
+        let value_max_bytes = self.server.local().config().parameters.value_max_bytes as usize;
+        let writes = record.writes(namespace, keeps_existing, value_max_bytes).map_err(Failed::Bad)?;
+        for write in writes {
+            if self.write_piece(write).await? == Imported::Kept {
+                return Ok((record.key, Imported::Kept));
+            }
+        }
+        Ok((record.key, Imported::Stored))
+    }
+
+    async fn write_piece(&self, write: Write) -> Result<Imported, Failed> {
+        let key = write.key().map(|key| key.bytes.clone()).unwrap_or_default();
+        let reply = self.router.execute(Command::Write(write)).await?;
+        let why = match reply {
+            Reply::Stored { .. } => return Ok(Imported::Stored),
+            Reply::NotStored | Reply::Value(Value::NilArray) => return Ok(Imported::Kept),
+            Reply::Value(Value::Array(answers)) => match answers.into_iter().find_map(fault) {
+                None => return Ok(Imported::Stored),
+                Some(why) => why,
+            },
+            Reply::Value(Value::Fault(fault)) => fault.to_string(),
+            Reply::TooLarge => "key or value exceeds the cluster's size limit".into(),
+            other => format!("unexpected reply to a write: {other:?}"),
+        };
+        Err(Failed::Bad(format!("{}: {why}", shown(&key))))
+    }
+}
+
+fn fault(answer: Value) -> Option<String> {
+    match answer {
+        Value::Fault(fault) => Some(fault.to_string()),
+        Value::Error(words) => Some(String::from_utf8_lossy(&words).into_owned()),
+        _ => None,
+    }
+}
+
+/// Records that may be written at once: none of a run needs another of it to have been written before.
+fn runs(records: Vec<ExportedRecord>) -> Vec<Vec<ExportedRecord>> {
+    let mut runs: Vec<Vec<ExportedRecord>> = Vec::new();
+    let mut keys = HashSet::new();
+    for record in records {
+        let key = record.key.to_bytes().unwrap_or_default();
+        if runs.is_empty() || !keys.insert(key.clone()) {
+            runs.push(Vec::new());
+            keys = HashSet::from([key]);
+        }
+        if let Some(run) = runs.last_mut() {
+            run.push(record);
+        }
+    }
+    runs
+}
+
+#[cfg(test)]
+mod tests {
+    use dkc_cluster::control::ExportedContent;
+    use dkc_kv::Recache;
+
+    use super::*;
+
+    fn record(key: &str, continues: bool) -> ExportedRecord {
+        let content = ExportedContent::Set(vec![Blob::Text("m".into())]);
+        let (key, recache) = (Blob::Text(key.into()), Recache::default());
+        ExportedRecord { key, content, flags: 0, expires_at_ms: None, continues, recache }
+    }
+
+    #[test]
+    fn records_of_one_key_never_run_at_once() {
+        let records = [("a", false), ("b", false), ("a", true), ("a", true), ("c", false)];
+        let runs = runs(records.iter().map(|(key, continues)| record(key, *continues)).collect());
+        let lengths: Vec<usize> = runs.iter().map(Vec::len).collect();
+        assert_eq!(lengths, [2, 1, 2]);
+        assert!(super::runs(Vec::new()).is_empty());
+    }
+}

@@ -1,0 +1,153 @@
+//! Membership requests: CHMPX words and structured requests of the control socket become commands
+//! of the meta group, from any server. The meta group decides; its refusals are returned unchanged.
+
+use std::time::Duration;
+
+use dkc_base::ids::{NodeAddress, NodeId, NodeUuid, SlaveId};
+use dkc_cluster::control::{ControlReply, MetaView};
+use dkc_cluster::member::ControlWord;
+use dkc_cluster::meta::{MemberChange, MetaCommand, MetaReply, NewToken, OperationId};
+use dkc_cluster::ring::InRing;
+use dkc_cluster::token::TokenId;
+use dkc_raft::NotProposed;
+use tokio::time::Instant;
+
+use crate::state::meta_group::MetaGroup;
+
+/// How long a change is retried while the meta group has no leader: longer than an election.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+/// While a leaving node still votes, or no other clock was heard.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const SUCCEED: &str = "SUCCEED\n";
+
+impl MetaGroup {
+    pub fn view(&self) -> ControlReply {
+        ControlReply::Meta(MetaView::of(&self.state()).map(Box::new))
+    }
+
+    pub async fn begin_operation(&self, id: OperationId, holder: String, what: String) -> ControlReply {
+        self.propose_change(MetaCommand::BeginOperation { id, holder, what }).await
+    }
+
+    pub async fn end_operation(&self, id: OperationId) -> ControlReply {
+        self.propose_change(MetaCommand::EndOperation { id }).await
+    }
+
+    pub async fn revoke_slave(&self, uuid: NodeUuid, id: SlaveId, by: String) -> ControlReply {
+        self.propose_change(MetaCommand::RevokeSlave { uuid, id, by }).await
+    }
+
+    pub async fn issue_token(&self, token: NewToken) -> ControlReply {
+        let until = Instant::now() + CHANGE_TIMEOUT;
+        while Instant::now() < until {
+            match self.agreed_now_ms() {
+                Some(now_ms) => return self.propose_change(MetaCommand::IssueToken { token, now_ms }).await,
+                None => tokio::time::sleep(POLL_INTERVAL).await,
+            }
+        }
+        ControlReply::refusal("this server has not heard the clock of another one; are enough members up?")
+    }
+
+    pub async fn revoke_token(&self, id: TokenId, by: String) -> ControlReply {
+        self.propose_change(MetaCommand::RevokeToken { id, by }).await
+    }
+
+    pub async fn change_members(&self, operation: Option<OperationId>, change: MemberChange) -> ControlReply {
+        if let MemberChange::RemoveNode { node } = change
+            && !self.votes_no_more(node).await
+        {
+            return ControlReply::refusal(format!(
+                "node {node} still votes in the meta group, because no other member could replace it; are \
+                enough members up?"
+            ));
+        }
+        self.propose_change(MetaCommand::Change { operation, change }).await
+    }
+
+    /// Waits until a node that has left the ring no longer has a vote in the meta group.
+    async fn votes_no_more(&self, node: NodeId) -> bool {
+        let until = Instant::now() + CHANGE_TIMEOUT;
+        // The meta group itself refuses members in service.
+        while self.state().node(node).is_some_and(|node| node.in_ring == InRing::ServiceOut)
+            && self.group().membership().voters.contains(&node)
+        {
+            if Instant::now() >= until {
+                return false;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        true
+    }
+
+    async fn propose_change(&self, command: MetaCommand) -> ControlReply {
+        match self.propose(&command, CHANGE_TIMEOUT).await {
+            Ok(MetaReply::Done) => ControlReply::Ok,
+            Ok(MetaReply::Registered { node_id }) => ControlReply::Registered { node_id },
+            // Only the node port redeems tokens.
+            Ok(MetaReply::Enrolled { .. }) => ControlReply::refusal("a slave was enrolled"),
+            Ok(MetaReply::Refused(why)) => ControlReply::refusal(why.to_string()),
+            Err(NotProposed::NotLeader(_)) => ControlReply::refusal(format!(
+                "the meta group has had no leader for {} s, so nothing was changed; are most of its voters up?",
+                CHANGE_TIMEOUT.as_secs()
+            )),
+            Err(NotProposed::Unknown) => {
+                ControlReply::unknown("unknown whether the change was applied; see `ring allstatus`")
+            }
+        }
+    }
+
+    /// A CHMPX word that changes members, answered in CHMPX's format.
+    pub async fn carry_out(&self, word: &ControlWord) -> ControlReply {
+        let change = match self.change_of(word) {
+            Ok(Some(change)) => change,
+            Ok(None) => return ControlReply::Text(SUCCEED.into()),
+            Err(answer) => return answer,
+        };
+        match self.change_members(None, change).await {
+            ControlReply::Ok => ControlReply::Text(SUCCEED.into()),
+            ControlReply::Error { message, is_outcome_unknown, is_unreachable } => ControlReply::Error {
+                message: format!("ERROR: {message}"),
+                is_outcome_unknown,
+                is_unreachable,
+            },
+            other => other,
+        }
+    }
+
+    /// `None` when nothing has to be changed.
+    fn change_of(&self, word: &ControlWord) -> Result<Option<MemberChange>, ControlReply> {
+        Ok(Some(match word {
+            ControlWord::ServiceIn => MemberChange::ServiceIn { node: self.node() },
+            ControlWord::ServiceOut(address) => {
+                let node = self.member_at(address)?;
+                if self.state().node(node).is_some_and(|node| node.in_ring == InRing::ServiceOut) {
+                    let text = "SUCCEED: Already server has been SERVICEOUT.\n";
+                    return Err(ControlReply::Text(text.into()));
+                }
+                MemberChange::ServiceOut { node }
+            }
+            ControlWord::Merge => MemberChange::Merge,
+            ControlWord::CompleteMerge => MemberChange::CompleteMerge,
+            ControlWord::AbortMerge => MemberChange::AbortMerge,
+            ControlWord::SuspendMerge => MemberChange::SuspendMerge,
+            ControlWord::NoSuspendMerge => MemberChange::NoSuspendMerge,
+            // Every state is pushed as soon as it changes; nothing to do.
+            ControlWord::UpdateStatus => return Ok(None),
+            ControlWord::Version | ControlWord::SelfStatus | ControlWord::AllStatus | ControlWord::Dump => {
+                return Ok(None);
+            }
+        }))
+    }
+
+    fn member_at(&self, address: &NodeAddress) -> Result<NodeId, ControlReply> {
+        let known = self.state();
+        let nodes = known.ring().map(|ring| ring.nodes.as_slice()).unwrap_or_default();
+        nodes.iter().find(|node| node.address == *address).map(|node| node.node_id).ok_or_else(|| {
+            let members: Vec<String> = nodes.iter().map(|node| node.address.to_string()).collect();
+            ControlReply::refusal(format!(
+                "ERROR: no member has the address {address}; members: {}",
+                members.join(" ")
+            ))
+        })
+    }
+}

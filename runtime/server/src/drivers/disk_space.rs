@@ -1,0 +1,67 @@
+//! A node stops accepting data before its disk is full, and transfers its leadership. A tablet that has no
+//! majority without such nodes refuses at once what would add to it. Once there is space again, it resumes.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use dkc_platform::clock::grid;
+use tokio::time::Instant;
+
+use crate::disk::Disk;
+use crate::state::leadership::Leadership;
+use crate::state::liveness::Liveness;
+use crate::state::replicas::Replicas;
+
+/// At 1 GB/s the larger part of the reserve is left after one interval.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Others forget it after 30 s, and nodes that were down must learn it too.
+const DECLINE_AGAIN: Duration = Duration::from_secs(2);
+
+pub async fn watch_disk(
+    disk: Arc<Disk>,
+    leadership: Arc<Leadership>,
+    liveness: Arc<Liveness>,
+    replicas: Arc<Replicas>,
+) {
+    let (mut declined_at, mut was_any_full) = (None, false);
+    let mut looks = grid::interval(POLL_INTERVAL);
+    loop {
+        looks.tick().await;
+        disk.look();
+        let mut full = liveness.full();
+        full.extend(disk.is_full().then(|| replicas.node()));
+        if std::mem::replace(&mut was_any_full, !full.is_empty()) || was_any_full {
+            for group in replicas.tablets() {
+                let voters = group.voters();
+                let able =
+                    voters.iter().filter(|voter| !full.contains(voter) && liveness.is_up(**voter)).count();
+                group.is_full.store(
+                    able <= voters.len() / 2 && full.iter().any(|node| voters.contains(node)),
+                    Ordering::Relaxed,
+                );
+            }
+        }
+        let before = declined_at.take();
+        if disk.is_full() {
+            declined_at = Some(decline_leadership(&leadership, before).await);
+        }
+        if declined_at != before {
+            liveness.say_disk_is(disk.is_full()).await;
+        }
+    }
+}
+
+/// Announces before it offers: each offer triggers elections, so nodes that are all short of space must not
+/// pass leadership back and forth. Returns the time of the last announcement.
+async fn decline_leadership(leadership: &Leadership, declined_at: Option<Instant>) -> Instant {
+    let declined_at = match declined_at.filter(|at| at.elapsed() < DECLINE_AGAIN) {
+        Some(at) => at,
+        None => {
+            leadership.decline().await;
+            Instant::now()
+        }
+    };
+    leadership.offer().await;
+    declined_at
+}

@@ -1,0 +1,114 @@
+//! Keeps the tablets that are led here within their shares of the quotas (`dkc_tablet::eviction`).
+//!
+//! *Invariant:* writers cannot outrun it. Beyond a margin they wait, and get half of what it frees.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dkc_base::ids::{GroupId, Namespace};
+use dkc_kv::quota::{Policy, Quota};
+use dkc_kv::{Command, Operations, Write};
+use dkc_raft::Group;
+use dkc_router::Router;
+use dkc_services::quotas::{Excess, Quotas};
+use dkc_tablet::eviction::{Hand, Usage};
+use futures::future::join_all;
+use tokio::time::Instant;
+
+use crate::state::replicas::Replicas;
+
+/// For what no write announces: a new leader, or the last write before a pause.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// After a round in vain, so many times its duration.
+const RESTS: u32 = 10;
+/// The margin is such a part of a share.
+const MARGIN_PART: u64 = 4;
+
+/// Of one namespace in one tablet.
+#[derive(Default)]
+struct Sweep {
+    hand: Hand,
+    round_took: Duration,
+    rests_until: Option<Instant>,
+}
+
+pub async fn keep_quotas(quotas: &Quotas, replicas: &Replicas, router: Router) {
+    let (mut sweeps, mut known) = (BTreeMap::<(GroupId, Namespace), Sweep>::new(), BTreeMap::new());
+    loop {
+        let (all, groups) = (quotas.all(), replicas.tablets());
+        if all != known {
+            (sweeps, known) = (BTreeMap::new(), all.clone());
+            groups.iter().for_each(|group| group.excess.lock().clear());
+        }
+        let (mut before, mut steps) = (std::mem::take(&mut sweeps), Vec::new());
+        for (group, (namespace, quota)) in
+            groups.iter().flat_map(|group| all.iter().map(move |of| (group, of)))
+        {
+            let id = (group.id, namespace.clone());
+            let sweep = before.remove(&id).unwrap_or_default();
+            let is_over = |usage: &Usage| {
+                usage.bytes > usage.share_bytes && quota.policy != Policy::Refuse && group.is_leader()
+            };
+            match group.machine.usage(namespace, *quota).filter(is_over) {
+                Some(usage) if sweep.rests_until.is_none_or(|until| until <= Instant::now()) => {
+                    let step = sweep.step(group, (namespace, *quota), usage, &router);
+                    steps.push(async move { (id, step.await) });
+                    continue;
+                }
+                Some(_) => {}
+                None => drop(group.excess.lock().remove(namespace)),
+            }
+            sweeps.insert(id, sweep);
+        }
+        match steps.is_empty() {
+            true if all.is_empty() => quotas.passed.notified().await,
+            true => drop(tokio::time::timeout(POLL_INTERVAL, quotas.passed.notified()).await),
+            false => sweeps.extend(join_all(steps).await),
+        }
+    }
+}
+
+impl Sweep {
+    async fn step(
+        mut self,
+        group: &Arc<Group>,
+        (namespace, quota): (&Namespace, Quota),
+        usage: Usage,
+        router: &Router,
+    ) -> Sweep {
+        let (margin, began) = (usage.share_bytes / MARGIN_PART, Instant::now());
+        let excess =
+            *group.excess.lock().entry(namespace.clone()).or_insert(Excess::UpTo(usage.bytes + margin));
+        let (of, name) = (group.clone(), namespace.clone());
+        let searching = dkc_platform::task::spawn_blocking(move || {
+            let victims =
+                of.machine.victims((&name, quota), &mut self.hand, &|key| of.tuning.quotas.read_ms(key));
+            (self, victims)
+        });
+        let Ok((mut sweep, victims)) = searching.await else { return Sweep::default() };
+        sweep.round_took += began.elapsed();
+        let evict = |operation| {
+            Command::Write(Write::Operations(Box::new(Operations::one(namespace.clone(), operation)))).into()
+        };
+        let outcomes = router.execute_all(victims.operations.into_iter().map(evict).collect()).await;
+        if let Some(error) = outcomes.into_iter().find_map(Result::err) {
+            tracing::warn!(group = %group.id, %namespace, %error, "keys not evicted");
+            sweep.rests_until = Some(Instant::now() + POLL_INTERVAL);
+            return sweep;
+        }
+        if sweep.hand.is_at_rest() {
+            let rest = POLL_INTERVAL.max(RESTS * std::mem::take(&mut sweep.round_took));
+            sweep.rests_until = sweep.hand.has_found_none().then(|| Instant::now() + rest);
+        }
+        let excess = match excess {
+            _ if sweep.hand.has_found_none() => Excess::Stuck,
+            Excess::UpTo(bytes) => {
+                Excess::UpTo(bytes.saturating_sub(victims.bytes / 2).max(usage.share_bytes + margin))
+            }
+            Excess::Stuck => Excess::UpTo(usage.bytes + margin),
+        };
+        group.excess.lock().insert(namespace.clone(), excess);
+        sweep
+    }
+}

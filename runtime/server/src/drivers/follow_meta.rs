@@ -1,0 +1,208 @@
+//! Follows the meta state: opens and closes tablet groups, connects to nodes, adds learners to the
+//! meta group, and initialises the tablets of the first ring.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dkc_base::ids::{NodeId, TabletId};
+use dkc_base::mutant;
+use dkc_base::mutant::Mutant;
+use dkc_cluster::config::NodeConfig;
+use dkc_cluster::meta::{MetaCommand, MetaState};
+use dkc_cluster::ring::{RingMap, SlotId, TabletPlace, founding_slots};
+use dkc_net::Target;
+use dkc_raft::{TabletBounds, Transport};
+use parking_lot::Mutex;
+
+use super::drop_replicas::drop_replicas;
+use super::meta_voters::keep_meta_members;
+use crate::state::known_ring::KnownRing;
+use crate::state::leadership::Leadership;
+use crate::state::local_node::LocalNode;
+use crate::state::meta_group::MetaGroup;
+use crate::state::replicas::Replicas;
+
+/// Retry interval of failed steps.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Timeout of one report to the meta group; the next round retries.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The epoch of a tablet with its founding voters. Only such a tablet may be initialised.
+const FIRST_EPOCH: u32 = 1;
+
+/// Every node this one may connect to: the configured founders and the members of the ring map. The map wins.
+pub fn targets(config: &NodeConfig, ring: Option<&RingMap>, own: NodeId) -> BTreeMap<NodeId, Target> {
+    let configured = config.servers.iter().map(|s| (s.node_id, s.node_uuid, &s.address));
+    let known = ring.into_iter().flat_map(|ring| ring.nodes.iter().map(|n| (n.node_id, n.uuid, &n.address)));
+    // Once there is a map, founders that have left are no longer contacted.
+    let configured = configured.filter(|_| ring.is_none());
+    configured
+        .chain(known)
+        .filter(|(id, ..)| *id != own)
+        .map(|(id, uuid, address)| (id, Target { address: address.clone(), node: Some(uuid) }))
+        .collect()
+}
+
+pub struct MetaFollower {
+    local: Arc<LocalNode>,
+    meta: Arc<MetaGroup>,
+    ring: Arc<KnownRing>,
+    replicas: Arc<Replicas>,
+    leadership: Arc<Leadership>,
+    transport: Arc<Transport>,
+    /// Held while a ring map is adopted, so that an older one never follows.
+    adopting: Mutex<()>,
+}
+
+impl MetaFollower {
+    pub fn new(
+        local: Arc<LocalNode>,
+        meta: Arc<MetaGroup>,
+        ring: Arc<KnownRing>,
+        replicas: Arc<Replicas>,
+        leadership: Arc<Leadership>,
+        transport: Arc<Transport>,
+    ) -> MetaFollower {
+        MetaFollower { local, meta, ring, replicas, leadership, transport, adopting: Mutex::default() }
+    }
+
+    /// Adopts every new ring map, for as long as it is polled. For a task of its own: a request is refused
+    /// while its tablet has another epoch in this node's map, and `keep_groups` waits for the disk and for
+    /// the meta group.
+    pub async fn keep_ring_map(self: Arc<Self>) {
+        let mut meta = self.meta.subscribe();
+        while !mutant::is_active(Mutant::RingMapWaitsForDrops) {
+            let state = meta.borrow_and_update().clone();
+            self.adopt_ring_map(&state);
+            if meta.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Opens and drops groups as every new meta state asks, for as long as it is polled.
+    pub async fn keep_groups(self: Arc<Self>) {
+        let (mut meta, mut births) = (self.meta.subscribe(), self.replicas.births());
+        loop {
+            births.borrow_and_update();
+            let state = meta.borrow_and_update().clone();
+            self.open_groups(&state).await;
+            self.begin_tablets(&state).await;
+            keep_meta_members(&self.meta, &self.leadership, &state).await;
+            drop_replicas(&self.replicas, &self.meta, &state).await;
+            // Some steps depend on others (a leader, a reachable node), so they are retried without a change.
+            tokio::select! {
+                biased;
+                changed = meta.changed() => if changed.is_err() { return },
+                _ = births.changed() => {}
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
+            }
+        }
+    }
+
+    /// Updates routing and connections to match the ring map.
+    fn adopt_ring_map(&self, state: &MetaState) {
+        let _adopting = self.adopting.lock();
+        let Some(ring) = state.shared_ring().filter(|ring| self.ring.is_older_than(ring)) else { return };
+        let (version, nodes, tablets) = (ring.version, ring.nodes.len(), ring.tablets.len());
+        if self.ring.map().is_none_or(|known| known.nodes != ring.nodes) {
+            self.transport.set_targets(targets(self.local.config(), Some(ring), self.local.id()));
+            tracing::info!(%version, nodes, tablets, "new ring map");
+        } else {
+            tracing::debug!(%version, nodes, tablets, "new ring map");
+        }
+        self.ring.replace(ring.clone());
+    }
+
+    /// Adopts the ring map and opens the groups that it gives this node.
+    pub async fn open_groups(&self, state: &MetaState) {
+        self.adopt_ring_map(state);
+        let Some(ring) = state.ring() else { return };
+        let own = self.meta.own_places(ring);
+        let closed = own.iter().filter(|place| self.replicas.get(place.tablet.group()).is_none());
+        let wanted: BTreeMap<TabletId, SlotId> =
+            closed.map(|place| (place.tablet, place.first_slot)).collect();
+        self.open_kept(state, wanted.keys().copied()).await;
+        // In the order of their ids: a tablet comes before those that were split off it.
+        for (tablet, first_slot) in &wanted {
+            self.open_tablet(state, *tablet, *first_slot).await;
+        }
+        // Those that a split has begun, before the ring map names them.
+        for split in state.splits() {
+            let keeps_parent =
+                ring.place_of(split.tablet).is_some_and(|place| place.voters.contains(&self.local.id()));
+            let is_past = keeps_parent
+                && !mutant::is_active(Mutant::SkippedSplitIgnored)
+                && self.replicas.is_past_split(split.tablet, split.first_slot);
+            if self.replicas.is_on_disk(split.child) || is_past {
+                self.open_tablet(state, split.child, split.first_slot).await;
+            }
+        }
+    }
+
+    /// Of these closed ones, opens those that this node has on its disk, all at once: each applies the rest
+    /// of its log, and so they share the processors.
+    async fn open_kept(&self, state: &MetaState, tablets: impl Iterator<Item = TabletId>) {
+        let opening: Vec<_> = tablets
+            .filter(|tablet| self.replicas.is_on_disk(*tablet))
+            .map(|tablet| {
+                dkc_platform::task::spawn_long(open_replica(
+                    self.replicas.clone(),
+                    tablet,
+                    self.bounds(state, tablet),
+                ))
+            })
+            .collect();
+        // An error means that this server ends.
+        futures::future::join_all(opening).await;
+    }
+
+    async fn open_tablet(&self, state: &MetaState, tablet: TabletId, first_slot: SlotId) {
+        if self.replicas.get(tablet.group()).is_some() {
+            return;
+        }
+        if !self.replicas.is_on_disk(tablet) && self.replicas.awaits_split(tablet, first_slot) {
+            return;
+        }
+        open_replica(self.replicas.clone(), tablet, self.bounds(state, tablet)).await;
+    }
+
+    fn bounds(&self, state: &MetaState, tablet: TabletId) -> TabletBounds {
+        let slots = founding_slots(tablet, state.founding_tablets());
+        let value_max_bytes = self.local.parameters().value_max_bytes as usize;
+        TabletBounds { value_max_bytes, slots, node: self.local.id() }
+    }
+
+    /// At founding, a tablet's preferred leader initialises its group, and reports once it leads.
+    async fn begin_tablets(&self, state: &MetaState) {
+        let Some(ring) = state.ring().filter(|_| !state.is_founded()) else { return };
+        let is_unfounded = |place: &&TabletPlace| {
+            place.preferred_leader == self.local.id()
+                && place.epoch == FIRST_EPOCH
+                && !state.is_tablet_founded(place.tablet)
+        };
+        let mut led = Vec::new();
+        for TabletPlace { tablet, voters, .. } in self.meta.own_places(ring).iter().filter(is_unfounded) {
+            let Some(group) = self.replicas.get(tablet.group()) else { continue };
+            match group.initialise(voters).await {
+                Ok(()) => led.extend(group.leader().map(|_| *tablet)),
+                Err(error) => tracing::warn!(%tablet, %error, "tablet not initialised; will retry"),
+            }
+        }
+        // Together, so that every server stores the state once for many of them.
+        let report = async |tablet: TabletId| {
+            if let Err(error) =
+                self.meta.propose(&MetaCommand::TabletFounded { tablet }, REPORT_TIMEOUT).await
+            {
+                tracing::debug!(%tablet, ?error, "tablet not reported as founded; will retry");
+            }
+        };
+        futures::future::join_all(led.into_iter().map(report)).await;
+    }
+}
+
+async fn open_replica(replicas: Arc<Replicas>, tablet: TabletId, bounds: TabletBounds) {
+    if let Err(error) = replicas.open(tablet, bounds).await {
+        dkc_platform::fatal::disk(&format_args!("tablet {tablet} cannot be opened: {error}"));
+    }
+}

@@ -1,0 +1,356 @@
+//! Which groups of this node hibernate (`raft::hibernate`): the leader hibernates those that have been idle
+//! for a while, with the consent of every member; one beat to each peer replaces the heartbeats of all of
+//! them.
+//!
+//! *Invariant:* a group hibernates only when every member has agreed, so none is left whose election timer
+//! runs while the leader is silent. A follower that is unreachable, misses beats, or gets them from another
+//! process than the one that asked wakes up.
+//! *Invariant:* a leader's group hibernates with one process of each follower: when a server reconnects, the
+//! groups that it is a member of wake up (`node_port`).
+//!
+//! The learners of the meta group are nearly all servers, and have no election timer. They get no beats, and
+//! one that is down keeps nobody awake; the group wakes up when it is back.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Buf, BufMut, Bytes};
+use dkc_base::ids::{GroupId, NodeId};
+use dkc_cluster::wire::Kind;
+use dkc_platform::clock::grid;
+use dkc_raft::hibernate::Keeper;
+use dkc_raft::types::{LogId, log_id};
+use dkc_raft::{Group, Transport};
+use tokio::time::Instant;
+
+use super::heartbeats::Beats;
+use crate::state::leadership::Leadership;
+use crate::state::liveness::Liveness;
+use crate::state::local_node::LocalNode;
+use crate::state::meta_group::MetaGroup;
+use crate::state::replicas::Replicas;
+
+/// Interval of the search for idle groups.
+const POLL_INTERVAL: Duration = Duration::from_millis(if cfg!(feature = "simulation") { 40 } else { 1_000 });
+/// A group hibernates after so many idle intervals; see `Idleness`.
+const IDLE_POLLS: u32 = if cfg!(feature = "simulation") { 2 } else { 5 };
+/// Their followers have one heartbeat to answer.
+const RESTS_AT_ONCE: usize = 32;
+/// Learners of the meta group are asked while it is awake, so they may take their time.
+const LEARNERS_MAX: Duration = Duration::from_secs(1);
+/// Timeout of a beat, in heartbeats.
+const BEAT_TIMEOUT_HEARTBEATS: u32 = 4;
+/// Answers only measure the round trip.
+const BEATS_PER_ANSWER: u32 = 4;
+
+/// Bodies of a `PeerControl`. A release that does not know them replies differently, and nothing hibernates.
+const REST: &[u8] = b"\x01rest";
+const BEAT: &[u8] = b"\x01beat";
+/// The reply of a hibernating replica.
+const RESTS: &[u8] = b"\x01rests";
+
+/// A leader's request to a follower.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Ask {
+    keeper: Keeper,
+    group: GroupId,
+    term: u64,
+    last: LogId,
+}
+
+impl Ask {
+    fn encode(&self) -> Bytes {
+        let mut out = encode_beat(REST, self.keeper);
+        out.put_u16(self.group.0);
+        out.put_u64(self.term);
+        out.put_u64(self.last.leader_id.term);
+        out.put_u64(self.last.index);
+        out.into()
+    }
+
+    fn decode(mut rest: &[u8]) -> Option<Ask> {
+        let keeper = take_keeper(&mut rest)?;
+        if rest.len() != 2 + 3 * 8 {
+            return None;
+        }
+        let (group, term) = (GroupId(rest.get_u16()), rest.get_u64());
+        Some(Ask { keeper, group, term, last: log_id(rest.get_u64(), rest.get_u64()) })
+    }
+}
+
+/// For how many intervals a group has had nothing to do.
+#[derive(Default)]
+struct Idleness {
+    idle: u32,
+    /// Without an operation of an application.
+    unused: u32,
+    operations: (u64, u64),
+}
+
+impl Idleness {
+    /// Whether it may hibernate. A tablet that only its own upkeep has woken does so after one interval: a
+    /// merge wakes hundreds, and their heartbeats would take more processor time than the merge.
+    fn look(&mut self, id: GroupId, is_idle: bool, operations: (u64, u64)) -> bool {
+        let is_unused = std::mem::replace(&mut self.operations, operations) == operations;
+        self.idle = if is_idle { self.idle.saturating_add(1) } else { 0 };
+        self.unused = if is_unused { self.unused.saturating_add(1) } else { 0 };
+        self.idle >= IDLE_POLLS || (is_idle && id != GroupId::META && self.unused >= IDLE_POLLS)
+    }
+}
+
+/// The members that get beats.
+fn kept_awake(group: &Group) -> BTreeSet<NodeId> {
+    if group.id == GroupId::META { group.voters() } else { group.membership().nodes }
+}
+
+fn encode_beat(word: &[u8], keeper: Keeper) -> Vec<u8> {
+    let mut out = word.to_vec();
+    out.put_u64(keeper.leader.0);
+    out.put_u64(keeper.run);
+    out
+}
+
+fn take_keeper(rest: &mut &[u8]) -> Option<Keeper> {
+    (rest.len() >= 16).then(|| Keeper { leader: NodeId(rest.get_u64()), run: rest.get_u64() })
+}
+
+pub struct Hibernator {
+    local: Arc<LocalNode>,
+    meta: Arc<MetaGroup>,
+    replicas: Arc<Replicas>,
+    liveness: Arc<Liveness>,
+    leadership: Arc<Leadership>,
+    transport: Arc<Transport>,
+    beats: Beats,
+}
+
+impl Hibernator {
+    pub fn new(
+        local: Arc<LocalNode>,
+        meta: Arc<MetaGroup>,
+        replicas: Arc<Replicas>,
+        liveness: Arc<Liveness>,
+        leadership: Arc<Leadership>,
+        transport: Arc<Transport>,
+    ) -> Hibernator {
+        Hibernator { local, meta, replicas, liveness, leadership, transport, beats: Beats::default() }
+    }
+
+    /// Sends beats and looks for missed ones, for as long as it is polled.
+    pub async fn keep_beating(self: Arc<Self>) {
+        let heartbeat = Duration::from_millis(self.local.parameters().heartbeat_ms);
+        let timeout = self.draw_beat_timeout();
+        // Twice in the shortest election timeout, and by default with the look at the disk: one wake-up for
+        // both.
+        let mut beats = grid::interval(heartbeat * 4 / 3);
+        let mut has_waited = false;
+        for count in (0..BEATS_PER_ANSWER).cycle() {
+            let is_late = beats.tick().await.elapsed() > heartbeat;
+            self.beat((count == 0).then_some(heartbeat * BEAT_TIMEOUT_HEARTBEATS));
+            // After a stall of this node the beats of others lie unread. Waking hundreds of groups for that
+            // would stall it again, and others with it.
+            has_waited = is_late && !has_waited;
+            if !has_waited {
+                self.wake_abandoned(timeout);
+            }
+        }
+    }
+
+    /// Randomised like election timeouts, so that the followers of a dead leader do not all campaign at once.
+    fn draw_beat_timeout(&self) -> Duration {
+        let silence_ms = self.local.parameters().election_ms();
+        let spread_ms = (silence_ms.end - silence_ms.start).max(1);
+        Duration::from_millis(silence_ms.start + dkc_platform::random::unique_u64() % spread_ms)
+    }
+
+    fn own_keeper(&self) -> Keeper {
+        Keeper { leader: self.local.id(), run: self.beats.run }
+    }
+
+    fn beat(&self, answer_within: Option<Duration>) {
+        let is_kept_here =
+            |group: &Arc<Group>| group.hibernation.keeper().is_some_and(|k| k.leader == self.local.id());
+        let kept = self.replicas.all().into_iter().filter(is_kept_here);
+        let followers: BTreeSet<NodeId> = kept.flat_map(|group| kept_awake(&group)).collect();
+        let body: Bytes = encode_beat(BEAT, self.own_keeper()).into();
+        for node in followers.into_iter().filter(|node| *node != self.local.id()) {
+            let Some(timeout) = answer_within else {
+                if let Some(Ok(client)) = self.transport.link(node).map(|link| link.current()) {
+                    let _ = client.notify(Kind::PeerControl, GroupId::META, &body);
+                }
+                continue;
+            };
+            let (transport, body) = (self.transport.clone(), body.clone());
+            dkc_platform::task::spawn(async move {
+                // A peer that misses it wakes up; nothing to do here.
+                let asking = transport.ask(node, Kind::PeerControl, GroupId::META, body, timeout);
+                let _ = tokio::time::timeout(timeout, asking).await;
+            });
+        }
+    }
+
+    fn wake_abandoned(&self, timeout: Duration) {
+        for group in self.replicas.all() {
+            let keeper = group.hibernation.keeper().filter(|keeper| keeper.leader != self.local.id());
+            let is_abandoned =
+                keeper.is_some_and(|keeper| self.beats.is_missed(keeper, Instant::now(), timeout));
+            if is_abandoned && kept_awake(&group).contains(&self.local.id()) {
+                tracing::info!(group = %group.id, "group woken: heartbeat missed");
+                group.hibernation.wake();
+            }
+        }
+    }
+
+    /// Hibernates idle groups that this node leads, for as long as it is polled.
+    pub async fn keep_hibernating(self: Arc<Self>) {
+        let mut idleness: BTreeMap<GroupId, Idleness> = BTreeMap::new();
+        // The learners that were down when the meta group began to hibernate.
+        let mut absent: BTreeSet<NodeId> = BTreeSet::new();
+        loop {
+            grid::pause(POLL_INTERVAL).await;
+            if absent.iter().any(|node| self.liveness.is_up(*node)) {
+                absent.clear();
+                self.meta.group().hibernation.touch();
+            }
+            let mut idle = Vec::new();
+            for group in self.replicas.all() {
+                let is_idle = group.hibernation.take_idle() && group.is_leader();
+                let is_due =
+                    idleness.entry(group.id).or_default().look(group.id, is_idle, group.operations.by_half());
+                if is_due && group.hibernation.keeper().is_none() {
+                    idle.push(group);
+                }
+            }
+            if let Some(at) = idle.iter().position(|group| group.id == GroupId::META) {
+                absent = self.put_meta_to_rest(&idle.remove(at)).await;
+            }
+            let nobody = BTreeSet::new();
+            idle.retain(|group| self.may_rest(group, &nobody));
+            for some in idle.chunks(RESTS_AT_ONCE) {
+                let rest =
+                    async |group: &Arc<Group>| self.put_to_rest(group, group.settled(&nobody), &nobody).await;
+                futures::future::join_all(some.iter().map(rest)).await;
+            }
+        }
+    }
+
+    /// Returns the learners that are down.
+    async fn put_meta_to_rest(&self, group: &Group) -> BTreeSet<NodeId> {
+        let members = group.membership();
+        let (present, absent): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
+            members.nodes.difference(&members.voters).partition(|node| self.liveness.is_up(**node));
+        if let Some(end) = group.settled(&absent).filter(|_| self.may_rest(group, &absent))
+            && self.all_agree(group, end, present.clone(), LEARNERS_MAX).await
+        {
+            self.put_to_rest(group, Some(end), &absent).await;
+            // A last heartbeat may have woken them again.
+            if group.hibernation.keeper().is_some() {
+                self.all_agree(group, end, present, LEARNERS_MAX).await;
+            }
+        }
+        absent
+    }
+
+    fn may_rest(&self, group: &Group, absent: &BTreeSet<NodeId>) -> bool {
+        let meta = self.meta.state();
+        let is_calm = match group.id.tablet() {
+            None => meta.is_founded() && meta.merge().is_none() && meta.leaving().is_empty(),
+            Some(tablet) => {
+                meta.is_tablet_founded(tablet)
+                    && !meta.merge().is_some_and(|merge| merge.is_at_work_on(tablet))
+                    && meta.leaving().iter().all(|leaving| leaving.tablet != tablet)
+            }
+        };
+        let is_there = |node: &NodeId| self.liveness.is_up(*node) && !self.liveness.is_draining(*node);
+        is_calm
+            && self.leadership.is_willing()
+            && self.leadership.better_leader(group).is_none()
+            && kept_awake(group).iter().all(is_there)
+            && group.settled(absent).is_some()
+    }
+
+    /// Stops heartbeats first, so that none is in flight when the followers are asked. Both together take
+    /// less than an election timeout.
+    async fn put_to_rest(&self, group: &Group, end: Option<(u64, LogId)>, absent: &BTreeSet<NodeId>) {
+        let heartbeat = Duration::from_millis(self.local.parameters().heartbeat_ms);
+        let Some(end) = end.filter(|_| group.hibernation.rest(self.own_keeper())) else { return };
+        tokio::time::sleep(heartbeat).await;
+        if group.settled(absent) == Some(end)
+            && self.all_agree(group, end, kept_awake(group), heartbeat).await
+        {
+            tracing::debug!(group = %group.id, "group hibernates")
+        } else {
+            group.hibernation.wake()
+        }
+    }
+
+    /// Asks members to hibernate at this term and end of the log.
+    async fn all_agree(
+        &self,
+        group: &Group,
+        (term, last): (u64, LogId),
+        members: BTreeSet<NodeId>,
+        timeout: Duration,
+    ) -> bool {
+        let body = Ask { keeper: self.own_keeper(), group: group.id, term, last }.encode();
+        let ask = |node: NodeId| {
+            let asking = self.transport.ask(node, Kind::PeerControl, GroupId::META, body.clone(), timeout);
+            async move {
+                let answer = tokio::time::timeout(timeout, asking).await;
+                matches!(answer, Ok(Ok(body)) if body == RESTS)
+            }
+        };
+        let others = members.into_iter().filter(|node| *node != self.local.id());
+        futures::future::join_all(others.map(ask)).await.into_iter().all(|is_agreed| is_agreed)
+    }
+
+    /// Answers another server's message about hibernation; `None` for other messages.
+    pub fn answer(&self, body: &[u8]) -> Option<Bytes> {
+        if let Some(mut rest) = body.strip_prefix(BEAT) {
+            self.beats.hear(take_keeper(&mut rest)?, Instant::now());
+            return Some(Bytes::new());
+        }
+        let ask = Ask::decode(body.strip_prefix(REST)?)?;
+        self.beats.hear(ask.keeper, Instant::now());
+        let group = self.replicas.get(ask.group)?;
+        let rests = !self.leadership.is_stopping() && group.rest_under(ask.keeper, ask.term, ask.last);
+        Some(if rests { Bytes::from_static(RESTS) } else { Bytes::new() })
+    }
+
+    /// Groups hibernating here, for metrics.
+    pub fn resting(&self) -> usize {
+        self.replicas.all().iter().filter(|group| group.hibernation.keeper().is_some()).count()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tablet_that_no_application_uses_hibernates_after_one_interval() {
+        let check = |id: GroupId, operations: (u64, u64), want: u32| {
+            let mut idleness = Idleness::default();
+            (0..IDLE_POLLS).for_each(|_| _ = idleness.look(id, true, (0, 0)));
+            assert!(!idleness.look(id, false, operations));
+            assert_eq!((1..).find(|_| idleness.look(id, true, operations)), Some(want));
+        };
+        check(GroupId(7), (0, 0), 1);
+        check(GroupId(7), (0, 1), IDLE_POLLS);
+        check(GroupId::META, (0, 0), IDLE_POLLS);
+    }
+
+    #[test]
+    fn what_a_leader_asks_reads_back_as_written_and_nothing_shorter_is_taken() {
+        let keeper = Keeper { leader: NodeId(3), run: 0x0102_0304 };
+        let ask = Ask { keeper, group: GroupId(7), term: 9, last: log_id(8, 77) };
+        let bytes = ask.encode();
+        let body = bytes.strip_prefix(REST).unwrap();
+        assert_eq!(Ask::decode(body), Some(ask));
+        for cut in 0..body.len() {
+            assert_eq!(Ask::decode(&body[..cut]), None, "cut at {cut}");
+        }
+        assert_eq!(Ask::decode(&[body, b"x"].concat()), None);
+    }
+}

@@ -1,0 +1,33 @@
+//! Publishes the key events of the tablets that are led here, where their namespace has its channels in
+//! another one. One write follows the other, so the events of a key keep their order.
+
+use dkc_kv::operation::Act;
+use dkc_kv::{Command, Key, OPERATIONS_ROOM_BYTES, Operation, Operations, Write, channels};
+use dkc_router::Router;
+use dkc_services::key_events::{Outbox, Waiting};
+
+pub async fn publish_key_events(outbox: &Outbox, router: Router) {
+    loop {
+        let Waiting { mut events, mut lost, .. } = outbox.take().await;
+        events.sort_by(|one, other| one.namespace.cmp(&other.namespace));
+        let mut events = events.into_iter().peekable();
+        while let Some(namespace) = events.peek().map(|first| first.namespace.clone()) {
+            let (mut all, mut bytes) = (Vec::new(), 0);
+            while let Some(event) =
+                events.next_if(|event| event.namespace == namespace && bytes < OPERATIONS_ROOM_BYTES / 2)
+            {
+                bytes += event.message.size_bytes();
+                all.push(Operation { key: channels::KEY, act: Act::Publish(event.message) });
+            }
+            let count = all.len() as u64;
+            let operations = Operations { key: Key { namespace, bytes: channels::KEY }, watched: None, all };
+            lost += router
+                .execute(Command::Write(Write::Operations(Box::new(operations))))
+                .await
+                .map_or(count, |_| 0);
+        }
+        if lost > 0 {
+            tracing::warn!(lost, "key events not published");
+        }
+    }
+}

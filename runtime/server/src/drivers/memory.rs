@@ -1,0 +1,19 @@
+//! Returns free memory to the system while a server is above `memory_bytes`, for example after a burst of
+//! large values. Below that the allocator keeps its pages, because reusing them is faster.
+
+use std::time::Duration;
+
+use dkc_platform::clock::grid;
+use dkc_platform::resident::{release_free_memory, resident_bytes};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+pub async fn keep_within(memory_bytes: u64) {
+    loop {
+        grid::pause(POLL_INTERVAL).await;
+        if resident_bytes() > memory_bytes {
+            // It fails only when the process ends.
+            let _ = dkc_platform::task::spawn_blocking(release_free_memory).await;
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! When each tablet of a merge changes its voters after COMPMERGE. A change wakes its group for some seconds
+//! and makes a new ring map, so all at once would stall the keys of every server that takes part in many.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use dkc_base::ids::{NodeId, RingVersion, TabletId};
+use dkc_cluster::meta::{Merge, Move, MoveState};
+use tokio::time::Instant;
+
+/// Between two tablets, in the whole ring.
+const TURN: Duration = Duration::from_millis(25);
+/// Turns between two tablets that one server gets or gives up.
+const TURNS_OF_SERVER: usize = 4;
+/// So many awake groups are no load, so a server's first ones need not keep that distance.
+const FIRST_OF_SERVER: usize = 16;
+
+/// Of the last merge that was asked about.
+#[derive(Default)]
+pub struct Turns(Option<(RingVersion, BTreeMap<TabletId, Instant>)>);
+
+impl Turns {
+    /// They begin with the first question about a merge: each server counts for itself.
+    pub fn of(&mut self, merge: &Merge, tablet: TabletId, now: Instant) -> Instant {
+        self.0.take_if(|(id, _)| *id != merge.id);
+        let (_, turns) = self.0.get_or_insert_with(|| (merge.id, plan(&merge.moves, now)));
+        turns.get(&tablet).copied().unwrap_or(now)
+    }
+}
+
+fn plan(moves: &[Move], first: Instant) -> BTreeMap<TabletId, Instant> {
+    let mut free: BTreeSet<usize> = (0..moves.len() * TURNS_OF_SERVER).collect();
+    // How many turns each has, and its last one.
+    let mut servers: BTreeMap<NodeId, (usize, usize)> = BTreeMap::new();
+    let give_turn = |one: &Move| {
+        let concerned = || one.add.iter().chain(&one.remove);
+        let after = |(count, last): &(usize, usize)| {
+            last + if *count < FIRST_OF_SERVER { 1 } else { TURNS_OF_SERVER }
+        };
+        let earliest = concerned().filter_map(|node| servers.get(node)).map(after).max().unwrap_or(0);
+        let turn = free.range(earliest..).next().copied().unwrap_or(earliest);
+        free.remove(&turn);
+        for node in concerned() {
+            let (count, last) = servers.entry(*node).or_default();
+            (*count, *last) = (*count + 1, turn);
+        }
+        (one.tablet, first + TURN * turn as u32)
+    };
+    moves.iter().filter(|one| one.state != MoveState::Done).map(give_turn).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// In turns after the first, by tablet.
+    fn planned(count: u16, of: impl Fn(u64) -> (u64, u64, MoveState)) -> Vec<u128> {
+        let one = |number: u16| {
+            let (add, remove, state) = of(number.into());
+            Move { tablet: TabletId(number), add: vec![NodeId(add)], remove: vec![NodeId(remove)], state }
+        };
+        let first = Instant::now();
+        let turns = plan(&Vec::from_iter((0..count).map(one)), first);
+        turns.values().map(|at| (*at - first).as_millis() / TURN.as_millis()).collect()
+    }
+
+    #[test]
+    fn a_server_that_joins_or_leaves_has_its_first_tablets_fast_and_ten_a_second_then() {
+        let want = Vec::from_iter((0..16).chain([19, 23, 27, 31]));
+        assert_eq!(planned(20, |number| (99, number, MoveState::CaughtUp)), want);
+        assert_eq!(planned(20, |number| (number, 99, MoveState::CaughtUp)), want);
+    }
+
+    #[test]
+    fn many_servers_share_the_turns_of_the_ring() {
+        let mut turns = planned(2_000, |number| (number / 100, 100 + number % 50, MoveState::CaughtUp));
+        turns.sort();
+        assert!(turns.windows(2).all(|two| two[0] < two[1]), "one tablet in a turn");
+        let mut spread = planned(2_000, |number| (number % 20, 100 + number % 50, MoveState::CaughtUp));
+        spread.sort();
+        assert_eq!(spread, Vec::from_iter(0..2_000));
+    }
+
+    #[test]
+    fn after_a_restart_nobody_waits_for_what_is_done() {
+        let state = |number| if number < 98 { MoveState::Done } else { MoveState::CaughtUp };
+        assert_eq!(planned(100, |number| (999, number, state(number))), [0, 1]);
+    }
+}

@@ -1,0 +1,24 @@
+//! The loops of a server. Each looks at its `state`, and takes the next step towards what should be.
+
+pub mod address;
+pub mod bootstrap;
+pub mod disk_space;
+pub mod drop_replicas;
+pub mod eviction;
+pub mod follow_meta;
+pub mod gossip;
+pub mod heartbeats;
+pub mod hibernation;
+pub mod key_events;
+pub mod memory;
+pub mod merge_driver;
+pub mod merge_events;
+mod merge_turns;
+pub mod meta_voters;
+pub mod peer_set;
+pub mod persist;
+pub mod reclaim;
+pub mod replica_checks;
+pub mod serviceout;
+pub mod split_driver;
+pub mod token_sweep;

@@ -1,0 +1,115 @@
+//! Watches this server's replicas: reports those that have stopped to their peers, and compares the replicas
+//! of the tablets that it leads, one tablet at a time. The simulation runs neither loop.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use dkc_cluster::control::{Comparison, ReplicaProblems};
+use dkc_platform::clock::grid;
+use dkc_raft::{Group, RepairError, ReplicaMessage};
+
+use crate::state::replicas::Replicas;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// A known difference is exchanged with the other replicas once in this many polls.
+const POLLS_PER_EXCHANGE: u32 = 10;
+/// Each tablet is compared about once in this time. A comparison wakes a hibernating tablet.
+const ROUND: Duration = Duration::from_secs(24 * 3600);
+/// The first comparison comes no later than this, so that servers that restart often still compare.
+const FIRST_PAUSE_MAX: Duration = Duration::from_secs(3600);
+
+pub struct ReplicaChecks {
+    replicas: Arc<Replicas>,
+    comparisons: AtomicU64,
+}
+
+impl ReplicaChecks {
+    pub fn new(replicas: Arc<Replicas>) -> ReplicaChecks {
+        ReplicaChecks { replicas, comparisons: AtomicU64::new(0) }
+    }
+
+    pub fn problems(&self) -> ReplicaProblems {
+        let tablets = self.replicas.tablets();
+        ReplicaProblems {
+            stopped: tablets.iter().filter_map(|group| group.stopped()).collect(),
+            differences: tablets.iter().filter_map(|group| group.difference()).collect(),
+        }
+    }
+
+    /// The number of comparisons that this server has completed since it started.
+    pub fn comparisons(&self) -> u64 {
+        self.comparisons.load(Ordering::Relaxed)
+    }
+
+    pub async fn compare(&self, group: &Group, is_background: bool) -> Result<Comparison, RepairError> {
+        let comparison = group.compare(is_background).await?;
+        self.comparisons.fetch_add(1, Ordering::Relaxed);
+        Ok(comparison)
+    }
+
+    /// Answers another server. Returns `None` for messages that are not about replicas.
+    pub async fn answer(&self, body: &[u8]) -> Option<Bytes> {
+        let message = ReplicaMessage::decode(body)?;
+        let group = self.replicas.get(message.group()).filter(|group| group.id.tablet().is_some());
+        let Some(group) = group else { return Some(Bytes::new()) };
+        Some(group.answer_replica(message.from, message.question).await)
+    }
+
+    /// Runs for as long as it is polled.
+    pub async fn keep_reporting(self: Arc<Self>) {
+        for poll in (0..POLLS_PER_EXCHANGE).cycle() {
+            grid::pause(POLL_INTERVAL).await;
+            let report = async |group: Arc<Group>| {
+                group.report_stop().await;
+                if poll == 0 {
+                    group.release_unused_snapshots();
+                    if group.difference().is_some() {
+                        group.exchange_views().await;
+                    }
+                }
+            };
+            futures::future::join_all(self.replicas.tablets().into_iter().map(report)).await;
+        }
+    }
+
+    /// Runs for as long as it is polled. The order is random, so that restarts leave out no tablet.
+    pub async fn keep_comparing(self: Arc<Self>) {
+        let led = || -> Vec<Arc<Group>> {
+            self.replicas.tablets().into_iter().filter(|group| group.is_leader()).collect()
+        };
+        let (mut compared, mut pause) = (BTreeSet::new(), FIRST_PAUSE_MAX.min(round()));
+        loop {
+            // Servers that started together must not all compare at the same time.
+            let share = 0.5 + (dkc_platform::random::unique_u64() % 1_000) as f64 / 2_000.0;
+            tokio::time::sleep(pause.mul_f64(share)).await;
+            let mut due = led();
+            pause = if due.is_empty() { FIRST_PAUSE_MAX.min(round()) } else { round() / due.len() as u32 };
+            if due.iter().all(|group| compared.contains(&group.id)) {
+                compared.clear();
+            }
+            due.retain(|group| !compared.contains(&group.id));
+            let Some(at) = (dkc_platform::random::unique_u64() as usize).checked_rem(due.len()) else {
+                continue;
+            };
+            let group = due.swap_remove(at);
+            drop(due);
+            compared.insert(group.id);
+            if group.voters().len() > 1
+                && let Err(error) = self.compare(&group, true).await
+            {
+                tracing::info!(group = %group.id, %error, "replicas not compared");
+            }
+        }
+    }
+}
+
+fn round() -> Duration {
+    #[cfg(debug_assertions)]
+    if let Some(ms) = dkc_raft::injected::word("compare-every-ms").and_then(|ms| ms.parse().ok()) {
+        return Duration::from_millis(ms);
+    }
+    ROUND
+}

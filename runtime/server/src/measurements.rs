@@ -1,0 +1,115 @@
+//! What this server measures of its disk, its clock and the ways to the others (`dkc_cluster::control::Health`).
+//! Nearly all of it comes from what happens anyway; only an idle disk is given something to do.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dkc_base::ids::NodeId;
+use dkc_cluster::control::{Health, PeerHealth};
+use dkc_platform::clock::agreed::AgreedClock;
+use dkc_platform::clock::grid;
+use dkc_platform::names;
+use dkc_platform::socket_table::half_open_to;
+use dkc_raft::Transport;
+use parking_lot::Mutex;
+
+use crate::disk::Disk;
+use crate::state::local_node::LocalNode;
+
+/// A disk that had nothing to sync for so long is measured.
+const DISK_IDLE: Duration = Duration::from_secs(5);
+/// How often it is looked who cannot be reached.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+pub struct Measuring {
+    local: Arc<LocalNode>,
+    disk: Arc<Disk>,
+    transport: Arc<Transport>,
+    clock: Arc<AgreedClock>,
+    /// Servers that ask for a connection and do not get this one's answer.
+    deaf: Mutex<BTreeSet<NodeId>>,
+}
+
+impl Measuring {
+    pub fn new(
+        local: Arc<LocalNode>,
+        disk: Arc<Disk>,
+        transport: Arc<Transport>,
+        clock: Arc<AgreedClock>,
+    ) -> Measuring {
+        Measuring { local, disk, transport, clock, deaf: Mutex::default() }
+    }
+
+    /// For as long as it is polled.
+    pub async fn run(self: Arc<Self>) {
+        futures::future::join(self.keep_disk_measured(), self.keep_looking_for_the_deaf()).await;
+    }
+
+    async fn keep_disk_measured(&self) {
+        loop {
+            tokio::time::sleep(DISK_IDLE).await;
+            if !self.disk.log().syncs().is_idle_for(DISK_IDLE) {
+                continue;
+            }
+            let log = self.disk.log().clone();
+            // A full disk says so elsewhere.
+            if let Ok(Err(error)) = dkc_platform::task::spawn_blocking(move || log.measure()).await {
+                tracing::debug!(%error, "the disk was not measured");
+            }
+        }
+    }
+
+    async fn keep_looking_for_the_deaf(&self) {
+        loop {
+            grid::pause(POLL_INTERVAL).await;
+            let target_if_silent = |node: &NodeId| {
+                let link = self.transport.link(*node).filter(|link| link.reached().unanswered.is_some())?;
+                Some((*node, link.target().clone()))
+            };
+            let silent: Vec<_> =
+                self.transport.circle().watched.iter().filter_map(target_if_silent).collect();
+            let mut deaf = BTreeSet::new();
+            if !silent.is_empty() {
+                let port = self.local.role().listen.port;
+                let asking =
+                    dkc_platform::task::spawn_blocking(move || half_open_to(port)).await.unwrap_or_default();
+                for (node, target) in silent {
+                    if asking.is_empty() {
+                        break;
+                    }
+                    let (host, port) = (target.address.host.as_str(), target.address.port);
+                    let addresses = names::addresses(host, port).await.unwrap_or_default();
+                    if addresses.iter().any(|address| asking.contains(&address.ip().to_canonical())) {
+                        deaf.insert(node);
+                    }
+                }
+            }
+            *self.deaf.lock() = deaf;
+        }
+    }
+
+    pub fn health(&self) -> Health {
+        let took = self.disk.log().syncs().took();
+        let in_us = |took: Duration| took.as_micros() as u64;
+        let deaf = self.deaf.lock().clone();
+        let peer = |node: NodeId| {
+            let reached = self.transport.link(node)?.reached();
+            Some(PeerHealth {
+                node,
+                round_trip_us: reached.round_trip.map(in_us),
+                sent_again_permille: reached.sent_again_permille,
+                unanswered_ms: reached.unanswered.map(|silent| silent.as_millis() as u64),
+                hangs: reached.hangs,
+                is_deaf: reached.unanswered.is_some() && deaf.contains(&node),
+            })
+        };
+        Health {
+            disk_sync_us: took.usual.map(in_us),
+            disk_sync_max_us: took.most.map(in_us),
+            disk_waits_ms: took.running.map(|running| running.as_millis() as u64).filter(|waits| *waits > 0),
+            clock_ahead_ms: self.clock.ahead_ms(),
+            peers: self.transport.circle().watched.iter().copied().filter_map(peer).collect(),
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! Gives the node port the source addresses of members, so that it reserves slots for them from the start: a
+//! server of the circle that has not connected yet since this node started is known by its name.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dkc_base::ids::NodeAddress;
+use dkc_cluster::ring::RingMap;
+use dkc_net::MemberSources;
+use dkc_raft::Transport;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// Interval of name lookups: a host may return with another address.
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(60);
+
+pub async fn learn_member_sources(
+    transport: Arc<Transport>,
+    mut ring: watch::Receiver<Option<Arc<RingMap>>>,
+    sources: MemberSources,
+) {
+    let (mut learnt, mut since) = (BTreeSet::new(), Instant::now());
+    let mut circle = transport.circle_changes();
+    loop {
+        if since.elapsed() >= RESOLVE_INTERVAL {
+            (learnt, since) = (BTreeSet::new(), Instant::now());
+        }
+        ring.borrow_and_update();
+        let watched = circle.borrow_and_update().watched.clone();
+        let addresses = watched.into_iter().filter_map(|node| Some(transport.target(node)?.address));
+        let new: Vec<NodeAddress> = addresses.filter(|address| learnt.insert(address.clone())).collect();
+        futures::future::join_all(new.iter().map(|address| sources.learn_name(address))).await;
+        tokio::select! {
+            biased;
+            Ok(()) = ring.changed() => {}
+            Ok(()) = circle.changed() => {}
+            () = tokio::time::sleep_until(since + RESOLVE_INTERVAL) => {}
+        }
+    }
+}

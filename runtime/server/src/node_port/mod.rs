@@ -1,0 +1,342 @@
+//! Serves the connections at the node port. One task per connection reads frames, passes them on
+//! and sends replies as they become ready.
+//!
+//! *Invariant:* messages for a Raft group are passed to it in the order in which they arrived on the
+//! connection.
+
+mod admission;
+mod connections;
+mod enrolment;
+mod held;
+mod member_sources;
+mod own_program;
+mod relays;
+mod requests;
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub use admission::Admission;
+pub use connections::PortConnections;
+use dkc_base::ids::{GroupId, NodeId, NodeUuid};
+use dkc_base::mutant;
+use dkc_base::mutant::Mutant;
+use dkc_cluster::wire;
+use dkc_cluster::wire::{Certified, Frame, Kind};
+use dkc_kv::Read;
+use dkc_net::certificates::{Certificates, chain_until_s};
+use dkc_net::{Alpn, ConnectedSlaves, Connection, Sender, refusal_words};
+use dkc_raft::Group;
+use dkc_raft::inbound::{messages, snapshots};
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use held::QueuedFrames;
+pub use member_sources::learn_member_sources;
+pub use own_program::OwnProgram;
+pub use relays::Relays;
+use requests::Reads;
+pub use requests::Requests;
+use tokio::time::Instant;
+
+use crate::disk::Disk;
+use crate::peer_control::PeerControl;
+use crate::rollback_check::Standing;
+use crate::state::known_ring::KnownRing;
+use crate::state::leadership::Leadership;
+use crate::state::meta_group::MetaGroup;
+use crate::state::replicas::Replicas;
+
+/// Requests in progress on one connection; above this, reading pauses.
+const WORK_MAX: usize = 8192;
+/// A ring watch is answered after this time even without a change, which bounds every watch.
+const RING_WATCH_MAX: Duration = Duration::from_secs(25);
+/// How long an append or a vote for a group that is not open here waits for it, and how often that is
+/// looked at.
+const OPENING_MAX: Duration = Duration::from_millis(500);
+const OPENING_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+type Work = BoxFuture<'static, ()>;
+
+/// The services behind every connection. It has no state of its own.
+pub struct NodePort {
+    pub requests: Arc<Requests>,
+    pub relays: Arc<Relays>,
+    pub admission: Arc<Admission>,
+    pub certificates: Arc<Certificates>,
+    pub slaves: ConnectedSlaves,
+    pub peer_control: PeerControl,
+    pub ring: Arc<KnownRing>,
+    pub meta: Arc<MetaGroup>,
+    pub replicas: Arc<Replicas>,
+    pub leadership: Arc<Leadership>,
+    pub disk: Arc<Disk>,
+    pub standing: Arc<Standing>,
+}
+
+/// Serves one admitted connection until it ends.
+pub async fn serve(port: Arc<NodePort>, connection: Connection) {
+    let sender = connection.sender.clone();
+    let server = (connection.alpn == Alpn::Peer).then_some(connection.peer.identity.node);
+    take_frames(port.clone(), connection).await;
+    if let Some(node) = server.and_then(|server| port.ring.member(server)) {
+        for group in port.replicas.all().into_iter().filter(|group| group.leader() == Some(node)) {
+            dkc_platform::task::spawn(async move { group.succeed(node).await });
+        }
+    }
+    port.replicas.tablets().iter().for_each(|group| group.machine.tracking.end(&sender));
+}
+
+async fn take_frames(port: Arc<NodePort>, mut connection: Connection) {
+    let mut takes_part = port.standing.subscribe();
+    if connection.alpn == Alpn::Snapshot {
+        // An error means that this server ends.
+        if takes_part.wait_for(|takes_part| *takes_part).await.is_err() {
+            return;
+        }
+        return snapshots::receive(connection, |id| port.replicas.get(id)).await;
+    }
+    if connection.alpn == Alpn::Peer
+        && let Some(node) = port.ring.member(connection.peer.identity.node)
+    {
+        dkc_platform::task::spawn(has_come_back(port.clone(), node));
+    }
+    let mut work: FuturesUnordered<Work> = FuturesUnordered::new();
+    let mut ring = port.ring.subscribe();
+    let mut held = QueuedFrames::default();
+    loop {
+        tokio::select! {
+            Ok(()) = takes_part.changed(), if !held.is_empty() => {
+                let batch = held.pass(Vec::new(), *takes_part.borrow_and_update());
+                take_batch(&port, &connection, batch, &mut work);
+            }
+            // A removed node may be silent; its next handshake is refused with the reason.
+            _ = ring.changed() => {
+                if let Some(refusal) = port.admission.taken_back(&connection.peer) {
+                    return connection.sender.close(&refusal_words(&refusal));
+                }
+            }
+            batch = connection.frames.next_batch(), if work.len() < WORK_MAX => {
+                let Ok(batch) = batch else { return };
+                connection.sender.ready().await;
+                let batch = held.pass(batch, port.standing.takes_part());
+                if held.is_full() {
+                    return connection.sender.close("too many messages before this server may take part");
+                }
+                take_batch(&port, &connection, batch, &mut work);
+            }
+            Some(()) = work.next(), if !work.is_empty() => {}
+        }
+    }
+}
+
+/// Another server has connected, so it is up: replication to it continues at once. It may have been
+/// restarted, and then it does not know what was committed last; a learner has no election timer, so only the
+/// leader can wake the group.
+async fn has_come_back(port: Arc<NodePort>, node: NodeId) {
+    let has_it = |group: &Arc<Group>| group.is_leader() && group.membership().nodes.contains(&node);
+    let led = || port.replicas.all().into_iter().filter(has_it);
+    if !mutant::is_active(Mutant::RestartWakesNoGroup) {
+        led().for_each(|group| group.hibernation.wake());
+    }
+    if port.peer_control.has_come_back(node).await {
+        futures::future::join_all(led().map(|group| async move { group.replicate_at_once(node).await }))
+            .await;
+    }
+}
+
+fn take_batch(
+    port: &Arc<NodePort>,
+    connection: &Connection,
+    batch: Vec<Frame>,
+    work: &mut FuturesUnordered<Work>,
+) {
+    let mut reads = Reads::new();
+    for frame in batch {
+        match frame.kind {
+            Kind::Request => port.requests.take(frame, connection, &mut reads),
+            Kind::Reads if connection.sender.wire_version() >= wire::WIRE_VERSION_READS => {
+                port.requests.take_reads(frame, connection, &mut reads);
+            }
+            Kind::Run if connection.sender.wire_version() >= wire::WIRE_VERSION_RUNS => {
+                port.requests.take_run(frame, connection);
+            }
+            Kind::Relay if connection.sender.wire_version() >= wire::WIRE_VERSION_RELAY => {
+                begin(work, port.relays.clone().take(frame, connection));
+            }
+            Kind::ReadAny if connection.sender.wire_version() >= wire::WIRE_VERSION_READ_ANY => {
+                if let Some((group, read, staleness_max)) = port.requests.take_any(frame, connection) {
+                    match group.answer_while_stopped() {
+                        Some(answer) => read.respond.send(answer),
+                        None => begin(work, async move { group.read_any(read, staleness_max).await }),
+                    }
+                }
+            }
+            Kind::ProgressQuery if connection.sender.wire_version() >= wire::WIRE_VERSION_PROGRESS => {
+                port.requests.report_progress(frame.group, connection);
+            }
+            Kind::Certify => certify(port, frame, connection),
+            Kind::RingWatch => begin(work, ring_watch(port.clone(), frame, connection.sender.clone())),
+            _ if connection.alpn != Alpn::Peer => {
+                tracing::warn!(peer = %connection.peer, kind = ?frame.kind, "frame refused: peer is not a server");
+                connection.sender.close("only servers may send this kind of frame");
+                return;
+            }
+            kind if messages::is_raft_message(kind) => {
+                begin(work, raft(port.clone(), frame, connection.sender.clone()));
+            }
+            Kind::ReadIndex => begin(work, read_index(port.clone(), frame, connection.sender.clone())),
+            Kind::MetaPropose => begin(work, meta_propose(port.clone(), frame, connection.sender.clone())),
+            Kind::PeerControl => {
+                let from = connection.peer.identity.node;
+                begin(work, peer_control(port.clone(), from, frame, connection.sender.clone()));
+            }
+            kind => tracing::debug!(?kind, "unexpected frame ignored"),
+        }
+    }
+    for (group, mut reads) in reads.into_values() {
+        if let Some(answer) = group.answer_while_stopped() {
+            reads.into_iter().for_each(|read| read.respond.send(answer.clone()));
+            continue;
+        }
+        // These wait for messages, each in a task of its own. They can block on the tablet's state behind a
+        // slow command, and this task must keep answering pings meanwhile.
+        for read in reads.extract_if(.., |read| matches!(read.read, Read::Channels(_))) {
+            let group = group.clone();
+            let answering = dkc_platform::task::spawn(async move { group.answer_inquiry(read).await });
+            begin(work, async move { drop(answering.await) });
+        }
+        begin(work, async move { group.read(reads).await });
+    }
+}
+
+/// Polls the work once before later frames are handled, so that queue order is frame order. Runs outside the
+/// cooperative budget: once that is used up, a queue with room returns "pending", and a later frame would
+/// pass an earlier one.
+fn begin(work: &mut FuturesUnordered<Work>, future: impl Future<Output = ()> + Send + 'static) {
+    let mut future: Work = Box::pin(future);
+    let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+    let first = pin!(tokio::task::unconstrained(future.as_mut())).poll(&mut context);
+    if first.is_pending() {
+        // FuturesUnordered polls it again, with a waker that wakes this task.
+        work.push(future);
+    }
+}
+
+fn send(sender: &Sender, kind: Kind, frame_id: u64, group: GroupId, body: &[u8]) {
+    if let Err(error) = sender.send(kind, frame_id, group, body) {
+        tracing::debug!(%error, ?kind, "reply not sent");
+    }
+}
+
+fn certify(port: &NodePort, frame: Frame, connection: &Connection) {
+    let meta = port.meta.state();
+    let certified = if meta.node(port.meta.node()).is_some_and(|node| node.stays()) {
+        port.certificates.certify(&connection.peer, &frame.body)
+    } else {
+        Certified::Refused("this server is not in service".into())
+    };
+    if let Certified::Chain(chain) = &certified
+        && let Some(until_s) = chain_until_s(chain)
+    {
+        port.slaves.renewed(connection.peer.identity.node, until_s);
+    }
+    send(&connection.sender, Kind::CertifyAnswer, frame.id, frame.group, &certified.encode());
+}
+
+async fn raft(port: Arc<NodePort>, frame: Frame, sender: Sender) {
+    let group = match port.replicas.get(frame.group) {
+        Some(group) => Some(group),
+        None => not_open(&port, &frame, &sender).await,
+    };
+    let Some(group) = group else { return };
+    let accepts = messages::Accepts { data: !port.disk.is_short(), leadership: port.leadership.is_willing() };
+    match messages::answer(&group, frame.kind, frame.body, accepts).await {
+        Ok(body) => send(&sender, Kind::PeerAnswer, frame.id, frame.group, &body),
+        // Logged once when it started; the sender notices by its own timeout.
+        Err(messages::ReceiveError::ShortOfSpace | messages::ReceiveError::Hibernated) => {}
+        Err(error @ messages::ReceiveError::Stopped(_)) => {
+            tracing::debug!(group = %frame.group, kind = ?frame.kind, %error, "request failed")
+        }
+        Err(error) => {
+            tracing::warn!(group = %frame.group, kind = ?frame.kind, %error, "request failed")
+        }
+    }
+}
+
+/// A leader replicates to a new member before that has opened its replica. Without a word it would wait until
+/// the append's timeout, which is made for slow disks; an empty reply, which no release takes for an answer,
+/// makes it repeat the append. The first replica of a tablet that was split off asks for votes as early: they
+/// are given late, by the group that is returned. Other messages get no reply, as if this node were down.
+async fn not_open(port: &NodePort, frame: &Frame, sender: &Sender) -> Option<Arc<Group>> {
+    if !matches!(frame.kind, Kind::RaftAppend | Kind::RaftVote) {
+        return None;
+    }
+    let until = Instant::now() + OPENING_MAX;
+    while port.replicas.get(frame.group).is_none() && Instant::now() < until {
+        tokio::time::sleep(OPENING_POLL_INTERVAL).await;
+    }
+    if frame.kind == Kind::RaftVote {
+        return port.replicas.get(frame.group);
+    }
+    send(sender, Kind::PeerAnswer, frame.id, frame.group, &[]);
+    None
+}
+
+async fn ring_watch(port: Arc<NodePort>, frame: Frame, sender: Sender) {
+    let newer_than = match wire::decode_ring_watch(frame.body) {
+        Ok(version) => version,
+        Err(error) => return sender.close(&error.to_string()),
+    };
+    let mut ring = port.ring.subscribe();
+    let is_newer = |ring: &Option<Arc<_>>| {
+        ring.as_ref().is_some_and(|ring: &Arc<dkc_cluster::ring::RingMap>| ring.version > newer_than)
+    };
+    // Whether it changed or the time is up: reply with the current state.
+    let _ = tokio::time::timeout(RING_WATCH_MAX, ring.wait_for(is_newer)).await;
+    match port.ring.answer(newer_than, sender.wire_version()) {
+        Some((kind, body)) => send(&sender, kind, frame.id, frame.group, &body),
+        None => send(&sender, Kind::PeerAnswer, frame.id, frame.group, &[]),
+    }
+}
+
+async fn read_index(port: Arc<NodePort>, frame: Frame, sender: Sender) {
+    let index = match port.replicas.get(frame.group) {
+        Some(group) => group.read_index().await,
+        None => None,
+    };
+    send(&sender, Kind::PeerAnswer, frame.id, frame.group, &wire::encode_read_index(index));
+}
+
+async fn meta_propose(port: Arc<NodePort>, frame: Frame, sender: Sender) {
+    let answer = port.meta.answer_forwarded(&frame.body).await;
+    send(&sender, Kind::PeerAnswer, frame.id, frame.group, &answer);
+}
+
+async fn peer_control(port: Arc<NodePort>, from: NodeUuid, frame: Frame, sender: Sender) {
+    let answer = port.peer_control.answer(from, &frame.body).await;
+    // `Client::notify`
+    if frame.id == 0 {
+        return;
+    }
+    send(&sender, Kind::PeerAnswer, frame.id, frame.group, &answer);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_flood_of_messages_is_queued_in_its_order_at_once() {
+        const MESSAGES: usize = 1000;
+        let (sender, mut queue) = tokio::sync::mpsc::channel(MESSAGES);
+        let mut work = FuturesUnordered::new();
+        for message in 0..MESSAGES {
+            let sender = sender.clone();
+            begin(&mut work, async move { sender.send(message).await.expect("the queue is open") });
+        }
+        let queued: Vec<usize> = std::iter::from_fn(|| queue.try_recv().ok()).collect();
+        assert!(queued.is_sorted() && queued.len() == MESSAGES, "{} are queued: {queued:?}", queued.len());
+    }
+}

@@ -1,0 +1,99 @@
+//! Requests of slaves that do not reach the leader of a tablet: passed on to it, and its answer passed back.
+//!
+//! *Invariant:* a request is passed on as it came, with its session and sequence, and once: what is passed on
+//! is no relay any more.
+
+use std::future::Future;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::BytesMut;
+use dkc_base::ids::GroupId;
+use dkc_cluster::wire::{Answer, Frame, Kind, Relay};
+use dkc_net::{Connection, NetError};
+use dkc_raft::{Respond, Transport};
+use tokio::sync::Semaphore;
+
+use super::requests::{TIMEOUT_MAX, permitted};
+use crate::state::known_ring::KnownRing;
+use crate::state::replicas::Replicas;
+
+/// Requests that are passed on at once; above this, slaves are told that this server is busy.
+const RELAYS_MAX: usize = 4096;
+/// How long a connection to the leader is waited for, which answers otherwise.
+const CONNECT_MAX: Duration = Duration::from_millis(300);
+
+pub struct Relays {
+    ring: Arc<KnownRing>,
+    replicas: Arc<Replicas>,
+    transport: Arc<Transport>,
+    places: Semaphore,
+    passed_on: AtomicU64,
+}
+
+impl Relays {
+    pub fn new(ring: Arc<KnownRing>, replicas: Arc<Replicas>, transport: Arc<Transport>) -> Relays {
+        let places = Semaphore::new(RELAYS_MAX);
+        Relays { ring, replicas, transport, places, passed_on: AtomicU64::new(0) }
+    }
+
+    /// Since the start, and answered.
+    pub fn passed_on(&self) -> u64 {
+        self.passed_on.load(Ordering::Relaxed)
+    }
+
+    /// Takes one relay; the future ends with its answer.
+    pub fn take(
+        self: Arc<Self>,
+        frame: Frame,
+        connection: &Connection,
+    ) -> impl Future<Output = ()> + Send + use<> {
+        let respond = Respond::connection(connection.sender.clone(), frame.id, frame.group);
+        let checked = permitted(&connection.peer, Relay::decode(frame.body), |relay| &relay.request);
+        async move {
+            respond.send(match checked {
+                Ok(relay) => self.pass_on(frame.group, relay).await,
+                Err(why) => Answer::Refused(why),
+            })
+        }
+    }
+
+    /// `NotLeader` without a leader: this server does not reach it either, and the request was not carried
+    /// out.
+    async fn pass_on(&self, group: GroupId, relay: Relay) -> Answer {
+        let ring_version = self.ring.version();
+        let nobody = Answer::NotLeader { leader: None, ring_version };
+        let Ok(_place) = self.places.try_acquire() else { return Answer::Busy };
+        if let Some(replica) = self.replicas.get(group) {
+            match replica.leader() {
+                None => return nobody,
+                Some(leader) if leader != relay.leader => {
+                    return Answer::NotLeader { leader: Some(leader), ring_version };
+                }
+                Some(_) => {}
+            }
+        }
+        // The messages of the groups keep this one open, so it tells at once. Outside the leader's circle
+        // there is none; the slave then turns to the tablet's other replicas.
+        if self.transport.link(relay.leader).and_then(|link| link.answering()).is_none() {
+            return nobody;
+        }
+        let Some(link) = self.transport.relay_link(relay.leader) else { return nobody };
+        let client = match tokio::time::timeout(CONNECT_MAX, link.client()).await {
+            Ok(Ok(client)) if !client.is_silent() => client,
+            _ => return nobody,
+        };
+        let mut body = BytesMut::new();
+        relay.request.encode(&mut body);
+        let timeout = Duration::from_millis(u64::from(relay.request.timeout_ms)).min(TIMEOUT_MAX);
+        match client.request(Kind::Request, group, &body, timeout).await {
+            Ok(answer) => {
+                self.passed_on.fetch_add(1, Ordering::Relaxed);
+                Answer::decode(answer.body).unwrap_or(Answer::Unknown)
+            }
+            Err(error) if NetError::is_never_sent(&error) => nobody,
+            Err(_) => Answer::Unknown,
+        }
+    }
+}

@@ -1,0 +1,331 @@
+//! Key-value requests at the node port: each is checked against the ring map, passed to its tablet and
+//! answered on the connection it arrived on. Reads that arrived in one network read are answered together, so
+//! that they share one leadership check.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use dkc_base::ids::{GroupId, Namespace};
+use dkc_base::mutant;
+use dkc_base::mutant::Mutant;
+use dkc_cluster::meta::middle_of;
+use dkc_cluster::ring::slot_of;
+use dkc_cluster::wire;
+use dkc_cluster::wire::{Answer, BadBody, Frame, Kind, Progress, ReadAny, Request, Run};
+use dkc_kv::{Command, Read, Write};
+use dkc_net::{Connection, Peer};
+use dkc_raft::{Group, QueuedRead, QueuedWrite, Respond};
+use dkc_tablet::Item;
+use tokio::time::Instant;
+
+use crate::disk::Disk;
+use crate::state::known_ring::KnownRing;
+use crate::state::local_node::LocalNode;
+use crate::state::replicas::Replicas;
+
+/// Longest timeout of a request, whatever its sender asks for.
+pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(30);
+
+/// Reads of one network read, by group.
+pub type Reads = BTreeMap<GroupId, (Arc<Group>, Vec<QueuedRead>)>;
+
+pub struct Requests {
+    local: Arc<LocalNode>,
+    ring: Arc<KnownRing>,
+    replicas: Arc<Replicas>,
+    disk: Arc<Disk>,
+    reads: AtomicU64,
+    writes: AtomicU64,
+}
+
+/// What a peer asks for, or why it may not. `request` is the part of it that names the namespace.
+pub(super) fn permitted<T>(
+    peer: &Peer,
+    asked: Result<T, BadBody>,
+    request: impl Fn(&T) -> &Request,
+) -> Result<T, String> {
+    let asked = asked.map_err(|error| error.to_string())?;
+    check_namespace(peer, request(&asked).command.namespace())?;
+    Ok(asked)
+}
+
+fn check_namespace(peer: &Peer, namespace: &Namespace) -> Result<(), String> {
+    if peer.may_use(namespace) {
+        Ok(())
+    } else {
+        Err(format!("this slave's certificate is not for namespace {namespace}; deploy the slave"))
+    }
+}
+
+/// A slave that keeps the records that these commands read is told when they change.
+fn track(group: &Group, connection: &Connection, commands: &[Command]) {
+    let keys = commands.iter().filter_map(|command| match command {
+        Command::Read(Read::Get { key }) => Some(key.fingerprint()),
+        _ => None,
+    });
+    group.machine.tracking.track(&connection.sender, keys);
+}
+
+/// When no caller waits for the answer any more.
+fn end_after(timeout_ms: u32) -> Instant {
+    Instant::now() + Duration::from_millis(u64::from(timeout_ms)).min(TIMEOUT_MAX)
+}
+
+impl Requests {
+    pub fn new(
+        local: Arc<LocalNode>,
+        ring: Arc<KnownRing>,
+        replicas: Arc<Replicas>,
+        disk: Arc<Disk>,
+    ) -> Requests {
+        Requests { local, ring, replicas, disk, reads: AtomicU64::new(0), writes: AtomicU64::new(0) }
+    }
+
+    /// Taken since the start.
+    pub fn reads(&self) -> u64 {
+        self.reads.load(Ordering::Relaxed)
+    }
+
+    /// Taken since the start.
+    pub fn writes(&self) -> u64 {
+        self.writes.load(Ordering::Relaxed)
+    }
+
+    /// Takes one request: a write is queued at once, a read is added to `reads`.
+    pub fn take(&self, frame: Frame, connection: &Connection, reads: &mut Reads) {
+        let respond = Respond::connection(connection.sender.clone(), frame.id, frame.group);
+        let mut request = Request::decode(frame.body);
+        if let Ok(request) = &mut request
+            && let Err(unknown) = connection.sender.script_sources().restore(&mut request.command)
+        {
+            respond.send(Answer::Busy);
+            return connection.sender.close(&unknown.to_string());
+        }
+        match permitted(&connection.peer, request, |request| request) {
+            Ok(request) => self.route(frame.group, request, connection, respond, reads),
+            Err(why) => respond.send(Answer::Refused(why)),
+        }
+    }
+
+    /// Takes reads on one tablet that came in one frame, and are answered in one.
+    pub fn take_reads(&self, frame: Frame, connection: &Connection, reads: &mut Reads) {
+        let (sender, id) = (connection.sender.clone(), frame.group);
+        let asked = wire::Reads::decode(frame.body).map_err(|error| Answer::Refused(error.to_string()));
+        let is_permitted = |asked: &wire::Reads| {
+            asked.commands.iter().all(|command| connection.peer.may_use(command.namespace()))
+        };
+        let checked = asked.and_then(|asked| {
+            // The sender asks again one by one, and is told which it was.
+            if !is_permitted(&asked) {
+                return Err(Answer::Busy);
+            }
+            Ok((self.check(id, asked.epoch, &asked.commands)?, asked))
+        });
+        let (group, wire::Reads { epoch, timeout_ms, are_tracked, commands }) = match checked {
+            Ok(checked) => checked,
+            Err(answer) => return Respond::connection(sender, frame.id, id).send(answer),
+        };
+        if are_tracked {
+            track(&group, connection, &commands);
+        }
+        self.reads.fetch_add(commands.len() as u64, Ordering::Relaxed);
+        let until = end_after(timeout_ms);
+        let responds = Respond::together(sender, frame.id, id, commands.len());
+        let taken = commands.into_iter().zip(responds).filter_map(|(command, respond)| match command {
+            Command::Read(read) => Some(QueuedRead { read, epoch, reply_is_bounded: true, until, respond }),
+            Command::Write(_) => None,
+        });
+        reads.entry(id).or_insert_with(|| (group, Vec::new())).1.extend(taken);
+    }
+
+    /// Takes the writes of a run up to the first one that fails a check. Only the first write is ever
+    /// refused. A later one is left for the next attempt, because the writes before it may free the space
+    /// that it needs.
+    pub fn take_run(&self, frame: Frame, connection: &Connection) {
+        let responds = |count| Respond::run(connection.sender.clone(), frame.id, frame.group, count);
+        let fail = |answer: Answer| responds(1).for_each(|respond: Respond| respond.send(answer.clone()));
+        let Run { epoch, session, answered_below, is_retry, timeout_ms, writes } =
+            match Run::decode(frame.body.clone())
+                .map(|run| connection.sender.script_sources().restore_run(run))
+            {
+                Ok(Ok(run)) => run,
+                Ok(Err(unknown)) => {
+                    fail(Answer::Busy);
+                    return connection.sender.close(&unknown.to_string());
+                }
+                Err(error) => return fail(Answer::Refused(error.to_string())),
+            };
+        let (mut group, mut items) = (None, Vec::with_capacity(writes.len()));
+        for (sequence, write) in writes {
+            match self.check_write(frame.group, epoch, write, &connection.peer) {
+                Ok((checked, write)) => {
+                    let forgets = is_retry && group.is_some() && mutant::is_active(Mutant::RunRepeated);
+                    let session = if forgets { 0 } else { session };
+                    items.push(Item { session, sequence, answered_below, is_retry, write });
+                    group = Some(checked);
+                }
+                Err(answer) if items.is_empty() => return fail(answer),
+                Err(_) => break,
+            }
+        }
+        self.writes.fetch_add(items.len() as u64, Ordering::Relaxed);
+        let (until, responds) = (end_after(timeout_ms), responds(items.len()));
+        let queued = |(item, respond)| QueuedWrite { item, epoch, until, reply_is_bounded: false, respond };
+        if let Some(group) = group {
+            group.write_run(items.into_iter().zip(responds).map(queued));
+        }
+    }
+
+    /// Makes the checks of a single request for one write of a run.
+    fn check_write(
+        &self,
+        id: GroupId,
+        epoch: u32,
+        write: Write,
+        peer: &Peer,
+    ) -> Result<(Arc<Group>, Write), Answer> {
+        check_namespace(peer, write.namespace()).map_err(Answer::Refused)?;
+        let command = Command::Write(write);
+        let group = self.check(id, epoch, std::slice::from_ref(&command))?;
+        let Command::Write(write) = command else { unreachable!("it was made of a write") };
+        self.lacks_space(&group, &write).map_or(Ok((group, write)), Err)
+    }
+
+    /// Takes a read that this replica may answer itself, with its bound of staleness. `None` if it is
+    /// answered already.
+    pub fn take_any(
+        &self,
+        frame: Frame,
+        connection: &Connection,
+    ) -> Option<(Arc<Group>, QueuedRead, Duration)> {
+        let respond = Respond::connection(connection.sender.clone(), frame.id, frame.group);
+        let asked = permitted(&connection.peer, ReadAny::decode(frame.body), |asked| &asked.request);
+        let checked = asked.map_err(Answer::Refused).and_then(|asked| {
+            let Request { epoch, command, .. } = &asked.request;
+            Ok((self.check_replica(frame.group, *epoch, std::slice::from_ref(command))?, asked))
+        });
+        let (group, ReadAny { staleness_max_ms, request }) = match checked {
+            Ok(checked) => checked,
+            Err(answer) => {
+                respond.send(answer);
+                return None;
+            }
+        };
+        if request.is_tracked {
+            track(&group, connection, std::slice::from_ref(&request.command));
+        }
+        let until = end_after(request.timeout_ms);
+        let Command::Read(read) = request.command else {
+            respond.send(Answer::Refused("only reads may go to any replica".into()));
+            return None;
+        };
+        self.reads.fetch_add(1, Ordering::Relaxed);
+        let Request { epoch, reply_is_bounded, .. } = request;
+        let read = QueuedRead { read, epoch, reply_is_bounded, until, respond };
+        Some((group, read, Duration::from_millis(u64::from(staleness_max_ms))))
+    }
+
+    /// Tells the sender of a slow request whether this server still leads the request's tablet.
+    pub fn report_progress(&self, id: GroupId, connection: &Connection) {
+        let progress = self.replicas.get(id).map_or(Progress::NotLeading, |group| group.request_progress());
+        // A failed send is noticed at the next read.
+        let _ = connection.sender.send(Kind::ProgressIs, 0, id, &progress.encode());
+    }
+
+    fn route(
+        &self,
+        id: GroupId,
+        request: Request,
+        connection: &Connection,
+        respond: Respond,
+        reads: &mut Reads,
+    ) {
+        let group = match self.check(id, request.epoch, std::slice::from_ref(&request.command)) {
+            Ok(group) => group,
+            Err(answer) => return respond.send(answer),
+        };
+        if request.is_tracked {
+            track(&group, connection, std::slice::from_ref(&request.command));
+        }
+        let until = end_after(request.timeout_ms);
+        match request.command {
+            Command::Read(read) => {
+                self.reads.fetch_add(1, Ordering::Relaxed);
+                reads.entry(id).or_insert_with(|| (group, Vec::new())).1.push(QueuedRead {
+                    read,
+                    epoch: request.epoch,
+                    reply_is_bounded: request.reply_is_bounded,
+                    until,
+                    respond,
+                });
+            }
+            Command::Write(write) => {
+                if let Some(answer) = self.lacks_space(&group, &write) {
+                    return respond.send(answer);
+                }
+                self.writes.fetch_add(1, Ordering::Relaxed);
+                let Request { session, sequence, answered_below, is_retry, epoch, reply_is_bounded, .. } =
+                    request;
+                let item = Item { session, sequence, answered_below, is_retry, write };
+                group.write(QueuedWrite { item, epoch, until, reply_is_bounded, respond });
+            }
+        }
+    }
+
+    fn lacks_space(&self, group: &Group, write: &Write) -> Option<Answer> {
+        if self.disk.is_short() {
+            return Some(group.disks_are_full().unwrap_or(Answer::Busy));
+        }
+        group.lacks_space(write)
+    }
+
+    /// The group that executes these commands, or the reply if none here can.
+    fn check(&self, id: GroupId, epoch: u32, commands: &[Command]) -> Result<Arc<Group>, Answer> {
+        let group = self.check_replica(id, epoch, commands)?;
+        match group.leader() {
+            // Between elections the group itself waits, for as long as the sender does.
+            None => Ok(group),
+            Some(leader) if leader == self.local.id() => Ok(group),
+            Some(leader) => {
+                Err(Answer::NotLeader { leader: Some(leader), ring_version: self.ring.version() })
+            }
+        }
+    }
+
+    /// The replica here that the commands are for, whether or not it leads.
+    fn check_replica(&self, id: GroupId, epoch: u32, commands: &[Command]) -> Result<Arc<Group>, Answer> {
+        let ring = self.ring.map();
+        let ring_version = self.ring.version();
+        let not_here = Answer::NotHere { ring_version };
+        let (Some(ring), Some(tablet)) = (ring, id.tablet()) else { return Err(not_here) };
+        let place =
+            ring.place_of_with(tablet, commands.first().and_then(Command::key)).ok_or(not_here.clone())?;
+        if place.epoch != epoch && !mutant::is_active(Mutant::EpochUnchecked) {
+            return Err(not_here);
+        }
+        let group = self
+            .replicas
+            .get(id)
+            .ok_or(Answer::NotLeader { leader: Some(place.preferred_leader), ring_version });
+        let middle = middle_of(place);
+        for command in commands {
+            // Limits are checked before queueing: an oversized request costs no log write, and an entry
+            // always fits into an append.
+            command
+                .check_limits(self.local.config().parameters.value_max_bytes as usize)
+                .map_err(|over| Answer::Refused(over.to_string()))?;
+            let Some(key) = command.key() else { continue };
+            let slot = slot_of(&key.namespace, &key.bytes);
+            if !place.holds(slot) {
+                return Err(not_here);
+            }
+            if let Ok(group) = &group {
+                dkc_platform::activity::used(slot);
+                group.operations.count(middle.is_some_and(|middle| slot >= middle));
+            }
+        }
+        group
+    }
+}

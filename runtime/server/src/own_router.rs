@@ -1,0 +1,48 @@
+//! The router through which a server sends requests of its own: those of the control socket, evictions and key
+//! events.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dkc_net::{Alpn, Tls};
+use dkc_platform::task::of_this_node;
+use dkc_router::{Router, RouterOptions};
+use tokio::task::JoinSet;
+
+use crate::server::Server;
+use crate::state::known_ring::is_large_map;
+
+/// Creates the router, and starts the task that keeps its ring map current.
+pub fn start(server: &Arc<Server>, tls: Arc<Tls>, tasks: &mut JoinSet<()>) -> Router {
+    let router = Router::new(RouterOptions {
+        tls,
+        alpn: Alpn::Peer,
+        node_id: server.local().id(),
+        servers: server.local().config().servers.clone(),
+        ring: server.ring().map().filter(|ring| !is_large_map(ring)).map(Arc::unwrap_or_clone),
+        deadline: Duration::from_millis(server.local().parameters().request_deadline_ms),
+        is_following: false,
+        cache: None,
+    });
+    tasks.spawn(of_this_node(follow_ring(server.clone(), router.clone())));
+    router
+}
+
+/// Passes every new ring map to the router; a large one from its first request on, which at most servers
+/// never comes: a router keeps something for every server and tablet.
+async fn follow_ring(server: Arc<Server>, router: Router) {
+    let mut ring = server.ring().subscribe();
+    tokio::select! {
+        biased;
+        _ = ring.wait_for(|ring| ring.as_ref().is_some_and(|ring| !is_large_map(ring))) => {}
+        () = router.wants_ring() => {}
+    }
+    loop {
+        if let Some(ring) = ring.borrow_and_update().clone() {
+            router.set_ring(ring);
+        }
+        if ring.changed().await.is_err() {
+            return;
+        }
+    }
+}

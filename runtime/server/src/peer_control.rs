@@ -1,0 +1,68 @@
+//! Messages between servers apart from Raft: initialise the meta group, decline leadership, hibernate
+//! groups, take cuts, tell the time, what is remembered and who is down, answer a roll call, check replicas.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dkc_base::ids::{NodeId, NodeUuid};
+
+use crate::clocks::Clocks;
+use crate::consistent_snapshot::Cuts;
+use crate::drivers::bootstrap::{BEGIN_META, Founding};
+use crate::drivers::gossip::Gossip;
+use crate::drivers::hibernation::Hibernator;
+use crate::drivers::replica_checks::ReplicaChecks;
+use crate::roll_call::{Answering, ROLL_CALL};
+use crate::rollback_check::Standing;
+use crate::state::liveness::Liveness;
+use crate::state::load::ServerLoads;
+
+const DONE: &[u8] = b"\x01done";
+
+pub struct PeerControl {
+    pub founding: Arc<Founding>,
+    pub hibernator: Arc<Hibernator>,
+    pub liveness: Arc<Liveness>,
+    pub gossip: Arc<Gossip>,
+    pub cuts: Arc<Cuts>,
+    pub loads: Arc<ServerLoads>,
+    pub standing: Arc<Standing>,
+    pub clocks: Arc<Clocks>,
+    pub replica_checks: Arc<ReplicaChecks>,
+    pub present: Answering,
+}
+
+impl PeerControl {
+    /// Another server has connected. True if this node is connected to it, too.
+    pub async fn has_come_back(&self, node: NodeId) -> bool {
+        self.liveness.has_come_back(node).await
+    }
+
+    /// Answers another server.
+    pub async fn answer(&self, from: NodeUuid, body: &[u8]) -> Bytes {
+        if let Some(answer) = self.standing.answer(from, body).await {
+            return answer;
+        }
+        let at_once = self.clocks.answer(body).or_else(|| self.hibernator.answer(body));
+        if let Some(answer) = at_once.or_else(|| self.gossip.answer(body)) {
+            return answer;
+        }
+        if let Some(answer) = self.cuts.answer(body).await {
+            return answer;
+        }
+        if let Some(answer) = self.replica_checks.answer(body).await {
+            return answer;
+        }
+        if body == ROLL_CALL {
+            return serde_json::to_vec(&(self.present)().await).unwrap_or_default().into();
+        }
+        if body == BEGIN_META {
+            if let Err(error) = self.founding.begin_meta_if_voter().await {
+                tracing::warn!(%error, "founding the meta group failed");
+            }
+        } else if !self.liveness.hear_declined(body) && !self.loads.hear(body) {
+            tracing::debug!("unknown control message ignored");
+        }
+        Bytes::from_static(DONE)
+    }
+}

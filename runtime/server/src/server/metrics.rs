@@ -1,0 +1,109 @@
+//! Figures of a server as Prometheus text: operations, connections, memory, the log, and the Raft state of
+//! each group. Their names stand in `dkc_cluster::metrics`.
+
+use dkc_base::ids::NodeId;
+use dkc_cluster::control::{PeerHealth, QuotaStatus};
+use dkc_cluster::metrics;
+use dkc_cluster::metrics::Metric;
+use dkc_node::prometheus::Text;
+use dkc_platform::resident::resident_bytes;
+
+use super::Server;
+
+impl Server {
+    pub fn metrics_text(&self) -> String {
+        let mut text = Text::default();
+        let operations = [("read", self.requests.reads()), ("write", self.requests.writes())];
+        for (kind, taken) in operations {
+            text.sample(&metrics::OPERATIONS, &format!("{{kind=\"{kind}\"}}"), taken);
+        }
+        text.latency(&metrics::WRITE_LATENCY, &self.local.write_latency().counted());
+        let state = self.disk.store().usage();
+        let log = self.disk.log_usage();
+        let problems = self.replica_checks.problems();
+        let stopped = problems.stopped.iter().filter(|replica| replica.failure.is_some());
+        let figures = [
+            (&metrics::CONNECTIONS, u64::from(self.connections.count())),
+            (&metrics::RELAYED, self.relays.passed_on()),
+            (&metrics::MEMORY, resident_bytes()),
+            (&metrics::UPTIME, self.local.uptime().as_secs()),
+            (&metrics::RING_VERSION, self.ring.version().0),
+            (&metrics::MEMORY_MAX, self.local.parameters().memory_bytes),
+            (&metrics::STATE_DISK, self.disk.store().disk_bytes()),
+            (&metrics::STATE_LIVE, self.replicas.live_bytes()),
+            (&metrics::STATE_GROWING, state.growing_bytes),
+            (&metrics::STATE_FROZEN, state.frozen_bytes),
+            (&metrics::STATE_WAITS, state.waits),
+            (&metrics::LOG, log.bytes),
+            (&metrics::LOG_LIVE, log.live_bytes),
+            (&metrics::LOG_SYNCS, log.rounds),
+            (&metrics::LOG_ENTRIES, log.entries),
+            (&metrics::LOG_TROUBLE, self.disk.trouble().is_some().into()),
+            (&metrics::GROUPS_HIBERNATING, self.hibernator.resting() as u64),
+            (&metrics::REPLICAS_STOPPED, stopped.count() as u64),
+            (&metrics::TABLETS_DIFFERING, problems.differences.len() as u64),
+            (&metrics::COMPARISONS, self.replica_checks.comparisons()),
+        ];
+        figures.into_iter().for_each(|(metric, value)| text.sample(metric, "", value));
+        text.seconds(&metrics::STATE_WAITED, state.waited_ms);
+        self.health_metrics(&mut text);
+        self.quota_metrics(&mut text);
+        self.group_metrics(&mut text);
+        text.end()
+    }
+
+    fn quota_metrics(&self, text: &mut Text) {
+        let quotas = self.quotas();
+        let mut each = |metric: &'static Metric, value: fn(&QuotaStatus) -> u64| {
+            quotas.iter().for_each(|of| {
+                text.sample(metric, &format!("{{namespace=\"{}\"}}", of.namespace), value(of))
+            });
+        };
+        each(&metrics::QUOTA, |of| of.quota.bytes_max);
+        each(&metrics::QUOTA_USED, |of| of.bytes);
+        each(&metrics::QUOTA_EVICTED, |of| of.evicted);
+    }
+
+    /// What is slow, of this server and of the ways to the others.
+    fn health_metrics(&self, text: &mut Text) {
+        let health = self.measuring.health();
+        let disk =
+            [(&metrics::DISK_SYNC, health.disk_sync_us), (&metrics::DISK_SYNC_MAX, health.disk_sync_max_us)];
+        for (metric, took_us) in disk {
+            took_us.into_iter().for_each(|took_us| text.gauge(metric, "", took_us as f64 / 1e6));
+        }
+        text.gauge(&metrics::CLOCK_AHEAD, "", health.clock_ahead_ms as f64 / 1e3);
+        let ring = self.ring.map();
+        let label = |node: NodeId| {
+            let number = ring.as_deref()?.node(node)?.number;
+            Some(format!("{{server=\"{number}\"}}"))
+        };
+        let peers: Vec<(String, &PeerHealth)> =
+            health.peers.iter().filter_map(|peer| Some((label(peer.node)?, peer))).collect();
+        let mut each = |metric: &'static Metric, value: &dyn Fn(&PeerHealth) -> Option<f64>| {
+            for (label, peer) in &peers {
+                value(peer).into_iter().for_each(|value| text.gauge(metric, label, value));
+            }
+        };
+        each(&metrics::PEER_ROUND_TRIP, &|peer| Some(peer.round_trip_us? as f64 / 1e6));
+        each(&metrics::PEER_SENT_AGAIN, &|peer| Some(f64::from(peer.sent_again_permille) / 1e3));
+        each(&metrics::PEER_UNANSWERED, &|peer| Some(peer.unanswered_ms.unwrap_or(0) as f64 / 1e3));
+    }
+
+    /// The Raft state of each group.
+    fn group_metrics(&self, text: &mut Text) {
+        let groups: Vec<_> =
+            self.replicas.all().into_iter().map(|group| (group.id, group.progress())).collect();
+        let mut each = |metric: &'static Metric, value: &dyn Fn(&dkc_raft::GroupProgress) -> u64| {
+            for (id, progress) in &groups {
+                text.sample(metric, &format!("{{group=\"{id}\"}}"), value(progress));
+            }
+        };
+        each(&metrics::RAFT_TERM, &|p| p.term);
+        each(&metrics::RAFT_IS_LEADER, &|p| p.is_leader.into());
+        each(&metrics::RAFT_LEADER, &|p| p.leader.map_or(0, |node| node.0));
+        each(&metrics::RAFT_LAST_INDEX, &|p| p.last_index);
+        each(&metrics::RAFT_APPLIED_INDEX, &|p| p.applied_index);
+        each(&metrics::RAFT_PURGED_INDEX, &|p| p.purged_index);
+    }
+}

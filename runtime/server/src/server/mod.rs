@@ -1,0 +1,416 @@
+//! The server role of a node: creates its parts and starts their loops. Each part owns its state and knows
+//! only the parts that it needs. All of them follow the meta group; nothing here decides where data belongs.
+
+mod metrics;
+mod status;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dkc_cluster::config::{NodeConfig, ServerRole};
+use dkc_net::certificates::Certificates;
+use dkc_net::{Alpn, Listener, Peers, Tls};
+use dkc_platform::clock::agreed::AgreedClock;
+use dkc_platform::clock::standstill::Standstill;
+use dkc_platform::task::of_this_node;
+use dkc_raft::snapshot::sends::SnapshotSends;
+use dkc_raft::{GroupContext, SkippedEntries, Transport};
+use dkc_storage::StorageError;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::clocks::Clocks;
+use crate::consistent_snapshot::Cuts;
+use crate::disk::Disk;
+use crate::drivers::address::announce_address;
+use crate::drivers::bootstrap::Founding;
+use crate::drivers::disk_space::watch_disk;
+use crate::drivers::follow_meta::{MetaFollower, targets};
+use crate::drivers::gossip::Gossip;
+use crate::drivers::hibernation::Hibernator;
+use crate::drivers::memory;
+use crate::drivers::merge_driver::MergeDriver;
+use crate::drivers::peer_set::CircleKeeper;
+use crate::drivers::persist::Persister;
+use crate::drivers::reclaim::keep_reclaiming;
+use crate::drivers::replica_checks::ReplicaChecks;
+use crate::drivers::serviceout::take_out_the_overdue;
+use crate::drivers::split_driver::SplitDriver;
+use crate::drivers::token_sweep::keep_tokens_swept;
+use crate::lock_holders::Holders;
+use crate::measurements::Measuring;
+use crate::node_port;
+use crate::node_port::{
+    Admission, NodePort, OwnProgram, PortConnections, Relays, Requests, learn_member_sources,
+};
+use crate::peer_control::PeerControl;
+use crate::roll_call::{Answering, Home};
+use crate::rollback_check::Standing;
+use crate::state::known_ring::KnownRing;
+use crate::state::leadership::Leadership;
+use crate::state::liveness::Liveness;
+use crate::state::load::ServerLoads;
+use crate::state::local_node::LocalNode;
+use crate::state::meta_group::MetaGroup;
+use crate::state::replica_error::ReplicaError;
+use crate::state::replicas::Replicas;
+
+/// Timeout for the Raft tasks of all groups to end when the node stops.
+const CLOSE_MAX: Duration = Duration::from_secs(5);
+
+/// The inputs of a server: its open disk, certificates and port.
+pub struct Parts {
+    pub directory: PathBuf,
+    pub config: NodeConfig,
+    pub role: ServerRole,
+    pub tls: Arc<Tls>,
+    pub listener: Listener,
+    pub disk: Disk,
+    /// No earlier process of this node ran after it.
+    pub began: Instant,
+    /// The last one ended without being asked to.
+    pub has_failed_before: bool,
+    /// True once the node is stopping.
+    pub stopped: watch::Receiver<bool>,
+}
+
+pub struct Server {
+    local: Arc<LocalNode>,
+    certificates: Arc<Certificates>,
+    disk: Arc<Disk>,
+    ring: Arc<KnownRing>,
+    transport: Arc<Transport>,
+    liveness: Arc<Liveness>,
+    gossip: Arc<Gossip>,
+    meta: Arc<MetaGroup>,
+    replicas: Arc<Replicas>,
+    replica_checks: Arc<ReplicaChecks>,
+    leadership: Arc<Leadership>,
+    founding: Arc<Founding>,
+    hibernator: Arc<Hibernator>,
+    requests: Arc<Requests>,
+    relays: Arc<Relays>,
+    cuts: Arc<Cuts>,
+    loads: Arc<ServerLoads>,
+    standing: Arc<Standing>,
+    clocks: Arc<Clocks>,
+    measuring: Arc<Measuring>,
+    connections: PortConnections,
+    program: Arc<OwnProgram>,
+    holders: Holders,
+    home: Home,
+}
+
+impl Server {
+    /// Opens the groups and starts the server's loops in `tasks`.
+    pub async fn start(parts: Parts, tasks: &mut JoinSet<()>) -> Result<Arc<Server>, ReplicaError> {
+        let (server, listener) = Server::open(parts).await?;
+        let server = Arc::new(server);
+        let follower = Arc::new(server.meta_follower());
+        // Groups on disk are open before the first request can arrive.
+        follower.open_groups(&server.meta.state()).await;
+        tasks.spawn(of_this_node(server.circle_keeper().start()));
+        server.serve(listener, tasks);
+        tasks.spawn(of_this_node(follower.clone().keep_ring_map()));
+        tasks.spawn(of_this_node(follower.keep_groups()));
+        server.spawn_loops(tasks);
+        Ok(server)
+    }
+
+    async fn open(parts: Parts) -> Result<(Server, Listener), ReplicaError> {
+        let Parts { directory, config, role, tls, listener, disk, began, has_failed_before, stopped } = parts;
+        let local = Arc::new(LocalNode::new(&directory, config, role));
+        let certificates = Certificates::new(tls.clone(), directory.clone());
+        let (disk, ring) = (Arc::new(disk), Arc::new(KnownRing::default()));
+        let transport = open_transport(&local, &ring, tls);
+        let (takes_part, _) = watch::channel(false);
+        let clock = Arc::new(AgreedClock::default());
+        let clocks = Arc::new(Clocks::new(clock.clone(), transport.clone()));
+        let measuring = Measuring::new(local.clone(), disk.clone(), transport.clone(), clock.clone());
+        #[cfg(debug_assertions)]
+        dkc_raft::injected::look_in(&directory);
+        let skipped = SkippedEntries::open(&directory).map_err(|source| StorageError::Io {
+            step: "list the skipped entries in",
+            path: directory.clone(),
+            source,
+        })?;
+        let context = GroupContext {
+            node: local.id(),
+            transport: transport.clone(),
+            parameters: local.parameters(),
+            tuning: local.tuning().clone(),
+            write_latency: local.write_latency().clone(),
+            ring_version: ring.version_source(),
+            takes_part: takes_part.subscribe(),
+            began,
+            clock,
+            standstill: Arc::new(Standstill::default()),
+            skipped: Arc::new(skipped),
+        };
+        let standing = Standing::new(
+            local.clone(),
+            disk.clone(),
+            ring.clone(),
+            transport.clone(),
+            clocks.clone(),
+            takes_part,
+        );
+        let (store, log) = (disk.store().clone(), disk.log().clone());
+        let meta = Arc::new(MetaGroup::open(&context, &store, &log).await?);
+        let replicas = Arc::new(Replicas::new(context, log, store, meta.group().clone()));
+        let liveness = Arc::new(Liveness::new(local.id(), transport.clone()));
+        let leadership =
+            Leadership::new(ring.clone(), liveness.clone(), replicas.clone(), disk.clone(), stopped);
+        let leadership = Arc::new(leadership);
+        let hibernator = Hibernator::new(
+            local.clone(),
+            meta.clone(),
+            replicas.clone(),
+            liveness.clone(),
+            leadership.clone(),
+            transport.clone(),
+        );
+        let founding = Founding::new(local.clone(), meta.clone(), replicas.clone(), transport.clone());
+        let requests = Requests::new(local.clone(), ring.clone(), replicas.clone(), disk.clone());
+        let relays = Relays::new(ring.clone(), replicas.clone(), transport.clone());
+        let cuts = Cuts::new(local.clone(), ring.clone(), replicas.clone(), transport.clone());
+        let loads = Arc::new(ServerLoads::new(local.id(), transport.clone(), liveness.clone()));
+        let gossip = Arc::new(Gossip::new(local.id(), liveness.clone(), loads.clone(), transport.clone()));
+        let program = Arc::new(OwnProgram::new(meta.clone()));
+        let server = Server {
+            local,
+            certificates,
+            disk,
+            ring,
+            transport,
+            liveness,
+            gossip,
+            meta,
+            replica_checks: Arc::new(ReplicaChecks::new(replicas.clone())),
+            replicas,
+            leadership,
+            founding: Arc::new(founding),
+            hibernator: Arc::new(hibernator),
+            requests: Arc::new(requests),
+            relays: Arc::new(relays),
+            cuts: Arc::new(cuts),
+            loads,
+            standing: Arc::new(standing),
+            clocks,
+            measuring: Arc::new(measuring),
+            connections: PortConnections::of(&listener),
+            program,
+            holders: Holders::default(),
+            home: Home { directory, has_failed_before },
+        };
+        Ok((server, listener))
+    }
+
+    fn meta_follower(&self) -> MetaFollower {
+        MetaFollower::new(
+            self.local.clone(),
+            self.meta.clone(),
+            self.ring.clone(),
+            self.replicas.clone(),
+            self.leadership.clone(),
+            self.transport.clone(),
+        )
+    }
+
+    fn circle_keeper(&self) -> CircleKeeper {
+        CircleKeeper {
+            ring: self.ring.clone(),
+            meta: self.meta.clone(),
+            replicas: self.replicas.clone(),
+            liveness: self.liveness.clone(),
+            transport: self.transport.clone(),
+        }
+    }
+
+    fn answering(self: &Arc<Self>) -> Answering {
+        let server = Arc::downgrade(self);
+        Box::new(move || {
+            let server = server.upgrade();
+            Box::pin(async move { server?.present().await })
+        })
+    }
+
+    fn serve(self: &Arc<Self>, listener: Listener, tasks: &mut JoinSet<()>) {
+        let sources = learn_member_sources(self.transport.clone(), self.ring.subscribe(), listener.members());
+        let admission = Arc::new(Admission::new(
+            self.local.clone(),
+            self.ring.clone(),
+            self.meta.clone(),
+            self.certificates.clone(),
+            self.program.clone(),
+        ));
+        let port = Arc::new(NodePort {
+            requests: self.requests.clone(),
+            relays: self.relays.clone(),
+            admission: admission.clone(),
+            certificates: self.certificates.clone(),
+            slaves: listener.connected_slaves(),
+            peer_control: PeerControl {
+                founding: self.founding.clone(),
+                hibernator: self.hibernator.clone(),
+                liveness: self.liveness.clone(),
+                gossip: self.gossip.clone(),
+                cuts: self.cuts.clone(),
+                loads: self.loads.clone(),
+                standing: self.standing.clone(),
+                clocks: self.clocks.clone(),
+                replica_checks: self.replica_checks.clone(),
+                present: self.answering(),
+            },
+            ring: self.ring.clone(),
+            meta: self.meta.clone(),
+            replicas: self.replicas.clone(),
+            leadership: self.leadership.clone(),
+            disk: self.disk.clone(),
+            standing: self.standing.clone(),
+        });
+        let serve = move |connection| node_port::serve(port.clone(), connection);
+        tasks.spawn(of_this_node(sources));
+        tasks.spawn(of_this_node(listener.run(admission, serve)));
+    }
+
+    fn spawn_loops(&self, tasks: &mut JoinSet<()>) {
+        let driver = MergeDriver::new(
+            self.local.clone(),
+            self.meta.clone(),
+            self.replicas.clone(),
+            self.liveness.clone(),
+            self.leadership.clone(),
+        );
+        let splits = SplitDriver::new(
+            self.local.clone(),
+            self.disk.clone(),
+            self.meta.clone(),
+            self.replicas.clone(),
+            self.loads.clone(),
+        );
+        tasks.spawn(of_this_node(self.standing.clone().run()));
+        tasks.spawn(of_this_node(self.clocks.clone().run(self.replicas.clone())));
+        tasks.spawn(of_this_node(self.measuring.clone().run()));
+        tasks.spawn(of_this_node(splits.run()));
+        if self.local.config().moved.contains_key(&self.local.config().node_uuid) {
+            tasks.spawn(of_this_node(announce_address(
+                self.local.role().listen.clone(),
+                self.meta.clone(),
+                self.transport.clone(),
+            )));
+        }
+        let persister = Persister::new(self.local.clone(), self.disk.clone(), self.replicas.clone());
+        tasks.spawn(of_this_node(Cuts::keep_tidy(Arc::downgrade(&self.cuts))));
+        tasks.spawn(of_this_node(driver.run()));
+        tasks.spawn(of_this_node(self.liveness.clone().keep_connected()));
+        tasks.spawn(of_this_node(self.gossip.clone().run()));
+        tasks.spawn(of_this_node(self.leadership.clone().keep_balanced()));
+        tasks.spawn(of_this_node(self.hibernator.clone().keep_beating()));
+        tasks.spawn(of_this_node(self.hibernator.clone().keep_hibernating()));
+        tasks.spawn(of_this_node(persister.run()));
+        tasks.spawn(of_this_node(keep_reclaiming(self.disk.clone(), self.replicas.clone())));
+        if !cfg!(feature = "simulation") {
+            tasks.spawn(of_this_node(self.replica_checks.clone().keep_reporting()));
+            tasks.spawn(of_this_node(self.replica_checks.clone().keep_comparing()));
+            tasks.spawn(of_this_node(memory::keep_within(self.local.config().parameters.memory_bytes)));
+        }
+        tasks.spawn(of_this_node(keep_tokens_swept(self.meta.clone())));
+        let (local, meta, liveness) = (self.local.clone(), self.meta.clone(), self.liveness.clone());
+        tasks.spawn(of_this_node(take_out_the_overdue(local, meta, liveness)));
+        tasks.spawn(of_this_node(watch_disk(
+            self.disk.clone(),
+            self.leadership.clone(),
+            self.liveness.clone(),
+            self.replicas.clone(),
+        )));
+    }
+
+    /// Shuts down cleanly after the loops have ended: closes the groups and makes everything durable.
+    pub async fn close(&self) -> Result<(), StorageError> {
+        // No task makes room any more for a group that waits to apply.
+        self.disk.store().stop_waiting();
+        let groups = self.replicas.all();
+        let closing = futures::future::join_all(groups.iter().map(|group| group.close()));
+        if tokio::time::timeout(CLOSE_MAX, closing).await.is_err() {
+            tracing::warn!("groups did not stop in time");
+        }
+        self.disk.close().await
+    }
+
+    pub fn local(&self) -> &LocalNode {
+        &self.local
+    }
+
+    pub fn disk(&self) -> &Disk {
+        &self.disk
+    }
+
+    pub fn certificates(&self) -> &Arc<Certificates> {
+        &self.certificates
+    }
+
+    pub fn ring(&self) -> &KnownRing {
+        &self.ring
+    }
+
+    pub fn transport(&self) -> &Transport {
+        &self.transport
+    }
+
+    pub fn liveness(&self) -> &Liveness {
+        &self.liveness
+    }
+
+    pub fn meta(&self) -> &MetaGroup {
+        &self.meta
+    }
+
+    /// Who holds the ring's lock, as far as they were heard here.
+    pub fn holders(&self) -> &Holders {
+        &self.holders
+    }
+
+    pub fn replicas(&self) -> &Replicas {
+        &self.replicas
+    }
+
+    pub fn replica_checks(&self) -> &ReplicaChecks {
+        &self.replica_checks
+    }
+
+    pub fn leadership(&self) -> &Arc<Leadership> {
+        &self.leadership
+    }
+
+    pub fn cuts(&self) -> &Cuts {
+        &self.cuts
+    }
+
+    pub fn founding(&self) -> &Founding {
+        &self.founding
+    }
+
+    pub fn connections(&self) -> &PortConnections {
+        &self.connections
+    }
+
+    pub fn program(&self) -> &OwnProgram {
+        &self.program
+    }
+}
+
+/// Connections to other servers: to the configured ones until there is a ring map.
+fn open_transport(local: &Arc<LocalNode>, ring: &Arc<KnownRing>, tls: Arc<Tls>) -> Arc<Transport> {
+    let (speaker, known) = (local.clone(), ring.clone());
+    let hello = Arc::new(move || speaker.hello(known.version()));
+    let messages = Peers::new(tls.clone(), Alpn::Peer, hello.clone());
+    let sending = SnapshotSends::new(local.parameters().merge_bytes_per_s);
+    let relays = Peers::new(tls.clone(), Alpn::Peer, hello.clone());
+    let transport = Transport::new(messages, Peers::new(tls, Alpn::Snapshot, hello), relays, sending);
+    transport.set_moved(&local.config().moved);
+    transport.set_targets(targets(local.config(), None, local.id()));
+    Arc::new(transport)
+}

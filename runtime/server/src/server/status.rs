@@ -1,0 +1,253 @@
+//! This node's status report: its own state and its view of the cluster, without asking other nodes.
+
+use std::collections::BTreeMap;
+
+use dkc_base::ids::{NodeId, NodeUuid, TabletId};
+use dkc_cluster::control::{
+    MemberView, NodeStatus, Present, QuotaStatus, RoleStatus, Served, ServerStatus, StateSize, TabletStatus,
+    TokensView,
+};
+use dkc_cluster::ring::{Node, RingMap, TabletPlace};
+use dkc_cluster::versions::{DiskFormats, LOG_FORMAT};
+use dkc_platform::resident::resident_bytes;
+use dkc_raft::Group;
+
+use super::Server;
+
+impl Server {
+    pub fn status(&self) -> NodeStatus {
+        self.status_as(false)
+    }
+
+    /// Brief only while a voter of the meta group is there to say the rest.
+    pub fn status_as(&self, may_be_brief: bool) -> NodeStatus {
+        NodeStatus { config_in_use: self.local.in_use().text(), ..self.status_without_config(may_be_brief) }
+    }
+
+    /// The answer to a roll call.
+    pub(super) async fn present(&self) -> Option<Present> {
+        let (home, certificates) = (self.home.clone(), self.certificates.clone());
+        let reading =
+            dkc_platform::task::spawn_blocking(move || certificates.reload().ok().and(home.config_digest()));
+        let config_digest = reading.await.ok()??;
+        let (status, tokens) = (self.status_without_config(true), self.tokens(true));
+        Some(Present { status, tokens, config_digest })
+    }
+
+    /// Tokens and slaves; briefly, only the slaves that are connected here.
+    pub fn tokens(&self, is_brief: bool) -> TokensView {
+        let (state, connected) = (self.meta.state(), self.connections.slaves());
+        let (tokens, enrolled) = if is_brief {
+            let enrolled = |uuid: &NodeUuid| Some((*uuid, state.enrolled_slave(*uuid)?.clone()));
+            (Vec::new(), connected.keys().filter_map(enrolled).collect())
+        } else {
+            (state.tokens(), state.enrolled().map(|(uuid, slave)| (*uuid, slave.clone())).collect())
+        };
+        TokensView {
+            tokens,
+            enrolled,
+            connected,
+            certificates_until_s: self.connections.certificates_until_s(),
+        }
+    }
+
+    fn status_without_config(&self, may_be_brief: bool) -> NodeStatus {
+        let is_brief =
+            may_be_brief && !self.transport.circle().is_whole && self.liveness.by_hearsay(|_| ()).is_some();
+        NodeStatus {
+            release: env!("CARGO_PKG_VERSION").into(),
+            cluster: self.local.config().cluster.clone(),
+            cluster_id: self.local.config().cluster_id,
+            node_uuid: self.local.config().node_uuid,
+            pid: std::process::id(),
+            uptime_s: self.local.uptime().as_secs(),
+            role: RoleStatus::Server(self.server_status(is_brief)),
+            ring_version: self.ring.version(),
+            memory_bytes: resident_bytes(),
+            memory_max_bytes: self.local.parameters().memory_bytes,
+            connections: self.connections.count(),
+            config_in_use: None,
+            certificate: self.certificates.status(),
+            program: Some(dkc_node::versions::running(Some(self.disk_formats()))),
+        }
+    }
+
+    fn disk_formats(&self) -> DiskFormats {
+        DiskFormats {
+            state: self.disk.store().format_version(),
+            log: LOG_FORMAT,
+            meta: self.meta.state().format_version().into(),
+        }
+    }
+
+    fn server_status(&self, is_brief: bool) -> ServerStatus {
+        let ring = self.ring.map();
+        let tablets_without_leader =
+            ring.as_deref().map(|ring| self.without_leader(ring)).unwrap_or_default();
+        ServerStatus {
+            number: self.local.role().number,
+            node_id: self.local.id(),
+            address: self.local.role().listen.clone(),
+            is_founded: self.meta.state().is_founded(),
+            meta_leader: self.meta.group().leader().filter(|_| self.has_quorum(&self.meta_voters())),
+            members: ring.as_deref().map(|ring| self.members(ring, is_brief)).unwrap_or_default(),
+            is_brief,
+            tablets: self.replicas.tablets().iter().filter_map(|group| tablet_status(group)).collect(),
+            tablets_without_leader,
+            tolerates: ring.as_deref().map_or(0, |ring| self.tolerates(ring)),
+            disk_free_bytes: self.disk.free_bytes().unwrap_or(0),
+            trouble: self.disk.trouble().or_else(|| self.standing.trouble()),
+            merge: self.meta.state().merge().filter(|_| !is_brief).cloned(),
+            operation: self.meta.state().operation().cloned(),
+            holder_silent_ms: self.holder_silent_ms(),
+            meta_voters: self.meta.group().voters().into_iter().collect(),
+            transfers: self.transport.sending.transfers(),
+            served: Served {
+                reads: self.requests.reads(),
+                writes: self.requests.writes(),
+                write_latency: self.local.write_latency().counted(),
+            },
+            health: Some(self.measuring.health()),
+            state: StateSize {
+                live_bytes: self.replicas.live_bytes(),
+                disk_bytes: self.disk.store().disk_bytes(),
+                reserve_bytes: self.disk.reserve_bytes(),
+            },
+            quotas: self.quotas(),
+            replica_problems: self.replica_checks.problems(),
+        }
+    }
+
+    pub(super) fn quotas(&self) -> Vec<QuotaStatus> {
+        let tablets = self.replicas.tablets();
+        let status = |(namespace, quota)| {
+            let led = tablets
+                .iter()
+                .filter(|group| group.is_leader())
+                .filter_map(|group| group.machine.usage(&namespace, quota));
+            let (bytes, evicted) =
+                led.fold((0, 0), |sum, usage| (sum.0 + usage.bytes, sum.1 + usage.evicted));
+            QuotaStatus { namespace, quota, bytes, evicted }
+        };
+        self.local.tuning().quotas.all().into_iter().map(status).collect()
+    }
+
+    fn holder_silent_ms(&self) -> Option<u64> {
+        let id = self.meta.state().operation()?.id;
+        let silent = self.holders.silent_for(id, self.local.uptime())?;
+        Some(u64::try_from(silent.as_millis()).unwrap_or(u64::MAX))
+    }
+
+    /// Every server of the ring map as this node sees it.
+    fn members(&self, ring: &RingMap, is_brief: bool) -> Vec<MemberView> {
+        let (mut leaders, mut replicas) = (BTreeMap::new(), BTreeMap::new());
+        for place in &ring.tablets {
+            *leaders.entry(self.leader_of(place)).or_default() += 1;
+            place.replicas().for_each(|node| *replicas.entry(node).or_default() += 1);
+        }
+        let view = |node: &Node| MemberView {
+            node: node.clone(),
+            is_up: self.liveness.is_up(node.node_id),
+            silent_ms: self.liveness.silent_for(node.node_id).map(|silent| silent.as_millis() as u64),
+            leaders: leaders.get(&Some(node.node_id)).copied().unwrap_or(0),
+            replicas: replicas.get(&node.node_id).copied().unwrap_or(0),
+        };
+        ring.nodes
+            .iter()
+            .filter(|node| !is_brief || self.liveness.is_watched(node.node_id))
+            .map(view)
+            .collect()
+    }
+
+    /// The leader of a tablet held here; for others the preferred leader is the best guess.
+    fn leader_of(&self, place: &TabletPlace) -> Option<NodeId> {
+        match self.replicas.get(place.tablet.group()) {
+            Some(group) => group.leader(),
+            None => Some(place.preferred_leader).filter(|node| self.liveness.is_up(*node)),
+        }
+    }
+
+    fn without_leader(&self, ring: &RingMap) -> Vec<TabletId> {
+        let is_leaderless = |place: &&TabletPlace| {
+            let group = self.replicas.get(place.tablet.group());
+            !self.has_quorum(&place.voters) || group.is_some_and(|group| group.leader().is_none())
+        };
+        ring.tablets.iter().filter(is_leaderless).map(|place| place.tablet).collect()
+    }
+
+    /// A group that has lost its majority goes on naming its last leader, because nobody can be elected.
+    fn has_quorum(&self, voters: &[NodeId]) -> bool {
+        self.up(voters) > voters.len() / 2
+    }
+
+    fn up(&self, voters: &[NodeId]) -> usize {
+        voters.iter().filter(|node| self.liveness.is_up(**node)).count()
+    }
+
+    fn meta_voters(&self) -> Vec<NodeId> {
+        self.meta.group().voters().into_iter().collect()
+    }
+
+    fn tolerates(&self, ring: &RingMap) -> u32 {
+        let meta = self.meta_voters();
+        let groups = ring.tablets.iter().map(|place| place.voters.as_slice()).chain([meta.as_slice()]);
+        failures_to_spare(groups, |node| self.takes_writes(node))
+    }
+
+    /// A server whose disk is full says that it declines to lead, as one does that is about to stop.
+    fn takes_writes(&self, node: NodeId) -> bool {
+        if node == self.local.id() {
+            self.disk.trouble().is_none()
+        } else {
+            self.liveness.is_up(node) && !self.liveness.is_declining(node)
+        }
+    }
+}
+
+/// The number of servers that the weakest group, tablet or meta group, can lose and still take writes.
+fn failures_to_spare<'a>(
+    groups: impl Iterator<Item = &'a [NodeId]>,
+    takes_writes: impl Fn(NodeId) -> bool,
+) -> u32 {
+    let spare = |voters: &[NodeId]| {
+        let able = voters.iter().filter(|node| takes_writes(**node)).count();
+        able.saturating_sub(voters.len() / 2 + 1) as u32
+    };
+    groups.map(spare).min().unwrap_or(0)
+}
+
+fn tablet_status(group: &Group) -> Option<TabletStatus> {
+    let progress = group.progress();
+    let (records, bytes) = group.machine.counted();
+    let (lower, upper) = group.operations.by_half();
+    Some(TabletStatus {
+        tablet: group.id.tablet()?,
+        leader: group.leader(),
+        term: progress.term,
+        last_index: progress.last_index,
+        applied_index: progress.applied_index,
+        records,
+        bytes,
+        operations: lower.saturating_add(upper),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_servers_that_take_writes_can_be_spared() {
+        let (all, pair) = ([1, 2, 3].map(NodeId), [1, 2].map(NodeId));
+        let check = |groups: &[&[NodeId]], unable: &[u64], want: u32| {
+            let spare = failures_to_spare(groups.iter().copied(), |node| !unable.contains(&node.0));
+            assert_eq!(spare, want, "{groups:?} without {unable:?}");
+        };
+        check(&[&all], &[], 1);
+        check(&[&all], &[3], 0);
+        check(&[&all], &[2, 3], 0);
+        check(&[&all, &pair], &[], 0);
+        check(&[&[1, 2, 3, 4, 5].map(NodeId)], &[5], 1);
+        check(&[], &[], 0);
+    }
+}

@@ -1,0 +1,77 @@
+//! What a voter of the meta group, which is connected to every server, tells those that are not. Its size
+//! grows with the servers that are in trouble, not with the ring. No election, lease or vote depends on it.
+//!
+//! ```text
+//! u8 oldest wire version | u64 operations a second | (u64 node, u8 0 = down, 1 = declining, u64 silent_ms)…
+//! ```
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::{Buf, BufMut};
+use dkc_base::ids::NodeId;
+
+/// Why a server takes no writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Hindrance {
+    Down { silent: Duration },
+    Declining,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Hearsay {
+    pub oldest_wire: u8,
+    /// Of all servers together.
+    pub load_per_s: u64,
+    pub hindered: BTreeMap<NodeId, Hindrance>,
+}
+
+impl Hearsay {
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        out.put_u8(self.oldest_wire);
+        out.put_u64(self.load_per_s);
+        for (node, hindrance) in &self.hindered {
+            let (kind, silent) = match hindrance {
+                Hindrance::Down { silent } => (0, *silent),
+                Hindrance::Declining => (1, Duration::ZERO),
+            };
+            out.put_u64(node.0);
+            out.put_u8(kind);
+            out.put_u64(silent.as_millis() as u64);
+        }
+    }
+
+    pub fn decode(mut bytes: &[u8]) -> Option<Hearsay> {
+        let (oldest_wire, load_per_s) = (bytes.try_get_u8().ok()?, bytes.try_get_u64().ok()?);
+        let mut hindered = BTreeMap::new();
+        while bytes.has_remaining() {
+            let (node, kind) = (NodeId(bytes.try_get_u64().ok()?), bytes.try_get_u8().ok()?);
+            let silent = Duration::from_millis(bytes.try_get_u64().ok()?);
+            // What a later release may tell hinders, too.
+            hindered.insert(node, if kind == 0 { Hindrance::Down { silent } } else { Hindrance::Declining });
+        }
+        Some(Hearsay { oldest_wire, load_per_s, hindered })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn it_has_its_golden_bytes_and_only_whole_entries_are_read() {
+        let down = Hindrance::Down { silent: Duration::from_millis(258) };
+        let hindered = [(NodeId(4), down), (NodeId(9), Hindrance::Declining)].into();
+        let hearsay = Hearsay { oldest_wire: 7, load_per_s: 5, hindered };
+        let mut bytes = Vec::new();
+        hearsay.encode(&mut bytes);
+        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        let want =
+            "07 0000000000000005 0000000000000004 00 0000000000000102 0000000000000009 01 0000000000000000";
+        assert_eq!(hex, want.replace(' ', ""));
+        assert_eq!(Hearsay::decode(&bytes), Some(hearsay));
+        for cut in 0..bytes.len() {
+            assert_eq!(Hearsay::decode(&bytes[..cut]).is_some(), [9, 26].contains(&cut), "cut at {cut}");
+        }
+    }
+}

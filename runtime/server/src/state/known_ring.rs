@@ -1,0 +1,78 @@
+//! The newest ring map that this node has received, for routing and for ring watches. Safety does not depend
+//! on it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dkc_base::ids::{NodeId, NodeUuid, RingVersion};
+use dkc_cluster::ring::RingMap;
+use dkc_cluster::wire::Kind;
+use dkc_net::is_large;
+use dkc_raft::RingVersionSource;
+use dkc_router::ring_answers::RingAnswers;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+/// With more, what each server does for every tablet of every map shows in the latency of writes. Simulated
+/// rings are small.
+const FEW_TABLETS: usize = if cfg!(feature = "simulation") { 32 } else { 256 };
+
+/// Whether it has many servers or many tablets.
+pub fn is_large_map(ring: &RingMap) -> bool {
+    is_large(ring.nodes.len()) || ring.tablets.len() > FEW_TABLETS
+}
+
+pub struct KnownRing {
+    map: watch::Sender<Option<Arc<RingMap>>>,
+    /// The same version, for replies of groups that redirect a client.
+    version: RingVersionSource,
+    answers: Mutex<RingAnswers>,
+}
+
+impl Default for KnownRing {
+    fn default() -> Self {
+        KnownRing {
+            map: watch::channel(None).0,
+            version: RingVersionSource::default(),
+            answers: Mutex::default(),
+        }
+    }
+}
+
+impl KnownRing {
+    pub fn map(&self) -> Option<Arc<RingMap>> {
+        self.map.borrow().clone()
+    }
+
+    pub fn version(&self) -> RingVersion {
+        self.version.get()
+    }
+
+    pub fn version_source(&self) -> RingVersionSource {
+        self.version.clone()
+    }
+
+    pub fn subscribe(&self) -> watch::Receiver<Option<Arc<RingMap>>> {
+        self.map.subscribe()
+    }
+
+    /// The member with this identity.
+    pub fn member(&self, uuid: NodeUuid) -> Option<NodeId> {
+        self.map()?.nodes.iter().find(|node| node.uuid == uuid).map(|node| node.node_id)
+    }
+
+    pub fn is_older_than(&self, map: &RingMap) -> bool {
+        self.map.borrow().as_ref().is_none_or(|known| known.version < map.version)
+    }
+
+    pub fn replace(&self, map: Arc<RingMap>) {
+        self.version.set(map.version);
+        self.answers.lock().add(map.clone());
+        self.map.send_replace(Some(map));
+    }
+
+    /// See `RingAnswers::answer`.
+    pub fn answer(&self, known: RingVersion, wire: u8) -> Option<(Kind, Bytes)> {
+        self.answers.lock().answer(known, wire)
+    }
+}

@@ -1,0 +1,206 @@
+//! Leadership: returns each tablet's leadership to its preferred leader once that node is up and has caught
+//! up, few tablets at a time, and transfers all of it away before this node stops.
+//!
+//! A server that stops announces that it declines leadership, and exits only once other servers lead. The
+//! announcement ends when it reconnects, not after a fixed time: the last server of a rolling restart would
+//! have nobody to hand over to.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use dkc_base::ids::NodeId;
+use dkc_platform::clock::grid;
+use dkc_raft::Group;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::known_ring::KnownRing;
+use super::liveness::Liveness;
+use super::replicas::Replicas;
+use crate::disk::Disk;
+
+/// Interval of balancing.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// One leadership is transferred each time for so many that are due, up to `TRANSFERS_MAX`: a group does not
+/// hibernate while it waits for that, and a server that has joined may lead a hundred of them.
+const DUE_PER_TRANSFER: usize = 8;
+const TRANSFERS_MAX: usize = 5;
+/// A follower that lags by at most this many entries can lead without a noticeable pause.
+const LAG_MAX_ENTRIES: u64 = 16;
+/// Intervals for which a tablet is skipped after a failed transfer.
+const POLLS_TO_SKIP: u32 = 10;
+/// Timeout of transferring everything before a stop: a few milliseconds per tablet if the others are healthy.
+const TRANSFER_ALL_MAX: Duration = Duration::from_secs(5);
+const TRANSFER_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// A server that has just returned gets leadership only after slaves had time to reconnect to it.
+const STEADY_MIN: Duration = Duration::from_secs(2);
+/// A server that was prepared for a stop and is not stopped accepts leadership again after this time.
+const PREPARED_MAX: Duration = Duration::from_secs(30);
+
+pub struct Leadership {
+    node: NodeId,
+    ring: Arc<KnownRing>,
+    liveness: Arc<Liveness>,
+    replicas: Arc<Replicas>,
+    disk: Arc<Disk>,
+    is_stopping: AtomicBool,
+    /// True once the node is stopping.
+    stopped: watch::Receiver<bool>,
+}
+
+impl Leadership {
+    pub fn new(
+        ring: Arc<KnownRing>,
+        liveness: Arc<Liveness>,
+        replicas: Arc<Replicas>,
+        disk: Arc<Disk>,
+        stopped: watch::Receiver<bool>,
+    ) -> Leadership {
+        Leadership {
+            node: replicas.node(),
+            ring,
+            liveness,
+            replicas,
+            disk,
+            is_stopping: AtomicBool::new(false),
+            stopped,
+        }
+    }
+
+    pub fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::Relaxed)
+    }
+
+    /// Whether this node may accept leadership and transfer its own to others.
+    pub fn is_willing(&self) -> bool {
+        !self.is_stopping() && !self.disk.is_full()
+    }
+
+    /// Transfers leadership to the preferred leaders, for as long as it is polled.
+    pub async fn keep_balanced(self: Arc<Self>) {
+        let mut skip = std::collections::BTreeMap::new();
+        loop {
+            grid::pause(POLL_INTERVAL).await;
+            if !self.is_willing() {
+                continue;
+            }
+            skip.retain(|_, looks: &mut u32| {
+                *looks -= 1;
+                *looks > 0
+            });
+            let tablets = self.replicas.tablets().into_iter().filter(|group| !skip.contains_key(&group.id));
+            let mut due: Vec<_> =
+                tablets.filter_map(|group| Some((self.better_leader(&group)?, group))).collect();
+            due.truncate(due.len().div_ceil(DUE_PER_TRANSFER).min(TRANSFERS_MAX));
+            for (to, group) in due {
+                tracing::info!(group = %group.id, %to, "transferring leadership to the preferred leader");
+                group.transfer_leader(to).await;
+                skip.insert(group.id, POLLS_TO_SKIP);
+            }
+        }
+    }
+
+    /// Of a tablet that this node leads: a voter in `leader_zone`, else its preferred leader, if that could
+    /// lead right now.
+    pub fn better_leader(&self, group: &Group) -> Option<NodeId> {
+        if !group.is_leader() {
+            return None;
+        }
+        let ring = self.ring.map()?;
+        let place = ring.place_of(group.id.tablet()?)?;
+        let zone = group.tuning.leader_zone.lock().clone();
+        let is_near =
+            |node: &NodeId| zone.is_some() && ring.node(*node).is_some_and(|node| node.zone == zone);
+        let mut near: Vec<NodeId> = place.voters.iter().copied().filter(is_near).collect();
+        // Tablets begin with different ones, so that all servers of the zone lead some.
+        let first = usize::from(place.tablet.0).checked_rem(near.len()).unwrap_or(0);
+        near.rotate_left(first);
+        let is_steady = |node: NodeId| self.liveness.up_for(node).is_some_and(|up| up >= STEADY_MIN);
+        let mut better =
+            near.into_iter().chain([place.preferred_leader]).take_while(|node| *node != self.node);
+        better.find(|node| is_steady(*node) && self.can_lead(group, *node))
+    }
+
+    /// Whether it could take over from this node right now.
+    pub fn can_lead(&self, group: &Group, node: NodeId) -> bool {
+        self.liveness.is_up(node)
+            && !self.liveness.is_draining(node)
+            && !group.is_stopped_at(node)
+            && group.voters().contains(&node)
+            && group.caught_up(LAG_MAX_ENTRIES).contains(&node)
+    }
+
+    /// Transfers all leadership, before a stop.
+    pub async fn prepare_stop(self: &Arc<Self>) {
+        self.transfer_all().await;
+        let leadership = self.clone();
+        dkc_platform::task::spawn(async move {
+            tokio::time::sleep(PREPARED_MAX).await;
+            if !*leadership.stopped.borrow() {
+                leadership.is_stopping.store(false, Ordering::Relaxed);
+            }
+        });
+    }
+
+    /// Transfers all leadership. Returns when other nodes are observed to lead, or when no node can take the
+    /// rest.
+    pub async fn transfer_all(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
+        self.decline().await;
+        let until = Instant::now() + TRANSFER_ALL_MAX;
+        // Wait only for groups that were led here.
+        let mut led: Vec<Arc<Group>> =
+            self.replicas.all().into_iter().filter(|group| group.is_leader()).collect();
+        loop {
+            led.retain(|group| group.leader().is_none_or(|leader| leader == self.node));
+            if led.is_empty() {
+                tracing::info!("all leadership transferred");
+                return;
+            }
+            if Instant::now() >= until || led.iter().all(|group| !self.may_have_successor(group)) {
+                tracing::warn!(groups = led.len(), "leadership not transferred in time");
+                return;
+            }
+            self.offer().await;
+            tokio::time::sleep(TRANSFER_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Whether another node can lead, now or once it has caught up.
+    fn may_have_successor(&self, group: &Group) -> bool {
+        let may_lead = |node: &NodeId| {
+            *node != self.node && self.liveness.is_up(*node) && !self.liveness.is_draining(*node)
+        };
+        group.voters().iter().any(may_lead)
+    }
+
+    /// Announces to every node that is up that this one declines leadership.
+    pub async fn decline(&self) {
+        self.liveness.decline_leadership().await;
+    }
+
+    /// Asks eligible nodes to lead this node's groups; the next call repeats failed attempts.
+    pub async fn offer(&self) {
+        let led = self.replicas.all().into_iter().filter(|group| group.is_leader());
+        for (turn, group) in led.enumerate() {
+            if let Some(to) = self.successor_in_turn(&group, turn) {
+                group.transfer_leader(to).await;
+            }
+        }
+    }
+
+    pub fn successor(&self, group: &Group) -> Option<NodeId> {
+        self.successor_in_turn(group, 0)
+    }
+
+    /// Alternates between eligible nodes, so that this node's load is spread over all others.
+    fn successor_in_turn(&self, group: &Group, turn: usize) -> Option<NodeId> {
+        let able: Vec<NodeId> = group
+            .voters()
+            .into_iter()
+            .filter(|node| *node != self.node && self.can_lead(group, *node))
+            .collect();
+        able.get(turn % able.len().max(1)).copied()
+    }
+}

@@ -1,0 +1,208 @@
+//! The meta group on this server: its state, and how this server proposes commands to it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dkc_base::ids::{GroupId, NodeId, RingVersion};
+use dkc_base::mutant;
+use dkc_base::mutant::Mutant;
+use dkc_cluster::meta::{MemberChange, MergePlan, MetaCommand, MetaReply, MetaState, Refused};
+use dkc_cluster::ring::{ALL_SLOTS, RingMap, TabletPlace};
+use dkc_cluster::wire::{Kind, WIRE_VERSION_PLANS};
+use dkc_log::SharedLog;
+use dkc_raft::{Group, GroupContext, Machine, NotProposed, TabletBounds, Transport};
+use dkc_storage::Storage;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::known_ring::is_large_map;
+use super::proposal_codec::{decode_proposed, encode_proposed};
+use super::replica_error::ReplicaError;
+
+/// Pause between two attempts to find the meta group's leader.
+const META_PAUSE: Duration = Duration::from_millis(50);
+/// How long to wait until a change that another node has applied is applied here too, and how often to check.
+const KNOWN_HERE_MAX: Duration = Duration::from_secs(1);
+const APPLIED_POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// Longest time that a forwarded meta command is retried here.
+const FORWARDED_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a merge waits for the first connection to a server, which tells what that can read.
+const NEWCOMER_MAX: Duration = Duration::from_secs(1);
+
+pub struct MetaGroup {
+    node: NodeId,
+    group: Arc<Group>,
+    transport: Arc<Transport>,
+    /// The last answer of `own_places`, and the version of its map.
+    own: Mutex<(RingVersion, Arc<[TabletPlace]>)>,
+}
+
+impl MetaGroup {
+    pub async fn open(
+        context: &GroupContext,
+        store: &Storage,
+        log: &SharedLog,
+    ) -> Result<MetaGroup, ReplicaError> {
+        let bounds = TabletBounds { value_max_bytes: 0, slots: ALL_SLOTS, node: context.node };
+        let machine = Machine::open(GroupId::META, store.meta()?, bounds)?;
+        let group = Group::open(context, machine, log.group(GroupId::META), None).await?;
+        Ok(MetaGroup {
+            node: context.node,
+            group: Arc::new(group),
+            transport: context.transport.clone(),
+            own: Mutex::new((RingVersion(0), Arc::default())),
+        })
+    }
+
+    /// This node.
+    pub fn node(&self) -> NodeId {
+        self.node
+    }
+
+    pub fn group(&self) -> &Arc<Group> {
+        &self.group
+    }
+
+    /// The time that decides whether a token is valid. It is `None` until this server has heard the clocks of
+    /// a majority of the voters, so that one wrong clock can neither end a token nor prolong it.
+    pub fn agreed_now_ms(&self) -> Option<u64> {
+        let is_agreed = self.group.clock.has_heard_majority(self.node, &self.group.voters());
+        (is_agreed || mutant::is_active(Mutant::TokensByOneClock)).then(|| self.group.clock.now_ms())
+    }
+
+    pub fn state(&self) -> Arc<MetaState> {
+        self.group.machine.meta().borrow().clone()
+    }
+
+    pub fn subscribe(&self) -> watch::Receiver<Arc<MetaState>> {
+        self.group.machine.meta()
+    }
+
+    /// The tablets of which the map gives this node a replica, in its order. They are picked once for each
+    /// map, so that what an idle server looks at does not grow with the ring.
+    pub fn own_places(&self, ring: &RingMap) -> Arc<[TabletPlace]> {
+        let mut own = self.own.lock();
+        if own.0 != ring.version {
+            let is_own = |place: &&TabletPlace| place.replicas().any(|node| node == self.node);
+            *own = (ring.version, ring.tablets.iter().filter(is_own).cloned().collect());
+        }
+        own.1.clone()
+    }
+
+    /// Whether every server can apply the commands of this wire version.
+    pub fn all_speak(&self, version: u8) -> bool {
+        self.transport.all_speak(version)
+    }
+
+    fn applied_index(&self) -> u64 {
+        self.group.machine.applied().map_or(0, |id| id.index)
+    }
+
+    /// Proposes a meta command, here or through the leader of the meta group.
+    pub async fn propose(&self, command: &MetaCommand, timeout: Duration) -> Result<MetaReply, NotProposed> {
+        let until = Instant::now() + timeout;
+        let mut leader = self.group.leader();
+        loop {
+            let left = until.saturating_duration_since(Instant::now());
+            if left.is_zero() {
+                return Err(NotProposed::NotLeader(leader));
+            }
+            let result = match leader {
+                Some(leader) if leader != self.node => self.propose_at(leader, command, left).await,
+                Some(_) => self.propose_here(command, left).await,
+                None => Err(NotProposed::NotLeader(None)),
+            };
+            match result {
+                Err(NotProposed::NotLeader(Some(other))) if Some(other) != leader => leader = Some(other),
+                Err(NotProposed::NotLeader(_)) | Err(NotProposed::Unknown) => {
+                    // Every meta command can be retried: repeating one has no effect.
+                    tokio::time::sleep(META_PAUSE).await;
+                    leader = self.group.leader();
+                }
+                Ok(reply) => return Ok(reply),
+            }
+        }
+    }
+
+    /// Waits until this server has applied a change that another node carried out, so that the caller reads
+    /// its own write here. A server that is partitioned, or has just left, answers after a moment all the
+    /// same.
+    async fn wait_until_known_here(&self, applied: u64) {
+        let is_known = || self.applied_index() >= applied;
+        let until = Instant::now() + KNOWN_HERE_MAX;
+        while !is_known() && Instant::now() < until {
+            tokio::time::sleep(APPLIED_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Proposes a meta command if this node leads the meta group.
+    pub async fn propose_here(
+        &self,
+        command: &MetaCommand,
+        timeout: Duration,
+    ) -> Result<MetaReply, NotProposed> {
+        let MetaCommand::Change { operation, change: MemberChange::Merge } = *command else {
+            return self.group.propose_meta(command, timeout).await;
+        };
+        let until = Instant::now() + timeout;
+        loop {
+            let planned = self.plan().await.map(|plan| MetaCommand::PlannedMerge { operation, plan });
+            let left = until.saturating_duration_since(Instant::now());
+            match self.group.propose_meta(planned.as_ref().unwrap_or(command), left).await? {
+                MetaReply::Refused(Refused::PlanOutdated) if left.is_zero() => {
+                    return Err(NotProposed::Unknown);
+                }
+                MetaReply::Refused(Refused::PlanOutdated) => {}
+                reply => return Ok(reply),
+            }
+        }
+    }
+
+    /// The placement of the next merge. `None` where that is so cheap that every server computes it, which
+    /// keeps the way back to earlier releases open.
+    async fn plan(&self) -> Option<MergePlan> {
+        let state = self.state();
+        let ring = state.ring().filter(|ring| is_large_map(ring))?;
+        if !self.group.is_leader() {
+            return None;
+        }
+        let others = ring.nodes.iter().map(|node| node.node_id).filter(|node| *node != self.node);
+        let asked =
+            others.map(|node| self.transport.is_known_to_speak(node, WIRE_VERSION_PLANS, NEWCOMER_MAX));
+        let can_all_read = futures::future::join_all(asked).await.into_iter().all(|can| can);
+        can_all_read.then(|| dkc_platform::blocking::in_place(|| MergePlan::of(ring)))
+    }
+
+    /// The same if that node leads it.
+    pub async fn propose_at(
+        &self,
+        node: NodeId,
+        command: &MetaCommand,
+        timeout: Duration,
+    ) -> Result<MetaReply, NotProposed> {
+        let body = command.encode().into();
+        match self.transport.ask(node, Kind::MetaPropose, GroupId::META, body, timeout).await {
+            Ok(answer) => {
+                let (reply, applied) = decode_proposed(&answer)?;
+                self.wait_until_known_here(applied).await;
+                Ok(reply)
+            }
+            Err(error) if error.is_never_sent() => Err(NotProposed::NotLeader(None)),
+            Err(_) => Err(NotProposed::Unknown),
+        }
+    }
+
+    /// Answers a server that forwarded a command to this one.
+    pub async fn answer_forwarded(&self, body: &[u8]) -> Bytes {
+        let result = match MetaCommand::decode(body) {
+            Ok(command) => self.propose_here(&command, FORWARDED_TIMEOUT).await,
+            Err(error) => {
+                tracing::warn!(%error, "invalid meta command");
+                Err(NotProposed::Unknown)
+            }
+        };
+        encode_proposed(&result.map(|reply| (reply, self.applied_index())))
+    }
+}

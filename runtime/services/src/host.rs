@@ -1,0 +1,56 @@
+//! The interface through which the services reach the replica that they run on.
+
+use std::time::Duration;
+
+use dkc_base::ids::Namespace;
+use dkc_kv::quota::Quota;
+use dkc_kv::{Read, Reply};
+use dkc_tablet::Batch;
+use dkc_tablet::evaluation::{Leader, Rehearsed};
+use dkc_tablet::eviction::Usage;
+
+use crate::pubsub::Channels;
+use crate::quotas::Quotas;
+use crate::wait_queues::Lines;
+
+/// One replica of a tablet, as the services see it. `dkc-raft` implements this trait, so that the services
+/// need to know nothing about consensus.
+pub trait ServiceHost: Send + Sync {
+    /// Returns the recent messages and the subscribers of this tablet.
+    fn channels(&self) -> &Channels;
+
+    /// Returns the queues of the clients that are blocked on keys of this tablet.
+    fn wait_queues(&self) -> &Lines;
+
+    /// Returns the quotas of all namespaces.
+    fn quotas(&self) -> &Quotas;
+
+    /// Returns how much of its quota the namespace uses in this tablet.
+    fn usage(&self, namespace: &Namespace, quota: Quota) -> Option<Usage>;
+
+    /// Reads the applied state without checking the leader's lease, so the reply may be stale. Returns `None`
+    /// if the key belongs to another tablet.
+    fn read_unchecked(&self, read: &Read) -> Option<Reply>;
+
+    /// Evaluates a batch on the applied state without changing that state. Returns `None` if an entry was
+    /// applied during the evaluation.
+    fn evaluate(&self, batch: &Batch, leader: &dyn Leader) -> Option<Rehearsed>;
+
+    /// Returns the index of the next log entry that this replica will apply.
+    fn next_index(&self) -> u64;
+
+    /// Returns whether every known server speaks at least this version of the wire protocol.
+    fn all_speak(&self, wire_version: u8) -> bool;
+
+    /// Returns the time of day that the servers agree on, in milliseconds since the Unix epoch.
+    fn now_ms(&self) -> u64;
+
+    /// Returns the parameter `value_max_bytes`.
+    fn value_max_bytes(&self) -> usize;
+
+    /// Returns the parameter `script_timeout_ms`.
+    fn script_timeout(&self) -> Duration;
+
+    /// Returns how long the leader may evaluate the scripts of one log entry before it starts the next entry.
+    fn entry_time_max(&self) -> Duration;
+}

@@ -1,0 +1,119 @@
+//! Answers the queries that slaves send to a leader about channels, blocked clients and quotas.
+
+use std::time::Duration;
+
+use dkc_base::ids::Namespace;
+use dkc_kv::channels::{Delivery, Inquiry, Listen, Question, Topic, TopicKind, Turn, Wait};
+use dkc_kv::codec::pack;
+use dkc_kv::glob::matches;
+use dkc_kv::operation::{Act, StreamAct};
+use dkc_kv::{Operation, Operations, Read, Reply, Value, fingerprint};
+use tokio::time::Instant;
+
+use crate::host::ServiceHost;
+use crate::wait_queues::{KEPT, LineId};
+
+/// How long a slave's question waits for messages: half of the time after which it would ask another server.
+pub const WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// Answers a query. The caller has confirmed its leadership, and read the position `now` of the tablet. A query
+/// that waits for a message or an element returns at `until` at the latest.
+pub async fn answer(host: &dyn ServiceHost, inquiry: &Inquiry, now: u64, until: Instant) -> Value {
+    let (channels, namespace) = (host.channels(), &inquiry.key.namespace);
+    match &inquiry.question {
+        Question::Listen(listen) => {
+            Value::Text(pack(&next_delivery(host, namespace, listen, now, until).await))
+        }
+        Question::Names(kind, pattern) => Value::texts(
+            channels
+                .names(namespace, *kind)
+                .into_iter()
+                .filter(|name| pattern.as_ref().is_none_or(|pattern| matches(pattern, name))),
+        ),
+        Question::Subscribers(kind, names) => {
+            let counted = names.iter().flat_map(|name| {
+                [
+                    Value::Text(name.clone()),
+                    Value::count(channels.subscribers(namespace, &Topic { kind: *kind, name: name.clone() })),
+                ]
+            });
+            Value::Array(counted.collect())
+        }
+        Question::Wait(wait) => Value::Text(pack(&wait_for_element(host, namespace, wait, until).await)),
+        Question::Quota => Value::Text(pack(&host.quotas().of(namespace))),
+        Question::Patterns => Value::count(channels.names(namespace, TopicKind::Pattern).len()),
+    }
+}
+
+async fn wait_for_element(
+    host: &dyn ServiceHost,
+    namespace: &Namespace,
+    wait: &Wait,
+    until: Instant,
+) -> Turn {
+    let lines = host.wait_queues();
+    let ticket = wait.ticket.unwrap_or_else(|| lines.ticket(host.now_ms()));
+    let line = |look: &Operation| {
+        let rivals = match &look.act {
+            Act::Stream(StreamAct::HasUndelivered { group, .. }) => fingerprint("", group),
+            // A read takes nothing from others.
+            Act::Stream(_) => ticket,
+            _ => 0,
+        };
+        (fingerprint(namespace.as_str(), &look.key), rivals)
+    };
+    let ids: Vec<LineId> = wait.looks.iter().map(line).collect();
+    let end = Instant::now() + wait.left_ms.map_or(Duration::MAX, Duration::from_millis).min(WAIT_MAX + KEPT);
+    let (wake, until) = (lines.enter(&ids, ticket, end), until.min(end));
+    while Instant::now() < until {
+        let mut next = until;
+        for (id, look) in ids.iter().zip(&wait.looks) {
+            match lines.ahead(*id, ticket) {
+                Some(taken_until) => next = next.min(taken_until),
+                None if has_something(host, namespace, look) => {
+                    lines.tell(&ids, ticket, *id);
+                    return Turn { ticket, has_come: true };
+                }
+                None => {}
+            }
+        }
+        let _ = tokio::time::timeout_at(next, wake.notified()).await;
+    }
+    Turn { ticket, has_come: false }
+}
+
+/// A hint, which needs no lease. What is wrong with the key or the look, the pop tells.
+fn has_something(host: &dyn ServiceHost, namespace: &Namespace, look: &Operation) -> bool {
+    let look = Operations::one(namespace.clone(), look.clone());
+    if look.is_write() || look.check_limits().is_err() {
+        return true;
+    }
+    let reply = host.read_unchecked(&Read::Operations(Box::new(look)));
+    !matches!(reply, Some(Reply::Value(Value::Integer(0) | Value::NilArray)))
+}
+
+async fn next_delivery(
+    host: &dyn ServiceHost,
+    namespace: &Namespace,
+    listen: &Listen,
+    now: u64,
+    until: Instant,
+) -> Delivery {
+    let channels = host.channels();
+    if !channels.hear(namespace, listen) {
+        return Delivery::UnknownBase;
+    }
+    let mut after = listen.after.unwrap_or(now);
+    loop {
+        let arrived = channels.arrived.notified();
+        let may_wait = listen.base == listen.generation && Instant::now() < until;
+        match channels.delivery(namespace, listen, after, now) {
+            Delivery::Messages { reached, messages, .. } if messages.is_empty() && may_wait => {
+                after = reached
+            }
+            delivery => return delivery,
+        }
+        // Either way there is one more look.
+        let _ = tokio::time::timeout_at(until, arrived).await;
+    }
+}

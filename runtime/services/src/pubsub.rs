@@ -1,0 +1,233 @@
+//! What a replica has in memory of publish and subscribe (`dkc_kv::channels`): the recent messages, and
+//! the slaves that listen.
+//!
+//! *Invariant (P1):* a slave gets every message behind its position once and in order, or is told that there
+//! is a gap.
+//! *Invariant:* a write never waits for a slave.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use bytes::Bytes;
+use dkc_base::ids::Namespace;
+use dkc_kv::channels::{Delivery, Listen, Message, Published, Topic, TopicKind};
+use dkc_kv::glob::topics_of;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+/// Of the messages of one tablet, beside the newest one.
+const KEPT_MAX_BYTES: usize = 16 * 1024 * 1024;
+/// Longer than a slave tries to reach a leader.
+const KEPT_MAX: Duration = Duration::from_secs(30);
+/// A delivery ends with the message that reaches this.
+const DELIVERY_BYTES: usize = 4 * 1024 * 1024;
+/// The subscribers of a slave that has not asked for so long no longer count.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+
+pub struct Channels {
+    recent: Mutex<Recent>,
+    listeners: Mutex<BTreeMap<Namespace, BTreeMap<u64, Listener>>>,
+    pub arrived: Notify,
+}
+
+#[derive(Default)]
+struct Recent {
+    messages: VecDeque<(Instant, Published)>,
+    bytes: usize,
+    /// No message behind this position is missing.
+    whole_behind: u64,
+    /// The tablet's.
+    position: u64,
+}
+
+struct Listener {
+    generation: u64,
+    heard: Instant,
+    subscribers: BTreeMap<Topic, u32>,
+}
+
+impl Recent {
+    fn behind(position: u64) -> Recent {
+        Recent { whole_behind: position, position, ..Recent::default() }
+    }
+}
+
+impl Channels {
+    /// Of a tablet that is opened at this position.
+    pub fn behind(position: u64) -> Channels {
+        Channels {
+            recent: Mutex::new(Recent::behind(position)),
+            listeners: Mutex::default(),
+            arrived: Notify::new(),
+        }
+    }
+
+    /// A snapshot has no messages.
+    pub fn skip_to(&self, position: u64) {
+        *self.recent.lock() = Recent::behind(position);
+    }
+
+    /// An entry was applied.
+    pub fn add(&self, published: Vec<Published>, position: u64) {
+        let recent = &mut *self.recent.lock();
+        recent.position = position;
+        if !published.is_empty() {
+            self.arrived.notify_waiters();
+        }
+        for published in published {
+            recent.bytes += published.message.size_bytes();
+            recent.messages.push_back((Instant::now(), published));
+        }
+        while let Some((at, oldest)) = recent.messages.front()
+            && (at.elapsed() > KEPT_MAX || recent.bytes > KEPT_MAX_BYTES && recent.messages.len() > 1)
+        {
+            recent.bytes -= oldest.message.size_bytes();
+            recent.whole_behind = oldest.position;
+            recent.messages.pop_front();
+        }
+    }
+
+    /// Takes the changes of a slave, unless they have come before. False if they build on what is not known
+    /// here.
+    pub fn hear(&self, namespace: &Namespace, listen: &Listen) -> bool {
+        let mut listeners = self.listeners.lock();
+        let listeners = listeners.entry(namespace.clone()).or_default();
+        if listen.base == 0 {
+            listeners.retain(|_, listener| listener.heard.elapsed() < SILENCE_MAX);
+        }
+        let heard = Instant::now();
+        let listener = listeners.entry(listen.listener).or_insert(Listener {
+            generation: 0,
+            heard,
+            subscribers: BTreeMap::new(),
+        });
+        if listener.generation < listen.generation {
+            match listen.base {
+                0 => listener.subscribers.clear(),
+                base if base != listener.generation => return false,
+                _ => {}
+            }
+            listener.generation = listen.generation;
+            for (topic, count) in &listen.changes {
+                match count {
+                    0 => listener.subscribers.remove(topic),
+                    _ => listener.subscribers.insert(topic.clone(), *count),
+                };
+            }
+        }
+        listener.heard = heard;
+        true
+    }
+
+    /// The messages for a slave behind a position.
+    pub fn delivery(&self, namespace: &Namespace, listen: &Listen, after: u64, now: u64) -> Delivery {
+        let (listeners, recent) = (self.listeners.lock(), self.recent.lock());
+        let Some(listener) = listeners
+            .get(namespace)
+            .and_then(|all| all.get(&listen.listener))
+            .filter(|known| known.generation >= listen.generation)
+        else {
+            return Delivery::UnknownBase;
+        };
+        if after < recent.whole_behind {
+            return Delivery::Gap;
+        }
+        let first = recent.messages.partition_point(|(_, published)| published.position <= after);
+        let (mut messages, mut bytes) = (Vec::new(), 0);
+        for (_, Published { position, namespace: of, message }) in recent.messages.range(first..) {
+            if of == namespace && topics_of(&listener.subscribers, message).next().is_some() {
+                messages.push((*position, message.clone()));
+                bytes += message.size_bytes();
+                if bytes >= DELIVERY_BYTES {
+                    return Delivery::Messages { now, reached: *position, messages };
+                }
+            }
+        }
+        Delivery::Messages { now, reached: recent.position.max(after), messages }
+    }
+
+    /// Visits the subscribers of each slave that listens.
+    fn each(&self, namespace: &Namespace, mut visit: impl FnMut(&BTreeMap<Topic, u32>)) {
+        if let Some(listeners) = self.listeners.lock().get_mut(namespace) {
+            listeners.retain(|_, listener| listener.heard.elapsed() < SILENCE_MAX);
+            listeners.values().for_each(|listener| visit(&listener.subscribers));
+        }
+    }
+
+    pub fn receivers(&self, namespace: &Namespace, message: &Message) -> u64 {
+        let mut sum = 0;
+        self.each(namespace, |topics| {
+            sum += topics_of(topics, message).map(|(_, count)| u64::from(*count)).sum::<u64>()
+        });
+        sum
+    }
+
+    pub fn subscribers(&self, namespace: &Namespace, topic: &Topic) -> usize {
+        let mut sum = 0;
+        self.each(namespace, |topics| sum += topics.get(topic).map_or(0, |count| *count as usize));
+        sum
+    }
+
+    /// Of the topics that have subscribers.
+    pub fn names(&self, namespace: &Namespace, kind: TopicKind) -> BTreeSet<Bytes> {
+        let mut names = BTreeSet::new();
+        self.each(namespace, |topics| {
+            names.extend(topics.keys().filter(|topic| topic.kind == kind).map(|topic| topic.name.clone()))
+        });
+        names
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn listen(base: u64, generation: u64, count: u32) -> Listen {
+        Listen {
+            listener: 1,
+            base,
+            generation,
+            changes: vec![(Topic { kind: TopicKind::Channel, name: "c".into() }, count)],
+            after: None,
+        }
+    }
+
+    fn message(bytes: usize) -> Message {
+        Message { channel: "c".into(), payload: vec![0; bytes].into(), is_sharded: false }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn changes_count_once_in_their_order_and_while_their_slave_is_heard() {
+        let (channels, namespace) = (Channels::behind(0), Namespace::default());
+        let after =
+            |listen| (channels.hear(&namespace, &listen), channels.receivers(&namespace, &message(0)));
+        assert_eq!(after(listen(1, 2, 5)), (false, 0));
+        assert_eq!(after(listen(0, 3, 2)), (true, 2));
+        assert_eq!(after(listen(3, 4, 7)), (true, 7));
+        assert_eq!(after(listen(0, 3, 2)), (true, 7), "a late retry");
+        assert_eq!(channels.receivers(&"other".parse().unwrap(), &message(0)), 0);
+        tokio::time::advance(SILENCE_MAX).await;
+        assert_eq!(channels.receivers(&namespace, &message(0)), 0);
+    }
+
+    #[test]
+    fn a_slave_that_is_too_far_behind_is_told_so() {
+        let (channels, namespace) = (Channels::behind(0), Namespace::default());
+        let large = message(KEPT_MAX_BYTES / 3);
+        for position in 1..=3 {
+            channels.add(
+                vec![Published { position, namespace: namespace.clone(), message: large.clone() }],
+                position,
+            );
+        }
+        channels.hear(&namespace, &listen(0, 1, 1));
+        assert!(channels.delivery(&namespace, &listen(0, 1, 1), 0, 3) == Delivery::Gap);
+        assert!(
+            channels.delivery(&namespace, &listen(0, 1, 1), 1, 3)
+                == Delivery::Messages { now: 3, reached: 2, messages: vec![(2, large)] }
+        );
+        channels.skip_to(9);
+        assert!(channels.delivery(&namespace, &listen(0, 1, 1), 3, 9) == Delivery::Gap);
+    }
+}

@@ -1,0 +1,94 @@
+//! The quotas that a server goes by, and when it has last answered a read of their keys.
+
+use std::collections::BTreeMap;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use dkc_base::ids::Namespace;
+use dkc_kv::quota::{Policy, Quota, used_keys};
+use dkc_kv::{Key, Read, Write, fingerprint};
+use parking_lot::RwLock;
+use tokio::sync::Notify;
+
+/// Keys whose last read is remembered, in 8 MiB. One that is forgotten counts as used when it was written.
+const READ_PLACES: usize = 1 << 20;
+/// Of a place; the bits above are those of the fingerprint.
+const TIME_MASK: u64 = (1 << 42) - 1;
+
+#[derive(Default)]
+pub struct Quotas {
+    /// All that a cluster without any pays for them.
+    has_any: AtomicBool,
+    all: RwLock<BTreeMap<Namespace, Quota>>,
+    reads: OnceLock<Box<[AtomicU64]>>,
+    /// There may be something to evict.
+    pub passed: Notify,
+}
+
+/// How far eviction lets a namespace of a tablet pass its share.
+#[derive(Debug, Clone, Copy)]
+pub enum Excess {
+    /// Beyond so many bytes in all, writers wait for it.
+    UpTo(u64),
+    /// No key may go.
+    Stuck,
+}
+
+impl Quotas {
+    pub fn set(&self, all: BTreeMap<Namespace, Quota>) {
+        self.has_any.store(!all.is_empty(), Ordering::Relaxed);
+        *self.all.write() = all;
+        self.passed.notify_one();
+    }
+
+    pub fn all(&self) -> BTreeMap<Namespace, Quota> {
+        self.all.read().clone()
+    }
+
+    pub fn of(&self, namespace: &Namespace) -> Option<Quota> {
+        self.has_any.load(Ordering::Relaxed).then(|| self.all.read().get(namespace).copied())?
+    }
+
+    fn place(&self, fingerprint: u64) -> &AtomicU64 {
+        &self.reads.get_or_init(|| (0..READ_PLACES).map(|_| AtomicU64::new(0)).collect())
+            [fingerprint as usize % READ_PLACES]
+    }
+
+    pub fn note_use(&self, namespace: &Namespace, key: &[u8], now_ms: u64) {
+        if self.of(namespace).is_some_and(|quota| quota.policy == Policy::Lru) {
+            let fingerprint = fingerprint(namespace.as_str(), key);
+            self.place(fingerprint).store(fingerprint & !TIME_MASK | now_ms & TIME_MASK, Ordering::Relaxed);
+        }
+    }
+
+    pub fn note_read(&self, read: &Read, now_ms: u64) {
+        match read {
+            Read::Get { key: Key { namespace, bytes } } => self.note_use(namespace, bytes, now_ms),
+            Read::Operations(read) if self.has_any.load(Ordering::Relaxed) => {
+                used_keys(read).for_each(|key| self.note_use(&read.key.namespace, key, now_ms))
+            }
+            _ => {}
+        }
+    }
+
+    /// Notes the keys that a write may use without changing them.
+    pub fn note_write(&self, write: &Write, now_ms: impl FnOnce() -> u64) {
+        if !self.has_any.load(Ordering::Relaxed) {
+            return;
+        }
+        let (namespace, now_ms) = (write.namespace(), now_ms());
+        match write {
+            Write::Touch { key, .. } | Write::GetAndTouch { key, .. } => {
+                self.note_use(namespace, &key.bytes, now_ms)
+            }
+            Write::Operations(all) => used_keys(all).for_each(|key| self.note_use(namespace, key, now_ms)),
+            _ => {}
+        }
+    }
+
+    /// 0 if it is not known.
+    pub fn read_ms(&self, fingerprint: u64) -> u64 {
+        let noted = self.place(fingerprint).load(Ordering::Relaxed);
+        if (noted ^ fingerprint) & !TIME_MASK == 0 { noted & TIME_MASK } else { 0 }
+    }
+}

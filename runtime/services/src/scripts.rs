@@ -1,0 +1,178 @@
+//! The leader's part of a rehearsal (`dkc_tablet::evaluation`): interpreters, a thread, and the time
+//! that it may take.
+//!
+//! *Invariant:* a script holds up the writes of its own tablet, for a bounded time, and nothing else.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use dkc_base::ids::Namespace;
+use dkc_cluster::wire::{WIRE_VERSION_SAFETY, first_version_with};
+use dkc_kv::channels::Message;
+use dkc_kv::operation::Script;
+use dkc_kv::{Feature, Value};
+use dkc_script::{Interpreter, too_slow};
+use dkc_tablet::batch::{BATCH_BYTES_MAX, ITEM_REST_MAX_BYTES};
+use dkc_tablet::evaluation::{Ended, Host, Leader, Rehearsed, Shortage};
+use dkc_tablet::{Batch, EntryTerms, Item};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::host::ServiceHost;
+use crate::space::{Space, Verdict};
+
+/// Beyond a script's timeout. Lua cannot be stopped while it matches a pattern: then its thread is left to
+/// itself.
+const GRACE: Duration = Duration::from_secs(1);
+/// While so many threads of a tablet are left to themselves, it runs no script.
+const ABANDONED_MAX: usize = 2;
+/// Namespaces whose interpreter a tablet keeps.
+const INTERPRETERS_MAX: usize = 8;
+
+/// The one that was used last is at the end. Every rehearsal that runs holds a reference.
+type Interpreters = Arc<Mutex<Vec<(Namespace, Interpreter)>>>;
+
+/// Of one tablet.
+pub struct Rehearser {
+    host: Arc<dyn ServiceHost>,
+    space: Space,
+    interpreters: Interpreters,
+}
+
+/// One rehearsal.
+struct Turn {
+    host: Arc<dyn ServiceHost>,
+    space: Space,
+    batch: Batch,
+    terms: EntryTerms,
+    interpreters: Interpreters,
+    abandoned: usize,
+    began: Instant,
+    timeout: Duration,
+    entry_time_max: Duration,
+    /// Of the item that is being rehearsed.
+    place: AtomicUsize,
+    entry_bytes: AtomicUsize,
+}
+
+impl Rehearser {
+    pub fn new(host: Arc<dyn ServiceHost>, space: Space) -> Rehearser {
+        Rehearser { host, space, interpreters: Arc::default() }
+    }
+
+    /// The terms for the next entry, which its rehearsal must use too.
+    pub fn terms(&self) -> EntryTerms {
+        let has_budget = self.host.all_speak(WIRE_VERSION_SAFETY);
+        EntryTerms { value_max_bytes: self.host.value_max_bytes(), has_budget, starts: None }
+    }
+
+    /// Without items if the state has changed meanwhile.
+    pub async fn rehearse(&self, batch: Batch, terms: EntryTerms) -> Rehearsed {
+        let turn = Arc::new(Turn {
+            batch,
+            terms,
+            host: self.host.clone(),
+            space: self.space.clone(),
+            abandoned: Arc::strong_count(&self.interpreters) - 1,
+            interpreters: self.interpreters.clone(),
+            began: Instant::now(),
+            timeout: self.host.script_timeout(),
+            entry_time_max: self.host.entry_time_max(),
+            place: AtomicUsize::new(0),
+            entry_bytes: AtomicUsize::new(0),
+        });
+        if !turn.batch.items.iter().any(|item| item.write.has_script()) {
+            return turn.rehearse();
+        }
+        let running = dkc_platform::task::spawn_blocking({
+            let turn = turn.clone();
+            move || turn.rehearse()
+        });
+        match tokio::time::timeout(turn.entry_time_max + turn.timeout + GRACE, running).await {
+            Ok(rehearsed) => rehearsed.unwrap_or_default(),
+            Err(_) => turn.given_up().unwrap_or_default(),
+        }
+    }
+}
+
+impl Turn {
+    fn rehearse(&self) -> Rehearsed {
+        self.host.evaluate(&self.batch, self).unwrap_or_default()
+    }
+
+    /// An entry that answers the script which does not return, so that its retries do not run it again.
+    fn given_up(&self) -> Option<Rehearsed> {
+        let first = self.place.load(Ordering::Relaxed);
+        let stuck = self.batch.items.get(first).filter(|item| item.write.has_script())?;
+        tracing::warn!(namespace = %stuck.write.namespace(), "a script cannot be stopped; its thread is abandoned");
+        let item = stuck.with_effects(
+            self.host.next_index(),
+            stuck.write.key()?,
+            Vec::new(),
+            Some(Value::error(too_slow(self.timeout).0)),
+        );
+        Some(Rehearsed { first, batch: Batch { items: vec![item], ..self.batch }, ..Rehearsed::default() })
+    }
+}
+
+impl Leader for Turn {
+    fn run(&self, namespace: &Namespace, script: &Script, host: &mut dyn Host) -> Result<Value, Ended> {
+        if self.abandoned >= ABANDONED_MAX {
+            return Err(Ended(
+                "BUSY earlier scripts of this tablet cannot be stopped; wait, or restart its leader".into(),
+            ));
+        }
+        // The scripts of one transaction share their time.
+        if self.began.elapsed() > self.entry_time_max + self.timeout {
+            return Err(too_slow(self.timeout));
+        }
+        let kept = self.interpreters.lock().extract_if(.., |(of, _)| of == namespace).next();
+        let interpreter = kept.map_or_else(Interpreter::new, |(_, interpreter)| Ok(interpreter))?;
+        let returned = interpreter.run(script, self.timeout, host).inspect_err(|Ended(why)| {
+            tracing::warn!(%namespace, script = ?script.digest, why, "script ended");
+        })?;
+        if interpreter.is_worth_keeping() {
+            let mut interpreters = self.interpreters.lock();
+            if interpreters.len() == INTERPRETERS_MAX {
+                interpreters.remove(0);
+            }
+            interpreters.push((namespace.clone(), interpreter));
+        }
+        Ok(returned)
+    }
+
+    fn is_known(&self, feature: Feature) -> bool {
+        self.host.all_speak(first_version_with(feature))
+    }
+
+    fn receivers(&self, namespace: &Namespace, message: &Message) -> u64 {
+        self.host.channels().receivers(namespace, message)
+    }
+
+    fn has_budget(&self) -> bool {
+        self.terms.has_budget
+    }
+
+    fn shortage(&self, namespace: &Namespace) -> Option<Shortage> {
+        match self.space.judge(&*self.host, namespace) {
+            Verdict::Short(shortage) => Some(shortage),
+            Verdict::Room | Verdict::Wait => None,
+        }
+    }
+
+    fn note_use(&self, namespace: &Namespace, key: &[u8]) {
+        self.host.quotas().note_use(namespace, key, self.batch.now_ms);
+    }
+
+    fn takes_more(&self, items: &[Item]) -> bool {
+        let Some(last) = items.last() else { return true };
+        let bytes = ITEM_REST_MAX_BYTES + last.write.payload_bytes();
+        let has_room = self.entry_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes < BATCH_BYTES_MAX
+            && self.began.elapsed() < self.entry_time_max;
+        if has_room {
+            self.place.store(items.len(), Ordering::Relaxed);
+        }
+        has_room
+    }
+}

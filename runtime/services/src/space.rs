@@ -1,0 +1,58 @@
+//! Whether a tablet has space for more data: on the disks of a majority, and in the quota of a namespace.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use dkc_base::ids::Namespace;
+use dkc_kv::quota::{DISKS_FULL, NO_SPACE, Policy};
+use dkc_tablet::evaluation::Shortage;
+use parking_lot::Mutex;
+
+use crate::host::ServiceHost;
+use crate::quotas::Excess;
+
+/// The space of one tablet, as the drivers for disks and eviction report it.
+#[derive(Clone, Default)]
+pub struct Space {
+    /// Too many of the tablet's voters have a full disk.
+    pub is_full: Arc<AtomicBool>,
+    /// The namespaces from which keys are being evicted.
+    pub excess: Arc<Mutex<BTreeMap<Namespace, Excess>>>,
+}
+
+pub enum Verdict {
+    Room,
+    /// Eviction has fallen behind, and writers must wait for it.
+    Wait,
+    Short(Shortage),
+}
+
+pub fn disks_are_full_text() -> String {
+    format!("{DISKS_FULL}; delete keys, free space or add servers")
+}
+
+impl Space {
+    /// Judges a write that adds data to the namespace, and wakes the eviction if the quota is exceeded.
+    pub fn judge(&self, host: &dyn ServiceHost, namespace: &Namespace) -> Verdict {
+        if self.is_full.load(Ordering::Relaxed) {
+            return Verdict::Short(Shortage::Disk(disks_are_full_text()));
+        }
+        let Some(quota) = host.quotas().of(namespace) else { return Verdict::Room };
+        let Some(usage) = host.usage(namespace, quota).filter(|usage| usage.bytes > usage.share_bytes) else {
+            return Verdict::Room;
+        };
+        match (quota.policy, self.excess.lock().get(namespace)) {
+            (Policy::Refuse, _) | (_, Some(Excess::Stuck)) => Verdict::Short(Shortage::Quota(format!(
+                "{NO_SPACE}the namespace {namespace} has used its quota of {} bytes (parameter quotas)",
+                quota.bytes_max
+            ))),
+            (_, Some(Excess::UpTo(bytes))) if usage.bytes > *bytes => Verdict::Wait,
+            (_, Some(Excess::UpTo(_))) => Verdict::Room,
+            (_, None) => {
+                host.quotas().passed.notify_one();
+                Verdict::Room
+            }
+        }
+    }
+}

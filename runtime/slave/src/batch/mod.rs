@@ -1,0 +1,345 @@
+//! Pipelined requests of one application that are executed together and answered in order. It knows which
+//! keys are read and written and how much, and nothing of the protocol.
+//!
+//! *Invariant:* if a command depends on another command of the batch (`order`), both are in the same lane. A
+//! lane consists of the commands for one tablet, and they take effect in order. All other commands run
+//! concurrently.
+
+mod division;
+mod order;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use dkc_base::ids::TabletId;
+use dkc_kv::{Adjustment, Command, Read, Write};
+use dkc_router::{Call, Placement, Router};
+use order::{Forecast, Role};
+pub(super) use order::{SMALL_MAX_BYTES, names_publish};
+
+use crate::protocol::{Commands, Fetch, Outcome, Part, Protocol, Request, Touched};
+
+/// Most commands of a batch; a longer pipeline is executed in several.
+pub(super) const BATCH_MAX: usize = 128;
+/// Most requests of a batch. Many have no command, such as the requests that a transaction queues.
+const REQUESTS_MAX: usize = 8 * BATCH_MAX;
+/// Most bytes of values in all writes of a batch.
+const WRITES_MAX_BYTES: usize = 8 * 1024 * 1024;
+
+pub(super) struct PipelineBatch<P: Protocol> {
+    calls: Vec<Call>,
+    reads_max: usize,
+    calls_max: usize,
+    /// The key of each call.
+    touched: Vec<Touched>,
+    roles: Vec<Role>,
+    answers: Vec<Pending<P::Answer>>,
+    has_writes: bool,
+    /// No command is a barrier or may change anything.
+    has_reads_only: bool,
+    written_bytes: usize,
+    /// Set when the first command depends on another one.
+    lanes: Option<Lanes>,
+    /// A command may leave messages that the slave publishes after the batch. A later message must not
+    /// overtake them.
+    leaves_messages: bool,
+    /// The number of leading commands whose arguments `leaves_messages` takes into account.
+    searched_calls: usize,
+    /// The keys of all commands have been fetched from the pair's upstream.
+    pub is_prepared: bool,
+}
+
+#[derive(Clone)]
+struct Lanes {
+    placement: Placement,
+    /// The tablet of each call, as far as `locate` has got.
+    tablets: Vec<Option<TabletId>>,
+    /// The tablets whose commands must take effect in order.
+    open: BTreeSet<TabletId>,
+}
+
+impl Lanes {
+    fn locate(&mut self, touched: &[Touched]) {
+        let keys = touched[self.tablets.len()..].iter().map(|touched| touched.key.as_ref());
+        self.tablets.extend(keys.map(|key| key.map(|key| self.placement.tablet_of(key))));
+    }
+}
+
+/// How a batch with lanes or a barrier is executed. All lists hold positions of commands.
+#[derive(Default)]
+pub(super) struct Plan {
+    /// For each lane, its writes and the reads that must come before one of them.
+    pub runs: Vec<Vec<usize>>,
+    /// The commands outside the lanes. They run at the same time as the runs.
+    pub concurrent: Vec<usize>,
+    /// The other reads of the lanes, including get-and-touch. They follow the runs as ordinary commands.
+    pub reads: Vec<usize>,
+    pub has_barrier: bool,
+}
+
+/// A request of which all or some commands are in the batch.
+pub(super) struct Pending<A> {
+    pub answer: A,
+    /// The positions of its commands.
+    pub places: Range<usize>,
+    pub is_last: bool,
+}
+
+impl<P: Protocol> PipelineBatch<P> {
+    /// A batch of at most `reads_max` commands, or `calls_max` once it has a write. Both are one or more.
+    pub fn new(reads_max: usize, calls_max: usize) -> PipelineBatch<P> {
+        PipelineBatch {
+            calls: Vec::new(),
+            reads_max,
+            calls_max,
+            touched: Vec::new(),
+            roles: Vec::new(),
+            answers: Vec::new(),
+            has_writes: false,
+            has_reads_only: true,
+            written_bytes: 0,
+            lanes: None,
+            leaves_messages: false,
+            searched_calls: 0,
+            is_prepared: false,
+        }
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.answers.len() >= REQUESTS_MAX || self.room() == 0 || self.written_bytes >= WRITES_MAX_BYTES
+    }
+
+    fn room(&self) -> usize {
+        (if self.has_writes { self.calls_max } else { self.reads_max }).saturating_sub(self.calls.len())
+    }
+
+    pub fn has_writes(&self) -> bool {
+        self.has_writes
+    }
+
+    /// Adds a request, or as many of its commands as there is room for. Returns the rest, which has to wait
+    /// until this batch is answered. Without a router, the batch gets no lanes.
+    pub fn offer(&mut self, mut request: Request<P>, router: Option<&Router>) -> Option<Request<P>> {
+        if self.is_full() || !self.makes_room_for(&request, router) {
+            return Some(request);
+        }
+        let first = self.calls.len();
+        while self.room() > 0 {
+            let Some(command) = request.commands.next() else { break };
+            self.push(command, &request.answer);
+        }
+        let places = first..self.calls.len();
+        if request.commands.is_empty() {
+            self.answers.push(Pending { answer: request.answer, places, is_last: true });
+            return None;
+        }
+        self.answers.push(Pending { answer: request.answer.clone(), places, is_last: false });
+        Some(request)
+    }
+
+    fn role(&self, command: &Command, answer: &P::Answer) -> Role {
+        let mut role = Role::of(command, P::may_write(answer), P::is_barrier(answer));
+        // A get-and-touch is postponed if its value is large, and a stale record needs a further write.
+        let is_touch = matches!(command, Command::Write(Write::GetAndTouch { .. }));
+        if !role.has_sequel && (is_touch || P::may_recache(answer)) {
+            let earlier = if self.has_writes { &self.calls[..] } else { &[] };
+            match order::forecast(command.key(), earlier.iter().map(|call| &call.command)) {
+                Forecast::SmallAndFresh => {}
+                Forecast::IfAtMost(bytes) => (role.has_sequel, role.probe_max_bytes) = (true, Some(bytes)),
+                Forecast::Unknown => role.has_sequel = true,
+            }
+        }
+        role
+    }
+
+    fn push(&mut self, command: Command, answer: &P::Answer) {
+        let (mut touched, role) = (touched(&command), self.role(&command, answer));
+        touched.is_write = role.is_write();
+        self.has_reads_only &= role.is_plain_read();
+        self.leaves_messages |= P::leaves_messages(answer);
+        if let Command::Write(write) = &command {
+            self.has_writes = true;
+            self.written_bytes += write.payload_bytes();
+        }
+        let reply_is_bounded = touched.fetch.is_some();
+        self.touched.push(touched);
+        self.roles.push(role);
+        self.calls.push(Call { reply_is_bounded, ..Call::from(command) });
+    }
+
+    /// Whether the commands can join the batch: all of them fit or would not even fit into an empty batch,
+    /// and a lane can keep each one behind the commands that it depends on. Opens those lanes.
+    fn makes_room_for(&mut self, request: &Request<P>, router: Option<&Router>) -> bool {
+        if self.calls.is_empty() {
+            return true;
+        }
+        let mut needed = Vec::new();
+        let room = self.room();
+        let mut can_join = |command: &Command| self.can_join(command, &request.answer, router, &mut needed);
+        let has_room = match &request.commands {
+            Commands::None => true,
+            Commands::One(command) => can_join(command),
+            Commands::Many(many) => {
+                many.clone().enumerate().all(|(count, command)| count < room && can_join(&command))
+            }
+        };
+        if has_room && let Some(lanes) = &mut self.lanes {
+            lanes.open.extend(needed);
+        }
+        has_room
+    }
+
+    /// Adds the lane that the command needs to `needed`.
+    fn can_join(
+        &mut self,
+        command: &Command,
+        answer: &P::Answer,
+        router: Option<&Router>,
+        needed: &mut Vec<TabletId>,
+    ) -> bool {
+        let (role, key) = (self.role(command, answer), command.key());
+        if self.has_reads_only && role.is_plain_read() {
+            return true;
+        }
+        if order::may_publish_at_once(command) && self.may_leave_messages() {
+            return false;
+        }
+        let is_before =
+            |place: &usize| role.depends_on(key, self.roles[*place], self.touched[*place].key.as_ref());
+        let mut before = (0..self.calls.len()).filter(is_before).peekable();
+        if before.peek().is_none() {
+            return true;
+        }
+        // Waiting for reads costs no log entry, and keeps them out of the log.
+        let Some(key) = key.filter(|_| self.has_writes) else { return false };
+        if self.lanes.is_none() {
+            let placement = router.and_then(Router::placement);
+            self.lanes =
+                placement.map(|placement| Lanes { placement, tablets: Vec::new(), open: BTreeSet::new() });
+        }
+        let Some(lanes) = &mut self.lanes else { return false };
+        lanes.locate(&self.touched);
+        let tablet = lanes.placement.tablet_of(key);
+        let can_follow = before.all(|place| {
+            let Role { has_sequel, probe_max_bytes, .. } = self.roles[place];
+            lanes.tablets[place] == Some(tablet) && (!has_sequel || probe_max_bytes.is_some())
+        });
+        needed.push(tablet);
+        can_follow && (lanes.open.contains(&tablet) || lanes.placement.takes_runs(key))
+    }
+
+    /// Searches the arguments of each script at most once, and only if a message follows it.
+    fn may_leave_messages(&mut self) -> bool {
+        let searched = std::mem::replace(&mut self.searched_calls, self.calls.len());
+        self.leaves_messages = self.leaves_messages
+            || self.calls[searched..].iter().any(|call| order::may_publish_by_argument(&call.command));
+        self.leaves_messages
+    }
+
+    /// Whether a command of the batch may depend on another one.
+    pub fn has_lanes(&self) -> bool {
+        self.lanes.as_ref().is_some_and(|lanes| !lanes.open.is_empty())
+    }
+
+    pub fn calls(&self) -> &[Call] {
+        &self.calls
+    }
+
+    /// The positions of each request's commands.
+    pub fn requests(&self) -> impl Iterator<Item = Range<usize>> {
+        self.answers.iter().map(|pending| pending.places.clone())
+    }
+
+    /// Arranges the commands for their execution. `None` if all commands are ordinary and run concurrently.
+    pub fn take_plan(&mut self) -> Option<Plan> {
+        let lanes = self.lanes.take().filter(|lanes| !lanes.open.is_empty());
+        let has_barrier = self.roles.iter().any(|role| role.is_barrier);
+        let mut plan = Plan { has_barrier, ..Plan::default() };
+        let Some(mut lanes) = lanes else {
+            return has_barrier.then(|| Plan { concurrent: (0..self.calls.len()).collect(), ..plan });
+        };
+        lanes.locate(&self.touched);
+        let mut runs: BTreeMap<TabletId, Vec<usize>> = BTreeMap::new();
+        // Backwards, because a read belongs to the run only if a later command of the run depends on it.
+        for place in (0..self.calls.len()).rev() {
+            let Some(tablet) = lanes.tablets[place].filter(|tablet| lanes.open.contains(tablet)) else {
+                plan.concurrent.push(place);
+                continue;
+            };
+            let run = runs.entry(tablet).or_default();
+            let key = |place: usize| self.touched[place].key.as_ref();
+            let is_needed_by =
+                |later: &usize| self.roles[*later].depends_on(key(*later), self.roles[place], key(place));
+            let is_write = matches!(self.calls[place].command, Command::Write(_));
+            if (is_write && !self.roles[place].has_sequel) || run.iter().any(is_needed_by) {
+                run.push(place);
+                // Its reply cannot be fetched again: that would see the later writes.
+                self.touched[place].fetch = None;
+            } else {
+                plan.reads.push(place);
+            }
+        }
+        plan.runs = runs.into_values().collect();
+        plan.runs
+            .iter_mut()
+            .chain([&mut plan.concurrent, &mut plan.reads])
+            .for_each(|places| places.reverse());
+        Some(plan)
+    }
+
+    pub fn take_calls(&mut self) -> Vec<Call> {
+        std::mem::take(&mut self.calls)
+    }
+
+    pub fn answers(&self) -> &[Pending<P::Answer>] {
+        &self.answers
+    }
+
+    pub fn touched(&self, place: usize) -> &Touched {
+        &self.touched[place]
+    }
+
+    /// The command that gets the large reply of the command at this position, if there is one.
+    pub fn fetch(&self, place: usize) -> Option<Command> {
+        let touched = &self.touched[place];
+        Some(match touched.fetch.as_ref()? {
+            Fetch::Record => Command::Read(Read::Get { key: touched.key.clone()? }),
+            Fetch::Operations(operations) => Command::Read(Read::Operations(operations.clone())),
+            Fetch::Touch(expiry) => {
+                Command::Write(Write::GetAndTouch { key: touched.key.clone()?, expiry: *expiry })
+            }
+        })
+    }
+
+    /// The outcomes of a request's commands at these positions.
+    pub fn part<'a>(
+        &'a self,
+        pending: &Pending<P::Answer>,
+        places: Range<usize>,
+        outcomes: &'a mut [Outcome],
+    ) -> Part<'a> {
+        Part {
+            is_last: pending.is_last && places.end == pending.places.end,
+            touched: &self.touched[places.clone()],
+            outcomes: &mut outcomes[places],
+        }
+    }
+}
+
+fn touched(command: &Command) -> Touched {
+    let fetch = match command {
+        Command::Read(Read::Get { .. }) => Some(Fetch::Record),
+        Command::Read(Read::Operations(operations)) => Some(Fetch::Operations(operations.clone())),
+        Command::Write(Write::GetAndTouch { expiry, .. }) => Some(Fetch::Touch(*expiry)),
+        _ => None,
+    };
+    let update_only = match command {
+        Command::Write(Write::Adjust { key, adjustment }) if adjustment.initial.is_some() => {
+            let adjustment = Box::new(Adjustment { initial: None, ..**adjustment });
+            Some(Box::new(Command::Write(Write::Adjust { key: key.clone(), adjustment })))
+        }
+        _ => None,
+    };
+    let is_write = matches!(command, Command::Write(_));
+    Touched { key: command.key().cloned(), is_write, fetch, update_only }
+}

@@ -1,0 +1,167 @@
+//! Which commands of a pipeline depend on earlier ones, and must therefore take effect after them.
+//!
+//! *Invariant:* two commands on the same key keep their order unless both only read it, so that an
+//! application sees its own writes.
+//! *Invariant:* a push or a delete follows the earlier writes of other kinds. Applications use both as
+//! signals: a job must not appear before its data, and a lock must not disappear before the writes that it
+//! protects.
+//! *Invariant:* a barrier, such as a script or a transaction, keeps its order with every other command.
+
+use dkc_cluster::ring::slot_of;
+use dkc_kv::operation::{Act, HashAct, KeyAct, ListAct, SetAct, SortedSetAct, StreamAct, StringAct};
+use dkc_kv::{Command, Expiry, Key, Operations, StoreMode, Write, channels};
+
+/// The largest value that an `mg` or `gat` is expected to return from within a run.
+pub(crate) const SMALL_MAX_BYTES: usize = 8 * 1024;
+
+/// The properties of a command that decide its order.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Role {
+    /// `None` for a read.
+    kind: Option<WriteKind>,
+    pub is_barrier: bool,
+    /// Its reply may lead to a write after the batch, so no command that is executed with it may depend on
+    /// it.
+    pub has_sequel: bool,
+    /// Present if a probe can rule out the sequel. The record must be fresh before the batch, and its value
+    /// must have at most this many bytes.
+    pub probe_max_bytes: Option<usize>,
+}
+
+impl Role {
+    pub fn of(command: &Command, may_write: bool, is_barrier: bool) -> Role {
+        let is_write = may_write || matches!(command, Command::Write(_));
+        let kind = is_write.then(|| WriteKind::of(command));
+        Role { kind, is_barrier, has_sequel: may_write, probe_max_bytes: None }
+    }
+
+    pub fn is_write(self) -> bool {
+        self.kind.is_some()
+    }
+
+    pub fn is_plain_read(self) -> bool {
+        !self.is_write() && !self.is_barrier
+    }
+
+    pub fn depends_on(self, key: Option<&Key>, earlier: Role, earlier_key: Option<&Key>) -> bool {
+        let is_signal = match (self.kind, earlier.kind) {
+            (Some(kind), Some(before)) => kind != WriteKind::Data && kind != before,
+            _ => false,
+        };
+        let clashes = || (self.is_write() || earlier.is_write()) && key.is_some() && key == earlier_key;
+        self.is_barrier || earlier.is_barrier || is_signal || clashes()
+    }
+}
+
+/// The state in which the earlier commands of a batch leave a key.
+pub(super) enum Forecast {
+    /// The key is absent, or has a small value that is not stale.
+    SmallAndFresh,
+    /// The same holds if the key was fresh before the batch, with a value of at most this many bytes.
+    IfAtMost(usize),
+    Unknown,
+}
+
+pub(super) fn forecast<'c>(
+    key: Option<&Key>,
+    earlier: impl DoubleEndedIterator<Item = &'c Command>,
+) -> Forecast {
+    use StoreMode::{Add, Append, Cas, Prepend, Replace, Set};
+    let mut bytes = 0;
+    for command in earlier.rev().filter(|command| command.key() == key) {
+        let Command::Write(write) = command else { continue };
+        bytes += write.value_bytes();
+        match write {
+            _ if bytes > SMALL_MAX_BYTES => return Forecast::Unknown,
+            Write::Store { mode: Set, .. } | Write::Delete { version: None, .. } => {
+                return Forecast::SmallAndFresh;
+            }
+            Write::Store { mode: Add | Replace | Cas(_) | Append | Prepend, .. }
+            | Write::Increment { .. }
+            | Write::Adjust { .. }
+            | Write::Touch { .. }
+            | Write::GetAndTouch { .. } => {}
+            _ => return Forecast::Unknown,
+        }
+    }
+    Forecast::IfAtMost(SMALL_MAX_BYTES - bytes)
+}
+
+/// Whether the command may publish a message in its own log entry.
+pub(super) fn may_publish_at_once(command: &Command) -> bool {
+    operations_of(command).is_some_and(|all| {
+        all.has(|act| matches!(act, Act::Publish(_) | Act::Script(_))) && is_beside_channels(all)
+    })
+}
+
+/// Whether the command has a script that may get the name of `PUBLISH` from an argument, and leave the
+/// message to the slave because the channels are in another slot.
+pub(super) fn may_publish_by_argument(command: &Command) -> bool {
+    let may_publish = |act: &Act| {
+        let Act::Script(script) = act else { return false };
+        script.arguments.iter().any(|text| names_publish(text))
+    };
+    operations_of(command).is_some_and(|all| !is_beside_channels(all) && all.has(may_publish))
+}
+
+/// Whether the text contains the name of the `PUBLISH` command, in any case.
+pub(crate) fn names_publish(text: &[u8]) -> bool {
+    const NAME: &[u8] = b"publish";
+    text.windows(NAME.len()).any(|word| word.eq_ignore_ascii_case(NAME))
+}
+
+fn operations_of(command: &Command) -> Option<&Operations> {
+    if let Command::Write(Write::Operations(all)) = command { Some(all) } else { None }
+}
+
+fn is_beside_channels(operations: &Operations) -> bool {
+    let Key { namespace, bytes } = &operations.key;
+    slot_of(namespace, bytes) == slot_of(namespace, &channels::KEY)
+}
+
+/// Classes of writes for ordering. Writes of one kind to different keys run concurrently.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum WriteKind {
+    Data,
+    /// Adds an element that a worker may be waiting for.
+    Push,
+    /// Removes a key or a named element, which may be a lock.
+    Delete,
+}
+
+impl WriteKind {
+    /// A read counts as `Data`: it waits for no write to another key.
+    fn of(command: &Command) -> WriteKind {
+        let Command::Write(write) = command else { return WriteKind::Data };
+        match write {
+            Write::Operations(all) if all.has(is_push) => WriteKind::Push,
+            Write::Operations(all) if all.has(is_delete) => WriteKind::Delete,
+            Write::Delete { .. }
+            | Write::Invalidate { .. }
+            | Write::Touch { expiry: Expiry::After(0), .. }
+            | Write::GetAndTouch { expiry: Expiry::After(0), .. } => WriteKind::Delete,
+            _ => WriteKind::Data,
+        }
+    }
+}
+
+fn is_push(act: &Act) -> bool {
+    matches!(
+        act,
+        Act::List(ListAct::Push { .. })
+            | Act::Stream(StreamAct::Add { .. })
+            | Act::SortedSet(SortedSetAct::Add { .. })
+    )
+}
+
+fn is_delete(act: &Act) -> bool {
+    matches!(
+        act,
+        Act::Key(KeyAct::Delete { .. } | KeyAct::Expire { expiry: Expiry::After(0) | Expiry::At(1), .. })
+            | Act::String(StringAct::GetAndDelete)
+            | Act::Hash(HashAct::Delete { .. })
+            | Act::Set(SetAct::Remove { .. })
+            | Act::SortedSet(SortedSetAct::Remove { .. })
+            | Act::List(ListAct::Remove { .. })
+    )
+}

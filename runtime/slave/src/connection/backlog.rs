@@ -1,0 +1,139 @@
+//! Requests and replies that wait in memory because the client is not reading yet.
+//!
+//! *Invariant:* a backlog grows only after `reserve` has succeeded, and an empty backlog holds no memory.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::{Buf, BytesMut};
+
+use crate::memory::{Memory, Share};
+
+/// The largest allocation of a queue. Small allocations can be freed as the queue drains.
+pub(super) const CHUNK_BYTES: usize = 16 * 1024;
+/// A backlog of this size is covered by the base reservation of every connection.
+pub(super) const UNCOUNTED_BYTES: usize = 1024;
+/// Each of the two queues may have a partly used chunk at both ends.
+const SLACK_BYTES: usize = 4 * CHUNK_BYTES;
+/// One backlog may use `slave_memory_bytes` divided by this.
+const MEMORY_DIVISOR: usize = 2;
+
+/// A queue of bytes.
+#[derive(Default)]
+pub(super) struct Queue {
+    chunks: VecDeque<BytesMut>,
+    len: usize,
+}
+
+impl Queue {
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    pub fn push(&mut self, mut bytes: &[u8]) {
+        while !bytes.is_empty() {
+            match self.chunks.back_mut().filter(|last| last.len() < last.capacity()) {
+                Some(last) => {
+                    let (fitting, rest) = bytes.split_at(bytes.len().min(last.capacity() - last.len()));
+                    last.extend_from_slice(fitting);
+                    self.len += fitting.len();
+                    bytes = rest;
+                }
+                None => {
+                    let capacity = (self.len + bytes.len()).min(CHUNK_BYTES);
+                    self.chunks.push_back(BytesMut::with_capacity(capacity));
+                }
+            }
+        }
+    }
+
+    /// The oldest bytes. Empty only if the queue is empty.
+    pub fn front(&self) -> &[u8] {
+        self.chunks.front().map_or(&[], |chunk| chunk)
+    }
+
+    /// Removes this many bytes of `front`.
+    pub fn advance(&mut self, count: usize) {
+        let Some(chunk) = self.chunks.front_mut() else { return };
+        chunk.advance(count);
+        self.len -= count;
+        if self.len == 0 {
+            self.chunks = VecDeque::new();
+        } else if chunk.is_empty() {
+            self.chunks.pop_front();
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Backlog {
+    /// Received, and not parsed yet.
+    pub requests: Queue,
+    /// These are sent before the connection's current output.
+    pub replies: Queue,
+    /// Separate from the connection's own share, which is released after every batch.
+    share: Option<Arc<Share>>,
+}
+
+impl Backlog {
+    fn len(&self) -> usize {
+        self.requests.len() + self.replies.len()
+    }
+
+    /// Reserves memory for this many more bytes. False at the limit, or if the slave has no free memory.
+    pub fn reserve(&mut self, memory: &Arc<Memory>, bytes: usize) -> bool {
+        if self.len() + bytes <= UNCOUNTED_BYTES {
+            return true;
+        }
+        let wanted = self.len() + bytes + SLACK_BYTES;
+        if wanted > memory.total_bytes() / MEMORY_DIVISOR {
+            return false;
+        }
+        if self.share.is_none() {
+            self.share = memory.connection();
+        }
+        self.share.as_ref().is_some_and(|share| share.try_take(wanted.saturating_sub(share.used_bytes())))
+    }
+
+    /// Releases the memory of bytes that have left the queues.
+    pub fn release(&mut self) {
+        match &self.share {
+            Some(share) if self.len() > 0 => share.settle(share.used_bytes().min(self.len() + SLACK_BYTES)),
+            _ => self.share = None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backlog_keeps_order_stops_at_half_of_the_memory_and_returns_all_of_it() {
+        const MEMORY_BYTES: usize = 4 << 20;
+        let (memory, mut backlog, mut pushed) = (Memory::new(MEMORY_BYTES), Backlog::default(), Vec::new());
+        for round in 1_usize.. {
+            let bytes = vec![round as u8; round * 97];
+            if !backlog.reserve(&memory, bytes.len()) {
+                break;
+            }
+            backlog.requests.push(&bytes);
+            pushed.extend(bytes);
+        }
+        assert!((MEMORY_BYTES * 2 / 5..=MEMORY_BYTES / 2).contains(&pushed.len()), "{}", pushed.len());
+        assert!(memory.free_bytes() + pushed.len() <= MEMORY_BYTES);
+        let mut taken = Vec::new();
+        while !backlog.requests.is_empty() {
+            let count = backlog.requests.front().len().min(5000);
+            taken.extend_from_slice(&backlog.requests.front()[..count]);
+            backlog.requests.advance(count);
+            backlog.release();
+        }
+        assert!(taken == pushed);
+        assert_eq!(memory.free_bytes(), MEMORY_BYTES);
+    }
+}

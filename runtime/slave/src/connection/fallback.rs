@@ -1,0 +1,41 @@
+//! Runs the commands that a protocol wants after failed commands of a batch. They finish before the batch is
+//! answered, and before the next batch starts.
+
+use dkc_kv::Reply;
+use dkc_router::Call;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use super::Connection;
+use crate::batch::PipelineBatch;
+use crate::protocol::{Fallback, Outcome, Protocol};
+
+/// Runs the fallbacks of failed commands. `is_meant` selects the commands by their position in the batch.
+pub(super) async fn carry_out<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
+    connection: &Connection<'_, P, S>,
+    batch: &PipelineBatch<P>,
+    is_meant: impl Fn(usize) -> bool,
+    outcomes: &mut [Outcome],
+) {
+    let (mut places, mut calls) = (Vec::new(), Vec::new());
+    for pending in batch.answers() {
+        for place in pending.places.clone().filter(|place| is_meant(*place)) {
+            let Err(error) = &outcomes[place] else { continue };
+            let (command, is_retry) = match P::fallback(&pending.answer, batch.touched(place), error) {
+                Some(Fallback::CleanUp(command)) => (command, false),
+                Some(Fallback::Retry(command)) => (command, true),
+                None => continue,
+            };
+            places.push((place, is_retry));
+            calls.push(Call::from(command));
+        }
+    }
+    if calls.is_empty() {
+        return;
+    }
+    let results = connection.execute_through(calls, std::iter::empty()).await;
+    for ((place, is_retry), result) in places.into_iter().zip(results) {
+        if result.is_err() || is_retry && !matches!(result, Ok(Reply::NotFound)) {
+            outcomes[place] = result;
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Executes a batch in which some commands depend on others (`batch::Plan`).
+//!
+//! The runs and the independent commands go first, all at the same time. The remaining reads follow, and at
+//! last the commands that barriers have left for afterwards.
+
+use std::sync::Arc;
+
+use dkc_kv::{Command, Reply};
+use dkc_router::{AdmitValue, Call, RouteError};
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use super::{Connection, fallback};
+use crate::batch::{BATCH_MAX, PipelineBatch, Plan};
+use crate::protocol::{Outcome, Protocol};
+
+struct Execution<'e, 'a, P: Protocol, S> {
+    connection: &'e Connection<'a, P, S>,
+    batch: &'e PipelineBatch<P>,
+    calls: Vec<Call>,
+    has_barrier: bool,
+}
+
+/// Returns the outcomes of the calls, after their fallbacks.
+pub(super) async fn execute<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
+    connection: &Connection<'_, P, S>,
+    batch: &PipelineBatch<P>,
+    calls: Vec<Call>,
+    plan: Plan,
+) -> Vec<Outcome> {
+    let mut outcomes = vec![Ok(Reply::NotFound); calls.len()];
+    let execution = Execution { connection, batch, calls, has_barrier: plan.has_barrier };
+    let runs = futures::future::join_all(plan.runs.iter().map(|run| execution.run(run)));
+    let (of_runs, concurrent) = futures::join!(runs, execution.concurrently(&plan.concurrent));
+    let reads = execution.concurrently(&plan.reads).await;
+    let places = plan.runs.iter().flatten().chain(&plan.concurrent).chain(&plan.reads);
+    for (place, outcome) in places.zip(of_runs.into_iter().flatten().chain(concurrent).chain(reads)) {
+        outcomes[*place] = outcome;
+    }
+    fallback::carry_out(
+        connection,
+        batch,
+        |place| !plan.runs.iter().any(|run| run.contains(&place)),
+        &mut outcomes,
+    )
+    .await;
+    if plan.has_barrier {
+        execution.afterwards(&mut outcomes).await;
+    }
+    outcomes
+}
+
+impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Execution<'_, '_, P, S> {
+    async fn concurrently(&self, places: &[usize]) -> Vec<Outcome> {
+        let calls: Vec<Call> = places.iter().map(|place| self.calls[*place].clone()).collect();
+        if calls.is_empty() {
+            return Vec::new();
+        }
+        if !self.has_barrier {
+            return self.connection.execute(calls).await;
+        }
+        // Neither the cache nor a follower may answer a barrier.
+        let outcomes = self.connection.ask(calls).await;
+        self.note_writes(places);
+        outcomes
+    }
+
+    fn note_writes(&self, places: &[usize]) {
+        places.iter().for_each(|place| self.connection.service.note_write(&self.calls[*place].command));
+    }
+
+    /// The router ends a run at a refused command. The rest continues when that command is settled.
+    async fn run(&self, places: &[usize]) -> Vec<Outcome> {
+        let mut outcomes = Vec::with_capacity(places.len());
+        self.note_writes(places);
+        while outcomes.len() < places.len() {
+            let left = &places[outcomes.len()..];
+            let commands = left.iter().map(|place| self.calls[*place].command.clone()).collect();
+            let told = self.connection.service.router.execute_in_order(commands, self.admit()).await;
+            for (place, outcome) in left.iter().zip(told) {
+                if matches!(outcome, Err(RouteError::Refused(_))) {
+                    outcomes.push(self.settle_refusal(*place, outcome).await);
+                    break;
+                }
+                outcomes.push(outcome);
+            }
+        }
+        self.note_writes(places);
+        outcomes
+    }
+
+    fn admit(&self) -> Option<Arc<dyn AdmitValue>> {
+        Some(self.connection.share.clone())
+    }
+
+    async fn settle_refusal(&self, place: usize, refusal: Outcome) -> Outcome {
+        if let read @ Command::Read(_) = &self.calls[place].command {
+            // Only the log has refused it, and no later write has started.
+            let calls = vec![Call::from(read.clone())];
+            return self.connection.service.router.execute_admitted(calls, self.admit()).await.remove(0);
+        }
+        let mut outcomes = vec![Ok(Reply::NotFound); self.calls.len()];
+        outcomes[place] = refusal;
+        fallback::carry_out(self.connection, self.batch, |at| at == place, &mut outcomes).await;
+        outcomes.swap_remove(place)
+    }
+
+    async fn afterwards(&self, outcomes: &mut [Outcome]) {
+        let (mut origins, mut commands) = (Vec::new(), Vec::new());
+        for pending in self.batch.answers() {
+            for place in pending.places.clone() {
+                let Ok(reply) = &outcomes[place] else { continue };
+                for (part, command) in P::afterwards(&pending.answer, self.batch.touched(place), reply) {
+                    origins.push((&pending.answer, place, part));
+                    commands.push(command);
+                }
+            }
+        }
+        let mut done = 0;
+        while done < commands.len() {
+            // A session has room for a limited number of unanswered writes.
+            let next = commands[done..].iter().take(BATCH_MAX).cloned().collect();
+            for outcome in self.connection.service.router.execute_in_order(next, None).await {
+                let ((answer, place, part), is_refused) =
+                    (origins[done], matches!(outcome, Err(RouteError::Refused(_))));
+                if let Ok(reply) = &mut outcomes[place] {
+                    P::note_afterwards(answer, reply, part, outcome);
+                }
+                done += 1;
+                // The commands behind a refused one have not started.
+                if is_refused {
+                    break;
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,393 @@
+//! One connection of an application: everything received so far is parsed, sent together, and
+//! answered in order with one write. One task per connection, none per command.
+//!
+//! *Invariant:* a write that was received whole is executed even if the client has disconnected.
+
+mod backlog;
+mod fallback;
+mod lanes;
+pub(super) mod large_replies;
+mod probes;
+mod read_ahead;
+mod recache;
+mod sending;
+mod socket;
+mod touches;
+mod upstream_first;
+mod window;
+
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::BytesMut;
+use dkc_kv::{Command, Record, Reply};
+use dkc_router::{AdmitValue, Call};
+use large_replies::{ValueReservation, is_missing};
+use read_ahead::ReadAhead;
+use socket::Socket;
+use tokio::io::{AsyncRead, AsyncWrite};
+use window::Window;
+
+use crate::admission::Admission;
+use crate::batch::PipelineBatch;
+use crate::memory::Share;
+use crate::output::Output;
+use crate::protocol::{Commands, Flow, Outcome, Parsed, Protocol, Request, Service};
+use crate::read_cache::ReadCache;
+use crate::statistics::add;
+use crate::timeouts::{WaitState, WaitsFor};
+
+/// Buffer for one read of small requests; an idle connection keeps no more.
+const READ_BYTES: usize = 4 * 1024;
+/// Most bytes allocated at once for an incoming value, so that an announced length alone costs no memory.
+const READ_AHEAD_MAX_BYTES: usize = 256 * 1024;
+/// A larger buffer is released once it is empty.
+const BUFFER_KEEP_BYTES: usize = 16 * 1024;
+/// How long a connection waits for memory before it replies that there is none.
+const ROOM_TIMEOUT: Duration = Duration::from_secs(5);
+/// Input is in memory twice while it is executed: here and in the queue to the server.
+const COPIES: usize = 2;
+
+/// Serves one application until it closes, quits, or breaks the protocol.
+pub(super) async fn serve<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
+    stream: S,
+    service: &Arc<Service<P>>,
+    share: Arc<Share>,
+    noted: Arc<WaitState>,
+    admission: Admission,
+) -> io::Result<()> {
+    let _counted = service.traffic.connection();
+    let mut connection = Connection {
+        socket: Socket::new(stream),
+        service,
+        share,
+        noted,
+        protocol: P::new(service.clone(), admission),
+        input: BytesMut::new(),
+        has_filled_input: false,
+        output: Output::default(),
+        held: None,
+        window: Window::default(),
+        skipped: None,
+    };
+    let killed = connection.protocol.killed();
+    let serving = async {
+        while !connection.is_over() && connection.step().await? {}
+        connection.close().await
+    };
+    tokio::select! {
+        biased;
+        () = killed => Ok(()),
+        ended = serving => ended,
+    }
+}
+
+/// Whether the request changes nothing.
+fn only_reads<P: Protocol>(request: &Request<P>) -> bool {
+    let is_read = |command: &Command| matches!(command, Command::Read(_));
+    !P::may_write(&request.answer)
+        && match &request.commands {
+            Commands::None => true,
+            Commands::One(command) => is_read(command),
+            Commands::Many(many) => many.clone().all(|command| is_read(&command)),
+        }
+}
+
+pub(super) struct Connection<'a, P: Protocol, S> {
+    socket: Socket<S>,
+    pub service: &'a Service<P>,
+    pub share: Arc<Share>,
+    noted: Arc<WaitState>,
+    pub protocol: P,
+    input: BytesMut,
+    /// The last read has filled the buffer, so the socket probably holds more.
+    has_filled_input: bool,
+    pub output: Output,
+    /// A parsed request, or the rest of one, that waits for the batch before it.
+    held: Option<Request<P>>,
+    window: Window,
+    /// Set once the pipeline was too long: the number of errors that the client still has to get.
+    skipped: Option<usize>,
+}
+
+/// The next action after a batch.
+enum Next<P: Protocol> {
+    /// The input has no further complete request; at least this many bytes are missing.
+    Read(usize),
+    /// Continue at once.
+    GoOn,
+    Alone(P::Alone),
+    Close,
+}
+
+impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
+    /// The pair has stopped, and no request is half answered.
+    fn is_over(&self) -> bool {
+        self.noted.is_ending() && self.held.is_none()
+    }
+
+    /// Executes the input, or reads more. False at the end.
+    async fn step(&mut self) -> io::Result<bool> {
+        let mut batch = PipelineBatch::new(self.window.calls_max(), self.window.calls_with_writes_max());
+        let (mut next, mut ahead) = (self.fill(&mut batch), ReadAhead::default());
+        while let Next::Read(bytes_min) = next
+            && batch.has_writes()
+            && self.read_ahead(&mut ahead, bytes_min).await
+        {
+            next = self.fill(&mut batch);
+        }
+        if let Next::Read(_) = next
+            && let Some(request) = self.protocol.take_deferred()
+        {
+            next = Next::Alone(request);
+        }
+        if batch.has_lanes() {
+            Box::pin(self.check_and_carry_out(batch)).await;
+        } else {
+            self.carry_out(batch).await;
+        }
+        // Also before a request that runs alone: it may wait for a long time.
+        self.write().await;
+        match next {
+            Next::Read(_) if self.skipped.is_some() => Ok(false),
+            Next::Read(bytes_min) => self.read(bytes_min).await,
+            Next::GoOn => Ok(true),
+            Next::Alone(request) => Ok(self.run_alone(request).await),
+            Next::Close => Ok(false),
+        }
+    }
+
+    /// False if the connection has to end.
+    async fn run_alone(&mut self, request: P::Alone) -> bool {
+        if P::waits_for_others(&request) {
+            // No reply may stay behind while the request waits.
+            self.flush().await;
+            if let Some(skipped) = &mut self.skipped {
+                *skipped += 1;
+                return false;
+            }
+            if self.socket.is_broken() {
+                return false;
+            }
+            self.note(WaitsFor::Others);
+            tokio::select! {
+                () = self.protocol.alone(request, &self.share, &mut self.output) => {}
+                () = self.socket.closed(&mut self.input, READ_BYTES) => return false,
+            }
+        } else if !(self.socket.is_broken() && P::only_reads(&request)) {
+            self.note(WaitsFor::Nothing);
+            self.protocol.alone(request, &self.share, &mut self.output).await;
+        }
+        self.write().await;
+        true
+    }
+
+    /// Adds requests to a batch until the next one does not fit.
+    fn fill(&mut self, batch: &mut PipelineBatch<P>) -> Next<P> {
+        loop {
+            if batch.is_full() {
+                return Next::GoOn;
+            }
+            let request = match self.held.take() {
+                Some(request) => request,
+                None if self.skipped.is_some() => return Next::Close,
+                None => match self.protocol.parse(&mut self.input) {
+                    Parsed::Request(request) => request,
+                    Parsed::NeedMore { bytes_min } => return Next::Read(bytes_min),
+                    Parsed::Alone(request) => return Next::Alone(request),
+                    Parsed::Close => return Next::Close,
+                },
+            };
+            if self.socket.is_broken() && only_reads(&request) {
+                continue;
+            }
+            // An upstream receives the writes of a batch in any order, so commands that depend on each other
+            // must not share one.
+            let is_mirrored = self.service.upstream.as_ref().is_some_and(|upstream| upstream.gets_writes());
+            self.held = batch.offer(request, (!is_mirrored).then_some(&self.service.router));
+            if self.held.is_some() {
+                return Next::GoOn;
+            }
+        }
+    }
+
+    /// Executes a batch with lanes, in several parts if a command turns out to need that.
+    async fn check_and_carry_out(&mut self, mut batch: PipelineBatch<P>) {
+        self.note(WaitsFor::Nothing);
+        if let Some(upstream) = &self.service.upstream {
+            upstream_first::prepare(upstream, &mut batch).await;
+        }
+        let may_divide = !batch.has_lanes()
+            || probes::probe(&self.service.router, &mut batch, self.window.calls_max()).await;
+        while may_divide && let Some(rest) = batch.divide() {
+            self.carry_out(std::mem::replace(&mut batch, rest)).await;
+            self.write().await;
+        }
+        self.carry_out(batch).await;
+    }
+
+    async fn carry_out(&mut self, mut batch: PipelineBatch<P>) {
+        if batch.answers().is_empty() {
+            return;
+        }
+        self.note(WaitsFor::Nothing);
+        let (plan, calls) = (batch.take_plan(), batch.take_calls());
+        let has_plan = plan.is_some();
+        let mut outcomes = if calls.is_empty() {
+            Vec::new()
+        } else {
+            let began = Instant::now();
+            let outcomes = match (plan, &self.service.upstream) {
+                (None, _) => self.execute_through(calls, batch.requests()).await,
+                (Some(plan), None) => Box::pin(lanes::execute(self, &batch, calls, plan)).await,
+                (Some(plan), Some(upstream)) => {
+                    Box::pin(upstream_first::execute_plan(self, upstream, &batch, calls, plan)).await
+                }
+            };
+            self.service.traffic.latency.record(began.elapsed(), 1);
+            outcomes
+        };
+        self.window.learn(&outcomes);
+        if !has_plan && outcomes.iter().any(Result::is_err) {
+            // In a box, so that connections do not pay for a rare case.
+            Box::pin(fallback::carry_out(self, &batch, |_| true, &mut outcomes)).await;
+        }
+        let flow = if !outcomes.iter().any(is_missing) {
+            recache::carry_out(self, &batch, 0..outcomes.len(), &mut outcomes).await;
+            self.answer(&batch, outcomes)
+        } else {
+            large_replies::answer(self, &batch, outcomes).await
+        };
+        if flow == Flow::Stop {
+            self.held = None;
+        }
+    }
+
+    /// With the upstream, if the pair has one. `requests`: the places of their calls.
+    async fn execute_through(
+        &self,
+        calls: Vec<Call>,
+        requests: impl Iterator<Item = Range<usize>>,
+    ) -> Vec<Outcome> {
+        match &self.service.upstream {
+            None => self.execute(calls).await,
+            Some(upstream) => {
+                let requests: Vec<Range<usize>> = requests.collect();
+                upstream_first::execute(self, upstream, calls, &requests).await
+            }
+        }
+    }
+
+    async fn execute(&self, calls: Vec<Call>) -> Vec<Outcome> {
+        match self.service.near() {
+            None => self.ask(calls).await,
+            Some(near) => self.ask_near(near, calls).await,
+        }
+    }
+
+    /// What the cache has is not asked for.
+    async fn ask_near(&self, near: &ReadCache, calls: Vec<Call>) -> Vec<Outcome> {
+        // A read may stand behind a write of the same batch.
+        calls.iter().for_each(|call| near.own.note(&call.command));
+        let cached: Vec<Option<Record>> = calls.iter().map(|call| near.cached(&call.command)).collect();
+        let left = calls.into_iter().zip(&cached).filter(|(_, cached)| cached.is_none());
+        let mut left: Vec<Call> = left.map(|(call, _)| call).collect();
+        let mut asked_for = Vec::new();
+        if !left.is_empty() {
+            let asked = near.prepare(&mut left);
+            asked_for = self.ask(left).await;
+            near.learn(&asked, &asked_for);
+        }
+        let mut asked_for = asked_for.into_iter();
+        let outcome = |cached: Option<Record>| match cached {
+            Some(record) => Ok(Reply::Record(record)),
+            None => asked_for.next().expect("one for each call that was left"),
+        };
+        cached.into_iter().map(outcome).collect()
+    }
+
+    async fn ask(&self, calls: Vec<Call>) -> Vec<Outcome> {
+        if calls.iter().any(touches::needs_size) {
+            return Box::pin(touches::ask(self, calls)).await;
+        }
+        self.route(calls).await
+    }
+
+    /// Values are requested without a size bound only if memory is free now for their expected size.
+    async fn route(&self, mut calls: Vec<Call>) -> Vec<Outcome> {
+        let (router, share) = (&self.service.router, &self.share);
+        if let Some(bytes) = self.window.expected_bytes(&calls)
+            && let Some(_turn) = self.service.memory.try_turn(bytes)
+            && share.try_take(bytes)
+        {
+            calls.iter_mut().for_each(|call| call.reply_is_bounded = false);
+            return router.execute_admitted(calls, Some(ValueReservation::new(share.clone(), bytes))).await;
+        }
+        let admit: Arc<dyn AdmitValue> = share.clone();
+        router.execute_admitted(calls, Some(admit)).await
+    }
+
+    /// Appends the replies. `Stop` if the request that continues in the next batch is answered already.
+    fn answer(&mut self, batch: &PipelineBatch<P>, mut outcomes: Vec<Outcome>) -> Flow {
+        let mut flow = Flow::GoOn;
+        for pending in batch.answers() {
+            let part = batch.part(pending, pending.places.clone(), &mut outcomes);
+            let of_this = self.protocol.answer(&pending.answer, part, &mut self.output);
+            if !pending.is_last {
+                flow = of_this;
+            }
+        }
+        flow
+    }
+
+    /// Reads until there may be a further complete request. False at the end of the stream.
+    async fn read(&mut self, bytes_min: usize) -> io::Result<bool> {
+        if self.input.is_empty() && self.input.capacity() > BUFFER_KEEP_BYTES {
+            self.input = BytesMut::new();
+        }
+        let room = self.input.capacity() - self.input.len();
+        let wanted = bytes_min.clamp(READ_BYTES / 4, READ_AHEAD_MAX_BYTES);
+        if room < wanted {
+            let wanted = wanted.max(READ_BYTES);
+            if !self.has_room_for(self.input.len() + wanted).await {
+                let flow = self.protocol.refuse_unfinished(&mut self.input, &mut self.output);
+                self.share.settle(0);
+                self.write().await;
+                return Ok(flow == Flow::GoOn);
+            }
+            self.input.reserve(wanted);
+        }
+        let is_begun = !self.input.is_empty() || bytes_min > 1;
+        let count = if self.protocol.is_subscribed() && !is_begun {
+            self.note(WaitsFor::Others);
+            tokio::select! {
+                count = self.socket.read(&mut self.input) => count?,
+                flow = self.protocol.pushed(&mut self.output) => return Ok(flow == Flow::GoOn),
+            }
+        } else {
+            self.note(if is_begun { WaitsFor::Rest } else { WaitsFor::Request });
+            self.socket.read(&mut self.input).await?
+        };
+        self.has_filled_input = self.input.len() == self.input.capacity();
+        add(&self.service.traffic.counters.bytes_read, count as u64);
+        Ok(count > 0)
+    }
+
+    /// Reserves memory for an input of this many bytes.
+    async fn has_room_for(&self, bytes: usize) -> bool {
+        if bytes <= READ_BYTES {
+            return true;
+        }
+        self.note(WaitsFor::Nothing);
+        let before = self.share.used_bytes();
+        self.share.take((bytes * COPIES).saturating_sub(before), ROOM_TIMEOUT).await
+    }
+
+    fn note(&self, waiting: WaitsFor) {
+        let is_admitted = self.protocol.admission().is_admitted();
+        let waiting = if is_admitted { waiting } else { WaitsFor::Login };
+        self.service.timeouts.note(&self.noted, waiting);
+    }
+}

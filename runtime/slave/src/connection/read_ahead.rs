@@ -1,0 +1,59 @@
+//! Reads the rest of a pipeline before its first writes are sent, so that all of them share one log entry.
+//!
+//! Single commands are not delayed: a connection reads ahead only if there is a sign of more input.
+
+use std::time::Duration;
+
+use futures::FutureExt;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use super::{BUFFER_KEEP_BYTES, COPIES, Connection, READ_AHEAD_MAX_BYTES};
+use crate::protocol::Protocol;
+use crate::statistics::add;
+
+/// The bytes that one batch reads ahead.
+const TOTAL_MAX_BYTES: usize = 1024 * 1024;
+/// How long a batch waits in all for the rest of a long pipeline that arrives in pieces.
+const WAIT_MAX: Duration = Duration::from_millis(10);
+
+/// The progress of one batch.
+#[derive(Default)]
+pub(super) struct ReadAhead {
+    bytes: usize,
+    wait_until: Option<tokio::time::Instant>,
+}
+
+impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
+    /// Returns whether further input has arrived. The next ordinary read notices the end of the stream.
+    pub(super) async fn read_ahead(&mut self, ahead: &mut ReadAhead, bytes_min: usize) -> bool {
+        let is_begun = !self.input.is_empty() || bytes_min > 1;
+        let is_allowed = ahead.bytes + bytes_min <= TOTAL_MAX_BYTES
+            && self.skipped.is_none()
+            && !self.service.memory.is_short();
+        if !is_allowed || !(is_begun || self.has_filled_input || ahead.bytes > 0) {
+            return false;
+        }
+        if self.input.capacity() - self.input.len() < bytes_min.max(1) {
+            let wanted = (2 * ahead.bytes).max(bytes_min).clamp(BUFFER_KEEP_BYTES, READ_AHEAD_MAX_BYTES);
+            if !self.share.try_take(wanted * COPIES) {
+                return false;
+            }
+            self.input.reserve(wanted);
+        }
+        let before = self.input.len();
+        let reading = self.socket.read(&mut self.input);
+        let result = if is_begun && ahead.bytes >= BUFFER_KEEP_BYTES {
+            let until = *ahead.wait_until.get_or_insert_with(|| tokio::time::Instant::now() + WAIT_MAX);
+            tokio::time::timeout_at(until, reading).await.ok()
+        } else {
+            reading.now_or_never()
+        };
+        if matches!(result, Some(Err(_))) {
+            self.socket.end_input();
+        }
+        let count = self.input.len() - before;
+        ahead.bytes += count;
+        add(&self.service.traffic.counters.bytes_read, count as u64);
+        count > 0
+    }
+}

@@ -1,0 +1,171 @@
+//! Sends replies without a deadlock when the client reads only after it has sent its whole pipeline.
+//!
+//! While such a client does not read, the connection keeps receiving into its backlog. It executes requests
+//! only while they take more memory than the unsent replies. A pipeline of reads therefore waits mostly as
+//! requests and a pipeline of writes mostly as replies, and the backlog stays below about twice the smaller
+//! of the two totals.
+//!
+//! When the backlog is full and the client still does not read, the rest of the pipeline is skipped. The
+//! client gets the replies to all executed requests, then errors, and the connection is closed.
+
+use std::future::poll_fn;
+use std::io;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use super::backlog::{CHUNK_BYTES, UNCOUNTED_BYTES};
+use super::{BUFFER_KEEP_BYTES, COPIES, Connection, READ_BYTES};
+use crate::protocol::Protocol;
+use crate::statistics::add;
+use crate::timeouts::WaitsFor;
+
+/// A client that accepts no byte for this long is considered not to be reading. A client that reads steadily
+/// is slowed down by TCP instead, which costs no memory.
+const STALL_DELAY: Duration = Duration::from_millis(20);
+/// How long a client with a full backlog may take to start reading.
+const FULL_TIMEOUT: Duration = Duration::from_secs(3);
+/// `client_stall_timeout_ms` starts over whenever this many bytes have been sent or queued.
+const PROGRESS_BYTES: usize = 1024 * 1024;
+/// Errors for skipped requests that are written at once.
+const ERRORS_PER_WRITE: usize = 32;
+
+enum Event {
+    Sent(usize),
+    Received(usize),
+    TimedOut,
+}
+
+impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
+    /// Sends the replies, or moves them to the backlog. In the second case the backlog also holds requests,
+    /// so the next read does not wait for the client.
+    pub(super) async fn write(&mut self) {
+        self.send(true).await;
+    }
+
+    /// Sends all replies.
+    pub(super) async fn flush(&mut self) {
+        self.send(false).await;
+    }
+
+    /// Sends the remaining replies and errors, and ends the stream.
+    pub(super) async fn close(&mut self) -> io::Result<()> {
+        self.flush().await;
+        while let Some(owed @ 1..) = self.skipped.filter(|_| !self.socket.is_broken()) {
+            let count = owed.min(ERRORS_PER_WRITE);
+            (0..count).for_each(|_| self.protocol.write_skipped(&mut self.output));
+            self.skipped = Some(owed - count);
+            self.flush().await;
+        }
+        self.socket.shutdown().await?;
+        if self.skipped.is_some() {
+            // Closing with unread input would reset the connection and could destroy the errors in transit.
+            self.input = BytesMut::with_capacity(READ_BYTES);
+            while self.socket.read(&mut self.input).await? > 0 {
+                self.input.clear();
+            }
+        }
+        Ok(())
+    }
+
+    async fn send(&mut self, may_queue: bool) {
+        let mut progress_bytes = 0;
+        while self.socket.has_unsent(&self.output) {
+            self.note(WaitsFor::Taking);
+            if may_queue && self.queue_output() {
+                break;
+            }
+            match self.next_event().await {
+                Event::Sent(count) => {
+                    add(&self.service.traffic.counters.bytes_written, count as u64);
+                    progress_bytes += count;
+                }
+                Event::Received(_) if self.skipped.is_some() => self.skip_requests().await,
+                Event::Received(count) => progress_bytes += count,
+                Event::TimedOut if self.socket.is_stalled => {
+                    tracing::warn!(
+                        listen = self.service.listen,
+                        "pipeline too long: the client reads no replies and its backlog is full"
+                    );
+                    self.skip_requests().await;
+                }
+                Event::TimedOut => self.socket.is_stalled = true,
+            }
+            if progress_bytes >= PROGRESS_BYTES {
+                progress_bytes = 0;
+                self.note(WaitsFor::Nothing);
+            }
+        }
+        self.socket.backlog.release();
+        let input_bytes = self.input.capacity().max(self.input.len());
+        let is_large = input_bytes > BUFFER_KEEP_BYTES;
+        self.share.settle(if is_large { input_bytes * COPIES } else { 0 });
+    }
+
+    /// Moves the output to the backlog if the waiting requests are larger than the unsent replies.
+    fn queue_output(&mut self) -> bool {
+        if !self.socket.is_stalled || self.socket.is_broken() {
+            return false;
+        }
+        let (backlog, bytes) = (&mut self.socket.backlog, self.output.len());
+        // The margin keeps a client that sends single bytes from restarting its timeout with each of them.
+        let should_queue = backlog.requests.len() > backlog.replies.len() + bytes + CHUNK_BYTES
+            && backlog.reserve(&self.service.memory, bytes);
+        if should_queue {
+            self.output.drain(|bytes| backlog.replies.push(bytes));
+        }
+        should_queue
+    }
+
+    /// Waits until bytes are sent or, if the client is not reading, received.
+    async fn next_event(&mut self) -> Event {
+        let (socket, is_skipping) = (&mut self.socket, self.skipped.is_some());
+        let may_receive = !socket.has_ended() && self.protocol.admission().is_admitted();
+        // The first read is small, so that a client without further requests needs no reservation.
+        let bytes =
+            if socket.backlog.requests.is_empty() && !is_skipping { UNCOUNTED_BYTES } else { CHUNK_BYTES };
+        let (receives, timeout) = match (may_receive, is_skipping, socket.is_stalled) {
+            (false, _, _) => (false, None),
+            (true, true, _) => (true, None),
+            (true, false, false) => (false, Some(STALL_DELAY)),
+            (true, false, true) if socket.backlog.reserve(&self.service.memory, bytes) => (true, None),
+            (true, false, true) => (false, Some(FULL_TIMEOUT)),
+        };
+        let event = poll_fn(|context| {
+            // Skipped requests come first: all of them must be counted before the last error is sent.
+            if !is_skipping && let Poll::Ready(count) = socket.poll_send(context, &mut self.output) {
+                return Poll::Ready(Event::Sent(count));
+            }
+            if receives && let Poll::Ready(count) = socket.poll_read_ahead(context, bytes) {
+                return Poll::Ready(Event::Received(count));
+            }
+            if is_skipping {
+                socket.poll_send(context, &mut self.output).map(Event::Sent)
+            } else {
+                Poll::Pending
+            }
+        });
+        match timeout {
+            Some(timeout) => tokio::time::timeout(timeout, event).await.unwrap_or(Event::TimedOut),
+            None => event.await,
+        }
+    }
+
+    /// Discards all received requests, and counts the errors that the client gets for them.
+    async fn skip_requests(&mut self) {
+        let mut count = self.protocol.skip(&mut self.input);
+        while !self.socket.backlog.requests.is_empty() {
+            let requests = &mut self.socket.backlog.requests;
+            let chunk_bytes = requests.front().len();
+            self.input.extend_from_slice(requests.front());
+            requests.advance(chunk_bytes);
+            add(&self.service.traffic.counters.bytes_read, chunk_bytes as u64);
+            count += self.protocol.skip(&mut self.input);
+            tokio::task::coop::consume_budget().await;
+        }
+        self.socket.backlog.release();
+        *self.skipped.get_or_insert(0) += count;
+    }
+}

@@ -1,0 +1,130 @@
+//! The stream to a client together with its backlog. Bytes in the backlog always come first, in both
+//! directions.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::BytesMut;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
+
+use super::backlog::{Backlog, CHUNK_BYTES, Queue};
+use crate::output::Output;
+
+pub(super) struct Socket<S> {
+    stream: S,
+    pub backlog: Backlog,
+    /// The client has stopped reading. The next successful write resets this.
+    pub is_stalled: bool,
+    /// TLS may still hold the end of the last write.
+    needs_flush: bool,
+    /// The stream has no more input, but the backlog may.
+    has_ended: bool,
+    /// Why a write has failed. Replies are discarded from then on.
+    failure: Option<io::Error>,
+}
+
+impl<S> Socket<S> {
+    pub fn new(stream: S) -> Socket<S> {
+        let backlog = Backlog::default();
+        Socket { stream, backlog, is_stalled: false, needs_flush: false, has_ended: false, failure: None }
+    }
+
+    /// Whether replies can no longer reach the client.
+    pub fn is_broken(&self) -> bool {
+        self.failure.is_some()
+    }
+
+    pub fn has_ended(&self) -> bool {
+        self.has_ended
+    }
+
+    /// A read has failed, so nothing more is read from the stream.
+    pub fn end_input(&mut self) {
+        self.has_ended = true;
+    }
+
+    /// Whether `poll_send` has work to do.
+    pub fn has_unsent(&self, output: &Output) -> bool {
+        self.needs_flush || !output.is_empty() || !self.backlog.replies.is_empty()
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
+    /// Fills the spare capacity of `input` as far as bytes are available. Returns 0 at the end.
+    pub async fn read(&mut self, input: &mut BytesMut) -> io::Result<usize> {
+        let queued = self.backlog.requests.front();
+        if queued.is_empty() {
+            return if self.has_ended { Ok(0) } else { self.stream.read_buf(input).await };
+        }
+        let count = queued.len().min((input.capacity() - input.len()).max(1));
+        input.extend_from_slice(&queued[..count]);
+        self.backlog.requests.advance(count);
+        self.backlog.release();
+        // Reading the backlog never waits, so other tasks need an explicit turn.
+        tokio::task::coop::consume_budget().await;
+        Ok(count)
+    }
+
+    /// Waits until the client disconnects. Input is kept, and at `input_max_bytes` the watch stops.
+    pub async fn closed(&mut self, input: &mut BytesMut, input_max_bytes: usize) {
+        while input.len() < input_max_bytes {
+            input.reserve(1);
+            if !matches!(self.read(input).await, Ok(1..)) {
+                return;
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// Reads up to `bytes_max` into the backlog, and returns the number of bytes.
+    pub fn poll_read_ahead(&mut self, context: &mut Context<'_>, bytes_max: usize) -> Poll<usize> {
+        let mut buffer = [0; CHUNK_BYTES];
+        let mut buffer = ReadBuf::new(&mut buffer[..bytes_max]);
+        let result = ready!(Pin::new(&mut self.stream).poll_read(context, &mut buffer));
+        self.has_ended = result.is_err() || buffer.filled().is_empty();
+        self.backlog.requests.push(buffer.filled());
+        Poll::Ready(buffer.filled().len())
+    }
+
+    /// Sends some of the replies, and returns the number of bytes. A failure discards all replies.
+    pub fn poll_send(&mut self, context: &mut Context<'_>, output: &mut Output) -> Poll<usize> {
+        if self.failure.is_none() {
+            match ready!(self.poll_write(context, output)) {
+                Ok(count) => {
+                    self.is_stalled = false;
+                    return Poll::Ready(count);
+                }
+                Err(error) => self.failure = Some(error),
+            }
+        }
+        (*output, self.backlog.replies, self.needs_flush) = (Output::default(), Queue::default(), false);
+        Poll::Ready(0)
+    }
+
+    fn poll_write(&mut self, context: &mut Context<'_>, output: &mut Output) -> Poll<io::Result<usize>> {
+        let replies = &mut self.backlog.replies;
+        let count = if !replies.is_empty() {
+            let count = ready!(Pin::new(&mut self.stream).poll_write(context, replies.front()))?;
+            replies.advance(count);
+            self.backlog.release();
+            count
+        } else if !output.is_empty() {
+            ready!(output.poll_write(context, &mut self.stream))?
+        } else {
+            ready!(Pin::new(&mut self.stream).poll_flush(context))?;
+            self.needs_flush = false;
+            return Poll::Ready(Ok(0));
+        };
+        self.needs_flush = true;
+        Poll::Ready(if count == 0 { Err(io::ErrorKind::WriteZero.into()) } else { Ok(count) })
+    }
+
+    /// Ends the output. Returns the error of an earlier write, if there was one.
+    pub async fn shutdown(&mut self) -> io::Result<()> {
+        match self.failure.take() {
+            Some(error) => Err(error),
+            None => self.stream.shutdown().await,
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! A batch of a pair with an upstream. Plain reads go to the cluster first, and to the upstream only for what
+//! is missing there; for everything else the upstream is looked at before. What needs a value that cannot be
+//! had is refused, and the rest is carried out.
+//!
+//! The upstream cannot be asked in the middle of a run, so a batch with lanes fetches its keys beforehand.
+
+use std::ops::Range;
+
+use dkc_kv::{Command, Key, Read, Reply};
+use dkc_router::{Call, RouteError};
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use super::{Connection, lanes};
+use crate::batch::{PipelineBatch, Plan};
+use crate::protocol::{Outcome, Protocol};
+use crate::upstream::Upstream;
+
+/// `requests`: the places of their calls.
+pub(super) async fn execute<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
+    connection: &Connection<'_, P, S>,
+    upstream: &Upstream,
+    calls: Vec<Call>,
+    requests: &[Range<usize>],
+) -> Vec<Outcome> {
+    let refused = refused(upstream, &calls, requests).await;
+    let left: Vec<usize> = (0..calls.len()).filter(|at| refused[*at].is_none()).collect();
+    let told = connection.execute(left.iter().map(|at| calls[*at].clone()).collect()).await;
+    let mut outcomes: Vec<Outcome> =
+        refused.into_iter().map(|why| why.map_or(Ok(Reply::NotFound), Err)).collect();
+    left.into_iter().zip(told).for_each(|(at, outcome)| outcomes[at] = outcome);
+    finish(connection, upstream, &calls, |_| true, &mut outcomes).await;
+    outcomes
+}
+
+/// Fetches the keys of a batch with lanes. If that fails for any key, the batch loses its lanes. Each command
+/// then asks for itself, because an earlier one may have overwritten the key by then.
+pub(super) async fn prepare<P: Protocol>(upstream: &Upstream, batch: &mut PipelineBatch<P>) {
+    let calls = batch.calls();
+    let is_written_before = |place: usize, key: &Key| {
+        let writes_it = |call: &Call| matches!(&call.command, Command::Write(it) if it.key() == Some(key));
+        calls[..place].iter().any(writes_it)
+    };
+    // These reads cannot be repeated after a miss. They come first, because a later write settles the key.
+    let unrepeatable = calls.iter().enumerate().filter_map(|(place, call)| {
+        plain_read(&call.command).filter(|key| batch.has_dependent(place) && !is_written_before(place, key))
+    });
+    let keys: Vec<Key> = unrepeatable.cloned().collect();
+    upstream.look_up(keys.into_iter()).await;
+    if refused(upstream, calls, &[]).await.iter().all(Option::is_none) {
+        batch.is_prepared = true;
+    } else {
+        batch.close_lanes();
+    }
+}
+
+/// Executes a batch with lanes that `prepare` has accepted, or a single barrier.
+pub(super) async fn execute_plan<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
+    connection: &Connection<'_, P, S>,
+    upstream: &Upstream,
+    batch: &PipelineBatch<P>,
+    calls: Vec<Call>,
+    plan: Plan,
+) -> Vec<Outcome> {
+    if !batch.is_prepared
+        && let Some(why) = refused(upstream, &calls, &[]).await.into_iter().flatten().next()
+    {
+        return vec![Err(why); calls.len()];
+    }
+    let in_runs = plan.runs.concat();
+    let mut outcomes = lanes::execute(connection, batch, calls.clone(), plan).await;
+    finish(connection, upstream, &calls, |place| !in_runs.contains(&place), &mut outcomes).await;
+    outcomes
+}
+
+/// Repeats the plain reads whose keys only the upstream had, settles overwritten keys, and passes the writes
+/// on. `is_repeatable` selects the reads by their position.
+async fn finish<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
+    connection: &Connection<'_, P, S>,
+    upstream: &Upstream,
+    calls: &[Call],
+    is_repeatable: impl Fn(usize) -> bool,
+    outcomes: &mut [Outcome],
+) {
+    let read_key = |at: usize| plain_read(&calls[at].command).filter(|_| is_repeatable(at));
+    let missed = (0..calls.len()).filter(|at| matches!(outcomes[*at], Ok(Reply::NotFound)));
+    let missing: Vec<Key> = missed.filter_map(read_key).cloned().collect();
+    if !missing.is_empty() {
+        let brought = upstream.look_up(missing.into_iter()).await;
+        let is_brought = |at: &usize| read_key(*at).is_some_and(|key| brought.contains(key));
+        let places: Vec<usize> = (0..calls.len()).filter(is_brought).collect();
+        let again = connection.execute(places.iter().map(|at| calls[*at].clone()).collect()).await;
+        places.into_iter().zip(again).for_each(|(at, outcome)| outcomes[at] = outcome);
+    }
+    upstream.settle(calls.iter().map(|call| &call.command).zip(&mut *outcomes)).await;
+    upstream.tell_written(calls.iter().map(|call| &call.command).zip(&*outcomes)).await;
+}
+
+/// Why a call may not be carried out. One of them refuses its request as a whole: nothing of it has begun.
+async fn refused(upstream: &Upstream, calls: &[Call], requests: &[Range<usize>]) -> Vec<Option<RouteError>> {
+    let others: Vec<usize> =
+        (0..calls.len()).filter(|at| plain_read(&calls[*at].command).is_none()).collect();
+    let commands: Vec<&Command> = others.iter().map(|at| &calls[*at].command).collect();
+    let mut refused = vec![None; calls.len()];
+    for (at, prepared) in others.into_iter().zip(upstream.prepare(&commands).await) {
+        refused[at] = prepared.err();
+    }
+    for places in requests {
+        let of_request = &mut refused[places.clone()];
+        if let Some(why) = of_request.iter().flatten().next().cloned() {
+            of_request.fill(Some(why));
+        }
+    }
+    refused
+}
+
+fn plain_read(command: &Command) -> Option<&Key> {
+    match command {
+        Command::Read(Read::Get { key }) => Some(key),
+        _ => None,
+    }
+}

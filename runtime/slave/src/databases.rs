@@ -1,0 +1,111 @@
+//! The databases of a pair that speaks Redis: number 0 is the namespace of the pair, and the names of the
+//! others are derived from it. Other pairs of the slave may serve them, too.
+//!
+//! *Invariant:* a database whose own pair has a password is opened only to a connection that has shown it. It
+//! need not be shown on this host where the database has a port without a password as well.
+
+use dkc_base::ids::Namespace;
+use dkc_cluster::config::{Pair, PasswordHash, Protocol};
+
+/// The number of databases for `SELECT`, as in Redis.
+pub(super) const DATABASES: u32 = 16;
+
+/// What the other pairs of a slave say of the databases of one pair.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct Databases(Vec<Database>);
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Database {
+    namespace: Namespace,
+    /// One of them has to be shown; none if there are none.
+    passwords: Vec<PasswordHash>,
+}
+
+/// The namespace of a database, or why it has none.
+pub(super) fn namespace_of(own: &Namespace, number: u32) -> Result<Namespace, String> {
+    match number {
+        0 => Ok(own.clone()),
+        number => format!("{own}-{number}").parse().map_err(|error| format!("ERR {error}")),
+    }
+}
+
+impl Databases {
+    /// Of one of these pairs.
+    pub fn of(pair: &Pair, all: &[Pair]) -> Databases {
+        if pair.protocol != Protocol::Redis {
+            return Databases::default();
+        }
+        let database = |number| {
+            let namespace = namespace_of(&pair.namespace, number).ok()?;
+            let pairs = || all.iter().filter(|other| other.namespace == namespace);
+            pairs().next()?;
+            // A user who reaches a port of this host without a password reaches the others. A socket's
+            // directory may be closed to them.
+            let is_port = |other: &Pair| other.password_sha256.is_none() && !other.listen.starts_with('/');
+            let is_open = pair.password_sha256.is_none() && pairs().any(is_port);
+            let passwords = pairs().filter(|_| !is_open).filter_map(|other| other.password_sha256);
+            Some(Database { passwords: passwords.collect(), namespace })
+        };
+        Databases((1..DATABASES).filter_map(database).collect())
+    }
+
+    /// Whether a connection that may use these may use the others as well: nothing was taken away, and no
+    /// password came.
+    pub fn are_all_in(&self, others: &Databases) -> bool {
+        let is_new = |database: &&Database| !self.0.iter().any(|it| it.namespace == database.namespace);
+        self.0.iter().all(|database| others.0.contains(database))
+            && others.0.iter().filter(is_new).all(|database| database.passwords.is_empty())
+    }
+
+    /// The passwords of which one opens the namespace. Empty if none is needed.
+    pub fn passwords_of(&self, namespace: &Namespace) -> &[PasswordHash] {
+        let database = self.0.iter().find(|database| database.namespace == *namespace);
+        database.map_or(&[], |database| &database.passwords)
+    }
+
+    /// Whether it opens any of them.
+    pub fn have(&self, password: &PasswordHash) -> bool {
+        self.0.iter().any(|database| database.passwords.contains(password))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pair(namespace: &str, password: Option<&str>) -> Pair {
+        let mut pair = Pair::new("127.0.0.1:6379", Protocol::Redis, namespace.parse().unwrap());
+        pair.password_sha256 = password.map(|password| PasswordHash::of(password.as_bytes()));
+        pair
+    }
+
+    /// How many passwords open `a-1` on the first of these pairs.
+    fn check(pairs: &[Pair], want: usize) {
+        let databases = Databases::of(&pairs[0], pairs);
+        assert_eq!(databases.passwords_of(&"a-1".parse().unwrap()).len(), want, "{pairs:?}");
+    }
+
+    #[test]
+    fn a_database_needs_the_password_of_its_own_pair() {
+        let (open, closed) = (pair("a", None), pair("a", Some("a")));
+        check(std::slice::from_ref(&open), 0);
+        check(&[open.clone(), pair("a-1", None)], 0);
+        check(&[open.clone(), pair("a-1", Some("b"))], 1);
+        check(&[closed.clone(), pair("a-1", Some("b")), pair("a-1", Some("c"))], 2);
+        // Who is on the host has the open way; who comes from another one has not.
+        let socket = Pair { listen: "/run/a.sock".into(), ..pair("a-1", None) };
+        check(&[open.clone(), pair("a-1", Some("b")), socket], 1);
+        check(&[open, pair("a-1", Some("b")), pair("a-1", None)], 0);
+        check(&[closed, pair("a-1", Some("b")), pair("a-1", None)], 1);
+    }
+
+    #[test]
+    fn what_is_taken_away_or_closed_is_noticed_and_what_comes_open_is_not() {
+        let all = |others: &[Pair]| Databases::of(&pair("a", None), others);
+        let (open, closed) = (all(&[pair("a-1", None)]), all(&[pair("a-1", Some("b"))]));
+        let none = all(&[pair("b-1", Some("b"))]);
+        assert!(none.are_all_in(&open) && open.are_all_in(&open) && closed.are_all_in(&closed));
+        assert!(!open.are_all_in(&none) && !open.are_all_in(&closed) && !none.are_all_in(&closed));
+        assert!(!closed.are_all_in(&all(&[pair("a-1", Some("c"))])));
+    }
+}

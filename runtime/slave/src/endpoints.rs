@@ -1,0 +1,114 @@
+//! The protocol of each pair of a slave. The only place that knows all protocols.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
+use std::time::Instant;
+
+use dkc_cluster::config;
+use dkc_cluster::config::Pair;
+use dkc_net::Tls;
+use dkc_router::Router;
+use futures::future::BoxFuture;
+use tokio::sync::watch;
+
+use crate::databases::Databases;
+use crate::listener::{Listener, Socket};
+use crate::memcache::Memcache;
+use crate::memory::Memory;
+use crate::protocol::{Protocol, Service};
+use crate::read_cache::{ReadCache, RecentWrites};
+use crate::resp::Resp;
+use crate::sources::Sources;
+use crate::statistics::{Counters, Reset, Traffic, counts};
+use crate::timeouts::Timeouts;
+use crate::upstream::Upstream;
+
+/// Shared by all pairs of a slave.
+pub(super) struct Shared {
+    pub router: Router,
+    pub tls: Arc<Tls>,
+    pub traffic: Arc<Traffic>,
+    pub memory: Arc<Memory>,
+    pub timeouts: Arc<Timeouts>,
+    pub value_max_bytes: usize,
+    pub connections_max: Arc<AtomicU32>,
+    pub sources: Arc<Sources>,
+    pub own: Arc<RecentWrites>,
+    pub started: Instant,
+}
+
+/// An open pair.
+pub(super) struct Endpoint {
+    pub pair: Pair,
+    pub databases: Databases,
+    pub socket: Arc<Socket>,
+    /// Once it is true the pair accepts nobody, and its connections end.
+    pub stop: watch::Sender<bool>,
+    pub statistics: Arc<dyn Counts>,
+    pub upstream: Option<Arc<Upstream>>,
+}
+
+/// The current counters of any protocol.
+pub(crate) trait Counts: Send + Sync {
+    fn counts(&self) -> Vec<(&'static str, u64)>;
+}
+
+impl<C: Counters> Counts for C {
+    fn counts(&self) -> Vec<(&'static str, u64)> {
+        counts(self)
+    }
+}
+
+/// The future accepts and serves until the pair is to stop.
+pub(super) fn open(
+    pair: &Pair,
+    databases: Databases,
+    socket: Arc<Socket>,
+    shared: &Shared,
+) -> (Endpoint, BoxFuture<'static, ()>) {
+    match pair.protocol {
+        config::Protocol::Memcache => listen::<Memcache>(pair, databases, socket, shared),
+        config::Protocol::Redis => listen::<Resp>(pair, databases, socket, shared),
+    }
+}
+
+fn listen<P: Protocol>(
+    pair: &Pair,
+    databases: Databases,
+    socket: Arc<Socket>,
+    shared: &Shared,
+) -> (Endpoint, BoxFuture<'static, ()>) {
+    let statistics = Arc::<P::Statistics>::default();
+    let upstream = pair
+        .upstream
+        .clone()
+        .map(|configured| Arc::new(Upstream::new(pair, configured, P::UPSTREAM, shared.router.clone())));
+    let service = Arc::new(Service::<P> {
+        listen: pair.listen.clone(),
+        router: shared.router.clone(),
+        namespace: pair.namespace.clone(),
+        password: pair.password_sha256,
+        databases: databases.clone(),
+        upstream: upstream.clone(),
+        near: ReadCache::of(pair, &shared.own),
+        value_max_bytes: shared.value_max_bytes,
+        traffic: shared.traffic.clone(),
+        memory: shared.memory.clone(),
+        timeouts: shared.timeouts.clone(),
+        statistics: statistics.clone(),
+        common: P::Common::default(),
+        reset: Reset::default(),
+        connections_max: shared.connections_max.clone(),
+        started: shared.started,
+    });
+    let listener = Listener {
+        socket: socket.clone(),
+        tls: pair.password_sha256.map(|_| shared.tls.clone()),
+        service,
+        connections_max: shared.connections_max.clone(),
+        sources: shared.sources.clone(),
+    };
+    let (stop, stopped) = watch::channel(false);
+    let endpoint = Endpoint { pair: pair.clone(), databases, socket, stop, statistics, upstream };
+    (endpoint, Box::pin(listener.run(stopped)))
+}

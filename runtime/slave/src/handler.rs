@@ -1,0 +1,191 @@
+//! Answers requests on a slave's control socket.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use dkc_base::ids::{Namespace, RingVersion};
+use dkc_cluster::config::{ConfigChange, NodeConfig, Parameters};
+use dkc_cluster::control::{ControlReply, ControlRequest, NodeStatus, RoleStatus, SlaveStatus};
+use dkc_node::config;
+use dkc_node::config::ReloadError;
+use dkc_node::control::{Handler, reloaded};
+use dkc_platform::resident::resident_bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+
+use crate::Slave;
+use crate::timeouts::Limits;
+
+/// The precision of deadlines, and more.
+const IN_FLIGHT_MARGIN: Duration = Duration::from_secs(1);
+
+impl Handler for Slave {
+    fn handle(&self, request: ControlRequest) -> BoxFuture<'_, ControlReply> {
+        Box::pin(async move {
+            match request {
+                ControlRequest::Status { .. } => ControlReply::Status(Box::new(self.status())),
+                ControlRequest::Ring => ControlReply::Ring(self.ring().map(|ring| (*ring).clone())),
+                // A slave leads nothing; it stops accepting applications at the signal.
+                ControlRequest::PrepareStop => ControlReply::Ok,
+                ControlRequest::Reload => config::reloaded(self.reload().await),
+                ControlRequest::ReloadCertificates => {
+                    let reply = reloaded(self.certificates.reload());
+                    // The certificate before may have been refused.
+                    self.router.try_again().await;
+                    reply
+                }
+                ControlRequest::History { .. } => {
+                    ControlReply::refusal("only the control socket has the history")
+                }
+                ControlRequest::Metrics => ControlReply::Text(self.metrics()),
+                ControlRequest::Word { line } => self.word(&line),
+                ControlRequest::Found => {
+                    ControlReply::refusal("a slave cannot found a cluster; ask a server")
+                }
+                ControlRequest::Meta
+                | ControlRequest::BeginOperation { .. }
+                | ControlRequest::HoldOperation { .. }
+                | ControlRequest::EndOperation { .. }
+                | ControlRequest::RevokeSlave { .. }
+                | ControlRequest::IssueToken { .. }
+                | ControlRequest::RevokeToken { .. }
+                | ControlRequest::Tokens { .. }
+                | ControlRequest::Program
+                | ControlRequest::RollCall { .. }
+                | ControlRequest::Change { .. } => {
+                    ControlReply::refusal("a slave does not change members; ask a server")
+                }
+                ControlRequest::Data { .. }
+                | ControlRequest::Export { .. }
+                | ControlRequest::Import { .. }
+                | ControlRequest::Cut { .. }
+                | ControlRequest::CutPage { .. }
+                | ControlRequest::EndCut { .. }
+                | ControlRequest::Replica { .. }
+                | ControlRequest::Salvage
+                | ControlRequest::SalvagePage { .. }
+                | ControlRequest::EndSalvage => {
+                    ControlReply::refusal("a slave's control socket serves no data; ask a server")
+                }
+            }
+        })
+    }
+}
+
+impl Slave {
+    fn ring(&self) -> Option<std::sync::Arc<dkc_cluster::ring::RingMap>> {
+        self.router.ring().borrow().clone()
+    }
+
+    /// Takes over dynamic parameters and pairs, and answers once the pairs are those that are wanted.
+    async fn reload(&self) -> Result<ConfigChange, ReloadError> {
+        let reload = self.in_use.read_again().await?;
+        let (now, wanted) = (self.in_use.config(), reload.wanted.clone());
+        // One that was left out at the start needs another start, at which systemd opens its directory.
+        let mut pairs = wanted.pairs().to_vec();
+        pairs.retain(|pair| self.pairs.is_open(pair) || !now.pairs().contains(pair));
+        let sockets = self.pairs.bind(&pairs).await;
+        let sockets = sockets.map_err(|error| ReloadError::Refused(error.to_string()))?;
+        if reload.change.reloads_pairs() {
+            // A deploy has brought the one that the new pairs need.
+            self.certificates.reload().map_err(|error| ReloadError::Refused(error.to_string()))?;
+        }
+        let namespaces = |config: &NodeConfig| -> BTreeSet<Namespace> {
+            config.pairs().iter().map(|pair| pair.namespace.clone()).collect()
+        };
+        let has_other_namespaces = namespaces(&now) != namespaces(&wanted);
+        let router = self.router.clone();
+        let ready = async move {
+            // Servers go by the certificate that they were shown: what it no longer names is taken away with
+            // the connections.
+            if has_other_namespaces {
+                router.reconnect().await;
+            }
+        };
+        let ready = ready.boxed().shared();
+        let in_flight_max = Duration::from_millis(now.parameters.request_deadline_ms) + IN_FLIGHT_MARGIN;
+        let closing = reload.take_over(|config| {
+            self.apply(&config.parameters);
+            self.router.set_moved(&config.moved);
+            self.pairs.replace(&pairs, sockets, in_flight_max, &ready)
+        })?;
+        ready.await;
+        closing.addresses_are_free().await;
+        Ok(reload.change)
+    }
+
+    /// Every part that keeps a copy of a dynamic parameter gets it here.
+    fn apply(&self, parameters: &Parameters) {
+        self.router.set_deadline(Duration::from_millis(parameters.request_deadline_ms));
+        self.memory.set_bytes(parameters.slave_memory_bytes as usize);
+        self.timeouts.set_limits(Limits::of(parameters));
+        self.connections_max.store(parameters.connections_max, Ordering::Relaxed);
+    }
+
+    fn status(&self) -> NodeStatus {
+        NodeStatus {
+            release: env!("CARGO_PKG_VERSION").into(),
+            cluster: self.config.cluster.clone(),
+            cluster_id: self.config.cluster_id,
+            node_uuid: self.config.node_uuid,
+            pid: std::process::id(),
+            uptime_s: self.started.elapsed().as_secs(),
+            role: RoleStatus::Slave(self.slave_status()),
+            ring_version: self.ring().map_or(RingVersion(0), |ring| ring.version),
+            memory_bytes: resident_bytes(),
+            memory_max_bytes: 0,
+            connections: self.traffic.connections(),
+            config_in_use: self.in_use.text(),
+            certificate: self.certificates.status(),
+            program: Some(dkc_node::versions::running(None)),
+        }
+    }
+
+    fn slave_status(&self) -> SlaveStatus {
+        SlaveStatus {
+            id: self.id,
+            listeners: self.pairs.listeners(),
+            servers: self.router.links(),
+            operations: self.router.operations(),
+            client_connections: self.traffic.connections(),
+            latency: self.traffic.latency.counted(),
+            upstreams: self.pairs.upstreams(),
+            reloads_pairs: true,
+            cross_slot: self.pairs.cross_slot(),
+        }
+    }
+
+    fn word(&self, line: &str) -> ControlReply {
+        match line.split_whitespace().next().unwrap_or_default() {
+            "VERSION" => ControlReply::Text(format!("dkcd {}\n", env!("CARGO_PKG_VERSION"))),
+            "SELFSTATUS" => ControlReply::Text(self.self_status()),
+            word => ControlReply::refusal(format!(
+                "ERROR: a slave does not know {word}; it knows VERSION and SELFSTATUS"
+            )),
+        }
+    }
+
+    /// For operators: one line for the slave and one for each server.
+    fn self_status(&self) -> String {
+        let status = self.slave_status();
+        let version = self.ring().map_or("not known yet".to_owned(), |ring| ring.version.to_string());
+        let mut text = format!(
+            "slave {} of cluster {}: ring {version}, {} operations, {} connections, listening on {}\n",
+            status.id,
+            self.config.cluster,
+            status.operations,
+            status.client_connections,
+            status.listeners.join(", "),
+        );
+        for server in status.servers {
+            let state = match (server.is_connected, server.error) {
+                (true, _) => "UP".to_owned(),
+                (false, Some(error)) => format!("DOWN: {error}"),
+                (false, None) => "not connected".to_owned(),
+            };
+            text.push_str(&format!("server {} {} {state}\n", server.number, server.address));
+        }
+        text
+    }
+}

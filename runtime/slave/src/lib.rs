@@ -1,0 +1,252 @@
+//! The slave role: runs next to applications, speaks their protocol and routes their requests to the servers
+//! of the ring. It holds no data; the ring map that it saves on disk lets it start when the configured
+//! servers are gone.
+//!
+//! *Invariant:* a failure is reported to the application as a definite error (nothing happened) or as
+//! `outcome unknown`, never as a wrong reply.
+
+mod admission;
+mod batch;
+mod connection;
+mod databases;
+mod endpoints;
+mod handler;
+mod keepalive;
+mod key_access;
+mod keys;
+mod listener;
+mod memcache;
+mod memory;
+mod output;
+mod pairs;
+mod protocol;
+mod read_cache;
+mod resp;
+mod saved_ring;
+mod shown;
+mod sources;
+mod statistics;
+#[cfg(test)]
+mod tests;
+mod timeouts;
+mod tracked;
+mod upstream;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
+use std::time::{Duration, Instant};
+
+use dkc_base::ids::{NodeId, SlaveId};
+use dkc_cluster::config::{NodeConfig, Role, layout};
+use dkc_cluster::control::ServerLink;
+use dkc_cluster::metrics;
+use dkc_net::certificates::{Certificates, Signer};
+use dkc_net::{Alpn, Identity, NodeRole, Target, Tls};
+use dkc_node::config::InUse;
+use dkc_node::history::History;
+use dkc_node::prometheus::Text;
+use dkc_node::slave_error::SlaveError;
+use dkc_node::{control, metrics_port};
+use dkc_platform::resident::resident_bytes;
+use dkc_platform::unix_socket;
+use dkc_router::{Router, RouterOptions};
+use endpoints::Shared;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use memory::Memory;
+use pairs::Pairs;
+use read_cache::RecentWrites;
+use saved_ring::SavedRing;
+use statistics::{Traffic, counts};
+use timeouts::{Limits, Timeouts};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+/// Shared by the parts of a slave.
+pub(crate) struct Slave {
+    pub directory: PathBuf,
+    /// The configuration at start; all but the dynamic parameters and the pairs still apply.
+    pub config: NodeConfig,
+    pub in_use: InUse,
+    pub id: SlaveId,
+    pairs: Pairs,
+    pub router: Router,
+    pub certificates: Arc<Certificates>,
+    pub traffic: Arc<Traffic>,
+    pub memory: Arc<Memory>,
+    pub timeouts: Arc<Timeouts>,
+    pub connections_max: Arc<AtomicU32>,
+    pub started: Instant,
+}
+
+impl Slave {
+    /// The servers that may sign: in the ring map, those in service that are not leaving; until there is a
+    /// map, the configured ones. Certificates signed by a leaving server would be refused once it is removed.
+    fn servers(&self) -> Vec<Target> {
+        match &*self.router.ring().borrow() {
+            Some(ring) => {
+                let target = |node: &dkc_cluster::ring::Node| Target {
+                    address: node.address.clone(),
+                    node: Some(node.uuid),
+                };
+                ring.nodes.iter().filter(|node| node.stays()).map(target).collect()
+            }
+            None => {
+                let target = |server: &dkc_cluster::config::ServerEntry| Target {
+                    address: server.address.clone(),
+                    node: Some(server.node_uuid),
+                };
+                self.config.servers.iter().map(target).collect()
+            }
+        }
+    }
+
+    /// Prometheus text.
+    fn metrics(&self) -> String {
+        let mut all = counts(&self.traffic.counters);
+        all.extend(self.pairs.counts());
+        let mut text = Text::default();
+        let gauges = [
+            (&metrics::SLAVE_CONNECTIONS, self.traffic.connections().into()),
+            (&metrics::SLAVE_MEMORY, resident_bytes()),
+            (&metrics::SLAVE_MEMORY_FREE, self.memory.free_bytes() as u64),
+        ];
+        gauges.into_iter().for_each(|(metric, value)| text.sample(metric, "", value));
+        let links = self.router.links();
+        let label = |link: &ServerLink| format!("{{server=\"{}\"}}", link.number);
+        for link in &links {
+            text.sample(&metrics::SLAVE_SERVER_UP, &label(link), link.is_connected.into());
+        }
+        for link in &links {
+            text.sample(&metrics::SLAVE_RELAYED, &label(link), link.relayed);
+        }
+        text.latency(&metrics::SLAVE_BATCH_LATENCY, &self.traffic.latency.counted());
+        statistics::write_metrics(&mut text, all);
+        text.end()
+    }
+}
+
+/// Runs a slave until `stop` is true. `started` is called once, when every listener is open. The caller
+/// guarantees that the directory is this node's and no other process uses it.
+pub async fn run(
+    directory: &Path,
+    config: NodeConfig,
+    started: impl FnOnce(),
+    mut stop: watch::Receiver<bool>,
+) -> Result<(), SlaveError> {
+    let running = RunningSlave::start(directory, config).await?;
+    started();
+    // An error means that the sender is gone, which also asks the slave to stop.
+    let _ = stop.wait_for(|stop| *stop).await;
+    running.stop().await;
+    Ok(())
+}
+
+/// A slave that serves applications. Its futures are boxed, so that their code is generated in this crate and
+/// not again in each caller.
+struct RunningSlave {
+    slave: Arc<Slave>,
+    history: Arc<History>,
+    tasks: JoinSet<()>,
+}
+
+impl RunningSlave {
+    fn start(directory: &Path, config: NodeConfig) -> BoxFuture<'_, Result<RunningSlave, SlaveError>> {
+        Box::pin(start(directory, config))
+    }
+
+    fn stop(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            self.slave.pairs.close().await;
+            self.history.close().await;
+            // A stopped node must not look like a crashed one. The file may not exist.
+            let _ = unix_socket::remove(&self.slave.directory.join(layout::CONTROL_SOCKET));
+            tracing::info!("stopped");
+            drop(self.tasks);
+        })
+    }
+}
+
+/// Connects to the servers, opens the pairs and the control socket, and starts the background tasks.
+async fn start(directory: &Path, config: NodeConfig) -> Result<RunningSlave, SlaveError> {
+    let Role::Slave(role) = config.role.clone() else { return Err(SlaveError::NotASlave) };
+    let identity = Identity { cluster: config.cluster_id, role: NodeRole::Slave, node: config.node_uuid };
+    let tls = Tls::load(directory, identity)?;
+    let saved = SavedRing::load(directory, &config);
+    let own = Arc::new(RecentWrites::new());
+    let router = Router::new(RouterOptions {
+        tls: tls.clone(),
+        alpn: Alpn::Slave,
+        node_id: NodeId(0),
+        servers: saved.servers,
+        ring: saved.ring,
+        deadline: Duration::from_millis(config.parameters.request_deadline_ms),
+        is_following: true,
+        cache: Some(own.clone()),
+    });
+    router.set_moved(&config.moved);
+    let traffic = Arc::new(Traffic::default());
+    let memory = Memory::new(config.parameters.slave_memory_bytes as usize);
+    let limits = Limits::of(&config.parameters);
+    let timeouts = Arc::new(Timeouts::new(limits, memory.clone(), traffic.clone()));
+    let connections_max = Arc::new(AtomicU32::new(config.parameters.connections_max));
+    let started_at = Instant::now();
+    let pairs = Pairs::new(Shared {
+        router: router.clone(),
+        tls: tls.clone(),
+        traffic: traffic.clone(),
+        memory: memory.clone(),
+        timeouts: timeouts.clone(),
+        value_max_bytes: config.parameters.value_max_bytes as usize,
+        connections_max: connections_max.clone(),
+        sources: Arc::default(),
+        own: own.clone(),
+        started: started_at,
+    });
+    let possible = pairs::possible(&role.pairs);
+    let sockets = pairs.bind(&possible).await?;
+    let socket = directory.join(layout::CONTROL_SOCKET);
+    let control = control::open(&socket)?;
+    let directory = directory.to_owned();
+    let certificates = Certificates::new(tls, directory.clone());
+    let slave = Arc::new(Slave {
+        in_use: InUse::new(&directory, config.clone()),
+        directory,
+        config,
+        id: role.id,
+        pairs,
+        router,
+        certificates,
+        traffic,
+        memory,
+        timeouts,
+        connections_max,
+        started: started_at,
+    });
+    // Nothing is in flight yet, and nothing has to be ready first.
+    slave.pairs.replace(&possible, sockets, Duration::ZERO, &async {}.boxed().shared());
+    let mut tasks = serve(&slave);
+    let history = History::new(&slave.directory, slave.clone());
+    tasks.spawn(history.clone().keep());
+    tasks.spawn(control::serve(control, history.clone()));
+    tasks.spawn(async move { own.tracked.keep_young().await });
+    tracing::info!(id = %slave.id, pairs = role.pairs.len(), "serving");
+    Ok(RunningSlave { slave, history, tasks })
+}
+
+/// Starts the slave's loops; they end when the result is dropped.
+fn serve(slave: &Arc<Slave>) -> tokio::task::JoinSet<()> {
+    let mut tasks = tokio::task::JoinSet::new();
+    tasks.spawn(slave.certificates.clone().keep(signer(slave.clone())));
+    tasks.spawn(saved_ring::keep(slave.clone()));
+    let in_use = slave.in_use.subscribe();
+    tasks.spawn(metrics_port::serve(in_use, |parameters| parameters.slave_metrics_port, slave.clone()));
+    tasks.spawn(slave.timeouts.clone().run());
+    tasks
+}
+
+/// Any server signs for a slave.
+fn signer(slave: Arc<Slave>) -> Signer {
+    Signer::Servers(Box::new(move || slave.servers()))
+}

@@ -1,0 +1,251 @@
+//! The listener for applications: a port or a Unix socket. A pair with a password speaks TLS, with the
+//! certificate of the slave.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::time::Duration;
+
+use dkc_net::Tls;
+use dkc_platform::unix_socket;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use crate::admission::{Admission, MakeRoom};
+use crate::connection::serve;
+use crate::keepalive;
+use crate::memory::Share;
+use crate::protocol::{Protocol, Service};
+use crate::sources::{Source, Sources};
+use crate::statistics::add;
+use crate::timeouts::{WaitState, WaitsFor};
+
+/// The pause after `accept` failed (out of file descriptors, say), so that it does not spin.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// What TLS keeps of an answer that is not read: one record.
+const TLS_OUTPUT_MAX_BYTES: usize = 16 * 1024;
+/// How long connections may go on with what they are doing when their pair stops.
+const STOP_MAX: Duration = Duration::from_secs(5);
+/// Interval of checks whether they are done.
+const STOP_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Where a pair listens, until the last one who has it drops it.
+pub(super) enum Socket {
+    Tcp(TcpListener),
+    Unix(UnixListener, PathBuf),
+}
+
+enum Accepted {
+    Tcp(TcpStream),
+    Unix(UnixStream),
+}
+
+impl Accepted {
+    fn source(&self) -> Source {
+        let source = match self {
+            Accepted::Tcp(stream) => stream.peer_addr().map(Source::Port),
+            Accepted::Unix(stream) => stream.peer_cred().map(|peer| Source::User(peer.uid())),
+        };
+        source.unwrap_or(Source::Unknown)
+    }
+}
+
+pub(super) struct Listener<P: Protocol> {
+    pub socket: Arc<Socket>,
+    /// Of a pair with a password.
+    pub tls: Option<Arc<Tls>>,
+    pub service: Arc<Service<P>>,
+    pub connections_max: Arc<AtomicU32>,
+    pub sources: Arc<Sources>,
+}
+
+impl<P: Protocol> Listener<P> {
+    /// Accepts until asked to stop. Then it gives its socket back, drops `stop`, and ends the connections.
+    pub async fn run(self, mut stop: watch::Receiver<bool>) {
+        let (mut connections, is_ending) = (JoinSet::new(), Arc::new(AtomicBool::new(false)));
+        loop {
+            tokio::select! {
+                biased;
+                () = told_to_stop(&mut stop) => break,
+                Some(_) = connections.join_next() => {}
+                accepted = self.socket.accept() => match accepted {
+                    Ok(accepted) => {
+                        let noted = Arc::new(WaitState::new(is_ending.clone()));
+                        let task = connections.spawn(self.connection(accepted, noted.clone()));
+                        self.service.timeouts.watch(noted, task);
+                    }
+                    Err(error) => {
+                        tracing::warn!(%error, "client accept failed");
+                        tokio::time::sleep(ACCEPT_PAUSE).await;
+                    }
+                },
+            }
+        }
+        is_ending.store(true, Ordering::Relaxed);
+        drop(self.socket);
+        drop(stop);
+        let timeouts = &self.service.timeouts;
+        let ended = async {
+            while !connections.is_empty() {
+                // What was begun just before has said so by then.
+                tokio::time::sleep(STOP_INTERVAL).await;
+                timeouts.end_waiting();
+                while connections.try_join_next().is_some() {}
+            }
+        };
+        // A client that goes on after that is cut off.
+        let _ = tokio::time::timeout(STOP_MAX, ended).await;
+    }
+
+    /// Serves one connection, or refuses it when there are too many.
+    fn connection(
+        &self,
+        accepted: Accepted,
+        noted: Arc<WaitState>,
+    ) -> impl Future<Output = ()> + Send + use<P> {
+        let (service, connections_max) = (self.service.clone(), self.connections_max.load(Ordering::Relaxed));
+        let (sources, tls) = (self.sources.clone(), self.tls.clone());
+        async move {
+            if let Accepted::Tcp(stream) = &accepted {
+                keepalive::keep(stream, service.timeouts.stall());
+            }
+            let source = accepted.source();
+            let _counted = sources.count(source);
+            let open = service.traffic.connections();
+            let has_room = open < connections_max || sources.may_enter(source, open, connections_max).await;
+            let (place, told) = match has_room.then(|| place_for(&service, source, connections_max)).flatten()
+            {
+                Some((place, told)) => (Some(place), Some(told)),
+                None => (None, None),
+            };
+            let reject = || add(&service.traffic.counters.rejected_connections, 1);
+            if place.is_none() {
+                reject();
+            }
+            let ended = match (accepted, tls) {
+                (Accepted::Unix(stream), _) => enter(stream, &service, place, noted).await,
+                (Accepted::Tcp(stream), None) => match stream.set_nodelay(true) {
+                    Ok(()) => enter(stream, &service, place, noted).await,
+                    Err(error) => Err(error),
+                },
+                // In a box, so that other connections do not cost as much memory.
+                (Accepted::Tcp(stream), Some(tls)) => {
+                    Box::pin(async {
+                        let entered = enter_over_tls(stream, &tls, &service, place, noted);
+                        let Some(told) = told else { return entered.await };
+                        tokio::select! {
+                            biased;
+                            ended = entered => ended,
+                            () = told.told() => {
+                                reject();
+                                Ok(())
+                            }
+                        }
+                    })
+                    .await
+                }
+            };
+            if let Err(error) = ended {
+                tracing::debug!(%error, "client connection ended");
+            }
+        }
+    }
+}
+
+/// An error means that the sender was dropped: stop.
+async fn told_to_stop(stop: &mut watch::Receiver<bool>) {
+    let _ = stop.wait_for(|stop| *stop).await;
+}
+
+/// What a connection needs before it is served.
+type Place = (Arc<Share>, Admission);
+
+/// `None` if there is no memory for it.
+fn place_for<P: Protocol>(
+    service: &Service<P>,
+    source: Source,
+    connections_max: u32,
+) -> Option<(Place, MakeRoom)> {
+    let share = service.memory.connection()?;
+    let peer = match source {
+        Source::Port(peer) => Some(peer),
+        _ => None,
+    };
+    let (admission, told) = Admission::new(service.password, &service.traffic, peer, connections_max);
+    Some(((share, admission), told))
+}
+
+async fn enter<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
+    mut stream: S,
+    service: &Arc<Service<P>>,
+    place: Option<Place>,
+    noted: Arc<WaitState>,
+) -> io::Result<()> {
+    let Some((share, admission)) = place else {
+        stream.write_all(P::TOO_MANY_CONNECTIONS).await?;
+        return stream.shutdown().await;
+    };
+    serve(stream, service, share, noted, admission).await
+}
+
+/// Who is one too many is not told so: a handshake would cost more than the answer.
+async fn enter_over_tls<P: Protocol>(
+    stream: TcpStream,
+    tls: &Tls,
+    service: &Arc<Service<P>>,
+    place: Option<Place>,
+    noted: Arc<WaitState>,
+) -> io::Result<()> {
+    // TLS keeps records of 16 KiB: as much again as the rest of a connection.
+    let (Some(place), Some(_for_tls)) = (place, service.memory.connection()) else { return Ok(()) };
+    service.timeouts.note(&noted, WaitsFor::Login);
+    stream.set_nodelay(true)?;
+    let limited = |tls: &mut rustls::ServerConnection| tls.set_buffer_limit(Some(TLS_OUTPUT_MAX_BYTES));
+    let stream = tls.acceptor().accept_with(stream, limited).await?;
+    enter(stream, service, Some(place), noted).await
+}
+
+impl Socket {
+    pub async fn bind(listen: &str) -> io::Result<Socket> {
+        if listen.starts_with('/') {
+            open_unix(Path::new(listen))
+        } else {
+            Ok(Socket::Tcp(TcpListener::bind(listen).await?))
+        }
+    }
+
+    /// `None` for a Unix socket.
+    pub fn address(&self) -> Option<SocketAddr> {
+        match self {
+            Socket::Tcp(listener) => listener.local_addr().ok(),
+            Socket::Unix(..) => None,
+        }
+    }
+
+    async fn accept(&self) -> io::Result<Accepted> {
+        match self {
+            Socket::Tcp(listener) => Ok(Accepted::Tcp(listener.accept().await?.0)),
+            Socket::Unix(listener, _) => Ok(Accepted::Unix(listener.accept().await?.0)),
+        }
+    }
+}
+
+impl Drop for Socket {
+    fn drop(&mut self) {
+        if let Socket::Unix(_, path) = self {
+            // It may have been removed already.
+            let _ = unix_socket::remove(path);
+        }
+    }
+}
+
+/// Open to every user of the host, like a port on loopback; the directory's mode restricts it.
+const SOCKET_MODE: u32 = 0o666;
+
+fn open_unix(path: &Path) -> io::Result<Socket> {
+    Ok(Socket::Unix(unix_socket::bind(path, SOCKET_MODE)?, path.to_owned()))
+}

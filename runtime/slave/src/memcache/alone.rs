@@ -1,0 +1,48 @@
+//! Requests that run alone: `flush_all`, statistics and lists of keys.
+
+use dkc_kv::Reply;
+use dkc_memcache::{Detail, write_end, write_reply};
+
+use super::answer::answer_error;
+use super::flush::flush_all;
+use super::listing::{self, Walk};
+use super::stats::stats;
+use super::{Alone, Memcache, binary};
+use crate::output::Output;
+use crate::protocol::Service;
+
+/// Returns what is left of a list of keys.
+pub(super) async fn carry_out(
+    service: &Service<Memcache>,
+    request: Alone,
+    output: &mut Output,
+) -> Option<Walk> {
+    match request {
+        Alone::FlushAll { when, noreply } => {
+            let outcome = flush_all(service, when).await;
+            match outcome {
+                _ if noreply => {}
+                Ok(()) => write_reply(output.buffer(), &Reply::Done),
+                Err(error) => answer_error(&error, &service.traffic, output),
+            }
+        }
+        Alone::Stats { word } => stats(service, &word, output).await,
+        Alone::Detail(detail) => carry_out_detail(service, detail, output),
+        Alone::List(walk) => return listing::step(service, walk, output).await,
+        Alone::Packet(head, packet) => binary::carry_out(service, head, packet, output).await,
+    }
+    None
+}
+
+fn carry_out_detail(service: &Service<Memcache>, detail: Detail, output: &mut Output) {
+    let prefixes = &service.statistics.prefixes;
+    match detail {
+        Detail::On => prefixes.switch(true),
+        Detail::Off => prefixes.switch(false),
+        Detail::Dump => {
+            prefixes.write(output.buffer());
+            return write_end(output.buffer());
+        }
+    }
+    write_reply(output.buffer(), &Reply::Done);
+}

@@ -1,0 +1,150 @@
+//! Writes outcomes as memcached's replies.
+
+use dkc_kv::Reply;
+use dkc_memcache::{
+    Meta, Verb, WRONG_TYPE, write_end, write_meta, write_reply, write_server_error, write_unknown,
+    write_value_head, write_version,
+};
+use dkc_platform::clock;
+use dkc_router::RouteError;
+
+use super::statistics::WriteKind;
+use super::{Answer, Memcache, VERSION, binary, is_over_quota};
+use crate::output::Output;
+use crate::protocol::{Flow, Part, Service};
+use crate::statistics::{Traffic, add};
+
+/// memcached's reply when it has no buffer for a value.
+const OUT_OF_MEMORY: &[u8] = b"SERVER_ERROR out of memory writing get response\r\n";
+
+pub(super) fn answer(
+    service: &Service<Memcache>,
+    answer: &Answer,
+    part: Part<'_>,
+    output: &mut Output,
+) -> Flow {
+    match *answer {
+        Answer::Text(text) => output.put(text),
+        Answer::Version => write_version(output.buffer(), VERSION),
+        Answer::Meta { ref meta, kind } => answer_meta(service, meta, kind, part, output),
+        Answer::Write { kind, noreply, .. } => answer_write(service, &part, kind, noreply, output),
+        Answer::Unstored { why, noreply } => match &part.outcomes[0] {
+            _ if noreply => {}
+            Ok(_) => output.put(why),
+            Err(error) => answer_error(error, &service.traffic, output),
+        },
+        Answer::Packet(head, form) => binary::answer(service, head, form, part, output),
+        Answer::Get { with_version, is_touch } => {
+            return answer_get(service, part, with_version, is_touch, output);
+        }
+    }
+    Flow::GoOn
+}
+
+fn answer_write(
+    service: &Service<Memcache>,
+    part: &Part<'_>,
+    kind: WriteKind,
+    noreply: bool,
+    output: &mut Output,
+) {
+    let outcome = &part.outcomes[0];
+    if let Ok(reply) = outcome {
+        let (key, statistics) = (part.touched[0].name(), &service.statistics);
+        statistics.count_write(key, kind, reply);
+        statistics.uses.note(key, reply, clock::now_ms());
+    }
+    match outcome {
+        _ if noreply => {}
+        Ok(reply) => write_reply(output.buffer(), reply),
+        Err(error) => answer_write_error(error, Some(kind), &service.traffic, output),
+    }
+}
+
+/// Quiet requests get errors too.
+fn answer_meta(
+    service: &Service<Memcache>,
+    meta: &Meta,
+    kind: Option<WriteKind>,
+    part: Part<'_>,
+    output: &mut Output,
+) {
+    let (key, statistics) = (part.touched[0].name(), &service.statistics);
+    add(&statistics.commands.cmd_meta, 1);
+    let reply = match &mut part.outcomes[0] {
+        Ok(reply) => reply,
+        Err(error) => return answer_write_error(error, kind, &service.traffic, output),
+    };
+    if meta.verb == Verb::Get {
+        statistics.count_get(key, matches!(reply, Reply::Record(_)));
+    }
+    if let Some(kind) = kind {
+        statistics.count_write(key, kind, reply);
+    }
+    let now_ms = clock::now_ms();
+    let usage = statistics.uses.note_meta(meta, key, reply, now_ms);
+    if write_meta(output.buffer(), meta, reply, usage, now_ms)
+        && let Reply::Record(record) = reply
+    {
+        output.put_value(std::mem::take(&mut record.value));
+        output.put(b"\r\n");
+    }
+}
+
+/// The `VALUE` blocks of a get, or one error and nothing else.
+fn answer_get(
+    service: &Service<Memcache>,
+    part: Part<'_>,
+    with_version: bool,
+    is_touch: bool,
+    output: &mut Output,
+) -> Flow {
+    if let Some(Err(error)) = part.outcomes.iter().find(|outcome| outcome.is_err()) {
+        answer_error(error, &service.traffic, output);
+        return Flow::Stop;
+    }
+    if part.outcomes.iter().any(|outcome| matches!(outcome, Ok(Reply::WrongType))) {
+        output.put(WRONG_TYPE);
+        return Flow::Stop;
+    }
+    let now_ms = clock::now_ms();
+    for (touched, outcome) in part.touched.iter().zip(part.outcomes) {
+        let is_hit = matches!(outcome, Ok(Reply::Record(_)));
+        service.statistics.count_get(touched.name(), is_hit);
+        if is_touch {
+            service.statistics.commands.count_touch(is_hit);
+        }
+        if let Ok(reply) = outcome {
+            service.statistics.uses.note(touched.name(), reply, now_ms);
+        }
+        if let Ok(Reply::Record(record)) = outcome {
+            write_value_head(output.buffer(), touched.name(), record, with_version);
+            output.put_value(std::mem::take(&mut record.value));
+            output.put(b"\r\n");
+        }
+    }
+    if part.is_last {
+        write_end(output.buffer());
+    }
+    Flow::GoOn
+}
+
+/// Clients recognize a full cache by memcached's exact words.
+fn answer_write_error(error: &RouteError, kind: Option<WriteKind>, traffic: &Traffic, output: &mut Output) {
+    let text = match kind.filter(|_| is_over_quota(error)) {
+        Some(WriteKind::Store | WriteKind::Cas) => "out of memory storing object",
+        Some(WriteKind::Increment | WriteKind::Decrement) => "Out of memory allocating new item",
+        _ => return answer_error(error, traffic, output),
+    };
+    traffic.count_failure(false);
+    write_server_error(output.buffer(), text);
+}
+
+pub(super) fn answer_error(error: &RouteError, traffic: &Traffic, output: &mut Output) {
+    traffic.count_failure(error.is_outcome_unknown());
+    match error {
+        RouteError::Unknown { .. } => write_unknown(output.buffer()),
+        RouteError::NoRoom { .. } => output.put(OUT_OF_MEMORY),
+        _ => write_server_error(output.buffer(), &error.to_string()),
+    }
+}

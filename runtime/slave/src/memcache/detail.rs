@@ -1,0 +1,83 @@
+//! `stats detail`: how often keys of each prefix are used, counted while it is switched on. A prefix ends
+//! before the first colon.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::BytesMut;
+use dkc_memcache::write_prefix;
+use parking_lot::Mutex;
+
+const DELIMITER: u8 = b':';
+/// Further ones are not counted.
+const PREFIXES_MAX: usize = 1000;
+
+/// Of one pair.
+#[derive(Default)]
+pub(crate) struct Prefixes {
+    is_on: AtomicBool,
+    /// Gets, hits, sets and deletes.
+    counts: Mutex<BTreeMap<Vec<u8>, [u64; 4]>>,
+}
+
+/// What happened to a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Use {
+    Hit,
+    Miss,
+    Set,
+    Delete,
+}
+
+impl Prefixes {
+    pub fn is_on(&self) -> bool {
+        self.is_on.load(Ordering::Relaxed)
+    }
+
+    /// What was counted stays.
+    pub fn switch(&self, is_on: bool) {
+        self.is_on.store(is_on, Ordering::Relaxed);
+    }
+
+    pub fn clear(&self) {
+        self.counts.lock().clear();
+    }
+
+    pub fn note(&self, key: &[u8], what: Use) {
+        if !self.is_on() {
+            return;
+        }
+        let Some(end) = key.iter().position(|byte| *byte == DELIMITER) else { return };
+        let mut counts = self.counts.lock();
+        if counts.len() >= PREFIXES_MAX && !counts.contains_key(&key[..end]) {
+            return;
+        }
+        let [gets, hits, sets, deletes] = counts.entry(key[..end].to_vec()).or_default();
+        match what {
+            Use::Hit => (*gets, *hits) = (*gets + 1, *hits + 1),
+            Use::Miss => *gets += 1,
+            Use::Set => *sets += 1,
+            Use::Delete => *deletes += 1,
+        }
+    }
+
+    pub fn write(&self, out: &mut BytesMut) {
+        self.counts.lock().iter().for_each(|(prefix, counts)| write_prefix(out, prefix, *counts));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_so_many_prefixes_are_counted() {
+        let prefixes = Prefixes::default();
+        prefixes.note(b"early:1", Use::Set);
+        prefixes.switch(true);
+        (0..PREFIXES_MAX + 5).for_each(|n| prefixes.note(format!("{n}:x").as_bytes(), Use::Set));
+        prefixes.note(b"0:y", Use::Hit);
+        assert_eq!(prefixes.counts.lock().len(), PREFIXES_MAX);
+        assert_eq!(prefixes.counts.lock().get(&b"0"[..]), Some(&[1, 1, 1, 0]));
+    }
+}

@@ -1,0 +1,97 @@
+//! `lru_crawler metadump` and `stats cachedump`: the keys of all tablets, one after the other. Each step
+//! writes a page, and the connection sends it before the next, so that a list of any length takes little
+//! memory.
+
+use bytes::Bytes;
+use dkc_kv::operation::{Act, KeyAct, StringAct};
+use dkc_kv::{Command, Key, Operation, Operations, Read, Reply, Value};
+use dkc_memcache::{KEY_MAX_BYTES, Listed, Listing, write_end, write_listed};
+use dkc_router::RouteError;
+
+use super::Memcache;
+use super::answer::answer_error;
+use crate::output::Output;
+use crate::protocol::{Outcome, Service};
+
+/// Keys that are asked for together.
+const PAGE_KEYS: u32 = 200;
+
+/// A list that is being written.
+#[derive(Debug)]
+pub(crate) struct Walk {
+    listing: Listing,
+    /// The row of a tablet after which it goes on; it begins with its slot.
+    after: Bytes,
+    written_keys: u64,
+}
+
+impl Walk {
+    pub fn new(listing: Listing) -> Walk {
+        Walk { listing, after: Bytes::new(), written_keys: 0 }
+    }
+
+    fn is_full(&self) -> bool {
+        match self.listing {
+            Listing::Cachedump { keys_max: keys_max @ 1.. } => self.written_keys >= keys_max,
+            _ => false,
+        }
+    }
+}
+
+/// Writes the next page. Returns what is left of the list.
+pub(super) async fn step(service: &Service<Memcache>, mut walk: Walk, output: &mut Output) -> Option<Walk> {
+    match page(service, &mut walk, output).await {
+        Ok(true) => return Some(walk),
+        Ok(false) => write_end(output.buffer()),
+        Err(error) => answer_error(&error, &service.traffic, output),
+    }
+    None
+}
+
+/// False at the end.
+async fn page(service: &Service<Memcache>, walk: &mut Walk, output: &mut Output) -> Result<bool, RouteError> {
+    let (mut keys, next) = service.keys_behind(&service.namespace, walk.after.clone(), PAGE_KEYS).await?;
+    // Longer ones are not for memcached.
+    keys.retain(|key| key.len() <= KEY_MAX_BYTES && !service.is_hidden(key));
+    let outcomes = service.router.execute_all(keys.iter().map(|key| about(service, key).into()).collect());
+    for (key, outcome) in keys.iter().zip(outcomes.await) {
+        if let Some(listed) = listed(key, outcome)?
+            && !walk.is_full()
+            && write_listed(output.buffer(), walk.listing, &listed)
+        {
+            walk.written_keys += 1;
+        }
+    }
+    let is_more = next.is_some() && !walk.is_full();
+    walk.after = next.unwrap_or_default();
+    Ok(is_more)
+}
+
+/// Asks for all that a list says of a key, but not for its value.
+fn about(service: &Service<Memcache>, key: &Bytes) -> Command {
+    let acts = [
+        Act::Key(KeyAct::ExpiresAt { in_seconds: true }),
+        Act::Key(KeyAct::Version),
+        Act::String(StringAct::Length),
+    ];
+    let all = acts.map(|act| Operation { key: key.clone(), act }).into();
+    let key = Key { namespace: service.namespace.clone(), bytes: key.clone() };
+    // As a transaction, so that each of them is answered.
+    Command::Read(Read::Operations(Box::new(Operations { key, watched: Some(Vec::new()), all })))
+}
+
+/// `None` for a key that is gone, or that holds no string.
+fn listed(key: &Bytes, outcome: Outcome) -> Result<Option<Listed<'_>>, RouteError> {
+    let Reply::Value(Value::Array(answers)) = outcome? else { return Ok(None) };
+    let [Value::Integer(expires_at_s), Value::Integer(version @ 1..), Value::Integer(value_bytes)] =
+        answers[..]
+    else {
+        return Ok(None);
+    };
+    Ok(Some(Listed {
+        key,
+        expires_at_s: u64::try_from(expires_at_s).ok(),
+        version: version as u64,
+        value_bytes: value_bytes as u64,
+    }))
+}

@@ -1,0 +1,349 @@
+//! memcached's protocols on a pair: maps requests parsed by `dkc_memcache` to commands, and outcomes to
+//! memcached's replies. The first byte of a connection tells the binary protocol from text.
+
+mod alone;
+mod answer;
+mod binary;
+mod detail;
+mod flush;
+mod listing;
+mod statistics;
+mod stats;
+mod upstream;
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use dkc_kv::quota::{DISKS_FULL, NO_SPACE};
+use dkc_kv::{Command, Expiry, Key, Read, Reply, StoreMode, Winner, Write};
+use dkc_memcache::binary::{BINARY_REQUEST, BinaryParser, Head, Packet, Status, write_failure};
+use dkc_memcache::{
+    Detail, Keys, LOGGED_IN, Login, LoginParser, Meta, Parsed as Found, Parser, RequestKind, Verb,
+    WRONG_LOGIN, write_server_error,
+};
+use dkc_platform::clock;
+use dkc_router::RouteError;
+use listing::Walk;
+use statistics::{Statistics, WriteKind};
+
+use crate::admission::Admission;
+use crate::memory::Share;
+use crate::output::Output;
+use crate::protocol::{Commands, Fallback, Flow, Outcome, Parsed, Part, Protocol, Request, Service, Touched};
+use crate::upstream::Dialect;
+
+/// The reply to `version`: the compatible release of memcached, because clients check its digits for
+/// supported commands, then our own.
+pub(super) const VERSION: &str = concat!("1.6.18-dkcd.", env!("CARGO_PKG_VERSION"));
+
+/// The error for the first request that is skipped.
+const PIPELINE_TOO_LONG: &str = "out of memory: the pipeline is too long, and this and all later commands were not \
+    executed; read replies sooner or raise slave_memory_bytes";
+
+/// One connection.
+pub(super) struct Memcache {
+    service: Arc<Service<Memcache>>,
+    admission: Admission,
+    login: LoginParser,
+    parser: Parser,
+    /// `None` for text.
+    binary: Option<BinaryParser>,
+    has_begun: bool,
+    /// A list of keys that is being written; nothing is parsed before its end.
+    walk: Option<Walk>,
+    /// What became of a value that there was no memory for, to be carried out next.
+    refused: Option<Found>,
+    refused_packet: Option<Packet>,
+    /// The error for a pipeline that is too long has been counted.
+    has_skipped: bool,
+    /// The packet that gets this error.
+    skipped_packet: Option<Head>,
+}
+
+/// How a request is answered.
+#[derive(Debug, Clone)]
+pub(super) enum Answer {
+    Text(&'static [u8]),
+    Version,
+    Get {
+        with_version: bool,
+        is_touch: bool,
+    },
+    Write {
+        kind: WriteKind,
+        /// A plain `set`, which removes the old value if the new one cannot be stored.
+        is_set: bool,
+        noreply: bool,
+    },
+    /// Of a value that was not stored; what the key held is removed.
+    Unstored {
+        why: &'static [u8],
+        noreply: bool,
+    },
+    Meta {
+        meta: Meta,
+        kind: Option<WriteKind>,
+    },
+    Packet(Head, binary::Form),
+}
+
+/// Requests that run alone.
+pub(super) enum Alone {
+    FlushAll { when: Expiry, noreply: bool },
+    Stats { word: Bytes },
+    Detail(Detail),
+    List(Walk),
+    Packet(Head, binary::AlonePacket),
+}
+
+/// The commands of a get: one per key, created lazily.
+#[derive(Debug, Clone)]
+pub(super) struct Gets {
+    keys: Keys,
+    touch: Option<Expiry>,
+}
+
+impl Iterator for Gets {
+    type Item = Command;
+
+    fn next(&mut self) -> Option<Command> {
+        Some(get(self.keys.next()?, self.touch))
+    }
+}
+
+fn get(key: Key, touch: Option<Expiry>) -> Command {
+    match touch {
+        None => Command::Read(Read::Get { key }),
+        Some(expiry) => Command::Write(Write::GetAndTouch { key, expiry }),
+    }
+}
+
+fn gets(keys: Keys, touch: Option<Expiry>) -> Commands<Gets> {
+    match keys.single() {
+        Ok(key) => Commands::One(get(key, touch)),
+        Err(keys) => Commands::Many(Gets { keys, touch }),
+    }
+}
+
+impl Protocol for Memcache {
+    type Statistics = Statistics;
+    type Common = ();
+    type Many = Gets;
+    type Answer = Answer;
+    type Alone = Alone;
+
+    const TOO_MANY_CONNECTIONS: &'static [u8] = b"ERROR Too many open connections\r\n";
+    const UPSTREAM: &'static dyn Dialect = &upstream::MemcacheDialect;
+
+    fn new(service: Arc<Service<Memcache>>, admission: Admission) -> Memcache {
+        let parser = Parser::new(service.namespace.clone(), service.value_max_bytes);
+        Memcache {
+            service,
+            admission,
+            login: LoginParser::default(),
+            parser,
+            binary: None,
+            has_begun: false,
+            walk: None,
+            refused: None,
+            refused_packet: None,
+            has_skipped: false,
+            skipped_packet: None,
+        }
+    }
+
+    fn admission(&self) -> &Admission {
+        &self.admission
+    }
+
+    fn parse(&mut self, input: &mut BytesMut) -> Parsed<Memcache> {
+        if let (false, Some(first)) = (self.has_begun, input.first()) {
+            self.has_begun = true;
+            let parser = || BinaryParser::new(self.service.namespace.clone(), self.service.value_max_bytes);
+            self.binary = (*first == BINARY_REQUEST).then(parser);
+        }
+        if let Some(parser) = &mut self.binary {
+            if self.admission.is_over() {
+                return Parsed::Close;
+            }
+            let refused = self.refused_packet.take();
+            let packet = refused.unwrap_or_else(|| parser.next(input, self.admission.is_admitted()));
+            return binary::understood(packet, &mut self.admission);
+        }
+        if !self.admission.is_admitted() {
+            return self.log_in(input);
+        }
+        if let Some(walk) = self.walk.take() {
+            return Parsed::Alone(Alone::List(walk));
+        }
+        let found = self.refused.take().unwrap_or_else(|| self.parser.next(input));
+        match found {
+            Found::NeedMore { bytes_min } => Parsed::NeedMore { bytes_min },
+            Found::Request(request) => understood(request.kind, request.noreply),
+            Found::Answer(text) => answered(text),
+            Found::Close => Parsed::Close,
+            Found::Foreign(what) => {
+                tracing::warn!(protocol = %what, "client connection closed: not memcached's text protocol");
+                Parsed::Close
+            }
+        }
+    }
+
+    fn may_write(answer: &Answer) -> bool {
+        matches!(answer, Answer::Meta { meta, .. } if meta.may_write())
+    }
+
+    fn may_recache(answer: &Answer) -> bool {
+        matches!(answer, Answer::Meta { meta, .. } if meta.verb == Verb::Get)
+    }
+
+    fn next(answer: &Answer, touched: &Touched, reply: &Reply) -> Option<Command> {
+        let Answer::Meta { meta, .. } = answer else { return None };
+        meta.next(touched.key.as_ref()?, reply, clock::now_ms())
+    }
+
+    fn follow(answer: &Answer, outcome: &mut Outcome, next: Outcome) {
+        match (answer, &mut *outcome, next) {
+            (Answer::Meta { meta, .. }, Ok(reply), Ok(next)) => meta.follow(reply, next, clock::now_ms()),
+            // The value can be had all the same; another reader makes it anew.
+            (_, Ok(Reply::Record(record)), Err(_)) => record.recache.winner = Winner::Other,
+            // A full memcached answers `mg N` with a plain miss.
+            (_, Ok(Reply::NotFound), Err(error)) if is_over_quota(&error) => {}
+            (_, _, next) => *outcome = next,
+        }
+    }
+
+    /// A full memcached removes the value that a `set` could not replace, and still updates counters.
+    fn fallback(answer: &Answer, touched: &Touched, error: &RouteError) -> Option<Fallback> {
+        if !is_over_quota(error) {
+            return None;
+        }
+        if let Some(update) = &touched.update_only {
+            return Some(Fallback::Retry(Command::clone(update)));
+        }
+        let is_set = match answer {
+            Answer::Write { is_set, .. } => *is_set,
+            Answer::Meta { meta, .. } => meta.verb == Verb::Set,
+            Answer::Packet(head, binary::Form::Command(_)) => head.is_set(),
+            _ => false,
+        };
+        let key = touched.key.clone().filter(|_| is_set)?;
+        Some(Fallback::CleanUp(Command::Write(Write::Delete { key, version: None })))
+    }
+
+    fn answer(&mut self, answer: &Answer, part: Part<'_>, output: &mut Output) -> Flow {
+        answer::answer(&self.service, answer, part, output)
+    }
+
+    async fn alone(&mut self, request: Alone, _: &Arc<Share>, output: &mut Output) {
+        self.walk = alone::carry_out(&self.service, request, output).await;
+    }
+
+    fn refuse_unfinished(&mut self, input: &mut BytesMut, _: &mut Output) -> Flow {
+        if !self.admission.is_admitted() {
+            return Flow::Stop;
+        }
+        if let Some(parser) = &mut self.binary {
+            self.refused_packet = parser.refuse_value(input);
+            return if self.refused_packet.is_some() { Flow::GoOn } else { Flow::Stop };
+        }
+        match self.parser.refuse_value(input) {
+            Some(refused) => {
+                self.refused = Some(refused);
+                Flow::GoOn
+            }
+            None => Flow::Stop,
+        }
+    }
+
+    /// Only the first request gets an error: memcached clients stop at the first one.
+    fn skip(&mut self, input: &mut BytesMut) -> usize {
+        if let (false, Some(parser)) = (self.has_skipped, &mut self.binary) {
+            let packet = self.refused_packet.take().unwrap_or_else(|| parser.next(input, true));
+            let packet = match packet {
+                Packet::NeedMore { .. } => parser.refuse_value(input),
+                whole => Some(whole),
+            };
+            match packet {
+                Some(Packet::Request(head, _)) => self.skipped_packet = Some(head),
+                Some(Packet::Close) => self.has_skipped = true,
+                Some(Packet::NeedMore { .. }) | None => return 0,
+            }
+        }
+        input.clear();
+        usize::from(!std::mem::replace(&mut self.has_skipped, true))
+    }
+
+    fn write_skipped(&self, output: &mut Output) {
+        match self.skipped_packet {
+            Some(head) => write_failure(output.buffer(), head, Status::OutOfMemory, PIPELINE_TOO_LONG),
+            None => write_server_error(output.buffer(), PIPELINE_TOO_LONG),
+        }
+    }
+
+    fn only_reads(request: &Alone) -> bool {
+        matches!(request, Alone::List(_))
+    }
+}
+
+impl Memcache {
+    fn log_in(&mut self, input: &mut BytesMut) -> Parsed<Memcache> {
+        if self.admission.is_over() {
+            return Parsed::Close;
+        }
+        match self.login.next(input) {
+            Login::NeedMore { bytes_min } => Parsed::NeedMore { bytes_min },
+            Login::Refused(text) => answered(text),
+            Login::Shown { user, password } => {
+                answered(if self.admission.log_in(&user, &password) { LOGGED_IN } else { WRONG_LOGIN })
+            }
+            Login::Close => Parsed::Close,
+        }
+    }
+}
+
+/// Whether a write was refused because of a quota, which is answered like a full memcached. A full disk is
+/// an outage instead: the error names it, and the old value stays.
+fn is_over_quota(error: &RouteError) -> bool {
+    matches!(error, RouteError::Refused(why) if why.starts_with(NO_SPACE) && !why.starts_with(DISKS_FULL))
+}
+
+/// The answer is known.
+fn answered(text: &'static [u8]) -> Parsed<Memcache> {
+    Parsed::Request(Request { commands: Commands::None, answer: Answer::Text(text) })
+}
+
+fn understood(kind: RequestKind, noreply: bool) -> Parsed<Memcache> {
+    let (commands, answer) = match kind {
+        RequestKind::Get { keys, with_version } => {
+            let answer = Answer::Get { with_version, is_touch: false };
+            (gets(keys, None), answer)
+        }
+        RequestKind::GetAndTouch { keys, expiry, with_version } => {
+            let answer = Answer::Get { with_version, is_touch: true };
+            (gets(keys, Some(expiry)), answer)
+        }
+        RequestKind::Write(write) => {
+            let kind = WriteKind::of(&write);
+            let is_set = matches!(write, Write::Store { mode: StoreMode::Set, .. });
+            (Commands::One(Command::Write(write)), Answer::Write { kind, is_set, noreply })
+        }
+        RequestKind::Unstored { key, why } => {
+            let delete = Command::Write(Write::Delete { key, version: None });
+            (Commands::One(delete), Answer::Unstored { why, noreply })
+        }
+        RequestKind::Meta { command, meta } => {
+            let kind = match &command {
+                Command::Read(_) => None,
+                Command::Write(write) => Some(WriteKind::of(write)),
+            };
+            (Commands::One(command), Answer::Meta { meta, kind })
+        }
+        RequestKind::FlushAll { when } => return Parsed::Alone(Alone::FlushAll { when, noreply }),
+        RequestKind::Version => (Commands::None, Answer::Version),
+        RequestKind::Stats { word } => return Parsed::Alone(Alone::Stats { word }),
+        RequestKind::Detail(detail) => return Parsed::Alone(Alone::Detail(detail)),
+        RequestKind::List(listing) => return Parsed::Alone(Alone::List(Walk::new(listing))),
+    };
+    Parsed::Request(Request { commands, answer })
+}

@@ -1,0 +1,137 @@
+//! Counters of memcached's commands, under memcached's names.
+
+use std::sync::atomic::AtomicU64;
+
+use dkc_kv::{Delta, Reply, StoreMode, Write};
+use dkc_memcache::Uses;
+
+use super::detail::{Prefixes, Use};
+use crate::statistics::{Counters, add, counters};
+
+counters!(
+    /// Of all keys.
+    CommandCounters:
+    cmd_get,
+    cmd_set,
+    cmd_flush,
+    cmd_touch,
+    cmd_meta,
+    total_items,
+    get_hits,
+    get_misses,
+    delete_hits,
+    delete_misses,
+    incr_hits,
+    incr_misses,
+    decr_hits,
+    decr_misses,
+    touch_hits,
+    touch_misses,
+    cas_hits,
+    cas_misses,
+    cas_badval,
+);
+
+/// Of one pair.
+#[derive(Default)]
+pub(crate) struct Statistics {
+    pub commands: CommandCounters,
+    pub prefixes: Prefixes,
+    /// What `mg` and `me` tell of earlier commands. A reset leaves it, as in memcached.
+    pub uses: Uses,
+}
+
+impl Counters for Statistics {
+    fn counters(&self) -> Vec<(&'static str, &AtomicU64)> {
+        self.commands.counters()
+    }
+}
+
+impl Statistics {
+    pub fn count_get(&self, key: &[u8], is_hit: bool) {
+        let CommandCounters { cmd_get, get_hits, get_misses, .. } = &self.commands;
+        add(cmd_get, 1);
+        add(if is_hit { get_hits } else { get_misses }, 1);
+        self.prefixes.note(key, if is_hit { Use::Hit } else { Use::Miss });
+    }
+
+    /// Counts a write that got this reply.
+    pub fn count_write(&self, key: &[u8], kind: WriteKind, reply: &Reply) {
+        self.commands.count_write(kind, reply);
+        match kind {
+            WriteKind::Store | WriteKind::Cas => self.prefixes.note(key, Use::Set),
+            WriteKind::Delete => self.prefixes.note(key, Use::Delete),
+            _ => {}
+        }
+    }
+}
+
+impl CommandCounters {
+    pub fn count_touch(&self, is_hit: bool) {
+        add(&self.cmd_touch, 1);
+        add(if is_hit { &self.touch_hits } else { &self.touch_misses }, 1);
+    }
+
+    fn count_write(&self, kind: WriteKind, reply: &Reply) {
+        if matches!((kind, reply), (WriteKind::Store | WriteKind::Cas, Reply::Stored { .. })) {
+            add(&self.total_items, 1);
+        }
+        let is_found = !matches!(reply, Reply::NotFound);
+        let (hits, misses): (&AtomicU64, &AtomicU64) = match kind {
+            WriteKind::Store => return add(&self.cmd_set, 1),
+            WriteKind::Cas => {
+                add(&self.cmd_set, 1);
+                return match reply {
+                    Reply::Stored { .. } => add(&self.cas_hits, 1),
+                    Reply::Exists => add(&self.cas_badval, 1),
+                    _ => add(&self.cas_misses, 1),
+                };
+            }
+            WriteKind::Touch => return self.count_touch(is_found),
+            WriteKind::Delete => (&self.delete_hits, &self.delete_misses),
+            WriteKind::Increment => (&self.incr_hits, &self.incr_misses),
+            WriteKind::Decrement => (&self.decr_hits, &self.decr_misses),
+        };
+        add(if is_found { hits } else { misses }, 1);
+    }
+}
+
+/// The counters of a write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WriteKind {
+    Store,
+    Cas,
+    Touch,
+    Delete,
+    Increment,
+    Decrement,
+}
+
+impl WriteKind {
+    pub fn of(write: &Write) -> WriteKind {
+        match write {
+            Write::Store {
+                mode:
+                    StoreMode::Cas(_)
+                    | StoreMode::CasOrStale(_)
+                    | StoreMode::AppendIf(_)
+                    | StoreMode::PrependIf(_),
+                ..
+            } => WriteKind::Cas,
+            Write::Delete { .. } | Write::Invalidate { .. } => WriteKind::Delete,
+            Write::Increment { is_decrement: false, .. } => WriteKind::Increment,
+            Write::Increment { is_decrement: true, .. } => WriteKind::Decrement,
+            Write::Adjust { adjustment, .. } => match adjustment.delta {
+                Delta::Unsigned { is_decrement: true, .. } => WriteKind::Decrement,
+                _ => WriteKind::Increment,
+            },
+            Write::Touch { .. } | Write::GetAndTouch { .. } => WriteKind::Touch,
+            Write::Store { .. }
+            | Write::Flush { .. }
+            | Write::Operations(_)
+            | Write::Effects(_)
+            | Write::Win { .. }
+            | Write::Notify { .. } => WriteKind::Store,
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! `stats` and what it can be asked for, under the names that monitoring reads. What a cache counts and a
+//! slave never does is 0; what only the servers would know, such as how many reads found a record that had
+//! expired, is left out.
+
+use std::fmt::Display;
+use std::sync::atomic::Ordering;
+
+use bytes::BytesMut;
+use dkc_kv::quota::Policy;
+use dkc_memcache::{ERROR, write_end, write_stat};
+use dkc_platform::clock;
+use nix::sys::resource::{UsageWho, getrusage};
+use nix::sys::time::TimeVal;
+
+use super::{Memcache, VERSION};
+use crate::output::Output;
+use crate::protocol::Service;
+
+/// Nothing is moved between lists or crawled for, and the listener never pauses.
+const ZEROS: [&str; 22] = [
+    "listen_disabled_num",
+    "time_in_listen_disabled_us",
+    "conn_yields",
+    "slab_reassign_running",
+    "slabs_moved",
+    "lru_crawler_running",
+    "lru_crawler_starts",
+    "lru_maintainer_juggles",
+    "log_watchers",
+    "log_watcher_sent",
+    "log_watcher_skipped",
+    "slab_global_page_pool",
+    "evicted_unfetched",
+    "evicted_active",
+    "reclaimed",
+    "crawler_reclaimed",
+    "crawler_items_checked",
+    "lrutail_reflocked",
+    "moves_to_cold",
+    "moves_to_warm",
+    "moves_within_lru",
+    "direct_reclaims",
+];
+
+/// The same of the class that all keys are in.
+const ITEMS_ZEROS: [&str; 6] =
+    ["evicted_nonzero", "evicted_time", "evicted_unfetched", "tailrepairs", "reclaimed", "crawler_reclaimed"];
+
+/// What cannot be changed, or changes nothing.
+const SETTINGS: [(&str, &str); 16] = [
+    ("udpport", "0"),
+    ("shutdown_command", "no"),
+    ("stat_key_prefix", ":"),
+    ("cas_enabled", "yes"),
+    ("binding_protocol", "auto-negotiate"),
+    ("auth_enabled_sasl", "no"),
+    ("maxconns_fast", "yes"),
+    ("slab_reassign", "no"),
+    ("slab_automove", "0"),
+    ("lru_crawler", "no"),
+    ("lru_maintainer_thread", "no"),
+    ("lru_segmented", "no"),
+    ("temp_lru", "no"),
+    ("flush_enabled", "yes"),
+    ("dump_enabled", "yes"),
+    ("track_sizes", "no"),
+];
+
+pub(super) async fn stats(service: &Service<Memcache>, word: &[u8], output: &mut Output) {
+    match word {
+        b"" => general(service, output.buffer()).await,
+        b"reset" => {
+            service.statistics.prefixes.clear();
+            service.reset_shown_counts();
+            return output.put(b"RESET\r\n");
+        }
+        b"settings" => settings(service, output.buffer()).await,
+        b"items" => items(service, output.buffer()).await,
+        // Memory for data is on the servers.
+        b"slabs" => {
+            ["active_slabs", "total_malloced"].iter().for_each(|name| write_stat(output.buffer(), name, &0))
+        }
+        b"sizes" => write_stat(output.buffer(), "sizes_status", &"disabled"),
+        b"conns" | b"extstore" => {}
+        _ => return output.put(ERROR),
+    }
+    write_end(output.buffer());
+}
+
+async fn general(service: &Service<Memcache>, out: &mut BytesMut) {
+    let (counted, quota) =
+        futures::join!(service.count_soon(&service.namespace), service.quota_soon(&service.namespace));
+    let usage = getrusage(UsageWho::RUSAGE_SELF).ok();
+    let connections = service.traffic.connections();
+    let facts: [(&str, &dyn Display); 10] = [
+        ("pid", &std::process::id()),
+        ("uptime", &service.started.elapsed().as_secs()),
+        ("time", &(clock::now_ms() / 1000)),
+        ("version", &VERSION),
+        ("pointer_size", &usize::BITS),
+        ("threads", &threads()),
+        ("max_connections", &service.connections_max.load(Ordering::Relaxed)),
+        ("curr_connections", &connections),
+        ("connection_structures", &connections),
+        ("accepting_conns", &1),
+    ];
+    for (name, value) in facts {
+        write_stat(out, name, value);
+    }
+    if let Some(usage) = usage {
+        write_stat(out, "rusage_user", &seconds(usage.user_time()));
+        write_stat(out, "rusage_system", &seconds(usage.system_time()));
+    }
+    for (name, count) in service.shown_counts() {
+        write_stat(out, name, &count);
+    }
+    if let Some((records, bytes)) = counted {
+        write_stat(out, "curr_items", &records);
+        write_stat(out, "bytes", &bytes);
+    }
+    write_stat(out, "limit_maxbytes", &quota.map_or(0, |(quota, _)| quota.bytes_max));
+    write_stat(out, "evictions", &quota.map_or(0, |(_, evicted)| evicted));
+    ZEROS.iter().for_each(|name| write_stat(out, name, &0));
+}
+
+fn threads() -> usize {
+    tokio::runtime::Handle::current().metrics().num_workers()
+}
+
+/// Microseconds have all six digits: monitoring reads seconds and microseconds as two numbers.
+fn seconds(time: TimeVal) -> String {
+    format!("{}.{:06}", time.tv_sec(), time.tv_usec())
+}
+
+async fn settings(service: &Service<Memcache>, out: &mut BytesMut) {
+    let is_detailed = if service.statistics.prefixes.is_on() { "yes" } else { "no" };
+    write_stat(out, "item_size_max", &service.value_max_bytes);
+    write_stat(out, "maxconns", &service.connections_max.load(Ordering::Relaxed));
+    write_stat(out, "num_threads", &threads());
+    write_stat(out, "detail_enabled", &is_detailed);
+    let has_password = if service.password.is_some() { "yes" } else { "no" };
+    ["auth_enabled_ascii", "ssl_enabled"].iter().for_each(|name| write_stat(out, name, &has_password));
+    let quota = service.quota_soon(&service.namespace).await.map(|(quota, _)| quota);
+    write_stat(out, "maxbytes", &quota.map_or(0, |quota| quota.bytes_max));
+    write_stat(
+        out,
+        "evictions",
+        if quota.is_some_and(|quota| quota.policy != Policy::Refuse) { &"on" } else { &"off" },
+    );
+    SETTINGS.iter().for_each(|(name, value)| write_stat(out, name, value));
+}
+
+/// All keys are in one class, which is listed as long as it has any.
+async fn items(service: &Service<Memcache>, out: &mut BytesMut) {
+    let Some((records @ 1.., bytes)) = service.count_soon(&service.namespace).await else { return };
+    write_stat(out, "items:1:number", &records);
+    write_stat(out, "items:1:mem_requested", &bytes);
+    let quota = service.quota_soon(&service.namespace).await;
+    write_stat(out, "items:1:evicted", &quota.map_or(0, |(_, evicted)| evicted));
+    ITEMS_ZEROS.iter().for_each(|name| write_stat(out, &format!("items:1:{name}"), &0));
+}

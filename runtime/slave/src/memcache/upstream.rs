@@ -1,0 +1,143 @@
+//! An existing memcached as the upstream of a pair. Meta commands tell how long an item has left; memcached
+//! knows them since 1.6.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::{BufMut, BytesMut};
+use dkc_kv::operation::Content;
+
+use crate::upstream::{
+    Acknowledgement, Dialect, Lookup, UpstreamKey, UpstreamRecord, block, line, spoken, taken,
+};
+
+/// A longer time is taken for a time of day.
+const RELATIVE_MAX_S: u64 = 30 * 24 * 3600;
+
+pub(crate) struct MemcacheDialect;
+
+/// The key, and the flag of one that words cannot spell.
+fn spelled(key: &UpstreamKey) -> (Vec<u8>, &'static str) {
+    if key.bytes.iter().any(|byte| *byte <= b' ' || *byte == 0x7f) {
+        (STANDARD.encode(&key.bytes).into_bytes(), " b")
+    } else {
+        (key.bytes.to_vec(), "")
+    }
+}
+
+impl Dialect for MemcacheDialect {
+    fn ask(&self, key: &UpstreamKey, out: &mut BytesMut) {
+        let (key, binary) = spelled(key);
+        out.put_slice(b"mg ");
+        out.put_slice(&key);
+        out.put_slice(format!(" v f t{binary}\r\n").as_bytes());
+    }
+
+    fn asked(&self, input: &mut BytesMut) -> Result<Option<Lookup>, String> {
+        let Some((head, after)) = line(input, 0) else { return Ok(None) };
+        let words: Vec<&str> = std::str::from_utf8(head).unwrap_or_default().split(' ').collect();
+        let read = match words[..] {
+            ["EN"] => Some((Lookup::Nothing, after)),
+            ["VA", length, ref flags @ ..] => {
+                let length = length.parse().map_err(|_| unexpected(head))?;
+                let flag = |name: char| flags.iter().find_map(|flag| flag.strip_prefix(name));
+                let item_flags =
+                    flag('f').and_then(|flags| flags.parse().ok()).ok_or_else(|| unexpected(head))?;
+                let left_s: i64 =
+                    flag('t').and_then(|left| left.parse().ok()).ok_or_else(|| unexpected(head))?;
+                block(input, after, length).map(|(value, end)| {
+                    let left_ms = u64::try_from(left_s).ok().map(|left_s| left_s * 1000);
+                    let found = Lookup::Found { content: Content::String(value), flags: item_flags, left_ms };
+                    // It ends within this second.
+                    (if left_ms == Some(0) { Lookup::Nothing } else { found }, end)
+                })
+            }
+            ["ERROR"] => return Err("it does not know mg: memcached 1.6 or later is needed".into()),
+            _ => return Err(unexpected(head)),
+        };
+        Ok(taken(input, read))
+    }
+
+    fn tell(&self, key: &UpstreamKey, held: Option<&UpstreamRecord>, now_ms: u64, out: &mut BytesMut) {
+        let (key, binary) = spelled(key);
+        let left_s = |until_ms: u64| until_ms.saturating_sub(now_ms).div_ceil(1000);
+        match held {
+            Some(UpstreamRecord { content: Content::String(value), flags, expires_at_ms })
+                if expires_at_ms.is_none_or(|until_ms| until_ms > now_ms) =>
+            {
+                let exptime = match expires_at_ms.map(left_s) {
+                    None => 0,
+                    Some(left_s) if left_s > RELATIVE_MAX_S => now_ms / 1000 + left_s,
+                    Some(left_s) => left_s,
+                };
+                out.put_slice(b"ms ");
+                out.put_slice(&key);
+                out.put_slice(format!(" {} F{flags} T{exptime}{binary}\r\n", value.len()).as_bytes());
+                out.put_slice(value);
+                out.put_slice(b"\r\n");
+            }
+            // What memcached cannot hold must not stay there in an earlier form.
+            _ => {
+                out.put_slice(b"md ");
+                out.put_slice(&key);
+                out.put_slice(format!("{binary}\r\n").as_bytes());
+            }
+        }
+    }
+
+    fn flush(&self, _database: u32, out: &mut BytesMut) {
+        out.put_slice(b"flush_all\r\n");
+    }
+
+    fn told(&self, input: &mut BytesMut) -> Result<Option<Acknowledgement>, String> {
+        let Some((head, after)) = line(input, 0) else { return Ok(None) };
+        let told = match head {
+            b"HD" | b"NF" | b"OK" => Ok(()),
+            // An item that it has no room for, say; it has swallowed the value.
+            _ if head.starts_with(b"SERVER_ERROR ") => Err(unexpected(head)),
+            _ => return Err(unexpected(head)),
+        };
+        Ok(taken(input, Some((told, after))))
+    }
+}
+
+fn unexpected(head: &[u8]) -> String {
+    format!("it answered \"{}\"", spoken(head))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn asked(input: &str) -> Result<Option<Lookup>, String> {
+        MemcacheDialect.asked(&mut BytesMut::from(input))
+    }
+
+    #[test]
+    fn answers_are_read_when_they_are_complete() {
+        let found = |left_ms| Lookup::Found { content: Content::String("hello".into()), flags: 7, left_ms };
+        let whole = "VA 5 f7 t-1\r\nhello\r\n";
+        (0..whole.len()).for_each(|end| assert_eq!(asked(&whole[..end]), Ok(None), "{end} bytes"));
+        assert_eq!(asked(whole), Ok(Some(found(None))));
+        assert_eq!(asked("VA 5 f7 t90\r\nhello\r\nEN\r\n"), Ok(Some(found(Some(90_000)))));
+        assert_eq!(asked("VA 5 f7 t0\r\nhello\r\n"), Ok(Some(Lookup::Nothing)));
+        assert_eq!(asked("EN\r\n"), Ok(Some(Lookup::Nothing)));
+        assert!(asked("ERROR\r\n").unwrap_err().contains("1.6 or later"));
+        assert_eq!(asked("SERVER_ERROR busy\r\n").unwrap_err(), "it answered \"SERVER_ERROR busy\"");
+    }
+
+    #[test]
+    fn keys_and_times_are_spelled_as_memcached_reads_them() {
+        let now_ms = 1_700_000_000_000;
+        let tell = |key: &'static [u8], expires_at_ms| {
+            let key = UpstreamKey { database: 0, bytes: key.into() };
+            let held = UpstreamRecord { content: Content::String("v".into()), flags: 3, expires_at_ms };
+            let mut out = BytesMut::new();
+            MemcacheDialect.tell(&key, Some(&held), now_ms, &mut out);
+            String::from_utf8(out.to_vec()).unwrap()
+        };
+        assert_eq!(tell(b"k", None), "ms k 1 F3 T0\r\nv\r\n");
+        assert_eq!(tell(b"k", Some(now_ms + 1)), "ms k 1 F3 T1\r\nv\r\n");
+        assert_eq!(tell(b"a b", Some(now_ms + 40 * 86_400_000)), "ms YSBi 1 F3 T1703456000 b\r\nv\r\n");
+        assert_eq!(tell(b"k", Some(now_ms)), "md k\r\n", "it is over");
+    }
+}

@@ -1,0 +1,440 @@
+//! Reads that need not go to the leader: from any replica, or from a cache of this slave. Both are off unless
+//! a pair asks for them.
+//!
+//! *Invariant:* what was written through this slave, by any of its pairs, is in every later answer of this
+//! slave.
+//! *Invariant:* what others wrote is in an answer once it was acknowledged longer ago than the pair allows:
+//! `staleness_max_ms` for a replica, `cache.ttl_ms` for the cache, and both together where both are on.
+//!
+//! The cache hears of others' writes from the servers (`raft/tracking.rs`) and seldom needs that bound: it is
+//! for what is lost, as where a leader is cut off from the other servers and not from this slave.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use dkc_cluster::config::Pair;
+use dkc_kv::{Command, Key, Read, Record, Reply};
+use dkc_platform::clock;
+use dkc_platform::clock::standstill::Standstill;
+use dkc_router::{CachedReads, Call, RouteError};
+use quick_cache::Weighter;
+use quick_cache::sync::Cache;
+
+use crate::key_access::uses_of;
+use crate::statistics::{add, counters};
+use crate::tracked::Tracked;
+
+/// Keys that share a place in a table of late writes are taken for each other, which costs a read of the
+/// leader.
+const WRITTEN_PLACES: usize = 4096;
+/// What no server tracks is answered from memory for so long at most: it was read by way of another server,
+/// or from one of an earlier release.
+const UNTRACKED_TTL_MAX: Duration = Duration::from_millis(100);
+/// Larger values are not cached: one would take the place of many.
+const CACHED_MAX_BYTES: usize = 64 * 1024;
+/// What an entry takes beside its key and its value.
+const ENTRY_BYTES: u64 = 200;
+/// A guess at the size of an entry, for the table.
+const USUAL_BYTES: u64 = 512;
+
+counters!(
+    /// Of a slave: gets that its cache answered, and those that it could not answer.
+    CacheCounters:
+    cache_hits,
+    cache_misses,
+);
+
+/// When keys were last written: milliseconds from the start of the slave, and 1; 0 if there was no write.
+struct WriteTimes {
+    places: Box<[AtomicU64]>,
+    all: AtomicU64,
+}
+
+/// What all pairs of a slave know of its own writes, and their cache.
+pub(crate) struct RecentWrites {
+    started: Instant,
+    /// From the first pair on that needs it. Before, nothing is noted.
+    is_needed: AtomicBool,
+    written: WriteTimes,
+    /// By others, as servers tell. Only the cache goes by it: a replica may still lack such a write.
+    told: WriteTimes,
+    /// When a reply came last that no server tracks.
+    untracked: AtomicU64,
+    /// By the fingerprints of their keys. There from the first pair on that has a cache.
+    cache: OnceLock<Cache<u64, Cached, Weight>>,
+    /// An age is measured with a clock that stands still while the host does.
+    standstill: Standstill,
+    pub counters: CacheCounters,
+    pub tracked: Tracked,
+}
+
+#[derive(Clone)]
+struct Cached {
+    key: Key,
+    record: Record,
+    /// When it was asked for.
+    asked: Instant,
+    is_tracked: bool,
+}
+
+impl Cached {
+    fn is_young(&self, ttl: Duration) -> bool {
+        self.asked.elapsed() <= if self.is_tracked { ttl } else { ttl.min(UNTRACKED_TTL_MAX) }
+    }
+}
+
+#[derive(Clone)]
+struct Weight;
+
+impl Weighter<u64, Cached> for Weight {
+    fn weight(&self, _: &u64, cached: &Cached) -> u64 {
+        (cached.key.bytes.len() + cached.record.value.len()) as u64 + ENTRY_BYTES
+    }
+}
+
+impl WriteTimes {
+    fn new() -> WriteTimes {
+        WriteTimes {
+            places: (0..WRITTEN_PLACES).map(|_| AtomicU64::new(0)).collect(),
+            all: AtomicU64::new(0),
+        }
+    }
+
+    fn place(&self, fingerprint: u64) -> &AtomicU64 {
+        &self.places[fingerprint as usize % WRITTEN_PLACES]
+    }
+
+    /// Time never goes back here, whoever notes it last.
+    fn note(&self, fingerprint: u64, now_ms: u64) {
+        self.place(fingerprint).fetch_max(now_ms, Ordering::SeqCst);
+    }
+
+    fn note_all(&self, now_ms: u64) {
+        self.all.fetch_max(now_ms, Ordering::SeqCst);
+    }
+
+    /// Whether the key may have been written at this time or later.
+    fn is_since(&self, fingerprint: u64, since_ms: u64) -> bool {
+        self.place(fingerprint).load(Ordering::SeqCst).max(self.all.load(Ordering::SeqCst)) >= since_ms
+    }
+}
+
+impl RecentWrites {
+    pub fn new() -> RecentWrites {
+        RecentWrites {
+            started: Instant::now(),
+            is_needed: AtomicBool::new(false),
+            written: WriteTimes::new(),
+            told: WriteTimes::new(),
+            untracked: AtomicU64::new(0),
+            cache: OnceLock::new(),
+            standstill: Standstill::default(),
+            counters: CacheCounters::default(),
+            tracked: Tracked::default(),
+        }
+    }
+
+    /// To be called before these pairs are opened. Writes that begin before the first one needs this are not
+    /// noted: they end within `unnoted_max`, and until then any key may have been written.
+    pub fn serve(&self, pairs: &[Pair], unnoted_max: Duration) {
+        let bytes: u64 = pairs.iter().filter_map(|pair| pair.cache.as_ref()).map(|cache| cache.bytes).sum();
+        match bytes {
+            0 => self.cache.get().into_iter().for_each(Cache::clear),
+            _ => {
+                let items = (bytes / USUAL_BYTES) as usize;
+                self.cache.get_or_init(|| Cache::with_weighter(items, bytes, Weight)).set_capacity(bytes);
+            }
+        }
+        let is_needed = pairs.iter().any(|pair| pair.staleness_max_ms.is_some() || pair.cache.is_some());
+        if is_needed && !self.is_needed.swap(true, Ordering::SeqCst) && !unnoted_max.is_zero() {
+            self.written.note_all(self.now_ms() + unnoted_max.as_millis() as u64);
+        }
+    }
+
+    pub fn is_needed(&self) -> bool {
+        self.is_needed.load(Ordering::SeqCst)
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.started.elapsed().as_millis() as u64 + 1
+    }
+
+    /// Called when a write begins, and when it has ended, however it did.
+    pub fn note(&self, command: &Command) {
+        let Command::Write(write) = command else { return };
+        if write.has_unnamed_keys() {
+            return self.drop_all(&self.written);
+        }
+        for (key, _) in uses_of(command).into_iter().filter(|(_, of)| of.writes) {
+            self.drop_one(&self.written, key.fingerprint());
+        }
+    }
+
+    fn drop_one(&self, written: &WriteTimes, fingerprint: u64) {
+        written.note(fingerprint, self.now_ms());
+        // After the note: who is about to keep what was read before looks for it afterwards.
+        self.cache.get().into_iter().for_each(|cache| drop(cache.remove(&fingerprint)));
+    }
+
+    fn drop_all(&self, written: &WriteTimes) {
+        written.note_all(self.now_ms());
+        self.cache.get().into_iter().for_each(Cache::clear);
+    }
+
+    fn keep(&self, key: &Key, record: &Record, asked: Instant, asked_ms: u64) {
+        let Some(cache) = self.cache.get() else { return };
+        let fingerprint = key.fingerprint();
+        let has_changed = || [&self.written, &self.told].iter().any(|it| it.is_since(fingerprint, asked_ms));
+        if record.value.len() > CACHED_MAX_BYTES || has_changed() {
+            return;
+        }
+        // A value is a slice of all that came with it.
+        let record = Record { value: Bytes::copy_from_slice(&record.value), ..record.clone() };
+        let key = Key { bytes: Bytes::copy_from_slice(&key.bytes), ..key.clone() };
+        let is_tracked = self.untracked.load(Ordering::SeqCst) < asked_ms;
+        cache.insert(fingerprint, Cached { key, record, asked, is_tracked });
+        if has_changed() {
+            cache.remove(&fingerprint);
+        }
+    }
+}
+
+impl CachedReads for RecentWrites {
+    fn forget(&self, fingerprints: &[u64]) {
+        fingerprints.iter().for_each(|fingerprint| self.drop_one(&self.told, *fingerprint));
+        self.tracked.changed(fingerprints);
+    }
+
+    fn forget_all(&self) {
+        self.drop_all(&self.told);
+        self.tracked.changed_all();
+    }
+
+    fn note_untracked(&self) {
+        self.tracked.changed_all();
+        self.untracked.fetch_max(self.now_ms(), Ordering::SeqCst);
+    }
+}
+
+/// Of one pair.
+pub(crate) struct ReadCache {
+    pub own: Arc<RecentWrites>,
+    staleness_max_ms: Option<u32>,
+    cache_ttl: Option<Duration>,
+}
+
+/// What is to be remembered of calls on their way.
+pub(crate) struct PendingCalls {
+    commands: Vec<Command>,
+    at: Instant,
+    at_ms: u64,
+}
+
+impl ReadCache {
+    /// Whether the pair may answer with what is not the latest.
+    pub fn may_be_stale(&self) -> bool {
+        self.staleness_max_ms.is_some() || self.cache_ttl.is_some()
+    }
+
+    pub fn of(pair: &Pair, own: &Arc<RecentWrites>) -> ReadCache {
+        ReadCache {
+            own: own.clone(),
+            staleness_max_ms: pair.staleness_max_ms,
+            cache_ttl: pair.cache.as_ref().map(|cache| Duration::from_millis(cache.ttl_ms.into())),
+        }
+    }
+
+    /// The record of a plain read, if it is cached and young enough.
+    pub fn cached(&self, command: &Command) -> Option<Record> {
+        let (Command::Read(Read::Get { key }), Some(ttl)) = (command, self.cache_ttl) else { return None };
+        let cached = self.own.cache.get()?.get(&key.fingerprint());
+        let has_stood_still = |age| self.own.standstill.is_possible_within(age);
+        let is_young = |cached: &Cached| cached.is_young(ttl) && !has_stood_still(cached.asked.elapsed());
+        let cached = cached.filter(|cached| cached.key == *key && is_young(cached));
+        let is_live =
+            |record: &Record| record.expires_at_ms.is_none_or(|until_ms| until_ms > clock::now_ms());
+        let record = cached.map(|cached| cached.record).filter(is_live);
+        let CacheCounters { cache_hits, cache_misses } = &self.own.counters;
+        add(if record.is_some() { cache_hits } else { cache_misses }, 1);
+        record
+    }
+
+    /// Lets any replica answer the reads among these calls, but for keys that this slave wrote lately. What
+    /// the cache is to keep, servers track.
+    pub fn prepare(&self, calls: &mut [Call]) -> PendingCalls {
+        let asked = PendingCalls {
+            commands: calls.iter().map(|call| call.command.clone()).collect(),
+            at: Instant::now(),
+            at_ms: self.own.now_ms(),
+        };
+        for call in calls.iter_mut() {
+            let is_get = matches!(call.command, Command::Read(Read::Get { .. }));
+            call.is_tracked = is_get && self.cache_ttl.is_some();
+        }
+        if let Some(staleness_max_ms) = self.staleness_max_ms {
+            let since_ms = asked.at_ms.saturating_sub(staleness_max_ms.into()).max(1);
+            for call in calls {
+                let is_read = matches!(call.command, Command::Read(_)) && call.command.key().is_some();
+                let is_own = |(key, _): &(Key, _)| self.own.written.is_since(key.fingerprint(), since_ms);
+                if is_read && !uses_of(&call.command).iter().any(is_own) {
+                    call.staleness_max_ms = Some(staleness_max_ms);
+                }
+            }
+        }
+        asked
+    }
+
+    /// Notes the writes that have ended, and keeps what was read.
+    pub fn learn(&self, asked: &PendingCalls, outcomes: &[Result<Reply, RouteError>]) {
+        for (command, outcome) in asked.commands.iter().zip(outcomes) {
+            match (command, outcome) {
+                (Command::Write(_), _) => self.own.note(command),
+                (Command::Read(Read::Get { key }), Ok(Reply::Record(record))) if self.cache_ttl.is_some() => {
+                    self.own.keep(key, record, asked.at, asked.at_ms);
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dkc_cluster::config::{PairCache, Protocol};
+    use dkc_kv::{Expiry, Recache, StoreMode, Write};
+
+    use super::*;
+
+    fn key(text: &'static str) -> Key {
+        Key { namespace: Default::default(), bytes: text.into() }
+    }
+
+    fn get(text: &'static str) -> Command {
+        Command::Read(Read::Get { key: key(text) })
+    }
+
+    fn set(text: &'static str) -> Command {
+        let (mode, expiry) = (StoreMode::Set, Expiry::Never);
+        Command::Write(Write::Store { key: key(text), mode, flags: 0, expiry, value: "new".into() })
+    }
+
+    fn near() -> ReadCache {
+        near_after(Duration::ZERO)
+    }
+
+    fn near_after(unnoted_max: Duration) -> ReadCache {
+        let mut pair = Pair::new("127.0.0.1:11211", Protocol::Memcache, Default::default());
+        pair.cache = Some(PairCache { bytes: 1 << 20, ttl_ms: 3_600_000 });
+        pair.staleness_max_ms = Some(3_600_000);
+        let own = Arc::new(RecentWrites::new());
+        assert!(!own.is_needed());
+        own.serve(&[pair.clone()], unnoted_max);
+        assert!(own.is_needed());
+        ReadCache::of(&pair, &own)
+    }
+
+    fn record(expires_at_ms: Option<u64>) -> Result<Reply, RouteError> {
+        Ok(Reply::Record(Record {
+            value: "old".into(),
+            flags: 1,
+            version: 2,
+            expires_at_ms,
+            modified_at_ms: 0,
+            recache: Recache::default(),
+        }))
+    }
+
+    #[test]
+    fn a_value_is_kept_until_this_slave_writes_the_key() {
+        let near = near();
+        let asked = near.prepare(&mut [get("k").into(), get("over").into()]);
+        near.learn(&asked, &[record(None), record(Some(1))]);
+        assert_eq!(near.cached(&get("k")).map(|record| record.value), Some("old".into()));
+        assert_eq!(near.cached(&get("over")), None, "it has expired");
+        near.own.note(&set("k"));
+        assert_eq!(near.cached(&get("k")), None);
+        // A read that was on its way while the key was written.
+        near.learn(&asked, &[record(None), record(None)]);
+        assert_eq!(near.cached(&get("k")), None);
+        let flush = Command::Write(Write::Flush { namespace: Default::default(), after_ms: 0 });
+        near.own.note(&flush);
+        assert_eq!(near.cached(&get("over")), None);
+    }
+
+    #[test]
+    fn what_was_cached_before_the_host_stood_still_is_of_unknown_age() {
+        let near = near();
+        read(&near, "k");
+        near.own.standstill.pretend();
+        assert_eq!(near.cached(&get("k")), None);
+        std::thread::sleep(Duration::from_millis(2));
+        read(&near, "k");
+    }
+
+    /// Reads it until it is kept: not in the millisecond of a change.
+    fn read(near: &ReadCache, name: &'static str) {
+        let until = Instant::now() + Duration::from_secs(20);
+        while near.cached(&get(name)).is_none() {
+            assert!(Instant::now() < until, "{name} is never kept");
+            let asked = near.prepare(&mut [get(name).into()]);
+            near.learn(&asked, &[record(None)]);
+        }
+    }
+
+    #[test]
+    fn what_a_server_tells_is_forgotten_also_where_the_old_value_arrives_later() {
+        let near = near();
+        ["k", "other"].into_iter().for_each(|name| read(&near, name));
+        let asked = near.prepare(&mut [get("k").into()]);
+        near.own.forget(&[key("k").fingerprint()]);
+        assert_eq!(near.cached(&get("k")), None);
+        assert!(near.cached(&get("other")).is_some());
+        near.learn(&asked, &[record(None)]);
+        assert_eq!(near.cached(&get("k")), None, "it may have been read before the change");
+        read(&near, "k");
+        let asked = near.prepare(&mut [get("k").into()]);
+        near.own.forget_all();
+        near.learn(&asked, &[record(None)]);
+        assert_eq!((near.cached(&get("k")), near.cached(&get("other"))), (None, None));
+    }
+
+    #[test]
+    fn what_no_server_tracks_is_kept_for_a_moment_only() {
+        let near = near();
+        read(&near, "tracked");
+        let asked = near.prepare(&mut [get("k").into()]);
+        near.own.note_untracked();
+        near.learn(&asked, &[record(None)]);
+        let is_young_later = |name| {
+            let kept = near.own.cache.get().and_then(|cache| cache.get(&key(name).fingerprint()));
+            let kept = kept.expect("it was read");
+            Cached { asked: kept.asked - UNTRACKED_TTL_MAX * 2, ..kept }.is_young(Duration::from_secs(3600))
+        };
+        assert_eq!((is_young_later("tracked"), is_young_later("k")), (true, false));
+    }
+
+    /// A slave that has served pairs without it before.
+    #[test]
+    fn while_writes_may_be_on_their_way_that_nobody_noted_only_the_leader_answers() {
+        let near = near_after(Duration::from_secs(3600));
+        let mut calls = [Call::from(get("k"))];
+        let asked = near.prepare(&mut calls);
+        assert_eq!(calls[0].staleness_max_ms, None);
+        near.learn(&asked, &[record(None)]);
+        assert_eq!(near.cached(&get("k")), None);
+    }
+
+    #[test]
+    fn any_replica_may_answer_but_for_what_this_slave_wrote_lately() {
+        let near = near();
+        near.own.note(&set("written"));
+        let mut calls: Vec<Call> = [get("written"), get("other"), set("other")].map(Call::from).into();
+        near.prepare(&mut calls);
+        let to_any: Vec<bool> = calls.iter().map(|call| call.staleness_max_ms.is_some()).collect();
+        assert_eq!(to_any, [false, true, false]);
+        let are_tracked: Vec<bool> = calls.iter().map(|call| call.is_tracked).collect();
+        assert_eq!(are_tracked, [true, true, false]);
+    }
+}

@@ -1,0 +1,122 @@
+//! Requests that run alone: commands on several keys of one slot, on all tablets, and on the connection.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dkc_kv::{Command, Operation, Operations, Value, Write};
+use dkc_resp::{Request, matching, write_error};
+use dkc_router::RouteError;
+
+use super::answer::{partly_done, value_of};
+use super::hub::inquire;
+use super::{Alone, Resp, as_command};
+use crate::connection::large_replies::read_bounded;
+use crate::memory::Share;
+use crate::output::Output;
+use crate::protocol::Outcome;
+
+impl Resp {
+    pub(super) async fn carry_out(&mut self, request: Alone, share: &Arc<Share>, output: &mut Output) {
+        let told = match request {
+            Alone::Operation(operation) => self.run(operation, share).await,
+            Alone::Matching { operation, pattern, in_pairs } => {
+                self.run(operation, share).await.map(|page| matching(page, &pattern, in_pairs))
+            }
+            Alone::Script(operation) => self.run_script(operation, share).await,
+            Alone::Subscription(change) => return self.change_subscription(change, output).await,
+            Alone::Server(request) => self.serve(request, share).await,
+            Alone::Prepare(keys) => return self.prepare(keys, output).await,
+            Alone::Watch { keys } => return self.watch(keys, output).await,
+            Alone::DeferredWatch(preamble) => return self.run_deferred_watch(preamble, output).await,
+            Alone::Exec => return self.exec(share, output).await,
+            Alone::Blocking(blocking) => return self.block(blocking, output).await,
+        };
+        match told {
+            Ok(value) => self.write(&value, output),
+            Err(error) => self.fail(&error, output),
+        }
+    }
+
+    /// A command on all keys, on the connection or on the slave.
+    pub(super) async fn serve(&mut self, request: Request, share: &Arc<Share>) -> Result<Value, RouteError> {
+        match request {
+            Request::Channels(question) => inquire(&self.service.router, &self.namespace, question).await,
+            Request::Scan(scan) => self.scan(scan).await,
+            Request::Keys { pattern } => self.keys(&pattern).await,
+            Request::RandomKey => self.random_key().await,
+            Request::Count => {
+                let counted = self.service.count(&self.namespace).await;
+                counted.map(|(records, _)| Value::Integer(records as i64))
+            }
+            Request::Flush => self.flush().await,
+            // In a box, so that connections do not cost the memory of what they rarely do.
+            Request::Connection(command) => {
+                Ok(Box::pin(self.connection(command, share)).await.unwrap_or_else(Value::error))
+            }
+            other => unreachable!("{other:?} was taken for a command of the server"),
+        }
+    }
+
+    /// Brings about what the command that is held needs.
+    async fn prepare(&mut self, keys: Vec<Bytes>, output: &mut Output) {
+        let Some((words, mut request)) = self.held.take().map(|held| *held) else { return };
+        self.service.common.clients.end_of_pause(self.is_write(&request)).await;
+        if self.lacks_library(&request)
+            && let Err(why) = self.service.common.libraries.latest(&self.service).await
+        {
+            self.transaction.spoil();
+            request = Request::Known(Value::error(why));
+        }
+        self.track(keys).await;
+        if !self.renew_user().await {
+            return write_error(
+                output.buffer(),
+                "NOAUTH this user is gone, has lost a right that is in use, or cannot be read",
+            );
+        }
+        self.held = Some(Box::new((words, request)));
+    }
+
+    pub(super) async fn run(&self, operation: Operation, share: &Arc<Share>) -> Result<Value, RouteError> {
+        let operations = Operations::one(self.namespace.clone(), operation);
+        value_of(self.carry_out_bounded(as_command(operations), share).await)
+    }
+
+    /// What changes something answers with what it took away or with few bytes: that is kept even where
+    /// memory is short, for it cannot be had once more.
+    pub(super) async fn carry_out_bounded(&self, command: Command, share: &Arc<Share>) -> Outcome {
+        if let Some(upstream) = &self.service.upstream {
+            upstream.prepare(&[&command]).await.into_iter().collect::<Result<(), RouteError>>()?;
+        }
+        match command {
+            Command::Read(_) => read_bounded(&self.service, share, command).await,
+            Command::Write(_) => self.write_through(command).await,
+        }
+    }
+
+    /// Carries out a write, of which the upstream is told if there is one.
+    pub(super) async fn write_through(&self, command: Command) -> Outcome {
+        let (upstream, near) = (&self.service.upstream, self.service.near());
+        if upstream.is_none() && near.is_none() {
+            return self.service.router.execute(command).await;
+        }
+        let outcome = self.service.router.execute(command.clone()).await;
+        self.service.note_write(&command);
+        if let Some(upstream) = upstream {
+            upstream.tell_written(std::iter::once((&command, &outcome))).await;
+        }
+        outcome
+    }
+
+    async fn flush(&self) -> Result<Value, RouteError> {
+        if let Some(upstream) = &self.service.upstream {
+            upstream.flush(&self.namespace).await?;
+        }
+        let flush = Command::Write(Write::Flush { namespace: self.namespace.clone(), after_ms: 0 });
+        let outcomes = self.service.router.execute_everywhere(flush.clone()).await.map_err(partly_done);
+        self.service.note_write(&flush);
+        let outcomes = outcomes?;
+        outcomes.into_iter().try_for_each(|outcome| outcome.map(drop)).map_err(partly_done)?;
+        Ok(Value::OKAY)
+    }
+}

@@ -1,0 +1,163 @@
+//! Writes outcomes as Redis's replies.
+
+use dkc_kv::operation::{Gather, gathered};
+use dkc_kv::quota::NO_SPACE;
+use dkc_kv::{Record, Reply, Value};
+use dkc_platform::clock;
+use dkc_resp::{write_array_head, write_bulk_head, write_error, write_value};
+use dkc_router::RouteError;
+
+use super::{Answer, NO_ROOM, Resp};
+use crate::output::Output;
+use crate::protocol::{Flow, Outcome, Part};
+
+/// Values from this size on are sent without copying.
+const SHARED_MIN_BYTES: usize = 1024;
+
+impl Resp {
+    pub(super) fn tell(&mut self, answer: &Answer, part: Part<'_>, output: &mut Output) -> Flow {
+        match answer {
+            Answer::Known(value) => self.write(value, output),
+            Answer::Error(why) => write_error(output.buffer(), why),
+            Answer::Barrier { form, is_heard: true, preamble, .. } => {
+                self.write_preamble(*preamble, output);
+                match value_of(take(&mut part.outcomes[0])) {
+                    Ok(answer) => self.write(&form.reply(answer), output),
+                    Err(error) => self.fail(&error, output),
+                }
+            }
+            Answer::Unheard | Answer::Barrier { .. } => {
+                let failures = part.outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
+                failures.for_each(|error| self.count_failure(error));
+            }
+            Answer::One { is_read, is_count } => {
+                let outcome = match take(&mut part.outcomes[0]) {
+                    Ok(Reply::NotFound) if *is_count => Ok(Reply::Value(Value::Integer(0))),
+                    outcome => outcome,
+                };
+                let is_hit =
+                    !matches!(outcome, Ok(Reply::NotFound | Reply::Value(Value::Nil | Value::NilArray)));
+                if *is_read {
+                    self.service.statistics.count_read(is_hit);
+                }
+                self.tell_outcome(outcome, output);
+            }
+            Answer::Gathered(Gather::Array, count) => return self.each(*count, part, output),
+            Answer::Gathered(gather, count) => return self.gather(*gather, *count, part, output),
+        }
+        Flow::GoOn
+    }
+
+    /// Writes elements of an array as they arrive, so that none is collected. Once its head is sent, a
+    /// failure is an error in place of its element.
+    fn each(&mut self, count: usize, part: Part<'_>, output: &mut Output) -> Flow {
+        for outcome in part.outcomes.iter_mut().map(take) {
+            if self.elements_left == 0 {
+                if let Err(error) = &outcome {
+                    self.fail(error, output);
+                    return Flow::Stop;
+                }
+                write_array_head(output.buffer(), count);
+                self.elements_left = count;
+            }
+            self.elements_left -= 1;
+            match outcome {
+                // As in Redis, a key of another type is nil.
+                Ok(Reply::WrongType | Reply::Value(Value::Fault(_))) => self.write(&Value::Nil, output),
+                outcome => self.tell_outcome(outcome, output),
+            }
+        }
+        Flow::GoOn
+    }
+
+    /// Collects partial results, all of them small, until all have arrived.
+    fn gather(&mut self, gather: Gather, count: usize, part: Part<'_>, output: &mut Output) -> Flow {
+        // If some of the writes may have been applied, the outcome of the whole command is unknown.
+        let is_not_done = |outcome: &Outcome| outcome.as_ref().is_err_and(RouteError::is_not_carried_out);
+        let has_begun = part.outcomes.len() < count || !part.outcomes.iter().all(is_not_done);
+        let is_partly_done = has_begun && part.touched.iter().any(|touched| touched.is_write);
+        for outcome in part.outcomes.iter_mut() {
+            match value_of(take(outcome)) {
+                Ok(value) => self.gathered.push(value),
+                Err(error) => {
+                    self.gathered.clear();
+                    self.fail(&if is_partly_done { partly_done(error) } else { error }, output);
+                    return Flow::Stop;
+                }
+            }
+        }
+        if part.is_last {
+            let value = gathered(gather, std::mem::take(&mut self.gathered));
+            self.write(&value, output);
+        }
+        Flow::GoOn
+    }
+
+    pub(super) fn tell_outcome(&self, outcome: Outcome, output: &mut Output) {
+        match outcome {
+            Ok(Reply::Record(Record { value, .. })) if value.len() >= SHARED_MIN_BYTES => {
+                write_bulk_head(output.buffer(), value.len());
+                output.put_value(value);
+                output.put(b"\r\n");
+            }
+            outcome => match value_of(outcome) {
+                Ok(value) => self.write(&value, output),
+                Err(error) => self.fail(&error, output),
+            },
+        }
+    }
+
+    pub(super) fn write(&self, value: &Value, output: &mut Output) {
+        write_value(output.buffer(), value, self.version, clock::now_ms());
+    }
+
+    fn count_failure(&self, error: &RouteError) {
+        self.service.traffic.count_failure(error.is_outcome_unknown());
+    }
+
+    pub(super) fn fail(&self, error: &RouteError, output: &mut Output) {
+        self.count_failure(error);
+        write_error(output.buffer(), &words_of(error));
+    }
+}
+
+/// Removes the outcome; called once.
+fn take(outcome: &mut Outcome) -> Outcome {
+    std::mem::replace(outcome, Ok(Reply::NotFound))
+}
+
+/// A definite error of one key is not definite for the whole command.
+pub(super) fn partly_done(error: RouteError) -> RouteError {
+    match error {
+        RouteError::Unreachable { after_ms, why } => RouteError::Unknown { after_ms, why },
+        RouteError::Refused(why) => RouteError::Unknown { after_ms: 0, why },
+        other => other,
+    }
+}
+
+pub(super) fn value_of(outcome: Outcome) -> Result<Value, RouteError> {
+    use dkc_kv::Fault;
+    Ok(match outcome? {
+        Reply::Value(value) => value,
+        Reply::Record(record) => Value::Text(record.value),
+        Reply::NotFound => Value::Nil,
+        Reply::Stored { .. } | Reply::Done => Value::OKAY,
+        Reply::Deleted => Value::Integer(1),
+        Reply::WrongType => Value::Fault(Fault::WrongType),
+        Reply::TooLarge => Value::Fault(Fault::TooLarge),
+        other => return Err(RouteError::Refused(format!("unexpected reply: {other:?}"))),
+    })
+}
+
+pub(super) fn words_of(error: &RouteError) -> String {
+    match error {
+        RouteError::Unknown { .. } => {
+            "UNKNOWN outcome unknown: the write may or may not have been carried out".to_owned()
+        }
+        RouteError::NoRoom { .. } => NO_ROOM.to_owned(),
+        RouteError::Unreachable { .. } if error.is_too_slow() => format!("ERR {error}"),
+        RouteError::Unreachable { .. } => format!("CLUSTERDOWN {error}"),
+        RouteError::Refused(why) if why.starts_with(NO_SPACE) => why.clone(),
+        RouteError::Refused(_) => format!("ERR {error}"),
+    }
+}

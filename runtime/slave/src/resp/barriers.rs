@@ -1,0 +1,152 @@
+//! Scripts, transactions, messages and commands on several keys as members of a batch. Each is one command
+//! that keeps its order with all other commands (`Protocol::is_barrier`), and shares their log entry if they
+//! are for the same tablet.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dkc_kv::channels::Message;
+use dkc_kv::operation::{Act, Script};
+use dkc_kv::{Command, Operation, Operations, Reply, Value, Write, channels};
+use dkc_resp::matching;
+use dkc_router::RouteError;
+
+use super::answer::value_of;
+use super::{Alone, Answer, Resp, as_command};
+use crate::protocol::{Commands, Outcome, Parsed, Request, Touched};
+
+/// How the reply to a barrier is made of its tablet's answer.
+#[derive(Debug, Clone)]
+pub(crate) enum Form {
+    /// The answer is the reply.
+    Plain,
+    /// The answer is packed by `Script::answer`.
+    Script,
+    /// The answer is a page of a scan, which is still to be filtered.
+    Matching { pattern: Bytes, in_pairs: bool },
+    /// The slave knows the reply to this command of a transaction, and the tablet has no answer for it.
+    Known(Value),
+    /// The slave publishes this message of a transaction afterwards, because the channels are in another
+    /// slot. It appends the result to the tablet's answers.
+    Message(Message),
+    /// The answer is an array, unless the transaction has failed.
+    Transaction(Arc<[Form]>),
+}
+
+impl Form {
+    fn is_answered_by_tablet(&self) -> bool {
+        !matches!(self, Form::Known(_) | Form::Message(_))
+    }
+
+    pub(super) fn has_messages(&self) -> bool {
+        matches!(self, Form::Transaction(forms) if forms.iter().any(|form| matches!(form, Form::Message(_))))
+    }
+
+    pub(super) fn reply(&self, answer: Value) -> Value {
+        match (self, answer) {
+            (Form::Script, answer) => Script::unpack(answer).0,
+            (Form::Matching { pattern, in_pairs }, page) => matching(page, pattern, *in_pairs),
+            (Form::Transaction(forms), Value::Array(mut answers)) => {
+                let count = forms.iter().filter(|form| form.is_answered_by_tablet()).count();
+                let mut published = answers.split_off(count.min(answers.len())).into_iter();
+                let mut answers = answers.into_iter();
+                let reply = |form: &Form| match form {
+                    Form::Known(value) => value.clone(),
+                    Form::Message(_) => published.next().unwrap_or(Value::Nil),
+                    form => form.reply(answers.next().unwrap_or(Value::Nil)),
+                };
+                Value::Array(forms.iter().map(reply).collect())
+            }
+            (_, answer) => answer,
+        }
+    }
+
+    /// The commands that publish the messages which scripts and transactions have left to the slave. Each
+    /// comes with the position of its script in the answer, or with the position for its own result.
+    pub(super) fn publications(&self, touched: &Touched, reply: &Reply) -> Vec<(usize, Command)> {
+        let (Some(key), Reply::Value(answer)) = (&touched.key, reply) else { return Vec::new() };
+        let mut messages = Vec::new();
+        if let (Form::Transaction(forms), Value::Array(answers)) = (self, answer) {
+            let (mut result_places, mut answers) = (answers.len().., answers.iter().enumerate());
+            for form in forms.iter() {
+                if let Form::Message(message) = form {
+                    messages.extend(result_places.next().map(|part| (part, message.clone())));
+                } else if form.is_answered_by_tablet()
+                    && let Some((part, answer)) = answers.next()
+                {
+                    messages.extend(form.messages(answer).into_iter().map(|message| (part, message)));
+                }
+            }
+        } else {
+            messages.extend(self.messages(answer).into_iter().map(|message| (0, message)));
+        }
+        let publish = |message| {
+            let operation = Operation { key: channels::KEY, act: Act::Publish(message) };
+            as_command(Operations::one(key.namespace.clone(), operation))
+        };
+        messages.into_iter().map(|(part, message)| (part, publish(message))).collect()
+    }
+
+    fn messages(&self, answer: &Value) -> Vec<Message> {
+        match (self, answer) {
+            (Form::Script, Value::Array(parts)) if parts.len() > 1 => Script::unpack(answer.clone()).1,
+            _ => Vec::new(),
+        }
+    }
+
+    /// Appends the result of a transaction's message, or replaces the answer of a script whose message has
+    /// failed.
+    pub(super) fn note_publication(&self, reply: &mut Reply, part: usize, outcome: Outcome) {
+        let result = value_of(outcome).map_err(|error| unpublished(&error));
+        match (self, reply, result) {
+            (Form::Transaction(_), Reply::Value(Value::Array(answers)), Ok(result) | Err(result))
+                if part >= answers.len() =>
+            {
+                answers.push(result)
+            }
+            (Form::Transaction(_), Reply::Value(Value::Array(answers)), Err(error)) => answers[part] = error,
+            (_, Reply::Value(answer), Err(error)) => *answer = error,
+            _ => {}
+        }
+    }
+}
+
+/// The reply of a script or transaction whose message has failed.
+pub(super) fn unpublished(error: &RouteError) -> Value {
+    Value::error(format!("UNKNOWN the writes are done, but a message may not be published: {error}"))
+}
+
+impl Resp {
+    /// Turns a request that would run alone into a barrier, if it is a single command.
+    pub(super) fn as_barrier(&mut self, parsed: Parsed<Resp>) -> Parsed<Resp> {
+        let Parsed::Alone(request) = parsed else { return parsed };
+        let one = |operation| as_command(Operations::one(self.namespace.clone(), operation));
+        let (command, form) = match request {
+            Alone::Operation(operation) => (one(operation), Form::Plain),
+            Alone::Script(operation) => (one(operation), Form::Script),
+            Alone::Matching { operation, pattern, in_pairs } => {
+                (one(operation), Form::Matching { pattern, in_pairs })
+            }
+            Alone::Exec => match self.transaction.take_as_command(&self.namespace) {
+                Some(transaction) => transaction,
+                None => return Parsed::Alone(Alone::Exec),
+            },
+            other => return Parsed::Alone(other),
+        };
+        let answer = Answer::Barrier {
+            leaves_messages: form.has_messages() || self.scripts_leave_messages(&command),
+            form,
+            is_heard: !self.is_unheard,
+            preamble: std::mem::take(&mut self.preamble),
+        };
+        Parsed::Request(Request { commands: Commands::One(command), answer })
+    }
+
+    /// Whether the source of a script names `PUBLISH` while the channels are in another slot.
+    fn scripts_leave_messages(&self, command: &Command) -> bool {
+        let Command::Write(Write::Operations(all)) = command else { return false };
+        let scripts = &self.service.common.scripts;
+        !self.is_in_one_slot([&all.key.bytes, &channels::KEY].into_iter())
+            && all.has(|act| matches!(act, Act::Script(script) if scripts.names_publish(script)))
+    }
+}

@@ -1,0 +1,153 @@
+//! Blocking pops and reads of streams. A client that finds nothing waits in line at the leader
+//! (`raft::lines`), and pops with one log entry when it is told to.
+
+use std::time::Duration;
+
+use dkc_kv::channels::{Inquiry, Question, Turn, Wait};
+use dkc_kv::codec::unpack;
+use dkc_kv::operation::stream::StreamId;
+use dkc_kv::operation::{Act, KeyAct, ListAct, StreamAct};
+use dkc_kv::{Command, Key, Operation, Operations, Read, Reply, Value};
+use dkc_resp::{Blocking, write_error};
+use dkc_router::RouteError;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::{Resp, as_command};
+use crate::output::Output;
+
+/// Between two looks, where the leader is of a release that has no lines.
+const POLL: Duration = Duration::from_millis(20);
+
+impl Resp {
+    pub(super) async fn block(&mut self, mut blocking: Blocking, output: &mut Output) {
+        if !self.is_in_one_slot(blocking.operation.keys()) {
+            return write_error(output.buffer(), self.cross_slot());
+        }
+        let until = blocking.timeout_ms.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms)));
+
+        if let Err(error) = self.fix_ends(&mut blocking.operation).await {
+            return self.fail(&error, output);
+        }
+        let pop = as_command(Operations::one(self.namespace.clone(), blocking.operation.clone()));
+        if let Some(upstream) = &self.service.upstream
+            && let Some(error) = upstream.prepare(&[&pop]).await.into_iter().find_map(Result::err)
+        {
+            return self.fail(&error, output);
+        }
+        let service = self.service.clone();
+        let (looks, (unblock, mut unblocked)) = (looks(&blocking.operation), oneshot::channel());
+        let (mut unblock, mut ticket, mut blocked) = (Some(unblock), None, None);
+        let rights = |resp: &Resp| resp.user.as_ref().map(|(_, user)| user.rights());
+        let (allowed_by, mut is_turn) =
+            (rights(self), self.may_have_element(&blocking.operation, &looks).await);
+        loop {
+            if is_turn {
+                let outcome = self.write_through(pop.clone()).await;
+                if !matches!(&outcome, Ok(Reply::Value(value)) if is_nothing(value)) {
+                    return self.tell_outcome(outcome, output);
+                }
+            }
+            let left = until.map(|until| until.saturating_duration_since(Instant::now()));
+            if left == Some(Duration::ZERO) {
+                return self.write(&blocking.nothing, output);
+            }
+            blocked.get_or_insert_with(|| {
+                self.client.shown.lock().unblock = unblock.take();
+                service.traffic.blocking()
+            });
+            let wait =
+                Wait { ticket, looks: looks.clone(), left_ms: left.map(|left| left.as_millis() as u64 + 1) };
+            let turn = tokio::select! {
+                biased;
+                is_error = &mut unblocked => return match is_error {
+                    Ok(true) => write_error(output.buffer(), "UNBLOCKED client unblocked via CLIENT UNBLOCK"),
+                    _ => self.write(&blocking.nothing, output),
+                },
+                turn = self.turn(&blocking.operation, wait) => turn,
+            };
+            match turn {
+                Ok(turn) => (ticket, is_turn) = turn,
+                Err(error) => return self.fail(&error, output),
+            }
+            if !self.renew_user().await || rights(self) != allowed_by {
+                return write_error(output.buffer(), "UNBLOCKED the rights of this user have changed");
+            }
+        }
+    }
+
+    /// Waits for a moment. Answers with the place in line, and whether to pop now.
+    async fn turn(&self, pop: &Operation, wait: Wait) -> Result<(Option<u64>, bool), RouteError> {
+        let key = Key { namespace: self.namespace.clone(), bytes: pop.key.clone() };
+        let inquiry = Inquiry { key, question: Question::Wait(wait) };
+        match self.service.router.execute(Command::Read(Read::Channels(Box::new(inquiry)))).await {
+            Ok(Reply::Value(Value::Text(turn))) => {
+                let Turn { ticket, has_come } =
+                    unpack(&turn, "turn").map_err(|bad| RouteError::Refused(bad.to_string()))?;
+                Ok((Some(ticket), has_come))
+            }
+            Ok(_) | Err(RouteError::Refused(_)) => {
+                tokio::time::sleep(POLL).await;
+                Ok((None, self.may_have_element(pop, &looks(pop)).await))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// `$` is the end of a stream when the wait begins.
+    async fn fix_ends(&self, operation: &mut Operation) -> Result<(), RouteError> {
+        let Act::Stream(StreamAct::Read { others, after, .. }) = &mut operation.act else { return Ok(()) };
+        if !after.contains(&None) {
+            return Ok(());
+        }
+        let look = Operation {
+            key: operation.key.clone(),
+            act: Act::Stream(StreamAct::LastIds { others: others.clone() }),
+        };
+        // A key of another type is for the read to tell.
+        if let Reply::Value(Value::Text(ends)) =
+            self.service.router.execute(as_command(Operations::one(self.namespace.clone(), look))).await?
+        {
+            let ends: Vec<StreamId> =
+                unpack(&ends, "ends of streams").map_err(|bad| RouteError::Refused(bad.to_string()))?;
+            after.iter_mut().zip(ends).for_each(|(after, end)| *after = after.or(Some(end)));
+        }
+        Ok(())
+    }
+
+    /// A read, which costs no log entry. Its answer is never told: an element may come right after it. What
+    /// it cannot say the pop says.
+    async fn may_have_element(&self, pop: &Operation, looks: &[Operation]) -> bool {
+        match &pop.act {
+            Act::Stream(StreamAct::ReadGroup { after, .. }) if after.iter().all(Option::is_none) => {}
+            Act::Stream(_) => return true,
+            _ => {}
+        }
+        let key = Key { namespace: self.namespace.clone(), bytes: pop.key.clone() };
+        let look = as_command(Operations { key, watched: Some(Vec::new()), all: looks.to_vec() });
+        !matches!(self.service.router.execute(look).await, Ok(Reply::Value(Value::Array(all))) if all.iter().all(is_nothing))
+    }
+}
+
+fn is_nothing(answer: &Value) -> bool {
+    matches!(answer, Value::Nil | Value::NilArray | Value::Integer(0))
+}
+
+/// For each source of a pop, a read that says whether it has something.
+fn looks(pop: &Operation) -> Vec<Operation> {
+    let act = |place: usize| match &pop.act {
+        Act::Stream(StreamAct::ReadGroup { reader, .. }) => {
+            Act::Stream(StreamAct::HasUndelivered { others: Vec::new(), group: reader.0.clone() })
+        }
+        Act::Stream(StreamAct::Read { after, .. }) => {
+            Act::Stream(StreamAct::Read { others: Vec::new(), after: vec![after[place]], count: 1 })
+        }
+        _ => Act::Key(KeyAct::Exists { others: Vec::new() }),
+    };
+    let sources = if matches!(pop.act, Act::List(ListAct::Move { .. })) { 1 } else { usize::MAX };
+    pop.keys()
+        .take(sources)
+        .enumerate()
+        .map(|(place, key)| Operation { key: key.clone(), act: act(place) })
+        .collect()
+}

@@ -1,0 +1,299 @@
+//! What the connections of one pair know of each other: `CLIENT LIST`, `KILL`, `UNBLOCK` and `PAUSE`, and
+//! `MONITOR`.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use dkc_kv::number::parse_exact;
+use dkc_kv::{Fault, Value};
+use dkc_platform::clock;
+use dkc_resp::acl::{DEFAULT, commands_in};
+use dkc_tablet::ANSWER_MAX_BYTES;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
+
+use super::inbox::{Inbox, Letter};
+use super::{CommandResult, NO_ROOM, Resp, SYNTAX};
+
+/// Of a command that a monitor is shown.
+const MONITORED_MAX_BYTES: usize = 64 * 1024;
+
+/// One connection.
+pub struct Client {
+    pub id: u64,
+    address: String,
+    since: Instant,
+    pub shown: Mutex<Shown>,
+    pub killed: Notify,
+    /// For monitoring and invalidations, from their first use on.
+    pub inbox: OnceLock<Arc<Inbox>>,
+    pub has_inbox: Notify,
+}
+
+/// What changes of it.
+#[derive(Default)]
+pub struct Shown {
+    pub name: Bytes,
+    pub user: Option<String>,
+    pub database: u32,
+    pub is_resp3: bool,
+    /// By `TopicKind`.
+    pub topics: [usize; 3],
+    pub queued: Option<usize>,
+    pub last: Option<(&'static str, Instant)>,
+    /// While it is blocked: ends that, with an error if true.
+    pub unblock: Option<oneshot::Sender<bool>>,
+    /// While it tracks keys: whom to tell, or 0.
+    pub redirect: Option<u64>,
+}
+
+#[derive(Default)]
+pub struct Clients {
+    all: Mutex<BTreeMap<u64, Arc<Client>>>,
+    /// Each with the databases that it may see, as bits.
+    monitors: Mutex<BTreeMap<u64, (u32, Arc<Inbox>)>>,
+    /// Until when, and whether of reads, too.
+    pause: Mutex<Option<(Instant, bool)>>,
+    unpaused: Notify,
+    /// There has been a monitor or a pause: all that other commands pay for them.
+    is_attended: AtomicBool,
+}
+
+impl Client {
+    /// It could take a push at any time, but does not wait for any.
+    pub fn is_deaf(&self) -> bool {
+        let shown = self.shown.lock();
+        shown.is_resp3 && shown.topics == [0; 3] && self.inbox.get().is_none()
+    }
+}
+
+impl Clients {
+    pub fn add(&self, id: u64, address: String) -> Arc<Client> {
+        let (shown, killed, inbox, has_inbox) = Default::default();
+        let client = Arc::new(Client { id, address, since: Instant::now(), shown, killed, inbox, has_inbox });
+        self.all.lock().insert(id, client.clone());
+        client
+    }
+
+    pub fn remove(&self, id: u64) {
+        self.all.lock().remove(&id);
+        self.end_monitor(id);
+    }
+
+    /// At other pairs they end with their next command.
+    pub fn end_those_of(&self, users: &[&str], except: u64) {
+        let all: Vec<_> = self.all.lock().values().filter(|client| client.id != except).cloned().collect();
+        for client in all {
+            if client.shown.lock().user.as_deref().is_some_and(|user| users.contains(&user)) {
+                client.killed.notify_one();
+            }
+        }
+    }
+
+    pub fn end_monitor(&self, id: u64) {
+        self.monitors.lock().remove(&id);
+    }
+
+    pub fn is_monitor(&self, id: u64) -> bool {
+        self.monitors.lock().contains_key(&id)
+    }
+
+    pub fn get(&self, id: &[u8]) -> Result<Option<Arc<Client>>, String> {
+        let id = parse_exact(id).ok_or("ERR value is not an integer or out of range")?;
+        Ok(self.all.lock().get(&(id as u64)).cloned())
+    }
+
+    pub fn paused_until(&self, is_write: impl Fn() -> bool) -> Option<Instant> {
+        let (until, is_of_all) = self.is_attended.load(Ordering::Relaxed).then(|| *self.pause.lock())??;
+        (Instant::now() < until && (is_of_all || is_write())).then_some(until)
+    }
+
+    pub async fn end_of_pause(&self, is_write: bool) {
+        while let (unpaused, Some(until)) = (self.unpaused.notified(), self.paused_until(|| is_write)) {
+            let _ = tokio::time::timeout_at(until, unpaused).await;
+        }
+    }
+
+    pub fn pause(&self, words: &[Bytes]) -> CommandResult {
+        let ms = parse_exact(&words[0])
+            .and_then(|ms| i32::try_from(ms).ok())
+            .ok_or("ERR timeout is not an integer or out of range")?;
+        let until =
+            Instant::now() + Duration::from_millis(ms.try_into().map_err(|_| "ERR timeout is negative")?);
+        let is_of_all =
+            !is_second_of(words, ["all", "write"]).ok_or("ERR CLIENT PAUSE mode must be WRITE or ALL")?;
+        let mut pause = self.pause.lock();
+        let before = pause.filter(|(before, _)| Instant::now() < *before).unwrap_or((until, is_of_all));
+        *pause = Some((until.max(before.0), is_of_all || before.1));
+        self.is_attended.store(true, Ordering::Relaxed);
+        Ok(Value::OKAY)
+    }
+
+    pub fn unpause(&self) -> Value {
+        *self.pause.lock() = None;
+        self.unpaused.notify_waiters();
+        Value::OKAY
+    }
+
+    pub fn unblock(&self, words: &[Bytes]) -> CommandResult {
+        let is_error = is_second_of(words, ["timeout", "error"])
+            .ok_or("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")?;
+        let unblock = self.get(&words[0])?.and_then(|client| client.shown.lock().unblock.take());
+        Ok(Value::flag(unblock.is_some_and(|unblock| unblock.send(is_error).is_ok())))
+    }
+}
+
+/// Which of two options follows the first word; the first of them if none does.
+fn is_second_of(words: &[Bytes], options: [&str; 2]) -> Option<bool> {
+    match words {
+        [_] => Some(false),
+        [_, word] => options
+            .iter()
+            .position(|option| word.eq_ignore_ascii_case(option.as_bytes()))
+            .map(|place| place == 1),
+        _ => None,
+    }
+}
+
+impl Resp {
+    pub(super) fn inbox_of(&self, client: &Client) -> Result<Arc<Inbox>, String> {
+        let share = self.service.memory.connection().ok_or(NO_ROOM)?;
+        let inbox = client.inbox.get_or_init(|| Arc::new(Inbox::new(share))).clone();
+        client.has_inbox.notify_one();
+        Ok(inbox)
+    }
+
+    /// A slave has no buffers of Redis's kinds: clients want their numbers all the same.
+    pub(super) fn client_line(&self, client: &Client) -> String {
+        let is_monitor = self.service.common.clients.is_monitor(client.id);
+        let Shown { name, user, database, is_resp3, topics, queued, last, unblock, redirect } =
+            &*client.shown.lock();
+        let ((command, used), [channels, shards, patterns]) =
+            (last.unwrap_or(("NULL", client.since)), topics);
+        let is_blocked = unblock.as_ref().is_some_and(|unblock| !unblock.is_closed());
+        let flags = [is_monitor, *topics != [0; 3], queued.is_some(), is_blocked, redirect.is_some()];
+        let flags: String = "OPxbt".chars().zip(flags).filter_map(|(flag, is)| is.then_some(flag)).collect();
+        format!(
+            "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={} db={database} sub={channels} \
+             psub={patterns} ssub={shards} multi={} qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 \
+             oll=0 omem=0 tot-mem=0 events=r cmd={command} user={} redir={} resp={}\n",
+            client.id,
+            client.address,
+            self.service.listen,
+            String::from_utf8_lossy(name),
+            client.since.elapsed().as_secs(),
+            used.elapsed().as_secs(),
+            if flags.is_empty() { "N" } else { &flags },
+            queued.map_or(-1, |queued| queued as i64),
+            user.as_deref().unwrap_or(DEFAULT),
+            redirect.map_or(-1, |id| id as i64),
+            2 + u8::from(*is_resp3)
+        )
+    }
+
+    /// Those that meet all conditions of `CLIENT KILL`.
+    fn chosen(&self, conditions: &[Bytes], mut skips_me: bool) -> Result<Vec<Arc<Client>>, String> {
+        let mut all: Vec<_> = self.service.common.clients.all.lock().values().cloned().collect();
+        for pair in conditions.chunks(2) {
+            let [name, value] = pair else { return Err(SYNTAX.into()) };
+            match (&name.to_ascii_lowercase()[..], &value.to_ascii_lowercase()[..]) {
+                (b"id", id) => {
+                    let id = parse_exact(id)
+                        .filter(|id| *id > 0)
+                        .ok_or("ERR client-id should be greater than 0")?;
+                    all.retain(|client| client.id == id as u64);
+                }
+                (b"addr", _) => all.retain(|client| *value == client.address),
+                (b"laddr", _) => all.retain(|_| *value == self.service.listen),
+                (b"user", _) => {
+                    all.retain(|client| *value == client.shown.lock().user.as_deref().unwrap_or(DEFAULT))
+                }
+                (b"type", kind @ (b"normal" | b"pubsub")) => {
+                    all.retain(|client| (client.shown.lock().topics == [0; 3]) == (kind == b"normal"))
+                }
+                (b"type", b"master" | b"replica" | b"slave") => all.clear(),
+                (b"type", _) => return Err(format!("ERR Unknown client type '{}'", value.escape_ascii())),
+                (b"skipme", is @ (b"yes" | b"no")) => skips_me = is == b"yes",
+                _ => return Err(SYNTAX.into()),
+            }
+        }
+        all.retain(|client| !skips_me || client.id != self.client.id);
+        Ok(all)
+    }
+
+    pub(super) fn list_clients(&self, words: &[Bytes]) -> CommandResult {
+        let all = match words {
+            [first, ids @ ..] if first.eq_ignore_ascii_case(b"id") => ids
+                .iter()
+                .filter_map(|id| self.service.common.clients.get(id).transpose())
+                .collect::<Result<_, _>>()?,
+            _ => self.chosen(words, false)?,
+        };
+        let mut lines = String::new();
+        for client in &all {
+            lines += &self.client_line(client);
+            // Names can be long, and an id can be given many times.
+            if lines.len() > ANSWER_MAX_BYTES {
+                return Ok(Value::Fault(Fault::AnswerTooLarge));
+            }
+        }
+        Ok(Value::Text(lines.into()))
+    }
+
+    pub(super) fn kill_clients(&mut self, words: &[Bytes]) -> CommandResult {
+        let all = match words {
+            [address] => self.chosen(&["addr".into(), address.clone()], false)?,
+            _ => self.chosen(words, true)?,
+        };
+        for client in &all {
+            self.service.common.clients.remove(client.id);
+            if client.id == self.client.id { self.is_closing = true } else { client.killed.notify_one() }
+        }
+        match (words.len(), all.len()) {
+            (1, 0) => Err("ERR No such client".into()),
+            (1, _) => Ok(Value::OKAY),
+            (_, count) => Ok(Value::count(count)),
+        }
+    }
+
+    pub(super) fn monitor(&self) -> CommandResult {
+        let clients = &self.service.common.clients;
+        clients.monitors.lock().insert(self.client.id, (self.open_databases(), self.inbox_of(&self.client)?));
+        clients.is_attended.store(true, Ordering::Relaxed);
+        Ok(Value::OKAY)
+    }
+
+    pub(super) fn tell_monitors(&self, name: &str, words: &[Bytes]) {
+        let clients = &self.service.common.clients;
+        if !clients.is_attended.load(Ordering::Relaxed)
+            || clients.monitors.lock().is_empty()
+            || commands_in("admin").is_some_and(|admin| admin.contains(name))
+        {
+            return;
+        }
+        let now_ms = clock::now_ms();
+        let mut line =
+            format!("{}.{:03}000 [{} {}]", now_ms / 1000, now_ms % 1000, self.database, self.client.address);
+        for (place, word) in words.iter().enumerate() {
+            let Some(room) = MONITORED_MAX_BYTES.checked_sub(line.len()) else { break };
+            let word = if place > 0 && matches!(name, "auth" | "hello") {
+                b"(redacted)"
+            } else {
+                &word[..word.len().min(room)]
+            };
+            // Writing into a string cannot fail.
+            let _ = write!(line, " \"{}\"", word.escape_ascii().to_string().replace("\\'", "'"));
+        }
+        let line = Bytes::from(line);
+        for (_, inbox) in
+            clients.monitors.lock().values().filter(|(databases, _)| databases >> self.database & 1 == 1)
+        {
+            inbox.put(Letter::Command(line.clone()));
+        }
+    }
+}

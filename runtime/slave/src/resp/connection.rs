@@ -1,0 +1,267 @@
+//! Commands about the connection and the server, sent by clients when they connect and by operators.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dkc_base::ids::Namespace;
+use dkc_kv::number::parse_exact;
+use dkc_kv::operation::{Act, KeyAct};
+use dkc_kv::{Operation, Operations, Value};
+use dkc_platform::clock;
+use dkc_resp::{COMMANDS, CommandInfo, ConnectionCommand, Version, named, time};
+use dkc_router::RouteError;
+
+use super::answer::words_of;
+use super::{CommandResult, REDIS_VERSION, Resp, as_command, text};
+use crate::admission::USER;
+use crate::databases::{DATABASES, namespace_of};
+use crate::keys::soon;
+use crate::memory::Share;
+
+const HELLO_NOAUTH: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO AUTH <user> <pass> \
+    option can be used to authenticate the client and select the RESP protocol version at the same time";
+
+fn word(word: &'static str) -> Value {
+    Value::Word(Bytes::from_static(word.as_bytes()))
+}
+
+impl Resp {
+    pub(super) async fn connection(
+        &mut self,
+        command: ConnectionCommand,
+        share: &Arc<Share>,
+    ) -> CommandResult {
+        let words = &command.words;
+        match command.name {
+            "hello" => self.hello(words).await,
+            "auth" => self.auth(words).await.map(|()| Value::OKAY),
+            "select" => self.select(&words[0]).await,
+            "monitor" => self.monitor(),
+            "wait" | "waitaof" => self.wait(words).await,
+            "lastsave" => Ok(Value::Integer((clock::now_ms() / 1000) as i64)),
+            name if name.starts_with("acl|") => self.acl(&command).await,
+            name if name.starts_with("function|") => self.function(&command, share).await,
+            "client|id" => Ok(Value::Integer(self.client.id as i64)),
+            "client|getname" => {
+                Ok(Value::of(Some(self.client.shown.lock().name.clone()).filter(|name| !name.is_empty())))
+            }
+            "client|setname" => {
+                self.client.shown.lock().name = client_name(&words[0])?;
+                Ok(Value::OKAY)
+            }
+            "client|info" => Ok(text(self.client_line(&self.client))),
+            "client|list" => self.list_clients(words),
+            "client|kill" => self.kill_clients(words),
+            "client|unblock" => self.service.common.clients.unblock(words),
+            "client|pause" => self.service.common.clients.pause(words),
+            "client|unpause" => Ok(self.service.common.clients.unpause()),
+            "client|tracking" => self.set_tracking(words),
+            "client|caching" => self.opt(&words[0]),
+            "client|getredir" => Ok(self.redirect()),
+            "client|trackinginfo" => Ok(self.tracking_info()),
+            "client|setinfo" => Ok(Value::OKAY),
+            "command|count" => Ok(Value::count(COMMANDS.len())),
+            "command" | "command|info" => Ok(command_info(words)),
+            "command|list" => Ok(Value::Array(COMMANDS.iter().map(|command| text(command.name)).collect())),
+            "command|docs" => Ok(command_docs(words)),
+            "config|get" => self.config_get(words).await,
+            "config|set" => self.config_set(words).await,
+            "config|resetstat" => {
+                self.service.reset_shown_counts();
+                Ok(Value::OKAY)
+            }
+            "time" => Ok(time(clock::now_ms())),
+            "script|load" | "script|exists" | "script|flush" => self.service.common.scripts.answer(&command),
+            _ => Ok(text(self.info(words).await)),
+        }
+    }
+
+    async fn hello(&mut self, words: &[Bytes]) -> Result<Value, String> {
+        let mut version = self.version;
+        if let Some(number) = words.first() {
+            version = match &number[..] {
+                b"2" => Version::Two,
+                b"3" => Version::Three,
+                other if other.iter().all(u8::is_ascii_digit) => {
+                    return Err("NOPROTO unsupported protocol version".into());
+                }
+                _ => return Err("ERR Protocol version is not an integer or out of range".into()),
+            };
+        }
+        let (mut at, mut name) = (1, None);
+        while at < words.len() {
+            let option = words[at].to_ascii_lowercase();
+            match (&option[..], words.len() - at) {
+                (b"auth", 3..) => {
+                    self.auth(&words[at + 1..at + 3]).await?;
+                    at += 3;
+                }
+                (b"setname", 2..) => {
+                    name = Some(client_name(&words[at + 1])?);
+                    at += 2;
+                }
+                _ => {
+                    let option = String::from_utf8_lossy(&words[at]).into_owned();
+                    return Err(format!("ERR Syntax error in HELLO option '{option}'"));
+                }
+            }
+        }
+        if !self.admission.is_admitted() {
+            return Err(HELLO_NOAUTH.into());
+        }
+        self.version = version;
+        let mut shown = self.client.shown.lock();
+        shown.is_resp3 = version == Version::Three;
+        if let Some(name) = name {
+            shown.name = name;
+        }
+        let number = if version == Version::Three { 3 } else { 2 };
+        Ok(Value::Map(vec![
+            text("server"),
+            text("redis"),
+            text("version"),
+            text(REDIS_VERSION),
+            text("proto"),
+            Value::Integer(number),
+            text("id"),
+            Value::Integer(self.client.id as i64),
+            text("mode"),
+            text("standalone"),
+            text("role"),
+            text("master"),
+            text("modules"),
+            Value::Array(Vec::new()),
+        ]))
+    }
+
+    async fn auth(&mut self, words: &[Bytes]) -> Result<(), String> {
+        let (user, password) = match words {
+            [password] => (USER, password),
+            [user, password] => (&user[..], password),
+            _ => return Err("ERR syntax error".into()),
+        };
+        if self.admission.unlock(user, password, &self.service.databases) {
+            return Ok(());
+        }
+        if words.len() == 1 && !self.admission.has_password() {
+            return Err("ERR AUTH <password> called without any password configured for the default user. \
+                Are you sure your configuration is correct?"
+                .into());
+        }
+        if user != USER {
+            if self.log_in_as(user, password).await? {
+                return Ok(());
+            }
+        } else if self.admission.log_in(user, password) {
+            self.set_user(None);
+            return Ok(());
+        }
+        self.is_closing = self.admission.is_over();
+        Err("WRONGPASS invalid username-password pair or user is disabled.".into())
+    }
+
+    /// Database 0 is the namespace of the pair; the names of the others are derived from it.
+    async fn select(&mut self, number: &Bytes) -> Result<Value, String> {
+        let number = std::str::from_utf8(number).ok().and_then(|number| number.parse::<i64>().ok());
+        let number = number.ok_or("ERR value is not an integer or out of range")?;
+        let number = u32::try_from(number).ok().filter(|number| *number < DATABASES);
+        let number = number.ok_or("ERR DB index is out of range")?;
+        let namespace = namespace_of(&self.service.namespace, number)?;
+        if !self.admission.has_shown(self.service.databases.passwords_of(&namespace)) {
+            return Err(format!(
+                "NOAUTH database {number} is the namespace {namespace}, whose pair has a password of its own. \
+                 To open it here: AUTH with that password, then SELECT {number}"
+            ));
+        }
+        if self.databases_allowed & 1 << number == 0 {
+            self.check_allowed(&namespace, number).await?;
+        }
+        self.namespace = namespace;
+        self.database = number;
+        self.client.shown.lock().database = number;
+        Ok(Value::OKAY)
+    }
+
+    /// Asks a server, which goes by the certificate that it has seen, with a read that it refuses for this
+    /// reason alone. Whether a server answers at all the next command tells.
+    async fn check_allowed(&mut self, namespace: &Namespace, number: u32) -> Result<(), String> {
+        let look = Operation { key: Bytes::new(), act: Act::Key(KeyAct::Exists { others: Vec::new() }) };
+        let look = as_command(Operations::one(namespace.clone(), look));
+        match soon(self.service.router.execute(look)).await {
+            Some(Ok(_)) => self.databases_allowed |= 1 << number,
+            Some(Err(RouteError::Refused(_))) => {
+                return Err(format!(
+                    "ERR database {number} is the namespace {namespace}, which this slave may not use. \
+                     To allow it: register pair --id ID --namespace {namespace} --listen ADDRESS:PORT, deploy"
+                ));
+            }
+            Some(Err(_)) | None => {}
+        }
+        Ok(())
+    }
+
+    /// As bits: those whose passwords the connection has shown, if they have any.
+    pub(super) fn open_databases(&self) -> u32 {
+        let is_open = |number: &u32| {
+            namespace_of(&self.service.namespace, *number).is_ok_and(|namespace| {
+                self.admission.has_shown(self.service.databases.passwords_of(&namespace))
+            })
+        };
+        (0..DATABASES).filter(is_open).map(|number| 1 << number).sum()
+    }
+
+    /// `WAIT` and `WAITAOF`: a write was on the disks of a majority before it was answered.
+    async fn wait(&self, words: &[Bytes]) -> CommandResult {
+        if !words.iter().all(|word| parse_exact(word).is_some_and(|number| number >= 0)) {
+            return Err("ERR value is not an integer or out of range".into());
+        }
+        self.service.router.tablets().await.map_err(|error| words_of(&error))?;
+        let ring = self.service.router.ring().borrow().clone();
+        let followers = ring.iter().flat_map(|ring| &ring.tablets).map(|place| place.voters.len() / 2).min();
+        let followers = Value::count(followers.unwrap_or(0));
+        Ok(if words.len() == 2 { followers } else { Value::Array(vec![Value::Integer(1), followers]) })
+    }
+}
+
+fn client_name(name: &Bytes) -> Result<Bytes, String> {
+    if name.iter().all(|byte| (b'!'..=b'~').contains(byte)) {
+        return Ok(Bytes::copy_from_slice(name));
+    }
+    Err("ERR Client names cannot contain spaces, newlines or special characters.".into())
+}
+
+fn command_info(names: &[Bytes]) -> Value {
+    Value::Array(match names {
+        [] => COMMANDS.iter().map(describe).collect(),
+        names => names.iter().map(|name| named(name).map_or(Value::NilArray, describe)).collect(),
+    })
+}
+
+fn command_docs(names: &[Bytes]) -> Value {
+    let all: Vec<&CommandInfo> = match names {
+        [] => COMMANDS.iter().collect(),
+        names => names.iter().filter_map(named).collect(),
+    };
+    let each = |command: &CommandInfo| {
+        let docs = Value::Map(vec![text("summary"), text(""), text("group"), text(command.group)]);
+        [text(command.name), docs]
+    };
+    Value::Map(all.into_iter().flat_map(each).collect())
+}
+
+fn describe(command: &CommandInfo) -> Value {
+    let flag = word(if command.is_write { "write" } else { "readonly" });
+    let (first, last, step) = command.keys;
+    Value::Array(vec![
+        text(command.name),
+        Value::Integer(i64::from(command.arity)),
+        Value::Set(vec![flag]),
+        Value::Integer(i64::from(first)),
+        Value::Integer(i64::from(last)),
+        Value::Integer(i64::from(step)),
+        Value::Set(Vec::new()),
+        Value::Set(Vec::new()),
+        Value::Array(Vec::new()),
+        Value::Array(Vec::new()),
+    ])
+}

@@ -1,0 +1,196 @@
+//! `FUNCTION` and `FCALL`. The cluster keeps the libraries; a call carries the code of its own, as a script
+//! does.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dkc_kv::glob::matches;
+use dkc_kv::operation::Script;
+use dkc_kv::{Value, rdb};
+use dkc_resp::settings::{Function, Library};
+use dkc_resp::{ConnectionCommand, settings};
+use tokio::sync::Semaphore;
+
+use super::answer::words_of;
+use super::settings::{Named, Setting};
+use super::{CommandResult, Resp, text};
+use crate::memory::Share;
+
+/// Threads of a slave that run the code of libraries, which may be stuck in a pattern for good.
+static LOADING: Semaphore = Semaphore::const_new(2);
+const LOAD_MAX: std::time::Duration = std::time::Duration::from_secs(10);
+
+impl Setting for Library {
+    const KEY: &'static str = settings::LIBRARIES;
+    fn of_text(text: &str) -> Library {
+        serde_json::from_str(text).unwrap_or_default()
+    }
+    fn text(&self) -> String {
+        serde_json::to_string(self).expect("texts and lists of them")
+    }
+}
+
+pub fn find<'l>(all: &'l Named<Library>, name: &str) -> Option<(&'l Library, &'l Function)> {
+    all.values().find_map(|library| {
+        Some((&**library, library.functions.iter().find(|it| it.name.eq_ignore_ascii_case(name))?))
+    })
+}
+
+async fn compiled(source: Bytes) -> Result<(String, Library), String> {
+    let compiling = async {
+        let turn = LOADING.acquire().await;
+        dkc_platform::task::spawn_blocking(move || {
+            let _turn = turn;
+            dkc_script::library(&source)
+        })
+        .await
+        .ok()
+    };
+    tokio::time::timeout(LOAD_MAX, compiling).await.ok().flatten().ok_or("ERR FUNCTION LOAD timeout")?
+}
+
+fn described(name: &str, library: &Library, with_code: bool) -> Value {
+    let function = |function: &Function| {
+        Value::fields([
+            ("name", text(&function.name)),
+            ("description", function.description.as_ref().map_or(Value::Nil, text)),
+            (
+                "flags",
+                Value::Set(function.flags.iter().map(|flag| Value::Word(flag.clone().into())).collect()),
+            ),
+        ])
+    };
+    let fields = [
+        ("library_name", text(name)),
+        ("engine", text("LUA")),
+        ("functions", Value::Array(library.functions.iter().map(function).collect())),
+    ];
+    Value::fields(fields.into_iter().chain(with_code.then(|| ("library_code", text(&library.source)))))
+}
+
+fn listed(all: &Named<Library>, words: &[Bytes]) -> CommandResult {
+    let (mut words, mut with_code, mut pattern) = (words.iter(), false, None);
+    while let Some(word) = words.next() {
+        match &word.to_ascii_lowercase()[..] {
+            b"withcode" if !with_code => with_code = true,
+            b"libraryname" if pattern.is_none() => {
+                pattern = Some(words.next().ok_or("ERR library name argument was not given")?)
+            }
+            _ => return Err(format!("ERR Unknown argument {}", word.escape_ascii())),
+        }
+    }
+    let wanted =
+        all.iter().filter(|(name, _)| pattern.is_none_or(|pattern| matches(pattern, name.as_bytes())));
+    Ok(Value::Array(wanted.map(|(name, library)| described(name, library, with_code)).collect()))
+}
+
+impl Resp {
+    /// Gives a call the code of its function.
+    pub(super) fn fill_in_library(&self, script: &mut Script, name: &str) -> Result<(), String> {
+        let all = self.service.common.libraries.last();
+        let (library, function) = find(&all, name).ok_or("ERR Function not found")?;
+        let only_reads = function.flags.iter().any(|flag| flag == "no-writes");
+        if script.is_read_only && !only_reads {
+            return Err("ERR Can not execute a script with write flag using *_ro command.".into());
+        }
+        (script.source, script.digest, script.is_read_only) =
+            (library.source.clone().into(), library.digest.clone().into(), only_reads);
+        Ok(())
+    }
+
+    pub(super) async fn function(
+        &self,
+        ConnectionCommand { name, words }: &ConnectionCommand,
+        share: &Arc<Share>,
+    ) -> CommandResult {
+        let (service, libraries) = (&*self.service, &self.service.common.libraries);
+        match (*name, &words[..]) {
+            ("function|load", [source]) => self.load(vec![source.clone()], b"append", share).await,
+            ("function|load", [how, source]) if how.eq_ignore_ascii_case(b"replace") => {
+                self.load(vec![source.clone()], b"replace", share).await
+            }
+            ("function|load", _) => Err(format!("ERR Unknown option given: {}", words[0].escape_ascii())),
+            ("function|restore", [payload, how @ ..]) => {
+                let how = how.concat().to_ascii_lowercase();
+                if !matches!(&how[..], b"" | b"append" | b"replace" | b"flush") {
+                    return Err(
+                        "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE."
+                            .into(),
+                    );
+                }
+                self.load(rdb::decode_libraries(payload).map_err(|bad| bad.to_string())?, &how, share)
+                    .await
+                    .map(|_| Value::OKAY)
+            }
+            ("function|delete", [name]) => {
+                libraries
+                    .change(service, |all| {
+                        all.remove(&*String::from_utf8_lossy(name))
+                            .map(|_| Value::OKAY)
+                            .ok_or("ERR Library not found".into())
+                    })
+                    .await
+            }
+            ("function|flush", _) => {
+                libraries
+                    .change(service, |all| {
+                        all.clear();
+                        Ok(Value::OKAY)
+                    })
+                    .await
+            }
+            ("function|dump", _) => Ok(Value::Text(rdb::encode_libraries(
+                libraries.latest(service).await?.values().map(|library| &*library.source),
+            ))),
+            ("function|list", _) => listed(&*libraries.latest(service).await?, words),
+            _ => {
+                let all = libraries.latest(service).await?;
+                let functions = all.values().map(|library| library.functions.len()).sum();
+                let counts = Value::fields([
+                    ("libraries_count", Value::count(all.len())),
+                    ("functions_count", Value::count(functions)),
+                ]);
+                Ok(Value::fields([
+                    ("running_script", Value::Nil),
+                    ("engines", Value::fields([("LUA", counts)])),
+                ]))
+            }
+        }
+    }
+
+    /// Answers with the name of the first one.
+    async fn load(&self, sources: Vec<Bytes>, how: &[u8], share: &Arc<Share>) -> CommandResult {
+        // Where the servers run no scripts, the slave runs none either.
+        let nothing =
+            self.script_operation(Box::new(Script { is_read_only: true, ..Script::default() }), false)?;
+        self.run_script(nothing, share).await.map_err(|error| words_of(&error))?;
+        let mut loaded = Vec::new();
+        for source in sources {
+            loaded.push(compiled(source).await?);
+        }
+        self.service
+            .common
+            .libraries
+            .change(&self.service, |all| {
+                if how == b"flush" {
+                    all.clear();
+                }
+                for (name, library) in &loaded {
+                    if all.insert(name.clone(), Arc::new(library.clone())).is_some() && how != b"replace" {
+                        return Err(format!("ERR Library '{name}' already exists"));
+                    }
+                }
+                let mut names = HashSet::new();
+                match all
+                    .values()
+                    .flat_map(|library| &library.functions)
+                    .find(|function| !names.insert(function.name.to_ascii_lowercase()))
+                {
+                    Some(twice) => Err(format!("ERR Function {} already exists", twice.name)),
+                    None => Ok(loaded.first().map_or(Value::Nil, |(name, _)| text(name))),
+                }
+            })
+            .await
+    }
+}

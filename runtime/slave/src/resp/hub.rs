@@ -1,0 +1,258 @@
+//! All subscribers of one namespace on one pair are one listener to the servers (`dkc_kv::channels`).
+//! One task asks for their messages, for as long as there are any subscribers.
+//!
+//! *Invariant (P1):* a subscriber gets what is published between the confirmations of its subscription and of
+//! its end, once and in order, or its connection is closed.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::sync::Arc;
+
+use dkc_base::ids::Namespace;
+use dkc_kv::channels::{Delivery, Inquiry, Listen, Message, Question, Topic, TopicKind};
+use dkc_kv::codec::unpack;
+use dkc_kv::glob::topics_of;
+use dkc_kv::{Command, Read, Value};
+use dkc_platform::random;
+use dkc_router::{RouteError, Router};
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot};
+
+use super::answer::value_of;
+use super::inbox::{Inbox, Letter};
+
+/// Of the topics of one hub, counted for each subscriber: all of them fit into one question, and its leader
+/// keeps them.
+const TOPICS_MAX_BYTES: usize = 32 * 1024 * 1024;
+/// What a topic takes beside its name, about.
+const TOPIC_BYTES: usize = 128;
+
+/// Bounded by the connections: each waits for its change, but for the one that it leaves with.
+pub type Changes = mpsc::UnboundedSender<Change>;
+
+pub struct Change {
+    pub inbox: Arc<Inbox>,
+    pub topics: Vec<Topic>,
+    pub is_ending: bool,
+    pub done: oneshot::Sender<Result<(), RouteError>>,
+}
+
+#[derive(Default)]
+pub struct Hubs(Mutex<HashMap<Namespace, mpsc::WeakUnboundedSender<Change>>>);
+
+impl Hubs {
+    pub fn of(&self, namespace: &Namespace, router: &Router) -> Changes {
+        let mut hubs = self.0.lock();
+        hubs.get(namespace).and_then(|hub| hub.upgrade()).unwrap_or_else(|| {
+            let (sender, changes) = mpsc::unbounded_channel();
+            hubs.insert(namespace.clone(), sender.downgrade());
+            dkc_platform::task::spawn(run(router.clone(), namespace.clone(), changes));
+            sender
+        })
+    }
+}
+
+pub async fn inquire(
+    router: &Router,
+    namespace: &Namespace,
+    question: Question,
+) -> Result<Value, RouteError> {
+    value_of(
+        router
+            .execute(Command::Read(Read::Channels(Box::new(Inquiry::new(namespace.clone(), question)))))
+            .await,
+    )
+}
+
+async fn listen(router: &Router, namespace: &Namespace, listen: Listen) -> Result<Delivery, RouteError> {
+    match inquire(router, namespace, Question::Listen(listen)).await? {
+        Value::Text(packed) => {
+            unpack(&packed, "delivery").map_err(|bad| RouteError::Refused(bad.to_string()))
+        }
+        other => Err(RouteError::Refused(format!("unexpected reply: {other:?}"))),
+    }
+}
+
+async fn run(router: Router, namespace: Namespace, mut changes: mpsc::UnboundedReceiver<Change>) {
+    let mut hub = Hub { listener: random::unique_u64(), ..Hub::default() };
+    loop {
+        while let Ok(change) = changes.try_recv() {
+            hub.take(change);
+        }
+        let delivery = if hub.has_news() {
+            listen(&router, &namespace, hub.question()).await
+        } else {
+            let has_subscribers = !hub.topics.is_empty();
+            // A question without changes can be dropped: the next one asks from the same position.
+            tokio::select! {
+                biased;
+                delivery = listen(&router, &namespace, hub.question()), if has_subscribers => delivery,
+                Some(change) = changes.recv() => {
+                    hub.take(change);
+                    continue;
+                }
+                else => return,
+            }
+        };
+        match delivery {
+            Ok(Delivery::Messages { now, reached, messages }) => hub.deliver(now, reached, messages),
+            Ok(Delivery::UnknownBase) => hub.known = 0,
+            Ok(Delivery::Gap) => {
+                hub.give_up(&namespace, RouteError::Refused("messages are no longer kept".into()))
+            }
+            Err(error) => hub.give_up(&namespace, error),
+        }
+    }
+}
+
+/// One subscriber of one topic.
+struct Member {
+    inbox: Arc<Inbox>,
+    /// It gets the messages behind this position.
+    since: u64,
+}
+
+#[derive(Default)]
+struct Hub {
+    listener: u64,
+    /// Members by the address of their inbox.
+    topics: BTreeMap<Topic, HashMap<usize, Member>>,
+    topics_bytes: usize,
+    generation: u64,
+    /// The generation that the leader has; 0: none.
+    known: u64,
+    reached: Option<u64>,
+    /// Topics whose number of members the leader does not have.
+    changed: BTreeSet<Topic>,
+    /// They wait for the next answer.
+    asked: Vec<Change>,
+    /// Ends that wait for the messages up to a position.
+    draining: VecDeque<(u64, Change)>,
+    /// Ends that wait for the leader to hear of them.
+    ended: Vec<Change>,
+}
+
+fn address(inbox: &Arc<Inbox>) -> usize {
+    Arc::as_ptr(inbox).addr()
+}
+
+fn size_bytes(topic: &Topic) -> usize {
+    TOPIC_BYTES + topic.name.len()
+}
+
+impl Change {
+    fn answer(self, outcome: Result<(), RouteError>) {
+        // Its connection may have ended.
+        let _ = self.done.send(outcome);
+    }
+}
+
+impl Hub {
+    fn has_news(&self) -> bool {
+        !self.asked.is_empty() || !self.ended.is_empty()
+    }
+
+    fn take(&mut self, change: Change) {
+        if !change.is_ending {
+            if self.topics_bytes + change.topics.iter().map(size_bytes).sum::<usize>() > TOPICS_MAX_BYTES {
+                return change.answer(Err(RouteError::Refused(format!(
+                    "the subscriptions of a pair have at most {TOPICS_MAX_BYTES} bytes"
+                ))));
+            }
+            for topic in &change.topics {
+                let member = Member { inbox: change.inbox.clone(), since: u64::MAX };
+                if self
+                    .topics
+                    .entry(topic.clone())
+                    .or_default()
+                    .insert(address(&change.inbox), member)
+                    .is_none()
+                {
+                    self.topics_bytes += size_bytes(topic);
+                }
+                self.changed.insert(topic.clone());
+            }
+        }
+        self.asked.push(change);
+    }
+
+    fn question(&mut self) -> Listen {
+        self.generation += u64::from(self.has_news() || self.known == 0);
+        let counted =
+            |topic: &Topic| (topic.clone(), self.topics.get(topic).map_or(0, |members| members.len() as u32));
+        let changes = if self.known == 0 {
+            self.topics.keys().map(counted).collect()
+        } else {
+            self.changed.iter().map(counted).collect()
+        };
+        Listen {
+            listener: self.listener,
+            base: self.known,
+            generation: self.generation,
+            changes,
+            after: self.reached,
+        }
+    }
+
+    fn deliver(&mut self, now: u64, reached: u64, messages: Vec<(u64, Message)>) {
+        self.known = self.generation;
+        self.changed.clear();
+        self.ended.drain(..).for_each(|change| change.answer(Ok(())));
+        for change in self.asked.drain(..) {
+            if change.is_ending {
+                self.draining.push_back((now, change));
+                continue;
+            }
+            for topic in &change.topics {
+                if let Some(member) =
+                    self.topics.get_mut(topic).and_then(|members| members.get_mut(&address(&change.inbox)))
+                {
+                    member.since = member.since.min(now);
+                }
+            }
+            change.answer(Ok(()));
+        }
+        messages.into_iter().for_each(|(position, message)| self.hand_out(position, Arc::new(message)));
+        while let Some((_, change)) =
+            self.draining.pop_front_if(|(until, _)| *until <= reached || self.topics.is_empty())
+        {
+            self.end(change);
+        }
+        self.reached = (!self.topics.is_empty()).then_some(reached);
+    }
+
+    fn hand_out(&self, position: u64, message: Arc<Message>) {
+        for (topic, members) in topics_of(&self.topics, &message) {
+            let counted_bytes = size_of::<Letter>() + message.size_bytes() / members.len();
+            for member in members.values().filter(|member| member.since < position) {
+                let pattern = (topic.kind == TopicKind::Pattern).then(|| topic.name.clone());
+                member.inbox.put(Letter::Message { pattern, message: message.clone(), counted_bytes });
+            }
+        }
+    }
+
+    fn end(&mut self, change: Change) {
+        for topic in &change.topics {
+            let Some(members) = self.topics.get_mut(topic) else { continue };
+            if members.remove(&address(&change.inbox)).is_some() {
+                self.topics_bytes -= size_bytes(topic);
+            }
+            if members.is_empty() {
+                self.topics.remove(topic);
+            }
+            self.changed.insert(topic.clone());
+        }
+        self.ended.push(change);
+    }
+
+    /// Messages may be missing: all subscribers are closed, so that they know.
+    fn give_up(&mut self, namespace: &Namespace, error: RouteError) {
+        tracing::warn!(%namespace, %error, "subscribers closed");
+        let lost = std::mem::replace(
+            self,
+            Hub { listener: self.listener, generation: self.generation, ..Hub::default() },
+        );
+        lost.topics.values().flat_map(HashMap::values).for_each(|member| member.inbox.close());
+        let waiting = lost.draining.into_iter().map(|(_, change)| change).chain(lost.asked).chain(lost.ended);
+        waiting.for_each(|change| change.answer(Err(error.clone())));
+    }
+}

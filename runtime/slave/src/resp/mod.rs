@@ -1,0 +1,613 @@
+//! RESP2 and RESP3 on a pair: maps commands parsed by `dkc_resp` to operations, and their outcomes to
+//! Redis's replies.
+//!
+//! *Invariant:* a command on keys of one slot is one log entry. `dkc_resp` defines which commands may
+//! span several slots.
+
+mod alone;
+mod answer;
+mod barriers;
+mod blocking;
+mod clients;
+mod config;
+mod connection;
+mod functions;
+mod hub;
+mod inbox;
+mod info;
+mod places;
+mod replies;
+mod scan;
+mod scripts;
+mod settings;
+mod statistics;
+mod subscriber;
+mod tracking;
+mod transaction;
+mod upstream;
+mod users;
+mod watch;
+
+use std::sync::{Arc, OnceLock};
+
+use barriers::Form;
+use bytes::{Bytes, BytesMut};
+use clients::{Client, Clients, Shown};
+use dkc_base::ids::Namespace;
+use dkc_cluster::ring::slot_of;
+use dkc_kv::operation::{Act, Gather, KeyAct, SetAnswer, StringAct};
+use dkc_kv::{Command, Key, Operation, Operations, Read, Reply, StoreMode, Value, Write};
+use dkc_platform::random;
+use dkc_resp::acl::{ALWAYS_ALLOWED, User};
+use dkc_resp::settings::Library;
+use dkc_resp::{Blocking, Parser, Subscription, Version};
+use hub::Hubs;
+use places::Places;
+use replies::Unanswered;
+use scripts::Scripts;
+use settings::Settings;
+use statistics::Statistics;
+use subscriber::Subscriber;
+use tracking::Tracking;
+use transaction::Transaction;
+use users::Denials;
+use watch::Preamble;
+
+use crate::admission::Admission;
+use crate::memory::Share;
+use crate::output::Output;
+use crate::protocol::{Commands, Flow, Outcome, Parsed, Part, Protocol, Request, Service, Touched};
+use crate::upstream::Dialect;
+
+/// The reported release of Redis, by which clients choose their commands.
+pub(super) const REDIS_VERSION: &str = "7.0.15";
+
+const NOAUTH: &str = "NOAUTH Authentication required.";
+const SYNTAX: &str = "ERR syntax error";
+/// Largest command before a password; Redis bounds each of its strings so.
+const BEFORE_LOGIN_MAX_BYTES: usize = 16 * 1024;
+const NO_ROOM: &str = "OOM command not allowed: no memory for it in this slave (slave_memory_bytes)";
+
+const PIPELINE_TOO_LONG: &str = "OOM the pipeline is too long, and this command was not executed; read replies sooner or raise slave_memory_bytes";
+
+/// Of all connections of a pair.
+#[derive(Default)]
+pub(super) struct Common {
+    places: Places,
+    scripts: Scripts,
+    hubs: Hubs,
+    clients: Clients,
+    users: Settings<User>,
+    libraries: Settings<Library>,
+    denials: Denials,
+    /// `run_id`
+    run: OnceLock<u64>,
+}
+
+/// An answer, or the words of an error.
+type CommandResult = Result<Value, String>;
+
+/// One connection.
+pub(super) struct Resp {
+    service: Arc<Service<Resp>>,
+    admission: Admission,
+    parser: Parser,
+    version: Version,
+    namespace: Namespace,
+    /// The selected database.
+    database: u32,
+    /// Databases that servers have let this connection use.
+    databases_allowed: u32,
+    client: Arc<Client>,
+    /// With its name, unless it is `default`.
+    user: Option<(String, Arc<User>)>,
+    tracking: Option<Tracking>,
+    /// The command that waits for `Alone::Prepare`.
+    held: Option<Box<(Vec<Bytes>, dkc_resp::Request)>>,
+    /// Of what its commands draw by chance.
+    seed: u64,
+    transaction: Transaction,
+    /// The replies that are owed since a deferred `WATCH`.
+    preamble: Preamble,
+    /// A parsed request that waits until the deferred `WATCH` before it has run.
+    postponed: Option<Box<Parsed<Resp>>>,
+    /// While the connection has subscriptions.
+    subscriber: Option<Subscriber>,
+    unanswered: Unanswered,
+    /// The command that was parsed last gets no answer.
+    is_unheard: bool,
+    /// Partial results of a multi-key command that continues in the next batch.
+    gathered: Vec<Value>,
+    /// The head of an array is sent, and so many of its elements are still to come.
+    elements_left: usize,
+    is_closing: bool,
+}
+
+/// How a request is answered.
+#[derive(Debug, Clone)]
+pub(super) enum Answer {
+    Known(Value),
+    Error(Arc<str>),
+    /// Of the one command.
+    One {
+        is_read: bool,
+        /// It counts keys: without one it answers 0, and not nil.
+        is_count: bool,
+    },
+    /// Of so many commands.
+    Gathered(Gather, usize),
+    /// Of the one command of a barrier.
+    Barrier {
+        form: Form,
+        is_heard: bool,
+        leaves_messages: bool,
+        /// The replies that come before its own.
+        preamble: Preamble,
+    },
+    /// The client has asked for none.
+    Unheard,
+}
+
+/// Requests that run alone.
+pub(super) enum Alone {
+    Operation(Operation),
+    Blocking(Blocking),
+    Matching {
+        operation: Operation,
+        pattern: Bytes,
+        in_pairs: bool,
+    },
+    Server(dkc_resp::Request),
+    /// With the keys to track.
+    Prepare(Vec<Bytes>),
+    Watch {
+        keys: Vec<Bytes>,
+    },
+    DeferredWatch(Preamble),
+    Exec,
+    Script(Operation),
+    Subscription(Subscription),
+}
+
+/// The commands of a request on several keys. Every batch clones it, so a clone must not copy the commands.
+#[derive(Clone)]
+pub(super) struct Many {
+    commands: Arc<Vec<Command>>,
+    taken: usize,
+}
+
+impl Iterator for Many {
+    type Item = Command;
+
+    fn next(&mut self) -> Option<Command> {
+        let command = self.commands.get(self.taken)?.clone();
+        self.taken += 1;
+        Some(command)
+    }
+}
+
+impl Protocol for Resp {
+    type Statistics = Statistics;
+    type Common = Common;
+    type Many = Many;
+    type Answer = Answer;
+    type Alone = Alone;
+
+    const TOO_MANY_CONNECTIONS: &'static [u8] = b"-ERR max number of clients reached\r\n";
+    const UPSTREAM: &'static dyn Dialect = &upstream::RedisDialect;
+
+    fn new(service: Arc<Service<Resp>>, admission: Admission) -> Resp {
+        let address = admission.peer.map_or("unix:0".to_owned(), |peer| peer.to_string());
+        let client = service.common.clients.add(service.statistics.next_client(), address);
+        Resp {
+            admission,
+            parser: Parser::new(service.value_max_bytes),
+            version: Version::Two,
+            namespace: service.namespace.clone(),
+            database: 0,
+            databases_allowed: 1,
+            client,
+            user: None,
+            tracking: None,
+            held: None,
+            transaction: Transaction::default(),
+            preamble: Preamble::default(),
+            postponed: None,
+            subscriber: None,
+            seed: random::unique_u64(),
+            unanswered: Unanswered::default(),
+            is_unheard: false,
+            gathered: Vec::new(),
+            elements_left: 0,
+            is_closing: false,
+            service,
+        }
+    }
+
+    fn admission(&self) -> &Admission {
+        &self.admission
+    }
+
+    fn parse(&mut self, input: &mut BytesMut) -> Parsed<Resp> {
+        if let Some(parsed) = self.postponed.take() {
+            return self.as_barrier(*parsed);
+        }
+        if self.is_closing {
+            return Parsed::Close;
+        }
+        loop {
+            let parsed = self.next(input);
+            let parsed = self.heard(parsed);
+            if let Some(parsed) = self.defer_watch(parsed) {
+                return self.as_barrier(parsed);
+            }
+        }
+    }
+
+    fn take_deferred(&mut self) -> Option<Alone> {
+        self.take_deferred_watch()
+    }
+
+    fn is_barrier(answer: &Answer) -> bool {
+        matches!(answer, Answer::Barrier { .. })
+    }
+
+    fn afterwards(answer: &Answer, touched: &Touched, reply: &Reply) -> Vec<(usize, Command)> {
+        let Answer::Barrier { form, .. } = answer else { return Vec::new() };
+        form.publications(touched, reply)
+    }
+
+    fn leaves_messages(answer: &Answer) -> bool {
+        matches!(answer, Answer::Barrier { leaves_messages: true, .. })
+    }
+
+    fn note_afterwards(answer: &Answer, reply: &mut Reply, part: usize, outcome: Outcome) {
+        if let Answer::Barrier { form, .. } = answer {
+            form.note_publication(reply, part, outcome);
+        }
+    }
+
+    fn answer(&mut self, answer: &Answer, part: Part<'_>, output: &mut Output) -> Flow {
+        self.tell(answer, part, output)
+    }
+
+    async fn alone(&mut self, request: Alone, share: &Arc<Share>, output: &mut Output) {
+        let mut unheard = Output::default();
+        // Confirmations of subscriptions are no answers, and only a heard `WATCH` is deferred.
+        let is_heard =
+            !self.is_unheard || matches!(request, Alone::Subscription(_) | Alone::DeferredWatch(_));
+        let output = if is_heard { output } else { &mut unheard };
+        self.carry_out(request, share, output).await;
+    }
+
+    fn refuse_unfinished(&mut self, input: &mut BytesMut, output: &mut Output) -> Flow {
+        if self.parser.refuse(input) {
+            return Flow::GoOn;
+        }
+        dkc_resp::write_error(output.buffer(), NO_ROOM);
+        Flow::Stop
+    }
+
+    /// Every command gets an error, because Redis clients read one reply per command before they report any.
+    fn skip(&mut self, input: &mut BytesMut) -> usize {
+        let mut count = usize::from(self.held.take().is_some() | self.postponed.take().is_some());
+        loop {
+            match self.parser.next(input) {
+                dkc_resp::Parsed::Command(_) | dkc_resp::Parsed::TooLarge | dkc_resp::Parsed::NoRoom => {
+                    count += 1
+                }
+                // The rest of an unfinished command is discarded as it arrives.
+                dkc_resp::Parsed::NeedMore { .. } if self.parser.refuse(input) => {}
+                dkc_resp::Parsed::NeedMore { .. } => return count,
+                dkc_resp::Parsed::Broken(_) | dkc_resp::Parsed::Foreign => {
+                    input.clear();
+                    return count;
+                }
+            }
+        }
+    }
+
+    fn write_skipped(&self, output: &mut Output) {
+        dkc_resp::write_error(output.buffer(), PIPELINE_TOO_LONG);
+    }
+
+    fn only_reads(request: &Alone) -> bool {
+        match request {
+            Alone::Operation(operation) | Alone::Matching { operation, .. } => !operation.act.is_write(),
+            Alone::Server(request) => {
+                matches!(request, dkc_resp::Request::Scan(_) | dkc_resp::Request::Keys { .. })
+            }
+            _ => false,
+        }
+    }
+
+    fn is_subscribed(&self) -> bool {
+        self.subscriber.is_some() || self.client.inbox.get().is_some()
+    }
+
+    fn killed(&self) -> impl Future<Output = ()> + Send + use<> {
+        let client = self.client.clone();
+        async move { client.killed.notified().await }
+    }
+
+    async fn pushed(&mut self, output: &mut Output) -> Flow {
+        self.next_messages(output).await
+    }
+
+    fn waits_for_others(request: &Alone) -> bool {
+        matches!(request, Alone::Blocking(_))
+    }
+}
+
+impl Drop for Resp {
+    fn drop(&mut self) {
+        self.service.common.clients.remove(self.client.id);
+    }
+}
+
+fn text(text: impl Into<String>) -> Value {
+    Value::Text(Bytes::from(text.into()))
+}
+
+fn error(why: impl Into<Arc<str>>) -> Parsed<Resp> {
+    known_as(Answer::Error(why.into()))
+}
+
+fn known(value: Value) -> Parsed<Resp> {
+    known_as(Answer::Known(value))
+}
+
+fn known_as(answer: Answer) -> Parsed<Resp> {
+    Parsed::Request(Request { commands: Commands::None, answer })
+}
+
+impl Resp {
+    fn next(&mut self, input: &mut BytesMut) -> Parsed<Resp> {
+        if let Some(held) = self.held.take() {
+            return self.begin(&held.0, held.1);
+        }
+        let parsed = self.parser.next(input);
+        if !self.admission.is_admitted()
+            && let Some(refused) = self.refused_before_login(&parsed, input.len())
+        {
+            return refused;
+        }
+        match parsed {
+            dkc_resp::Parsed::NeedMore { bytes_min } => Parsed::NeedMore { bytes_min },
+            dkc_resp::Parsed::Command(words) => self.understand(words),
+            dkc_resp::Parsed::TooLarge => self.refused(self.parser.too_large_error()),
+            dkc_resp::Parsed::NoRoom => self.refused(NO_ROOM.to_owned()),
+            dkc_resp::Parsed::Broken(why) => {
+                self.is_closing = true;
+                error(why)
+            }
+            dkc_resp::Parsed::Foreign => {
+                tracing::warn!(protocol = "HTTP", "client connection closed: not RESP");
+                Parsed::Close
+            }
+        }
+    }
+
+    fn refused_before_login(
+        &mut self,
+        parsed: &dkc_resp::Parsed,
+        input_bytes: usize,
+    ) -> Option<Parsed<Resp>> {
+        let is_login =
+            |name: &Bytes| ALWAYS_ALLOWED.iter().any(|word| name.eq_ignore_ascii_case(word.as_bytes()));
+        match parsed {
+            dkc_resp::Parsed::Command(words) if is_login(&words[0]) => None,
+            dkc_resp::Parsed::Broken(_) | dkc_resp::Parsed::Foreign => None,
+            dkc_resp::Parsed::NeedMore { bytes_min } if input_bytes + bytes_min <= BEFORE_LOGIN_MAX_BYTES => {
+                None
+            }
+            dkc_resp::Parsed::NeedMore { .. } => {
+                self.is_closing = true;
+                Some(error("ERR Protocol error: unauthenticated bulk length"))
+            }
+            _ => Some(error(NOAUTH)),
+        }
+    }
+
+    /// A command refused before it is sent aborts the transaction it belongs to.
+    fn refused(&mut self, why: impl Into<Arc<str>>) -> Parsed<Resp> {
+        self.transaction.spoil();
+        error(why)
+    }
+
+    fn understand(&mut self, words: Vec<Bytes>) -> Parsed<Resp> {
+        self.service.statistics.count_command();
+        self.seed = dkc_resp::next_seed(self.seed);
+        let request = match dkc_resp::request(&words, self.seed) {
+            Ok(request) => request,
+            Err(why) => return self.refused(why.into_owned()),
+        };
+        let keys = self.keys_to_track(&request);
+        let is_paused = self.service.common.clients.paused_until(|| self.is_write(&request)).is_some();
+        if is_paused || !keys.is_empty() || !self.is_user_fresh() || self.lacks_library(&request) {
+            self.held = Some(Box::new((words, request)));
+            return Parsed::Alone(Alone::Prepare(keys));
+        }
+        self.begin(&words, request)
+    }
+
+    fn is_write(&self, request: &dkc_resp::Request) -> bool {
+        request.is_write()
+            || *request == dkc_resp::Request::Exec
+                && self.transaction.operations().any(|queued| queued.act.is_write())
+    }
+
+    fn lacks_library(&self, request: &dkc_resp::Request) -> bool {
+        let dkc_resp::Request::Script { script, .. } = request else { return false };
+        let lacks = |name| {
+            self.service.common.libraries.if_fresh().is_none_or(|all| functions::find(&all, name).is_none())
+        };
+        script.caller.function.as_deref().is_some_and(lacks)
+    }
+
+    fn begin(&mut self, words: &[Bytes], request: dkc_resp::Request) -> Parsed<Resp> {
+        if let Err(why) = self.check_rights(words, &request) {
+            return self.refused(why);
+        }
+        if self.service.upstream.is_some()
+            && request.operation().is_some_and(|operation| operation.act.has_patterns())
+        {
+            return self.refused("ERR on a pair with an upstream SORT takes no patterns");
+        }
+        let name = dkc_resp::whole_name(words);
+        self.tell_monitors(name, words);
+        let parsed = self.route(words, request);
+        let mut shown = self.client.shown.lock();
+        (shown.last, shown.queued) =
+            (Some((name, tokio::time::Instant::now())), self.transaction.length().filter(|_| name != "exec"));
+        parsed
+    }
+
+    fn route(&mut self, words: &[Bytes], request: dkc_resp::Request) -> Parsed<Resp> {
+        if let Some(answer) = self.answer_to_subscriber(words, &request) {
+            return known(answer);
+        }
+        if self.transaction.is_open()
+            && !matches!(request, dkc_resp::Request::Quit | dkc_resp::Request::Reset)
+        {
+            return self.within_transaction(request, words.iter().map(Bytes::len).sum());
+        }
+        match request {
+            dkc_resp::Request::Operation(operation) => self.operation(operation),
+            dkc_resp::Request::Blocking(blocking) => Parsed::Alone(Alone::Blocking(blocking)),
+            dkc_resp::Request::Matching { operation, pattern, in_pairs } => {
+                Parsed::Alone(Alone::Matching { operation, pattern, in_pairs })
+            }
+            dkc_resp::Request::Known(value) => known(value),
+            dkc_resp::Request::Script { script, is_by_digest } => {
+                match self.script_operation(script, is_by_digest) {
+                    Ok(operation) if self.is_in_one_slot(operation.keys()) => {
+                        Parsed::Alone(Alone::Script(operation))
+                    }
+                    Ok(_) => error(self.cross_slot()),
+                    Err(why) => error(why),
+                }
+            }
+            dkc_resp::Request::Subscription(change) => Parsed::Alone(Alone::Subscription(change)),
+            dkc_resp::Request::Channels(_)
+            | dkc_resp::Request::Scan(_)
+            | dkc_resp::Request::Keys { .. }
+            | dkc_resp::Request::RandomKey
+            | dkc_resp::Request::Count
+            | dkc_resp::Request::Flush
+            | dkc_resp::Request::Connection(_) => Parsed::Alone(Alone::Server(request)),
+            dkc_resp::Request::Multi => {
+                self.transaction.open();
+                known(Value::OKAY)
+            }
+            dkc_resp::Request::Exec => error("ERR EXEC without MULTI"),
+            dkc_resp::Request::Discard => error("ERR DISCARD without MULTI"),
+            dkc_resp::Request::Watch { keys } => Parsed::Alone(Alone::Watch { keys }),
+            dkc_resp::Request::Unwatch => {
+                self.transaction = Transaction::default();
+                known(Value::OKAY)
+            }
+            dkc_resp::Request::Quit => {
+                self.is_closing = true;
+                known(Value::OKAY)
+            }
+            dkc_resp::Request::Reset => {
+                self.reset();
+                known(Value::Word(Bytes::from_static(b"RESET")))
+            }
+            dkc_resp::Request::Replies(replies) => {
+                self.unanswered.choose(replies);
+                known(Value::OKAY)
+            }
+        }
+    }
+
+    fn reset(&mut self) {
+        self.admission.log_out();
+        self.subscriber = None;
+        self.transaction = Transaction::default();
+        self.unanswered.reset();
+        self.version = Version::Two;
+        self.namespace = self.service.namespace.clone();
+        self.database = 0;
+        (self.user, self.tracking) = (None, None);
+        self.service.common.clients.end_monitor(self.client.id);
+        while self
+            .client
+            .inbox
+            .get()
+            .and_then(|inbox| inbox.take())
+            .is_some_and(|letters| !letters.is_empty())
+        {}
+        *self.client.shown.lock() = Shown::default();
+    }
+
+    /// The error where they do not.
+    fn cross_slot(&self) -> &'static str {
+        self.service.statistics.count_cross_slot(&self.namespace);
+        dkc_resp::CROSS_SLOT
+    }
+
+    /// Whether all keys lie in the slot of the first one.
+    fn is_in_one_slot<'k>(&self, mut keys: impl Iterator<Item = &'k Bytes>) -> bool {
+        let Some(first) = keys.next() else { return true };
+        let slot = slot_of(&self.namespace, first);
+        keys.all(|key| key == first || slot_of(&self.namespace, key) == slot)
+    }
+
+    fn operation(&mut self, operation: Operation) -> Parsed<Resp> {
+        // A message announces what was written before it, in whatever tablet.
+        let is_single = operation.keys().nth(1).is_none() && !matches!(operation.act, Act::Publish(_));
+        if is_single {
+            let is_read = !operation.act.is_write();
+            let is_count = matches!(operation.act, Act::Key(KeyAct::Delete { .. }));
+            let command = command(&self.namespace, operation);
+            return Parsed::Request(Request {
+                commands: Commands::One(command),
+                answer: Answer::One { is_read, is_count },
+            });
+        }
+        if self.is_in_one_slot(operation.keys()) {
+            // It has more keys than an ordinary command of a batch can have.
+            return Parsed::Alone(Alone::Operation(operation));
+        }
+        let Some((operations, gather)) = operation.split() else { return self.refused(self.cross_slot()) };
+        let commands: Vec<Command> =
+            operations.into_iter().map(|operation| command(&self.namespace, operation)).collect();
+        let count = commands.len();
+        Parsed::Request(Request {
+            commands: Commands::Many(Many { commands: Arc::new(commands), taken: 0 }),
+            answer: Answer::Gathered(gather, count),
+        })
+    }
+}
+
+/// The most frequent commands use the operations common to all protocols.
+fn command(namespace: &Namespace, operation: Operation) -> Command {
+    let Operation { key, act } = operation;
+    let whole = |key: Bytes| Key { namespace: namespace.clone(), bytes: key };
+    match act {
+        Act::String(StringAct::Get) => Command::Read(Read::Get { key: whole(key) }),
+        Act::String(StringAct::Set {
+            value,
+            condition: None,
+            expiry: Some(expiry),
+            answer: SetAnswer::Okay,
+        }) => Command::Write(Write::Store { key: whole(key), mode: StoreMode::Set, flags: 0, expiry, value }),
+        Act::Key(KeyAct::Delete { others }) if others.is_empty() => {
+            Command::Write(Write::Delete { key: whole(key), version: None })
+        }
+        act => {
+            let operations = Operations::one(namespace.clone(), Operation { key, act });
+            as_command(operations)
+        }
+    }
+}
+
+fn as_command(operations: Operations) -> Command {
+    if operations.is_write() {
+        Command::Write(Write::Operations(Box::new(operations)))
+    } else {
+        Command::Read(Read::Operations(Box::new(operations)))
+    }
+}

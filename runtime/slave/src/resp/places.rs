@@ -1,0 +1,87 @@
+//! Where scans go on. A cursor is a number, as clients expect it, and has no room for a key: it holds the
+//! slot and a hash of the last key returned. The slave that gave it out remembers the place; another one, or
+//! the same later, finds that key again (`scan`).
+
+use std::collections::{HashMap, VecDeque};
+
+use bytes::Bytes;
+use dkc_base::ids::Namespace;
+use dkc_resp::Cursor;
+use parking_lot::Mutex;
+
+/// Cursors that are remembered; the oldest is forgotten first.
+const CURSORS_MAX: usize = 10_000;
+const BYTES_MAX: usize = 1024 * 1024;
+
+/// What is known of a cursor.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Place {
+    /// The scan goes on behind this row.
+    Behind(Bytes),
+    /// The last key returned does not stand before this row, nor at it.
+    Sought(Bytes),
+}
+
+impl Place {
+    fn bytes(&self) -> usize {
+        let (Place::Behind(row) | Place::Sought(row)) = self;
+        row.len()
+    }
+}
+
+/// Of one pair.
+#[derive(Default)]
+pub struct Places(Mutex<Known>);
+
+type Name = (Namespace, u64);
+
+#[derive(Default)]
+struct Known {
+    places: HashMap<Name, Place>,
+    from_oldest: VecDeque<Name>,
+    bytes: usize,
+}
+
+impl Places {
+    pub fn of(&self, namespace: &Namespace, cursor: Cursor) -> Option<Place> {
+        self.0.lock().places.get(&(namespace.clone(), cursor.number())).cloned()
+    }
+
+    pub fn note(&self, namespace: &Namespace, cursor: Cursor, place: Place) {
+        let name = (namespace.clone(), cursor.number());
+        let known = &mut *self.0.lock();
+        known.bytes += place.bytes();
+        match known.places.insert(name.clone(), place) {
+            Some(before) => known.bytes -= before.bytes(),
+            None => known.from_oldest.push_back(name),
+        }
+        while known.from_oldest.len() > CURSORS_MAX || known.bytes > BYTES_MAX {
+            let Some(oldest) = known.from_oldest.pop_front() else { break };
+            known.bytes -= known.places.remove(&oldest).map_or(0, |place| place.bytes());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_latest_cursors_are_remembered_within_a_bound() {
+        let (places, namespace) = (Places::default(), Namespace::default());
+        let cursor = |hash| Cursor { slot: 7, hash };
+        let row = |bytes: usize| Place::Behind(vec![b'x'; bytes].into());
+        for hash in 1..=CURSORS_MAX as u64 + 5 {
+            places.note(&namespace, cursor(hash), row(10));
+            places.note(&namespace, cursor(hash), row(20));
+        }
+        assert_eq!(places.of(&namespace, cursor(5)), None);
+        assert_eq!(places.of(&namespace, cursor(6)), Some(row(20)));
+        assert_eq!(places.of(&"other".parse().unwrap(), cursor(6)), None);
+        assert_eq!(places.0.lock().bytes, CURSORS_MAX * 20);
+        places.note(&namespace, cursor(6), row(BYTES_MAX - 20));
+        places.note(&namespace, cursor(1), row(20));
+        let known = places.0.lock();
+        assert!(known.bytes <= BYTES_MAX && known.places.len() == known.from_oldest.len());
+    }
+}

@@ -1,0 +1,164 @@
+//! `SCAN`, `KEYS` and `RANDOMKEY`: all tablets are scanned, one after the other.
+//!
+//! *Invariant:* a key that is there from the first to the last step of a scan is returned, whoever else
+//! writes and whichever slaves are asked; a scan ends however many keys a slot has.
+
+use bytes::Bytes;
+use dkc_cluster::ring::{SLOTS, SlotId, slot_of};
+use dkc_kv::glob::matches;
+use dkc_kv::operation::{Act, KeyAct};
+use dkc_kv::{Key, Operation, Operations, Reply, Value};
+use dkc_resp::{Cursor, Scan};
+use dkc_router::RouteError;
+use dkc_tablet::ANSWER_MAX_BYTES;
+use dkc_tablet::rows::data_row;
+
+use super::places::Place;
+use super::{Resp, as_command};
+use crate::keys::slot_of_row;
+
+/// Tablet replies per step. A step may return nothing and still have a next one.
+const REPLIES_MAX: usize = 64;
+/// Most keys returned by one step, and keys per reply while the place of a cursor is sought: as many as a
+/// tablet returns at once.
+const COUNT_MAX: u32 = 10_000;
+/// Keys among which one is drawn.
+const DRAWN_KEYS: u32 = 1000;
+/// `KEYS` answers so many however long they are, and more while they fit into an answer.
+const KEYS_OF_ANY_LENGTH: usize = 100_000;
+/// What a key of `KEYS` takes in memory and in the answer, beside its bytes.
+const KEY_REST_BYTES: usize = 16;
+
+impl Resp {
+    pub(super) async fn scan(&self, scan: Scan) -> Result<Value, RouteError> {
+        let (keys, next) = self.step(Cursor::of(scan.cursor), scan.count.min(COUNT_MAX)).await?;
+        let mut keys: Vec<Bytes> = keys
+            .into_iter()
+            .filter(|key| scan.pattern.as_ref().is_none_or(|pattern| matches(pattern, key)))
+            .filter(|key| !self.service.is_hidden(key))
+            .collect();
+        if let Some(kind) = &scan.kind {
+            keys = self.of_kind(keys, kind).await?;
+        }
+        let next = next.map_or(0, Cursor::number).to_string();
+        Ok(Value::Array(vec![Value::Text(next.into()), Value::texts(keys)]))
+    }
+
+    async fn of_kind(&self, keys: Vec<Bytes>, kind: &Bytes) -> Result<Vec<Bytes>, RouteError> {
+        let calls = keys.iter().map(|key| {
+            let operation = Operation { key: key.clone(), act: Act::Key(KeyAct::Type) };
+            as_command(Operations::one(self.namespace.clone(), operation)).into()
+        });
+        let outcomes = self.service.router.execute_all(calls.collect()).await;
+        let mut kept = Vec::new();
+        for (key, outcome) in keys.into_iter().zip(outcomes) {
+            if matches!(outcome?, Reply::Value(Value::Word(word)) if word == *kind) {
+                kept.push(key);
+            }
+        }
+        Ok(kept)
+    }
+
+    pub(super) async fn keys(&self, pattern: &Bytes) -> Result<Value, RouteError> {
+        let (mut found, mut after) = (Vec::new(), Some(Bytes::new()));
+        let mut bytes = 0;
+        while let Some(row) = after {
+            let (keys, next) = self.service.keys_behind(&self.namespace, row, COUNT_MAX).await?;
+            for key in keys.into_iter().filter(|key| matches(pattern, key) && !self.service.is_hidden(key)) {
+                bytes += key.len() + KEY_REST_BYTES;
+                // A copy: the key would keep the whole reply that it came in.
+                found.push(Bytes::copy_from_slice(&key));
+            }
+            if bytes > ANSWER_MAX_BYTES && found.len() > KEYS_OF_ANY_LENGTH {
+                let why = format!(
+                    "more than {KEYS_OF_ANY_LENGTH} keys of more than {ANSWER_MAX_BYTES} bytes match; use SCAN"
+                );
+                return Err(RouteError::Refused(why));
+            }
+            after = next;
+        }
+        Ok(Value::texts(found))
+    }
+
+    /// One of the first keys after a random slot.
+    pub(super) async fn random_key(&self) -> Result<Value, RouteError> {
+        let slot = (dkc_platform::random::unique_u64() % u64::from(SLOTS)) as u32;
+        for mut after in [Some(Cursor { slot, hash: 0 }.row()), Some(Bytes::new())] {
+            while let Some(row) = after {
+                let (mut keys, next) = self.service.keys_behind(&self.namespace, row, DRAWN_KEYS).await?;
+                keys.retain(|key| !self.service.is_hidden(key));
+                if !keys.is_empty() {
+                    let drawn = (dkc_platform::random::unique_u64() % keys.len() as u64) as usize;
+                    return Ok(Value::Text(keys[drawn].clone()));
+                }
+                after = next;
+            }
+        }
+        Ok(Value::Nil)
+    }
+
+    /// Keys after a cursor, and the next cursor.
+    async fn step(&self, from: Cursor, count: u32) -> Result<(Vec<Bytes>, Option<Cursor>), RouteError> {
+        let (mut found, mut looks) = (Vec::new(), 0);
+        if from.slot >= SLOTS {
+            return Ok((found, None));
+        }
+        let Some(mut after) = self.place_of(from, &mut looks).await? else { return Ok((found, Some(from))) };
+        while looks < REPLIES_MAX && (found.len() as u32) < count {
+            looks += 1;
+            let left = count - found.len() as u32;
+            let (keys, next) = self.service.keys_behind(&self.namespace, after, left).await?;
+            found.extend(keys);
+            match next {
+                Some(row) => after = row,
+                None => return Ok((found, None)),
+            }
+        }
+        let next = self.cursor(after, found.last());
+        Ok((found, Some(next)))
+    }
+
+    /// The cursor of a place, which is remembered.
+    fn cursor(&self, after: Bytes, last: Option<&Bytes>) -> Cursor {
+        let slot = slot_of_row(&after);
+        if after == (Cursor { slot: slot.0.into(), hash: 0 }).row() {
+            return Cursor { slot: slot.0.into(), hash: 0 };
+        }
+        // Without a key any other slave begins with the slot.
+        let cursor =
+            last.map_or_else(|| Cursor::behind(slot, &after), |key| Cursor::behind(self.slot(key), key));
+        self.service.common.places.note(&self.namespace, cursor, Place::Behind(after));
+        cursor
+    }
+
+    /// The row behind which a cursor goes on. `None`: it is not found yet, and the next step with the same
+    /// cursor seeks on.
+    async fn place_of(&self, cursor: Cursor, looks: &mut usize) -> Result<Option<Bytes>, RouteError> {
+        let places = &self.service.common.places;
+        let mut after = match places.of(&self.namespace, cursor) {
+            _ if cursor.hash == 0 => return Ok(Some(cursor.row())),
+            Some(Place::Behind(row)) => return Ok(Some(row)),
+            Some(Place::Sought(row)) => row,
+            None => cursor.row(),
+        };
+        while *looks < REPLIES_MAX {
+            *looks += 1;
+            let (keys, next) = self.service.keys_behind(&self.namespace, after, COUNT_MAX).await?;
+            if let Some(key) = keys.into_iter().find(|key| cursor.is_of(self.slot(key), key)) {
+                let key = Key { namespace: self.namespace.clone(), bytes: key };
+                return Ok(Some(data_row(&key).split_off(1).into()));
+            }
+            match next.filter(|row| u32::from(slot_of_row(row).0) == cursor.slot) {
+                Some(row) => after = row,
+                // That key was deleted: the slot is returned once more.
+                None => return Ok(Some(cursor.row())),
+            }
+        }
+        places.note(&self.namespace, cursor, Place::Sought(after));
+        Ok(None)
+    }
+
+    fn slot(&self, key: &Bytes) -> SlotId {
+        slot_of(&self.namespace, key)
+    }
+}

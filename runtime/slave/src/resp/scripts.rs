@@ -1,0 +1,151 @@
+//! The slave's part of scripts: it knows them by their digests, and adds the source to each call. A
+//! connection to a server sends each source only once (`dkc_cluster::wire::sources`). As in Redis, scripts are
+//! forgotten at a restart, and clients load them again after `NOSCRIPT`.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dkc_kv::channels::Message;
+use dkc_kv::operation::{Act, Script};
+use dkc_kv::{Operation, Value, channels};
+use dkc_resp::ConnectionCommand;
+use dkc_router::RouteError;
+use parking_lot::Mutex;
+use quick_cache::Weighter;
+use quick_cache::unsync::Cache;
+
+use super::Resp;
+use crate::batch::names_publish;
+use crate::memory::Share;
+
+/// Of the scripts of one pair; those that are used least go first.
+const KEPT_MAX_BYTES: u64 = 16 * 1024 * 1024;
+const KEPT_USUALLY: usize = 100;
+/// What a script takes beside its source, about.
+const ENTRY_BYTES: u64 = 200;
+/// It is compiled on the thread that serves other connections, too.
+const SOURCE_MAX_BYTES: usize = 1024 * 1024;
+
+/// Scripts and libraries for which the result of `names_publish` is remembered.
+const SEARCHED_MAX: usize = 1024;
+
+struct BySize;
+
+impl Weighter<Bytes, Bytes> for BySize {
+    fn weight(&self, _: &Bytes, source: &Bytes) -> u64 {
+        ENTRY_BYTES + source.len() as u64
+    }
+}
+
+/// Both caches are keyed by digest.
+pub struct Scripts {
+    sources: Mutex<Cache<Bytes, Bytes, BySize>>,
+    names_publish: Mutex<Cache<Bytes, bool>>,
+}
+
+impl Default for Scripts {
+    fn default() -> Scripts {
+        Scripts {
+            sources: Mutex::new(Cache::with_weighter(KEPT_USUALLY, KEPT_MAX_BYTES, BySize)),
+            names_publish: Mutex::new(Cache::new(SEARCHED_MAX)),
+        }
+    }
+}
+
+impl Scripts {
+    fn source(&self, digest: &[u8]) -> Option<Bytes> {
+        self.sources.lock().get(digest).cloned()
+    }
+
+    /// Whether the source contains the name of `PUBLISH`. Each source is searched only once.
+    pub fn names_publish(&self, script: &Script) -> bool {
+        // In a transaction, only the first call of a script has the source.
+        if script.source.is_empty() {
+            return false;
+        }
+        let known = self.names_publish.lock().get(&script.digest).copied();
+        known.unwrap_or_else(|| {
+            let is_named = names_publish(&script.source);
+            // The digest may be a slice of the connection's input buffer.
+            self.names_publish.lock().insert(Bytes::copy_from_slice(&script.digest), is_named);
+            is_named
+        })
+    }
+
+    /// Answers with its digest.
+    fn load(&self, source: &[u8]) -> Result<Bytes, String> {
+        if source.len() > SOURCE_MAX_BYTES {
+            return Err(format!("ERR a script has at most {SOURCE_MAX_BYTES} bytes"));
+        }
+        let digest = dkc_script::digest(source);
+        if self.source(&digest).is_none() {
+            dkc_script::check(source)?;
+            self.sources.lock().insert(digest.clone(), Bytes::copy_from_slice(source));
+        }
+        Ok(digest)
+    }
+
+    /// `SCRIPT LOAD`, `EXISTS` and `FLUSH`.
+    pub fn answer(&self, ConnectionCommand { name, words }: &ConnectionCommand) -> Result<Value, String> {
+        Ok(match *name {
+            "script|load" => Value::Text(self.load(&words[0])?),
+            "script|exists" => Value::Array(
+                words
+                    .iter()
+                    .map(|digest| Value::flag(self.source(&digest.to_ascii_lowercase()).is_some()))
+                    .collect(),
+            ),
+            _ => {
+                self.sources.lock().clear();
+                Value::OKAY
+            }
+        })
+    }
+}
+
+impl Resp {
+    pub(super) fn script_operation(
+        &self,
+        mut script: Box<Script>,
+        is_by_digest: bool,
+    ) -> Result<Operation, String> {
+        let scripts = &self.service.common.scripts;
+        if let Some(name) = script.caller.function.clone() {
+            self.fill_in_library(&mut script, &name)?;
+        } else if is_by_digest {
+            script.source =
+                scripts.source(&script.digest).ok_or("NOSCRIPT No matching script. Please use EVAL.")?;
+        } else {
+            script.digest = scripts.load(&script.source)?;
+        }
+        script.caller.rights = self.user.as_ref().map(|(_, user)| user.rights());
+        script.caller.has_upstream = self.service.upstream.is_some();
+        Ok(Operation { key: script.keys.first().cloned().unwrap_or_default(), act: Act::Script(script) })
+    }
+
+    pub(super) async fn run_script(
+        &self,
+        operation: Operation,
+        share: &Arc<Share>,
+    ) -> Result<Value, RouteError> {
+        let answer = self.run(operation, share).await?;
+        Ok(self.end_script(answer, share).await)
+    }
+
+    /// Publishes what the script's tablet could not, and answers with what the script returned.
+    pub(super) async fn end_script(&self, answer: Value, share: &Arc<Share>) -> Value {
+        let (returned, unpublished) = Script::unpack(answer);
+        for message in unpublished {
+            if let failed @ Value::Error(_) = self.publish_afterwards(message, share).await {
+                return failed;
+            }
+        }
+        returned
+    }
+
+    /// For a script or transaction in another slot than the channels.
+    pub(super) async fn publish_afterwards(&self, message: Message, share: &Arc<Share>) -> Value {
+        let published = self.run(Operation { key: channels::KEY, act: Act::Publish(message) }, share).await;
+        published.unwrap_or_else(|error| super::barriers::unpublished(&error))
+    }
+}

@@ -1,0 +1,158 @@
+//! A pair's copy of the users or the libraries of its namespace (`dkc_resp::settings`). It is read when
+//! it is needed, so a pair that uses neither costs the servers nothing.
+//!
+//! *Invariant:* what is used is at most `FRESH` old, and has every change that was made through this pair.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dkc_kv::operation::{Act, HashAct, KeyAct};
+use dkc_kv::{Key, Operation, Operations, Value};
+use dkc_resp::settings::MAX_BYTES;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::answer::{value_of, words_of};
+use super::{CommandResult, Resp, as_command};
+use crate::protocol::Service;
+
+const FRESH: Duration = Duration::from_secs(1);
+/// Of a change while others change the same.
+const ATTEMPTS_MAX: usize = 16;
+
+/// What is kept under a name.
+pub trait Setting: PartialEq {
+    /// Of the hash.
+    const KEY: &'static str;
+    fn of_text(text: &str) -> Self;
+    fn text(&self) -> String;
+}
+
+pub type Named<T> = BTreeMap<String, Arc<T>>;
+
+struct Reading<T> {
+    asked: Instant,
+    version: u64,
+    all: Arc<Named<T>>,
+}
+
+#[derive(Default)]
+pub struct Settings<T> {
+    last: Mutex<Option<Reading<T>>>,
+    /// One read serves all that wait for it.
+    turn: tokio::sync::Mutex<()>,
+}
+
+impl<T: Setting> Settings<T> {
+    pub fn if_fresh(&self) -> Option<Arc<Named<T>>> {
+        self.last.lock().as_ref().filter(|last| last.asked.elapsed() < FRESH).map(|last| last.all.clone())
+    }
+
+    /// However old.
+    pub fn last(&self) -> Arc<Named<T>> {
+        self.last.lock().as_ref().map(|last| last.all.clone()).unwrap_or_default()
+    }
+
+    /// With every change before this call.
+    pub async fn latest(&self, service: &Service<Resp>) -> Result<Arc<Named<T>>, String> {
+        Ok(self.read(service).await?.1)
+    }
+
+    async fn read(&self, service: &Service<Resp>) -> Result<(u64, Arc<Named<T>>), String> {
+        let wanted = Instant::now();
+        // Where the cluster does not answer, each waits for its own deadline and not for all before it.
+        let _turn = tokio::time::timeout(FRESH, self.turn.lock()).await;
+        let known = self.last.lock().as_ref().map(|last| (last.asked, last.version, last.all.clone()));
+        let (asked, of_version) = (Instant::now(), || Act::Key(KeyAct::Version));
+        let (version, all) = match known {
+            Some((since, version, all)) if since > wanted => return Ok((version, all)),
+            Some((_, version, all))
+                if Self::run(service, None, vec![of_version()]).await?
+                    == [Value::Integer(version as i64)] =>
+            {
+                (version, all)
+            }
+            _ => match &Self::run(service, None, vec![of_version(), Act::Hash(HashAct::All)]).await?[..] {
+                [Value::Integer(version), Value::Map(all)] => {
+                    (*version as u64, Arc::new(all.chunks(2).filter_map(named).collect()))
+                }
+                _ => {
+                    return Err(format!(
+                        "ERR the key {} of {} is no hash",
+                        T::KEY,
+                        service.namespace.settings()
+                    ));
+                }
+            },
+        };
+        let mut last = self.last.lock();
+        if last.as_ref().is_none_or(|last| last.asked <= asked) {
+            *last = Some(Reading { asked, version, all: all.clone() });
+        }
+        Ok((version, all))
+    }
+
+    /// No answers if the hash has another version.
+    async fn run(
+        service: &Service<Resp>,
+        version: Option<u64>,
+        acts: Vec<Act>,
+    ) -> Result<Vec<Value>, String> {
+        let key = Key { namespace: service.namespace.settings(), bytes: T::KEY.into() };
+        let watched = Some(version.map(|version| (key.bytes.clone(), version)).into_iter().collect());
+        let all = acts.into_iter().map(|act| Operation { key: key.bytes.clone(), act }).collect();
+        match value_of(service.router.execute(as_command(Operations { key, watched, all })).await) {
+            Ok(Value::Array(answers)) => Ok(answers),
+            Ok(_) => Ok(Vec::new()),
+            Err(error) => Err(words_of(&error)),
+        }
+    }
+
+    /// All of it or nothing.
+    pub async fn change(
+        &self,
+        service: &Service<Resp>,
+        change: impl Fn(&mut Named<T>) -> CommandResult,
+    ) -> CommandResult {
+        for _ in 0..ATTEMPTS_MAX {
+            let (version, before) = self.read(service).await?;
+            let mut after = Named::clone(&before);
+            let told = change(&mut after)?;
+            let fields: Vec<Bytes> = before
+                .keys()
+                .filter(|name| !after.contains_key(*name))
+                .map(|name| name.clone().into())
+                .collect();
+            let changed = after.iter().filter(|(name, value)| before.get(*name) != Some(value));
+            let pairs: Vec<(Bytes, Bytes)> =
+                changed.map(|(name, value)| (name.clone().into(), value.text().into())).collect();
+            if after.values().map(|value| value.text().len()).sum::<usize>() > MAX_BYTES
+                || pairs.iter().any(|(_, text)| text.len() > service.value_max_bytes)
+            {
+                return Err(format!(
+                    "ERR {} have at most value_max_bytes each, and {MAX_BYTES} bytes together",
+                    T::KEY
+                ));
+            }
+            let acts = [
+                (!fields.is_empty()).then_some(HashAct::Delete { fields }),
+                (!pairs.is_empty()).then_some(HashAct::Set { pairs, says_okay: true }),
+            ];
+            let acts: Vec<Act> = acts.into_iter().flatten().map(Act::Hash).collect();
+            if acts.is_empty() || !Self::run(service, Some(version), acts).await?.is_empty() {
+                if self.read(service).await.is_err() {
+                    *self.last.lock() = None;
+                }
+                return Ok(told);
+            }
+        }
+        Err(format!("TRYAGAIN others change the {} at the same time", T::KEY))
+    }
+}
+
+fn named<T: Setting>(pair: &[Value]) -> Option<(String, Arc<T>)> {
+    let [Value::Text(name), Value::Text(text)] = pair else { return None };
+    Some((String::from_utf8_lossy(name).into(), Arc::new(T::of_text(&String::from_utf8_lossy(text)))))
+}

@@ -1,0 +1,78 @@
+//! Counters of Redis's commands, under the names of `INFO`.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use dkc_base::ids::Namespace;
+use parking_lot::Mutex;
+
+use crate::statistics::{Counters, add, counters};
+
+counters!(
+    /// Of all commands.
+    CommandCounters:
+    total_commands_processed,
+    keyspace_hits,
+    keyspace_misses,
+    clients_numbered,
+    errors_cross_slot,
+);
+
+/// Of one pair.
+#[derive(Default)]
+pub struct Statistics {
+    pub commands: CommandCounters,
+    /// The uptime and the count when the rate was last taken, and that rate.
+    rate: Mutex<(Duration, u64, u64)>,
+}
+
+impl Counters for Statistics {
+    fn counters(&self) -> Vec<(&'static str, &AtomicU64)> {
+        self.commands.counters()
+    }
+}
+
+/// What monitoring reads as the name of a counter that all protocols have.
+pub fn name_in_info(name: &'static str) -> &'static str {
+    match name {
+        "total_connections" => "total_connections_received",
+        "bytes_read" => "total_net_input_bytes",
+        "bytes_written" => "total_net_output_bytes",
+        "errors" => "total_error_replies",
+        name => name,
+    }
+}
+
+impl Statistics {
+    pub fn count_command(&self) {
+        add(&self.commands.total_commands_processed, 1);
+    }
+
+    /// Since it was last asked for, over a second at least.
+    pub fn commands_per_s(&self, uptime: Duration) -> u64 {
+        let (mut rate, count) =
+            (self.rate.lock(), self.commands.total_commands_processed.load(Ordering::Relaxed));
+        if let ms @ 1000.. = uptime.saturating_sub(rate.0).as_millis() as u64 {
+            *rate = (uptime, count, (count - rate.1) * 1000 / ms);
+        }
+        rate.2
+    }
+
+    pub fn count_read(&self, is_hit: bool) {
+        let CommandCounters { keyspace_hits, keyspace_misses, .. } = &self.commands;
+        add(if is_hit { keyspace_hits } else { keyspace_misses }, 1);
+    }
+
+    /// Says once what helps.
+    pub fn count_cross_slot(&self, namespace: &Namespace) {
+        if self.commands.errors_cross_slot.fetch_add(1, Ordering::Relaxed) == 0 {
+            let helps = "register pair --one-slot: a namespace whose keys all lie in one slot";
+            tracing::warn!(%namespace, helps, "a client's command or transaction has keys in different slots: refused");
+        }
+    }
+
+    /// The number of a new connection.
+    pub fn next_client(&self) -> u64 {
+        self.commands.clients_numbered.fetch_add(1, Ordering::Relaxed) + 1
+    }
+}

@@ -1,0 +1,194 @@
+//! A connection with subscriptions: its commands, their confirmations, and its messages.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dkc_kv::Value;
+use dkc_kv::channels::{Message, Topic, TopicKind};
+use dkc_resp::{Request, Subscription, Version, write_error, write_push};
+use dkc_router::RouteError;
+use tokio::sync::oneshot;
+
+use super::hub::{Change, Changes};
+use super::inbox::{Inbox, Letter};
+use super::{NO_ROOM, Resp};
+use crate::output::Output;
+use crate::protocol::Flow;
+
+pub(super) struct Subscriber {
+    hub: Changes,
+    inbox: Arc<Inbox>,
+    pub topics: BTreeSet<Topic>,
+    /// Those among them that Redis counts apart.
+    shards: usize,
+}
+
+impl Subscriber {
+    fn ask(&self, topics: Vec<Topic>, is_ending: bool) -> oneshot::Receiver<Result<(), RouteError>> {
+        let (done, outcome) = oneshot::channel();
+        // The hub runs while this sender exists, unless the slave stops.
+        let _ = self.hub.send(Change { inbox: self.inbox.clone(), topics, is_ending, done });
+        outcome
+    }
+
+    /// True if that is a change.
+    fn note(&mut self, topic: &Topic, is_ending: bool) -> bool {
+        let is_change = if is_ending { self.topics.remove(topic) } else { self.topics.insert(topic.clone()) };
+        if is_change && topic.kind == TopicKind::Shard {
+            self.shards = if is_ending { self.shards - 1 } else { self.shards + 1 };
+        }
+        is_change
+    }
+
+    fn count(&self, kind: TopicKind) -> Value {
+        Value::count(if kind == TopicKind::Shard { self.shards } else { self.topics.len() - self.shards })
+    }
+}
+
+impl Drop for Subscriber {
+    fn drop(&mut self) {
+        self.inbox.close();
+        let topics = std::mem::take(&mut self.topics);
+        if !topics.is_empty() {
+            drop(self.ask(topics.into_iter().collect(), true));
+        }
+    }
+}
+
+fn text(text: &'static str) -> Value {
+    Value::Text(text.into())
+}
+
+async fn filled(inbox: &Option<Arc<Inbox>>) {
+    match inbox {
+        Some(inbox) => inbox.filled().await,
+        None => std::future::pending().await,
+    }
+}
+
+impl Resp {
+    /// RESP2 cannot tell answers from messages, so a subscriber has few commands.
+    pub(super) fn answer_to_subscriber(&self, words: &[Bytes], request: &Request) -> Option<Value> {
+        if self.subscriber.is_none()
+            || self.version == Version::Three
+            || matches!(request, Request::Subscription(_) | Request::Quit | Request::Reset)
+        {
+            return None;
+        }
+        Some(match String::from_utf8_lossy(&words[0]).to_ascii_lowercase().as_str() {
+            "ping" => Value::texts(["pong".into(), words.get(1).cloned().unwrap_or_default()]),
+            name => Value::error(format!(
+                "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
+            )),
+        })
+    }
+
+    fn new_subscriber(&self) -> Option<Subscriber> {
+        let inbox = Arc::new(Inbox::new(self.service.memory.connection()?));
+        Some(Subscriber {
+            hub: self.service.common.hubs.of(&self.namespace, &self.service.router),
+            inbox,
+            topics: BTreeSet::new(),
+            shards: 0,
+        })
+    }
+
+    pub(super) async fn change_subscription(
+        &mut self,
+        Subscription { verb, kind, names, is_ending }: Subscription,
+        output: &mut Output,
+    ) {
+        let Some(mut subscriber) = self.subscriber.take().or_else(|| self.new_subscriber()) else {
+            return write_error(output.buffer(), NO_ROOM);
+        };
+        // A name is a slice of all that came with it.
+        let mut topics: Vec<Topic> =
+            names.iter().map(|name| Topic { kind, name: Bytes::copy_from_slice(name) }).collect();
+        if topics.is_empty() {
+            topics.extend(subscriber.topics.iter().filter(|topic| topic.kind == kind).cloned());
+        }
+        let mut confirmations = Vec::new();
+        topics.retain(|topic| {
+            let is_change = subscriber.note(topic, is_ending);
+            if is_change {
+                let count = &mut self.client.shown.lock().topics[kind as usize];
+                *count = if is_ending { *count - 1 } else { *count + 1 };
+            }
+            confirmations.push([text(verb), Value::Text(topic.name.clone()), subscriber.count(kind)]);
+            is_change
+        });
+        if confirmations.is_empty() {
+            confirmations.push([text(verb), Value::Nil, subscriber.count(kind)]);
+        }
+        if !topics.is_empty()
+            && let Ok(Err(error)) = subscriber.ask(topics, is_ending).await
+        {
+            self.is_closing = true;
+            return self.fail(&error, output);
+        }
+        if is_ending {
+            loop {
+                match subscriber.inbox.take() {
+                    Some(none) if none.is_empty() => break,
+                    Some(letters) => self.write_letters(letters, output),
+                    None => return self.is_closing = true,
+                }
+            }
+        }
+        confirmations.iter().for_each(|confirmation| write_push(output.buffer(), confirmation, self.version));
+        self.subscriber = Some(subscriber).filter(|subscriber| !subscriber.topics.is_empty());
+    }
+
+    pub(super) async fn next_messages(&mut self, output: &mut Output) -> Flow {
+        let inboxes = [
+            self.subscriber.as_ref().map(|subscriber| subscriber.inbox.clone()),
+            self.client.inbox.get().cloned(),
+        ];
+        tokio::select! {
+            () = filled(&inboxes[0]) => {}
+            () = filled(&inboxes[1]) => {}
+            () = self.client.has_inbox.notified() => return Flow::GoOn,
+        }
+        if !self.renew_user().await {
+            return Flow::Stop;
+        }
+        for inbox in inboxes.into_iter().flatten() {
+            let Some(letters) = inbox.take() else { return Flow::Stop };
+            self.write_letters(letters, output);
+        }
+        Flow::GoOn
+    }
+
+    fn write_invalidation(&self, key: Option<Bytes>, output: &mut Output) {
+        let keys = key.map_or(Value::Nil, |key| Value::texts([key]));
+        match self.version {
+            Version::Three => write_push(output.buffer(), &[text("invalidate"), keys], self.version),
+            Version::Two if self.subscriber.is_some() => write_push(
+                output.buffer(),
+                &[text("message"), text("__redis__:invalidate"), keys],
+                self.version,
+            ),
+            Version::Two => {}
+        }
+    }
+
+    fn write_letters(&self, letters: Vec<Letter>, output: &mut Output) {
+        for letter in letters {
+            match letter {
+                Letter::Message { pattern, message, .. } => self.write_message(pattern, &message, output),
+                Letter::Command(line) => self.write(&Value::Word(line), output),
+                Letter::Invalid(key) => self.write_invalidation(key, output),
+            }
+        }
+    }
+
+    fn write_message(&self, pattern: Option<Bytes>, message: &Message, output: &mut Output) {
+        let (channel, payload) = (Value::Text(message.channel.clone()), Value::Text(message.payload.clone()));
+        let all: &[Value] = match pattern {
+            Some(pattern) => &[text("pmessage"), Value::Text(pattern), channel, payload],
+            None => &[text(if message.is_sharded { "smessage" } else { "message" }), channel, payload],
+        };
+        write_push(output.buffer(), all, self.version);
+    }
+}

@@ -1,0 +1,174 @@
+//! `CLIENT TRACKING`: a client is told when a key changes that it has read (`slave::tracked`).
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dkc_kv::operation::Act;
+use dkc_kv::{Command, Key, Read, Value};
+use dkc_resp::Request;
+use dkc_router::{Call, RouteError};
+
+use super::inbox::{Inbox, Letter};
+use super::{CommandResult, Resp, SYNTAX};
+use crate::batch::BATCH_MAX;
+use crate::tracked::Keeper;
+
+pub struct Tracking {
+    keeper: Arc<dyn Keeper>,
+    /// `OPTIN`, or `OPTOUT` if false.
+    opts_in: Option<bool>,
+    /// `CLIENT CACHING` was the last command.
+    has_opted: bool,
+}
+
+struct Receiver(Arc<Inbox>);
+
+impl Keeper for Receiver {
+    fn invalidate(&self, key: Option<Bytes>) {
+        self.0.put(Letter::Invalid(key));
+    }
+}
+
+impl Resp {
+    pub(super) fn set_tracking(&mut self, words: &[Bytes]) -> CommandResult {
+        let (mut options, mut opts_in, mut redirect) = (words[1..].iter(), None, None);
+        while let Some(option) = options.next() {
+            match &option.to_ascii_lowercase()[..] {
+                b"optin" | b"optout" if opts_in.is_some() => {
+                    return Err("ERR You can't specify both OPTIN mode and OPTOUT mode".into());
+                }
+                mode @ (b"optin" | b"optout") => opts_in = Some(mode == b"optin"),
+                // To be told of one's own writes does no harm.
+                b"noloop" => {}
+                b"redirect" => {
+                    redirect = Some(
+                        self.service
+                            .common
+                            .clients
+                            .get(options.next().ok_or(SYNTAX)?)?
+                            .ok_or("ERR The client ID you want redirect to does not exist")?,
+                    )
+                }
+                b"bcast" | b"prefix" => {
+                    return Err(
+                        "ERR BCAST is not supported; track what is read, or subscribe to key events".into()
+                    );
+                }
+                _ => return Err(SYNTAX.into()),
+            }
+        }
+        self.tracking = match &words[0].to_ascii_lowercase()[..] {
+            b"off" => None,
+            b"on" if self.service.near.may_be_stale() => {
+                return Err("ERR tracking needs a pair that reads from the leaders, without a cache".into());
+            }
+            // Its connection would not look at its inbox while it is idle.
+            b"on" if redirect.as_ref().is_some_and(|other| other.id != self.client.id && other.is_deaf()) => {
+                return Err(
+                    "ERR a client of RESP3 subscribes to something before others redirect to it".into()
+                );
+            }
+            b"on" => {
+                let keeper = Arc::new(Receiver(self.inbox_of(redirect.as_ref().unwrap_or(&self.client))?));
+                // What was read before is tracked no longer.
+                if self.tracking.is_some() {
+                    keeper.invalidate(None);
+                }
+                Some(Tracking { keeper, opts_in, has_opted: false })
+            }
+            _ => return Err(SYNTAX.into()),
+        };
+        self.client.shown.lock().redirect =
+            self.tracking.as_ref().map(|_| redirect.map_or(0, |other| other.id));
+        Ok(Value::OKAY)
+    }
+
+    pub(super) fn opt(&mut self, word: &[u8]) -> CommandResult {
+        match (&mut self.tracking, &word.to_ascii_lowercase()[..]) {
+            (Some(Tracking { opts_in: Some(true), has_opted, .. }), b"yes")
+            | (Some(Tracking { opts_in: Some(false), has_opted, .. }), b"no") => *has_opted = true,
+            _ => {
+                return Err(
+                    "ERR CLIENT CACHING takes YES after TRACKING ON OPTIN, and NO after OPTOUT".into()
+                );
+            }
+        }
+        Ok(Value::OKAY)
+    }
+
+    pub(super) fn redirect(&self) -> Value {
+        Value::Integer(self.client.shown.lock().redirect.map_or(-1, |id| id as i64))
+    }
+
+    pub(super) fn tracking_info(&self) -> Value {
+        let flags = match self.tracking.as_ref().map(|tracking| (tracking.opts_in, tracking.has_opted)) {
+            None => "off",
+            Some((None, _)) => "on",
+            Some((Some(true), has_opted)) => {
+                if has_opted {
+                    "on optin caching-yes"
+                } else {
+                    "on optin"
+                }
+            }
+            Some((Some(false), has_opted)) => {
+                if has_opted {
+                    "on optout caching-no"
+                } else {
+                    "on optout"
+                }
+            }
+        };
+        let flags = Value::Set(flags.split(' ').map(|flag| Value::Text(flag.into())).collect());
+        Value::fields([
+            ("flags", flags),
+            ("redirect", self.redirect()),
+            ("prefixes", Value::Array(Vec::new())),
+        ])
+    }
+
+    /// Those that the client may keep of what this command reads. Called once for each command.
+    pub(super) fn keys_to_track(&mut self, request: &Request) -> Vec<Bytes> {
+        let Some(tracking) = &mut self.tracking else { return Vec::new() };
+        let operations = match request {
+            Request::Exec => self.transaction.operations().collect(),
+            Request::Multi | Request::Connection(_) => return Vec::new(),
+            _ if self.transaction.is_open() => return Vec::new(),
+            other => Vec::from_iter(other.operation()),
+        };
+        let has_opted = std::mem::take(&mut tracking.has_opted);
+        match request {
+            _ if tracking.opts_in.is_some_and(|opts_in| opts_in != has_opted) => Vec::new(),
+            Request::Script { script, .. } => script.keys.clone(),
+            _ => operations
+                .iter()
+                .filter(|operation| !operation.act.is_write() || matches!(operation.act, Act::Script(_)))
+                .flat_map(|read| read.keys())
+                .cloned()
+                .collect(),
+        }
+    }
+
+    /// Servers track what is asked for by a plain get, whatever the key holds.
+    pub(super) async fn track(&self, keys: Vec<Bytes>) {
+        let (Some(Tracking { keeper, .. }), tracked) = (&self.tracking, &self.service.near.own.tracked)
+        else {
+            return;
+        };
+        for keys in keys.chunks(BATCH_MAX) {
+            let get = |bytes: &Bytes| {
+                let key = Key { namespace: self.namespace.clone(), bytes: bytes.clone() };
+                tracked.note(&key, keeper);
+                Call {
+                    is_tracked: true,
+                    reply_is_bounded: true,
+                    ..Call::from(Command::Read(Read::Get { key }))
+                }
+            };
+            let outcomes = self.service.router.execute_all(keys.iter().map(get).collect()).await;
+            if !outcomes.iter().all(|outcome| matches!(outcome, Ok(_) | Err(RouteError::NoRoom { .. }))) {
+                keeper.invalidate(None);
+            }
+        }
+    }
+}

@@ -1,0 +1,362 @@
+//! `MULTI`, `EXEC`, `DISCARD` and `WATCH`: commands are queued here and go to their tablet as one log entry.
+//! All keys of a transaction, watched ones too, lie in one slot.
+//!
+//! Commands of the server are carried out before that entry or after it, as they stand. In a namespace with a
+//! tag, those on all keys are a part of it.
+//!
+//! *Invariant:* nothing of a transaction is applied before `EXEC`, and then all of it or nothing.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dkc_base::ids::Namespace;
+use dkc_kv::channels::Message;
+use dkc_kv::operation::{Act, OPERATIONS_MAX};
+use dkc_kv::{
+    Command, Fault, Key, OPERATIONS_ROOM_BYTES, Operation, Operations, RESTORE_MAX_BYTES,
+    VALUE_MAX_BYTES_DEFAULT, Value, Write, channels,
+};
+use dkc_tablet::ANSWER_MAX_BYTES;
+
+use super::answer::{partly_done, words_of};
+use super::barriers::Form;
+use super::{Alone, Resp, as_command, known};
+use crate::memory::Share;
+use crate::output::Output;
+use crate::protocol::Parsed;
+
+pub(super) const QUEUED: Value = Value::Word(Bytes::from_static(b"QUEUED"));
+
+#[derive(Debug, Default)]
+pub(super) struct Transaction {
+    is_open: bool,
+    is_spoiled: bool,
+    /// A command was refused with `CROSSSLOT`. `EXEC` repeats that error, since some clients show no other.
+    has_crossed_slots: bool,
+    /// A command is queued that has to follow the entry: no operation can come behind it.
+    is_sealed: bool,
+    queue: Vec<Queued>,
+    /// Does not include `restored_bytes`.
+    queued_bytes: usize,
+    /// The size of the values that the queued `RESTORE` commands carry.
+    restored_bytes: usize,
+    /// The digests of those whose source is in the queue.
+    scripts: HashSet<Bytes>,
+    pub watched: Vec<(Bytes, u64)>,
+    /// The number of keys at the end of `watched` whose versions have not been read (`watch`).
+    deferred_watches: usize,
+}
+
+#[derive(Debug)]
+enum Queued {
+    Known(Value),
+    Operation(Operation),
+    Matching {
+        operation: Operation,
+        pattern: Bytes,
+        in_pairs: bool,
+    },
+    /// Published once the rest is done: without a tag, a namespace's channels have a slot of their own.
+    Message(Message),
+    Server(dkc_resp::Request),
+}
+
+impl Transaction {
+    pub fn is_open(&self) -> bool {
+        self.is_open
+    }
+
+    /// `None` outside of one.
+    pub fn length(&self) -> Option<usize> {
+        self.is_open.then_some(self.queue.len())
+    }
+
+    pub fn operations(&self) -> impl Iterator<Item = &Operation> {
+        self.queue.iter().filter_map(Queued::operation)
+    }
+
+    pub fn open(&mut self) {
+        self.is_open = true;
+    }
+
+    pub fn spoil(&mut self) {
+        self.is_spoiled |= self.is_open;
+    }
+
+    pub fn defer_watches(&mut self, keys: Vec<Bytes>) {
+        self.deferred_watches += keys.len();
+        self.watched.extend(keys.into_iter().map(|key| (key, 0)));
+    }
+
+    /// Removes the watched keys whose versions have not been read.
+    pub fn take_deferred_watches(&mut self) -> Vec<Bytes> {
+        let first = self.watched.len() - std::mem::take(&mut self.deferred_watches);
+        self.watched.drain(first..).map(|(key, _)| key).collect()
+    }
+
+    /// Whether `EXEC` needs one command for a tablet, and after that at most its messages.
+    pub fn is_one_command(&self) -> bool {
+        let is_for_tablet = |queued: &Queued| !matches!(queued, Queued::Known(_));
+        let is_for_slave = |queued: &Queued| matches!(queued, Queued::Server(_));
+        !self.is_spoiled
+            && self.queue.iter().any(is_for_tablet)
+            && !self.queue.iter().any(is_for_slave)
+            && !self.has_only_large_messages()
+    }
+
+    /// Such messages may not fit into one write, so they are published one by one.
+    fn has_only_large_messages(&self) -> bool {
+        /// An upper bound on the encoding of a message, apart from its channel and text.
+        const FRAMING_BYTES: usize = 64;
+        self.queued_bytes + self.queue.len() * FRAMING_BYTES > OPERATIONS_ROOM_BYTES
+            && self.operations().next().is_none()
+    }
+
+    /// Ends the transaction and returns its command, if `is_one_command`.
+    pub fn take_as_command(&mut self, namespace: &Namespace) -> Option<(Command, Form)> {
+        if !self.is_one_command() {
+            return None;
+        }
+        let first_key = self.operations().next().map(|operation| &operation.key);
+        let first_key = first_key.or_else(|| self.watched.first().map(|(key, _)| key)).cloned();
+        let Transaction { queue, watched, .. } = std::mem::take(self);
+        let (mut all, mut forms) = (Vec::new(), Vec::with_capacity(queue.len()));
+        for queued in queue {
+            let (operation, form) = match queued {
+                Queued::Known(value) => (None, Form::Known(value)),
+                Queued::Operation(operation @ Operation { act: Act::Script(_), .. }) => {
+                    (Some(operation), Form::Script)
+                }
+                Queued::Operation(operation) => (Some(operation), Form::Plain),
+                Queued::Matching { operation, pattern, in_pairs } => {
+                    (Some(operation), Form::Matching { pattern, in_pairs })
+                }
+                // A transaction without keys runs in the slot of the channels.
+                Queued::Message(message) if first_key.is_none() => {
+                    (Some(Operation { key: channels::KEY, act: Act::Publish(message) }), Form::Plain)
+                }
+                Queued::Message(message) => (None, Form::Message(message)),
+                Queued::Server(_) => unreachable!("`is_one_command` excludes commands of the server"),
+            };
+            all.extend(operation);
+            forms.push(form);
+        }
+        let key = Key { namespace: namespace.clone(), bytes: first_key.unwrap_or(channels::KEY) };
+        let (operations, form) =
+            (Operations { key, watched: Some(watched), all }, Form::Transaction(forms.into()));
+        // The reply of a read may be dropped and fetched again, which would lose the results of the messages.
+        let command = if form.has_messages() {
+            Command::Write(Write::Operations(Box::new(operations)))
+        } else {
+            command_of(operations)
+        };
+        Some((command, form))
+    }
+}
+
+impl Resp {
+    pub(super) fn within_transaction(&mut self, request: dkc_resp::Request, bytes: usize) -> Parsed<Resp> {
+        let is_in_one_slot =
+            self.namespace.tag().is_some() && self.service.upstream.is_none() && !self.transaction.is_sealed;
+        let request =
+            request.on_namespace().filter(|_| is_in_one_slot).map_or(request, dkc_resp::Request::Operation);
+        let queued = match request {
+            dkc_resp::Request::Multi => {
+                return self.refused_but_not_spoiled("ERR MULTI calls can not be nested");
+            }
+            dkc_resp::Request::Watch { .. } => {
+                return self.refused_but_not_spoiled("ERR WATCH inside MULTI is not allowed");
+            }
+            dkc_resp::Request::Exec => return Parsed::Alone(Alone::Exec),
+            dkc_resp::Request::Discard => {
+                self.transaction = Transaction::default();
+                return known(Value::OKAY);
+            }
+            dkc_resp::Request::Operation(Operation { act: Act::Publish(message), .. })
+                if self.namespace.tag().is_none() =>
+            {
+                Queued::Message(message)
+            }
+            dkc_resp::Request::Matching { operation, pattern, in_pairs } => {
+                Queued::Matching { operation, pattern, in_pairs }
+            }
+            dkc_resp::Request::Script { script, is_by_digest } => self
+                .script_operation(script, is_by_digest)
+                .map_or_else(|why| Queued::Known(Value::error(why)), Queued::Operation),
+
+            // At once, for the calls that are queued behind it.
+            dkc_resp::Request::Connection(command) if command.name == "script|load" => {
+                Queued::Known(self.service.common.scripts.answer(&command).unwrap_or_else(Value::error))
+            }
+            dkc_resp::Request::Operation(operation) => Queued::Operation(operation),
+            dkc_resp::Request::Blocking(blocking) => Queued::Operation(blocking.operation),
+            dkc_resp::Request::Known(value) => {
+                // `ECHO` and `PING` keep their argument until `EXEC`. As for an operation, its bytes count
+                // against the commands that follow.
+                let answer = self.queue(Queued::Known(value));
+                self.transaction.queued_bytes += bytes;
+                return answer;
+            }
+            dkc_resp::Request::Unwatch => Queued::Known(Value::OKAY),
+            dkc_resp::Request::Subscription(_)
+            | dkc_resp::Request::Replies(_)
+            | dkc_resp::Request::Connection(dkc_resp::ConnectionCommand {
+                name: "monitor" | "hello" | "auth",
+                ..
+            }) => return self.refused("ERR this command is not supported inside a transaction"),
+            other => {
+                let transaction = &mut self.transaction;
+                let is_on_keys =
+                    !matches!(&other, dkc_resp::Request::Connection(command) if command.name != "select");
+                transaction.is_sealed |= is_on_keys
+                    && (!transaction.watched.is_empty() || transaction.operations().next().is_some());
+                transaction.queued_bytes += bytes;
+                Queued::Server(other)
+            }
+        };
+        self.queue(queued)
+    }
+
+    fn refused_but_not_spoiled(&mut self, why: &'static str) -> Parsed<Resp> {
+        super::error(why)
+    }
+
+    fn queue(&mut self, mut queued: Queued) -> Parsed<Resp> {
+        if self.transaction.queue.len() >= OPERATIONS_MAX {
+            return self.refused(format!("ERR a transaction queues at most {OPERATIONS_MAX} commands"));
+        }
+        // It is one write.
+        let bytes_max = self.service.value_max_bytes.max(VALUE_MAX_BYTES_DEFAULT);
+        if self.transaction.queued_bytes >= bytes_max {
+            let why = format!("ERR a transaction queues at most {bytes_max} bytes (value_max_bytes)");
+            return self.refused(why);
+        }
+        match &mut queued {
+            Queued::Message(message) => self.transaction.queued_bytes += message.size_bytes(),
+            Queued::Operation(Operation { act: Act::Script(script), .. })
+                if !self.transaction.scripts.insert(script.digest.clone()) =>
+            {
+                script.source.clear()
+            }
+            _ => {}
+        }
+        if let Some(operation) = queued.operation() {
+            if self.transaction.is_sealed {
+                return self.refused(
+                    "ERR in a transaction SELECT, and commands on all keys of several slots, \
+                     stand before or after all commands on keys",
+                );
+            }
+            let before = self.transaction.queue.iter().find_map(Queued::operation).map(|first| &first.key);
+            let watched = self.transaction.watched.first().map(|(key, _)| key);
+            if !self.is_in_one_slot(watched.into_iter().chain(before).chain(operation.keys())) {
+                self.transaction.has_crossed_slots = true;
+                return self.refused(self.cross_slot());
+            }
+            let bytes = Operations::one(self.namespace.clone(), operation.clone()).payload_bytes();
+            let (transaction, restored_bytes) = (&mut self.transaction, operation.restored_bytes());
+            transaction.queued_bytes += bytes - restored_bytes;
+            transaction.restored_bytes += restored_bytes;
+            let all_bytes = transaction.queued_bytes + transaction.restored_bytes;
+            if transaction.restored_bytes > 0 && all_bytes > RESTORE_MAX_BYTES + OPERATIONS_ROOM_BYTES {
+                let why = format!("ERR a transaction with RESTORE queues at most {RESTORE_MAX_BYTES} bytes");
+                return self.refused(why);
+            }
+        }
+        self.transaction.queue.push(queued);
+        known(QUEUED)
+    }
+
+    pub(super) async fn exec(&mut self, share: &Arc<Share>, output: &mut Output) {
+        let mut transaction = std::mem::take(&mut self.transaction);
+        if transaction.is_spoiled {
+            let why = "EXECABORT Transaction discarded because of previous errors.";
+            if transaction.has_crossed_slots {
+                return dkc_resp::write_error(output.buffer(), &format!("{why} {}", dkc_resp::CROSS_SLOT));
+            }
+            return dkc_resp::write_error(output.buffer(), why);
+        }
+        let operations: Vec<Operation> = transaction.operations().cloned().collect();
+        let before = transaction
+            .queue
+            .iter()
+            .take_while(|queued| transaction.watched.is_empty() && queued.operation().is_none());
+        let leading = before
+            .zip(1..)
+            .filter(|(queued, _)| matches!(queued, Queued::Server(_)))
+            .last()
+            .map_or(0, |(_, count)| count);
+        let rest = transaction.queue.split_off(leading);
+        let has_flushed =
+            transaction.queue.iter().any(|queued| matches!(queued, Queued::Server(dkc_resp::Request::Flush)));
+        let mut answers = self.answers(transaction.queue, Vec::new(), share).await;
+        // A transaction without commands still checks the watched keys.
+        let key = operations.first().map(|operation| &operation.key);
+        let key = key.or_else(|| transaction.watched.first().map(|(key, _)| key)).cloned();
+        let mut values = Vec::new();
+        if let Some(bytes) = key {
+            let all = Operations {
+                key: Key { namespace: self.namespace.clone(), bytes },
+                watched: Some(transaction.watched),
+                all: operations,
+            };
+            match super::answer::value_of(self.carry_out_bounded(command_of(all), share).await) {
+                Ok(Value::Array(all)) => values = all,
+                Ok(other) => return self.write(&other, output),
+                Err(error) if has_flushed => return self.fail(&partly_done(error), output),
+                Err(error) => return self.fail(&error, output),
+            }
+        }
+        answers.extend(self.answers(rest, values, share).await);
+        self.write(&Value::Array(answers), output);
+    }
+
+    /// Known and received replies, in command order.
+    async fn answers(&mut self, queue: Vec<Queued>, values: Vec<Value>, share: &Arc<Share>) -> Vec<Value> {
+        let (mut values, mut answers) = (values.into_iter(), Vec::with_capacity(queue.len()));
+        let mut received = || values.next().unwrap_or(Value::Nil);
+        let mut answers_bytes = 0;
+        for queued in queue {
+            answers.push(match queued {
+                Queued::Known(value) => value,
+                Queued::Server(_) if answers_bytes > ANSWER_MAX_BYTES => Value::Fault(Fault::AnswerTooLarge),
+                Queued::Server(request) => {
+                    let answer = self
+                        .serve(request, share)
+                        .await
+                        .unwrap_or_else(|error| Value::error(words_of(&error)));
+                    answers_bytes += answer.size_bytes();
+                    answer
+                }
+                Queued::Message(message) => self.publish_afterwards(message, share).await,
+                Queued::Matching { pattern, in_pairs, .. } => {
+                    dkc_resp::matching(received(), &pattern, in_pairs)
+                }
+                Queued::Operation(Operation { act: Act::Script(_), .. }) => {
+                    self.end_script(received(), share).await
+                }
+                Queued::Operation(_) => received(),
+            });
+        }
+        answers
+    }
+}
+
+/// What watches keys is checked when the entry is applied; what only reads needs no entry.
+fn command_of(operations: Operations) -> Command {
+    if operations.watched.as_ref().is_none_or(Vec::is_empty) {
+        as_command(operations)
+    } else {
+        Command::Write(Write::Operations(Box::new(operations)))
+    }
+}
+
+impl Queued {
+    fn operation(&self) -> Option<&Operation> {
+        match self {
+            Queued::Operation(operation) | Queued::Matching { operation, .. } => Some(operation),
+            _ => None,
+        }
+    }
+}

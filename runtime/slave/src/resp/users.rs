@@ -1,0 +1,227 @@
+//! `ACL`, and the rights of a connection that has logged in under a name.
+//!
+//! *Invariant:* such a connection does and gets nothing by rights that are older than `settings` allows. It
+//! is closed when its user is gone, or cannot be read.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dkc_kv::number::parse_exact;
+use dkc_kv::{Score, Value};
+use dkc_net::tls::new_secret;
+use dkc_resp::acl::{CATEGORIES, DEFAULT, Denied, User, commands_in, user_name};
+use dkc_resp::{ConnectionCommand, Request, settings};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::settings::{Named, Setting};
+use super::{CommandResult, Resp, text};
+
+/// Redis's `acllog-max-len`.
+const DENIALS_MAX: usize = 128;
+/// Of a name in that log.
+const LOGGED_MAX_CHARS: usize = 256;
+
+impl Setting for User {
+    const KEY: &'static str = settings::USERS;
+    fn of_text(text: &str) -> User {
+        User::of_text(text)
+    }
+    fn text(&self) -> String {
+        self.to_string()
+    }
+}
+
+/// `ACL LOG` of one pair, the newest first.
+#[derive(Default)]
+pub struct Denials(Mutex<VecDeque<Denial>>);
+
+struct Denial {
+    /// Reason, context, object and user.
+    what: [String; 4],
+    count: usize,
+    at: Instant,
+    client: String,
+}
+
+impl Denials {
+    fn answer(&self, word: Option<&Bytes>) -> CommandResult {
+        if word.is_some_and(|word| word.eq_ignore_ascii_case(b"reset")) {
+            self.0.lock().clear();
+            return Ok(Value::OKAY);
+        }
+        let count = word
+            .map_or(Some(10), |word| parse_exact(word))
+            .ok_or("ERR value is not an integer or out of range")?;
+        let told = |denial: &Denial| {
+            let what =
+                ["reason", "context", "object", "username"].into_iter().zip(denial.what.iter().map(text));
+            let rest = [
+                ("age-seconds", Value::Double(Score(denial.at.elapsed().as_secs_f64()))),
+                ("client-info", text(denial.client.trim_end())),
+            ];
+            Value::fields([("count", Value::count(denial.count))].into_iter().chain(what).chain(rest))
+        };
+        Ok(Value::Array(self.0.lock().iter().take(count.max(0) as usize).map(told).collect()))
+    }
+}
+
+impl Resp {
+    pub(super) fn set_user(&mut self, user: Option<(String, Arc<User>)>) {
+        self.client.shown.lock().user = user.as_ref().map(|(name, _)| name.clone());
+        self.user = user;
+    }
+
+    pub(super) async fn log_in_as(&mut self, name: &[u8], password: &[u8]) -> Result<bool, String> {
+        let (name, all) =
+            (String::from_utf8_lossy(name), self.service.common.users.latest(&self.service).await?);
+        let user = all.get(&*name).filter(|user| user.admits(password));
+        match user {
+            Some(user) => self.set_user(Some((name.into(), user.clone()))),
+            None => self.log_denial("auth", "AUTH", &name),
+        }
+        Ok(self.admission.count_login(user.is_some()))
+    }
+
+    /// Whether the connection's rights are known to be those of its user.
+    pub(super) fn is_user_fresh(&self) -> bool {
+        let Some((name, user)) = &self.user else { return true };
+        self.service
+            .common
+            .users
+            .if_fresh()
+            .is_some_and(|all| all.get(name).is_some_and(|now| Arc::ptr_eq(now, user)))
+    }
+
+    /// False if the connection has to end.
+    pub(super) async fn renew_user(&mut self) -> bool {
+        let Some((name, _)) = self.user.as_ref().filter(|_| !self.is_user_fresh()) else { return true };
+        let common = &self.service.common;
+        let all = match common.users.if_fresh() {
+            Some(all) => all,
+            None => common.users.latest(&self.service).await.unwrap_or_default(),
+        };
+        let may_go_on = |user: &&Arc<User>| {
+            self.subscriber.iter().flat_map(|subscriber| &subscriber.topics).all(|topic| user.may_hear(topic))
+                && (!common.clients.is_monitor(self.client.id)
+                    || user.check(&["monitor".into()], &Request::Unwatch).is_ok())
+        };
+        let Some(user) = all.get(name).filter(may_go_on) else {
+            self.is_closing = true;
+            return false;
+        };
+        // What is queued was allowed by other rights.
+        if self
+            .user
+            .replace((name.clone(), user.clone()))
+            .is_some_and(|(_, before)| before.rights() != user.rights())
+        {
+            self.transaction.spoil();
+        }
+        true
+    }
+
+    pub(super) fn check_rights(&self, words: &[Bytes], request: &Request) -> Result<(), String> {
+        let Some((name, user)) = &self.user else { return Ok(()) };
+        user.check(words, request).map_err(|denied| {
+            let (reason, object) = denied.what();
+            self.log_denial(reason, &object, name);
+            denied.words()
+        })
+    }
+
+    fn log_denial(&self, reason: &str, object: &str, user: &str) {
+        let context = if self.transaction.is_open() { "multi" } else { "toplevel" };
+        let what = [reason, context, object, user].map(|name| name.chars().take(LOGGED_MAX_CHARS).collect());
+        let (client, mut log) = (self.client_line(&self.client), self.service.common.denials.0.lock());
+        let same = log.iter().position(|denial| denial.what == what).and_then(|place| log.remove(place));
+        log.push_front(Denial {
+            what,
+            count: same.map_or(0, |same| same.count) + 1,
+            at: Instant::now(),
+            client,
+        });
+        log.truncate(DENIALS_MAX);
+    }
+
+    async fn all_users(&self) -> Result<Named<User>, String> {
+        let mut all = Named::clone(&*self.service.common.users.latest(&self.service).await?);
+        all.insert(DEFAULT.into(), Arc::new(User::of_pair(self.admission.has_password())));
+        Ok(all)
+    }
+
+    pub(super) async fn acl(&self, ConnectionCommand { name, words }: &ConnectionCommand) -> CommandResult {
+        let (users, refused) = (&self.service.common.users, |why| format!("ERR {why}"));
+        let first = words.first().map(|word| String::from_utf8_lossy(word)).unwrap_or_default();
+        Ok(match *name {
+            "acl|whoami" => text(self.user.as_ref().map_or(DEFAULT, |(name, _)| name)),
+            "acl|cat" if words.is_empty() => Value::texts(CATEGORIES.split(' ').map(Bytes::from)),
+            "acl|cat" => {
+                let names = commands_in(&first.to_ascii_lowercase())
+                    .ok_or_else(|| format!("ERR Unknown category '{first}'"))?;
+                Value::texts(names.iter().copied().map(Bytes::from))
+            }
+            "acl|genpass" => new_password(words.first())?,
+            "acl|log" => self.service.common.denials.answer(words.first())?,
+            "acl|users" => Value::texts(self.all_users().await?.into_keys().map(Bytes::from)),
+            "acl|list" => Value::texts(
+                self.all_users().await?.iter().map(|(name, user)| format!("user {name} {user}").into()),
+            ),
+            "acl|getuser" => self.all_users().await?.get(&*first).map_or(Value::Nil, |user| user.described()),
+            "acl|dryrun" => {
+                let user = self
+                    .all_users()
+                    .await?
+                    .remove(&*first)
+                    .ok_or_else(|| format!("ERR User '{first}' not found"))?;
+                match user.check(&words[1..], &dkc_resp::request(&words[1..], 0)?) {
+                    Ok(()) => Value::OKAY,
+                    Err(denied) => {
+                        let ((kind, name), verb) = (
+                            denied.what(),
+                            if matches!(denied, Denied::Command(_)) { "run" } else { "access" },
+                        );
+                        text(format!("This user has no permissions to {verb} the '{name}' {kind}"))
+                    }
+                }
+            }
+            "acl|deluser" => {
+                let names: Vec<&str> =
+                    words.iter().map(|name| user_name(name)).collect::<Result<_, _>>().map_err(refused)?;
+                users
+                    .change(&self.service, |all| {
+                        Ok(Value::count(names.iter().filter_map(|name| all.remove(*name)).count()))
+                    })
+                    .await
+                    .inspect(|_| self.service.common.clients.end_those_of(&names, self.client.id))?
+            }
+            _ => {
+                let name = user_name(&words[0]).map_err(refused)?;
+                let rules: Vec<&str> = words[1..]
+                    .iter()
+                    .map(|rule| str::from_utf8(rule))
+                    .collect::<Result<_, _>>()
+                    .map_err(|_| "ERR rules are UTF-8")?;
+                users
+                    .change(&self.service, |all| {
+                        let user = all.entry(name.into()).or_default();
+                        *user = Arc::new(User::clone(user).with(rules.iter().copied()).map_err(refused)?);
+                        Ok(Value::OKAY)
+                    })
+                    .await?
+            }
+        })
+    }
+}
+
+fn new_password(bits: Option<&Bytes>) -> CommandResult {
+    let bits = bits.map_or(Some(256), |bits| parse_exact(bits)).filter(|bits| (1..=4096).contains(bits));
+    let bits = bits.ok_or(
+        "ERR ACL GENPASS argument must be the number of bits for the output password, \
+         a positive number up to 4096",
+    )? as usize;
+    let secrets: Result<String, _> =
+        (0..bits.div_ceil(256)).map(|_| new_secret().map(|secret| hex::encode(secret.0))).collect();
+    Ok(text(&secrets.map_err(|why| format!("ERR {why}"))?[..bits.div_ceil(4)]))
+}

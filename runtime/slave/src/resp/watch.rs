@@ -1,0 +1,125 @@
+//! `WATCH` reads the versions of keys for the next transaction.
+//!
+//! That read would have to wait for the earlier writes of a pipeline, and `EXEC` for the read. So a `WATCH`
+//! is deferred while the input goes on with `WATCH`, `MULTI` and queued commands. If `EXEC` comes next, the
+//! `WATCH` takes effect at the same moment as the transaction, and its keys need no check. After any other
+//! request, or at the end of the input, the versions are read.
+//!
+//! *Invariant:* the reply to a `WATCH` is sent only after its versions were read or its transaction has run.
+//! *Invariant:* no command runs between a deferred `WATCH` and the transaction that drops it.
+
+use bytes::Bytes;
+use dkc_kv::{Command, Operations, Value};
+use dkc_resp::write_error;
+use dkc_router::RouteError;
+
+use super::answer::value_of;
+use super::transaction::QUEUED;
+use super::{Alone, Answer, Resp, as_command};
+use crate::output::Output;
+use crate::protocol::{Parsed, Request};
+
+/// The requests from a deferred `WATCH` on, whose replies have not been written yet.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Preamble {
+    watches: usize,
+    /// `MULTI` and the commands that it has queued.
+    others: usize,
+}
+
+impl Resp {
+    /// Returns the request to execute next, or `None` if this one was added to the preamble.
+    pub(super) fn defer_watch(&mut self, parsed: Parsed<Resp>) -> Option<Parsed<Resp>> {
+        match parsed {
+            Parsed::Alone(Alone::Watch { keys }) if !self.is_unheard && self.can_watch(&keys) => {
+                self.transaction.defer_watches(keys);
+                self.preamble.watches += 1;
+                None
+            }
+            parsed if self.preamble.watches == 0 => Some(parsed),
+            Parsed::Request(Request { answer: Answer::Known(value), .. })
+                if self.transaction.is_open() && value == other_reply(self.preamble.others) =>
+            {
+                self.preamble.others += 1;
+                None
+            }
+            parsed @ Parsed::NeedMore { .. } => Some(parsed),
+            parsed @ Parsed::Alone(Alone::Exec) if self.transaction.is_one_command() => {
+                self.transaction.take_deferred_watches();
+                Some(parsed)
+            }
+            parsed => {
+                self.postponed = Some(Box::new(parsed));
+                self.take_deferred_watch().map(Parsed::Alone)
+            }
+        }
+    }
+
+    pub(super) fn take_deferred_watch(&mut self) -> Option<Alone> {
+        (self.preamble.watches > 0).then(|| Alone::DeferredWatch(std::mem::take(&mut self.preamble)))
+    }
+
+    pub(super) async fn run_deferred_watch(&mut self, preamble: Preamble, output: &mut Output) {
+        let keys = self.transaction.take_deferred_watches();
+        let outcome = self.read_versions(keys).await;
+        (0..preamble.watches).for_each(|_| self.write_outcome(&outcome, output));
+        self.write_preamble(Preamble { watches: 0, ..preamble }, output);
+    }
+
+    pub(super) fn write_preamble(&self, preamble: Preamble, output: &mut Output) {
+        (0..preamble.watches).for_each(|_| self.write(&Value::OKAY, output));
+        (0..preamble.others).for_each(|place| self.write(&other_reply(place), output));
+    }
+
+    /// Runs a `WATCH` that was not deferred.
+    pub(super) async fn watch(&mut self, keys: Vec<Bytes>, output: &mut Output) {
+        if !self.can_watch(&keys) {
+            return write_error(output.buffer(), self.cross_slot());
+        }
+        let outcome = self.read_versions(keys).await;
+        self.write_outcome(&outcome, output);
+    }
+
+    fn can_watch(&self, keys: &[Bytes]) -> bool {
+        let before = self.transaction.watched.first().map(|(key, _)| key);
+        self.is_in_one_slot(before.into_iter().chain(keys))
+    }
+
+    fn write_outcome(&self, outcome: &Result<Value, RouteError>, output: &mut Output) {
+        match outcome {
+            Ok(value) => self.write(value, output),
+            Err(error) => self.fail(error, output),
+        }
+    }
+
+    /// Adds the keys to the watched ones, and returns the reply to `WATCH`.
+    async fn read_versions(&mut self, keys: Vec<Bytes>) -> Result<Value, RouteError> {
+        if keys.is_empty() {
+            return Ok(Value::OKAY);
+        }
+        let commands: Vec<Command> = keys
+            .iter()
+            .map(|key| as_command(Operations::watch(self.namespace.clone(), key.clone())))
+            .collect();
+        if let Some(upstream) = &self.service.upstream {
+            let prepared = upstream.prepare(&commands.iter().collect::<Vec<_>>()).await;
+            prepared.into_iter().collect::<Result<(), RouteError>>()?;
+        }
+        let calls = commands.into_iter().map(Into::into);
+        let outcomes = self.service.router.execute_all(calls.collect()).await;
+        for (key, outcome) in keys.into_iter().zip(outcomes) {
+            match value_of(outcome)? {
+                Value::Array(answers) if let [Value::Integer(version)] = answers[..] => {
+                    self.transaction.watched.push((key, version as u64))
+                }
+                other => return Ok(other),
+            }
+        }
+        Ok(Value::OKAY)
+    }
+}
+
+/// The reply to `MULTI` at position 0, and to a queued command after that.
+fn other_reply(place: usize) -> Value {
+    if place == 0 { Value::OKAY } else { QUEUED }
+}

@@ -1,0 +1,161 @@
+//! Who the connections of a slave belong to, so that one user of the host cannot lock out the others. No
+//! source is counted until `connections_max` is reached; beyond it there is a reserve, which admits only
+//! users with few connections.
+//!
+//! A connection over TCP does not say whose it is. The kernel's table does, for all at once; it is read only
+//! in the reserve, and once for everybody who waits for it.
+//!
+//! *Invariant:* a user with `connections_max` connections gets no further one.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dkc_platform::socket_table::{ESTABLISHED, TABLES, address};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// The tables are not read more often: with many connections that takes milliseconds.
+const READ_PAUSE: Duration = Duration::from_millis(200);
+/// The reserve is this part of `connections_max`, and a user may have this part of the reserve.
+const RESERVE_PART: u32 = 4;
+
+/// Where an accepted connection comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Source {
+    /// A user, as a Unix socket tells it.
+    User(u32),
+    /// The other end of a connection. One from another host has no known user.
+    Port(SocketAddr),
+    Unknown,
+}
+
+/// Of one slave.
+#[derive(Default)]
+pub(super) struct Sources {
+    /// Connections over Unix sockets.
+    unix: Mutex<HashMap<u32, u32>>,
+    listeners: Mutex<Vec<SocketAddr>>,
+    census: tokio::sync::Mutex<Option<Census>>,
+}
+
+/// Counts a connection over a Unix socket until it is dropped.
+pub(super) struct Counted {
+    sources: Arc<Sources>,
+    user: u32,
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        let mut unix = self.sources.unix.lock();
+        if let Some(count) = unix.get_mut(&self.user) {
+            *count -= 1;
+            if *count == 0 {
+                unix.remove(&self.user);
+            }
+        }
+    }
+}
+
+/// The owners of the connections over TCP.
+struct Census {
+    begun: Instant,
+    users: HashMap<SocketAddr, u32>,
+    counts: HashMap<u32, u32>,
+}
+
+impl Sources {
+    /// Where the pairs listen from now on.
+    pub fn listen_on(&self, addresses: Vec<SocketAddr>) {
+        *self.listeners.lock() = addresses;
+    }
+
+    pub fn count(self: &Arc<Sources>, source: Source) -> Option<Counted> {
+        let Source::User(user) = source else { return None };
+        *self.unix.lock().entry(user).or_default() += 1;
+        Some(Counted { sources: self.clone(), user })
+    }
+
+    /// Whether a connection may use the reserve, when so many are open.
+    pub async fn may_enter(&self, source: Source, open: u32, connections_max: u32) -> bool {
+        let reserve = connections_max / RESERVE_PART;
+        if open >= connections_max.saturating_add(reserve) {
+            return false;
+        }
+        let accepted = Instant::now();
+        let mut last = self.census.lock().await;
+        if let Some(census) = &*last
+            && census.begun < accepted
+        {
+            tokio::time::sleep_until(census.begun + READ_PAUSE).await;
+        }
+        if last.as_ref().is_none_or(|census| census.begun < accepted) {
+            let listeners = self.listeners.lock().clone();
+            let begun = Instant::now();
+            let read = tokio::task::spawn_blocking(move || owners(&listeners)).await;
+            let users = read.unwrap_or_default();
+            let mut counts = HashMap::new();
+            users.values().for_each(|user| *counts.entry(*user).or_default() += 1);
+            *last = Some(Census { begun, users, counts });
+        }
+        let Some(census) = &*last else { return false };
+        let user = match source {
+            Source::User(user) => Some(user),
+            Source::Port(port) => census.users.get(&port).copied(),
+            Source::Unknown => None,
+        };
+        // Itself is counted already.
+        let count = |user| {
+            census.counts.get(&user).copied().unwrap_or(0) + self.unix.lock().get(&user).copied().unwrap_or(0)
+        };
+        user.is_some_and(|user| count(user) <= (reserve / RESERVE_PART).max(1))
+    }
+}
+
+/// The other end of each open connection to these listeners, and whose it is.
+fn owners(listeners: &[SocketAddr]) -> HashMap<SocketAddr, u32> {
+    let mut owners = HashMap::new();
+    for table in TABLES {
+        let text = std::fs::read_to_string(table).unwrap_or_default();
+        let clients = text.lines().skip(1).filter_map(|line| client_of(line, listeners));
+        owners.extend(clients);
+    }
+    owners
+}
+
+/// `sl local_address rem_address st tx:rx tr:when retrnsmt uid …`: a socket of a client has the listener as
+/// its remote address.
+fn client_of(line: &str, listeners: &[SocketAddr]) -> Option<(SocketAddr, u32)> {
+    let mut columns = line.split_ascii_whitespace().skip(1);
+    let (local, remote, state) = (columns.next()?, columns.next()?, columns.next()?);
+    let remote = address(remote)?;
+    let is_remote = |listener: &SocketAddr| {
+        listener.port() == remote.port() && (listener.ip().is_unspecified() || listener.ip() == remote.ip())
+    };
+    if state != ESTABLISHED || !listeners.iter().any(is_remote) {
+        return None;
+    }
+    Some((address(local)?, columns.nth(3)?.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_kernels_table_tells_whose_a_connection_is() {
+        let listener: SocketAddr = "127.0.0.1:11211".parse().unwrap();
+        let of = |line: &str| client_of(line, &[listener]);
+        let client = "   3: 0100007F:CF3A 0100007F:2BCB 01 00000000:00000000 00:00000000 00000000  1000        0 5 1 0";
+        assert_eq!(of(client), Some(("127.0.0.1:53050".parse().unwrap(), 1000)));
+        assert_eq!(of(&client.replace(" 01 ", " 06 ")), None, "it is closed");
+        let server = "   4: 0100007F:2BCB 0100007F:CF3A 01 00000000:00000000 00:00000000 00000000   999        0 6 1 0";
+        assert_eq!(of(server), None, "the slave's own end");
+        let mapped = client.replace("0100007F", "0000000000000000FFFF00000100007F");
+        assert_eq!(of(&mapped), Some(("127.0.0.1:53050".parse().unwrap(), 1000)));
+        assert_eq!(of("nonsense"), None);
+        let anywhere = client_of(client, &["0.0.0.0:11211".parse().unwrap()]);
+        assert_eq!(anywhere, Some(("127.0.0.1:53050".parse().unwrap(), 1000)));
+    }
+}

@@ -1,0 +1,159 @@
+//! A slave's counters, independent of the protocol: for `stats`, for metrics and for status. Counted since
+//! the start; what a pair shows of them is in `shown`.
+
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+
+use dkc_net::Handshakes;
+use dkc_node::prometheus::Text;
+use dkc_platform::histogram::Histogram;
+use parking_lot::Mutex;
+
+/// A set of counters with names.
+pub(crate) trait Counters: Default + Send + Sync + 'static {
+    /// Every counter with its name, in the order in which they are shown.
+    fn counters(&self) -> Vec<(&'static str, &AtomicU64)>;
+}
+
+/// A struct of counters and its `Counters`.
+macro_rules! counters {
+    ($(#[$about:meta])* $struct:ident: $($name:ident),* $(,)?) => {
+        $(#[$about])*
+        #[derive(Default)]
+        pub(crate) struct $struct {
+            $(pub $name: std::sync::atomic::AtomicU64,)*
+        }
+        impl $crate::statistics::Counters for $struct {
+            fn counters(&self) -> Vec<(&'static str, &std::sync::atomic::AtomicU64)> {
+                vec![$((stringify!($name), &self.$name)),*]
+            }
+        }
+    };
+}
+pub(crate) use counters;
+
+counters!(
+    /// Over all connections of any protocol. `auth_cmds` are passwords that were shown, `auth_errors` wrong
+    /// ones. `errors` are commands that ended with a definite error, `outcomes_unknown` those with an unknown
+    /// outcome.
+    TrafficCounters:
+    total_connections,
+    rejected_connections,
+    timed_out_connections,
+    auth_cmds,
+    auth_errors,
+    bytes_read,
+    bytes_written,
+    errors,
+    outcomes_unknown,
+);
+
+/// Of one slave.
+#[derive(Default)]
+pub(crate) struct Traffic {
+    /// Open connections of applications.
+    connections: AtomicU32,
+    /// Connections that wait for an element of a list or sorted set.
+    blocked: AtomicU32,
+    /// Connections that have not shown the password of their pair yet.
+    pub logins: Handshakes,
+    pub counters: TrafficCounters,
+    /// Of batches: from the last byte of what an application has sent together to the last answer.
+    pub latency: Histogram,
+}
+
+/// Counts a connection until it is dropped.
+pub(crate) struct Connected<'a>(&'a AtomicU32);
+
+impl Connected<'_> {
+    fn new(count: &AtomicU32) -> Connected<'_> {
+        count.fetch_add(1, Ordering::Relaxed);
+        Connected(count)
+    }
+}
+
+impl Drop for Connected<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+pub(crate) fn add(counter: &AtomicU64, count: u64) {
+    counter.fetch_add(count, Ordering::Relaxed);
+}
+
+impl Traffic {
+    pub fn connection(&self) -> Connected<'_> {
+        add(&self.counters.total_connections, 1);
+        Connected::new(&self.connections)
+    }
+
+    pub fn connections(&self) -> u32 {
+        self.connections.load(Ordering::Relaxed)
+    }
+
+    pub fn blocking(&self) -> Connected<'_> {
+        Connected::new(&self.blocked)
+    }
+
+    pub fn blocked(&self) -> u32 {
+        self.blocked.load(Ordering::Relaxed)
+    }
+
+    pub fn count_failure(&self, is_outcome_unknown: bool) {
+        let TrafficCounters { errors, outcomes_unknown, .. } = &self.counters;
+        add(if is_outcome_unknown { outcomes_unknown } else { errors }, 1);
+    }
+}
+
+/// Adds up the counters of the same name.
+pub(crate) fn sum_up(counters: impl IntoIterator<Item = (&'static str, u64)>) -> Vec<(&'static str, u64)> {
+    let mut sums: Vec<(&'static str, u64)> = Vec::new();
+    for (name, count) in counters {
+        match sums.iter_mut().find(|(summed, _)| *summed == name) {
+            Some((_, sum)) => *sum += count,
+            None => sums.push((name, count)),
+        }
+    }
+    sums
+}
+
+/// Writes the counters; those of the same name are added up.
+pub(crate) fn write_metrics(text: &mut Text, counters: Vec<(&'static str, u64)>) {
+    for (name, sum) in sum_up(counters) {
+        let full = match name {
+            "total_connections" => "dkc_slave_connections_accepted_total".to_owned(),
+            "total_items" => "dkc_slave_items_stored_total".to_owned(),
+            name => format!("dkc_slave_{name}_total"),
+        };
+        text.counter(&full, &format!("Counted as {name} since the start, as stats says it."), sum);
+    }
+}
+
+/// What the counters were when a client reset them, in their order. Empty before.
+///
+/// *Invariant:* no counter ever goes back. A client resets what its own pair shows; metrics, `status` and
+/// other pairs are the operator's.
+#[derive(Default)]
+pub(crate) struct Reset(Mutex<Vec<u64>>);
+
+impl Reset {
+    pub fn set(&self, counted: &[(&'static str, u64)]) {
+        *self.0.lock() = counted.iter().map(|(_, count)| *count).collect();
+    }
+
+    /// What was counted since then.
+    pub fn since(&self, mut counted: Vec<(&'static str, u64)>) -> Vec<(&'static str, u64)> {
+        let before = self.0.lock();
+        counted
+            .iter_mut()
+            .zip(&*before)
+            .for_each(|((_, count), before)| *count = count.saturating_sub(*before));
+        counted
+    }
+}
+
+/// The current counters.
+pub(crate) fn counts(counters: &impl Counters) -> Vec<(&'static str, u64)> {
+    let load = |(name, counter): (&'static str, &AtomicU64)| (name, counter.load(Ordering::Relaxed));
+    counters.counters().into_iter().map(load).collect()
+}

@@ -1,0 +1,380 @@
+//! Random commands over few keys, sent to a slave and to the real memcached beside it: every answer is the
+//! same, byte for byte. Left out is only what differs on purpose (`dkc_memcache` lists it) and what
+//! depends on the second in which it happens.
+
+use std::process::{Child, Command};
+
+use super::*;
+
+const COMMANDS: usize = 50_000;
+
+/// Commands of one seed.
+pub(super) fn commands() -> usize {
+    std::env::var("DIFFERENTIAL_COMMANDS").map_or(COMMANDS, |count| count.parse().expect("a number"))
+}
+
+/// Commands in one write.
+const PIPELINE_MAX: u64 = 60;
+/// Pipelines that are shown with a difference, which may come from a write before.
+const LATELY: usize = 12;
+const SEEDS: [u64; 2] = [1, 2];
+
+pub(super) struct Memcached {
+    process: Child,
+    pub listen: String,
+}
+
+impl Memcached {
+    pub fn start() -> Memcached {
+        // Without the thread that moves items through lists, which holds on to them in passing.
+        Memcached::start_with(&["-t", "1", "-m", "64", "-o", "no_modern"])
+    }
+
+    pub fn start_with(options: &[&str]) -> Memcached {
+        let address = free_address().to_string();
+        let (host, port) = address.rsplit_once(':').unwrap();
+        let words = ["-u", "nobody", "-U", "0", "-l", host, "-p", port];
+        let process = Command::new("memcached").args(words).args(options).spawn();
+        let process = process.expect("memcached is installed");
+        Memcached { process, listen: address }
+    }
+
+    pub async fn connect(&self) -> TcpStream {
+        let until = Instant::now() + LIMIT;
+        loop {
+            match TcpStream::connect(&self.listen).await {
+                Ok(stream) => return stream,
+                Err(error) => assert!(Instant::now() < until, "memcached does not listen: {error}"),
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+impl Drop for Memcached {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+/// Knuth's generator: the same commands from the same seed on every machine.
+pub(super) struct Random(pub u64);
+
+impl Random {
+    pub fn below(&mut self, bound: u64) -> u64 {
+        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (self.0 >> 33) % bound
+    }
+
+    pub fn of<'a>(&mut self, words: &[&'a str]) -> &'a str {
+        words[self.below(words.len() as u64) as usize]
+    }
+
+    fn key(&mut self) -> &'static str {
+        self.of(&["a", "b", "c", "d", "n", "m"])
+    }
+
+    fn value(&mut self) -> &'static str {
+        // From 2^63 on memcached looks for a minus sign in whatever memory is behind the value.
+        self.of(&["", "x", "0", "5", "10", "99", "-3", " 7", "12 ", "007", "abc", "12345"])
+    }
+
+    fn number(&mut self) -> &'static str {
+        self.of(&["0", "1", "1", "2", "5", "10", "100", "10000000000000000", "-1", "x", "+2"])
+    }
+
+    fn version(&mut self, sent: usize) -> u64 {
+        1 + self.below(4.max(sent as u64))
+    }
+
+    /// Mostly never and far away.
+    fn exptime(&mut self) -> &'static str {
+        self.of(&["0", "0", "0", "1000", "100000", "-1", "x"])
+    }
+
+    fn command(&mut self, sent: usize) -> String {
+        let key = self.key();
+        let noreply = self.of(&["", "", "", " noreply"]);
+        match self.below(17) {
+            16 => self.use_of("u"),
+            0 | 1 => {
+                let verb = self.of(&["set", "set", "add", "replace", "append", "prepend"]);
+                let (value, exptime) = (self.value(), self.exptime().replace('x', "0"));
+                let flags = self.below(9);
+                format!("{verb} {key} {flags} {exptime} {}{noreply}\r\n{value}\r\n", value.len())
+            }
+            2 => {
+                let (value, version) = (self.value(), self.version(sent));
+                format!("cas {key} 3 0 {} {version}{noreply}\r\n{value}\r\n", value.len())
+            }
+            3 | 4 => format!("{} {key} {} {}\r\n", self.of(&["get", "gets"]), self.key(), self.key()),
+            5 => format!("{} {} {key} {}\r\n", self.of(&["gat", "gats"]), self.exptime(), self.key()),
+            6 | 7 => format!("{} {key} {}{noreply}\r\n", self.of(&["incr", "decr"]), self.number()),
+            8 => format!("touch {key} {}{noreply}\r\n", self.exptime()),
+            9 => format!("delete {key}{}{noreply}\r\n", self.of(&["", "", " 0", " x"])),
+            10 | 11 => {
+                let all =
+                    ["v", "f", "c", "s", "k", "q", "O12", "u", "T1000", "P1", "N9000", "R5000", "R5000"];
+                let flags = self.flags(&all);
+                // memcached looks at the life that there is when it comes to R: at the end it is that of T.
+                let recache = if flags.contains(" R5000") { " R5000" } else { "" };
+                format!("mg {key}{}{recache}\r\n", flags.replace(" R5000", ""))
+            }
+            12 | 13 => {
+                let value = self.value();
+                let mode = self.of(&["", "", " ME", " MR", " MA", " MP", " MS", " MX", " M"]);
+                let compare = match self.below(4) {
+                    0 => format!(" C{}", self.version(sent)),
+                    _ => String::new(),
+                };
+                let flags = self.flags(&["c", "k", "q", "O7", "F9", "T0", "T1000", "I", "b"]);
+                format!("ms {key} {}{mode}{compare}{flags}\r\n{value}\r\n", value.len())
+            }
+            14 => format!("md {key}{}\r\n", self.flags(&["k", "q", "O3", "C1", "T2000", "I", "I", "x"])),
+            _ => {
+                let mode = self.of(&["", " MI", " MD", " M+", " M-", " MQ"]);
+                // Not T: memcached forgets it where the number gets longer.
+                let flags = self.flags(&["v", "c", "k", "q", "O5", "N0", "J13", "D3", "C2"]);
+                // memcached is not quiet when it creates.
+                let flags = if flags.contains('N') { flags.replace(" q", "") } else { flags };
+                format!("ma {key}{mode}{flags}\r\n")
+            }
+        }
+    }
+
+    /// Whether a record was used before. The key is never counted: where memcached counts in place the record
+    /// stays a used one.
+    fn use_of(&mut self, key: &str) -> String {
+        match self.below(4) {
+            0 => format!("{} {key} 0 0 1\r\nx\r\n", self.of(&["set", "add", "replace", "append"])),
+            1 => {
+                let verb = self.of(&["get", "gets", "gat 0", "touch", "delete"]);
+                format!("{verb} {key}{}\r\n", if verb == "touch" { " 0" } else { "" })
+            }
+            _ => format!("mg {key} h{}\r\n", self.flags(&["v", "k", "q", "u", "t", "T0"])),
+        }
+    }
+
+    /// Some of these flags, in any order, each at most once.
+    fn flags(&mut self, all: &[&str]) -> String {
+        let mut left: Vec<&str> = all.to_vec();
+        let mut flags = String::new();
+        for _ in 0..self.below(4) {
+            let at = self.below(left.len() as u64) as usize;
+            flags += " ";
+            flags += left.remove(at);
+        }
+        flags
+    }
+}
+
+/// Everything up to the answer of `mn`.
+pub(super) async fn answers(stream: &mut (impl AsyncReadExt + AsyncWriteExt + Unpin), sent: &str) -> String {
+    stream.write_all(sent.as_bytes()).await.unwrap();
+    let mut got = Vec::new();
+    let reading = async {
+        while !got.ends_with(b"MN\r\n") {
+            assert!(stream.read_buf(&mut got).await.unwrap() > 0, "closed after {sent:?}");
+        }
+    };
+    tokio::time::timeout(LIMIT, reading).await.expect("answers in time");
+    String::from_utf8_lossy(&got).into_owned()
+}
+
+/// The first line that is answered.
+pub(super) async fn line(stream: &mut (impl AsyncReadExt + AsyncWriteExt + Unpin), sent: &str) -> String {
+    stream.write_all(sent.as_bytes()).await.unwrap();
+    let mut line = String::new();
+    let reading = async {
+        while !line.ends_with('\n') {
+            line.push(stream.read_u8().await.unwrap() as char);
+        }
+    };
+    tokio::time::timeout(LIMIT, reading).await.unwrap_or_else(|_| panic!("no answer to {sent:?}"));
+    line
+}
+
+/// The first line of one answer that is not that of the other, and the line before it.
+fn first_difference<'a>(one: &'a str, other: &str) -> Vec<&'a str> {
+    let same = one.lines().zip(other.lines()).take_while(|(one, other)| one == other).count();
+    one.lines().skip(same.saturating_sub(1)).take(2).collect()
+}
+
+#[tokio::test]
+async fn random_commands_are_answered_as_memcached_answers_them() {
+    for seed in SEEDS {
+        let store = Store::at_time_of_day();
+        let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
+        // One tablet, so that its versions are counted as memcached counts.
+        let slave = Running::start(Cluster::start(1, 1, script).await, 10_000).await;
+        let memcached = Memcached::start();
+        let (mut ours, mut theirs) = (slave.connect().await, memcached.connect().await);
+        let mut lately = std::collections::VecDeque::new();
+        let (mut random, mut sent, mut next) = (Random(seed), 0, String::new());
+        while sent < commands() {
+            let (mut pipeline, mut count) = (std::mem::take(&mut next), 1 + random.below(PIPELINE_MAX));
+            while count > 0 && next.is_empty() {
+                let command = random.command(sent);
+                sent += 1;
+                count -= 1;
+                // memcached counts in place only when no answer before still refers to the value: not behind
+                // a get.
+                let counts = ["incr ", "decr ", "ma "].iter().any(|verb| command.starts_with(verb));
+                // Ours writes for these after the first writes of what came in one piece, and its version is
+                // counted then.
+                let is_last =
+                    command.starts_with("mg ") && [" N", " R"].iter().any(|flag| command.contains(flag));
+                if counts && !pipeline.is_empty() {
+                    next = command
+                } else {
+                    pipeline += &command
+                }
+                if is_last {
+                    break;
+                }
+            }
+            pipeline += "mn\r\n";
+            lately.push_back(pipeline.clone());
+            if lately.len() > LATELY {
+                lately.pop_front();
+            }
+            let want = answers(&mut theirs, &pipeline).await;
+            let got = answers(&mut ours, &pipeline).await;
+            assert!(
+                got == want,
+                "seed {seed} after {sent}: answered {:?}, memcached {:?}, to {pipeline:?}\nours {got:?}\n\
+                 memcached {want:?}\nbefore: {lately:#?}",
+                first_difference(&got, &want),
+                first_difference(&want, &got),
+            );
+        }
+    }
+}
+
+/// Whose first line a word gets.
+enum As {
+    /// memcached's, as it is installed.
+    Installed,
+    /// memcached's, where that feature is switched off; an installed one says something else.
+    SwitchedOff,
+    /// Of no client.
+    Ours(&'static str),
+}
+
+/// In an empty namespace. What is not `Installed` is in `docs/src/applications/redis.md`, too.
+const ADMINISTRATION: &[(&str, As)] = &[
+    ("stats detail", As::Installed),
+    ("stats detail dump", As::Installed),
+    ("stats detail on", As::Installed),
+    ("stats detail off", As::Installed),
+    ("stats cachedump", As::Installed),
+    ("stats cachedump 1 0", As::Installed),
+    ("stats cachedump 64 0", As::Installed),
+    ("stats items", As::Installed),
+    ("stats slabs", As::Installed),
+    ("stats sizes", As::Installed),
+    ("stats extstore", As::Installed),
+    ("stats reset", As::Installed),
+    ("stats conns", As::Ours("END")),
+    ("cache_memlimit", As::Installed),
+    ("cache_memlimit 1", As::Installed),
+    ("cache_memlimit 64", As::SwitchedOff),
+    // Before the crawler is switched on below.
+    ("lru_crawler crawl all", As::SwitchedOff),
+    ("lru_crawler metadump all", As::Installed),
+    ("lru_crawler metadump hash", As::Installed),
+    ("lru_crawler metadump 1", As::Installed),
+    ("lru_crawler metadump 99", As::Installed),
+    ("lru_crawler metadump x", As::Installed),
+    ("lru_crawler enable", As::Installed),
+    ("lru_crawler crawl", As::Installed),
+    ("lru_crawler sleep 100", As::Ours("CLIENT_ERROR lru crawler disabled")),
+    ("lru_crawler tocrawl 100", As::Ours("CLIENT_ERROR lru crawler disabled")),
+    ("lru_crawler disable", As::Installed),
+    ("lru mode", As::Installed),
+    ("lru mode flat", As::SwitchedOff),
+    ("lru mode segmented", As::SwitchedOff),
+    ("lru temp_ttl 60", As::SwitchedOff),
+    ("lru tune 10 25 0.1 2.0", As::Ours("ERROR")),
+    ("slabs reassign", As::Installed),
+    ("slabs reassign 1 2", As::SwitchedOff),
+    ("slabs automove 0", As::Installed),
+    ("slabs automove 1", As::Installed),
+    ("slabs automove 3", As::Installed),
+    ("slabs automove x", As::Installed),
+    ("slabs automove ratio 0.8", As::Installed),
+    ("verbosity", As::Installed),
+    ("verbosity 1", As::Installed),
+    ("watch", As::SwitchedOff),
+    ("watch fetchers", As::SwitchedOff),
+    ("refresh_certs", As::Installed),
+    ("shutdown", As::Installed),
+    ("shutdown graceful", As::Installed),
+];
+
+/// Asked again while memcached still crawls through its keys for the word before.
+async fn first_line(memcached: &Memcached, word: &str) -> String {
+    let asking = async {
+        loop {
+            let line = line(&mut memcached.connect().await, &format!("{word}\r\n")).await;
+            if !line.starts_with("BUSY") {
+                return line.trim_end().to_owned();
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(LIMIT, asking).await.unwrap_or_else(|_| panic!("{word} is never taken"))
+}
+
+#[tokio::test]
+async fn words_of_administration_are_answered_as_memcached_answers_them() {
+    let slave = Running::with_store().await;
+    let mut stream = slave.connect().await;
+    let installed = Memcached::start_with(&[]);
+    let switched_off = Memcached::start_with(&["-L", "-W", "-o", "no_modern"]);
+    for (word, whose) in ADMINISTRATION {
+        let ours = answers(&mut stream, &format!("{word}\r\nmn\r\n")).await;
+        let ours = ours.lines().next().unwrap_or_default().to_owned();
+        let theirs = first_line(&installed, word).await;
+        let bare = first_line(&switched_off, word).await;
+        match whose {
+            As::Installed => assert_eq!(ours, theirs, "{word}"),
+            As::SwitchedOff => assert!(ours == bare && ours != theirs, "{word}: {ours}, {bare}, {theirs}"),
+            As::Ours(want) => assert!(ours == *want && ours != bare && ours != theirs, "{word}: {ours}"),
+        }
+    }
+}
+
+/// With a length in the place of `@`. Those of text that depend on what the key held leave it there.
+const TOO_LARGE: [&str; 13] = [
+    "set k 0 0 @",
+    "set k 0 0 @ noreply",
+    "add k 0 0 @",
+    "replace k 0 0 @",
+    "append k 0 0 @",
+    "prepend k 0 0 @",
+    "cas k 0 0 @ 99",
+    "ms k @",
+    "ms k @ q O1",
+    "ms aw== @ b MA",
+    "ms k @ ME",
+    "ms k @ C99",
+    "ms k @ MZ",
+];
+
+#[tokio::test]
+async fn a_value_that_is_refused_as_too_large_removes_the_old_one_where_memcached_does() {
+    let (slave, memcached) = (Running::with_store().await, Memcached::start());
+    let (mut ours, mut theirs) = (slave.connect().await, memcached.connect().await);
+    let value = "x".repeat(2 << 20);
+    let mut removed = 0;
+    for line in TOO_LARGE {
+        let line = line.replace('@', &value.len().to_string());
+        let sent = format!("set k 0 0 3\r\nold\r\n{line}\r\n{value}\r\nget k\r\nmn\r\n");
+        let (got, want) = (answers(&mut ours, &sent).await, answers(&mut theirs, &sent).await);
+        assert_eq!(got, want, "{line}");
+        removed += usize::from(!want.contains("old"));
+    }
+    assert_eq!(removed, 7);
+}

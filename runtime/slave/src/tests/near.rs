@@ -1,0 +1,106 @@
+//! Reads from any replica, and from the slave's own cache.
+
+use std::collections::BTreeSet;
+
+use dkc_base::ids::RingVersion;
+use dkc_cluster::config::PairCache;
+use dkc_kv::{Key, Read};
+
+use super::*;
+
+const LEADER: NodeId = NodeId(1);
+
+/// Who was asked to read, in their order.
+type Asked = Arc<Mutex<Vec<NodeId>>>;
+
+/// Three replicas of which only the leader takes writes. The second one never answers reads either.
+async fn start(change: impl FnOnce(&mut Vec<Pair>)) -> (Running, Asked) {
+    let (store, asked) = (Store::default(), Asked::default());
+    let noted = asked.clone();
+    let script = move |node: NodeId, request: &Request, tablet: TabletId| {
+        let is_read = matches!(request.command, Command::Read(Read::Get { .. }));
+        if is_read {
+            noted.lock().push(node);
+        }
+        if node == LEADER || is_read && node != NodeId(2) {
+            return store.carry_out(request, tablet);
+        }
+        Act::Answer(Answer::NotLeader { leader: Some(LEADER), ring_version: RingVersion(1) })
+    };
+    let cluster = Cluster::start(3, 1, script).await;
+    (Running::start_pairs(cluster, Parameters::default(), change).await, asked)
+}
+
+#[tokio::test]
+async fn any_replica_is_asked_and_the_leader_where_it_does_not_answer() {
+    let (slave, asked) = start(|pairs| pairs[0].staleness_max_ms = Some(100)).await;
+    slave.check("set k 0 0 1\r\nx\r\n", "STORED\r\n").await;
+    // Its own write is not to be missed.
+    slave.check("get k\r\n", "VALUE k 0 1\r\nx\r\nEND\r\n").await;
+    assert_eq!(*asked.lock(), [LEADER]);
+    tokio::time::sleep(Duration::from_millis(150)).await;
+    for _ in 0..100 {
+        slave.check("get k\r\n", "VALUE k 0 1\r\nx\r\nEND\r\n").await;
+    }
+    let all: BTreeSet<NodeId> = asked.lock().iter().copied().collect();
+    assert_eq!(all.len(), 3, "{all:?}");
+}
+
+#[tokio::test]
+async fn a_cached_value_is_asked_for_once_and_gone_with_a_write_of_any_pair() {
+    let cache = PairCache { bytes: 1 << 20, ttl_ms: 3_600_000 };
+    let (slave, asked) = start(|pairs| pairs[0].cache = Some(cache)).await;
+    slave.check("set k 0 0 1\r\n1\r\n", "STORED\r\n").await;
+    // A read in the millisecond of the write is not kept.
+    tokio::time::sleep(Duration::from_millis(5)).await;
+    for _ in 0..10 {
+        slave.check("get k none\r\n", "VALUE k 0 1\r\n1\r\nEND\r\n").await;
+    }
+    assert_eq!(asked.lock().len(), 11, "ten times for what there is not");
+    let mut redis = TcpStream::connect(&slave.redis).await.unwrap();
+    redis.write_all(b"INCR k\r\n").await.unwrap();
+    let mut said = [0; 4];
+    redis.read_exact(&mut said).await.unwrap();
+    assert_eq!(&said, b":2\r\n");
+    slave.check("get k\r\n", "VALUE k 0 1\r\n2\r\nEND\r\n").await;
+}
+
+#[tokio::test]
+async fn a_cached_value_is_asked_for_again_once_a_server_has_told_of_a_change_or_is_gone() {
+    let cache = PairCache { bytes: 1 << 20, ttl_ms: 3_600_000 };
+    let (slave, asked) = start(|pairs| pairs[0].cache = Some(cache)).await;
+    slave.check("set k 0 0 1\r\n1\r\n", "STORED\r\n").await;
+    let is_asked_for = async || {
+        let before = asked.lock().len();
+        slave.check("get k\r\n", "VALUE k 0 1\r\n1\r\nEND\r\n").await;
+        asked.lock().len() > before
+    };
+    let until = async |wanted: bool| {
+        let reached = async { while is_asked_for().await != wanted {} };
+        tokio::time::timeout(LIMIT, reached).await.unwrap_or_else(|_| panic!("asked for: {wanted}"));
+    };
+    let fingerprint = Key { namespace: Default::default(), bytes: "k".into() }.fingerprint();
+    for told in [&[7, fingerprint][..], &[]] {
+        until(false).await;
+        slave.cluster.invalidate(LEADER, told);
+        until(true).await;
+    }
+    until(false).await;
+    slave.cluster.set_down(NodeId(3), true);
+    until(true).await;
+}
+
+#[tokio::test]
+async fn a_read_behind_a_write_of_the_same_pipeline_comes_after_it() {
+    let cache = PairCache { bytes: 1 << 20, ttl_ms: 3_600_000 };
+    let near = |pairs: &mut Vec<Pair>| (pairs[0].cache, pairs[0].staleness_max_ms) = (Some(cache), Some(100));
+    let (slave, asked) = start(near).await;
+    slave.check("set k 0 0 1\r\n1\r\n", "STORED\r\n").await;
+    tokio::time::sleep(Duration::from_millis(150)).await;
+    let old = "VALUE k 0 1\r\n1\r\nEND\r\n";
+    slave.check("get k\r\n", old).await;
+    asked.lock().clear();
+    let new = "VALUE k 0 1\r\n2\r\nEND\r\n";
+    slave.check("set k 0 0 1\r\n2\r\nget k\r\n", &format!("STORED\r\n{new}")).await;
+    assert_eq!(*asked.lock(), [LEADER]);
+}

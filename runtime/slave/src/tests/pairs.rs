@@ -1,0 +1,176 @@
+//! Pairs that others take the place of while the slave runs.
+
+use dkc_cluster::control::{ControlRequest, SlaveStatus};
+
+use super::differential::line;
+use super::passwords::rest;
+use super::*;
+
+const FOUND: &str = "VALUE a 0 1\r\nx\r\nEND\r\n";
+
+async fn start() -> Running {
+    let store = Store::default();
+    let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
+    Running::start_pairs(Cluster::start(1, 1, script).await, Parameters::default(), |_| {}).await
+}
+
+async fn ask(slave: &Running, request: &ControlRequest) -> ControlReply {
+    let (socket, line) =
+        (slave.directory.join(layout::CONTROL_SOCKET), serde_json::to_string(request).unwrap());
+    let ask = move || control::ask(&socket, &line, LIMIT).unwrap();
+    serde_json::from_str(&tokio::task::spawn_blocking(ask).await.unwrap()).unwrap()
+}
+
+async fn status(slave: &Running) -> (SlaveStatus, NodeConfig) {
+    let reply = ask(slave, &ControlRequest::STATUS).await;
+    let ControlReply::Status(status) = reply else { panic!("{reply:?}") };
+    let RoleStatus::Slave(slave) = status.role else { panic!("not a slave") };
+    (slave, serde_yaml::from_str(&status.config_in_use.unwrap()).unwrap())
+}
+
+/// What the slave answers once its file has these pairs.
+pub(super) async fn reload(slave: &Running, change: impl FnOnce(&mut Vec<Pair>)) -> ControlReply {
+    let (_, mut config) = status(slave).await;
+    // Tests have fewer than a file may say.
+    config.parameters.connections_max = config.parameters.connections_max.max(16);
+    let Role::Slave(role) = &mut config.role else { panic!("{:?}", config.role) };
+    change(&mut role.pairs);
+    std::fs::write(slave.directory.join(layout::CONFIG), config.to_yaml()).unwrap();
+    ask(slave, &ControlRequest::Reload).await
+}
+
+async fn listeners(slave: &Running) -> Vec<String> {
+    status(slave).await.0.listeners
+}
+
+/// Gets that all pairs have counted.
+async fn gets(slave: &Running) -> String {
+    let reply = ask(slave, &ControlRequest::Metrics).await;
+    let ControlReply::Text(text) = reply else { panic!("{reply:?}") };
+    let of_gets = |line: &&str| line.starts_with("dkc_slave_cmd_get_total ");
+    text.lines().find(of_gets).unwrap().to_owned()
+}
+
+#[tokio::test]
+async fn pairs_are_opened_closed_and_replaced_and_one_that_stays_keeps_its_connections() {
+    let slave = start().await;
+    let mut kept = slave.connect().await;
+    exchange(&mut kept, b"set a 0 0 1\r\nx\r\n", "STORED\r\n").await;
+    let mut replaced = TcpStream::connect(&slave.redis).await.unwrap();
+    assert_eq!(line(&mut replaced, "PING\r\n").await, "+PONG\r\n");
+    let mut removed = UnixStream::connect(&slave.socket).await.unwrap();
+    exchange(&mut removed, b"get a\r\n", "END\r\n").await;
+    let new = free_address().to_string();
+    let answer = reload(&slave, |pairs| {
+        pairs.remove(1);
+        (pairs[1].protocol, pairs[1].namespace) = (Protocol::Memcache, "fresh".parse().unwrap());
+        pairs.push(Pair::new(&new, Protocol::Memcache, Default::default()));
+    });
+    let ControlReply::Reloaded { changed } = answer.await else { panic!("refused") };
+    assert_eq!(changed, ["pairs"]);
+
+    assert!(rest(replaced).await.is_empty() && rest(removed).await.is_empty());
+    assert!(!Path::new(&slave.socket).exists());
+    let all = [&slave.listen, &slave.redis, &new].map(|listen| format!("{listen} (memcache)"));
+    assert_eq!(listeners(&slave).await, all);
+    assert_eq!(gets(&slave).await, "dkc_slave_cmd_get_total 1", "by a pair that is closed");
+
+    exchange(&mut kept, b"get a\r\n", FOUND).await;
+    exchange(&mut TcpStream::connect(&slave.redis).await.unwrap(), b"get a\r\n", "END\r\n").await;
+    exchange(&mut TcpStream::connect(&new).await.unwrap(), b"get a\r\n", FOUND).await;
+    slave.stop().await;
+}
+
+#[tokio::test]
+async fn where_one_address_is_taken_all_pairs_stay_as_they_are() {
+    let slave = start().await;
+    let mut open = slave.connect().await;
+    exchange(&mut open, b"set a 0 0 1\r\nx\r\n", "STORED\r\n").await;
+    let other = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let (free, taken) = (free_address().to_string(), other.local_addr().unwrap().to_string());
+    let change = |pairs: &mut Vec<Pair>| {
+        let pair = |listen: &String| Pair::new(listen, Protocol::Memcache, Default::default());
+        *pairs = vec![pair(&free), pair(&taken)];
+    };
+    let before = listeners(&slave).await;
+    let answer = reload(&slave, change).await;
+    let ControlReply::Error { message, is_outcome_unknown: false, .. } = answer else { panic!("{answer:?}") };
+    let want = format!("not reloaded: cannot listen on {taken} for applications: ");
+    assert!(message.starts_with(&want) && message.ends_with("; nothing was changed"), "{message}");
+    assert_eq!(listeners(&slave).await, before);
+    assert!(TcpStream::connect(&free).await.is_err(), "bound for a moment only");
+    exchange(&mut open, b"get a\r\n", FOUND).await;
+    slave.check("get a\r\n", FOUND).await;
+
+    drop(other);
+    let answer = reload(&slave, change).await;
+    assert!(matches!(answer, ControlReply::Reloaded { .. }), "{answer:?}");
+    assert!(rest(open).await.is_empty() && TcpStream::connect(&slave.listen).await.is_err());
+    exchange(&mut TcpStream::connect(&taken).await.unwrap(), b"get a\r\n", FOUND).await;
+}
+
+#[tokio::test]
+async fn a_file_that_lies_where_a_socket_should_be_is_named_and_stays() {
+    let slave = start().await;
+    let precious = slave.directory.join("precious");
+    std::fs::write(&precious, "data").unwrap();
+    let listen = precious.display().to_string();
+    let answer = reload(&slave, |pairs| {
+        pairs.push(Pair::new(&listen, Protocol::Memcache, Default::default()));
+    });
+    let ControlReply::Error { message, .. } = answer.await else { panic!("it is opened") };
+    let want = format!("cannot listen on {listen} for applications: what lies there is not a socket");
+    assert!(message.contains(&want), "{message}");
+    assert_eq!(std::fs::read_to_string(&precious).unwrap(), "data");
+}
+
+#[tokio::test]
+async fn a_client_resets_what_its_own_pair_shows_and_nothing_else() {
+    let slave = start().await;
+    let mut here = slave.connect().await;
+    exchange(&mut here, b"get a\r\n", "END\r\n").await;
+    let metric = async |name: &str| {
+        let ControlReply::Text(text) = ask(&slave, &ControlRequest::Metrics).await else { panic!("no text") };
+        let line = text.lines().find(|line| line.starts_with(&format!("{name} "))).unwrap();
+        line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()
+    };
+    let shown = async |client: &mut TcpStream, name: &str| {
+        client.write_all(if name.ends_with(':') { b"INFO stats\r\n" } else { b"stats\r\n" }).await.unwrap();
+        let mut said = String::new();
+        while !said.contains("END\r\n") && !said.contains("evicted_keys") {
+            said.push(client.read_u8().await.unwrap() as char);
+        }
+        let (_, rest) = said.split_once(name).unwrap();
+        rest.split_whitespace().next().unwrap().parse::<u64>().unwrap()
+    };
+    let read = "dkc_slave_bytes_read_total";
+    let before = metric(read).await;
+    let mut redis = TcpStream::connect(&slave.redis).await.unwrap();
+    assert_eq!(line(&mut redis, "CONFIG RESETSTAT\r\n").await, "+OK\r\n");
+    assert_eq!(shown(&mut redis, "total_connections_received:").await, 0);
+    assert!(metric(read).await > before && shown(&mut here, "bytes_read ").await >= before);
+    assert_eq!(shown(&mut here, "cmd_get ").await, 1);
+    exchange(&mut here, b"stats reset\r\n", "RESET\r\n").await;
+    assert_eq!(shown(&mut here, "cmd_get ").await, 0);
+    assert_eq!(gets(&slave).await, "dkc_slave_cmd_get_total 1");
+}
+
+/// As at a stop.
+#[tokio::test]
+async fn a_pair_that_is_closed_still_answers_what_it_was_asked() {
+    let gate = Arc::new(tokio::sync::Semaphore::new(0));
+    let (store, opened) = (Store::default(), gate.clone());
+    let cluster = Cluster::start(1, 1, move |_, request, tablet| match opened.available_permits() {
+        0 => Act::Answer(Answer::Busy),
+        _ => store.carry_out(request, tablet),
+    });
+    let slave = Running::start_pairs(cluster.await, Parameters::default(), |_| {}).await;
+    let mut asked = slave.connect().await;
+    asked.write_all(b"set a 0 0 1\r\nx\r\n").await.unwrap();
+    while status(&slave).await.0.operations != 1 {}
+    let answer = reload(&slave, |pairs| drop(pairs.remove(0))).await;
+    assert!(matches!(answer, ControlReply::Reloaded { .. }), "{answer:?}");
+    assert!(TcpStream::connect(&slave.listen).await.is_err());
+    gate.add_permits(1);
+    assert_eq!(rest(asked).await, b"STORED\r\n");
+}

@@ -1,0 +1,274 @@
+//! Pairs with a password, as applications on other hosts use them: over TLS, without a certificate of their
+//! own. What is answered before the password is what the real servers answer.
+
+use dkc_cluster::config::PasswordHash;
+use rustls::{ClientConfig, RootCertStore};
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+use super::differential::{Memcached, answers, line};
+use super::pairs::reload;
+use super::redis::{Answers, Redis, Told, encode};
+use super::*;
+
+const PASSWORD: &str = "secret";
+const LOGIN: &str = "set login 0 0 14\r\ndefault secret\r\n";
+const NOAUTH: &str = "-NOAUTH Authentication required.";
+
+async fn start() -> Running {
+    start_with(Parameters::default()).await
+}
+
+/// The pairs over TCP have a password.
+async fn start_with(parameters: Parameters) -> Running {
+    let store = Store::default();
+    let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
+    let parameters = Parameters { connections_max: 8, ..parameters };
+    let protect = |pairs: &mut Vec<Pair>| {
+        let over_tcp = pairs.iter_mut().filter(|pair| !pair.listen.starts_with('/'));
+        over_tcp.for_each(|pair| pair.password_sha256 = Some(PasswordHash::of(PASSWORD.as_bytes())));
+    };
+    Running::start_pairs(Cluster::start(1, 1, script).await, parameters, protect).await
+}
+
+pub(super) async fn connect(slave: &Running, listen: &str) -> TlsStream<TcpStream> {
+    let mut roots = RootCertStore::empty();
+    for anchor in dkc_net::tls::certificates(slave.cluster.authority.ca_pem.as_bytes()).unwrap() {
+        roots.add(anchor).unwrap();
+    }
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
+    let config = config.with_root_certificates(roots).with_no_client_auth();
+    let stream = TcpStream::connect(listen).await.unwrap();
+    let name = dkc_cluster::certificate::SERVER_NAME.try_into().unwrap();
+    TlsConnector::from(Arc::new(config)).connect(name, stream).await.unwrap()
+}
+
+async fn ask<S: AsyncReadExt + AsyncWriteExt + Unpin>(client: &mut Answers<S>, words: &[&str]) -> Told {
+    client.stream.write_all(&encode(words)).await.unwrap();
+    client.next().await
+}
+
+/// Everything until the slave closes.
+pub(super) async fn rest(mut stream: impl AsyncReadExt + Unpin) -> Vec<u8> {
+    let mut said = Vec::new();
+    // The kernel says "reset" when the slave closes before it has read everything.
+    let _ = tokio::time::timeout(LIMIT, stream.read_to_end(&mut said)).await.expect("it is closed");
+    said
+}
+
+#[tokio::test]
+async fn a_memcached_client_logs_in_over_tls_and_is_served() {
+    let slave = start().await;
+    let mut stream = connect(&slave, &slave.listen).await;
+    let large = "x".repeat(VALUE_MAX_BYTES_DEFAULT);
+    let sent = format!("{LOGIN}set a 0 0 {}\r\n{large}\r\nget a\r\n", large.len());
+    let want = format!("STORED\r\nSTORED\r\nVALUE a 0 {}\r\n{large}\r\nEND\r\n", large.len());
+    exchange(&mut stream, sent.as_bytes(), &want).await;
+    // Without TLS nothing is answered but an alert of TLS.
+    for (listen, sent) in
+        [(&slave.listen, LOGIN.as_bytes().to_vec()), (&slave.redis, encode(&["auth", PASSWORD]))]
+    {
+        let mut plain = TcpStream::connect(listen).await.unwrap();
+        plain.write_all(&sent).await.unwrap();
+        let said = rest(plain).await;
+        assert!(said.is_empty() || said[0] == 0x15, "{said:?}");
+    }
+    exchange(&mut stream, b"delete a\r\n", "DELETED\r\n").await;
+}
+
+#[tokio::test]
+async fn before_the_login_a_memcached_client_is_answered_as_by_memcached() {
+    let slave = start().await;
+    let file = slave.directory.join("passwords");
+    std::fs::write(&file, format!("default:{PASSWORD}\n")).unwrap();
+    // As root, because the directory is closed to others.
+    let memcached = Memcached::start_with(&["-u", "root", "-Y", file.to_str().unwrap()]);
+    for sent in [
+        "get a\r\n",
+        "flush_all\r\n",
+        "set a 0 0 x\r\n",
+        "set a 0 0 13\r\ndefault wrong\r\n",
+        "set a 0 0 12\r\nother secret\r\n",
+        "set a 0 0 7\r\ndefault\r\n",
+        "set a 0 0 3\r\ndefau",
+        "set  k  1  2  17  extra\r\n default  secret \r\n",
+    ] {
+        // memcached answers only the last of several refused commands, so that each is sent alone.
+        let (mut ours, mut theirs) = (connect(&slave, &slave.listen).await, memcached.connect().await);
+        let (got, want) = (line(&mut ours, sent).await, line(&mut theirs, sent).await);
+        assert_eq!(got, want, "{sent:?}");
+        let then = format!("{LOGIN}mn\r\n");
+        assert_eq!(answers(&mut ours, &then).await, answers(&mut theirs, &then).await, "after {sent:?}");
+    }
+}
+
+#[tokio::test]
+async fn before_the_login_a_redis_client_is_answered_as_by_redis() {
+    let slave = start().await;
+    let redis = Redis::start_with(&["--requirepass", PASSWORD]);
+    let mut ours = Answers::new(connect(&slave, &slave.redis).await);
+    let mut theirs = Answers::new(redis.connect().await);
+    for sent in [
+        "get a",
+        "ping",
+        "multi",
+        "client id",
+        "auth wrong",
+        "auth other secret",
+        "auth a b c",
+        "hello 3",
+        "hello 3 auth default wrong",
+        "reset",
+        "auth secret",
+        "get a",
+        "auth wrong",
+        "set a 1",
+        "reset",
+        "get a",
+        "AUTH default secret",
+        "get a",
+    ] {
+        let words = encode(&sent.split(' ').collect::<Vec<_>>());
+        ours.stream.write_all(&words).await.unwrap();
+        theirs.stream.write_all(&words).await.unwrap();
+        assert_eq!(ours.next().await, theirs.next().await, "{sent}");
+    }
+    // The version that it asks for is the one that it is answered in.
+    let mut other = Answers::new(connect(&slave, &slave.redis).await);
+    let both = [encode(&["hello", "3", "auth", "default", PASSWORD]), encode(&["get", "none"])].concat();
+    other.stream.write_all(&both).await.unwrap();
+    assert!(matches!(other.next().await, Told::All('%', _)));
+    assert_eq!(other.next().await, Told::Line("_".into()));
+}
+
+/// Nothing of it is kept, and the connection does not outlast it.
+#[tokio::test]
+async fn who_sends_much_or_guesses_instead_of_a_password_is_closed() {
+    let slave = start().await;
+    let wrong = "set a 0 0 13\r\ndefault wrong\r\n".repeat(100);
+    let value = "set a 0 0 1000000\r\n".to_owned() + &"x".repeat(10_000);
+    for (sent, answer) in
+        [(&wrong, "CLIENT_ERROR authentication failure"), (&value, "CLIENT_ERROR unauthenticated")]
+    {
+        let mut stream = connect(&slave, &slave.listen).await;
+        stream.write_all(sent.as_bytes()).await.unwrap();
+        let said = String::from_utf8(rest(stream).await).unwrap();
+        assert!(said.lines().count() <= 10 && said.lines().all(|line| line == answer), "{said}");
+    }
+    let guesses = encode(&["auth", "wrong"]).repeat(100);
+    let value = b"*2\r\n$4\r\nauth\r\n$1000000\r\n".to_vec();
+    let array = [b"*1000000\r\n".to_vec(), b"$1\r\nx\r\n".repeat(10_000)].concat();
+    for sent in [guesses, value, array] {
+        let mut stream = connect(&slave, &slave.redis).await;
+        // It may be closed before all is sent.
+        let _ = stream.write_all(&sent).await;
+        let said = String::from_utf8(rest(stream).await).unwrap();
+        assert!(said.lines().count() <= 10 && said.lines().all(|line| line.starts_with('-')), "{said}");
+    }
+}
+
+#[tokio::test]
+async fn connections_without_the_password_do_not_keep_out_the_others() {
+    let slave = start().await;
+    let mut served = Answers::new(connect(&slave, &slave.redis).await);
+    served.stream.write_all(&encode(&["auth", PASSWORD])).await.unwrap();
+    assert_eq!(served.next().await, Told::Line("+OK".into()));
+    // None of them goes on, and some have not even begun with TLS.
+    let mut silent = vec![TcpStream::connect(&slave.listen).await.unwrap()];
+    let waiting = connect(&slave, &slave.redis).await;
+    for _ in 0..8 {
+        silent.push(TcpStream::connect(&slave.redis).await.unwrap());
+    }
+    let mut here = UnixStream::connect(&slave.socket).await.unwrap();
+    exchange(&mut here, b"get a\r\n", "END\r\n").await;
+    assert_eq!(ask(&mut served, &["get", "a"]).await, Told::Line("$-1".into()));
+    let mut new = Answers::new(connect(&slave, &slave.redis).await);
+    assert_eq!(ask(&mut new, &["get", "a"]).await, Told::Line(NOAUTH.into()));
+    assert_eq!(ask(&mut new, &["auth", PASSWORD]).await, Told::Line("+OK".into()));
+    // The oldest had to go.
+    silent.pop();
+    assert!(rest(waiting).await.is_empty());
+    for one in silent {
+        assert!(rest(one).await.is_empty());
+    }
+    assert_eq!(ask(&mut new, &["get", "a"]).await, Told::Line("$-1".into()));
+}
+
+#[tokio::test]
+async fn a_new_password_closes_the_connections_that_have_shown_the_old_one() {
+    let slave = start().await;
+    let (mut old, mut here) =
+        (connect(&slave, &slave.listen).await, UnixStream::connect(&slave.socket).await.unwrap());
+    exchange(&mut old, LOGIN.as_bytes(), "STORED\r\n").await;
+    exchange(&mut here, b"get a\r\n", "END\r\n").await;
+    reload(&slave, |pairs| pairs[0].password_sha256 = Some(PasswordHash::of(b"geheim"))).await;
+    assert!(rest(old).await.is_empty());
+    exchange(&mut here, b"get a\r\n", "END\r\n").await;
+    let mut new = connect(&slave, &slave.listen).await;
+    assert_eq!(line(&mut new, LOGIN).await, "CLIENT_ERROR authentication failure\r\n");
+    exchange(&mut new, LOGIN.replace(PASSWORD, "geheim").as_bytes(), "STORED\r\n").await;
+}
+
+#[tokio::test]
+async fn who_shows_no_password_in_time_is_closed() {
+    let slave = start_with(Parameters { client_stall_timeout_ms: 1_000, ..Parameters::default() }).await;
+    let mut served = connect(&slave, &slave.listen).await;
+    exchange(&mut served, LOGIN.as_bytes(), "STORED\r\n").await;
+    let silent = TcpStream::connect(&slave.listen).await.unwrap();
+    let mut half = connect(&slave, &slave.redis).await;
+    half.write_all(b"*2\r\n$4\r\nauth\r\n").await.unwrap();
+    assert!(rest(silent).await.is_empty() && rest(half).await.is_empty());
+    exchange(&mut served, b"get a\r\n", "END\r\n").await;
+}
+
+#[tokio::test]
+async fn a_database_is_opened_by_the_password_of_its_own_pair_and_closed_when_that_changes() {
+    let (store, listen) = (Store::default(), free_address().to_string());
+    let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
+    let protected = |password: &str| Pair {
+        password_sha256: Some(PasswordHash::of(password.as_bytes())),
+        ..Pair::new(&listen, Protocol::Redis, "default-1".parse().unwrap())
+    };
+    let add = |pairs: &mut Vec<Pair>| pairs.push(protected(PASSWORD));
+    let slave = Running::start_pairs(Cluster::start(1, 1, script).await, Parameters::default(), add).await;
+    let mut owner = Answers::new(connect(&slave, &listen).await);
+    let (okay, nothing) = (Told::Line("+OK".into()), Told::Line("$-1".into()));
+    assert_eq!(ask(&mut owner, &["AUTH", PASSWORD]).await, okay);
+    assert_eq!(ask(&mut owner, &["SET", "k", "kept"]).await, okay);
+
+    let mut open = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
+    let refused = async |open: &mut Answers| {
+        let told = ask(open, &["SELECT", "1"]).await;
+        let Told::Line(why) = &told else { panic!("{told:?}") };
+        assert!(why.starts_with("-NOAUTH database 1 is the namespace default-1, whose pair has"), "{why}");
+        assert_eq!(ask(open, &["GET", "k"]).await, Told::Line("$-1".into()), "still the database before");
+    };
+    refused(&mut open).await;
+    assert!(
+        matches!(ask(&mut open, &["AUTH", "wrong"]).await, Told::Line(why) if why.starts_with("-ERR AUTH "))
+    );
+    assert_eq!(ask(&mut open, &["AUTH", "default", "wrong"]).await, okay, "as a Redis without a password");
+    refused(&mut open).await;
+    for login in [&["AUTH", "secret"][..], &["HELLO", "2", "AUTH", "default", "secret"]] {
+        ask(&mut open, login).await;
+        assert_eq!(ask(&mut open, &["SELECT", "1"]).await, okay);
+        assert_eq!(ask(&mut open, &["GET", "k"]).await, Told::Text(b"kept".to_vec()));
+        assert_eq!(ask(&mut open, &["RESET"]).await, Told::Line("+RESET".into()));
+        refused(&mut open).await;
+    }
+
+    // No client goes on with what a password has opened that is no longer right.
+    ask(&mut open, &["AUTH", "secret"]).await;
+    assert_eq!(ask(&mut open, &["SELECT", "1"]).await, okay);
+    reload(&slave, |pairs| pairs[3] = protected("geheim")).await;
+    assert!(rest(open.stream).await.is_empty());
+    let mut open = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
+    ask(&mut open, &["AUTH", "secret"]).await;
+    refused(&mut open).await;
+    assert_eq!(ask(&mut open, &["GET", "k"]).await, nothing);
+    // One more pair takes nothing from anybody.
+    let new = free_address().to_string();
+    reload(&slave, |pairs| pairs.push(Pair::new(&new, Protocol::Redis, "default-2".parse().unwrap()))).await;
+    assert_eq!(ask(&mut open, &["GET", "k"]).await, nothing);
+}

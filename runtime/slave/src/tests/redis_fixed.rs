@@ -1,0 +1,587 @@
+//! Commands whose answers depend on how Redis stores a value, or on its configuration, in an order in which
+//! both must say the same. What is not compared: `OBJECT REFCOUNT` of small numbers, which Redis shares,
+//! `OBJECT IDLETIME` of a key that was read, and the encoding of a value that was another one before.
+
+use std::collections::BTreeSet;
+
+use super::redis::{Answers, Redis, Told, both, encode};
+use super::*;
+
+/// Each with `@` for a text that is long for Redis, and a number for so many elements.
+const COMMANDS: &[&str] = &[
+    "set k 5",
+    "restore k 0 x",
+    "object encoding k",
+    "set k text",
+    "object encoding k",
+    "object refcount k",
+    "object idletime k",
+    "object freq k",
+    "set k @",
+    "object encoding k",
+    "rpush list a",
+    "object encoding list",
+    "sadd numbers 1 2 3",
+    "object encoding numbers",
+    "sadd words a 1",
+    "object encoding words",
+    "hset hash f v",
+    "object encoding hash",
+    "hset longhash f @",
+    "object encoding longhash",
+    "zadd sorted 1 a",
+    "object encoding sorted",
+    "zadd longsorted 1 @",
+    "object encoding longsorted",
+    "zadd manysorted 129",
+    "object encoding manysorted",
+    "hset somehash 129",
+    "object encoding somehash",
+    "hset manyhash 513",
+    "object encoding manyhash",
+    "sadd manynumbers 513",
+    "object encoding manynumbers",
+    "object encoding absent",
+    "object refcount absent",
+    "object idletime absent",
+    "object freq absent",
+    "object encoding",
+    "object encoding a b",
+    "object help",
+    "object HELP me",
+    "object",
+    "config set nonsense 1",
+    "config set databases 16",
+    "config set maxmemory",
+    "config set maxmemory 0",
+    "config set maxmemory-policy noeviction maxmemory",
+    "config set save ",
+    "config get",
+    "config set",
+    "config resetstat x",
+    "config help x",
+    "config nonsense",
+    "role",
+    "role x",
+    "slowlog",
+    "slowlog nonsense",
+    "slowlog len x",
+    "slowlog reset",
+    "client id x",
+    "client setname",
+    "client nonsense",
+    "client help x",
+    "client no-evict",
+    "client no-evict on",
+    "client no-evict x",
+    "client reply",
+    "client reply x",
+    "client reply ON",
+    "client reply on x",
+    "command count x",
+    "command help x",
+    "command nonsense",
+    "command getkeys",
+    "command getkeys get",
+    "command getkeys set a",
+    "command getkeys nonsense a",
+    "command getkeys ping x",
+    "command getkeys command getkeys get a",
+    "command getkeys GET a",
+    "command getkeys mget a b a",
+    "command getkeys mset a 1 b 2",
+    "command getkeys bitop and to a b",
+    "command getkeys lcs a b",
+    "command getkeys lmove a b left right",
+    "command getkeys blpop a b 0",
+    "command getkeys blmpop 0 2 a b left",
+    "command getkeys sdiffstore to a b",
+    "command getkeys sintercard 2 a b",
+    "command getkeys sintercard 9 a",
+    "command getkeys zunion 2 a b",
+    "command getkeys zunionstore to 2 a b",
+    "command getkeys zrangestore to a 0 1",
+    "command getkeys hscan a 0",
+    "command getkeys scan 0",
+    "command getkeys object help",
+    "command getkeys object encoding a",
+    "command getkeys watch a b",
+    "bitfield k",
+    "bitfield_ro k set u8 0 1",
+    "bitfield list get u8 0",
+    "bitfield new overflow fail incrby u2 100 9",
+    "strlen new",
+];
+
+fn words(line: &str) -> Vec<String> {
+    let many = line
+        .split(' ')
+        .next_back()
+        .and_then(|word| word.parse::<usize>().ok())
+        .filter(|n| *n > 100 && *n < 1000);
+    let plain = line.split(' ').map(|word| word.replace('@', &"x".repeat(70)).to_owned());
+    let Some(many) = many else { return plain.collect() };
+    let is_pair = line.starts_with("hset") || line.starts_with("zadd");
+    let elements = (0..many).flat_map(|n| [Some(n.to_string()), is_pair.then(|| n.to_string())]).flatten();
+    plain.take(2).chain(elements).collect()
+}
+
+/// Commands that make the key `k` something, in all the forms in which Redis keeps it.
+const VALUES: &[&str] = &[
+    "set k text",
+    "set k 12",
+    "set k -30000",
+    "set k 2000000000",
+    "set k 9000000000000000000",
+    "set k @@@@@@@@@@",
+    "rpush k a 1 -1 70000 -5000000 9000000000 @@",
+    "rpush k 300",
+    "sadd k 1 2 3",
+    "sadd k 1 70000",
+    "sadd k 1 9000000000",
+    "sadd k a @",
+    "hset k f v g 7",
+    "hset k f @@",
+    "hset k 300",
+    "zadd k 1 a 2.5 b -inf c",
+    "zadd k 1 @",
+    "zadd k 300",
+];
+
+#[tokio::test]
+async fn a_dump_of_either_is_restored_by_both() {
+    let (_slave, _redis, mut ours, mut theirs) = both().await;
+    for line in VALUES {
+        for side in [&mut ours, &mut theirs] {
+            side.ask(&[b"FLUSHALL"]).await;
+            let words = words(line);
+            side.ask(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>()).await;
+        }
+        for is_ours in [true, false] {
+            let from = if is_ours { &mut ours } else { &mut theirs };
+            let Told::Text(payload) = from.ask(&[b"DUMP", b"k"]).await else { panic!("{line}") };
+            let mut contents = Vec::new();
+            for side in [&mut ours, &mut theirs] {
+                let restored = side.ask(&[b"RESTORE", b"copy", b"0", &payload, b"REPLACE"]).await;
+                assert_eq!(restored, Told::Line("+OK".into()), "{line} {is_ours}");
+                let copy = side.content(b"copy").await;
+                contents.push(side.content(b"k").await);
+                contents.push(copy);
+                assert_eq!(
+                    side.ask(&[b"RESTORE", b"k", b"0", &payload]).await,
+                    Told::Line("-BUSYKEY Target key name already exists.".into())
+                );
+            }
+            assert!(contents.iter().all(|content| *content == contents[0]), "{line}: {contents:?}");
+        }
+    }
+    for side in [&mut ours, &mut theirs] {
+        let Told::Text(payload) = side.ask(&[b"DUMP", b"k"]).await else { panic!("a dump") };
+        let mut torn = payload.clone();
+        torn[0] ^= 1;
+        let wrong = Told::Line("-ERR DUMP payload version or checksum are wrong".into());
+        assert_eq!(side.ask(&[b"RESTORE", b"n", b"0", &torn]).await, wrong);
+        assert_eq!(side.ask(&[b"RESTORE", b"n", b"0", b"x"]).await, wrong);
+        let time = Told::Line("-ERR Invalid TTL value, must be >= 0".into());
+        assert_eq!(side.ask(&[b"RESTORE", b"n", b"-1", &payload]).await, time);
+        assert_eq!(side.ask(&[b"RESTORE", b"n", b"100000", &payload]).await, Told::Line("+OK".into()));
+        assert!(matches!(side.ask(&[b"TTL", b"n"]).await, Told::Line(line) if line == ":100"));
+        assert_eq!(
+            side.ask(&[b"RESTORE", b"n", b"1", &payload, b"REPLACE", b"ABSTTL"]).await,
+            Told::Line("+OK".into())
+        );
+        assert_eq!(side.ask(&[b"EXISTS", b"n"]).await, Told::Line(":0".into()));
+        assert_eq!(side.ask(&[b"DUMP", b"n"]).await, Told::Line("$-1".into()));
+    }
+}
+
+/// The element comes right after the slave has looked for it: what the look counts is no answer of a pop.
+#[tokio::test]
+async fn a_pop_that_waits_answers_with_the_element_that_came_after_it_looked() {
+    let (store, looks) = (Store::at_time_of_day(), AtomicUsize::new(0));
+    let script = move |_: NodeId, request: &Request, tablet: TabletId| {
+        let told = store.carry_out(request, tablet);
+        let is_look = matches!(&request.command, Command::Read(_));
+        if is_look && looks.fetch_add(1, Ordering::SeqCst) == 0 {
+            let Ok(dkc_resp::Request::Operation(push)) =
+                dkc_resp::request(&["RPUSH", "q", "job"].map(|word| word.to_owned().into()), 0)
+            else {
+                panic!("a command on a key");
+            };
+            let push = dkc_kv::Operations::one(dkc_base::ids::Namespace::default(), push);
+            let mut pushing = request.clone();
+            pushing.command = Command::Write(Write::Operations(Box::new(push)));
+            store.carry_out(&pushing, tablet);
+        }
+        told
+    };
+    let slave = Running::start(Cluster::start(1, 1, script).await, 10_000).await;
+    let mut ours = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
+    let told = ours.ask(&[b"BLPOP", b"q", b"10"]).await;
+    assert_eq!(told, Told::All('*', vec![Told::Text(b"q".to_vec()), Told::Text(b"job".to_vec())]));
+}
+
+impl Answers {
+    async fn ask(&mut self, words: &[&[u8]]) -> Told {
+        self.stream.write_all(&dkc_resp::command(words)).await.unwrap();
+        self.next().await
+    }
+
+    /// All that a key holds, in an order that does not depend on the server.
+    async fn content(&mut self, key: &[u8]) -> Told {
+        let Told::Line(kind) = self.ask(&[b"TYPE", key]).await else { panic!("a type") };
+        let told = match kind.as_str() {
+            "+string" => self.ask(&[b"GET", key]).await,
+            "+list" => return self.ask(&[b"LRANGE", key, b"0", b"-1"]).await,
+            "+hash" => self.ask(&[b"HGETALL", key]).await,
+            "+set" => self.ask(&[b"SMEMBERS", key]).await,
+            _ => return self.ask(&[b"ZRANGE", key, b"0", b"-1", b"WITHSCORES"]).await,
+        };
+        match told {
+            Told::All(mark, all) if kind == "+hash" => {
+                let mut pairs: Vec<Told> = all.chunks(2).map(|pair| Told::All('*', pair.to_vec())).collect();
+                pairs.sort();
+                Told::All(mark, pairs)
+            }
+            Told::All(mark, mut all) => {
+                all.sort();
+                Told::All(mark, all)
+            }
+            text => text,
+        }
+    }
+}
+
+#[tokio::test]
+async fn encodings_and_configuration_are_answered_as_redis_answers_them() {
+    let (_slave, _redis, mut ours, mut theirs) = both().await;
+    let mut differences = Vec::new();
+    for line in COMMANDS {
+        let bytes = encode(&words(line));
+        let mut told = Vec::new();
+        for side in [&mut ours, &mut theirs] {
+            side.stream.write_all(&bytes).await.unwrap();
+            told.push(side.next().await);
+        }
+        if told[0] != told[1] {
+            differences.push(format!("{line}\nours  {:?}\nredis {:?}", told[0], told[1]));
+        }
+    }
+    assert!(differences.is_empty(), "{}", differences.join("\n\n"));
+}
+
+/// Commands of which some get no answer, with one at the end that does.
+const REPLIES: &str = "client reply skip|set a 1|get a|client reply off|get a|nonsense|client reply skip|get a|blpop a 1|client reply on|\
+    get a|client reply skip|client reply skip|get a|get a|client reply off|reset|get a|client reply skip|reset|get a|\
+    client reply skip|multi|get a|exec|client reply skip|client reply on|mget a b|client reply skip|mget a b|client reply skip|\
+    select 1|client reply skip|dbsize|echo end";
+
+#[tokio::test]
+async fn who_wants_no_reply_gets_none_and_the_command_is_carried_out() {
+    let (_slave, _redis, mut ours, mut theirs) = both().await;
+    let bytes: Vec<u8> = REPLIES.split('|').flat_map(|line| encode(&words(line))).collect();
+    let mut told = Vec::new();
+    for side in [&mut ours, &mut theirs] {
+        side.stream.write_all(&bytes).await.unwrap();
+        let mut all = Vec::new();
+        while all.last() != Some(&Told::Text(b"end".to_vec())) {
+            all.push(side.next().await);
+        }
+        told.push(all);
+    }
+    assert_eq!(told[0], told[1]);
+    assert_eq!(told[0].len(), 12);
+}
+
+#[tokio::test]
+async fn help_and_the_count_of_keys_are_in_the_words_of_redis() {
+    let (_slave, _redis, mut ours, mut theirs) = both().await;
+    for name in ["CLIENT", "COMMAND", "CONFIG", "SLOWLOG"] {
+        let words = [name.as_bytes(), b"HELP"];
+        let (Told::All(_, ours), Told::All(_, theirs)) = (ours.ask(&words).await, theirs.ask(&words).await)
+        else {
+            panic!("lines")
+        };
+        assert!(ours.len() > 5, "{ours:?}");
+        // Without the options that are not known here.
+        let is_known = |line: &Told| match line {
+            Told::Line(ours) => {
+                theirs.iter().any(|told| matches!(told, Told::Line(line) if line.starts_with(ours)))
+            }
+            _ => false,
+        };
+        let unknown: Vec<&Told> = ours.iter().filter(|line| !is_known(line)).collect();
+        assert!(unknown.is_empty(), "{unknown:?}");
+    }
+    let (mut told, mut fields) = (Vec::new(), Vec::new());
+    for side in [&mut ours, &mut theirs] {
+        side.ask(&[b"MSET", b"a", b"1", b"b", b"2"]).await;
+        let Told::Text(all) = side.ask(&[b"INFO"]).await else { panic!("a text") };
+        let all = String::from_utf8(all).unwrap();
+        let names = all.lines().filter_map(|line| Some(line.split_once(':')?.0.to_owned()));
+        fields.push(names.collect::<BTreeSet<String>>());
+        let Told::Text(text) = side.ask(&[b"INFO", b"keyspace"]).await else { panic!("a text") };
+        told.push(String::from_utf8(text).unwrap());
+    }
+    assert!(told[1].contains("db0:keys=2") && told[0].starts_with(&told[1]), "{told:?}");
+    let own: Vec<&str> = fields[0].difference(&fields[1]).map(String::as_str).collect();
+    let only_of_a_slave = [
+        "auth_cmds",
+        "auth_errors",
+        "clients_numbered",
+        "dkcd_version",
+        "errors_cross_slot",
+        "keyspace_bytes",
+        "outcomes_unknown",
+        "timed_out_connections",
+    ];
+    assert_eq!(own, only_of_a_slave);
+    // `redis-cli --stat` shows these.
+    for name in ["used_memory", "connected_clients", "blocked_clients", "total_connections_received"] {
+        assert!(fields[0].contains(name), "{name}");
+    }
+}
+
+#[tokio::test]
+async fn a_database_that_the_certificate_is_not_for_is_refused_when_it_is_selected() {
+    let (store, refusals) = (Store::default(), Arc::new(AtomicUsize::new(0)));
+    let counted = refusals.clone();
+    let script =
+        move |_: NodeId, request: &Request, tablet: TabletId| match request.command.namespace().as_str() {
+            "default-2" => {
+                counted.fetch_add(1, Ordering::SeqCst);
+                Act::Answer(Answer::Refused("this slave's certificate is not for it".into()))
+            }
+            _ => store.carry_out(request, tablet),
+        };
+    let slave = Running::start(Cluster::start(1, 1, script).await, 10_000).await;
+    let mut ours = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
+    let okay = Told::Line("+OK".into());
+    assert_eq!(ours.ask(&[b"SELECT", b"1"]).await, okay);
+    assert_eq!(ours.ask(&[b"SET", b"k", b"of 1"]).await, okay);
+    let Told::Line(why) = ours.ask(&[b"SELECT", b"2"]).await else { panic!("an error") };
+    assert!(
+        why.starts_with("-ERR database 2 is the namespace default-2, which this slave may not use."),
+        "{why}"
+    );
+    assert!(why.contains("register pair --id ID --namespace default-2 "), "{why}");
+    // The database is the one before.
+    assert_eq!(ours.ask(&[b"GET", b"k"]).await, Told::Text(b"of 1".to_vec()));
+    assert_eq!(ours.ask(&[b"SELECT", b"0"]).await, okay);
+    assert_eq!(ours.ask(&[b"GET", b"k"]).await, Told::Line("$-1".into()));
+    assert_eq!(refusals.load(Ordering::SeqCst), 1);
+}
+
+/// Commands on a key that is not there, whose answers are numbers.
+const COUNTS: &[&str] = &[
+    "del none",
+    "unlink none",
+    "del none none2",
+    "unlink none none",
+    "exists none",
+    "touch none",
+    "expire none 10",
+    "pexpire none 10",
+    "expireat none 4000000000",
+    "pexpireat none 4000000000000",
+    "persist none",
+    "ttl none",
+    "pttl none",
+    "expiretime none",
+    "pexpiretime none",
+    "copy none none2",
+    "strlen none",
+    "getbit none 1",
+    "bitcount none",
+    "bitpos none 1",
+    "bitop and none none",
+    "llen none",
+    "lpushx none x",
+    "rpushx none x",
+    "lrem none 0 x",
+    "linsert none before x y",
+    "hlen none",
+    "hdel none x",
+    "hexists none x",
+    "hstrlen none x",
+    "scard none",
+    "srem none x",
+    "sismember none x",
+    "smove none none x",
+    "sintercard 1 none",
+    "sinterstore none none",
+    "sunionstore none none",
+    "sdiffstore none none",
+    "zcard none",
+    "zrem none x",
+    "zcount none 0 1",
+    "zlexcount none - +",
+    "zremrangebyrank none 0 1",
+    "zremrangebyscore none 0 1",
+    "zremrangebylex none - +",
+    "zintercard 1 none",
+    "zunionstore none 1 none",
+    "zinterstore none 1 none",
+    "zdiffstore none 1 none",
+    "zrangestore none none 0 1",
+    // These create it, and the next one removes it.
+    "setnx none x",
+    "del none",
+    "append none x",
+    "unlink none",
+    "setrange none 0 x",
+    "del none",
+    "setbit none 1 1",
+    "del none",
+    "msetnx none x",
+    "del none",
+    "incr none",
+    "del none",
+    "hset none f v",
+    "del none",
+    "del none",
+];
+
+/// On a connection, in a transaction, and through a pair with a cache or with an upstream.
+#[tokio::test]
+async fn a_number_is_answered_with_a_number_also_where_there_is_no_key() {
+    let upstream = Redis::start();
+    drop(upstream.connect().await);
+    let plain: fn(&mut Vec<Pair>, &str) = |_, _| {};
+    let cached: fn(&mut Vec<Pair>, &str) = |pairs, _| {
+        pairs[2].cache = Some(dkc_cluster::config::PairCache { bytes: 1 << 20, ttl_ms: 1000 });
+        pairs[2].staleness_max_ms = Some(100);
+    };
+    let moving: fn(&mut Vec<Pair>, &str) = |pairs, address| {
+        let writes = dkc_cluster::config::UpstreamWrites::Both;
+        pairs[2].upstream = Some(dkc_cluster::config::Upstream { address: address.parse().unwrap(), writes });
+    };
+    for change in [plain, cached, moving] {
+        let store = Store::at_time_of_day();
+        let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
+        let cluster = Cluster::start(1, 1, script).await;
+        let change = |pairs: &mut Vec<Pair>| change(pairs, &upstream.listen);
+        let slave = Running::start_pairs(cluster, Parameters::default(), change).await;
+        let redis = Redis::start();
+        let mut ours = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
+        let mut theirs = Answers::new(redis.connect().await);
+        for is_transaction in [false, true] {
+            for line in COUNTS {
+                let line = line.replace("none", "{t}none");
+                let mut told = Vec::new();
+                for side in [&mut ours, &mut theirs] {
+                    let words = words(&line);
+                    let lines = if is_transaction {
+                        [encode(&["multi"]), encode(&words), encode(&["exec"])].concat()
+                    } else {
+                        encode(&words)
+                    };
+                    side.stream.write_all(&lines).await.unwrap();
+                    let mut all = Vec::new();
+                    for _ in 0..if is_transaction { 3 } else { 1 } {
+                        all.push(side.next().await);
+                    }
+                    told.push(all);
+                }
+                assert_eq!(told[0], told[1], "{line}, in a transaction: {is_transaction}");
+            }
+        }
+    }
+}
+
+/// ioredis waits for `INFO` before it sends anything else, others select a database.
+#[tokio::test]
+async fn what_clients_send_when_they_connect_is_answered_soon_while_no_server_leads() {
+    let slave = Running::start(Cluster::start(1, 4, |_, _, _| Act::Silence).await, 10_000).await;
+    let mut ours = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
+    let mut memcached = slave.connect().await;
+    let began = Instant::now();
+    for line in
+        ["hello 3", "client setname x", "client setinfo lib-name x", "command", "select 1", "ping", "info"]
+    {
+        let words = words(line);
+        let told = ours.ask(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>()).await;
+        assert!(!matches!(&told, Told::Line(line) if line.starts_with('-')), "{line}: {told:?}");
+    }
+    exchange(&mut memcached, b"version\r\n", &format!("VERSION {}\r\n", memcache::VERSION)).await;
+    assert!(told(&mut memcached, "stats\r\n").await.contains("STAT accepting_conns 1\r\n"));
+    assert!(began.elapsed() < Duration::from_secs(5), "after {:?}", began.elapsed());
+}
+
+/// Ends a connection without a word to the server, as a host does that loses its power.
+fn vanish(stream: TcpStream) {
+    use nix::sys::socket::setsockopt;
+    use nix::sys::socket::sockopt::TcpRepair;
+    setsockopt(&stream, TcpRepair, &1).expect("tests run as root");
+}
+
+#[tokio::test]
+async fn a_worker_whose_host_dies_while_it_waits_does_not_take_the_next_job() {
+    let store = Store::at_time_of_day();
+    let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
+    let parameters = Parameters { client_stall_timeout_ms: 4000, ..Parameters::default() };
+    let slave = Running::start_with(Cluster::start(1, 1, script).await, parameters).await;
+    let mut worker = TcpStream::connect(&slave.redis).await.unwrap();
+    worker.write_all(&encode(&["BLPOP", "jobs", "0"])).await.unwrap();
+    let mut ours = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
+    let mut blocked = async || {
+        let Told::Text(info) = ours.ask(&[b"INFO", b"clients"]).await else { panic!("a text") };
+        String::from_utf8(info).unwrap().contains("blocked_clients:1")
+    };
+    let until = Instant::now() + LIMIT;
+    while !blocked().await {
+        assert!(Instant::now() < until, "it does not wait");
+    }
+    vanish(worker);
+    while blocked().await {
+        assert!(Instant::now() < until, "nobody notices");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    ours.ask(&[b"RPUSH", b"jobs", b"job"]).await;
+    assert_eq!(ours.ask(&[b"LLEN", b"jobs"]).await, Told::Line(":1".into()));
+}
+
+/// Commands that Redis 7.0 does not have.
+const NEWER_COMMANDS: [&str; 10] = [
+    "hexpire",
+    "hexpireat",
+    "hexpiretime",
+    "hpersist",
+    "hpexpire",
+    "hpexpireat",
+    "hpexpiretime",
+    "hpttl",
+    "httl",
+    "waitaof",
+];
+
+#[tokio::test]
+async fn the_rows_of_the_command_table_agree_with_redis() {
+    let server = Redis::start();
+    let (mut redis, mut differences) = (Answers::new(server.connect().await), Vec::new());
+    for row in dkc_resp::COMMANDS.iter().filter(|row| !NEWER_COMMANDS.contains(&row.name)) {
+        redis.stream.write_all(&encode(&["command", "info", row.name])).await.unwrap();
+        let Told::All(_, mut all) = redis.next().await else { panic!("{}", row.name) };
+        let Told::All(_, info) = all.remove(0) else { panic!("Redis lacks {}", row.name) };
+        let number = |number: i32| Told::Line(format!(":{number}"));
+        let mut is_same = info[1] == number(row.arity);
+        // Redis describes the keys and categories of such a command in its subcommands.
+        if row.subcommands.is_empty() {
+            let Told::All(_, mut theirs) = info[6].clone() else { panic!("{}", row.name) };
+            let mut ours: Vec<Told> = row.categories().map(|name| Told::Line(format!("+@{name}"))).collect();
+            ours.sort();
+            theirs.sort();
+            // Redis lists the positions of shard channels as if they were keys. They are not keys here.
+            let keys = match (row.name, row.keys) {
+                ("spublish", (0, 0, 0)) => [1, 1, 1],
+                ("ssubscribe" | "sunsubscribe", (0, 0, 0)) => [1, -1, 1],
+                (_, (first, last, step)) => [first, last, step],
+            };
+            is_same &= ours == theirs && info[3..6] == keys.map(number);
+        }
+        if !is_same {
+            differences.push(format!("{} {} {:?}: {:?}", row.name, row.arity, row.keys, &info[1..7]));
+        }
+    }
+    assert!(differences.is_empty(), "{differences:#?}");
+}

@@ -1,0 +1,222 @@
+//! The tablets behind the scripted servers: the real state machine and interpreter on the real storage
+//! engine, without replication.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dkc_base::ids::{Namespace, TabletId};
+use dkc_cluster::ring::ALL_SLOTS;
+use dkc_cluster::wire::{Answer, REPLY_BOUNDED_MAX_BYTES, Request};
+use dkc_kv::channels::Message;
+use dkc_kv::operation::Script;
+use dkc_kv::{Command, Feature, Reply, VALUE_MAX_BYTES_DEFAULT, Value};
+use dkc_router::testing::Act;
+use dkc_script::Interpreter;
+use dkc_storage::{Storage, StorageOptions, TabletStore};
+use dkc_tablet::evaluation::{Ended, Host, Leader, Rehearsal, Shortage};
+use dkc_tablet::rows::{KIND_EXPIRY, NAMESPACE_PREFIX};
+use dkc_tablet::{Batch, Changes, EntryTerms, Item, Layout, Outcome, Rows, Tablet};
+use parking_lot::Mutex;
+use tempfile::TempDir;
+
+use super::counted::{Cost, CountedRows};
+use super::{LIMIT, NOW_MS};
+
+/// Rows move from memory into the engine after this many entries.
+const INGEST_EVERY: u64 = 2_000;
+
+pub(super) struct Store {
+    state: Mutex<State>,
+    interpreter: Mutex<Interpreter>,
+    /// The sources of scripts by their digests. A connection sends each source only once.
+    sources: Mutex<HashMap<Bytes, Bytes>>,
+    storage: Storage,
+    directory: Arc<TempDir>,
+    value_max_bytes: usize,
+    /// Time goes on.
+    is_at_time_of_day: bool,
+    pub shortage: Mutex<Option<Shortage>>,
+}
+
+#[derive(Default)]
+struct State {
+    tablets: HashMap<TabletId, (Tablet, TabletStore)>,
+    entries: u64,
+    is_frozen: bool,
+    data_changes: u64,
+    cost: Cost,
+}
+
+impl Default for Store {
+    fn default() -> Store {
+        Store::with_limit(VALUE_MAX_BYTES_DEFAULT)
+    }
+}
+
+impl Store {
+    pub fn with_limit(value_max_bytes: usize) -> Store {
+        let directory = Arc::new(TempDir::new().unwrap());
+        Store {
+            state: Mutex::default(),
+            interpreter: Mutex::new(Interpreter::new().unwrap()),
+            sources: Mutex::default(),
+            storage: Storage::open(directory.path(), StorageOptions::default()).unwrap(),
+            directory,
+            value_max_bytes,
+            is_at_time_of_day: false,
+            shortage: Mutex::default(),
+        }
+    }
+
+    pub fn at_time_of_day() -> Store {
+        Store { is_at_time_of_day: true, ..Store::default() }
+    }
+
+    fn now_ms(&self) -> u64 {
+        if self.is_at_time_of_day { dkc_platform::clock::now_ms() } else { NOW_MS }
+    }
+
+    /// Moves all rows into the engine. From now on, writes are answered as usual but not committed, so that
+    /// every command meets the same data.
+    pub async fn freeze(&self) {
+        self.storage.ingest().await.unwrap();
+        self.state.lock().is_frozen = true;
+    }
+
+    /// Counts the entries that changed a key, an element or the counters of a namespace.
+    pub fn data_changes(&self) -> u64 {
+        self.state.lock().data_changes
+    }
+
+    /// The cost of the commands since the last call. Retries and the slave's requests for settings are left
+    /// out.
+    pub fn take_cost(&self) -> Cost {
+        std::mem::take(&mut self.state.lock().cost)
+    }
+
+    /// Moves all rows from memory into the engine.
+    pub async fn ingest(&self) {
+        self.storage.ingest().await.unwrap();
+    }
+
+    /// Applies the empty entries with which a leader removes the elements of deleted collections.
+    pub fn remove_garbage(&self) {
+        let (state, now_ms) = (&mut *self.state.lock(), self.now_ms());
+        for (tablet, rows) in state.tablets.values_mut() {
+            while tablet.next_expiry_ms().is_some_and(|at_ms| at_ms <= now_ms) {
+                let (_, changes) =
+                    tablet.apply(rows, &Batch { now_ms, epoch: 1, items: Vec::new() }).unwrap();
+                state.entries += 1;
+                self.commit(rows, changes, state.entries);
+            }
+        }
+    }
+
+    fn open(&self, rows: &TabletStore) -> Tablet {
+        Tablet::open(rows, self.value_max_bytes, ALL_SLOTS).unwrap()
+    }
+
+    pub fn carry_out(&self, request: &Request, tablet: TabletId) -> Act {
+        if let Err(over) = request.command.check_limits(self.value_max_bytes) {
+            return Act::Answer(Answer::Refused(over.to_string()));
+        }
+        let state = &mut *self.state.lock();
+        let (tablet, rows) = state.tablets.entry(tablet).or_insert_with(|| {
+            let rows = self.storage.tablet(tablet).unwrap();
+            (self.open(&rows), rows)
+        });
+        let (counted, mut ignored) = (CountedRows::new(rows), Cost::default());
+        let is_on_settings = request.command.key().is_some_and(|key| key.namespace.is_settings());
+        let cost = if is_on_settings || request.is_retry { &mut ignored } else { &mut state.cost };
+        let outcome = match &request.command {
+            Command::Read(read) => {
+                let reply = tablet.read(&counted, read, 1).unwrap().expect("all slots");
+                cost.add_reads(&counted);
+                Outcome::Reply(reply)
+            }
+            Command::Write(write) => {
+                let Request { session, sequence, answered_below, is_retry, .. } = *request;
+                let item = Item { session, sequence, answered_below, is_retry, write: write.clone() };
+                let (outcome, changes) = self.apply(tablet, &counted, item);
+                cost.add_reads(&counted);
+                cost.add_writes(&changes);
+                state.data_changes += u64::from(changes_data(rows, &changes));
+                if state.is_frozen {
+                    *tablet = self.open(rows);
+                } else {
+                    state.entries += 1;
+                    self.commit(rows, changes, state.entries);
+                }
+                outcome
+            }
+        };
+        Act::Answer(match outcome {
+            Outcome::Reply(reply)
+                if request.reply_is_bounded && reply.value_bytes() > REPLY_BOUNDED_MAX_BYTES =>
+            {
+                Answer::TooLarge { bytes: reply.value_bytes() }
+            }
+            Outcome::Reply(reply) => Answer::Reply(reply),
+            Outcome::Unknown => Answer::Unknown,
+            Outcome::NoSession => Answer::NoSession,
+            Outcome::NotHere => panic!("every tablet has all slots"),
+        })
+    }
+
+    fn apply(&self, tablet: &mut Tablet, rows: &CountedRows<'_>, item: Item) -> (Outcome, Changes) {
+        let needs_rehearsal = item.needs_rehearsal();
+        let (mut batch, mut large_answer) =
+            (Batch { now_ms: self.now_ms(), epoch: 1, items: vec![item] }, None);
+        let (value_max_bytes, starts) =
+            (self.value_max_bytes, Layout::newest(|layout| tablet.needs(layout, &batch)));
+        tablet.set_terms(EntryTerms { value_max_bytes, has_budget: true, starts });
+        if needs_rehearsal {
+            let mut rehearsed = Rehearsal::new(tablet, &batch, 0).run(rows, &batch, self).unwrap();
+            (batch, large_answer) = (rehearsed.batch, rehearsed.large_answers.remove(0));
+        }
+        let (mut outcomes, changes) = tablet.apply(rows, &batch).unwrap();
+        (large_answer.map_or(outcomes.remove(0), |answer| Outcome::Reply(Reply::Value(answer))), changes)
+    }
+
+    fn commit(&self, rows: &TabletStore, changes: Changes, index: u64) {
+        rows.commit(changes, Bytes::from(index.to_string()), None).unwrap();
+        if index.is_multiple_of(INGEST_EVERY) {
+            let (storage, directory) = (self.storage.clone(), self.directory.clone());
+            tokio::spawn(async move {
+                storage.ingest().await.unwrap();
+                drop(directory);
+            });
+        }
+    }
+}
+
+/// The clock, the version counter and the sessions change with every entry and are no data.
+fn changes_data(rows: &TabletStore, changes: &Changes) -> bool {
+    let is_data = |row: &[u8]| row[0] >= KIND_EXPIRY || row.starts_with(NAMESPACE_PREFIX);
+    changes.iter().any(|(row, value)| is_data(row) && rows.get(row).unwrap() != *value)
+}
+
+impl Leader for Store {
+    fn run(&self, _: &Namespace, script: &Script, host: &mut dyn Host) -> Result<Value, Ended> {
+        let source =
+            self.sources.lock().entry(script.digest.clone()).or_insert(script.source.clone()).clone();
+        self.interpreter.lock().run(&Script { source, ..script.clone() }, LIMIT, host)
+    }
+
+    fn is_known(&self, _: Feature) -> bool {
+        true
+    }
+
+    fn receivers(&self, _: &Namespace, _: &Message) -> u64 {
+        0
+    }
+
+    fn takes_more(&self, _: &[Item]) -> bool {
+        true
+    }
+
+    fn shortage(&self, _: &Namespace) -> Option<Shortage> {
+        self.shortage.lock().clone()
+    }
+}

@@ -1,0 +1,514 @@
+//! A slave before an existing memcached or Redis: what is missing in the cluster comes from there, once.
+
+mod failover;
+
+use std::sync::atomic::AtomicU64;
+
+use dkc_cluster::config::{Upstream, UpstreamWrites};
+use dkc_cluster::control::UpstreamStatus;
+use futures::future::join_all;
+use tokio::net::TcpListener;
+
+use super::differential::Memcached;
+use super::redis::{Answers, Redis, Told, encode};
+use super::*;
+
+async fn start(protocol: Protocol, address: &str, writes: UpstreamWrites) -> Running {
+    let store = Store::at_time_of_day();
+    let script = move |_: NodeId, request: &Request, tablet: TabletId| store.carry_out(request, tablet);
+    start_on(script, protocol, address, writes).await
+}
+
+/// Every pair of that protocol has this upstream.
+async fn start_on(
+    script: impl Fn(NodeId, &Request, TabletId) -> Act + Send + Sync + 'static,
+    protocol: Protocol,
+    address: &str,
+    writes: UpstreamWrites,
+) -> Running {
+    let upstream = Upstream { address: address.parse().unwrap(), writes };
+    let change = |pairs: &mut Vec<Pair>| {
+        let of_it = pairs.iter_mut().filter(|pair| pair.protocol == protocol);
+        of_it.for_each(|pair| pair.upstream = Some(upstream.clone()));
+    };
+    Running::start_pairs(Cluster::start(3, 4, script).await, Parameters::default(), change).await
+}
+
+async fn status(slave: &Running) -> UpstreamStatus {
+    let socket = slave.directory.join(layout::CONTROL_SOCKET);
+    let ask = move || control::ask(&socket, r#"{"do":"status"}"#, LIMIT).unwrap();
+    let reply: ControlReply = serde_json::from_str(&tokio::task::spawn_blocking(ask).await.unwrap()).unwrap();
+    let ControlReply::Status(status) = reply else { panic!("{reply:?}") };
+    let RoleStatus::Slave(slave) = status.role else { panic!("it is a slave") };
+    slave.upstreams.into_iter().next().expect("it has one")
+}
+
+/// Sends a line to the real memcached and wants this back.
+async fn old(stream: &mut TcpStream, sent: &str, want: &str) {
+    stream.write_all(sent.as_bytes()).await.unwrap();
+    let mut got = vec![0; want.len()];
+    tokio::time::timeout(LIMIT, stream.read_exact(&mut got)).await.expect("answers in time").unwrap();
+    assert_eq!(String::from_utf8_lossy(&got), want, "to {sent:?}");
+}
+
+#[tokio::test]
+async fn items_of_memcached_move_with_flags_and_time_and_do_not_come_back() {
+    let memcached = Memcached::start();
+    let mut there = memcached.connect().await;
+    for (key, flags, exptime) in [("a", 7, 0), ("b", 0, 950), ("c", 9, 950), ("d", 0, 0), ("e", 3, 0)] {
+        old(&mut there, &format!("set {key} {flags} {exptime} 2\r\n10\r\n"), "STORED\r\n").await;
+    }
+    let slave = start(Protocol::Memcache, &memcached.listen, UpstreamWrites::Cluster).await;
+    let check = async |sent: &str, want: &str| slave.check(sent, want).await;
+    check("get a none b\r\n", "VALUE a 7 2\r\n10\r\nVALUE b 0 2\r\n10\r\nEND\r\n").await;
+    check("incr d 5\r\nappend e 0 0 1\r\n!\r\nget e\r\n", "15\r\nSTORED\r\nVALUE e 3 3\r\n10!\r\nEND\r\n")
+        .await;
+    check("add c 0 0 1\r\nx\r\nmg c v f\r\n", "NOT_STORED\r\nVA 2 f9\r\n10\r\n").await;
+    for (key, want) in [("a", "-1"), ("b", "9"), ("c", "9")] {
+        let mut stream = slave.connect().await;
+        old(&mut stream, &format!("mg {key} t\r\n"), &format!("HD t{want}")).await;
+    }
+    // The upstream still has them, as it had them.
+    check("delete a\r\nget a\r\n", "DELETED\r\nEND\r\n").await;
+    check("set b 0 -1 1\r\nx\r\nget b\r\n", "STORED\r\nEND\r\n").await;
+    old(&mut there, "get a d\r\n", "VALUE a 7 2\r\n10\r\nVALUE d 0 2\r\n10\r\nEND\r\n").await;
+    let refused = format!(
+        "SERVER_ERROR everything would come back from the upstream {}, which is not written to; \
+         set --upstream-writes both, or end the upstream first\r\n",
+        memcached.listen
+    );
+    check("flush_all\r\nget d\r\n", &format!("{refused}VALUE d 0 2\r\n15\r\nEND\r\n")).await;
+}
+
+#[tokio::test]
+async fn writes_reach_both_if_they_are_to() {
+    let memcached = Memcached::start();
+    let mut there = memcached.connect().await;
+    old(&mut there, "set n 5 0 2\r\n10\r\nset gone 0 0 1\r\nx\r\n", "STORED\r\nSTORED\r\n").await;
+    let slave = start(Protocol::Memcache, &memcached.listen, UpstreamWrites::Both).await;
+    slave.check("incr n 1\r\ndelete gone\r\nset new 3 100 1\r\nx\r\n", "11\r\nDELETED\r\nSTORED\r\n").await;
+    old(&mut there, "get n gone new\r\n", "VALUE n 5 2\r\n11\r\nVALUE new 3 1\r\nx\r\nEND\r\n").await;
+    let told = status(&slave).await;
+    assert_eq!((told.found, told.stored, told.written, told.unwritten, told.error), (2, 2, 3, 0, None));
+    slave.check("flush_all\r\nget n new\r\n", "OK\r\nEND\r\n").await;
+    old(&mut there, "get n new\r\n", "END\r\n").await;
+}
+
+/// Passes everything on to a store, and its answers after so many milliseconds.
+async fn slow(store: &str, delay_ms: Arc<AtomicU64>) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let store = store.to_owned();
+    tokio::spawn(async move {
+        while let Ok((near, _)) = listener.accept().await {
+            let far = TcpStream::connect(&store).await.unwrap();
+            let ((mut from, mut back), (mut answers, mut to)) = (near.into_split(), far.into_split());
+            tokio::spawn(async move { tokio::io::copy(&mut from, &mut to).await });
+            let delay_ms = delay_ms.clone();
+            tokio::spawn(async move {
+                let mut answer = Vec::new();
+                while answers.read_buf(&mut answer).await.unwrap_or(0) > 0 {
+                    tokio::time::sleep(Duration::from_millis(delay_ms.load(Ordering::Relaxed))).await;
+                    if back.write_all(&std::mem::take(&mut answer)).await.is_err() {
+                        break;
+                    }
+                }
+            });
+        }
+    });
+    address
+}
+
+/// Longer than a slave waits, and longer than a test does.
+const DELAYS_MS: [u64; 2] = [300, 3_600_000];
+
+/// What only the upstream has is neither taken for missing nor settled while it does not answer in time.
+#[tokio::test]
+async fn a_slow_redis_loses_nothing() {
+    const SETS: [&str; 6] = ["SET s old", "SET n 5", "RPUSH l a", "HSET h f v", "SADD set m", "ZADD z 1 m"];
+    const REFUSED: [&str; 19] = [
+        "EXPIRE s 100",
+        "INCR n",
+        "RPUSH l b",
+        "APPEND s x",
+        "SETNX s x",
+        "SET s x KEEPTTL",
+        "GETDEL s",
+        "DEL s",
+        "DEL s n",
+        "EXISTS s",
+        "TTL s",
+        "HSET h f w",
+        "HGET h f",
+        "SADD set n",
+        "ZADD z 2 n",
+        "BLPOP l 1",
+        "RENAME {l}x l",
+        "WATCH s",
+        "GETSET s x",
+    ];
+    for delay in DELAYS_MS {
+        let server = Redis::start();
+        let mut there = Answers::new(server.connect().await);
+        for line in SETS {
+            assert!(!redis(&mut there, line).await.starts_with('-'), "{line}");
+        }
+        let delay_ms = Arc::new(AtomicU64::new(delay));
+        let address = slow(&server.listen, delay_ms.clone()).await;
+        let slave = start(Protocol::Redis, &address, UpstreamWrites::Both).await;
+        let mut here = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
+        let refused =
+            |told: &str| told.starts_with(&format!("-ERR only the upstream {address} may have this key"));
+        for line in REFUSED {
+            let told = redis(&mut here, line).await;
+            assert!(
+                refused(&told) || line.starts_with("RENAME") && told.starts_with("-CROSSSLOT"),
+                "{line}: {told}"
+            );
+        }
+        // In a transaction and in a pipeline, too; whatever needs no value goes on.
+        for (line, want) in [
+            ("MULTI", "+OK"),
+            ("INCR n", "+QUEUED"),
+            ("EXEC", ""),
+            ("MULTI", "+OK"),
+            ("GET s", "+QUEUED"),
+            ("EXEC", "[$-1]"),
+            ("MULTI", "+OK"),
+            ("SET new 1", "+QUEUED"),
+            ("EXPIRE new 100", "+QUEUED"),
+            ("EXEC", "[+OK :1]"),
+            ("MGET s n", "[$-1 $-1]"),
+            ("GET s", "$-1"),
+        ] {
+            let told = redis(&mut here, line).await;
+            assert!(told == want || want.is_empty() && refused(&told), "{line}: {told}, not {want}");
+        }
+        let lines = [&["SET", "p", "1"][..], &["INCR", "n"], &["INCR", "p"], &["MSET", "p", "7", "q", "8"]];
+        let lines: Vec<u8> = lines.iter().flat_map(|words| encode(words)).collect();
+        here.stream.write_all(&lines).await.unwrap();
+        assert_eq!(spoken(here.next().await), "+OK");
+        assert!(refused(&spoken(here.next().await)));
+        assert_eq!((spoken(here.next().await), spoken(here.next().await)), (":2".into(), "+OK".into()));
+        assert_eq!(redis(&mut there, "EXISTS s n l h set z").await, ":6", "they are still at the upstream");
+        // It is as fast as ever again.
+        delay_ms.store(0, Ordering::Relaxed);
+        let until = Instant::now() + LIMIT;
+        while redis(&mut here, "GET s").await != "old" {
+            assert!(Instant::now() < until, "the key does not come back");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        for (line, want) in [
+            ("EXPIRE s 100", ":1"),
+            ("INCR n", ":6"),
+            ("RPUSH l b", ":2"),
+            ("HGETALL h", "[f v]"),
+            ("SMEMBERS set", "[m]"),
+            ("ZSCORE z m", "1"),
+            ("MGET p q", "[7 8]"),
+        ] {
+            assert_eq!(redis(&mut here, line).await, want, "{line}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_slow_memcached_loses_nothing() {
+    const REFUSED: [&str; 14] = [
+        "incr n 1",
+        "decr n 1",
+        "append n 0 0 1\r\nx",
+        "prepend n 0 0 1\r\nx",
+        "add n 0 0 1\r\nx",
+        "replace n 0 0 1\r\nx",
+        "cas n 0 0 1 1\r\nx",
+        "touch n 100",
+        "gat 100 n",
+        "delete n",
+        "mg n N30 v",
+        "ma n",
+        "md n",
+        "ms n 1 ME\r\nx",
+    ];
+    for delay in DELAYS_MS {
+        let memcached = Memcached::start();
+        let mut there = memcached.connect().await;
+        old(&mut there, "set n 7 0 1\r\n5\r\n", "STORED\r\n").await;
+        let delay_ms = Arc::new(AtomicU64::new(delay));
+        let address = slow(&memcached.listen, delay_ms.clone()).await;
+        let slave = start(Protocol::Memcache, &address, UpstreamWrites::Both).await;
+        let mut here = slave.connect().await;
+        for line in REFUSED {
+            let told = super::differential::answers(
+                &mut here,
+                &format!("{line}\r\nset new 0 0 1\r\n1\r\nget n\r\nmn\r\n"),
+            )
+            .await;
+            let refused = format!("SERVER_ERROR only the upstream {address} may have this key");
+            assert!(
+                told.starts_with(&refused) && told.ends_with("\r\nSTORED\r\nEND\r\nMN\r\n"),
+                "{line}: {told}"
+            );
+        }
+        old(&mut there, "get n\r\n", "VALUE n 7 1\r\n5\r\nEND\r\n").await;
+        delay_ms.store(0, Ordering::Relaxed);
+        let until = Instant::now() + LIMIT;
+        while super::differential::line(&mut here, "incr n 1\r\n").await != "6\r\n" {
+            assert!(Instant::now() < until, "the key does not come back");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        slave.check("get n\r\n", "VALUE n 7 1\r\n6\r\nEND\r\n").await;
+    }
+}
+
+/// A stream and a text that are larger than the cluster allows.
+#[tokio::test]
+async fn what_cannot_be_taken_over_stays_where_it_is() {
+    let server = Redis::start();
+    let mut there = Answers::new(server.connect().await);
+    let large = "x".repeat(VALUE_MAX_BYTES_DEFAULT + 1);
+    redis(&mut there, &format!("XADD stream * f {large} g {large}")).await;
+    redis(&mut there, &format!("SET large {large}")).await;
+    let slave = start(Protocol::Redis, &server.listen, UpstreamWrites::Both).await;
+    let mut here = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
+    for line in ["EXPIRE stream 100", "APPEND large x", "DEL stream", "DEL large"] {
+        let told = redis(&mut here, line).await;
+        let refused =
+            format!("-ERR the upstream {} has this key, and it cannot be taken over: ", server.listen);
+        assert!(told.starts_with(&refused), "{line}: {told}");
+    }
+    assert_eq!(redis(&mut there, "EXISTS stream large").await, ":2");
+    for (line, want) in [("GET large", "$-1"), ("SET large new", "+OK"), ("APPEND large er", ":5")] {
+        assert_eq!(redis(&mut here, line).await, want, "{line}");
+    }
+    assert_eq!(redis(&mut there, "GET large").await, "newer");
+}
+
+#[tokio::test]
+async fn a_database_that_the_upstream_lacks_is_empty_and_stays_apart() {
+    let server = Redis::start_with(&["--databases", "1"]);
+    let mut there = Answers::new(server.connect().await);
+    redis(&mut there, "SET k 5").await;
+    let slave = start(Protocol::Redis, &server.listen, UpstreamWrites::Both).await;
+    let mut here = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
+    assert_eq!(redis(&mut here, "SELECT 1").await, "+OK");
+    for _ in 0..5 {
+        assert_eq!(redis(&mut here, "GET k").await, "$-1");
+    }
+    for (line, want) in [("INCR k", ":1"), ("SET k 7", "+OK"), ("FLUSHDB", "+OK"), ("SELECT 0", "+OK")] {
+        assert_eq!(redis(&mut here, line).await, want, "{line}");
+    }
+    assert_eq!(redis(&mut there, "GET k").await, "5");
+    assert_eq!(redis(&mut here, "INCR k").await, ":6");
+    assert_eq!(redis(&mut there, "GET k").await, "6");
+}
+
+#[tokio::test]
+async fn a_write_that_is_refused_leaves_the_old_value() {
+    let server = Redis::start();
+    let mut there = Answers::new(server.connect().await);
+    redis(&mut there, "SET k old").await;
+    let store = Store::at_time_of_day();
+    let script = move |_: NodeId, request: &Request, tablet: TabletId| match &request.command {
+        Command::Write(Write::Store { value, .. }) if value == "refused" => {
+            Act::Answer(Answer::Refused("not now".into()))
+        }
+        _ => store.carry_out(request, tablet),
+    };
+    let slave = start_on(script, Protocol::Redis, &server.listen, UpstreamWrites::Both).await;
+    let mut here = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
+    for (line, want) in
+        [("SET k refused", "-ERR not now"), ("GET k", "old"), ("SET k new", "+OK"), ("DEL k", ":1")]
+    {
+        assert_eq!(redis(&mut here, line).await, want, "{line}");
+    }
+    assert_eq!(redis(&mut here, "GET k").await, "$-1");
+    assert_eq!(redis(&mut there, "EXISTS k").await, ":0");
+}
+
+#[tokio::test]
+async fn an_item_with_flags_that_many_take_at_once_is_taken_once() {
+    let memcached = Memcached::start();
+    let mut there = memcached.connect().await;
+    let slave = start(Protocol::Memcache, &memcached.listen, UpstreamWrites::Cluster).await;
+    let mut all = Vec::new();
+    for _ in 0..12 {
+        all.push(slave.connect().await);
+    }
+    for n in 0..20 {
+        old(&mut there, &format!("set n{n} 7 0 2\r\n10\r\n"), "STORED\r\n").await;
+        let sent = format!("incr n{n} 1\r\n");
+        join_all(all.iter_mut().map(|stream| super::differential::line(stream, &sent))).await;
+        slave.check(&format!("get n{n}\r\n"), &format!("VALUE n{n} 7 2\r\n22\r\nEND\r\n")).await;
+    }
+}
+
+#[tokio::test]
+async fn without_the_upstream_a_miss_is_a_miss_and_what_needs_the_value_is_refused() {
+    let address = free_address().to_string();
+    let slave = start(Protocol::Memcache, &address, UpstreamWrites::Both).await;
+    for _ in 0..20 {
+        slave.check("get k\r\n", "END\r\n").await;
+        let told = super::differential::line(&mut slave.connect().await, "incr k 1\r\n").await;
+        assert!(told.contains("only the upstream") && told.contains("cannot connect"), "{told}");
+    }
+    slave
+        .check(
+            "set k 0 0 1\r\n1\r\nget k\r\ndelete k\r\n",
+            "STORED\r\nVALUE k 0 1\r\n1\r\nEND\r\nDELETED\r\n",
+        )
+        .await;
+    let told = status(&slave).await;
+    assert!(told.failed > 0 && told.unwritten > 0 && told.written == 0, "{told:?}");
+    assert!(told.error.as_ref().is_some_and(|why| why.starts_with("cannot connect")), "{told:?}");
+}
+
+/// Answers a question for a key only after somebody has deleted it through the same slave.
+#[tokio::test]
+async fn a_key_deleted_while_it_is_on_its_way_stays_deleted() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let slave =
+        start(Protocol::Memcache, &listener.local_addr().unwrap().to_string(), UpstreamWrites::Cluster).await;
+    let mut reader = slave.connect().await;
+    reader.write_all(b"get k\r\n").await.unwrap();
+    let (mut asked, _) = listener.accept().await.unwrap();
+    let mut question = [0; 12];
+    asked.read_exact(&mut question).await.unwrap();
+    assert_eq!(&question, b"mg k v f t\r\n");
+    let deleting = async {
+        // It asks, too, and hears that there is nothing.
+        let (mut other, _) = listener.accept().await.unwrap();
+        other.read_exact(&mut [0; 12]).await.unwrap();
+        other.write_all(b"EN\r\n").await.unwrap();
+    };
+    tokio::join!(slave.check("delete k\r\n", "NOT_FOUND\r\n"), deleting);
+    asked.write_all(b"VA 3 f0 t-1\r\nold\r\n").await.unwrap();
+    old(&mut reader, "", "END\r\n").await;
+    slave.check("get k\r\n", "END\r\n").await;
+    assert_eq!(status(&slave).await.stored, 0);
+}
+
+async fn redis(answers: &mut Answers, sent: &str) -> String {
+    let words: Vec<&str> = sent.split(' ').collect();
+    answers.stream.write_all(&encode(&words)).await.unwrap();
+    spoken(answers.next().await)
+}
+
+fn spoken(told: Told) -> String {
+    match told {
+        Told::Line(line) => line,
+        Told::Text(text) => String::from_utf8_lossy(&text).into_owned(),
+        Told::All(_, all) => format!("[{}]", all.into_iter().map(spoken).collect::<Vec<_>>().join(" ")),
+    }
+}
+
+/// The first command makes sure that the slave is connected to the leader, and so plans runs.
+async fn pipeline(slave: &Running, commands: &str) -> String {
+    let mut here = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
+    redis(&mut here, "SET {t}warm 1").await;
+    here.stream.write_all(format!("{commands};").replace(';', "\r\n").as_bytes()).await.unwrap();
+    let mut told = Vec::new();
+    for _ in commands.split(';') {
+        let reply = spoken(here.next().await);
+        told.push(if reply.starts_with('-') { "error".to_owned() } else { reply });
+    }
+    told.join(" ")
+}
+
+#[tokio::test]
+async fn a_pipeline_of_dependent_commands_finds_the_keys_of_the_upstream() {
+    for (writes, left) in
+        [(UpstreamWrites::Cluster, "[1 2 3 4 5 6]"), (UpstreamWrites::Both, "[2 x $-1 5 $-1 5]")]
+    {
+        let server = Redis::start();
+        let mut there = Answers::new(server.connect().await);
+        redis(&mut there, "MSET {t}a 1 {t}b 2 {t}c 3 {t}d 4 {t}e 5 {t}f 6 {t}g 7").await;
+        let slave = start(Protocol::Redis, &server.listen, writes).await;
+        let sent = "INCR {t}a;GET {t}b;SETEX {t}b 100 x;GET {t}b;SET {t}c y;DEL {t}c;GET {t}c;\
+                    WATCH {t}d;MULTI;INCR {t}d;EXEC;RENAME {t}e {t}f;GET {t}e;GET {t}f;GET {t}g";
+        let want = ":2 2 +OK x +OK :1 $-1 +OK +OK +QUEUED [:5] +OK $-1 5 7";
+        assert_eq!(pipeline(&slave, sent).await, want);
+        assert_eq!(redis(&mut there, "MGET {t}a {t}b {t}c {t}d {t}e {t}f").await, left);
+    }
+}
+
+#[tokio::test]
+async fn the_upstream_gets_the_data_of_a_job_before_its_push() {
+    let server = Redis::start();
+    let slave = start(Protocol::Redis, &server.listen, UpstreamWrites::Both).await;
+    let mut monitor = Answers::new(server.connect().await);
+    redis(&mut monitor, "MONITOR").await;
+    let jobs: Vec<String> = (10..22).map(|n| format!("SET {{t}}job{n} x;LPUSH {{t}}queue{n} 1")).collect();
+    assert_eq!(pipeline(&slave, &jobs.join(";")).await, ["+OK :1"; 12].join(" "));
+    redis(&mut Answers::new(server.connect().await), "ECHO finished").await;
+    let mut seen = String::new();
+    while !seen.contains("finished") {
+        seen += &spoken(monitor.next().await);
+    }
+    for n in 10..22 {
+        // The last command on a key is its write.
+        let written_at = |name| seen.rfind(&format!("{name}{n}")).expect("the key was written");
+        assert!(written_at("job") < written_at("queue"), "{seen}");
+    }
+}
+
+#[tokio::test]
+async fn without_the_upstream_a_pipeline_may_use_the_keys_that_it_has_overwritten() {
+    let slave = start(Protocol::Redis, &free_address().to_string(), UpstreamWrites::Cluster).await;
+    let sent = "SET {t}a 1;INCR {t}a;INCR {t}b;SETEX {t}b 100 5;INCR {t}b;MULTI;INCR {t}c;EXEC;GET {t}a";
+    assert_eq!(pipeline(&slave, sent).await, "+OK :2 error +OK :6 +OK +QUEUED error 2");
+}
+
+#[tokio::test]
+async fn every_type_of_redis_moves_and_commands_find_it() {
+    let server = Redis::start();
+    let mut there = Answers::new(server.connect().await);
+    for line in [
+        "SET s text PX 500000",
+        "SET n 41",
+        "RPUSH l 1 2 3",
+        "HSET h f v",
+        "SADD set m",
+        "ZADD z 1.5 m",
+        "RPUSH q one",
+        "SET {t}a 1",
+        "SET {t}b 2",
+    ] {
+        assert!(!redis(&mut there, line).await.starts_with('-'), "{line}");
+    }
+    let slave = start(Protocol::Redis, &server.listen, UpstreamWrites::Both).await;
+    let mut here = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
+    for (line, want) in [
+        ("GET s", "text"),
+        ("INCR n", ":42"),
+        ("MGET n none {t}a", "[42 $-1 1]"),
+        ("LRANGE l 0 -1", "[1 2 3]"),
+        ("LPOP l", "1"),
+        ("HGET h f", "v"),
+        ("SMEMBERS set", "[m]"),
+        ("ZSCORE z m", "1.5"),
+        ("BLPOP q 1", "[q one]"),
+        ("EXISTS q", ":0"),
+        ("WATCH {t}a", "+OK"),
+        ("MULTI", "+OK"),
+        ("INCR {t}b", "+QUEUED"),
+        ("EXEC", "[:3]"),
+        ("DEL s", ":1"),
+        ("GET s", "$-1"),
+        ("KEYS {t}*", "[{t}b {t}a]"),
+    ] {
+        let got = redis(&mut here, line).await;
+        let is_same = got == want || line.starts_with("KEYS") && got == "[{t}a {t}b]";
+        assert!(is_same, "{line}: {got}, not {want}");
+    }
+    for (line, want) in [
+        ("GET n", "42"),
+        ("LRANGE l 0 -1", "[2 3]"),
+        ("EXISTS q s", ":0"),
+        ("GET {t}b", "3"),
+        ("HGET h f", "v"),
+    ] {
+        assert_eq!(redis(&mut there, line).await, want, "{line} at the upstream");
+    }
+    assert_eq!(status(&slave).await.unwritten, 0);
+}

@@ -1,0 +1,257 @@
+//! Closes client connections that are idle for too long, do not finish a request, or do not read their
+//! replies. One task checks all connections once a second; a connection only records what it waits for, so
+//! that a request needs no timer. When a pair stops, the same records tell which of its connections are doing
+//! nothing.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::time::Duration;
+
+use dkc_cluster::config::Parameters;
+use parking_lot::Mutex;
+use tokio::task::AbortHandle;
+
+use crate::memory::Memory;
+use crate::statistics::{Traffic, add};
+
+/// How often connections are checked.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Timeout of unfinished requests and unread replies while another connection waits for memory.
+const SHORT_MAX_POLLS: u32 = 3;
+
+/// For TLS and the password of a connection that needs them.
+const LOGIN_MAX: Duration = Duration::from_secs(10);
+
+/// What a connection waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WaitsFor {
+    /// For something other than its application.
+    Nothing = 0,
+    /// For a request to begin.
+    Request = 1,
+    /// For the rest of a request.
+    Rest = 2,
+    /// For its replies to be read.
+    Taking = 3,
+    /// For a TLS handshake, or a password.
+    Login = 4,
+    /// For what other applications do, as a blocking pop does.
+    Others = 5,
+}
+
+impl WaitsFor {
+    /// Nothing is carried out meanwhile, and no reply is on its way.
+    const IDLE: [WaitsFor; 4] = [WaitsFor::Request, WaitsFor::Rest, WaitsFor::Login, WaitsFor::Others];
+}
+
+/// The timeouts.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Limits {
+    /// For a request to begin.
+    pub idle: Duration,
+    /// For the rest of a request, and for replies to be read.
+    pub stall: Duration,
+}
+
+impl Limits {
+    pub fn of(parameters: &Parameters) -> Limits {
+        Limits {
+            idle: Duration::from_millis(parameters.client_idle_timeout_ms),
+            stall: Duration::from_millis(parameters.client_stall_timeout_ms),
+        }
+    }
+
+    fn is_over(&self, waiting: u8, looks: u32, is_short: bool) -> bool {
+        // A wait that began just before a tick is shorter than its tick count.
+        let looks_of = |limit: Duration| limit.as_secs().min(u64::from(u32::MAX - 1)) as u32 + 1;
+        let stall = looks_of(self.stall);
+        let stall = if is_short { stall.min(SHORT_MAX_POLLS) } else { stall };
+        match waiting {
+            waiting if waiting == WaitsFor::Request as u8 => looks > looks_of(self.idle),
+            waiting if [WaitsFor::Nothing as u8, WaitsFor::Others as u8].contains(&waiting) => false,
+            waiting if waiting == WaitsFor::Login as u8 => looks > stall.min(looks_of(LOGIN_MAX)),
+            _ => looks > stall,
+        }
+    }
+}
+
+/// What one connection waits for, and since which tick.
+#[derive(Debug, Default)]
+pub(crate) struct WaitState {
+    waiting: AtomicU64,
+    /// Of its pair.
+    is_ending: Arc<AtomicBool>,
+}
+
+impl WaitState {
+    pub fn new(is_ending: Arc<AtomicBool>) -> WaitState {
+        WaitState { waiting: AtomicU64::new(0), is_ending }
+    }
+
+    /// The pair has stopped: nothing new is begun.
+    pub fn is_ending(&self) -> bool {
+        self.is_ending.load(Ordering::Relaxed)
+    }
+
+    fn get(&self) -> (u8, u32) {
+        let noted = self.waiting.load(Ordering::Relaxed);
+        ((noted >> 32) as u8, noted as u32)
+    }
+
+    fn is_idle(&self) -> bool {
+        let (waiting, _) = self.get();
+        WaitsFor::IDLE.iter().any(|idle| *idle as u8 == waiting)
+    }
+}
+
+/// Of one slave.
+pub(crate) struct Timeouts {
+    limits: Mutex<Limits>,
+    memory: Arc<Memory>,
+    traffic: Arc<Traffic>,
+    looks: AtomicU32,
+    connections: Mutex<Vec<(Arc<WaitState>, AbortHandle)>>,
+}
+
+impl Timeouts {
+    pub fn new(limits: Limits, memory: Arc<Memory>, traffic: Arc<Traffic>) -> Timeouts {
+        Timeouts {
+            limits: Mutex::new(limits),
+            memory,
+            traffic,
+            looks: AtomicU32::new(0),
+            connections: Mutex::default(),
+        }
+    }
+
+    /// Applies to all connections from the next tick on.
+    pub fn set_limits(&self, limits: Limits) {
+        *self.limits.lock() = limits;
+    }
+
+    /// How long an application may leave its answers unread.
+    pub fn stall(&self) -> Duration {
+        self.limits.lock().stall
+    }
+
+    /// The connection begins to wait; if it waited for the same thing already, that timer keeps running.
+    pub fn note(&self, noted: &WaitState, waiting: WaitsFor) {
+        if noted.get().0 != waiting as u8 {
+            let since = u64::from(self.looks.load(Ordering::Relaxed));
+            noted.waiting.store((waiting as u64) << 32 | since, Ordering::Relaxed);
+        }
+    }
+
+    /// Watches a connection until its `noted` is dropped.
+    pub fn watch(&self, noted: Arc<WaitState>, task: AbortHandle) {
+        self.connections.lock().push((noted, task));
+    }
+
+    /// Closes the connections of pairs that have stopped, but for those that are answered just now.
+    pub fn end_waiting(&self) {
+        let connections = self.connections.lock();
+        let ending = connections.iter().filter(|(noted, _)| noted.is_ending() && noted.is_idle());
+        ending.for_each(|(_, task)| task.abort());
+    }
+
+    pub async fn run(self: Arc<Timeouts>) {
+        let mut interval = tokio::time::interval(POLL_INTERVAL);
+        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            interval.tick().await;
+            self.look();
+        }
+    }
+
+    fn look(&self) {
+        let now = self.looks.fetch_add(1, Ordering::Relaxed) + 1;
+        let is_short = self.memory.is_short();
+        let limits = *self.limits.lock();
+        let mut connections = self.connections.lock();
+        connections.retain(|(noted, task)| {
+            let is_open = Arc::strong_count(noted) > 1;
+            let (waiting, since) = noted.get();
+            if is_open && limits.is_over(waiting, now.saturating_sub(since), is_short) {
+                add(&self.traffic.counters.timed_out_connections, 1);
+                tracing::debug!(waiting, "client connection timed out");
+                task.abort();
+            }
+            is_open
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(waiting: WaitsFor, seconds: u32, is_short: bool, want: bool) {
+        let limits = Limits { idle: Duration::from_secs(100), stall: Duration::from_secs(20) };
+        assert_eq!(
+            limits.is_over(waiting as u8, seconds, is_short),
+            want,
+            "{waiting:?} for {seconds} s, memory short: {is_short}"
+        );
+    }
+
+    #[test]
+    fn who_waits_too_long_is_closed_sooner_when_memory_is_short() {
+        check(WaitsFor::Nothing, 1000, true, false);
+        check(WaitsFor::Others, 1000, true, false);
+        check(WaitsFor::Request, 100, true, false);
+        check(WaitsFor::Request, 102, false, true);
+        check(WaitsFor::Login, 11, false, false);
+        check(WaitsFor::Login, 12, false, true);
+        for waiting in [WaitsFor::Rest, WaitsFor::Taking] {
+            check(waiting, 20, false, false);
+            check(waiting, 22, false, true);
+            check(waiting, 3, true, false);
+            check(waiting, 4, true, true);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_pair_that_stops_closes_who_waits_and_nobody_else() {
+        let limits = Limits { idle: Duration::from_secs(100), stall: Duration::from_secs(10) };
+        let timeouts = Timeouts::new(limits, Memory::new(1 << 20), Arc::default());
+        let check = async |is_ending: bool, waiting: WaitsFor, want: bool| {
+            let noted = Arc::new(WaitState::new(Arc::new(AtomicBool::new(is_ending))));
+            let task = tokio::spawn(std::future::pending::<()>());
+            timeouts.watch(noted.clone(), task.abort_handle());
+            timeouts.note(&noted, waiting);
+            timeouts.end_waiting();
+            tokio::task::yield_now().await;
+            assert_eq!(task.is_finished(), want, "{waiting:?}, the pair ends: {is_ending}");
+        };
+        check(true, WaitsFor::Request, true).await;
+        check(true, WaitsFor::Others, true).await;
+        check(true, WaitsFor::Nothing, false).await;
+        check(true, WaitsFor::Taking, false).await;
+        check(false, WaitsFor::Request, false).await;
+    }
+
+    #[tokio::test]
+    async fn a_wait_goes_on_until_something_else_is_waited_for() {
+        let limits = Limits { idle: Duration::from_secs(100), stall: Duration::from_secs(10) };
+        let timeouts = Timeouts::new(limits, Memory::new(1 << 20), Arc::default());
+        let noted = Arc::new(WaitState::default());
+        let task = tokio::spawn(std::future::pending::<()>());
+        timeouts.watch(noted.clone(), task.abort_handle());
+        timeouts.note(&noted, WaitsFor::Rest);
+        for _ in 0..11 {
+            timeouts.look();
+            timeouts.note(&noted, WaitsFor::Rest);
+        }
+        assert!(!task.is_finished());
+        let limits = Limits { stall: Duration::from_secs(11), ..limits };
+        timeouts.set_limits(limits);
+        timeouts.look();
+        tokio::task::yield_now().await;
+        assert!(!task.is_finished(), "another limit counts for waits that began before");
+        timeouts.look();
+        assert!(task.await.unwrap_err().is_cancelled());
+        drop(noted);
+        timeouts.look();
+        assert!(timeouts.connections.lock().is_empty());
+    }
+}

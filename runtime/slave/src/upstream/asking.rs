@@ -1,0 +1,106 @@
+//! Questions to an upstream: what it holds of a key, or why that is not known. The two are never taken for
+//! each other: a key that the upstream lacks may be settled, and one that it did not answer for may not.
+
+use std::sync::atomic::Ordering;
+
+use dkc_kv::operation::Content;
+use dkc_platform::clock;
+
+use super::{Lookup, UnsettledKey, Upstream, UpstreamKey, UpstreamRecord};
+use crate::statistics::add;
+
+impl Upstream {
+    /// What the upstream holds of each key, or why that is not known.
+    pub(super) async fn ask(&self, wanted: &[UnsettledKey]) -> Vec<Result<Option<UpstreamRecord>, String>> {
+        add(&self.counters.upstream_asked, wanted.len() as u64);
+        let keys: Vec<UpstreamKey> = wanted.iter().map(|wanted| self.key_of(&wanted.key)).collect();
+        let answers = self
+            .nodes
+            .exchange(&keys, |at, sent| self.dialect.ask(&keys[at], sent), |input| self.dialect.asked(input))
+            .await;
+        // With a database that is not there every key would seem to be missing, and be settled so.
+        let first = self.nodes.first_database();
+        let answers = if answers.is_ok() && self.has_database(first).await != Ok(true) {
+            Err(format!("it has no database {first}"))
+        } else {
+            answers
+        };
+        let answers = match answers {
+            Ok(answers) => answers,
+            Err(why) => {
+                add(&self.counters.upstream_failed, wanted.len() as u64);
+                return wanted.iter().map(|_| Err(self.not_asked(&why))).collect();
+            }
+        };
+        let now_ms = clock::now_ms();
+        let held = |answer: Lookup| match answer {
+            Lookup::Found { content, flags, left_ms } => Some(UpstreamRecord {
+                content,
+                flags,
+                expires_at_ms: left_ms.map(|left_ms| now_ms.saturating_add(left_ms)),
+            }),
+            Lookup::Nothing | Lookup::Collection => None,
+        };
+        let answers = self.ask_collections(&keys, answers).await;
+        let held: Vec<_> = answers.into_iter().map(|answer| answer.map(held)).collect();
+        let found = held.iter().filter(|held| matches!(held, Ok(Some(_)))).count();
+        if found > 0 {
+            add(&self.counters.upstream_found, found as u64);
+            self.found_ms.store(self.started.elapsed().as_millis() as u64, Ordering::Relaxed);
+        }
+        held
+    }
+
+    /// Asks again for what is no string.
+    async fn ask_collections(
+        &self,
+        keys: &[UpstreamKey],
+        answers: Vec<Lookup>,
+    ) -> Vec<Result<Lookup, String>> {
+        let places: Vec<usize> = (0..keys.len()).filter(|at| answers[*at] == Lookup::Collection).collect();
+        let mut answers: Vec<Result<Lookup, String>> = answers.into_iter().map(Ok).collect();
+        if places.is_empty() {
+            return answers;
+        }
+        let keys: Vec<UpstreamKey> = places.iter().map(|at| keys[*at].clone()).collect();
+        let dumps = self
+            .nodes
+            .exchange(
+                &keys,
+                |at, sent| self.dialect.ask_collection(&keys[at], sent),
+                |input| self.dialect.asked(input),
+            )
+            .await;
+        let dumps = match dumps {
+            Ok(dumps) => dumps.into_iter().map(|dump| self.unpacked(dump)).collect(),
+            Err(why) => places.iter().map(|_| Err(self.not_asked(&why))).collect::<Vec<_>>(),
+        };
+        let failed = dumps.iter().filter(|dump| dump.is_err()).count();
+        add(&self.counters.upstream_failed, failed as u64);
+        places.into_iter().zip(dumps).for_each(|(at, dump)| answers[at] = dump);
+        answers
+    }
+
+    fn unpacked(&self, dump: Lookup) -> Result<Lookup, String> {
+        let Lookup::Found { content: Content::String(payload), flags, left_ms } = dump else {
+            // It is gone by now.
+            return Ok(Lookup::Nothing);
+        };
+        match self.dialect.unpack(&payload) {
+            Ok(content) => Ok(Lookup::Found { content, flags, left_ms }),
+            Err(why) => Err(self.not_taken(&why)),
+        }
+    }
+
+    fn not_asked(&self, why: &str) -> String {
+        format!("only the upstream {} may have this key, and cannot be asked: {why}", self.configured.address)
+    }
+
+    pub(super) fn not_taken(&self, why: &str) -> String {
+        let address = &self.configured.address;
+        tracing::warn!(upstream = %address, why, "value of the upstream not taken over");
+        format!(
+            "the upstream {address} has this key, and it cannot be taken over: {why}; overwrite it, or delete it there"
+        )
+    }
+}

@@ -1,0 +1,114 @@
+//! Finds the primaries of an upstream by asking its Sentinels or cluster nodes, and learns the addresses of
+//! the others from their answers.
+//!
+//! Several servers are asked at once and the highest epoch wins, because a server that was down or cut off
+//! during a failover still names the old primary.
+
+use std::time::Duration;
+
+use dkc_base::ids::NodeAddress;
+use dkc_cluster::config::UpstreamAccess;
+use futures::future::join_all;
+use tokio::time::Instant;
+
+use super::dialect::{Dialect, Topology};
+use super::link::Link;
+
+/// Servers that one refresh asks. This covers all Sentinels of a usual deployment.
+const ASKED_MAX: usize = 5;
+/// No more addresses are learned once this many are known.
+const KNOWN_MAX: usize = 64;
+/// For this long, a lower epoch is taken for an outdated view. After that it is accepted, because an operator
+/// who sets up the Sentinels again resets the epoch.
+const EPOCH_MEMORY: Duration = Duration::from_secs(30);
+
+pub(super) struct Discovery {
+    /// For the Sentinels or cluster nodes.
+    access: UpstreamAccess,
+    /// The name under which the Sentinels know the primary. `None` for a cluster.
+    primary_name: Option<String>,
+    dialect: &'static dyn Dialect,
+    /// The configured addresses, which are never forgotten.
+    seeds: Vec<NodeAddress>,
+    /// In the order in which they are asked. Servers that fail move to the end.
+    known: Vec<Link>,
+    /// The last accepted epoch, and when it was seen.
+    accepted: Option<(u64, Instant)>,
+}
+
+impl Discovery {
+    pub fn new(address: NodeAddress, access: &UpstreamAccess, dialect: &'static dyn Dialect) -> Discovery {
+        let seeds: Vec<_> = std::iter::once(address).chain(access.seeds.iter().cloned()).collect();
+        let primary_name = access.sentinel.clone();
+        let access = match &access.sentinel_password_file {
+            // Without `sentinel`, a refused password is an error.
+            Some(path) => UpstreamAccess {
+                user: access.sentinel_user.clone(),
+                password_file: Some(path.clone()),
+                sentinel: None,
+                ..access.clone()
+            },
+            None => access.clone(),
+        };
+        let mut discovery = Discovery {
+            access,
+            primary_name,
+            dialect,
+            seeds: seeds.clone(),
+            known: Vec::new(),
+            accepted: None,
+        };
+        discovery.learn(&seeds);
+        discovery
+    }
+
+    /// The view with the highest epoch, or the reason why there is none.
+    pub async fn newest_topology(&mut self) -> Result<Topology, String> {
+        let asked = &self.known[..self.known.len().min(ASKED_MAX)];
+        let answers = join_all(asked.iter().map(|link| self.ask(link))).await;
+        let recent = self.accepted.filter(|(_, at)| at.elapsed() < EPOCH_MEMORY).map(|(epoch, _)| epoch);
+        let epoch = answers.iter().flatten().map(|view| view.epoch).chain(recent).max().unwrap_or(0);
+        let (mut views, mut current, mut failed, mut error) = (Vec::new(), Vec::new(), Vec::new(), None);
+        for (link, answer) in asked.iter().zip(answers) {
+            let address = link.address.clone();
+            match answer {
+                Ok(view) if view.epoch == epoch => {
+                    views.push(view);
+                    current.push(address);
+                }
+                other => {
+                    let why = other.err().unwrap_or_else(|| "it has missed a failover".into());
+                    error.get_or_insert(format!("{address}: {why}"));
+                    failed.push(address);
+                }
+            }
+        }
+        self.known.sort_by_key(|link| failed.contains(&link.address));
+        // Forget servers that have left, because their addresses may be given to another Redis.
+        let peers: Vec<_> = views.iter().flat_map(|view| view.peers.iter().cloned()).collect();
+        if !peers.is_empty() {
+            let kept = [&self.seeds, &current, &peers];
+            self.known.retain(|link| kept.iter().any(|list| list.contains(&link.address)));
+            self.learn(&peers);
+        }
+        // Only the Sentinel that leads a failover may know of it yet.
+        let view = views.into_iter().min_by_key(|view| !view.is_failing_over);
+        let view = view.ok_or_else(|| error.unwrap_or_default())?;
+        self.accepted = Some((epoch, Instant::now()));
+        Ok(view)
+    }
+
+    async fn ask(&self, link: &Link) -> Result<Topology, String> {
+        let name = self.primary_name.as_deref();
+        let read = |input: &mut _| self.dialect.located(input, &link.address.host, name.is_some());
+        link.exchange(&self.dialect.locate(name), 1, read).await?.remove(0)
+    }
+
+    fn learn(&mut self, addresses: &[NodeAddress]) {
+        for address in addresses {
+            if self.known.len() < KNOWN_MAX && self.known.iter().all(|link| link.address != *address) {
+                self.known.push(Link::new(address.clone(), self.access.clone()));
+            }
+        }
+    }
+}

@@ -1,0 +1,232 @@
+//! The connections to an upstream. *Invariant:* no caller waits for it longer than `ANSWER_MAX`, nor for its
+//! turn, and nobody at all while it keeps failing: then one exchange in each pause tries whether it is back.
+
+use std::time::Duration;
+
+use bytes::{Buf, BytesMut};
+use dkc_base::ids::NodeAddress;
+use dkc_cluster::config::UpstreamAccess;
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use super::access::{Stream, open};
+use super::dialect::Dialect;
+
+/// What an application waits for the upstream at most.
+pub(super) const ANSWER_MAX: Duration = Duration::from_millis(250);
+/// Exchanges at once, each on a connection of its own.
+const EXCHANGES_MAX: usize = 8;
+/// After so many failures one after the other it is left alone for a while.
+const FAILURES_MAX: u32 = 3;
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+const READ_BYTES: usize = 16 * 1024;
+
+pub(super) struct Link {
+    pub address: NodeAddress,
+    access: UpstreamAccess,
+    /// If set, every exchange ends by checking in this dialect that the server is still a primary.
+    role_check: Option<&'static dyn Dialect>,
+    last_connected: Mutex<Option<Instant>>,
+    turns: Semaphore,
+    idle: Mutex<Vec<Box<dyn Stream>>>,
+    breaker: Mutex<Breaker>,
+}
+
+#[derive(Default)]
+struct Breaker {
+    failures: u32,
+    /// No other task asks before this.
+    until: Option<Instant>,
+    pause: Duration,
+    why: Option<String>,
+}
+
+impl Breaker {
+    /// False while the upstream is left alone. Who is let through after a pause tries it for all others.
+    fn lets_through(&mut self, now: Instant) -> bool {
+        match self.until {
+            Some(until) if now < until => false,
+            Some(_) => {
+                self.until = Some(now + self.pause);
+                true
+            }
+            None => true,
+        }
+    }
+
+    fn failed(&mut self, now: Instant, why: String) {
+        self.why = Some(why);
+        self.failures = self.failures.saturating_add(1);
+        if self.failures >= FAILURES_MAX {
+            self.pause = (self.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX);
+            self.until = Some(now + self.pause);
+        }
+    }
+}
+
+impl Link {
+    pub fn new(address: NodeAddress, access: UpstreamAccess) -> Link {
+        Link {
+            access,
+            address,
+            role_check: None,
+            last_connected: Mutex::default(),
+            turns: Semaphore::new(EXCHANGES_MAX),
+            idle: Mutex::default(),
+            breaker: Mutex::default(),
+        }
+    }
+
+    /// Makes exchanges fail while the server is a replica. A replica answers reads, but can lack keys.
+    pub fn requiring_primary(self, dialect: &'static dyn Dialect) -> Link {
+        Link { role_check: Some(dialect), ..self }
+    }
+
+    /// When the newest connection was opened. The server may have restarted just before that.
+    pub fn last_connected(&self) -> Option<Instant> {
+        *self.last_connected.lock()
+    }
+
+    /// Why the last exchange failed; `None` after one that did not.
+    pub fn trouble(&self) -> Option<String> {
+        self.breaker.lock().why.clone()
+    }
+
+    /// Sends this and reads so many answers. An error says why there are none.
+    pub async fn exchange<T>(
+        &self,
+        sent: &[u8],
+        count: usize,
+        read: impl Fn(&mut BytesMut) -> Result<Option<T>, String>,
+    ) -> Result<Vec<T>, String> {
+        {
+            let mut breaker = self.breaker.lock();
+            if !breaker.lets_through(Instant::now()) {
+                return Err(breaker.why.clone().unwrap_or_default());
+            }
+        }
+        // That others ask as well says nothing about the upstream.
+        let turn = tokio::time::timeout(ANSWER_MAX, self.turns.acquire()).await;
+        let _turn = turn.map_err(|_| format!("{EXCHANGES_MAX} other questions are on their way"))?;
+        // A handshake and a login are further round trips.
+        let rounds = if self.idle.lock().is_empty() {
+            1 + self.access.ca_file.iter().chain(&self.access.password_file).count() as u32
+        } else {
+            1
+        };
+        let done = tokio::time::timeout(rounds * ANSWER_MAX, self.try_exchange(sent, count, read)).await;
+        let done = done.unwrap_or_else(|_| Err(format!("no answer within {} ms", ANSWER_MAX.as_millis())));
+        let mut breaker = self.breaker.lock();
+        match done {
+            Ok(answers) => {
+                *breaker = Breaker::default();
+                Ok(answers)
+            }
+            Err(why) => {
+                if breaker.why.as_ref() != Some(&why) {
+                    tracing::warn!(upstream = %self.address, why, "upstream failed");
+                }
+                breaker.failed(Instant::now(), why.clone());
+                Err(why)
+            }
+        }
+    }
+
+    async fn try_exchange<T>(
+        &self,
+        sent: &[u8],
+        count: usize,
+        read: impl Fn(&mut BytesMut) -> Result<Option<T>, String>,
+    ) -> Result<Vec<T>, String> {
+        let idle = self.idle.lock().pop();
+        if let Some(mut stream) = idle
+            && let Ok(answers) = exchange_on(&mut stream, sent, count, &read, self.role_check).await
+        {
+            self.idle.lock().push(stream);
+            return Ok(answers);
+        }
+        // An idle connection may have been closed meanwhile. What was sent may be sent again: it says what
+        // is, not what changes.
+        let mut stream = open(&self.address, &self.access).await?;
+        *self.last_connected.lock() = Some(Instant::now());
+        let answers = exchange_on(&mut stream, sent, count, &read, self.role_check).await?;
+        self.idle.lock().push(stream);
+        Ok(answers)
+    }
+}
+
+async fn exchange_on<T>(
+    stream: &mut Box<dyn Stream>,
+    sent: &[u8],
+    count: usize,
+    read: &impl Fn(&mut BytesMut) -> Result<Option<T>, String>,
+    role_check: Option<&dyn Dialect>,
+) -> Result<Vec<T>, String> {
+    let (mut input, mut answers) = (BytesMut::new(), Vec::with_capacity(count));
+    let (mut from, mut to) = tokio::io::split(stream);
+    let reading = async {
+        while answers.len() < count {
+            answers.push(next_answer(&mut from, &mut input, read).await?);
+        }
+        if let Some(dialect) = role_check
+            && !next_answer(&mut from, &mut input, &|input| dialect.is_primary(input)).await?
+        {
+            return Err("it is a replica, not the primary".to_owned());
+        }
+        Ok(())
+    };
+    // Answers are read meanwhile: it may not take a long question before somebody does.
+    let writing = async {
+        let mut role = BytesMut::new();
+        if let Some(dialect) = role_check {
+            dialect.ask_role(&mut role);
+        }
+        let written = to.write_all_buf(&mut Buf::chain(sent, role)).await;
+        written.and(to.flush().await).map_err(|error| error.to_string())
+    };
+    tokio::try_join!(writing, reading)?;
+    if input.is_empty() { Ok(answers) } else { Err("it answered more than it was asked".into()) }
+}
+
+async fn next_answer<T>(
+    from: &mut (impl AsyncRead + Unpin),
+    input: &mut BytesMut,
+    read: &impl Fn(&mut BytesMut) -> Result<Option<T>, String>,
+) -> Result<T, String> {
+    loop {
+        if let Some(answer) = read(input)? {
+            return Ok(answer);
+        }
+        input.reserve(READ_BYTES);
+        if from.read_buf(input).await.map_err(|error| error.to_string())? == 0 {
+            return Err("it closed the connection".to_owned());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_upstream_that_keeps_failing_is_left_alone_except_for_one_try_in_each_pause() {
+        let start = Instant::now();
+        let mut breaker = Breaker::default();
+        for _ in 0..FAILURES_MAX {
+            assert!(breaker.lets_through(start));
+            breaker.failed(start, "down".into());
+        }
+        assert!(!breaker.lets_through(start));
+        let after = start + PAUSE_MIN;
+        assert!(breaker.lets_through(after));
+        assert!(!breaker.lets_through(after), "one tries");
+        breaker.failed(after, "down".into());
+        assert!(!breaker.lets_through(after + PAUSE_MIN), "the pause is longer now");
+        assert!(breaker.lets_through(after + PAUSE_MIN * 2));
+        (0..10).for_each(|_| breaker.failed(after, "down".into()));
+        assert!(breaker.lets_through(after + PAUSE_MAX));
+    }
+}

@@ -1,0 +1,212 @@
+//! Routes keys to the servers of an upstream: its only server, the primary that the Sentinels name, or the
+//! primary of the key's slot in a Redis Cluster.
+//!
+//! *Invariant:* a server that lost a key in a failover causes an error, never the answer "no such key". A
+//! cluster node refuses such keys itself. A former primary under Sentinel does not: it can restart empty and
+//! call itself a primary for many seconds. So its answers count only if the Sentinels named it after the
+//! connection was opened, and `ROLE` confirms it, as Redis's Sentinel client specification requires.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::BytesMut;
+use dkc_base::ids::NodeAddress;
+use dkc_cluster::config::UpstreamAccess;
+use dkc_cluster::ring::routing_part;
+use futures::future::try_join_all;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::dialect::{Dialect, Topology, UpstreamKey};
+use super::discovery::Discovery;
+use super::link::Link;
+
+/// A request refreshes the list of primaries if it is older than this.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// An idle pair also refreshes, so that it knows the other servers before the configured one fails.
+const IDLE_REFRESH_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Each primary with the last slot of its range, sorted by slot.
+type Primaries = Arc<Vec<(u16, Arc<Link>)>>;
+
+pub(super) struct Nodes {
+    access: UpstreamAccess,
+    dialect: &'static dyn Dialect,
+    /// `None` for a single server. The lock is held during a refresh, so that requests share one.
+    discovery: Option<tokio::sync::Mutex<Discovery>>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The last known primaries. They stay in use while no Sentinel or cluster node answers.
+    primaries: Primaries,
+    /// When the refresh that named these primaries began.
+    confirmed_at: Option<Instant>,
+    /// When the last refresh began and ended, whether or not it succeeded.
+    last_refresh: Option<(Instant, Instant)>,
+    /// Why the last refresh found no usable primary.
+    error: Option<String>,
+}
+
+/// Of Redis Cluster: CRC-16/XMODEM of the key or its tag.
+fn slot_of(key: &[u8]) -> u16 {
+    let step = |crc: u16, _| if crc >> 15 == 1 { crc << 1 ^ 0x1021 } else { crc << 1 };
+    routing_part(key).iter().fold(0, |crc, byte| (0..8).fold(crc ^ u16::from(*byte) << 8, step)) % 16_384
+}
+
+/// Runs until the pair is removed.
+async fn refresh_while_idle(nodes: Weak<Nodes>) {
+    while let Some(nodes) = nodes.upgrade() {
+        nodes.refresh_unless(|_, ended| ended.elapsed() < REFRESH_INTERVAL).await;
+        drop(nodes);
+        tokio::time::sleep(IDLE_REFRESH_INTERVAL).await;
+    }
+}
+
+impl Nodes {
+    /// Starts a background task if the upstream has Sentinels or is a cluster.
+    pub fn start(address: NodeAddress, access: UpstreamAccess, dialect: &'static dyn Dialect) -> Arc<Nodes> {
+        if !access.cluster && access.sentinel.is_none() {
+            let primaries = Arc::new(vec![(u16::MAX, Arc::new(Link::new(address, access.clone())))]);
+            let state = Mutex::new(State { primaries, ..State::default() });
+            return Arc::new(Nodes { access, dialect, discovery: None, state });
+        }
+        let discovery = Some(Discovery::new(address, &access, dialect).into());
+        let nodes = Arc::new(Nodes { access, dialect, discovery, state: Mutex::default() });
+        dkc_platform::task::spawn(refresh_while_idle(Arc::downgrade(&nodes)));
+        nodes
+    }
+
+    /// The upstream's number of the pair's database 0.
+    pub fn first_database(&self) -> u32 {
+        self.access.database.unwrap_or(0).into()
+    }
+
+    /// Why the last refresh, or the last exchange with a primary, failed.
+    pub fn trouble(&self) -> Option<String> {
+        let state = self.state.lock();
+        state.error.clone().or_else(|| {
+            let (link, why) = state.primaries.iter().find_map(|(_, link)| Some((link, link.trouble()?)))?;
+            Some(if self.discovery.is_some() { format!("{}: {why}", link.address) } else { why })
+        })
+    }
+
+    /// The list is never empty.
+    async fn primaries(&self) -> Result<Primaries, String> {
+        self.refresh_unless(|_, ended| ended.elapsed() < REFRESH_INTERVAL).await;
+        let state = self.state.lock();
+        if state.primaries.is_empty() {
+            return Err(state.error.clone().unwrap_or_default());
+        }
+        Ok(state.primaries.clone())
+    }
+
+    /// `is_recent` receives the times at which the last refresh began and ended.
+    async fn refresh_unless(&self, is_recent: impl Fn(Instant, Instant) -> bool) {
+        let Some(discovery) = &self.discovery else { return };
+        let is_done = || self.state.lock().last_refresh.is_some_and(|(began, ended)| is_recent(began, ended));
+        if is_done() {
+            return;
+        }
+        let mut discovery = discovery.lock().await;
+        if is_done() {
+            return;
+        }
+        let began = Instant::now();
+        let found = discovery.newest_topology().await;
+        let mut state = self.state.lock();
+        state.last_refresh = Some((began, Instant::now()));
+        match found {
+            Ok(Topology { is_failing_over: true, .. }) => {
+                state.primaries = Primaries::default();
+                state.error = Some("the Sentinels are replacing its primary".into());
+            }
+            Ok(topology) => {
+                state.primaries = self.links_to(topology.primaries, &state.primaries);
+                (state.confirmed_at, state.error) = (Some(began), None);
+            }
+            Err(why) => state.error = Some(why),
+        }
+    }
+
+    /// Keeps the connections to the servers that are still primaries.
+    fn links_to(&self, mut found: Vec<(u16, NodeAddress)>, before: &Primaries) -> Primaries {
+        found.sort();
+        let mut links: BTreeMap<_, _> =
+            before.iter().map(|(_, link)| (link.address.clone(), link.clone())).collect();
+        let new = |address: &NodeAddress| {
+            let link = Link::new(address.clone(), UpstreamAccess { sentinel: None, ..self.access.clone() });
+            Arc::new(if self.access.cluster { link } else { link.requiring_primary(self.dialect) })
+        };
+        Arc::new(
+            found
+                .into_iter()
+                .map(|(last, address)| (last, links.entry(address).or_insert_with_key(new).clone()))
+                .collect(),
+        )
+    }
+
+    /// An exchange whose answers are discarded unless they come from the current primary.
+    async fn exchange_with<T>(
+        &self,
+        link: &Link,
+        sent: &[u8],
+        count: usize,
+        read: impl Fn(&mut BytesMut) -> Result<Option<T>, String>,
+    ) -> Result<Vec<T>, String> {
+        let answers = link.exchange(sent, count, read).await?;
+        let Some(connected) = link.last_connected().filter(|_| self.access.sentinel.is_some()) else {
+            return Ok(answers);
+        };
+        self.refresh_unless(|began, _| began >= connected).await;
+        let state = self.state.lock();
+        let is_named = state.primaries.iter().any(|(_, primary)| primary.address == link.address);
+        if is_named && state.confirmed_at >= Some(connected) {
+            Ok(answers)
+        } else {
+            Err(state.error.clone().unwrap_or_else(|| "its primary has just changed; try again".into()))
+        }
+    }
+
+    /// One answer for each key, in their order. `put` writes what is sent for the key at a place.
+    pub async fn exchange<T>(
+        &self,
+        keys: &[UpstreamKey],
+        put: impl Fn(usize, &mut BytesMut),
+        read: impl Fn(&mut BytesMut) -> Result<Option<T>, String>,
+    ) -> Result<Vec<T>, String> {
+        let primaries = self.primaries().await?;
+        let mut parts = BTreeMap::new();
+        for (place, key) in keys.iter().enumerate() {
+            let slot = slot_of(&key.bytes);
+            let (_, link) =
+                &primaries[primaries.partition_point(|(last, _)| *last < slot).min(primaries.len() - 1)];
+            let (_, places, sent) = parts.entry(&link.address).or_insert((link, Vec::new(), BytesMut::new()));
+            places.push(place);
+            put(place, sent);
+        }
+        let exchanges: Vec<_> = parts
+            .values()
+            .map(|(link, places, sent)| self.exchange_with(link, sent, places.len(), &read))
+            .collect();
+        let answers = try_join_all(exchanges).await?.into_iter().flatten();
+        let mut all: Vec<(&usize, T)> =
+            parts.values().flat_map(|(_, places, _)| places).zip(answers).collect();
+        all.sort_by_key(|(place, _)| **place);
+        Ok(all.into_iter().map(|(_, answer)| answer).collect())
+    }
+
+    /// One answer from each primary.
+    pub async fn exchange_with_all<T>(
+        &self,
+        sent: &[u8],
+        read: impl Fn(&mut BytesMut) -> Result<Option<T>, String>,
+    ) -> Result<Vec<T>, String> {
+        let primaries = self.primaries().await?;
+        let links: BTreeMap<_, _> = primaries.iter().map(|(_, link)| (&link.address, link)).collect();
+        let exchanges: Vec<_> = links.values().map(|link| self.exchange_with(link, sent, 1, &read)).collect();
+        Ok(try_join_all(exchanges).await?.into_iter().flatten().collect())
+    }
+}

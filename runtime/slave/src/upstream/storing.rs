@@ -1,0 +1,131 @@
+//! Stores in the cluster what an upstream holds.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dkc_cluster::ring::companion;
+use dkc_kv::operation::{Act, Content, KeyAct};
+use dkc_kv::quota::NO_SPACE;
+use dkc_kv::{Command, Expiry, Key, Operation, Operations, Reply, StoreMode, Value, Write};
+use dkc_platform::clock;
+use dkc_router::{Call, RouteError};
+
+use super::{Brought, STAGED, UnsettledKey, Upstream, UpstreamRecord, not_carried_out, write};
+use crate::statistics::add;
+
+const STAGED_LIFE: Duration = Duration::from_secs(60);
+
+/// An item that waits for its name.
+struct Staged {
+    name: Bytes,
+    version: u64,
+}
+
+impl Upstream {
+    /// Stores what was found unless the cluster has the key, or settled it, by now. Returns what somebody
+    /// else has begun to store: only another look tells whether it is there.
+    pub(super) async fn store(
+        &self,
+        found: Vec<(UnsettledKey, UpstreamRecord)>,
+        to_mark: &mut Vec<UnsettledKey>,
+        brought: &mut Brought,
+    ) -> Vec<UnsettledKey> {
+        let staged = self.stage(&found).await;
+        let mut ready = Vec::new();
+        for ((wanted, held), staged) in found.into_iter().zip(staged) {
+            match staged {
+                Ok(staged) => ready.push((wanted, held, staged)),
+                Err(error) => drop(brought.failed.insert(wanted.key, error)),
+            }
+        }
+        let now_ms = clock::now_ms();
+        let call = |(wanted, held, staged): &(UnsettledKey, UpstreamRecord, Option<Staged>)| {
+            let mut watched = vec![(wanted.key.bytes.clone(), 0), (wanted.mark.clone(), 0)];
+            let expiry = match held.expires_at_ms {
+                None => Expiry::Never,
+                Some(until_ms) => Expiry::After(until_ms.saturating_sub(now_ms)),
+            };
+            let on_key = |act| Operation { key: wanted.key.bytes.clone(), act: Act::Key(act) };
+            // Without the mark: if the value is refused, the key must not be settled.
+            let all = match staged {
+                Some(Staged { name, version }) => {
+                    watched.push((name.clone(), *version));
+                    let to = wanted.key.bytes.clone();
+                    let rename = Act::Key(KeyAct::Rename { to, only_if_absent: true });
+                    let expire = match expiry {
+                        Expiry::Never => KeyAct::Persist,
+                        expiry => KeyAct::Expire { expiry, condition: None },
+                    };
+                    vec![Operation { key: name.clone(), act: rename }, on_key(expire)]
+                }
+                None => {
+                    vec![on_key(KeyAct::Restore { content: held.content.clone(), expiry, replaces: false })]
+                }
+            };
+            write(Operations { key: wanted.key.clone(), watched: Some(watched), all })
+        };
+        let outcomes = self.router.execute_all(ready.iter().map(call).collect()).await;
+        let mut unknown = Vec::new();
+        for ((wanted, ..), outcome) in ready.into_iter().zip(outcomes) {
+            match not_carried_out(outcome) {
+                Ok(Reply::Value(Value::Array(parts))) => match parts.first() {
+                    Some(Value::Fault(fault)) => {
+                        add(&self.counters.upstream_failed, 1);
+                        let why = self.not_taken(&fault.to_string());
+                        brought.failed.insert(wanted.key, RouteError::Refused(why));
+                    }
+                    Some(Value::Error(why)) => {
+                        add(&self.counters.upstream_failed, 1);
+                        brought.failed.insert(
+                            wanted.key,
+                            RouteError::Refused(self.not_taken(&String::from_utf8_lossy(why))),
+                        );
+                    }
+                    _ => {
+                        add(&self.counters.upstream_stored, 1);
+                        brought.has(wanted, to_mark);
+                    }
+                },
+                Ok(_) => unknown.push(wanted),
+                // For example, the key is larger than one write may be. Clients recognise `OOM` by its
+                // prefix.
+                Err(RouteError::Refused(why)) if !why.starts_with(NO_SPACE) => {
+                    add(&self.counters.upstream_failed, 1);
+                    brought.failed.insert(wanted.key, RouteError::Refused(self.not_taken(&why)));
+                }
+                Err(error) => drop(brought.failed.insert(wanted.key, error)),
+            }
+        }
+        unknown
+    }
+
+    /// Only a store of memcached's writes flags, and it cannot be part of a transaction: such an item is
+    /// written under another name first, in its slot, and renamed by the transaction.
+    async fn stage(
+        &self,
+        found: &[(UnsettledKey, UpstreamRecord)],
+    ) -> Vec<Result<Option<Staged>, RouteError>> {
+        let mut staged: Vec<_> = found.iter().map(|_| Ok(None)).collect();
+        let (mut places, mut calls) = (Vec::new(), Vec::new());
+        for (at, (wanted, held)) in found.iter().enumerate() {
+            let (UpstreamRecord { flags: flags @ 1.., content: Content::String(value), .. }, Some(name)) =
+                (held, companion(&wanted.key.bytes, STAGED))
+            else {
+                continue;
+            };
+            let key = Key { namespace: wanted.key.namespace.clone(), bytes: name.clone() };
+            let expiry = Expiry::After(STAGED_LIFE.as_millis() as u64);
+            let (mode, flags, value) = (StoreMode::Set, *flags, value.clone());
+            places.push((at, name));
+            calls.push(Call::from(Command::Write(Write::Store { key, mode, flags, expiry, value })));
+        }
+        for ((at, name), outcome) in places.into_iter().zip(self.router.execute_all(calls).await) {
+            staged[at] = match not_carried_out(outcome) {
+                Ok(Reply::Stored { version }) => Ok(Some(Staged { name, version })),
+                Ok(_) => Err(RouteError::Refused(self.not_taken("it is too large"))),
+                Err(error) => Err(error),
+            };
+        }
+        staged
+    }
+}

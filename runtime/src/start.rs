@@ -1,0 +1,150 @@
+//! Starts a node of either role. It locks the directory, checks that the data belongs to this node, installs the
+//! signal handlers, and runs the server or the slave until a stop is requested.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use dkc_base::ids::NodeUuid;
+use dkc_cluster::config::{NodeConfig, Role, layout};
+use dkc_node::directory_lock::DirectoryLock;
+use dkc_platform::{durable_file, fatal, notify};
+use dkc_server::{ServerProcess, StartError};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+
+/// It is no secret, and the directories above decide who may see it.
+const IDENTITY_MODE: u32 = 0o644;
+
+/// Makes the data directory of a new node. The same UUID again changes nothing; another one is refused.
+pub fn initialise(directory: &Path, uuid: NodeUuid) -> Result<bool, StartError> {
+    use std::os::unix::fs::DirBuilderExt;
+    match check_identity(directory, uuid) {
+        Ok(()) => return Ok(false),
+        Err(StartError::NoIdentity { .. }) => {}
+        Err(error) => return Err(error),
+    }
+    let path = directory.join(layout::IDENTITY);
+    let fail = |source| StartError::File { path: path.clone(), source };
+    let folder = directory.join(layout::DATA_DIR);
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder).map_err(fail)?;
+    let write = || {
+        durable_file::replace(&path, format!("{uuid}\n").as_bytes(), IDENTITY_MODE)?;
+        durable_file::sync_directory_of(&folder)
+    };
+    write().map_err(fail)?;
+    Ok(true)
+}
+
+/// Replaces an identity that a power cut left empty before there was any data: a node starts only with a
+/// whole one.
+fn is_torn(directory: &Path, identity: &str) -> bool {
+    let has_data = [layout::RAFT_LOG_DIR, layout::STATE_DIR].iter().any(|name| directory.join(name).exists());
+    identity.trim_matches(['\0', '\n', ' ']).is_empty() && !has_data
+}
+
+fn check_identity(directory: &Path, wanted: NodeUuid) -> Result<(), StartError> {
+    let path = directory.join(layout::IDENTITY);
+    match std::fs::read_to_string(&path) {
+        Ok(text) if text.trim() == wanted.to_string() => Ok(()),
+        Ok(text) if is_torn(directory, &text) => Err(StartError::NoIdentity { path }),
+        Ok(text) => {
+            let found = text.trim().chars().take(80).collect();
+            Err(StartError::OtherIdentity { path, found, wanted })
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Err(StartError::NoIdentity { path }),
+        Err(source) => Err(StartError::File { path, source }),
+    }
+}
+
+/// Before the port is taken: the node that has this one's place may need it.
+fn check_not_removed(directory: &Path) -> Result<(), StartError> {
+    let removed = |path, words| StartError::Removed { path, words };
+    let put_back = |path, words| StartError::PutBack { path, words };
+    check_no_mark(directory.join(layout::REMOVED), removed)?;
+    check_no_mark(directory.join(layout::PUT_BACK), put_back)
+}
+
+fn check_no_mark(path: PathBuf, refused: impl Fn(PathBuf, String) -> StartError) -> Result<(), StartError> {
+    match std::fs::read_to_string(&path) {
+        Ok(text) => Err(refused(path, text.trim().into())),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(source) => Err(StartError::File { path, source }),
+    }
+}
+
+/// Runs the node until it is asked to stop. Returns after a clean shutdown.
+pub async fn run(directory: PathBuf, config: NodeConfig) -> Result<(), StartError> {
+    let mut lock = DirectoryLock::take(&directory.join(layout::DAEMON_LOCK))?;
+    let ended = run_locked(directory, config, lock.follows_failure()).await;
+    if ended.is_err() {
+        lock.note_failure();
+    }
+    ended
+}
+
+async fn run_locked(
+    directory: PathBuf,
+    config: NodeConfig,
+    has_failed_before: bool,
+) -> Result<(), StartError> {
+    check_identity(&directory, config.node_uuid)?;
+    check_not_removed(&directory)?;
+    let (stop, mut stopped) = watch::channel(false);
+    let warnings = config.warnings();
+    // Not logged for a refused start: a refusal is one clear line.
+    let ready = move || {
+        warnings.iter().for_each(|warning| tracing::warn!("{}: {warning}", layout::CONFIG));
+        notify::notify(notify::READY);
+    };
+    dkc_platform::task::spawn(watch_signals(stop.clone()));
+    dkc_platform::task::spawn(keep_watchdog());
+    match config.role.clone() {
+        Role::Server(role) => {
+            fatal::set_node(format!("{}-{}", config.cluster, role.number), directory.clone());
+            let ended = async {
+                let process =
+                    ServerProcess::start(directory.clone(), config, role, has_failed_before, stopped.clone())
+                        .await?;
+                ready();
+                // An error only means that a stop can no longer be requested.
+                let _ = stopped.wait_for(|stop| *stop).await;
+                notify::notify(notify::STOPPING);
+                process.stop().await
+            }
+            .await;
+            if let Err(error) = &ended
+                && error.is_damage()
+            {
+                fatal::mark_damaged(&directory, error);
+            }
+            ended
+        }
+        Role::Slave(_) => {
+            fatal::set_node(format!("{}-slave", config.cluster), directory.clone());
+            Ok(dkc_slave::run(&directory, config, ready, stopped).await?)
+        }
+    }
+}
+
+/// SIGTERM and SIGINT request a clean shutdown.
+async fn watch_signals(stop: watch::Sender<bool>) {
+    let (Ok(mut terminate), Ok(mut interrupt)) =
+        (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
+    else {
+        tracing::error!("signal handlers not installed; stop this node through its control socket");
+        return;
+    };
+    tokio::select! {
+        _ = terminate.recv() => {}
+        _ = interrupt.recv() => {}
+    }
+    stop.send_replace(true);
+}
+
+async fn keep_watchdog() {
+    let Some(interval) = notify::watchdog_interval() else { return };
+    loop {
+        notify::notify(notify::WATCHDOG);
+        tokio::time::sleep(interval).await;
+    }
+}

@@ -1,0 +1,249 @@
+//! The row cache, for reads and for the previous value of a write. All groups of a node share its memory, so
+//! a busy tablet can use all of it. Eviction (S3-FIFO, by `quick_cache`) prefers rows that were read only
+//! once.
+//!
+//! *Invariant:* a hit is the newest value of its row. A lookup inserts its result only if nothing was
+//! committed to its group since it began. A commit removes its rows, and the memtable answers for them until
+//! the engine has them.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use dkc_base::mutant;
+use dkc_base::mutant::Mutant;
+use quick_cache::sync::{Cache, DefaultLifecycle};
+use quick_cache::{Equivalent, OptionsBuilder, Weighter};
+
+/// Larger rows are not cached. The pages and heads of collections are well below this limit.
+const ROW_BYTES_MAX: usize = 16 << 10;
+/// The memory of a row apart from its bytes: its entry in the cache and the headers of its allocations.
+const ROW_OVERHEAD_BYTES: usize = 144;
+const SHARDS: usize = 8;
+/// The cache remembers the hashes of evicted rows: half as many as it would hold rows of this size.
+const TYPICAL_ROW_BYTES: u64 = 1024;
+/// This fraction of the memory is reserved for those hashes.
+const RESERVE_DIVISOR: u64 = 16;
+
+#[cfg(not(feature = "simulation"))]
+type Hasher = std::hash::RandomState;
+/// A simulation must evict the same rows in every run.
+#[cfg(feature = "simulation")]
+type Hasher = std::hash::BuildHasherDefault<std::hash::DefaultHasher>;
+
+/// The number of a `RowCache`, and a row.
+#[derive(Hash, PartialEq, Eq)]
+struct Key(u64, Box<[u8]>);
+
+#[derive(Hash)]
+struct KeyRef<'r>(u64, &'r [u8]);
+
+impl Equivalent<Key> for KeyRef<'_> {
+    fn equivalent(&self, key: &Key) -> bool {
+        self.0 == key.0 && *self.1 == *key.1
+    }
+}
+
+#[derive(Clone)]
+struct MemoryWeighter;
+
+impl Weighter<Key, Option<Bytes>> for MemoryWeighter {
+    fn weight(&self, key: &Key, value: &Option<Bytes>) -> u64 {
+        (size_bytes(&key.1, value.as_deref()) + ROW_OVERHEAD_BYTES) as u64
+    }
+}
+
+/// The cached rows of all groups.
+pub(super) struct NodeCache {
+    rows: Cache<Key, Option<Bytes>, MemoryWeighter, Hasher>,
+    next_number: AtomicU64,
+}
+
+impl NodeCache {
+    pub fn new(bytes_max: u64) -> Arc<NodeCache> {
+        let options = OptionsBuilder::new()
+            .shards(SHARDS)
+            .weight_capacity(bytes_max - bytes_max / RESERVE_DIVISOR)
+            .estimated_items_capacity((bytes_max / TYPICAL_ROW_BYTES) as usize)
+            .build()
+            .expect("both capacities are set");
+        let rows =
+            Cache::with_options(options, MemoryWeighter, Hasher::default(), DefaultLifecycle::default());
+        Arc::new(NodeCache { rows, next_number: AtomicU64::new(0) })
+    }
+
+    fn new_number(&self) -> u64 {
+        self.next_number.fetch_add(1, Ordering::Relaxed)
+    }
+}
+
+/// One group's access to the node's cache.
+pub(super) struct RowCache {
+    node: Arc<NodeCache>,
+    /// Separates its rows from the rows of other groups and of its own earlier states.
+    number: u64,
+    /// Counts the changes that make a concurrent look-up's result stale.
+    changes: u64,
+}
+
+impl RowCache {
+    pub fn new(node: Arc<NodeCache>) -> RowCache {
+        RowCache { number: node.new_number(), node, changes: 0 }
+    }
+
+    /// `Some(None)`: the row is known not to exist.
+    pub fn get(&self, row: &[u8]) -> Option<Option<Bytes>> {
+        self.node.rows.get(&KeyRef(self.number, row))
+    }
+
+    /// Ask for this before a look-up and give it to `looked_up`.
+    pub fn changes(&self) -> u64 {
+        self.changes
+    }
+
+    /// What the engine has said about a row that was not here.
+    pub fn looked_up(&mut self, changes: u64, row: &[u8], value: &Option<Bytes>) {
+        if changes == self.changes && size_bytes(row, value.as_deref()) <= ROW_BYTES_MAX {
+            self.node.rows.insert(Key(self.number, row.into()), value.clone());
+        }
+    }
+
+    /// Takes the newest value of a row that leaves the memtable. The value is copied, because it may be a
+    /// slice of a larger buffer.
+    pub fn keep(&mut self, row: &[u8], value: Option<&[u8]>) {
+        if size_bytes(row, value) <= ROW_BYTES_MAX {
+            self.node.rows.insert(Key(self.number, row.into()), value.map(Bytes::copy_from_slice));
+        }
+    }
+
+    /// Makes the look-ups that are under way stale.
+    pub fn begin_commit(&mut self) {
+        self.changes += 1;
+    }
+
+    /// Removes a row that enters the memtable. Returns whether the row was known not to exist.
+    pub fn invalidate(&mut self, row: &[u8]) -> bool {
+        !mutant::is_active(Mutant::CachedRowOutlivesCommit)
+            && matches!(self.node.rows.remove(&KeyRef(self.number, row)), Some((_, None)))
+    }
+
+    /// Call this when the group's state is replaced. The old rows become unreachable and are evicted later.
+    pub fn clear(&mut self) {
+        self.number = self.node.new_number();
+        self.changes += 1;
+    }
+}
+
+fn size_bytes(row: &[u8], value: Option<&[u8]>) -> usize {
+    row.len() + value.map_or(0, <[u8]>::len)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn value(text: &str) -> Option<Bytes> {
+        Some(Bytes::copy_from_slice(text.as_bytes()))
+    }
+
+    fn look_up(cache: &mut RowCache, row: &str, found: Option<Bytes>) {
+        let changes = cache.changes();
+        cache.looked_up(changes, row.as_bytes(), &found);
+    }
+
+    fn check(cache: &mut RowCache, row: &str, want: Option<Option<Bytes>>) {
+        assert_eq!(cache.get(row.as_bytes()), want, "row {row}");
+    }
+
+    fn commit(cache: &mut RowCache, row: &str) {
+        cache.begin_commit();
+        cache.invalidate(row.as_bytes());
+    }
+
+    #[test]
+    fn a_commit_takes_out_what_was_looked_up_and_puts_in_nothing() {
+        let mut cache = RowCache::new(NodeCache::new(1 << 20));
+        check(&mut cache, "a", None);
+        look_up(&mut cache, "a", value("1"));
+        look_up(&mut cache, "b", None);
+        check(&mut cache, "a", Some(value("1")));
+        check(&mut cache, "b", Some(None));
+        commit(&mut cache, "a");
+        commit(&mut cache, "c");
+        check(&mut cache, "a", None);
+        check(&mut cache, "b", Some(None));
+        check(&mut cache, "c", None);
+        cache.clear();
+        check(&mut cache, "b", None);
+    }
+
+    #[test]
+    fn a_look_up_that_a_commit_overtook_is_not_put_in() {
+        let mut cache = RowCache::new(NodeCache::new(1 << 20));
+        let before = cache.changes();
+        commit(&mut cache, "a");
+        cache.looked_up(before, b"a", &value("old"));
+        check(&mut cache, "a", None);
+        let before = cache.changes();
+        cache.clear();
+        cache.looked_up(before, b"a", &value("old"));
+        check(&mut cache, "a", None);
+    }
+
+    #[test]
+    fn what_is_not_used_goes_and_what_is_used_stays_within_the_bound() {
+        let node = NodeCache::new(64 << 10);
+        let mut cache = RowCache::new(node.clone());
+        for number in 10..3000 {
+            look_up(&mut cache, &number.to_string(), value("x"));
+            check(&mut cache, "10", Some(value("x")));
+            assert!(node.rows.weight() <= 64 << 10);
+        }
+        check(&mut cache, "2000", None);
+        check(&mut cache, "2999", Some(value("x")));
+        (10..3000).for_each(|number| commit(&mut cache, &number.to_string()));
+        assert_eq!(node.rows.weight(), 0);
+    }
+
+    #[test]
+    fn groups_share_the_memory_but_not_their_rows() {
+        let node = NodeCache::new(1 << 20);
+        let (mut one, mut other) = (RowCache::new(node.clone()), RowCache::new(node));
+        look_up(&mut one, "a", value("1"));
+        check(&mut other, "a", None);
+        look_up(&mut other, "a", value("2"));
+        commit(&mut other, "a");
+        other.clear();
+        check(&mut one, "a", Some(value("1")));
+    }
+
+    #[test]
+    fn the_memory_follows_the_load_to_another_group() {
+        let node = NodeCache::new(1 << 20);
+        let page = value(&"x".repeat(2000));
+        for mut cache in [RowCache::new(node.clone()), RowCache::new(node)] {
+            let mut misses = 0;
+            for _ in 0..10 {
+                misses = 0;
+                // Two thirds of the memory.
+                for row in (0..300).map(|number| number.to_string()) {
+                    if cache.get(row.as_bytes()).is_none() {
+                        misses += 1;
+                        look_up(&mut cache, &row, page.clone());
+                    }
+                }
+            }
+            assert!(misses < 15, "{misses} misses in the last round");
+        }
+    }
+
+    #[test]
+    fn a_large_row_is_not_kept() {
+        let mut cache = RowCache::new(NodeCache::new(1 << 20));
+        let large = value(&"x".repeat(ROW_BYTES_MAX));
+        look_up(&mut cache, "a", large.clone());
+        check(&mut cache, "a", None);
+        look_up(&mut cache, "a", value("1"));
+        check(&mut cache, "a", Some(value("1")));
+    }
+}

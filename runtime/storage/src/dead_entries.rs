@@ -1,0 +1,106 @@
+//! Decides when tombstones and replaced versions justify an early flush or merge. They take few bytes, so the
+//! limits on memory and disk space do not notice them, but every scan of their range steps over them.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::engine::EntryCounts;
+use crate::snapshot::ScanSteps;
+
+/// A scan counts as slowed down if it met this many dead entries, and more dead entries than live rows.
+const SLOW_SCAN_ENTRIES: u64 = 1024;
+/// Slowed scans must have wasted this many steps before a flush or merge, which syncs files, pays off.
+const WASTED_STEPS_MIN: u64 = 250_000;
+/// A merge of a large store rewrites only some tables, so its price has an upper limit.
+const WASTED_STEPS_MAX: u64 = 16_000_000;
+/// A merge is due without any scan once the engine has this many new tombstones, if they are also a third of
+/// its entries. Each merged entry is then paid for by a third of a deletion.
+const TOMBSTONES_MIN: u64 = 4096;
+const TOMBSTONES_DIVISOR: u64 = 3;
+
+#[derive(Debug, Default)]
+pub struct DeadEntries {
+    /// Steps that slowed scans have wasted in the memtable since the last flush.
+    wasted_in_memory: AtomicU64,
+    /// Steps that they have wasted in the engine since the last merge.
+    wasted_in_engine: AtomicU64,
+    /// Tombstones that the last merge could not remove.
+    tombstones_left: AtomicU64,
+}
+
+/// The background work that a scan asks for.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Cleanup {
+    pub should_flush: bool,
+    /// `is_merge_due` may have become true.
+    pub should_check_merge: bool,
+}
+
+impl DeadEntries {
+    pub(super) fn note_scan(&self, steps: ScanSteps) -> Cleanup {
+        let dead = steps.dead_in_memory + steps.dead_in_engine;
+        if dead < SLOW_SCAN_ENTRIES || dead <= steps.live {
+            return Cleanup::default();
+        }
+        // How many times the minimum was wasted, before and after this scan.
+        let add = |wasted: &AtomicU64, steps: u64| {
+            let before = wasted.fetch_add(steps, Ordering::Relaxed);
+            (before / WASTED_STEPS_MIN, (before + steps) / WASTED_STEPS_MIN)
+        };
+        let (memory_before, memory_after) = add(&self.wasted_in_memory, steps.dead_in_memory);
+        let (engine_before, engine_after) = add(&self.wasted_in_engine, steps.dead_in_engine);
+        Cleanup {
+            should_flush: memory_before == 0 && memory_after > 0,
+            should_check_merge: engine_after > engine_before,
+        }
+    }
+
+    pub fn note_flush(&self) {
+        self.wasted_in_memory.store(0, Ordering::Relaxed);
+    }
+
+    pub fn is_merge_due(&self, counts: EntryCounts) -> bool {
+        let left = self.tombstones_left.fetch_min(counts.tombstones, Ordering::Relaxed);
+        let new_tombstones = counts.tombstones.saturating_sub(left);
+        let merge_steps = (2 * counts.all).clamp(WASTED_STEPS_MIN, WASTED_STEPS_MAX);
+        new_tombstones >= TOMBSTONES_MIN.max(counts.all / TOMBSTONES_DIVISOR)
+            || self.wasted_in_engine.load(Ordering::Relaxed) >= merge_steps
+    }
+
+    /// A merge of a large store does only a part of the work. Its tombstones count as new for as long as
+    /// merges remove some of them.
+    pub fn note_merge(&self, before: EntryCounts, after: EntryCounts) {
+        self.wasted_in_engine.store(0, Ordering::Relaxed);
+        if after.tombstones >= before.tombstones {
+            self.tombstones_left.store(after.tombstones, Ordering::Relaxed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_merge_that_removes_nothing_is_not_repeated() {
+        let (dead, dense) = (DeadEntries::default(), EntryCounts { all: 30_000, tombstones: 10_000 });
+        assert!(!dead.is_merge_due(EntryCounts { all: 300_000, ..dense }));
+        assert!(dead.is_merge_due(dense));
+        dead.note_merge(EntryCounts { all: 40_000, tombstones: 15_000 }, dense);
+        assert!(dead.is_merge_due(dense));
+        dead.note_merge(dense, dense);
+        assert!(!dead.is_merge_due(dense));
+        assert!(dead.is_merge_due(EntryCounts { all: 45_000, tombstones: 25_000 }));
+    }
+
+    #[test]
+    fn scans_of_mostly_live_rows_ask_for_nothing() {
+        let dead = DeadEntries::default();
+        let steps = ScanSteps { live: 1 << 21, dead_in_memory: 1 << 19, dead_in_engine: 1 << 19 };
+        assert_eq!(dead.note_scan(steps), Cleanup::default());
+        let slow = ScanSteps { live: 10, ..steps };
+        assert_eq!(dead.note_scan(slow), Cleanup { should_flush: true, should_check_merge: true });
+        assert!(!dead.note_scan(slow).should_flush, "the flush is already requested");
+        dead.note_flush();
+        assert!(dead.note_scan(slow).should_flush);
+    }
+}

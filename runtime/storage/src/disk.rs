@@ -1,0 +1,457 @@
+//! fjall as the engine: one keyspace, filled by ingestion only, so that its journal stays empty. Beside its
+//! directory lies the catalog, a small file that is replaced by rename.
+//!
+//! Relied on, and verified in fjall 3.1.13 and lsm-tree 3.1.10: an ingestion writes tables and blob files,
+//! syncs each, and registers all of them in one new version of the manifest, which is synced too before
+//! `finish` returns; what was not registered is removed when the tree is opened. Rows of an ingestion have
+//! one sequence number, so that the later ingestion wins and a snapshot sees all of it or nothing. Keys must
+//! ascend, or the process ends.
+
+use std::fs::{self, File};
+use std::ops::Bound;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::{Arc, Weak};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use fjall::{AbstractTree, Database, Keyspace, PersistMode, Readable};
+
+use crate::database::{
+    CompactionRules, ENGINE_DIRECTORY, ROWS_KEYSPACE, empties_files, keep_priority, open_database,
+    read_catalog, rows_keyspace, write_catalog,
+};
+use crate::engine::{Engine, EntryCounts, IngestedRow, Ingestion, Sizes, View, Visit, VisitEntry};
+use crate::incarnation::Incarnations;
+use crate::merging::{Moments, VALUES_DIRECTORY};
+use crate::{StorageError, StorageOptions, entries, merging, takeover};
+
+/// The engine panics on a longer key, also in a read.
+const KEY_MAX_BYTES: usize = u16::MAX as usize;
+/// From here on a value read keeps the engine's memory instead of being copied.
+const COPY_BELOW_BYTES: usize = 4096;
+/// An ingestion waits while this many runs await compaction: each makes every read slower.
+const WAITING_RUNS_MAX: usize = 20;
+/// Then it proceeds regardless.
+const COMPACTION_WAIT_MAX: Duration = Duration::from_secs(20);
+const COMPACTION_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// Queue of pieces for the loader: one written, one waiting, to bound memory.
+const PIECES_WAITING: usize = 1;
+
+/// Brings the directory to this release's format; returns the catalog's text.
+pub fn prepare(directory: &Path, options: &StorageOptions) -> Result<String, StorageError> {
+    fs::create_dir_all(directory).map_err(StorageError::io("make", directory))?;
+    if let Some(text) = read_catalog(directory)? {
+        return takeover::take_over(directory, text, options);
+    }
+    if directory.join(ENGINE_DIRECTORY).exists() {
+        let why = "there are rows but no catalog that says whose they are".to_owned();
+        return Err(StorageError::Damaged { path: directory.into(), why });
+    }
+    // Before the engine's directory is made, so that a crash here is not taken for damage.
+    let text = crate::Catalog::default().render();
+    write_catalog(directory, &text)?;
+    Ok(text)
+}
+
+pub fn open(
+    directory: &Path,
+    options: &StorageOptions,
+    incarnations: Arc<Incarnations>,
+) -> Result<Arc<dyn Engine>, StorageError> {
+    let moments = Arc::new(Moments::default());
+    let rules = CompactionRules { incarnations, moments: moments.clone() };
+    let database = open_database(directory, options, Some(rules))?;
+    // The release before had some; a crash may have kept them.
+    takeover::remove_keyspaces(&database, |name| name != ROWS_KEYSPACE)?;
+    let rows = rows_keyspace(&database)?;
+    if empties_files(&rows) {
+        moments.spare_files();
+    }
+    Ok(Arc::new(Fjall { rows, database, directory: directory.into(), moments, changing: Arc::default() }))
+}
+
+struct Fjall {
+    database: Database,
+    rows: Keyspace,
+    directory: PathBuf,
+    moments: Arc<Moments>,
+    /// Cloned while we have the engine change its manifest: it holds the lock of all reads over those syncs.
+    changing: Arc<()>,
+}
+
+impl View for Fjall {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        look_up(key, |key| self.rows.get(key))
+    }
+
+    fn scan(&self, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {
+        visit_all(self.rows.range::<&[u8], _>(bounds(from, to)), visit)
+    }
+
+    fn scan_entries(&self, from: &[u8], to: &[u8], visit: VisitEntry<'_>) -> Result<(), StorageError> {
+        entries::scan(&self.rows, bounds(from, to), visit).map_err(StorageError::engine("read a row"))
+    }
+}
+
+struct Moment {
+    snapshot: fjall::Snapshot,
+    rows: Keyspace,
+    moments: Arc<Moments>,
+}
+
+impl Drop for Moment {
+    fn drop(&mut self) {
+        self.moments.close(&self.snapshot);
+    }
+}
+
+impl View for Moment {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        look_up(key, |key| self.snapshot.get(&self.rows, key))
+    }
+
+    fn scan(&self, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {
+        visit_all(self.snapshot.range::<&[u8], _>(&self.rows, bounds(from, to)), visit)
+    }
+}
+
+/// A key that is too long to be stored is not there. The engine would panic if it were asked.
+fn look_up(
+    key: &[u8],
+    get: impl FnOnce(&[u8]) -> fjall::Result<Option<fjall::Slice>>,
+) -> Result<Option<Bytes>, StorageError> {
+    if key.len() > KEY_MAX_BYTES {
+        return Ok(None);
+    }
+    Ok(get(key).map_err(StorageError::engine("read a row"))?.map(to_bytes))
+}
+
+/// Bounds that the engine accepts and that select the same rows as `from..to`. No stored key lies between an
+/// overlong key and its longest storable prefix.
+fn bounds<'k>(from: &'k [u8], to: &'k [u8]) -> (Bound<&'k [u8]>, Bound<&'k [u8]>) {
+    let prefix = |key: &'k [u8]| (key.len() > KEY_MAX_BYTES).then(|| &key[..KEY_MAX_BYTES]);
+    let start = prefix(from).map_or(Bound::Included(from), Bound::Excluded);
+    (start, prefix(to).map_or(Bound::Excluded(to), Bound::Included))
+}
+
+fn visit_all(rows: fjall::Iter, visit: Visit<'_>) -> Result<(), StorageError> {
+    for pair in rows {
+        let (key, value) = pair.into_inner().map_err(StorageError::engine("read a row"))?;
+        if !visit(&key, &value) {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// A small value is a part of a larger block: a copy lets the block go.
+fn to_bytes(value: fjall::Slice) -> Bytes {
+    if value.len() < COPY_BELOW_BYTES { Bytes::copy_from_slice(&value) } else { Bytes::from_owner(value) }
+}
+
+impl Engine for Fjall {
+    fn view(&self) -> Box<dyn View> {
+        let (rows, moments) = (self.rows.clone(), self.moments.clone());
+        Box::new(Moment { snapshot: moments.open(&self.database), rows, moments })
+    }
+
+    fn begin(&self) -> Result<Box<dyn Ingestion>, StorageError> {
+        self.wait_for_compaction()?;
+        Ok(Box::new(Loading::begin(self.rows.clone(), Arc::downgrade(&self.changing))?))
+    }
+
+    fn forget(&self, from: &[u8], to: &[u8]) -> Result<(), StorageError> {
+        let _changing = self.changing.clone();
+        let forgotten = self.rows.tree.drop_range::<&[u8], _>(from..to);
+        forgotten.map_err(|source| StorageError::engine("forget rows")(source.into()))
+    }
+
+    fn write_catalog(&self, text: &str) -> Result<(), StorageError> {
+        write_catalog(&self.directory, text)
+    }
+
+    fn free_bytes(&self) -> Result<u64, StorageError> {
+        let disk = nix::sys::statvfs::statvfs(&self.directory)
+            .map_err(|errno| StorageError::io("look at the disk of", &self.directory)(errno.into()))?;
+        Ok(disk.blocks_available() as u64 * disk.fragment_size() as u64)
+    }
+
+    fn sizes(&self) -> Result<Sizes, StorageError> {
+        let tables_bytes = merging::table_bytes(&self.rows);
+        self.moments.note_size(tables_bytes);
+        let values_bytes = self.rows.disk_space().saturating_sub(tables_bytes);
+        Ok(Sizes { files_bytes: merging::files_bytes(&self.rows)?, tables_bytes, values_bytes })
+    }
+
+    fn entry_counts(&self) -> EntryCounts {
+        EntryCounts { all: self.rows.approximate_len() as u64, tombstones: self.rows.tree.tombstone_count() }
+    }
+
+    fn is_pinned(&self) -> bool {
+        self.moments.is_any_open()
+    }
+
+    fn merge(&self, is_awaited: bool) -> Result<(), StorageError> {
+        self.compact_apart(|| {
+            if is_awaited {
+                keep_priority();
+            }
+            merging::merge(&self.database, &self.rows, &self.moments)?;
+            merging::release(&self.database, &self.rows, &self.moments)
+        })
+    }
+
+    fn compact_early(&self) -> Result<(), StorageError> {
+        if !merging::is_front_due(&self.rows) {
+            return Ok(());
+        }
+        self.compact_apart(|| merging::compact_front(&self.database, &self.rows, &self.moments))
+    }
+
+    fn may_block(&self) -> bool {
+        Arc::strong_count(&self.changing) > 1 || self.database.active_compactions() > 0
+    }
+
+    fn release(&self) -> Result<(), StorageError> {
+        let _changing = self.changing.clone();
+        merging::release(&self.database, &self.rows, &self.moments).map_err(StorageError::engine("compact"))
+    }
+}
+
+impl Fjall {
+    /// On a thread of its own, whose priority the compaction lowers.
+    fn compact_apart(&self, compact: impl FnOnce() -> fjall::Result<()> + Send) -> Result<(), StorageError> {
+        let _changing = self.changing.clone();
+        std::thread::scope(|scope| {
+            let merging = std::thread::Builder::new().name("state-merge".into()).spawn_scoped(scope, compact);
+            let merging = merging.map_err(StorageError::io("start a thread for", "the state store"))?;
+            merging.join().unwrap_or(Err(fjall::Error::Poisoned)).map_err(StorageError::engine("compact"))
+        })
+    }
+
+    fn wait_for_compaction(&self) -> Result<(), StorageError> {
+        let until = Instant::now() + COMPACTION_WAIT_MAX;
+        loop {
+            // Its journal is empty: this only says whether a compaction has failed.
+            self.database.persist(PersistMode::Buffer).map_err(StorageError::engine("compact"))?;
+            if self.rows.tree.l0_run_count() < WAITING_RUNS_MAX || Instant::now() >= until {
+                return Ok(());
+            }
+            std::thread::sleep(COMPACTION_POLL_INTERVAL);
+        }
+    }
+}
+
+/// Messages for the loader. Without `End` nothing is registered: the unfinished tables have no owner and are
+/// removed when the engine is next opened.
+enum Piece {
+    Rows(Vec<IngestedRow>),
+    End,
+}
+
+/// The engine's ingestion borrows the keyspace, so it lives on a thread of its own.
+struct Loading {
+    pieces: Option<SyncSender<Piece>>,
+    loader: Option<JoinHandle<Result<(), StorageError>>>,
+}
+
+impl Loading {
+    fn begin(rows: Keyspace, changing: Weak<()>) -> Result<Loading, StorageError> {
+        let (pieces, receiver) = sync_channel(PIECES_WAITING);
+        let loader = std::thread::Builder::new()
+            .name("state-ingest".into())
+            .spawn(move || load(&rows, &receiver, &changing))
+            .map_err(StorageError::io("start a thread for", "the state store"))?;
+        Ok(Loading { pieces: Some(pieces), loader: Some(loader) })
+    }
+
+    fn tell(&mut self, piece: Piece) -> Result<(), StorageError> {
+        let is_taken = self.pieces.as_ref().is_some_and(|pieces| pieces.send(piece).is_ok());
+        // The loader ends before its time only with an error.
+        if is_taken { Ok(()) } else { self.join().and(Err(gave_up())) }
+    }
+
+    fn join(&mut self) -> Result<(), StorageError> {
+        self.pieces = None;
+        self.loader.take().map_or(Ok(()), |loader| loader.join().unwrap_or_else(|_| Err(gave_up())))
+    }
+}
+
+fn gave_up() -> StorageError {
+    StorageError::InstallFailed("the loader has ended".into())
+}
+
+fn load(rows: &Keyspace, pieces: &Receiver<Piece>, changing: &Weak<()>) -> Result<(), StorageError> {
+    let error = || StorageError::engine("ingest rows");
+    let mut ingestion = rows.start_ingestion().map_err(error())?;
+    loop {
+        match pieces.recv() {
+            Ok(Piece::Rows(piece)) => {
+                for (key, value) in piece {
+                    match value {
+                        Some(value) => ingestion.write(key, value.as_ref()).map_err(error())?,
+                        None => ingestion.write_tombstone(key).map_err(error())?,
+                    }
+                }
+            }
+            Ok(Piece::End) => break,
+            Err(_) => return Ok(()),
+        }
+    }
+    // The engine syncs blob files, but not the directory that names them: done before the manifest names the
+    // files.
+    let blobs = rows.path().join(VALUES_DIRECTORY);
+    let synced = File::open(&blobs).and_then(|directory| directory.sync_all());
+    synced.map_err(StorageError::io("sync", blobs))?;
+    let _changing = changing.upgrade();
+    ingestion.finish().map_err(error())?;
+    Ok(())
+}
+
+impl Ingestion for Loading {
+    fn write(&mut self, rows: Vec<IngestedRow>) -> Result<(), StorageError> {
+        self.tell(Piece::Rows(rows))
+    }
+
+    fn finish(mut self: Box<Self>) -> Result<(), StorageError> {
+        self.tell(Piece::End)?;
+        self.join()
+    }
+}
+
+impl Drop for Loading {
+    fn drop(&mut self) {
+        if let Err(error) = self.join() {
+            tracing::warn!(%error, "an ingestion that was given up");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::super::incarnation::{Incarnation, number_of, prefix};
+    use super::*;
+
+    const ROWS: u32 = 500;
+
+    struct Place {
+        _directory: tempfile::TempDir,
+        incarnations: Arc<Incarnations>,
+        engine: Fjall,
+    }
+
+    fn open_new() -> Place {
+        open_at(tempfile::tempdir().unwrap())
+    }
+
+    fn open_at(directory: tempfile::TempDir) -> Place {
+        let (options, incarnations) = (StorageOptions::default(), Arc::new(Incarnations::default()));
+        prepare(directory.path(), &options).unwrap();
+        let moments = Arc::new(Moments::default());
+        let rules = CompactionRules { incarnations: incarnations.clone(), moments: moments.clone() };
+        let database = open_database(directory.path(), &options, Some(rules)).unwrap();
+        let rows = rows_keyspace(&database).unwrap();
+        let engine =
+            Fjall { changing: Arc::default(), rows, database, directory: directory.path().into(), moments };
+        Place { _directory: directory, incarnations, engine }
+    }
+
+    impl Place {
+        /// One ingestion of all of them; every tenth value is large.
+        fn ingest(&self, incarnations: &[Arc<Incarnation>]) {
+            let mut ingestion = self.engine.begin().unwrap();
+            for incarnation in incarnations {
+                let length = |row: u32| if row.is_multiple_of(10) { 8_000 } else { 50 };
+                let row = |row: u32| {
+                    (incarnation.key(&row.to_be_bytes()), Some(Bytes::from(vec![row as u8; length(row)])))
+                };
+                ingestion.write((0..ROWS).map(row).collect()).unwrap();
+            }
+            ingestion.finish().unwrap();
+        }
+
+        fn forget_ended(&self) {
+            for (first, last) in self.incarnations.take_ended() {
+                self.engine.forget(&prefix(first), &prefix(last + 1)).unwrap();
+            }
+        }
+    }
+
+    /// How many rows each incarnation has.
+    fn counted(view: &dyn View) -> Vec<(u64, u32)> {
+        let mut counts = BTreeMap::new();
+        view.scan(&prefix(0), &[0xFF], &mut |key, value| {
+            let row = u32::from_be_bytes(*key[8..].first_chunk().unwrap());
+            assert!(value.iter().all(|byte| *byte == row as u8));
+            *counts.entry(number_of(key).unwrap()).or_default() += 1;
+            true
+        })
+        .unwrap();
+        counts.into_iter().collect()
+    }
+
+    #[test]
+    fn compaction_removes_rows_that_nobody_keeps_and_no_others() {
+        let place = open_new();
+        let mut held: Vec<_> = (1..=3).map(|number| place.incarnations.keep(number)).collect();
+        place.ingest(&held);
+        let before = place.engine.view();
+        held.remove(1).forget();
+        place.forget_ended();
+        place.engine.rows.major_compact().unwrap();
+        assert_eq!(counted(&place.engine), [(1, ROWS), (3, ROWS)]);
+        assert_eq!(counted(&*before), [(1, ROWS), (2, ROWS), (3, ROWS)], "a view is of its moment");
+    }
+
+    #[test]
+    fn every_moment_from_the_first_on_can_be_read_for_as_long_as_somebody_does() {
+        // A store that was closed without a row begins at the very first moment.
+        let Place { _directory: directory, engine, .. } = open_new();
+        drop(engine);
+        let place = open_at(directory);
+        let held: Vec<_> = (1..=12).map(|number| place.incarnations.keep(number)).collect();
+        let mut views = vec![(0, place.engine.view())];
+        for (one, count) in held.iter().zip(1..) {
+            place.ingest(std::slice::from_ref(one));
+            views.push((count, place.engine.view()));
+        }
+        while views.len() > 1 {
+            // The engine looks who reads what whenever something was ingested.
+            place.ingest(&held[..1]);
+            place.engine.rows.major_compact().unwrap();
+            for (count, view) in &views {
+                let want: Vec<(u64, u32)> = (1..=*count).map(|number| (number, ROWS)).collect();
+                assert_eq!(counted(&**view), want);
+            }
+            views.remove(1);
+        }
+    }
+
+    #[test]
+    fn tables_that_nobody_keeps_go_without_a_compaction() {
+        let place = open_new();
+        let (first, second) = (place.incarnations.keep(1), place.incarnations.keep(2));
+        place.ingest(std::slice::from_ref(&first));
+        place.ingest(std::slice::from_ref(&second));
+        second.forget();
+        drop(second);
+        place.forget_ended();
+        assert_eq!(counted(&place.engine), [(1, ROWS)]);
+    }
+
+    #[test]
+    fn an_ingestion_that_is_given_up_leaves_nothing() {
+        let place = open_new();
+        let first = place.incarnations.keep(1);
+        let mut ingestion = place.engine.begin().unwrap();
+        ingestion.write(vec![(first.key(b"row"), Some(Bytes::from_static(b"value")))]).unwrap();
+        drop(ingestion);
+        assert_eq!(counted(&place.engine), []);
+        place.ingest(&[first]);
+        assert_eq!(counted(&place.engine), [(1, ROWS)]);
+    }
+}

@@ -1,0 +1,72 @@
+//! A scan of the engine's tables that also reports tombstones and replaced versions. fjall's own iterator
+//! skips them inside one call, however many there are, so its caller can neither stop among them nor count
+//! them.
+//!
+//! Relied on, and verified in fjall 3.1.13 and lsm-tree 3.1.10: `Keyspace::range` merges the tables of the
+//! current version in the same way (`TreeIter::create_range`), and a version keeps the files of its tables.
+//! The engine's own memtable is always empty, because all rows are ingested.
+
+use std::ops::Bound;
+
+use fjall::{AbstractTree, Keyspace, Slice};
+use lsm_tree::ValueType;
+use lsm_tree::merge::Merger;
+
+use crate::engine::VisitEntry;
+
+type Bounds<'k> = (Bound<&'k [u8]>, Bound<&'k [u8]>);
+
+/// See `View::scan_entries`.
+pub fn scan(rows: &Keyspace, bounds: Bounds<'_>, visit: VisitEntry<'_>) -> fjall::Result<()> {
+    let version = rows.tree.current_version();
+    let range = &(bounds.0.map(Slice::from), bounds.1.map(Slice::from));
+    let runs = version.iter_levels().flat_map(|level| level.iter()).filter_map(|run| {
+        let (first, last) = run.range_overlap_indexes(range)?;
+        Some(run.get(first..=last)?.iter().flat_map(move |table| table.range(range.clone())))
+    });
+    let mut values = SeparateValues { rows, end: bounds.1, cursor: None };
+    let mut previous: Option<Slice> = None;
+    // The newest version of a key comes first.
+    for entry in Merger::new(runs.collect()) {
+        let entry = entry?;
+        let key = entry.key.user_key;
+        let value = match entry.key.value_type {
+            _ if previous.as_ref() == Some(&key) => None,
+            ValueType::Tombstone | ValueType::WeakTombstone => None,
+            ValueType::Value => Some(entry.value),
+            ValueType::Indirection => values.get(&key)?,
+        };
+        if !visit(&key, value.as_deref()) {
+            break;
+        }
+        previous = Some(key);
+    }
+    Ok(())
+}
+
+/// Reads the values that are stored in separate files. Only fjall's iterator can do that, so one follows the
+/// scan from the first such value on.
+struct SeparateValues<'r> {
+    rows: &'r Keyspace,
+    end: Bound<&'r [u8]>,
+    cursor: Option<fjall::Iter>,
+}
+
+impl SeparateValues<'_> {
+    /// Keys must ascend. `None` if an ingestion has removed the key since the scan began.
+    fn get(&mut self, key: &Slice) -> fjall::Result<Option<Slice>> {
+        let range = (Bound::Included(&key[..]), self.end);
+        for entry in self.cursor.get_or_insert_with(|| self.rows.range::<&[u8], _>(range)) {
+            let (found, value) = entry.into_inner_if(|found| found == key)?;
+            if found == *key {
+                return Ok(value);
+            }
+            if found > *key {
+                break;
+            }
+        }
+        // The cursor has passed a key that the scan may still ask for.
+        self.cursor = None;
+        Ok(None)
+    }
+}

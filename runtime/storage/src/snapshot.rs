@@ -1,0 +1,169 @@
+//! The state of a group at one moment, read while commits, freezing and ingestions go on; and how rows in
+//! memory and rows of the engine become one.
+
+use std::ops::{Bound, RangeInclusive};
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use dkc_cluster::ring::SlotId;
+use dkc_tablet::{OwnRows, Rows};
+
+use crate::StorageError;
+use crate::engine::View;
+use crate::layer::Layer;
+use crate::memtable::Merged;
+use crate::position::Position;
+use crate::row::SYSTEM_KIND;
+use crate::row_prefix::Home;
+
+/// Memory that a chunk takes at once.
+const RESERVED_MAX_BYTES: usize = 1 << 20;
+
+/// The state of a group at one applied position. Cheap to clone.
+#[derive(Clone)]
+pub struct TabletSnapshot {
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    /// While it is held its rows stay, whatever becomes of the group.
+    home: Home,
+    layers: Vec<Arc<Layer>>,
+    view: Box<dyn View>,
+    position: Position,
+}
+
+/// A piece of a snapshot.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Chunk {
+    pub rows: Vec<(Bytes, Bytes)>,
+    /// Give this to `TabletSnapshot::chunk` for the next piece; `None` after the last one.
+    pub next: Option<Bytes>,
+}
+
+impl TabletSnapshot {
+    pub(super) fn new(
+        home: Home,
+        layers: Vec<Arc<Layer>>,
+        view: Box<dyn View>,
+        position: Position,
+    ) -> TabletSnapshot {
+        TabletSnapshot { inner: Arc::new(Inner { home, layers, view, position }) }
+    }
+
+    pub fn applied(&self) -> Option<Bytes> {
+        self.inner.position.applied.clone()
+    }
+
+    pub fn membership(&self) -> Option<Bytes> {
+        self.inner.position.membership.clone()
+    }
+
+    /// The rows behind `after` (from the beginning with `None`): as many as reach `bytes_max`, at least one.
+    /// With `slots`, no rows of other slots. The storage's own rows are not among them.
+    pub fn chunk(
+        &self,
+        after: Option<&[u8]>,
+        bytes_max: usize,
+        slots: Option<RangeInclusive<SlotId>>,
+    ) -> Result<Chunk, StorageError> {
+        // All rows lie in one piece of memory.
+        let (mut bytes, mut ends, mut is_full) = (BytesMut::new(), Vec::new(), false);
+        // The smallest row behind `after` is `after` with a zero byte.
+        let from = after.map_or_else(Vec::new, |after| [after, &[0]].concat());
+        OwnRows::new(self, slots).scan(&from, &mut |row, value| {
+            is_full = bytes.len() >= bytes_max;
+            if is_full {
+                return false;
+            }
+            if ends.is_empty() {
+                // The last row goes beyond `bytes_max`, and most have one size.
+                bytes.reserve(bytes_max.min(RESERVED_MAX_BYTES) + row.len() + value.len());
+            }
+            bytes.extend_from_slice(row);
+            ends.push((bytes.len(), bytes.len() + value.len()));
+            bytes.extend_from_slice(value);
+            true
+        })?;
+        let (bytes, mut from) = (bytes.freeze(), 0);
+        let rows: Vec<(Bytes, Bytes)> = ends
+            .into_iter()
+            .map(|(middle, end)| {
+                (bytes.slice(std::mem::replace(&mut from, end)..middle), bytes.slice(middle..end))
+            })
+            .collect();
+        let next = rows.last().filter(|_| is_full).map(|(row, _)| Bytes::copy_from_slice(row));
+        Ok(Chunk { rows, next })
+    }
+}
+
+impl Rows for TabletSnapshot {
+    type Error = StorageError;
+
+    fn get(&self, row: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        match self.inner.layers.iter().find_map(|layer| layer.get(row)) {
+            Some(value) => Ok(value.clone()),
+            None => self.inner.view.get(&self.inner.home.key(row)),
+        }
+    }
+
+    fn scan(&self, from: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), StorageError> {
+        self.scan_range(from, &[SYSTEM_KIND], visit)
+    }
+
+    fn scan_range(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), StorageError> {
+        let rows = Merged::new(&self.inner.layers, Bound::Included(from));
+        scan_merged(&*self.inner.view, &self.inner.home, rows, (from, to), visit).map(drop)
+    }
+}
+
+/// The entries that one scan has stepped over.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct ScanSteps {
+    /// Rows that the visitor received.
+    pub live: u64,
+    /// Tombstones in the memtable, and the engine's rows that the memtable hides.
+    pub dead_in_memory: u64,
+    /// Tombstones and replaced versions in the engine.
+    pub dead_in_engine: u64,
+}
+
+/// Visits the rows `from..to` of a group: the engine's rows, overlaid with the `newer` ones. Both sources
+/// advance together, one entry at a time, so neither runs ahead of the row at which the visitor stops.
+pub(super) fn scan_merged(
+    engine: &dyn View,
+    home: &Home,
+    newer: Merged<'_>,
+    (from, to): (&[u8], &[u8]),
+    visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+) -> Result<ScanSteps, StorageError> {
+    let mut newer = newer.take_while(|(row, _)| row[..] < *to).peekable();
+    let (mut steps, mut hidden, mut goes_on) = (ScanSteps::default(), 0, true);
+    let mut step = |row: &[u8], value: Option<&[u8]>| {
+        *(if value.is_some() { &mut steps.live } else { &mut steps.dead_in_memory }) += 1;
+        value.is_none_or(|value| visit(row, value))
+    };
+    home.scan(engine, from, to, &mut |row, value| {
+        let mut is_hidden = false;
+        while goes_on && let Some((newer, value)) = newer.next_if(|(newer, _)| newer[..] <= *row) {
+            is_hidden = newer[..] == *row;
+            goes_on = step(newer, value.as_deref());
+        }
+        match value {
+            None => steps.dead_in_engine += 1,
+            Some(_) if is_hidden => hidden += 1,
+            Some(_) => goes_on = goes_on && step(row, value),
+        }
+        goes_on
+    })?;
+    while goes_on && let Some((row, value)) = newer.next() {
+        goes_on = step(row, value.as_deref());
+    }
+    steps.dead_in_memory += hidden;
+    Ok(steps)
+}

@@ -1,0 +1,366 @@
+//! How much of the disk the state takes, beside what lives: whatever is written over and over, is deleted or
+//! has expired.
+
+use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
+
+use bytes::Bytes;
+use dkc_tablet::{Changes, Rows};
+
+use crate::*;
+
+const TABLET: TabletId = TabletId(1);
+/// Files may have so many percent of what lives, at every moment, and what does not matter beside it.
+const FILES_MAX_PERCENT: u64 = 250;
+const REST_BYTES: u64 = 1 << 20;
+/// An ingestion has such a part of all keys.
+const GENERATIONS: u64 = 4;
+
+/// A tablet's rows, and what is written to it.
+struct Load {
+    storage: Storage,
+    store: TabletStore,
+    live: BTreeMap<Vec<u8>, u64>,
+    random: u64,
+    /// Nothing in it can be compressed.
+    noise: Bytes,
+    commits: u64,
+    /// The most that was on the disk, in percent of what lived then.
+    worst_percent: u64,
+    directory: tempfile::TempDir,
+}
+
+fn noise() -> Bytes {
+    let mut state = 1_u64;
+    let mut next = || {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (state >> 56) as u8
+    };
+    (0..4 << 20).map(|_| next()).collect::<Vec<_>>().into()
+}
+
+/// Keys are spread over all slots, as by their hashes.
+fn row(key: u64) -> Vec<u8> {
+    let slot = (key.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 50) as u16;
+    [&[4][..], &slot.to_be_bytes(), &key.to_be_bytes()].concat()
+}
+
+impl Load {
+    fn new() -> Load {
+        let directory = tempfile::tempdir().unwrap();
+        let storage = Storage::open(directory.path(), StorageOptions::default()).unwrap();
+        let store = storage.tablet(TABLET).unwrap();
+        Load {
+            storage,
+            store,
+            live: BTreeMap::new(),
+            random: 1,
+            noise: noise(),
+            commits: 0,
+            worst_percent: 0,
+            directory,
+        }
+    }
+
+    fn random(&mut self) -> u64 {
+        self.random ^= self.random << 13;
+        self.random ^= self.random >> 7;
+        self.random ^= self.random << 17;
+        self.random
+    }
+
+    fn value(&mut self, bytes: usize) -> Bytes {
+        let from = self.random() as usize % (self.noise.len() - bytes);
+        self.noise.slice(from..from + bytes)
+    }
+
+    /// Writes these keys, or removes those without a length, in one ingestion; then what the daemon does
+    /// afterwards.
+    async fn write(&mut self, keys: impl Iterator<Item = (u64, Option<usize>)>) {
+        let mut changes = Changes::new();
+        for (key, bytes) in keys {
+            let (row, value) = (row(key), bytes.map(|bytes| self.value(bytes)));
+            match &value {
+                Some(value) => drop(self.live.insert(row.clone(), (row.len() + value.len()) as u64)),
+                None => drop(self.live.remove(&row)),
+            }
+            changes.insert(row, value);
+        }
+        self.commits += 1;
+        self.store.commit(changes, self.commits.to_string().into(), None).unwrap();
+        self.storage.ingest().await.unwrap();
+        self.reclaim().await;
+    }
+
+    async fn reclaim(&mut self) {
+        while let Reclaimed::Some { .. } = self.storage.reclaim(self.live_bytes()).await.unwrap() {
+            self.look();
+        }
+        self.look();
+    }
+
+    fn live_bytes(&self) -> u64 {
+        self.live.values().sum()
+    }
+
+    fn disk_bytes(&self) -> u64 {
+        self.storage.shared.engine.sizes().unwrap().files_bytes
+    }
+
+    fn look(&mut self) {
+        let (live, disk) = (self.live_bytes(), self.disk_bytes());
+        if live > REST_BYTES {
+            self.worst_percent = self.worst_percent.max(disk * 100 / live);
+        }
+    }
+
+    /// All that lives is there, and nothing else.
+    fn check(&self) {
+        let mut found = 0;
+        let view = self.store.snapshot().unwrap();
+        view.scan(&[4], &mut |row, value| {
+            assert_eq!(self.live.get(row), Some(&((row.len() + value.len()) as u64)));
+            found += 1;
+            true
+        })
+        .unwrap();
+        assert_eq!(found, self.live.len());
+    }
+}
+
+/// Each key is written that many times, in random order.
+async fn check_overwritten(keys: u64, bytes: usize, times: u64) {
+    let mut load = Load::new();
+    for _ in 0..times * GENERATIONS {
+        let chosen: Vec<u64> = (0..keys / GENERATIONS).map(|_| load.random() % keys).collect();
+        load.write(chosen.into_iter().map(|key| (key, Some(bytes)))).await;
+    }
+    load.check();
+    assert!(load.worst_percent <= FILES_MAX_PERCENT, "{bytes} bytes: {} %", load.worst_percent);
+}
+
+#[tokio::test]
+async fn overwritten_values_of_400_bytes_leave_the_disk() {
+    check_overwritten(20_000, 400, 5).await;
+}
+
+#[tokio::test]
+async fn overwritten_values_of_520_bytes_leave_the_disk() {
+    check_overwritten(16_000, 520, 5).await;
+}
+
+#[tokio::test]
+async fn overwritten_values_of_1000_bytes_leave_the_disk() {
+    check_overwritten(8_000, 1_000, 10).await;
+}
+
+#[tokio::test]
+async fn overwritten_values_of_8000_bytes_leave_the_disk() {
+    check_overwritten(1_000, 8_000, 5).await;
+}
+
+#[tokio::test]
+async fn overwritten_values_of_a_megabyte_leave_the_disk() {
+    check_overwritten(16, 1 << 20, 5).await;
+}
+
+#[tokio::test]
+async fn few_keys_that_are_written_often_leave_no_trail() {
+    let mut load = Load::new();
+    load.write((0..10_000).map(|key| (key, Some(1_000)))).await;
+    for _ in 0..60 {
+        load.write((0..500).map(|key| (key, Some(2_000)))).await;
+    }
+    load.check();
+    assert!(load.worst_percent <= FILES_MAX_PERCENT, "{} %", load.worst_percent);
+}
+
+/// The tables that there are, with their sizes.
+fn tables(directory: &Path) -> Vec<(PathBuf, u64)> {
+    let files = |directory: &Path| std::fs::read_dir(directory).unwrap().map(Result::unwrap);
+    files(&directory.join(database::ENGINE_DIRECTORY).join("keyspaces"))
+        .flat_map(|keyspace| files(&keyspace.path().join("tables")))
+        .map(|table| (table.path(), table.metadata().map_or(0, |metadata| metadata.len())))
+        .collect()
+}
+
+/// The engine by itself writes all rows anew for every eighth ingestion.
+#[tokio::test]
+async fn small_ingestions_do_not_have_a_large_store_written_again_and_again() {
+    const KEYS: u64 = 40_000;
+    let mut load = Load::new();
+    load.write((0..KEYS).map(|key| (key, Some(400)))).await;
+    let mut seen: BTreeMap<PathBuf, u64> = tables(load.directory.path()).into_iter().collect();
+    let store_bytes: u64 = seen.values().sum();
+    for round in 0..70 {
+        // Another length each time, so that an older row is told from a newer one; and some go.
+        let chosen: Vec<u64> = (0..150).map(|_| load.random() % KEYS).collect();
+        load.write(
+            chosen.into_iter().map(|key| (key, (key % 7 != round % 7).then_some(300 + round as usize))),
+        )
+        .await;
+        seen.extend(tables(load.directory.path()));
+    }
+    load.check();
+    for key in 0..KEYS {
+        let found = load.store.get(&row(key)).unwrap().map(|value| (row(key).len() + value.len()) as u64);
+        assert_eq!(found, load.live.get(&row(key)).copied(), "key {key}");
+    }
+    let written_bytes = seen.values().sum::<u64>() - store_bytes;
+    assert!(written_bytes < 3 * store_bytes, "{written_bytes} bytes written into a store of {store_bytes}");
+}
+
+/// What has expired is removed by a write, too.
+#[tokio::test]
+async fn what_is_deleted_leaves_the_disk() {
+    let mut load = Load::new();
+    for _ in 0..3 {
+        load.write((0..10_000).map(|key| (key, Some(1_000)))).await;
+        load.write((0..10_000).filter(|key| key % 10 != 0).map(|key| (key, None))).await;
+        load.check();
+        let (live, disk) = (load.live_bytes(), load.disk_bytes());
+        assert!(disk <= live * FILES_MAX_PERCENT / 100 + REST_BYTES, "{disk} bytes on the disk, {live} live");
+    }
+    load.write((0..10_000).map(|key| (key, None))).await;
+    load.check();
+    assert!(load.disk_bytes() <= REST_BYTES, "{} bytes for nothing", load.disk_bytes());
+}
+
+/// As a transfer to a new replica or a cut does.
+#[tokio::test]
+async fn an_older_moment_is_read_while_space_is_reclaimed_and_pauses_that() {
+    let mut load = Load::new();
+    let keys = 4_000;
+    load.write((0..keys).map(|key| (key, Some(1_000)))).await;
+    let (snapshot, then) = (load.store.snapshot().unwrap(), load.live.clone());
+    for _ in 0..12 {
+        load.write((0..keys).map(|key| (key, Some(700)))).await;
+    }
+    let mut found = BTreeMap::new();
+    snapshot
+        .scan(&[4], &mut |row, value| {
+            found.insert(row.to_vec(), (row.len() + value.len()) as u64);
+            true
+        })
+        .unwrap();
+    assert!(found == then, "{} rows of {}", found.len(), then.len());
+    assert!(load.disk_bytes() > load.live_bytes() * FILES_MAX_PERCENT / 100, "nothing to reclaim");
+    drop(snapshot);
+    load.reclaim().await;
+    load.check();
+    let (live, disk) = (load.live_bytes(), load.disk_bytes());
+    assert!(disk <= live * FILES_MAX_PERCENT / 100, "{disk} bytes on the disk, {live} live");
+}
+
+/// The engine's own way to empty half-dead files would end the process.
+async fn check_half_dead_files(directory: &Path) {
+    let storage = Storage::open(directory, StorageOptions::default()).unwrap();
+    let stores = [TABLET, TabletId(2)].map(|tablet| storage.tablet(tablet).unwrap());
+    let snapshot = stores[0].snapshot().unwrap();
+    for commit in 1..=12_u8 {
+        for store in &stores {
+            let changes = (0..50).map(|key| (row(key), Some(Bytes::from(vec![commit; 1_000])))).collect();
+            store.commit(changes, Bytes::from(vec![commit]), None).unwrap();
+        }
+        storage.ingest().await.unwrap();
+    }
+    storage.drop_tablet(TabletId(2), Bytes::new()).unwrap();
+    for _ in 0..3 {
+        storage.shared.engine.merge(false).unwrap();
+    }
+    assert_eq!(stores[0].get(&row(7)).unwrap(), Some(Bytes::from(vec![12; 1_000])));
+    assert_eq!(snapshot.get(&row(7)).unwrap(), None);
+}
+
+#[tokio::test]
+async fn a_tablet_goes_while_an_older_moment_is_read() {
+    check_half_dead_files(tempfile::tempdir().unwrap().path()).await;
+}
+
+#[tokio::test]
+async fn a_tablet_goes_while_an_older_moment_is_read_in_a_store_of_an_earlier_release() {
+    use fjall::{KeyspaceCreateOptions, KvSeparationOptions};
+    let directory = tempfile::tempdir().unwrap();
+    let options = StorageOptions::default();
+    disk::prepare(directory.path(), &options).unwrap();
+    let database = database::open_database(directory.path(), &options, None).unwrap();
+    let separation = KvSeparationOptions::default().separation_threshold(512);
+    let options = || KeyspaceCreateOptions::default().with_kv_separation(Some(separation.clone()));
+    drop(database.keyspace(database::ROWS_KEYSPACE, options).unwrap());
+    drop(database);
+    check_half_dead_files(directory.path()).await;
+}
+
+/// Says to the test binary, started again as a child, which directory to write in.
+const CHILD_DIRECTORY: &str = "DKCD_TEST_SPACE_DIRECTORY";
+const CHILD_KEYS: u64 = 500;
+const CHILD_VALUE_BYTES: usize = 2_000;
+
+/// All keys with a value of the commit.
+fn of_commit(noise: &Bytes, number: usize) -> Changes {
+    let value = |key: u64| noise.slice(number * 100 + key as usize..).slice(..CHILD_VALUE_BYTES);
+    (0..CHILD_KEYS).map(|key| (row(key), Some(value(key)))).collect()
+}
+
+fn applied(store: &TabletStore) -> usize {
+    store.applied().map_or(0, |applied| String::from_utf8(applied.to_vec()).unwrap().parse().unwrap())
+}
+
+/// Not a test of its own: the other half of the next one.
+#[tokio::test]
+async fn the_child_that_reclaims() {
+    let Ok(directory) = std::env::var(CHILD_DIRECTORY) else { return };
+    let storage = Storage::open(Path::new(&directory), StorageOptions::default()).unwrap();
+    let (store, noise) = (storage.tablet(TABLET).unwrap(), noise());
+    for number in applied(&store) + 1.. {
+        store.commit(of_commit(&noise, number), number.to_string().into(), None).unwrap();
+        storage.ingest().await.unwrap();
+        println!("ingested {number}");
+        while let Reclaimed::Some { .. } =
+            storage.reclaim(CHILD_KEYS * CHILD_VALUE_BYTES as u64).await.unwrap()
+        {
+            println!("reclaimed");
+        }
+    }
+}
+
+#[test]
+fn kill_9_while_space_is_reclaimed_loses_nothing() {
+    let (directory, noise) = (tempfile::tempdir().unwrap(), noise());
+    for kill in 1..=8 {
+        let mut child = Command::new(std::env::current_exe().unwrap())
+            .args(["--exact", "storage::space_tests::the_child_that_reclaims", "--nocapture"])
+            .env(CHILD_DIRECTORY, directory.path())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let lines = BufReader::new(child.stdout.take().unwrap()).lines().map(|line| line.unwrap());
+        // Each time it dies a little later, in the middle of what comes then.
+        let mut ingested = 0;
+        let mut reclaimed = 0;
+        for line in lines {
+            match line.strip_prefix("ingested ") {
+                Some(number) => ingested = number.parse().unwrap(),
+                None => reclaimed += usize::from(line == "reclaimed"),
+            }
+            if reclaimed == kill {
+                break;
+            }
+        }
+        child.kill().unwrap();
+        child.wait().unwrap();
+        let storage = Storage::open(directory.path(), StorageOptions::default()).unwrap();
+        let store = storage.tablet(TABLET).unwrap();
+        let applied = applied(&store);
+        assert!(applied >= ingested, "{applied} < {ingested}");
+        let mut found = Changes::new();
+        store
+            .scan(&[4], &mut |row, value| {
+                found.insert(row.to_vec(), Some(Bytes::copy_from_slice(value)));
+                true
+            })
+            .unwrap();
+        assert!(found == of_commit(&noise, applied), "kill {kill}: not the rows of commit {applied}");
+    }
+}

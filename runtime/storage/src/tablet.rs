@@ -1,0 +1,389 @@
+//! The state of one group: its rows, what was applied last, and its membership.
+//!
+//! *Invariant (D5):* rows, applied position and membership change in memory under one lock, are frozen under
+//! that lock, and reach the disk in one ingestion (`ingest`).
+//! *Invariant:* one task commits; any number of others read, each from a snapshot, and see whole batches
+//! only.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use dkc_base::ids::GroupId;
+use dkc_cluster::ring::SlotId;
+use dkc_kv::Feature;
+use dkc_platform::blocking::LongRwLock;
+use dkc_tablet::{Changes, Rows};
+use parking_lot::{Mutex, RwLockReadGuard, RwLockWriteGuard};
+
+use crate::cache::RowCache;
+use crate::engine::View;
+use crate::incarnation::Part;
+use crate::memtable::{Frozen, Memtables, SplitHere};
+use crate::position::Position;
+use crate::row::{APPLIED_ROW, MEMBERSHIP_ROW, SYSTEM_KIND, check_row, decode_applied};
+use crate::row_prefix::{Home, SharedRows};
+use crate::snapshot::{TabletSnapshot, scan_merged};
+use crate::split::{Birth, NewTablet};
+use crate::{Shared, StorageError};
+
+/// A handle to the state of one group.
+#[derive(Clone)]
+pub struct TabletStore {
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    group: GroupId,
+    shared: Arc<Shared>,
+    state: LongRwLock<State>,
+    /// Of rows of the engine. Taken after `state`, if both are.
+    cache: Mutex<RowCache>,
+    rows_visited: AtomicU64,
+}
+
+struct State {
+    /// `None` once the group is dropped.
+    home: Option<Home>,
+    memtable: Memtables,
+    position: Position,
+    durable: Position,
+    /// Of splits that were applied in this generation.
+    split: SplitHere,
+}
+
+impl TabletStore {
+    /// Opens what the engine has.
+    pub(super) fn open(shared: Arc<Shared>, group: GroupId, home: Home) -> Result<TabletStore, StorageError> {
+        let read = |row| shared.engine.get(&home.key(row));
+        let (commits, applied) = match read(APPLIED_ROW)? {
+            Some(value) => {
+                decode_applied(&value).map(|(commits, applied)| (commits, Some(applied))).ok_or_else(
+                    || shared.damaged(format!("the applied position of group {group} is not readable")),
+                )?
+            }
+            None => (0, None),
+        };
+        let position = Position { commits, applied, membership: read(MEMBERSHIP_ROW)? };
+        let durable = position.clone();
+        let memtable = Memtables::default();
+        let split = SplitHere::default();
+        let state = LongRwLock::new(State { home: Some(home), memtable, position, durable, split });
+        let cache = Mutex::new(RowCache::new(shared.row_cache.clone()));
+        Ok(TabletStore {
+            inner: Arc::new(Inner { group, shared, state, cache, rows_visited: AtomicU64::new(0) }),
+        })
+    }
+
+    pub fn group(&self) -> GroupId {
+        self.inner.group
+    }
+
+    /// The work of all reads of the newest rows so far: one for each point lookup and each scan, and one for
+    /// each row, tombstone or replaced version that a scan stepped over, in the memtable or in the engine.
+    /// Reads of snapshots are not counted.
+    pub fn rows_visited(&self) -> u64 {
+        self.inner.rows_visited.load(Ordering::Relaxed)
+    }
+
+    /// Takes rows, applied position and (where given) membership in one step, in memory. A reader of the
+    /// newest rows must be kept out meanwhile.
+    pub fn commit(
+        &self,
+        changes: Changes,
+        applied: Bytes,
+        membership: Option<Bytes>,
+    ) -> Result<(), StorageError> {
+        self.commit_entry(changes, applied, membership, None)
+    }
+
+    /// Like `commit`. If the size of the log entry is given, the replay budget is charged for the entry and
+    /// only for a fraction of the values that it writes.
+    pub fn commit_entry(
+        &self,
+        changes: Changes,
+        applied: Bytes,
+        membership: Option<Bytes>,
+        entry_bytes: Option<usize>,
+    ) -> Result<(), StorageError> {
+        changes.iter().try_for_each(|(row, value)| check_row(row, value.as_ref()))?;
+        let mut state = self.write();
+        self.live(&state)?;
+        self.take(&mut state, changes, applied, membership, entry_bytes);
+        Ok(())
+    }
+
+    /// The same for the split of a tablet, which keeps `slots`. The new tablet, if this node gets a replica
+    /// of it, is there once all this has been ingested, which happens at once.
+    pub fn commit_split(
+        &self,
+        changes: Changes,
+        applied: Bytes,
+        slots: RangeInclusive<SlotId>,
+        new: Option<NewTablet>,
+    ) -> Result<(), StorageError> {
+        let mut state = self.write();
+        let home = self.live(&state)?.clone();
+        if let Some(new) = new {
+            let born = Birth::begin(&self.inner.shared, &home, new)?;
+            state.split.births.extend(born);
+        }
+        state.split.narrowed_to = Some(slots);
+        self.take(&mut state, changes, applied, None, None);
+        drop(state);
+        self.inner.shared.budget.hurry();
+        Ok(())
+    }
+
+    fn take(
+        &self,
+        state: &mut State,
+        changes: Changes,
+        applied: Bytes,
+        membership: Option<Bytes>,
+        entry_bytes: Option<usize>,
+    ) {
+        let growth = state.memtable.commit(changes, entry_bytes, &mut self.inner.cache.lock());
+        state.position.commits += 1;
+        state.position.applied = Some(applied);
+        state.position.membership = membership.or(state.position.membership.take());
+        self.inner.shared.budget.grow(growth);
+    }
+
+    /// Log or state have such writes: from now on a release that does not know them refuses the directory.
+    pub fn note_feature(&self, feature: Feature) -> Result<(), StorageError> {
+        let shared = &self.inner.shared;
+        let is_noted = shared.catalog.lock().feature >= feature;
+        if is_noted {
+            Ok(())
+        } else {
+            shared.change_catalog(|catalog| catalog.feature = catalog.feature.max(feature))
+        }
+    }
+
+    /// Gives up the rows of all other slots, if they are kept only for this group: what a crash in the middle
+    /// of a split left.
+    pub fn keep_slots(&self, slots: RangeInclusive<SlotId>) -> Result<(), StorageError> {
+        let is_wider = self.live(&self.read())?.shared_rows().is_none_or(|rows| rows.slots != slots);
+        // An own incarnation has no rows of others; a split that is not durable is not to be anticipated.
+        let is_waiting = self.read().split.narrowed_to.is_some();
+        if !is_wider || is_waiting || !self.is_shared()? {
+            return Ok(());
+        }
+        let (number, incarnation) = {
+            let state = self.read();
+            let home = self.live(&state)?;
+            (home.number(), home.slots_number())
+        };
+        self.narrow(number, slots.clone());
+        self.inner.shared.change_catalog(|catalog| {
+            if let Some(entry) = catalog.groups.get_mut(&self.inner.group) {
+                entry.rows = Some(SharedRows { incarnation, slots });
+            }
+        })
+    }
+
+    /// Whether tablets that came of this one lie under the same incarnation.
+    fn is_shared(&self) -> Result<bool, StorageError> {
+        let number = self.live(&self.read())?.slots_number();
+        let catalog = self.inner.shared.catalog.lock();
+        let others = catalog.groups.iter().filter(|(group, _)| **group != self.inner.group);
+        Ok(others
+            .into_iter()
+            .any(|(_, entry)| entry.rows.as_ref().is_some_and(|rows| rows.incarnation == number)))
+    }
+
+    /// From now on these slots are what it has in its incarnation, if that is still the same.
+    pub(super) fn narrow(&self, number: u64, slots: RangeInclusive<SlotId>) {
+        let mut state = self.write();
+        let Some(old) = state.home.take() else { return };
+        if old.number() != number {
+            state.home = Some(old);
+            return;
+        }
+        let incarnations = &self.inner.shared.incarnations;
+        let own = incarnations.keep_part(old.number(), Part::Own);
+        let data = incarnations.keep_part(old.slots_number(), Part::Slots(slots));
+        old.forget();
+        state.home = Some(Home::shared(own, data));
+    }
+
+    /// Returns when more may be committed: not while two generations are full. Hold no lock meanwhile.
+    pub async fn room(&self) {
+        self.inner.shared.budget.wait_for_room().await;
+    }
+
+    pub fn applied(&self) -> Option<Bytes> {
+        self.read().position.applied.clone()
+    }
+
+    pub fn membership(&self) -> Option<Bytes> {
+        self.read().position.membership.clone()
+    }
+
+    /// The applied position that survives a power cut: the Raft log may be purged up to here.
+    pub fn durable_applied(&self) -> Option<Bytes> {
+        self.read().durable.applied.clone()
+    }
+
+    /// The current state, without copying it. The engine retains its rows while the snapshot exists, so do
+    /// not hold one for hours.
+    pub fn snapshot(&self) -> Result<TabletSnapshot, StorageError> {
+        let mut state = self.write();
+        let home = self.live(&state)?.clone();
+        let layers = state.memtable.snapshot();
+        Ok(TabletSnapshot::new(home, layers, self.inner.shared.engine.view(), state.position.clone()))
+    }
+
+    pub(super) fn shared(&self) -> &Arc<Shared> {
+        &self.inner.shared
+    }
+
+    pub(super) fn commits(&self) -> u64 {
+        self.read().position.commits
+    }
+
+    pub(super) fn position(&self) -> Position {
+        self.read().position.clone()
+    }
+
+    pub(super) fn home(&self) -> Result<Home, StorageError> {
+        self.live(&self.read()).cloned()
+    }
+
+    /// Begins a new generation, if anything was committed since the last one: what was frozen, and its
+    /// memory.
+    pub(super) fn freeze(&self) -> Option<(Arc<Frozen>, u64)> {
+        let mut state = self.write();
+        let home = state.home.clone().filter(|_| state.position != state.durable)?;
+        let (bytes, position) = (state.memtable.growing_bytes(), state.position.clone());
+        let split = std::mem::take(&mut state.split);
+        Some((state.memtable.freeze(self.inner.group, home, position, split), bytes))
+    }
+
+    /// Drops a frozen generation that the engine has. Its busy rows move into the cache.
+    pub(super) fn thaw(&self, frozen: &Arc<Frozen>) {
+        for row in frozen.rewritten_rows() {
+            // The lock is taken for each row, so that commits go on meanwhile.
+            let state = self.read();
+            if let Some(value) = state.memtable.get_if_frozen(row) {
+                self.inner.cache.lock().keep(row, value.as_deref());
+            }
+        }
+        self.write().memtable.thaw(frozen);
+    }
+
+    /// The Raft log may go up to what was frozen.
+    pub(super) fn durable(&self, frozen: &Frozen) {
+        let mut state = self.write();
+        if state.home.as_ref().is_some_and(|home| home.number() == frozen.home.number()) {
+            state.durable = frozen.position.clone();
+        }
+    }
+
+    /// Makes the rows of a finished install the state, in the catalog first: that is the one moment.
+    pub(super) fn switch_to(&self, home: Home, position: Position) -> Result<(), StorageError> {
+        let mut state = self.write();
+        self.live(&state)?;
+        self.inner.shared.name_in_catalog(self.inner.group, home.number(), position.commits)?;
+        self.let_go(&mut state);
+        state.home = Some(home);
+        (state.position, state.durable) = (position.clone(), position);
+        Ok(())
+    }
+
+    /// Every handle answers `Dropped` from now on. The catalog does not name the group any more.
+    pub(super) fn end(&self) {
+        self.let_go(&mut self.write());
+    }
+
+    fn let_go(&self, state: &mut State) {
+        self.inner.shared.budget.shrink(state.memtable.growing_bytes());
+        state.memtable = Memtables::default();
+        self.inner.cache.lock().clear();
+        std::mem::take(&mut state.split).births.into_iter().for_each(|birth| birth.give_up());
+        state.home.take().into_iter().for_each(|old| old.forget());
+    }
+
+    /// `before_engine` is called if the row is not in memory.
+    pub(super) fn get_with(
+        &self,
+        row: &[u8],
+        before_engine: impl FnOnce() -> Result<(), StorageError>,
+    ) -> Result<Option<Bytes>, StorageError> {
+        self.inner.rows_visited.fetch_add(1, Ordering::Relaxed);
+        let (key, changes) = {
+            let state = self.read();
+            let home = self.live(&state)?;
+            if let Some(value) = state.memtable.get(row) {
+                return Ok(value);
+            }
+            let cache = self.inner.cache.lock();
+            match cache.get(row) {
+                Some(value) => return Ok(value),
+                None => (home.key(row), cache.changes()),
+            }
+        };
+        before_engine()?;
+        // No task commits meanwhile, so the row can only have moved from memory into the engine: then it was
+        // here.
+        let value = self.inner.shared.engine.get(&key)?;
+        self.inner.cache.lock().looked_up(changes, row, &value);
+        Ok(value)
+    }
+
+    fn live<'s>(&self, state: &'s State) -> Result<&'s Home, StorageError> {
+        state.home.as_ref().ok_or_else(|| {
+            StorageError::Dropped(match self.inner.group.tablet() {
+                Some(tablet) => format!("tablet {tablet}"),
+                None => "the meta group's state".into(),
+            })
+        })
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, State> {
+        self.inner.state.read()
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, State> {
+        self.inner.state.write()
+    }
+}
+
+/// The newest rows, for the committing task and those it admits. All others read from a snapshot.
+impl Rows for TabletStore {
+    type Error = StorageError;
+
+    fn get(&self, row: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        self.get_with(row, || Ok(()))
+    }
+
+    fn scan(&self, from: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), StorageError> {
+        self.scan_range(from, &[SYSTEM_KIND], visit)
+    }
+
+    fn scan_range(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), StorageError> {
+        let state = self.read();
+        let home = self.live(&state)?;
+        let engine: &dyn View = &*self.inner.shared.engine;
+        let steps = scan_merged(engine, home, state.memtable.rows_from(from), (from, to), visit)?;
+        // The seek counts as one.
+        let visited = 1 + steps.live + steps.dead_in_memory + steps.dead_in_engine;
+        self.inner.rows_visited.fetch_add(visited, Ordering::Relaxed);
+        let shared = &self.inner.shared;
+        let cleanup = shared.dead_entries.note_scan(steps);
+        if cleanup.should_flush {
+            shared.budget.hurry();
+        }
+        if cleanup.should_check_merge {
+            shared.ingested.notify_one();
+        }
+        Ok(())
+    }
+}

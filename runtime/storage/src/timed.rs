@@ -1,0 +1,86 @@
+//! The rows of a tablet for work that begins on the runtime's thread (`blocking`). It is long once it has
+//! taken `SHORT`, or needs the engine while that may be syncing.
+
+use std::cell::Cell;
+use std::time::Instant;
+
+use bytes::Bytes;
+use dkc_platform::blocking::{SHORT, has_threads, leave_runtime};
+use dkc_tablet::Rows;
+
+use crate::{SYSTEM_KIND, StorageError, TabletStore};
+
+/// Rows in memory between two looks at the clock.
+const ROWS_UNTIMED: u32 = 64;
+
+/// What becomes of long work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WhenLong {
+    /// With `StorageError::TooLong`: for a task that has other work, too.
+    GiveUp,
+    LeaveRuntime,
+    /// It has a thread to itself.
+    GoOn,
+}
+
+pub struct TimedRows<'s> {
+    store: &'s TabletStore,
+    when_long: Cell<WhenLong>,
+    began: Instant,
+    rows: Cell<u32>,
+}
+
+impl<'s> TimedRows<'s> {
+    pub fn new(store: &'s TabletStore, when_long: WhenLong) -> Self {
+        TimedRows { store, when_long: Cell::new(when_long), began: Instant::now(), rows: Cell::new(0) }
+    }
+
+    fn before_row(&self) -> Result<(), StorageError> {
+        self.rows.set(self.rows.get().wrapping_add(1));
+        self.check(self.rows.get().is_multiple_of(ROWS_UNTIMED) && self.began.elapsed() > SHORT)
+    }
+
+    fn before_engine(&self) -> Result<(), StorageError> {
+        self.check(self.store.shared().engine.may_block() || self.began.elapsed() > SHORT)
+    }
+
+    fn check(&self, is_long: bool) -> Result<(), StorageError> {
+        if is_long && has_threads() {
+            match self.when_long.get() {
+                WhenLong::GiveUp => return Err(StorageError::TooLong),
+                WhenLong::LeaveRuntime => leave_runtime(),
+                WhenLong::GoOn => {}
+            }
+            self.when_long.set(WhenLong::GoOn);
+        }
+        Ok(())
+    }
+}
+
+impl Rows for TimedRows<'_> {
+    type Error = StorageError;
+
+    fn get(&self, row: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        self.before_row()?;
+        self.store.get_with(row, || self.before_engine())
+    }
+
+    fn scan(&self, from: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), StorageError> {
+        self.scan_range(from, &[SYSTEM_KIND], visit)
+    }
+
+    fn scan_range(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), StorageError> {
+        self.before_engine()?;
+        let mut in_time = Ok(());
+        self.store.scan_range(from, to, &mut |row, value| {
+            in_time = self.before_row();
+            in_time.is_ok() && visit(row, value)
+        })?;
+        in_time
+    }
+}

@@ -1,0 +1,607 @@
+//! Carrying out a batch. Reads inside the batch see what the items before them did, because the changes so
+//! far lie over the rows.
+
+use bytes::Bytes;
+use dkc_base::ids::Namespace;
+use dkc_base::mutant;
+use dkc_base::mutant::Mutant;
+use dkc_cluster::ring::slot_of;
+use dkc_kv::number::{Counted, NotCounted};
+use dkc_kv::{
+    Adjustment, Expiry, Feature, Initial, KEY_MAX_BYTES, Key, Recache, Record, Reply, StoreMode, Winner,
+    Write, number,
+};
+
+use crate::budget::{ENTRY_FULL_BYTES, Meter, UNBUDGETED_ANSWERS_MAX_BYTES};
+use crate::head::{Head, garbage_row, slot_of_row};
+use crate::overlay::Overlay;
+use crate::rows::{
+    KIND_DATA, NamespaceState, PAGED_STRINGS_ROW, RECOUNT_ROW, RecordHeader, STATE_ROW, SWEEP_ROW,
+    conversion_row, encode_record, encode_sweep, expiry_row, feature_row,
+};
+use crate::sessions::{CLOCK_STEP_MAX_MS, KEPT_VALUE_MAX_BYTES, Verdict};
+use crate::view::{KeyRow, View};
+use crate::{Changes, Item, Layout, Outcome, Rows, Tablet};
+
+/// A batch under way.
+pub struct ApplyContext<'a, R: Rows> {
+    pub tablet: &'a mut Tablet,
+    pub rows: &'a R,
+    pub changes: Overlay,
+    /// Measures the running command.
+    pub meter: Meter,
+    /// The size of the answers to the items so far.
+    pub answer_bytes: usize,
+    /// The part of the running command's changes that removed expired data. It is not charged to the command.
+    pub expired_bytes: usize,
+}
+
+impl<'a, R: Rows> ApplyContext<'a, R> {
+    pub fn new(tablet: &'a mut Tablet, rows: &'a R) -> Self {
+        let (changes, meter) = (Overlay::default(), Meter::unenforced());
+        ApplyContext { tablet, rows, changes, meter, answer_bytes: 0, expired_bytes: 0 }
+    }
+
+    /// Whether the items so far have used up the budget of the entry.
+    pub fn is_full(&self) -> bool {
+        self.answer_bytes + self.changes.committed_bytes() >= ENTRY_FULL_BYTES
+    }
+
+    /// Whether an entry without a budget has more answers than it may hold in memory.
+    pub fn drops_answers(&self) -> bool {
+        !self.tablet.has_budget() && self.answer_bytes > UNBUDGETED_ANSWERS_MAX_BYTES
+    }
+
+    pub fn move_clock(&mut self, now_ms: u64) {
+        let state = &mut self.tablet.state;
+        let step_ms = now_ms.saturating_sub(state.clock_ms);
+        state.clock_ms += step_ms;
+        state.session_clock_ms += step_ms.min(CLOCK_STEP_MAX_MS);
+        let session_clock_ms = state.session_clock_ms;
+        self.tablet.sessions.forget_idle(session_clock_ms);
+    }
+
+    /// Every record there is was modified before this batch, so before the time of a flush that is due now.
+    pub fn begin_due_flushes(&mut self) {
+        let Tablet { state, namespaces, sweep_from, recount, .. } = &mut *self.tablet;
+        for (name, namespace) in namespaces {
+            if namespace.flush_at_ms != 0 && namespace.flush_at_ms <= state.clock_ms {
+                kill_all(namespace, state.version);
+                recount.iter_mut().for_each(|recount| recount.forget(name));
+                begin_sweep(sweep_from, &mut self.changes);
+            }
+        }
+    }
+
+    /// Once a write routed by a newer map was applied, those routed by an older one are refused.
+    pub fn is_of_this_epoch(&mut self, epoch: u32) -> bool {
+        let state = &mut self.tablet.state;
+        state.epoch = state.epoch.max(epoch);
+        state.epoch == epoch || mutant::is_active(Mutant::EpochUnchecked)
+    }
+
+    fn is_here(&self, write: &Write) -> bool {
+        match write.key() {
+            Some(key) => self.tablet.slots.contains(&slot_of(&key.namespace, &key.bytes)),
+            None => self.tablet.state.epoch >= self.tablet.since_epoch,
+        }
+    }
+
+    /// Whether an item is to be applied, by its slot and its session.
+    pub fn admit(&mut self, item: &Item) -> Verdict {
+        if !self.is_here(&item.write) {
+            return Verdict::Answer(Outcome::NotHere);
+        }
+        self.tablet.sessions.check(item, self.tablet.state.session_clock_ms)
+    }
+
+    pub fn item(&mut self, item: &Item) -> Result<Outcome, R::Error> {
+        if let Verdict::Answer(outcome) = self.admit(item) {
+            return Ok(outcome);
+        }
+        let feature = item.write.feature();
+        if feature > self.tablet.feature.max(Feature::Recache) {
+            self.tablet.feature = feature;
+            self.changes.extend(feature_row(feature));
+        }
+        let outcome = self.write(&item.write)?.map_or(Outcome::Unknown, Outcome::Reply);
+        if item.session != 0 {
+            self.tablet.sessions.keep(item, &outcome);
+        }
+        Ok(outcome)
+    }
+
+    /// `None` if the write was carried out but its reply is not available.
+    fn write(&mut self, write: &Write) -> Result<Option<Reply>, R::Error> {
+        let reply = match write {
+            Write::Effects(effects) => {
+                self.apply_effects(&effects.operations)?;
+                return Ok(effects.answer.clone().map(Reply::Value));
+            }
+            _ if write.key().is_some_and(|key| key.bytes.len() > KEY_MAX_BYTES) => Reply::TooLarge,
+            Write::Operations(operations) => return self.operations(operations),
+            _ => self.plain_write(write)?,
+        };
+        let bytes = reply.value_bytes();
+        self.answer_bytes += bytes;
+        Ok(Some(reply).filter(|_| bytes <= KEPT_VALUE_MAX_BYTES || !self.drops_answers()))
+    }
+
+    /// A write of one record at most, which cannot exceed a budget.
+    fn plain_write(&mut self, write: &Write) -> Result<Reply, R::Error> {
+        let Some(key) = write.key() else { return self.carry_out(write) };
+        self.settle(&key.namespace, &key.bytes)?;
+        if !self.tablet.events(&key.namespace).is_on() {
+            return self.carry_out(write);
+        }
+        let before = self.glance(key)?;
+        let reply = self.carry_out(write)?;
+        self.notify_write(write, key, before)?;
+        Ok(reply)
+    }
+
+    fn carry_out(&mut self, write: &Write) -> Result<Reply, R::Error> {
+        match write {
+            Write::Notify { namespace, events } => {
+                let state = self.tablet.namespaces.entry(namespace.clone()).or_default();
+                (state.events, state.is_changed) = (*events, true);
+                Ok(Reply::Done)
+            }
+            Write::Store { key, mode, flags, expiry, value } => {
+                self.store(key, *mode, *flags, *expiry, value)
+            }
+            Write::Delete { key, version } => self.delete(key, *version),
+            Write::Increment { key, by, is_decrement } => self.increment(key, *by, *is_decrement),
+            Write::Adjust { key, adjustment } => self.adjust(key, adjustment),
+            Write::Touch { key, expiry } => Ok(match self.touch(self.find_row(key)?, *expiry) {
+                Some(_) => Reply::Touched,
+                None => Reply::NotFound,
+            }),
+            Write::GetAndTouch { key, expiry } => {
+                let key_row = self.view().find_with_value(key)?;
+                if key_row.head().is_some() {
+                    return Ok(Reply::WrongType);
+                }
+                Ok(self.touch(key_row, *expiry).map_or(Reply::NotFound, Reply::Record))
+            }
+            Write::Flush { namespace, after_ms } => {
+                self.flush(namespace, *after_ms);
+                Ok(Reply::Done)
+            }
+            Write::Operations(_) | Write::Effects(_) => unreachable!("`write` carries out operations"),
+            Write::Invalidate { key, version, expiry } => self.invalidate(key, *version, *expiry),
+            Write::Win { key, version } => self.win(key, *version),
+        }
+    }
+
+    fn store(
+        &mut self,
+        key: &Key,
+        mode: StoreMode,
+        flags: u32,
+        expiry: Expiry,
+        value: &Bytes,
+    ) -> Result<Reply, R::Error> {
+        if value.len() > self.tablet.value_max_bytes {
+            return Ok(Reply::TooLarge);
+        }
+        let key_row = match mode {
+            StoreMode::Prepend | StoreMode::PrependIf(_) => self.view().find_with_value(key)?,
+            _ => self.find_row(key)?,
+        };
+        if let Some(refusal) = refusal(mode, &key_row) {
+            return Ok(refusal);
+        }
+        if let (StoreMode::Append | StoreMode::AppendIf(_), Some(present)) = (mode, key_row.present()) {
+            let end = present.value_bytes();
+            let version = self.overwrite(key_row, end, value)?;
+            return Ok(version.map_or(Reply::TooLarge, |version| Reply::Stored { version }));
+        }
+        let live = key_row.live();
+        let (old, pieces): (Option<&Record>, [&[u8]; 2]) = match (mode, live) {
+            (StoreMode::Prepend | StoreMode::PrependIf(_), Some(record)) => (live, [value, &record.value]),
+            _ => (None, [value, &[]]),
+        };
+        if pieces[0].len() + pieces[1].len() > self.tablet.value_max_bytes {
+            return Ok(Reply::TooLarge);
+        }
+        let (expires_at_ms, recache) = match (mode, live) {
+            (StoreMode::CasOrStale(version), Some(later)) if later.version != version => {
+                (later.expires_at_ms, Recache { is_stale: true, ..later.recache })
+            }
+            (StoreMode::SetAs(recache) | StoreMode::AddAs(recache), _) => (self.resolve(expiry), recache),
+            _ => {
+                let kept = old.map(|record| record.expires_at_ms);
+                (kept.unwrap_or_else(|| self.resolve(expiry)), Recache::default())
+            }
+        };
+        let header = RecordHeader {
+            flags: old.map_or(flags, |record| record.flags),
+            version: self.tablet.next_version(),
+            expires_at_ms,
+            modified_at_ms: self.tablet.state.clock_ms,
+            recache,
+        };
+        let encoded = encode_record(&header, pieces);
+        let value_bytes = pieces[0].len() + pieces[1].len();
+        self.put(key_row, &header, encoded, value_bytes);
+        Ok(Reply::Stored { version: header.version })
+    }
+
+    fn delete(&mut self, key: &Key, version: Option<u64>) -> Result<Reply, R::Error> {
+        let key_row = self.find_row(key)?;
+        let Some(record) = key_row.live() else { return Ok(Reply::NotFound) };
+        if version.is_some_and(|version| version != record.version) {
+            return Ok(Reply::Exists);
+        }
+        self.remove(key_row);
+        Ok(Reply::Deleted)
+    }
+
+    fn increment(&mut self, key: &Key, by: u64, is_decrement: bool) -> Result<Reply, R::Error> {
+        let key_row = self.view().find_with_value(key)?;
+        let Some(record) = key_row.live() else { return Ok(Reply::NotFound) };
+        if key_row.head().is_some() {
+            return Ok(Reply::WrongType);
+        }
+        let Some((value, bytes)) = number::increment(&record.value, by, is_decrement) else {
+            return Ok(Reply::NotANumber);
+        };
+        if bytes.len() > self.tablet.value_max_bytes {
+            return Ok(Reply::TooLarge);
+        }
+        let header = RecordHeader {
+            flags: record.flags,
+            version: self.tablet.next_version(),
+            expires_at_ms: record.expires_at_ms,
+            modified_at_ms: self.tablet.state.clock_ms,
+            recache: after_counting(Some(record), &bytes),
+        };
+        self.put(key_row, &header, encode_record(&header, [&bytes, &[]]), bytes.len());
+        Ok(Reply::Number { value, version: header.version })
+    }
+
+    fn adjust(&mut self, key: &Key, adjustment: &Adjustment) -> Result<Reply, R::Error> {
+        let key_row = self.view().find_with_value(key)?;
+        if key_row.head().is_some() {
+            return Ok(Reply::WrongType);
+        }
+        let counted = match (key_row.live(), &adjustment.initial) {
+            (None, None) => return Ok(Reply::NotFound),
+            (None, Some(Initial { value, .. })) => {
+                Ok(Counted { number: value.to_vec(), value: value.to_vec() })
+            }
+            // memcached looks at this before it looks at the version.
+            (Some(record), _) if record.value.is_empty() => return Ok(Reply::NotANumber),
+            (Some(record), _) if adjustment.version.is_some_and(|version| version != record.version) => {
+                return Ok(Reply::Exists);
+            }
+            (Some(record), _) => number::count(&record.value, adjustment.delta),
+        };
+        let Counted { number, value } = match counted {
+            Ok(counted) => counted,
+            Err(NotCounted::NotANumber) => return Ok(Reply::NotANumber),
+            Err(NotCounted::OutOfRange) => return Ok(Reply::OutOfRange),
+        };
+        if value.len() > self.tablet.value_max_bytes {
+            return Ok(Reply::TooLarge);
+        }
+        let expires_at_ms = match (key_row.live(), adjustment.expiry, &adjustment.initial) {
+            (None, _, Some(initial)) => self.resolve(initial.expiry),
+            (_, Some(expiry), _) => self.resolve(expiry),
+            (live, None, _) => live.and_then(|record| record.expires_at_ms),
+        };
+        let header = RecordHeader {
+            flags: key_row.live().map_or(0, |record| record.flags),
+            version: self.tablet.next_version(),
+            expires_at_ms,
+            modified_at_ms: self.tablet.state.clock_ms,
+            recache: after_counting(key_row.live(), &value),
+        };
+        self.put(key_row, &header, encode_record(&header, [&value, &[]]), value.len());
+        let RecordHeader { flags, version, modified_at_ms, recache, .. } = header;
+        let value = number.into();
+        Ok(Reply::Record(Record { value, flags, version, expires_at_ms, modified_at_ms, recache }))
+    }
+
+    /// Gives the record another expiry. Neither version nor modification time change, as in memcached, so
+    /// that a cas that began before the touch still succeeds.
+    fn touch(&mut self, key_row: KeyRow, expiry: Expiry) -> Option<Record> {
+        let record = Record { expires_at_ms: self.resolve(expiry), ..key_row.live()?.clone() };
+        self.put_again(key_row, &RecordHeader::of(&record), &record.value);
+        Some(record)
+    }
+
+    /// What is there keeps its value, or its elements, and gets another header.
+    pub(super) fn put_again(&mut self, key_row: KeyRow, header: &RecordHeader, value: &[u8]) {
+        match key_row.any_head().cloned() {
+            Some(head) => self.put_head(key_row, header, &head),
+            None => self.put(key_row, header, encode_record(header, [value, &[]]), value.len()),
+        }
+    }
+
+    fn invalidate(
+        &mut self,
+        key: &Key,
+        version: Option<u64>,
+        expiry: Option<Expiry>,
+    ) -> Result<Reply, R::Error> {
+        let key_row = self.find_row(key)?;
+        let Some(record) = key_row.live().cloned() else { return Ok(Reply::NotFound) };
+        if key_row.head().is_some() {
+            return Ok(Reply::WrongType);
+        }
+        if version.is_some_and(|version| version != record.version) {
+            return Ok(Reply::Exists);
+        }
+        let version = self.tablet.next_version();
+        let stale = Record {
+            version,
+            expires_at_ms: expiry.map_or(record.expires_at_ms, |expiry| self.resolve(expiry)),
+            modified_at_ms: self.tablet.state.clock_ms,
+            recache: Recache { is_stale: true, winner: Winner::Nobody },
+            ..record
+        };
+        self.put_again(key_row, &RecordHeader::of(&stale), &stale.value);
+        Ok(Reply::Stored { version })
+    }
+
+    /// The version stays, so that the winner stores with a cas of what it has read.
+    fn win(&mut self, key: &Key, version: u64) -> Result<Reply, R::Error> {
+        let key_row = self.find_row(key)?;
+        let Some(record) = key_row.live().cloned() else { return Ok(Reply::NotFound) };
+        let is_won = record.recache.winner != Winner::Nobody;
+        if is_won || record.version != version || key_row.head().is_some() {
+            return Ok(Reply::Exists);
+        }
+        let recache = Recache { winner: Winner::Other, ..record.recache };
+        self.put_again(key_row, &RecordHeader { recache, ..RecordHeader::of(&record) }, &record.value);
+        Ok(Reply::Stored { version })
+    }
+
+    pub fn flush(&mut self, namespace: &Namespace, after_ms: u64) {
+        let Tablet { state, namespaces, sweep_from, recount, .. } = &mut *self.tablet;
+        if after_ms > 0 {
+            // Also for a namespace without records: what is stored before that time dies then.
+            let namespace = namespaces.entry(namespace.clone()).or_default();
+            namespace.flush_at_ms = state.clock_ms.saturating_add(after_ms);
+            namespace.is_changed = true;
+        } else if let Some(state_of_it) = namespaces.get_mut(namespace) {
+            kill_all(state_of_it, state.version);
+            recount.iter_mut().for_each(|recount| recount.forget(namespace));
+            begin_sweep(sweep_from, &mut self.changes);
+        }
+    }
+
+    pub fn resolve(&self, expiry: Expiry) -> Option<u64> {
+        match expiry {
+            Expiry::Never => None,
+            Expiry::At(ms) => Some(ms),
+            Expiry::After(ms) => Some(self.tablet.state.clock_ms.saturating_add(ms)),
+        }
+    }
+
+    /// What is there now, with what this batch did.
+    pub fn view(&self) -> View<'_, R> {
+        View {
+            tablet: self.tablet,
+            rows: self.rows,
+            changes: &self.changes,
+            meter: &self.meter,
+            cursors: None,
+        }
+    }
+
+    pub fn find_row(&self, key: &Key) -> Result<KeyRow, R::Error> {
+        self.view().find_row(key)
+    }
+
+    /// Writes a record into its place; one that has expired already is not written, and what was there goes.
+    pub fn put(&mut self, key_row: KeyRow, header: &RecordHeader, encoded: Bytes, value_bytes: usize) {
+        self.abandon_elements(&key_row);
+        self.put_row(key_row, header, encoded, value_bytes as u64, None);
+    }
+
+    /// Writes a head, whose elements stay.
+    pub fn put_head(&mut self, key_row: KeyRow, header: &RecordHeader, head: &Head) {
+        let is_other = |present: &Head| present.incarnation != head.incarnation;
+        if key_row.present.as_ref().and_then(|present| present.head.as_ref()).is_some_and(is_other) {
+            self.abandon_elements(&key_row);
+        }
+        if self.is_over(header.expires_at_ms) {
+            self.add_garbage(&key_row, head);
+        }
+        if head.has_entry_rows() {
+            self.tablet.has_entry_rows = true;
+            // A rename or a copy may put the collection among the keys that the conversion has passed.
+            if self.tablet.convert_from.as_ref().is_some_and(|from| key_row.row < *from) {
+                self.set_conversion(Some(key_row.row.clone()));
+            }
+        }
+        self.put_row(key_row, header, head.encode(header), head.counted_bytes(), head.fields_due_ms());
+    }
+
+    /// Starts a layout and the earlier ones, unless the tablet already uses them.
+    pub fn start(&mut self, layout: Layout) {
+        self.start_trees();
+        if layout == Layout::PagedStrings && !self.tablet.uses_paged_strings() {
+            self.tablet.feature = Feature::PagedStrings;
+            self.changes.insert(PAGED_STRINGS_ROW.to_vec(), Some(Bytes::new()));
+        }
+    }
+
+    /// From now on new collections are trees, and empty batches convert the existing ones.
+    fn start_trees(&mut self) {
+        if self.tablet.uses_trees() {
+            return;
+        }
+        self.tablet.feature = Feature::Trees;
+        self.changes.extend(feature_row(Feature::Trees));
+        let has_records = self.tablet.counted().0 > 0 || self.tablet.recount.is_some();
+        self.set_conversion(has_records.then(|| vec![KIND_DATA]));
+    }
+
+    /// Records the data row at which the conversion goes on, or that it is done.
+    pub fn set_conversion(&mut self, from: Option<Vec<u8>>) {
+        self.changes.extend([conversion_row(from.as_deref())]);
+        self.tablet.convert_from = from;
+    }
+
+    fn is_over(&self, expires_at_ms: Option<u64>) -> bool {
+        expires_at_ms.is_some_and(|at| at <= self.tablet.state.clock_ms)
+    }
+
+    fn put_row(
+        &mut self,
+        key_row: KeyRow,
+        header: &RecordHeader,
+        encoded: Bytes,
+        value_bytes: u64,
+        fields_due_ms: Option<u64>,
+    ) {
+        self.tablet.absent_watches.note_write(&key_row.key);
+        if self.is_over(header.expires_at_ms) {
+            return self.remove_row(key_row);
+        }
+        let old_expiry = key_row.present.as_ref().and_then(|present| present.due_ms());
+        let new_expiry = header.expires_at_ms.into_iter().chain(fields_due_ms).min();
+        if old_expiry != new_expiry {
+            if let Some(at_ms) = old_expiry {
+                self.changes.insert(expiry_row(at_ms, &key_row.row), None);
+            }
+            if let Some(at_ms) = new_expiry {
+                self.changes.insert(expiry_row(at_ms, &key_row.row), Some(Bytes::new()));
+                let bound = &mut self.tablet.expiry_not_before_ms;
+                *bound = Some(bound.map_or(at_ms, |earliest| earliest.min(at_ms)));
+            }
+        }
+        self.count(&key_row, Some(value_bytes));
+        self.changes.insert(key_row.row, Some(encoded));
+    }
+
+    pub fn remove(&mut self, key_row: KeyRow) {
+        self.abandon_elements(&key_row);
+        self.remove_row(key_row);
+    }
+
+    /// Removes a record or a head, whose elements have another head by now or are gone.
+    pub fn remove_row(&mut self, key_row: KeyRow) {
+        let Some(present) = &key_row.present else { return };
+        if let Some(at_ms) = present.due_ms() {
+            self.changes.insert(expiry_row(at_ms, &key_row.row), None);
+        }
+        self.count(&key_row, None);
+        self.changes.insert(key_row.row, None);
+    }
+
+    /// The elements of what is in a place are to be removed, some with every empty batch.
+    fn abandon_elements(&mut self, key_row: &KeyRow) {
+        if let Some(head) = key_row.present.as_ref().and_then(|present| present.head.as_ref()) {
+            self.add_garbage(key_row, head);
+        }
+    }
+
+    pub fn add_garbage(&mut self, key_row: &KeyRow, head: &Head) {
+        if head.is_single_row() {
+            return;
+        }
+        self.changes.insert(garbage_row(slot_of_row(&key_row.row), head.incarnation), Some(Bytes::new()));
+        self.tablet.has_garbage = true;
+    }
+
+    /// Takes what is in a place out of the counts of its namespace, and a new value in.
+    fn count(&mut self, key_row: &KeyRow, new_value_bytes: Option<u64>) {
+        let namespaces = &mut self.tablet.namespaces;
+        let namespace = match namespaces.get_mut(&key_row.key.namespace) {
+            Some(namespace) => namespace,
+            None => namespaces.entry(key_row.key.namespace.clone()).or_default(),
+        };
+        namespace.is_changed = true;
+        let mut counted =
+            self.tablet.recount.as_mut().and_then(|recount| recount.of(&key_row.row, &key_row.key.namespace));
+        let key_bytes = key_row.key.bytes.len() as u64;
+        if let Some(present) = key_row.present.as_ref().filter(|present| present.is_counted) {
+            let bytes = key_bytes + present.value_bytes();
+            namespace.take(bytes);
+            counted.iter_mut().for_each(|count| count.take(bytes));
+        }
+        if let Some(value_bytes) = new_value_bytes {
+            namespace.records += 1;
+            namespace.bytes += key_bytes + value_bytes;
+            counted.iter_mut().for_each(|count| count.add(key_bytes + value_bytes));
+        }
+    }
+
+    /// Adds the tablet's own rows, and returns all rows that the batch has changed.
+    pub fn finish(self) -> Changes {
+        let mut changes = self.changes.into_changes();
+        let Tablet { state, namespaces, sessions, recount, .. } = self.tablet;
+        sessions.write(&mut changes);
+        if let Some(recount) = recount.as_mut().filter(|recount| recount.is_changed) {
+            recount.is_changed = false;
+            changes.insert(RECOUNT_ROW.to_vec(), Some(recount.encode()));
+        }
+        for (namespace, state) in namespaces.iter_mut().filter(|(_, state)| state.is_changed) {
+            state.is_changed = false;
+            changes.insert(NamespaceState::row(namespace), Some(state.encode()));
+        }
+        changes.insert(STATE_ROW.to_vec(), Some(state.encode()));
+        changes
+    }
+}
+
+impl Tablet {
+    /// memcached's cas unique: every change gets the next one, the first gets 1.
+    pub(super) fn next_version(&mut self) -> u64 {
+        self.state.version += 1;
+        self.state.version
+    }
+}
+
+/// Why a store is not carried out.
+fn refusal(mode: StoreMode, key_row: &KeyRow) -> Option<Reply> {
+    use StoreMode::*;
+    let is_collection = key_row.head().is_some();
+    match (mode, key_row.live()) {
+        (Add | AddAs(_), Some(_)) | (Replace | Append | Prepend | AppendIf(_) | PrependIf(_), None) => {
+            Some(Reply::NotStored)
+        }
+        (Cas(_) | CasOrStale(_), None) => Some(Reply::NotFound),
+        (Cas(version) | AppendIf(version) | PrependIf(version), Some(record))
+            if record.version != version && !mutant::is_active(Mutant::CasVersionIgnored) =>
+        {
+            Some(Reply::Exists)
+        }
+        (CasOrStale(version), Some(record)) => {
+            let is_earlier = (1..record.version).contains(&version) && !is_collection;
+            (version != record.version && !is_earlier).then_some(Reply::Exists)
+        }
+        (Append | Prepend | AppendIf(_) | PrependIf(_), Some(_)) if is_collection => Some(Reply::WrongType),
+        _ => None,
+    }
+}
+
+/// A record that is counted in its place stays as due as it was. One that has become longer is a new one, as
+/// in memcached.
+fn after_counting(before: Option<&Record>, value: &[u8]) -> Recache {
+    let in_place = before.filter(|before| before.value.len() == value.len());
+    in_place.map(|before| before.recache).unwrap_or_default()
+}
+
+fn kill_all(namespace: &mut NamespaceState, version: u64) {
+    *namespace = NamespaceState {
+        records: 0,
+        bytes: 0,
+        flushed_version: version,
+        flush_at_ms: 0,
+        is_changed: true,
+        ..*namespace
+    };
+}
+
+/// From the beginning, also when a sweep is under way: it may have passed rows that died only now.
+fn begin_sweep(sweep_from: &mut Option<Vec<u8>>, changes: &mut Overlay) {
+    let start = vec![KIND_DATA];
+    changes.insert(SWEEP_ROW.to_vec(), Some(encode_sweep(&start)));
+    *sweep_from = Some(start);
+}

@@ -1,0 +1,319 @@
+//! A batch as it stands in a log entry, and an outcome as it stands in a session row.
+//!
+//! ```text
+//! batch    u8 format 2, or 4 or 5 if it starts a `Layout` | u64 now_ms | u32 epoch | u32 items | item…
+//! item     u8 marks: 1 = retry, 2 = has a session | with a session: u64 session, u64 sequence, u64 answered_below | write
+//! outcome  u8 0 = unknown, 1 = reply | reply, 2 = not here, 3 = no session
+//! ```
+//!
+//! The last item may name the leader's `value_max_bytes`, so that replicas refuse the same whatever their own
+//! files say (R1). It deletes a key only if that has a version that none ever gets, `LIMIT_MARK` and the
+//! limit: releases that do not know it apply it without effect, so that it hinders neither an upgrade nor its
+//! way back. Its retry mark, which those releases ignore, says that the entry has a budget (`EntryTerms`).
+//!
+//! *Invariant:* as in `kv::codec`: bounds-checked, no copy of keys and values, no large allocation for a lie.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use dkc_kv::codec::{BadBytes, Reader};
+use dkc_kv::{Feature, Key, Write, codec};
+
+use crate::{Batch, Item, Outcome};
+
+/// Bytes of one entry, unless a single write is larger: a follower's append stays short.
+pub const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Upper bound of an item's size in an entry besides its key and value.
+pub const ITEM_REST_MAX_BYTES: usize = 192;
+
+const FORMAT: u8 = 2;
+const LIMIT_MARK: u64 = 1 << 63;
+const LIMIT_KEY: &[u8] = b"\0limit";
+const MARK_RETRY: u8 = 1;
+const MARK_SESSION: u8 = 2;
+/// Marks, and the smallest write: tag and a key of nothing.
+const ITEM_MIN_BYTES: usize = 4;
+/// Room for an item's fields beside its key and value.
+const ITEM_TYPICAL_BYTES: usize = 64;
+
+/// A way of storing data that a tablet starts to use at an entry of its log. Each includes the earlier ones.
+///
+/// The number is the format of that entry, at which a release that does not know the layout stops instead of
+/// diverging. Format 3 is a split.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Layout {
+    /// Collections are trees (state format 7).
+    Trees = 4,
+    /// Large strings that are changed in part have pages (state format 8).
+    PagedStrings = 5,
+}
+
+impl Layout {
+    /// The newest layout that meets a condition.
+    pub fn newest(is_met: impl Fn(Layout) -> bool) -> Option<Layout> {
+        [Layout::PagedStrings, Layout::Trees].into_iter().find(|layout| is_met(*layout))
+    }
+
+    /// The feature that a program needs to read the layout.
+    pub fn feature(self) -> Feature {
+        match self {
+            Layout::Trees => Feature::Trees,
+            Layout::PagedStrings => Feature::PagedStrings,
+        }
+    }
+}
+
+/// The leader's settings that an entry carries, so that all replicas apply it alike (R1).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct EntryTerms {
+    /// The largest value that its writes may make.
+    pub value_max_bytes: usize,
+    /// Whether a command that needs too much memory is rolled back. Releases before wire version 10 carry out
+    /// such a command, so a leader sets this only when it knows of no such server.
+    pub has_budget: bool,
+    /// The tablet uses this layout from this entry on. A leader sets it only when it knows that all replicas
+    /// can read the layout.
+    pub starts: Option<Layout>,
+}
+
+impl Batch {
+    /// The bytes of a log entry; see the module.
+    pub fn encode(&self) -> Bytes {
+        self.encode_as(FORMAT)
+    }
+
+    fn encode_as(&self, format: u8) -> Bytes {
+        let items_bytes = self.items.iter().map(|item| ITEM_TYPICAL_BYTES + item.write.payload_bytes());
+        let mut out = BytesMut::with_capacity(17 + items_bytes.sum::<usize>());
+        out.put_u8(format);
+        out.put_u64(self.now_ms);
+        out.put_u32(self.epoch);
+        out.put_u32(self.items.len() as u32);
+        for item in &self.items {
+            encode_item(item, &mut out);
+        }
+        out.freeze()
+    }
+
+    /// Keys and values of the batch are slices of `bytes`.
+    pub fn decode(bytes: &Bytes) -> Result<Batch, BadBytes> {
+        Ok(Batch::decode_with_limit(bytes)?.0)
+    }
+
+    /// With the largest value that its writes may make.
+    pub fn encode_with_limit(self, value_max_bytes: usize) -> Bytes {
+        self.encode_with_terms(EntryTerms { value_max_bytes, has_budget: false, starts: None })
+    }
+
+    /// The bytes of a log entry that is applied under these terms.
+    pub fn encode_with_terms(mut self, terms: EntryTerms) -> Bytes {
+        let EntryTerms { value_max_bytes, has_budget, starts } = terms;
+        // One without items has another meaning.
+        if !self.items.is_empty() {
+            let key = Key { namespace: Default::default(), bytes: Bytes::from_static(LIMIT_KEY) };
+            let write = Write::Delete { key, version: Some(LIMIT_MARK | value_max_bytes as u64) };
+            self.items.push(Item { session: 0, sequence: 0, answered_below: 0, is_retry: has_budget, write });
+        }
+        self.encode_as(starts.map_or(FORMAT, |layout| layout as u8))
+    }
+
+    /// The layout that the entry with these bytes starts. An empty batch has no other terms.
+    pub fn starts(bytes: &[u8]) -> Option<Layout> {
+        Layout::newest(|layout| bytes.first() == Some(&(layout as u8)))
+    }
+
+    /// The batch, and its limit if it names one.
+    pub fn decode_with_limit(bytes: &Bytes) -> Result<(Batch, Option<usize>), BadBytes> {
+        let (batch, terms) = Batch::decode_with_terms(bytes)?;
+        Ok((batch, terms.map(|terms| terms.value_max_bytes)))
+    }
+
+    /// The batch, and its terms if it names them.
+    pub fn decode_with_terms(bytes: &Bytes) -> Result<(Batch, Option<EntryTerms>), BadBytes> {
+        let mut reader = Reader::new(bytes, "batch");
+        if reader.u8()? != FORMAT && Batch::starts(bytes).is_none() {
+            return Err(reader.bad("unknown format version"));
+        }
+        let (now_ms, epoch) = (reader.u64()?, reader.u32()?);
+        let count = reader.count(ITEM_MIN_BYTES)?;
+        let mut items = Vec::with_capacity(count.min(bytes.len() / ITEM_TYPICAL_BYTES));
+        for _ in 0..count {
+            items.push(decode_item(&mut reader)?);
+        }
+        reader.end()?;
+        let limit = match items.as_slice() {
+            [_, .., Item { session: 0, write: Write::Delete { key, version: Some(version) }, .. }]
+                if key.bytes == LIMIT_KEY =>
+            {
+                version.checked_sub(LIMIT_MARK)
+            }
+            _ => None,
+        };
+        let terms = limit.zip(items.pop_if(|_| limit.is_some())).map(|(limit, item)| EntryTerms {
+            value_max_bytes: limit as usize,
+            has_budget: item.is_retry,
+            starts: Batch::starts(bytes),
+        });
+        Ok((Batch { now_ms, epoch, items }, terms))
+    }
+}
+
+fn encode_item(item: &Item, out: &mut BytesMut) {
+    let mut marks = 0;
+    if item.is_retry {
+        marks |= MARK_RETRY;
+    }
+    if item.session != 0 {
+        marks |= MARK_SESSION;
+    }
+    out.put_u8(marks);
+    if item.session != 0 {
+        out.put_u64(item.session);
+        out.put_u64(item.sequence);
+        out.put_u64(item.answered_below);
+    }
+    codec::encode_write(&item.write, out);
+}
+
+fn decode_item(reader: &mut Reader<'_>) -> Result<Item, BadBytes> {
+    let marks = reader.u8()?;
+    if marks & !(MARK_RETRY | MARK_SESSION) != 0 {
+        return Err(reader.bad("unknown marks of an item"));
+    }
+    let (session, sequence, answered_below) =
+        if marks & MARK_SESSION != 0 { (reader.u64()?, reader.u64()?, reader.u64()?) } else { (0, 0, 0) };
+    if marks & MARK_SESSION != 0 && session == 0 {
+        return Err(reader.bad("session 0 is no session"));
+    }
+    let is_retry = marks & MARK_RETRY != 0;
+    Ok(Item { session, sequence, answered_below, is_retry, write: reader.write()? })
+}
+
+/// Appends an outcome to `out`.
+pub fn encode_outcome(outcome: &Outcome, out: &mut BytesMut) {
+    match outcome {
+        Outcome::Unknown => out.put_u8(0),
+        Outcome::Reply(reply) => {
+            out.put_u8(1);
+            codec::encode_reply(reply, out);
+        }
+        Outcome::NotHere => out.put_u8(2),
+        Outcome::NoSession => out.put_u8(3),
+    }
+}
+
+/// Takes one outcome from the reader.
+pub fn decode_outcome(reader: &mut Reader<'_>) -> Result<Outcome, BadBytes> {
+    match reader.u8()? {
+        0 => Ok(Outcome::Unknown),
+        1 => Ok(Outcome::Reply(reader.reply()?)),
+        2 => Ok(Outcome::NotHere),
+        3 => Ok(Outcome::NoSession),
+        _ => Err(reader.bad("no such outcome")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dkc_base::ids::Namespace;
+    use dkc_kv::{Expiry, Key, Reply, StoreMode, Write};
+
+    use super::*;
+
+    fn key() -> Key {
+        Key { namespace: Namespace::default(), bytes: Bytes::from_static(b"k") }
+    }
+
+    fn two_items() -> Batch {
+        let value = Bytes::from_static(b"vv");
+        let store = Write::Store { key: key(), mode: StoreMode::Set, flags: 5, expiry: Expiry::Never, value };
+        let delete = Write::Delete { key: key(), version: None };
+        let first = Item { session: 7, sequence: 3, answered_below: 2, is_retry: true, write: store };
+        let second = Item { session: 0, sequence: 0, answered_below: 0, is_retry: false, write: delete };
+        Batch { now_ms: 1000, epoch: 4, items: vec![first, second] }
+    }
+
+    fn hex(bytes: &[u8]) -> String {
+        bytes.iter().map(|b| format!("{b:02x}")).collect()
+    }
+
+    #[test]
+    fn a_batch_has_its_golden_bytes() {
+        let want = "02 00000000000003e8 00000004 00000002 \
+            03 0000000000000007 0000000000000003 0000000000000002 \
+            10 07 64656661756c74 00000001 6b 01 00000005 00 00000002 7676 \
+            00 11 07 64656661756c74 00000001 6b 00";
+        let bytes = two_items().encode();
+        assert_eq!(hex(&bytes), want.replace(' ', ""));
+        assert_eq!(Batch::decode(&bytes), Ok(two_items()));
+        for cut in 0..bytes.len() {
+            assert!(Batch::decode(&bytes.slice(..cut)).is_err(), "cut at {cut} was accepted");
+        }
+    }
+
+    #[test]
+    fn the_budget_is_one_bit_in_the_item_that_names_the_limit() {
+        let encoded = [false, true].map(|has_budget| {
+            let terms = EntryTerms { value_max_bytes: 1024, has_budget, starts: None };
+            let bytes = two_items().encode_with_terms(terms);
+            assert_eq!(Batch::decode_with_terms(&bytes), Ok((two_items(), Some(terms))));
+            bytes
+        });
+        let differences = encoded[0].iter().zip(&encoded[1]).map(|(one, other)| one ^ other);
+        assert_eq!(differences.filter(|bits| *bits != 0).collect::<Vec<_>>(), [MARK_RETRY]);
+        assert_eq!(encoded[0], two_items().encode_with_limit(1024));
+    }
+
+    #[test]
+    fn an_empty_batch_is_seventeen_bytes() {
+        let batch = Batch { now_ms: 1, epoch: 0, items: vec![] };
+        assert_eq!(hex(&batch.encode()), "0200000000000000010000000000000000");
+        assert_eq!(Batch::decode(&batch.encode()), Ok(batch));
+    }
+
+    #[test]
+    fn what_is_no_batch_is_refused_with_the_reason() {
+        let check = |bytes: &[u8], want: &str| {
+            let error = Batch::decode(&Bytes::copy_from_slice(bytes)).unwrap_err();
+            assert_eq!(error.to_string(), want);
+        };
+        check(b"", "bad bytes in batch at byte 0: ends too early");
+        check(b"\x01", "bad bytes in batch at byte 1: unknown format version");
+        let head = b"\x02\0\0\0\0\0\0\0\x01\0\0\0\0";
+        check(
+            &[&head[..], b"\xff\xff\xff\xff"].concat(),
+            "bad bytes in batch at byte 17: says more entries than can follow",
+        );
+        check(
+            &[&head[..], b"\0\0\0\x01\x04\0\0\0"].concat(),
+            "bad bytes in batch at byte 18: unknown marks of an item",
+        );
+        check(
+            &[&head[..], b"\0\0\0\x01\x02", &[0; 24], b"\x11"].concat(),
+            "bad bytes in batch at byte 42: session 0 is no session",
+        );
+        check(&[&head[..], b"\0\0\0\0x"].concat(), "bad bytes in batch at byte 17: nothing may follow");
+    }
+
+    #[test]
+    fn outcomes_come_back() {
+        for (outcome, want) in [
+            (Outcome::Unknown, "00"),
+            (Outcome::Reply(Reply::Done), "010b"),
+            (Outcome::NotHere, "02"),
+            (Outcome::NoSession, "03"),
+        ] {
+            let mut out = BytesMut::new();
+            encode_outcome(&outcome, &mut out);
+            assert_eq!(hex(&out), want);
+            assert_eq!(decode_outcome(&mut Reader::new(&out.freeze(), "outcome")), Ok(outcome));
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn no_bytes_make_decoding_panic(tail: Vec<u8>, count in 0u32..9) {
+            let head = [&b"\x02\0\0\0\0\0\0\0\x01\0\0\0\0"[..], &count.to_be_bytes(), &tail].concat();
+            let _ = Batch::decode(&Bytes::from(head));
+            let _ = Batch::decode(&Bytes::from(tail));
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! The budget of a log entry: how much memory its commands may use for answers, for the data that they load
+//! and for the rows that they change.
+//!
+//! A command that exceeds the budget gets an error and is rolled back before the entry is committed. A
+//! transaction or script counts as one command. Once the commands of an entry have together used
+//! `ENTRY_FULL_BYTES`, the remaining ones are not started, and their senders retry them. An entry therefore
+//! needs at most that much plus the budget of one command.
+//!
+//! *Invariant (R1):* only the lengths of rows and answers are counted, so all replicas decide alike.
+
+use std::cell::Cell;
+
+use bytes::Bytes;
+use dkc_kv::{Fault, OPERATIONS_ROOM_BYTES, Value};
+
+use crate::stop::Stop;
+
+/// Elements that one operation reads or changes at most, so that no entry holds up its tablet for long.
+pub const ELEMENTS_MAX: usize = 1_000_000;
+/// Bytes in the answer to one command or transaction, unless a single value may be larger.
+pub const ANSWER_MAX_BYTES: usize = 32 * 1024 * 1024;
+/// Bytes that one operation may load. The same limit applies to the rows that one command changes.
+pub const WORK_MAX_BYTES: usize = 256 * 1024 * 1024;
+/// Counted for each loaded element and each changed row, in addition to its length.
+pub const ROW_COST_BYTES: usize = 64;
+/// An entry starts no further command after this many bytes of answers and changed rows.
+pub const ENTRY_FULL_BYTES: usize = 32 * 1024 * 1024;
+/// An entry without a budget drops its answers beyond this size. That changes no row, and it lets a server
+/// replay an entry on which an earlier release ran out of memory.
+pub const UNBUDGETED_ANSWERS_MAX_BYTES: usize = 128 * 1024 * 1024;
+
+/// The limits of one command, and what its current operation has used.
+pub struct Meter {
+    /// False for entries that are applied as earlier releases apply them, and for the effects of scripts,
+    /// which the leader has already measured.
+    pub is_enforced: bool,
+    pub answer_max_bytes: usize,
+    loaded_bytes: Cell<usize>,
+    answer_bytes: Cell<usize>,
+}
+
+impl Meter {
+    /// The largest value always fits into an answer, so that it can be popped.
+    pub fn enforced(value_max_bytes: usize) -> Meter {
+        let answer_max_bytes = ANSWER_MAX_BYTES.max(value_max_bytes.saturating_add(OPERATIONS_ROOM_BYTES));
+        Meter { is_enforced: true, answer_max_bytes, ..Meter::unenforced() }
+    }
+
+    pub fn unenforced() -> Meter {
+        Meter {
+            is_enforced: false,
+            answer_max_bytes: ANSWER_MAX_BYTES,
+            loaded_bytes: Cell::new(0),
+            answer_bytes: Cell::new(0),
+        }
+    }
+
+    /// Starts the next operation. The data that the last one loaded has been freed.
+    pub fn reset(&self) {
+        self.loaded_bytes.set(0);
+        self.answer_bytes.set(0);
+    }
+
+    /// Counts one element of this size that the operation keeps in memory.
+    pub fn count_loaded(&self, bytes: usize) {
+        self.loaded_bytes.set(self.loaded_bytes.get().saturating_add(ROW_COST_BYTES + bytes));
+    }
+
+    /// Copies an element out of a scan, and counts it.
+    pub fn load(&self, element: &[u8]) -> Bytes {
+        self.count_loaded(element.len());
+        Bytes::copy_from_slice(element)
+    }
+
+    /// Counts bytes that will be part of the answer, so that an operation ends as soon as it cannot succeed.
+    pub fn count_answer(&self, bytes: usize) {
+        self.answer_bytes.set(self.answer_bytes.get().saturating_add(bytes));
+    }
+
+    /// The same, and fails if the budget is exceeded.
+    pub fn reserve_answer<E>(&self, bytes: usize) -> Result<(), Stop<E>> {
+        self.count_answer(bytes);
+        self.check()
+    }
+
+    pub fn is_exceeded(&self) -> bool {
+        self.is_enforced
+            && (self.answer_bytes.get() > self.answer_max_bytes || self.loaded_bytes.get() > WORK_MAX_BYTES)
+    }
+
+    pub fn check<E>(&self) -> Result<(), Stop<E>> {
+        if !self.is_exceeded() {
+            Ok(())
+        } else if self.answer_bytes.get() > self.answer_max_bytes {
+            Err(Stop::Fault(Fault::AnswerTooLarge))
+        } else {
+            Err(Stop::Refused(too_much_work()))
+        }
+    }
+
+    /// Turns the result of an operation into its answer. Only a failure of the storage stays an error.
+    pub fn answer<E>(&self, ran: Result<Value, Stop<E>>) -> Result<Value, E> {
+        match ran {
+            Ok(value) if value.size_bytes() > self.answer_max_bytes => {
+                Ok(Value::Fault(Fault::AnswerTooLarge))
+            }
+            Ok(value) => Ok(value),
+            Err(Stop::Fault(fault)) => Ok(Value::Fault(fault)),
+            Err(Stop::Refused(words)) => Ok(Value::error(words)),
+            Err(Stop::Rows(error)) => Err(error),
+        }
+    }
+}
+
+/// The error for a command that exceeds `WORK_MAX_BYTES`.
+pub fn too_much_work() -> String {
+    format!(
+        "ERR the command would load or change more than {} MiB and has changed nothing; \
+         work on a smaller part of the data",
+        WORK_MAX_BYTES >> 20
+    )
+}

@@ -1,0 +1,302 @@
+//! The commands of one write that is rehearsed: which of them a script may call, and the record of those that
+//! changed something.
+
+use bytes::Bytes;
+use dkc_cluster::ring::slot_of;
+use dkc_kv::channels::Message;
+use dkc_kv::operation::{Act, KeyAct, OPERATIONS_MAX, Script};
+use dkc_kv::quota::{is_use, may_grow};
+use dkc_kv::{
+    Feature, KEY_MAX_BYTES, Key, NOT_EVERYWHERE, OPERATIONS_ROOM_BYTES, Operation, Operations,
+    VALUE_MAX_BYTES_LIMIT, Value,
+};
+use dkc_resp::Request;
+use dkc_resp::acl::{Denied, User};
+
+use super::unlogged::{Usage, sees_expiry};
+use super::{Ended, Host, Leader, Shortage};
+use crate::Rows;
+use crate::apply::ApplyContext;
+use crate::operations::{Step, abort_text};
+
+/// Bytes of the commands with which one script writes, unless one value may be larger.
+const WRITTEN_MAX_BYTES: usize = 16 * 1024 * 1024;
+/// Consecutive deletions are recorded as one `DEL` of at most this many keys.
+const DELETED_TOGETHER_MAX: usize = 1024;
+/// What they may add to the tablet: a short `SETRANGE` or `COPY` makes much.
+const GROWTH_MAX_BYTES: u64 = 2 * VALUE_MAX_BYTES_LIMIT as u64;
+/// The same while the disks are full: enough for the lock and the event that a queue writes with a pop.
+const FULL_DISK_GROWTH_MAX_BYTES: u64 = 64 * 1024;
+
+const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
+const UNDECLARED: &str = "ERR on a pair with an upstream a script may use only the keys that it declares";
+const OTHER_SLOT: &str = "CROSSSLOT the script uses a key outside the slot of its first key. \
+    Use a one-slot pair (dkc register pair --protocol redis --one-slot), or give the keys the same {tag}.";
+
+pub struct Calls<'c, 'a, R: Rows> {
+    context: &'c mut ApplyContext<'a, R>,
+    /// The command or transaction. Its key names the namespace and the slot.
+    command: &'c Operations,
+    leader: &'c dyn Leader,
+    written: Vec<Operation>,
+    written_bytes: usize,
+    bytes_before: u64,
+    failure: Option<R::Error>,
+    pub usage: Usage,
+}
+
+impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
+    pub fn new(
+        context: &'c mut ApplyContext<'a, R>,
+        command: &'c Operations,
+        leader: &'c dyn Leader,
+    ) -> Self {
+        let bytes_before = context.tablet.size_bytes();
+        let (written, usage) = (Vec::new(), Usage::default());
+        Calls { context, command, leader, written, written_bytes: 0, bytes_before, failure: None, usage }
+    }
+
+    pub fn written(self) -> Result<Vec<Operation>, R::Error> {
+        self.failure.map_or(Ok(self.written), Err)
+    }
+
+    pub fn script(&mut self, script: &Script) -> Result<Value, Ended> {
+        let (leader, key) = (self.leader, &self.command.key);
+        let mut running = Running {
+            shortage: leader.shortage(&key.namespace),
+            may_grow: false,
+            calls: self,
+            script,
+            may_write: !script.is_read_only,
+            seed: script.seed,
+            user: script.caller.rights.as_deref().map(User::of_text),
+            unpublished: Vec::new(),
+        };
+        let returned = leader.run(&key.namespace, script, &mut running)?;
+        running.calls.usage.may_write |= running.may_write;
+        Ok(Script::answer(returned, running.unpublished))
+    }
+
+    pub fn operation(&mut self, operation: Operation) -> Result<Value, Ended> {
+        self.usage.may_write |= operation.act.is_write();
+        match operation.act {
+            Act::Key(KeyAct::Delete { others }) if !others.is_empty() => {
+                self.delete_each(std::iter::once(operation.key).chain(others))
+            }
+            _ => self.step(operation),
+        }
+    }
+
+    /// Job queues delete all keys that a job might have. One step for each key keeps the absent ones out of
+    /// the log.
+    fn delete_each(&mut self, keys: impl Iterator<Item = Bytes>) -> Result<Value, Ended> {
+        let mut count = 0;
+        for key in keys {
+            match self.step(Operation { key, act: Act::Key(KeyAct::Delete { others: Vec::new() }) })? {
+                Value::Integer(deleted) => count += deleted,
+                error => return Err(Ended(abort_text(self.command, &error))),
+            }
+        }
+        Ok(Value::Integer(count))
+    }
+
+    fn step(&mut self, operation: Operation) -> Result<Value, Ended> {
+        let before = self.change_mark();
+        if self.written.is_empty() && !self.usage.saw_expiry {
+            let sees = sees_expiry(self.context, &self.command.key.namespace, &operation);
+            self.usage.saw_expiry = self.read(sees)?;
+        }
+        let step = self.context.step(&self.command.key.namespace, &operation);
+        let mut answer = match self.read(step)? {
+            // Replicas repeat writes without a budget, so a write that has exceeded it must not be logged.
+            Step::Answer(answer) if !operation.act.is_write() || !self.context.meter.is_exceeded() => answer,
+            Step::Answer(error) | Step::Abort(error) => return Err(Ended(abort_text(self.command, &error))),
+        };
+        if let Act::Publish(message) = &operation.act {
+            answer = Value::Integer(self.leader.receivers(&self.command.key.namespace, message) as i64);
+        }
+        if operation.act.is_write() && self.change_mark() != before {
+            self.count(&operation)?;
+            self.record(operation);
+        }
+        Ok(answer)
+    }
+
+    /// Differs after an operation that has written a row or published a message.
+    fn change_mark(&self) -> (u64, u64) {
+        (self.context.changes.writes(), self.context.tablet.position())
+    }
+
+    fn record(&mut self, operation: Operation) {
+        match (self.written.last_mut().map(|last| &mut last.act), &operation.act) {
+            (Some(Act::Key(KeyAct::Delete { others })), Act::Key(KeyAct::Delete { others: more }))
+                if more.is_empty() && others.len() + 1 < DELETED_TOGETHER_MAX =>
+            {
+                others.push(operation.key);
+            }
+            _ => self.written.push(operation),
+        }
+    }
+
+    /// An error of the rows ends the script, and then the rehearsal.
+    fn read<T>(&mut self, read: Result<T, R::Error>) -> Result<T, Ended> {
+        read.map_err(|error| {
+            self.failure = Some(error);
+            Ended::because("could not read")
+        })
+    }
+
+    fn count(&mut self, operation: &Operation) -> Result<(), Ended> {
+        let tablet = &*self.context.tablet;
+        let bytes_max = WRITTEN_MAX_BYTES.max(tablet.value_max_bytes + OPERATIONS_ROOM_BYTES);
+        self.written_bytes += postcard::experimental::serialized_size(operation).unwrap_or(0);
+        if self.written_bytes > bytes_max || self.written.len() >= OPERATIONS_MAX {
+            return Err(Ended::because(format_args!(
+                "writes more than {bytes_max} bytes or {OPERATIONS_MAX} times"
+            )));
+        }
+        if tablet.size_bytes() > self.bytes_before + GROWTH_MAX_BYTES {
+            return Err(Ended::because(format_args!("adds more than {GROWTH_MAX_BYTES} bytes of data")));
+        }
+        Ok(())
+    }
+}
+
+/// One script among the calls.
+struct Running<'r, 'c, 'a, R: Rows> {
+    calls: &'r mut Calls<'c, 'a, R>,
+    script: &'r Script,
+    may_write: bool,
+    shortage: Option<Shortage>,
+    /// Whether the script may add data in spite of the shortage.
+    may_grow: bool,
+    user: Option<User>,
+    seed: u64,
+    unpublished: Vec<Message>,
+}
+
+impl<R: Rows> Host for Running<'_, '_, '_, R> {
+    fn call(&mut self, words: &[Bytes]) -> Result<Value, Ended> {
+        self.seed = dkc_resp::next_seed(self.seed);
+        let request = match dkc_resp::request_of_script(words, self.seed) {
+            Ok(request) => request,
+            Err(why) => return Ok(Value::error(why)),
+        };
+        if let Err(denied) = self.check(words, &request) {
+            let what = match denied {
+                Denied::Command(_) => "run this command or subcommand",
+                Denied::Key(_) => "access at least one of the keys mentioned in the command arguments",
+                Denied::Channel(_) => "publish to the channel mentioned in the command",
+            };
+            return Ok(Value::error(format!("ERR The user executing the script can't {what}")));
+        }
+        let now_ms = self.calls.context.tablet.clock_ms();
+        let answer = match request {
+            Request::Operation(operation) => self.operation(operation)?,
+            Request::Blocking(blocking) => self.operation(blocking.operation)?,
+            Request::Matching { operation, pattern, in_pairs } => {
+                dkc_resp::matching(self.operation(operation)?, &pattern, in_pairs)
+            }
+            Request::Known(value) => value,
+            Request::Connection(command) if command.name == "time" => dkc_resp::time(now_ms),
+            other => match other.on_namespace() {
+                Some(_) if self.script.caller.has_upstream => Value::error(UNDECLARED),
+                Some(_) if self.calls.command.key.namespace.tag().is_none() => Value::error(OTHER_SLOT),
+                Some(operation) => self.operation(operation)?,
+                None => Value::error(NOT_ALLOWED),
+            },
+        };
+        let counted = |answer| match answer {
+            Value::Remaining { until_ms, in_seconds } => {
+                Value::Integer(dkc_resp::remaining(until_ms, in_seconds, now_ms))
+            }
+            answer => answer,
+        };
+        Ok(match answer {
+            Value::Array(all) => Value::Array(all.into_iter().map(counted).collect()),
+            answer => counted(answer),
+        })
+    }
+
+    fn may_call(&self, words: &[Bytes]) -> Value {
+        match dkc_resp::request_of_script(words, 0) {
+            Ok(request) => Value::Boolean(self.check(words, &request).is_ok()),
+            Err(_) => Value::error("ERR Invalid command passed to redis.acl_check_cmd()"),
+        }
+    }
+
+    fn forbid_writes(&mut self) {
+        self.may_write = false;
+    }
+
+    fn allow_oom(&mut self) {
+        self.may_grow = true;
+    }
+}
+
+impl<R: Rows> Running<'_, '_, '_, R> {
+    fn operation(&mut self, operation: Operation) -> Result<Value, Ended> {
+        if operation.act.is_write() && !self.may_write {
+            return Ok(Value::error("ERR Write commands are not allowed from read-only scripts."));
+        }
+        let Key { namespace, bytes } = &self.calls.command.key;
+        let slot = slot_of(namespace, bytes);
+        let is_here = operation.keys().all(|key| slot_of(namespace, key) == slot);
+        match &operation.act {
+            Act::Publish(message) if !is_here => {
+                self.calls.count(&operation)?;
+                self.unpublished.push(message.clone());
+                Ok(Value::Integer(0))
+            }
+            Act::Publish(_) => self.calls.operation(operation),
+            _ if !is_here => Ok(Value::error(OTHER_SLOT)),
+            _ if operation.keys().any(|key| key.len() > KEY_MAX_BYTES) => {
+                Ok(Value::error(format!("ERR a key has at most {KEY_MAX_BYTES} bytes")))
+            }
+            act if act.feature() > Feature::Scripts && !self.calls.leader.is_known(act.feature()) => {
+                Ok(Value::error(format!("ERR {NOT_EVERYWHERE}")))
+            }
+            act if self.script.caller.has_upstream
+                && (act.has_patterns() || operation.keys().any(|key| !self.script.keys.contains(key))) =>
+            {
+                Ok(Value::error(UNDECLARED))
+            }
+            _ => self.operation_within_space(operation),
+        }
+    }
+
+    /// As in Redis, a shortage refuses a command that adds data only if it is the script's first write. A
+    /// script that starts by taking a job from a queue can therefore finish, and the queue can drain.
+    ///
+    /// Full disks are stricter, because scripts must not use up the reserve: the first write must really
+    /// change something, and the script as a whole may add only a little.
+    fn operation_within_space(&mut self, operation: Operation) -> Result<Value, Ended> {
+        if is_use(&operation.act) {
+            operation
+                .keys()
+                .for_each(|key| self.calls.leader.note_use(&self.calls.command.key.namespace, key));
+        }
+        let Some(shortage) = &self.shortage else { return self.calls.operation(operation) };
+        let (Shortage::Quota(error) | Shortage::Disk(error)) = shortage;
+        if may_grow(&operation.act) && !self.may_grow {
+            return Ok(Value::error(error));
+        }
+        let (is_write, writes_before) = (operation.act.is_write(), self.calls.context.changes.writes());
+        let answer = self.calls.operation(operation)?;
+        let context = &self.calls.context;
+        match shortage {
+            Shortage::Quota(_) => self.may_grow |= is_write,
+            Shortage::Disk(_)
+                if context.tablet.size_bytes() > self.calls.bytes_before + FULL_DISK_GROWTH_MAX_BYTES =>
+            {
+                return Err(Ended(error.clone()));
+            }
+            Shortage::Disk(_) => self.may_grow |= is_write && context.changes.writes() > writes_before,
+        }
+        Ok(answer)
+    }
+
+    fn check(&self, words: &[Bytes], request: &Request) -> Result<(), Denied> {
+        self.user.as_ref().map_or(Ok(()), |user| user.check(words, request))
+    }
+}

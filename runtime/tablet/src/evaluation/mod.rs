@@ -1,0 +1,302 @@
+//! Scripts and messages need what only the leader has: an interpreter, and the number of subscribers. So the
+//! leader rehearses their batch on its applied state, and proposes what each of them wrote and answered
+//! (`Effects`). No replica runs Lua, and replicas of different releases stay the same whatever a script does
+//! with time or chance.
+//!
+//! *Invariant (S1):* effects are applied to the very state that they were rehearsed on, or not at all: they
+//! name their index in the log.
+//! *Invariant:* a rehearsal changes nothing. A script that is ended leaves no effects, nor does the
+//! transaction around it.
+
+mod calls;
+#[cfg(test)]
+mod tests;
+#[cfg(test)]
+mod tests_of_costs;
+mod unlogged;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use calls::Calls;
+use dkc_base::ids::Namespace;
+use dkc_base::mutant;
+use dkc_base::mutant::Mutant;
+use dkc_kv::channels::Message;
+use dkc_kv::operation::{Act, Script};
+use dkc_kv::{Effects, Fault, Feature, Key, Operation, Operations, Reply, Value, Write};
+use unlogged::Usage;
+pub use unlogged::is_final_for_all_attempts;
+
+use crate::apply::ApplyContext;
+use crate::operations::{abort_text, joined};
+use crate::sessions::{KEPT_VALUE_MAX_BYTES, Verdict};
+use crate::watches::is_token;
+use crate::{Batch, Item, Outcome, Rows, Tablet};
+
+/// Why a script was ended, as its client is told. The script cannot catch it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Ended(pub String);
+
+impl Ended {
+    /// `why` completes "the script …".
+    pub fn because(why: impl std::fmt::Display) -> Ended {
+        Ended(format!("ERR the script {why}; it was ended and has changed nothing"))
+    }
+}
+
+/// What a script can ask of its tablet.
+pub trait Host {
+    /// `redis.call`. An error of the command is a value.
+    fn call(&mut self, words: &[Bytes]) -> Result<Value, Ended>;
+    /// The script says of itself that it only reads.
+    fn forbid_writes(&mut self);
+    /// The script has the flag `allow-oom`: it may add data when space has run out.
+    fn allow_oom(&mut self) {}
+    /// `redis.acl_check_cmd`: true, false or an error.
+    fn may_call(&self, words: &[Bytes]) -> Value;
+}
+
+/// What the leader brings to a rehearsal.
+pub trait Leader {
+    /// Runs a script to its end.
+    fn run(&self, namespace: &Namespace, script: &Script, host: &mut dyn Host) -> Result<Value, Ended>;
+    /// Whether every replica can apply such a write.
+    fn is_known(&self, feature: Feature) -> bool;
+    /// How many clients get a message.
+    fn receivers(&self, namespace: &Namespace, message: &Message) -> u64;
+    /// Whether the entry takes one more item, behind these that it has.
+    fn takes_more(&self, items: &[Item]) -> bool;
+    /// Whether the entry will be proposed with a budget (`EntryTerms::has_budget`).
+    fn has_budget(&self) -> bool {
+        true
+    }
+    /// Why the namespace takes no more data, if that is the case.
+    fn shortage(&self, _namespace: &Namespace) -> Option<Shortage> {
+        None
+    }
+    /// A script has used this key, which counts against its eviction.
+    fn note_use(&self, _namespace: &Namespace, _key: &[u8]) {}
+}
+
+/// A lack of space. Each variant holds the error for a command that would add data.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Shortage {
+    /// The namespace has used up its quota.
+    Quota(String),
+    /// The disks of the servers are full.
+    Disk(String),
+}
+
+/// A batch that can be proposed.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Rehearsed {
+    /// The place of its first item in the batch that was rehearsed.
+    pub first: usize,
+    /// The items from there on, perhaps not all.
+    pub batch: Batch,
+    /// For each of them, an answer that is too large for the log. It counts once the entry is applied.
+    pub large_answers: Vec<Option<Value>>,
+    /// Present if the items may be answered without a log entry.
+    pub unlogged: Option<Unlogged>,
+}
+
+/// The result of a batch that changes nothing. It is valid under the same conditions as a read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Unlogged {
+    /// The index of the first entry that the rehearsal has not seen.
+    pub index: u64,
+    /// The outcomes that the entry would have had.
+    pub outcomes: Vec<Outcome>,
+}
+
+/// A copy of what a tablet has in memory, to rehearse one batch on.
+pub struct Rehearsal {
+    tablet: Tablet,
+    index: u64,
+}
+
+impl Batch {
+    /// Whether the entry with this index changes nothing, because it was rehearsed for another (S1).
+    pub fn is_void_at(&self, index: u64) -> bool {
+        let is_misplaced =
+            |item: &Item| matches!(&item.write, Write::Effects(effects) if effects.index != index);
+        self.items.iter().any(is_misplaced) && !mutant::is_active(Mutant::EffectsAtAnyIndex)
+    }
+}
+
+impl Item {
+    /// Whether the leader must rehearse the item: it has a script or a message, or watches an absent key.
+    pub fn needs_rehearsal(&self) -> bool {
+        self.write.needs_rehearsal() || self.absent_watches().next().is_some()
+    }
+
+    fn absent_watches(&self) -> impl Iterator<Item = Key> {
+        let watched = match &self.write {
+            Write::Operations(operations) => operations.watched.as_deref().unwrap_or_default(),
+            _ => &[],
+        };
+        let absent = watched.iter().filter(|(_, version)| is_token(*version));
+        absent.map(|(key, _)| Key { namespace: self.write.namespace().clone(), bytes: key.clone() })
+    }
+
+    /// The same item with plain versions in place of the tokens for absent keys.
+    fn with_watches_resolved(&self, tablet: &Tablet) -> Item {
+        let mut item = self.clone();
+        if let Write::Operations(operations) = &mut item.write {
+            let Operations { key: Key { namespace, .. }, watched, .. } = &mut **operations;
+            for (key, version) in watched.iter_mut().flatten().filter(|(_, version)| is_token(*version)) {
+                let key = Key { namespace: namespace.clone(), bytes: key.clone() };
+                *version = tablet.absent_watches.resolve(&key, *version);
+            }
+        }
+        item
+    }
+
+    /// The same item as what it came to.
+    pub fn with_effects(&self, index: u64, key: &Key, all: Vec<Operation>, answer: Option<Value>) -> Item {
+        let operations = Operations { key: key.clone(), watched: None, all };
+        Item { write: Write::Effects(Box::new(Effects { index, operations, answer })), ..*self }
+    }
+}
+
+impl Rehearsal {
+    /// `index`: that of the entry behind the last one which the tablet has applied.
+    pub fn new(tablet: &Tablet, batch: &Batch, index: u64) -> Rehearsal {
+        let watched = batch.items.iter().flat_map(Item::absent_watches);
+        let tablet = Tablet {
+            slots: tablet.slots.clone(),
+            namespaces: tablet.namespaces.clone(),
+            sessions: tablet.sessions.copy_for(&batch.items),
+            sweep_from: None,
+            convert_from: tablet.convert_from.clone(),
+            removal: Default::default(),
+            recount: tablet.recount.clone(),
+            published: Vec::new(),
+            cursors: Default::default(),
+            absent_watches: tablet.absent_watches.copy_for(watched, tablet.position()),
+            ..*tablet
+        };
+        Rehearsal { tablet, index }
+    }
+
+    /// The rows are those of the tablet when it was copied.
+    pub fn run<R: Rows>(
+        mut self,
+        rows: &R,
+        batch: &Batch,
+        leader: &dyn Leader,
+    ) -> Result<Rehearsed, R::Error> {
+        let own = self.tablet.own(rows);
+        self.tablet.has_budget = leader.has_budget();
+        let mut context = ApplyContext::new(&mut self.tablet, &own);
+        context.move_clock(batch.now_ms);
+        context.begin_due_flushes();
+        // A flush goes by the epoch. A batch of an old one is refused when it is applied.
+        let mut needs_entry = !context.is_of_this_epoch(batch.epoch);
+        let mut batch_usage = Usage::default();
+        let (mut items, mut large_answers) = (Vec::new(), Vec::new());
+        for (place, item) in batch.items.iter().enumerate() {
+            if context.is_full() || !leader.takes_more(&items) {
+                break;
+            }
+            large_answers.push(None);
+            let item = &item.with_watches_resolved(context.tablet);
+            let operations = match &item.write {
+                Write::Operations(operations) if item.write.needs_rehearsal() => operations,
+                _ => {
+                    if !mutant::is_active(Mutant::RehearsalSkipsWrites) {
+                        context.item(item)?;
+                    }
+                    needs_entry = true;
+                    items.push(item.clone());
+                    continue;
+                }
+            };
+            let effects = |all, answer| item.with_effects(self.index, &operations.key, all, answer);
+            needs_entry |= item.session != 0 && !context.tablet.sessions.contains(item.session);
+            if context.admit(item) != Verdict::Apply {
+                needs_entry = true;
+                items.push(effects(Vec::new(), None));
+                continue;
+            }
+            context.tablet.sessions.keep(item, &Outcome::Unknown);
+            let (performed, usage) = rehearse(&mut context, operations, leader)?;
+            match &performed {
+                Ok((written, answer)) if written.is_empty() => batch_usage.add(usage, item, answer),
+                _ => needs_entry = true,
+            }
+            match performed {
+                Ok((written, answer)) if answer.size_bytes() > KEPT_VALUE_MAX_BYTES => {
+                    context.answer_bytes += answer.size_bytes();
+                    large_answers[place] = Some(answer);
+                    items.push(effects(written, None));
+                }
+                Ok((written, answer)) => items.push(effects(written, Some(answer))),
+                // What it has done to the copy must not be seen by the next one.
+                Err(Ended(why)) => {
+                    items.push(effects(Vec::new(), Some(Value::error(why))));
+                    break;
+                }
+            }
+        }
+        // A flush that has become due changes rows, too.
+        needs_entry |= context.changes.writes() > 0 || batch_usage.needs_entry();
+        let unlogged =
+            (!needs_entry).then(|| Unlogged { index: self.index, outcomes: unlogged::outcomes(&items) });
+        Ok(Rehearsed { first: 0, batch: Batch { items, ..*batch }, large_answers, unlogged })
+    }
+}
+
+/// The operations that changed something, and the answer.
+type Performed = Result<(Vec<Operation>, Value), Ended>;
+
+fn rehearse<R: Rows>(
+    context: &mut ApplyContext<'_, R>,
+    operations: &Operations,
+    leader: &dyn Leader,
+) -> Result<(Performed, Usage), R::Error> {
+    let saw_expiry = unlogged::watches_may_expire(context, operations);
+    if let Some(refusal) = context.refusal(operations)? {
+        let answer = if let Reply::Value(value) = refusal { value } else { Value::Fault(Fault::TooLarge) };
+        return Ok((Ok((Vec::new(), answer)), Usage { may_write: true, saw_expiry, ..Usage::default() }));
+    }
+    if let Some(key) = operations.record_to_read() {
+        let found = context.view().find_with_value(key)?;
+        let reply = match found.live() {
+            Some(_) if found.head().is_some() => Reply::WrongType,
+            live => live.cloned().map_or(Reply::NotFound, Reply::Record),
+        };
+        // The record may have expired, so this read always gets an entry.
+        let usage = Usage { saw_expiry: true, ..Usage::default() };
+        return Ok((Ok((Vec::new(), dkc_kv::logged_read::pack(reply))), usage));
+    }
+    context.begin_command();
+    let answer_max_bytes = context.meter.answer_max_bytes;
+    let mut calls = Calls::new(context, operations, leader);
+    calls.usage.saw_expiry = saw_expiry;
+    let (mut bytes, mut sources) = (0, BTreeMap::new());
+    let answers = operations.all.iter().map(|operation| {
+        let answer = match &operation.act {
+            Act::Script(script) => {
+                let source = sources.entry(&script.digest).or_insert(&script.source);
+                calls.script(&Script { source: (*source).clone(), ..(**script).clone() })?
+            }
+            _ => calls.operation(operation.clone())?,
+        };
+        bytes += answer.size_bytes();
+        match (&operation.act, Value::Fault(Fault::AnswerTooLarge)) {
+            (Act::Script(_), _) if bytes > answer_max_bytes => Err(Ended::because("has too large an answer")),
+            (_, error) if bytes > answer_max_bytes || answer == error => {
+                Err(Ended(abort_text(operations, &error)))
+            }
+            _ => Ok(answer),
+        }
+    });
+    let answers: Result<Vec<Value>, Ended> = answers.collect();
+    let usage = calls.usage;
+    let written = calls.written()?;
+    // After an error the rehearsal ends, so the changes need no rollback.
+    context.changes.commit();
+    Ok((answers.map(|answers| (written, joined(operations, answers))), usage))
+}

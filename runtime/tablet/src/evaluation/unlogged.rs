@@ -1,0 +1,96 @@
+//! Decides when a script that changed nothing may be answered without a log entry, like a read.
+//!
+//! Without an entry, the session does not learn of the call, so another attempt at the same call would run
+//! the script again. That run might write, for example by popping a job that has arrived meanwhile. The
+//! client must then get the answer of that run (X1). Two rules ensure this for scripts that may write:
+//!
+//! - A retry always gets an entry, so a delayed earlier attempt finds it in the session.
+//! - A sender that has given up on an attempt ignores a late reply, unless the reply has a large answer. That
+//!   may be the only copy of what a script has removed. So a batch with a large answer always gets an entry.
+//!
+//! The first call of a session gets an entry too, because a tablet runs no retry of an unknown session.
+//!
+//! *Invariant (T1):* a script that has seen an expiry gets an entry. The entry moves the log's clock, so the
+//! key cannot return under a leader with a slower clock.
+
+use dkc_base::ids::Namespace;
+use dkc_kv::operation::Act;
+use dkc_kv::{Key, Operation, Operations, Reply, Value, Write};
+
+use crate::apply::ApplyContext;
+use crate::sessions::KEPT_VALUE_MAX_BYTES;
+use crate::{Item, Outcome, Rows};
+
+/// Facts about a rehearsed write or batch, apart from its effects.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Usage {
+    /// False if it consists of reads and of scripts that are declared as read-only.
+    pub may_write: bool,
+    /// Its answer may depend on an expiry that the log's clock has not reached.
+    pub saw_expiry: bool,
+    /// It is a retry, or its answer is too large for the session.
+    pub is_retry_or_large: bool,
+}
+
+impl Usage {
+    /// Adds the facts about one item of a batch.
+    pub fn add(&mut self, other: Usage, item: &Item, answer: &Value) {
+        self.may_write |= other.may_write;
+        self.saw_expiry |= other.saw_expiry;
+        self.is_retry_or_large |= item.is_retry || is_large(answer);
+    }
+
+    /// Whether the batch needs an entry although it has no effects.
+    pub fn needs_entry(self) -> bool {
+        self.saw_expiry || (self.may_write && self.is_retry_or_large)
+    }
+}
+
+fn is_large(answer: &Value) -> bool {
+    answer.size_bytes() > KEPT_VALUE_MAX_BYTES
+}
+
+/// Whether the reply to one attempt at a script may be used although another attempt has been sent since.
+pub fn is_final_for_all_attempts(reply: &Reply) -> bool {
+    matches!(reply, Reply::Value(answer) if is_large(answer))
+}
+
+fn is_anything_due<R: Rows>(context: &ApplyContext<'_, R>) -> bool {
+    context.tablet.expiry_not_before_ms.is_some_and(|at_ms| at_ms <= context.tablet.clock_ms())
+}
+
+/// Whether the check of a transaction's watched keys may find one of them expired.
+pub fn watches_may_expire<R: Rows>(context: &ApplyContext<'_, R>, operations: &Operations) -> bool {
+    operations.watched.as_ref().is_some_and(|keys| !keys.is_empty()) && is_anything_due(context)
+}
+
+/// Whether the operation may find a key or a field that has expired but has not been removed yet.
+pub fn sees_expiry<R: Rows>(
+    context: &ApplyContext<'_, R>,
+    namespace: &Namespace,
+    operation: &Operation,
+) -> Result<bool, R::Error> {
+    if !is_anything_due(context) {
+        return Ok(false);
+    }
+    if matches!(operation.act, Act::Namespace(_)) || operation.act.has_patterns() {
+        return Ok(true);
+    }
+    for bytes in operation.keys() {
+        let found = context.find_row(&Key { namespace: namespace.clone(), bytes: bytes.clone() })?;
+        let due_ms = found.present.and_then(|present| present.due_ms());
+        if due_ms.is_some_and(|at_ms| at_ms <= context.tablet.clock_ms()) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// The outcomes that applying these rehearsed items would give.
+pub fn outcomes(items: &[Item]) -> Vec<Outcome> {
+    let answer = |item: &Item| match &item.write {
+        Write::Effects(effects) => effects.answer.clone(),
+        _ => None,
+    };
+    items.iter().map(|item| answer(item).map(Reply::Value).map_or(Outcome::Unknown, Outcome::Reply)).collect()
+}

@@ -1,0 +1,250 @@
+//! The rows of lists, hashes, sets, sorted sets and streams. The key's row holds the head. The entries are in
+//! a tree (`tree`) whose root is part of the head; `marks` lists the kinds of entries.
+//!
+//! ```text
+//! head     in the data row: u8 format 3, the rest of a record's header, u8 type, u64 incarnation, u64 elements,
+//!          u64 bytes, u64 first, u64 auxiliary bytes, u64 next page, u32 length of `rows_from` (0 = none),
+//!          `rows_from`, root page
+//! page     5 u16 slot, u64 incarnation, 0, u64 number → see `page`
+//! garbage  6 u16 slot, u64 incarnation                → nothing: the rows of this incarnation have no head
+//!
+//! A large string, from state format 8 on (`paged_string`):
+//! head     u8 format 2, and the fields above up to `first`; `bytes` is its length
+//! page     5 u16 slot, u64 incarnation, 0, u64 number → the bytes of the page
+//!
+//! Up to state format 6, and until `operations::conversion` has replaced them:
+//! head     u8 format 2, and the fields above up to `first`
+//! entry    5 u16 slot, u64 incarnation, mark, name    → the value
+//! ```
+//!
+//! The incarnation is the version under which the collection was created. A collection that is deleted,
+//! overwritten, expired or flushed loses only its head. Its other rows become garbage, and each empty batch
+//! removes a bounded number of them. A rename moves only the head.
+//!
+//! *Invariant:* every row of kind 5 belongs either to a head or to a garbage row.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use dkc_cluster::ring::SlotId;
+use dkc_kv::codec::{BadBytes, Reader};
+
+use crate::page::Page;
+use crate::rows::{
+    FORMAT_HEAD, FORMAT_TREE_HEAD, HEAD_BYTES, KIND_ELEMENT, KIND_GARBAGE, RECORD_HEADER_BYTES, RecordHeader,
+    is_head, peek_record,
+};
+use crate::tree::Tree;
+
+/// The first byte of an entry's key. The modules of the types describe the names and values that follow.
+pub mod marks {
+    /// Not an entry, but the row of a page.
+    pub const PAGE: u8 = 0;
+    /// An element of a list, a field, a member or an entry of a stream. No mark sorts before it.
+    pub const ELEMENT: u8 = b'e';
+    /// The index of a sorted set by score.
+    pub const BY_SCORE: u8 = b's';
+    /// The order in which the fields of a small hash were added.
+    pub const FIELD_ORDER: u8 = b'o';
+    /// The time at which a field expires.
+    pub const FIELD_TIME: u8 = b't';
+    /// The index of expiring fields by time.
+    pub const BY_TIME: u8 = b'x';
+    /// The counters of a stream.
+    pub const STATE: u8 = b'f';
+    /// A consumer group.
+    pub const GROUP: u8 = b'g';
+    /// A consumer of a group.
+    pub const CONSUMER: u8 = b'h';
+    /// The index of pending entries by consumer. Only trees have it.
+    pub const BY_CONSUMER: u8 = b'i';
+    /// An entry that was delivered and not yet acknowledged.
+    pub const PENDING: u8 = b'p';
+    /// The ids of a stream in reverse order. Trees do not have it.
+    pub const REVERSED: u8 = b'r';
+
+    /// Whether such entries are counted in `Contents::auxiliary_bytes`. The others are elements, or are
+    /// small and occur once.
+    pub fn is_auxiliary(mark: u8) -> bool {
+        !matches!(mark, ELEMENT | FIELD_ORDER | STATE)
+    }
+}
+
+/// Kind, slot, incarnation.
+pub const PREFIX_BYTES: usize = 1 + 2 + 8;
+
+/// Lists begin in the middle, so that they grow both ways.
+pub const LIST_MIDDLE: u64 = 1 << 63;
+/// As `Head::first` of a hash.
+pub const NO_FIELD_EXPIRES: u64 = LIST_MIDDLE;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CollectionKind {
+    List = 1,
+    Hash = 2,
+    Set = 3,
+    SortedSet = 4,
+    Stream = 5,
+    /// Not a collection to any command, but its rows are managed in the same way.
+    PagedString = 6,
+}
+
+impl CollectionKind {
+    pub fn word(self) -> &'static str {
+        match self {
+            CollectionKind::List => "list",
+            CollectionKind::Hash => "hash",
+            CollectionKind::Set => "set",
+            CollectionKind::SortedSet => "zset",
+            CollectionKind::Stream => "stream",
+            CollectionKind::PagedString => "string",
+        }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Head {
+    pub kind: CollectionKind,
+    pub incarnation: u64,
+    pub elements: u64,
+    /// The size of the names and values of the elements.
+    pub bytes: u64,
+    /// In a list, the position of the first element. In a hash, a time before which no field expires.
+    pub first: u64,
+    /// `None` for a collection that has a row for each entry, and for a paged string.
+    pub contents: Option<Contents>,
+}
+
+/// The part of a head that describes the tree.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Contents {
+    pub tree: Tree,
+    /// The size of indexes, expiry times, consumers and pending entries. It counts against quotas.
+    pub auxiliary_bytes: u64,
+    /// During a conversion, entries from this key on still have rows of their own.
+    pub rows_from: Option<Bytes>,
+}
+
+/// The time of a data row's expiry row: when the key expires, or one of its fields may.
+pub fn due_ms(value: &[u8]) -> Result<Option<u64>, BadBytes> {
+    let (_, expires_at_ms, _) = peek_record(value)?;
+    let head = Head::peek(value)?;
+    Ok(expires_at_ms.into_iter().chain(head.and_then(|head| head.fields_due_ms())).min())
+}
+
+impl Head {
+    pub fn fields_due_ms(&self) -> Option<u64> {
+        (self.kind == CollectionKind::Hash && self.first != NO_FIELD_EXPIRES).then_some(self.first)
+    }
+
+    pub fn is_string(&self) -> bool {
+        self.kind == CollectionKind::PagedString
+    }
+
+    /// Whether some entries have yet to be moved into the tree.
+    pub fn has_entry_rows(&self) -> bool {
+        !self.is_string() && self.contents.as_ref().is_none_or(|contents| contents.rows_from.is_some())
+    }
+
+    /// Whether the collection has no row besides its head.
+    pub fn is_single_row(&self) -> bool {
+        !self.has_entry_rows() && self.contents.as_ref().is_some_and(|contents| contents.tree.root.is_leaf())
+    }
+
+    /// The size that counts against quotas.
+    pub fn counted_bytes(&self) -> u64 {
+        self.bytes + self.contents.as_ref().map_or(0, |contents| contents.auxiliary_bytes)
+    }
+
+    /// Updates the counts after an element was added, replaced or removed.
+    pub fn count(&mut self, name_bytes: usize, old: Option<&[u8]>, new: Option<&[u8]>) {
+        let bytes = |value: Option<&[u8]>| value.map_or(0, |value| (name_bytes + value.len()) as u64);
+        self.elements = self.elements + u64::from(new.is_some()) - u64::from(old.is_some());
+        self.bytes = self.bytes + bytes(new) - bytes(old);
+    }
+
+    pub fn encode(&self, header: &RecordHeader) -> Bytes {
+        let tree_bytes = self.contents.as_ref().map_or(0, |contents| {
+            8 + 8 + 4 + contents.rows_from.as_ref().map_or(0, Bytes::len) + contents.tree.root.bytes().len()
+        });
+        let mut out = BytesMut::with_capacity(RECORD_HEADER_BYTES + HEAD_BYTES + tree_bytes);
+        out.put_u8(if self.contents.is_some() { FORMAT_TREE_HEAD } else { FORMAT_HEAD });
+        header.encode(&mut out);
+        out.put_u8(self.kind as u8);
+        out.put_u64(self.incarnation);
+        out.put_u64(self.elements);
+        out.put_u64(self.bytes);
+        out.put_u64(self.first);
+        if let Some(Contents { tree, auxiliary_bytes, rows_from }) = &self.contents {
+            let rows_from = rows_from.as_deref().unwrap_or_default();
+            out.put_u64(*auxiliary_bytes);
+            out.put_u64(tree.next_page);
+            out.put_u32(rows_from.len() as u32);
+            out.put_slice(rows_from);
+            out.put_slice(tree.root.bytes());
+        }
+        out.freeze()
+    }
+
+    /// The head in the value of a data row, or `None` if the row holds a whole string.
+    pub fn of_row(value: &Bytes) -> Result<Option<Head>, BadBytes> {
+        if !is_head(value) {
+            return Ok(None);
+        }
+        let rest = value.slice(RECORD_HEADER_BYTES.min(value.len())..);
+        let mut reader = Reader::new(&rest, "head row");
+        let kind = match reader.u8()? {
+            1 => CollectionKind::List,
+            2 => CollectionKind::Hash,
+            3 => CollectionKind::Set,
+            4 => CollectionKind::SortedSet,
+            5 => CollectionKind::Stream,
+            6 => CollectionKind::PagedString,
+            _ => return Err(reader.bad("no such type")),
+        };
+        let (incarnation, elements, bytes, first) =
+            (reader.u64()?, reader.u64()?, reader.u64()?, reader.u64()?);
+        let mut contents = None;
+        if value[0] == FORMAT_TREE_HEAD {
+            let (auxiliary_bytes, next_page) = (reader.u64()?, reader.u64()?);
+            let rows_from = Some(reader.bytes()?).filter(|key| !key.is_empty());
+            let tree = Tree { root: Page::decode(reader.rest())?, next_page };
+            contents = Some(Contents { tree, auxiliary_bytes, rows_from });
+        } else {
+            reader.end()?;
+        }
+        Ok(Some(Head { kind, incarnation, elements, bytes, first, contents }))
+    }
+
+    /// As `of_row`, for a value that a scan lends. A string is not copied.
+    pub fn peek(value: &[u8]) -> Result<Option<Head>, BadBytes> {
+        if is_head(value) { Head::of_row(&Bytes::copy_from_slice(value)) } else { Ok(None) }
+    }
+}
+
+/// What all element rows of a collection begin with.
+pub fn element_prefix(slot: SlotId, incarnation: u64) -> Vec<u8> {
+    prefix(KIND_ELEMENT, slot, incarnation)
+}
+
+pub fn garbage_row(slot: SlotId, incarnation: u64) -> Vec<u8> {
+    prefix(KIND_GARBAGE, slot, incarnation)
+}
+
+fn prefix(kind: u8, slot: SlotId, incarnation: u64) -> Vec<u8> {
+    let mut row = Vec::with_capacity(PREFIX_BYTES + 32);
+    row.push(kind);
+    row.extend_from_slice(&slot.0.to_be_bytes());
+    row.extend_from_slice(&incarnation.to_be_bytes());
+    row
+}
+
+/// The slot in a data row.
+pub fn slot_of_row(row: &[u8]) -> SlotId {
+    SlotId(row.get(1..).and_then(<[u8]>::first_chunk::<2>).map_or(0, |slot| u16::from_be_bytes(*slot)))
+}
+
+/// A score as eight bytes in whose order the scores are.
+pub fn ordered(score: f64) -> [u8; 8] {
+    let bits = (score + 0.0).to_bits();
+    let flipped = if bits >> 63 == 1 { !bits } else { bits | 1 << 63 };
+    flipped.to_be_bytes()
+}

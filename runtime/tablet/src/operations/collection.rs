@@ -1,0 +1,204 @@
+//! What all collections have in common: opening a head, working on elements, and writing the head back.
+//! `layout` finds the entries in the rows.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use dkc_kv::{Fault, KEY_MAX_BYTES, Key};
+
+use super::layout::{Open, entry_key};
+use super::{ELEMENTS_MAX, Ran, fault};
+use crate::Rows;
+use crate::apply::ApplyContext;
+use crate::head::marks::ELEMENT;
+use crate::head::{CollectionKind, Contents, Head, LIST_MIDDLE, element_prefix, slot_of_row};
+use crate::view::{KeyRow, View};
+
+impl<R: Rows> View<'_, R> {
+    /// What is there, if it is of this type.
+    pub fn open(&self, key: &Key, kind: CollectionKind) -> Ran<Option<Open>, R> {
+        let key_row = self.find_row(key)?;
+        match (key_row.head().cloned(), key_row.live()) {
+            (None, None) => Ok(None),
+            (Some(head), _) if head.kind == kind => Ok(Some(Open::new(key_row, head))),
+            _ => fault(Fault::WrongType),
+        }
+    }
+
+    pub fn element(&self, open: &Open, name: &[u8]) -> Result<Option<Bytes>, R::Error> {
+        self.entry_value(open, &entry_key(ELEMENT, name))
+    }
+
+    /// Releases before trees refuse some cheap commands on a large collection. Until the tablet uses trees,
+    /// one of its replicas may run such a release, and all must decide alike (R1).
+    pub fn check_count_before_trees(&self, elements: u64) -> Ran<(), R> {
+        if self.tablet.uses_trees() { Ok(()) } else { check_count(elements) }
+    }
+
+    /// All names and values. The elements of a list have empty names.
+    pub fn elements(&self, open: &Open) -> Ran<Vec<(Bytes, Bytes)>, R> {
+        check_count(open.head.elements)?;
+        let mut all = Vec::with_capacity(open.head.elements as usize);
+        let mut load = |name: &[u8], value: &[u8]| {
+            all.push(self.load_element(name, value));
+            true
+        };
+        match open.head.kind {
+            CollectionKind::List => self.each_from(open, 0, &mut |element| load(&[], element))?,
+            _ => self.each(open, &[ELEMENT], &[], &mut load)?,
+        }
+        Ok(all)
+    }
+
+    fn load_element(&self, name: &[u8], value: &[u8]) -> (Bytes, Bytes) {
+        self.meter.count_loaded(name.len() + value.len());
+        (Bytes::copy_from_slice(name), Bytes::copy_from_slice(value))
+    }
+
+    /// All names; none if there is no such collection.
+    pub fn names(&self, open: Option<&Open>) -> Ran<Vec<Bytes>, R> {
+        let Some(open) = open else { return Ok(Vec::new()) };
+        check_count(open.head.elements)?;
+        let mut all = Vec::with_capacity(open.head.elements as usize);
+        self.each(open, &[ELEMENT], &[], &mut |name, _| {
+            all.push(self.meter.load(name));
+            true
+        })?;
+        Ok(all)
+    }
+
+    /// Random names and values, as `Draw::ranks` chooses them. Only the chosen elements are loaded.
+    pub fn drawn(&self, open: Option<&Open>, seed: u64, count: i64) -> Ran<Vec<(Bytes, Bytes)>, R> {
+        let Some(open) = open else { return Ok(Vec::new()) };
+        self.check_count_before_trees(open.head.elements)?;
+        check_count(u64::try_from(count).unwrap_or(0).min(open.head.elements))?;
+        let ranks = Draw::new(seed).ranks(open.head.elements, count);
+        let mut distinct = ranks.clone();
+        distinct.sort_unstable();
+        distinct.dedup();
+        let mut loaded = Vec::with_capacity(distinct.len());
+        self.elements_ranked(open, &distinct, &mut |name, value| {
+            loaded.push(self.load_element(name, value))
+        })?;
+        let element = |rank: &u64| loaded.get(distinct.binary_search(rank).ok()?).cloned();
+        Ok(ranks.iter().filter_map(element).collect())
+    }
+
+    /// Every row of a collection except its head, without the prefix that they share.
+    pub fn all_rows(&self, key_row: &KeyRow, head: &Head) -> Ran<Vec<(Vec<u8>, Bytes)>, R> {
+        check_count(head.elements)?;
+        let mut all = Vec::new();
+        if head.is_single_row() {
+            return Ok(all);
+        }
+        let prefix = element_prefix(slot_of_row(&key_row.row), head.incarnation);
+        self.scan(&prefix, &[], &mut |name, value| {
+            self.meter.count_loaded(name.len() + value.len());
+            all.push((name.to_vec(), Bytes::copy_from_slice(value)));
+            true
+        })?;
+        Ok(all)
+    }
+}
+
+pub fn check_count<E>(elements: u64) -> Result<(), super::Stop<E>> {
+    if elements > ELEMENTS_MAX as u64 { fault(Fault::TooManyElements) } else { Ok(()) }
+}
+
+impl<R: Rows> ApplyContext<'_, R> {
+    /// What is there if it is of this type, or a new one.
+    pub fn open_or_new(&mut self, key: &Key, kind: CollectionKind) -> Ran<Open, R> {
+        if let Some(open) = self.view().open(key, kind)? {
+            return Ok(open);
+        }
+        let key_row = self.find_row(key)?;
+        let incarnation = self.tablet.next_version();
+        let contents = self.tablet.uses_trees().then(Contents::default);
+        let head = Head { kind, incarnation, elements: 0, bytes: 0, first: LIST_MIDDLE, contents };
+        Ok(Open::new(key_row, head))
+    }
+
+    pub fn check_element(&self, name: &[u8], value: &[u8]) -> Ran<(), R> {
+        if name.len() > KEY_MAX_BYTES {
+            return fault(Fault::ElementTooLong);
+        }
+        if value.len() > self.tablet.value_max_bytes { fault(Fault::TooLarge) } else { Ok(()) }
+    }
+
+    /// Returns the previous value.
+    pub fn put_element(&mut self, open: &mut Open, name: &[u8], value: &[u8]) -> Ran<Option<Bytes>, R> {
+        self.swap_element(open, name, Some(value))
+    }
+
+    /// Returns the previous value.
+    pub fn remove_element(&mut self, open: &mut Open, name: &[u8]) -> Ran<Option<Bytes>, R> {
+        self.swap_element(open, name, None)
+    }
+
+    fn swap_element(&mut self, open: &mut Open, name: &[u8], value: Option<&[u8]>) -> Ran<Option<Bytes>, R> {
+        self.check_changes()?;
+        let old = self.swap_entry(open, &entry_key(ELEMENT, name), value)?;
+        open.head.count(name.len(), old.as_deref(), value);
+        Ok(old)
+    }
+
+    /// Writes the head of a collection that has changed. One without elements is none, unless it is a stream.
+    pub fn close(&mut self, open: Open) {
+        let Open { key_row, head, .. } = open;
+        if head.elements == 0 && head.kind != CollectionKind::Stream {
+            // A converted hash may keep the order of fields that an early release removed.
+            if head.contents.is_some() {
+                self.add_garbage(&key_row, &head);
+            }
+            // The row may still hold a paged string that a flush has killed.
+            if key_row.present.as_ref().and_then(|present| present.head.as_ref()).is_some_and(Head::is_string)
+            {
+                return self.remove(key_row);
+            }
+            return self.remove_row(key_row);
+        }
+        let (flags, expires_at_ms) =
+            key_row.live().map_or((0, None), |record| (record.flags, record.expires_at_ms));
+        let header = self.new_header(flags, expires_at_ms);
+        self.put_head(key_row, &header, &head);
+    }
+
+    /// Whatever is there goes, and a new one takes its place.
+    pub fn open_anew(&mut self, key: &Key, kind: CollectionKind) -> Ran<Open, R> {
+        let key_row = self.find_row(key)?;
+        self.remove(key_row);
+        self.open_or_new(key, kind)
+    }
+}
+
+/// Numbers that follow from a seed, the same on every replica.
+pub struct Draw(u64);
+
+impl Draw {
+    pub fn new(seed: u64) -> Draw {
+        Draw(seed | 1)
+    }
+
+    fn below(&mut self, bound: u64) -> u64 {
+        self.0 ^= self.0 << 13;
+        self.0 ^= self.0 >> 7;
+        self.0 ^= self.0 << 17;
+        self.0 % bound.max(1)
+    }
+
+    /// Up to `count` different ranks below `length`. A negative count allows repetitions.
+    pub fn ranks(&mut self, length: u64, count: i64) -> Vec<u64> {
+        let wanted = count.unsigned_abs().min(ELEMENTS_MAX as u64);
+        if count < 0 && length > 0 {
+            return (0..wanted).map(|_| self.below(length)).collect();
+        }
+        // This is a Fisher-Yates shuffle that stores only the places that were swapped.
+        let mut swapped = BTreeMap::new();
+        let next = |at: u64| {
+            let other = at + self.below(length - at);
+            let displaced = swapped.remove(&at).unwrap_or(at);
+            if other == at { displaced } else { swapped.insert(other, displaced).unwrap_or(other) }
+        };
+        (0..wanted.min(length)).map(next).collect()
+    }
+}

@@ -1,0 +1,109 @@
+//! Converts the collections of state format 6, which have a row for each entry, into trees.
+//!
+//! The conversion sweeps over the keys, a bounded step with each empty batch. It moves a large collection in
+//! many steps, and commands use the collection in between (`layout`). Versions and times do not change.
+
+use bytes::Bytes;
+use dkc_kv::Key;
+use dkc_kv::codec::BadBytes;
+
+use super::layout::Open;
+use super::list_layout::Change;
+use super::{Ran, Stop};
+use crate::Rows;
+use crate::apply::ApplyContext;
+use crate::head::{CollectionKind, Contents, Head, marks};
+use crate::rows::{KIND_DATA, RecordHeader, split_data_row, try_scan_range};
+
+/// One step looks at this many keys at most.
+const KEYS_PER_STEP: usize = 2048;
+/// One step converts this many collections at most.
+const COLLECTIONS_PER_STEP: usize = 256;
+/// One step moves about this much, which takes a few milliseconds.
+const BYTES_PER_STEP: usize = 1024 * 1024;
+/// Counted for each entry in addition to its length.
+const ENTRY_COST_BYTES: usize = 512;
+
+/// Keys and values of entries, and the key of the next entry if there is one.
+type Portion = (Vec<(Vec<u8>, Vec<u8>)>, Option<Bytes>);
+
+impl<R: Rows> ApplyContext<'_, R> {
+    /// Carries out the next step, if a conversion is under way.
+    pub fn convert_collections(&mut self) -> Result<(), R::Error> {
+        let Some(from) = self.tablet.convert_from.clone() else { return Ok(()) };
+        let (mut old_heads, mut visited, mut next) = (Vec::new(), 0, None);
+        try_scan_range(self.rows, &from, &[KIND_DATA + 1], |row, value| {
+            if visited == KEYS_PER_STEP || old_heads.len() == COLLECTIONS_PER_STEP {
+                next = Some(row.to_vec());
+                return Ok(false);
+            }
+            visited += 1;
+            if Head::peek(value)?.is_some_and(|head| head.has_entry_rows()) {
+                old_heads.push(row.to_vec());
+            }
+            Ok(true)
+        })?;
+        let mut room = BYTES_PER_STEP;
+        for row in old_heads {
+            let bad = |rule| BadBytes { what: "data row", at: 0, rule };
+            let (namespace, key) = split_data_row(&row)?;
+            let namespace = namespace.parse().map_err(|_| bad("not a namespace"))?;
+            match self.convert(&Key { namespace, bytes: Bytes::copy_from_slice(key) }, &mut room) {
+                Ok(true) => {}
+                Ok(false) => {
+                    next = Some(row);
+                    break;
+                }
+                Err(Stop::Rows(error)) => return Err(error),
+                Err(Stop::Fault(_) | Stop::Refused(_)) => return Err(bad("it cannot be converted").into()),
+            }
+        }
+        self.set_conversion(next);
+        Ok(())
+    }
+
+    /// Returns whether nothing of this key is left to convert.
+    fn convert(&mut self, key: &Key, room: &mut usize) -> Ran<bool, R> {
+        let key_row = self.find_row(key)?;
+        let (Some(head), Some(record)) = (key_row.head().cloned(), key_row.live()) else { return Ok(true) };
+        let header = RecordHeader::of(record);
+        let mut open = Open::new(key_row, head);
+        let rows_from = open.head.contents.as_ref().and_then(|contents| contents.rows_from.clone());
+        let is_list = open.head.kind == CollectionKind::List;
+        let from = if is_list {
+            [&[marks::ELEMENT], &open.position(open.converted_length())[..]].concat()
+        } else {
+            rows_from.map_or_else(|| vec![marks::ELEMENT], Vec::from)
+        };
+        let (entries, next) = self.portion(&open, &from, room)?;
+        let (is_done, first_index) = (next.is_none(), open.converted_length());
+        open.head.contents.get_or_insert_with(Contents::default).rows_from = next;
+        for (index, (key, value)) in (first_index..).zip(entries) {
+            self.changes.insert(open.row(&key), None);
+            match (&mut open.head.contents, open.head.kind) {
+                (Some(Contents { tree, .. }), CollectionKind::List) => {
+                    self.change_tree(tree, &open.prefix, index, Change::Insert(&value))?;
+                }
+                (_, CollectionKind::Stream) => self.convert_stream_entry(&mut open, &key, &value)?,
+                _ => self.set_entry(&mut open, &key, Some(&value))?,
+            }
+        }
+        self.put_head(open.key_row, &header, &open.head);
+        Ok(is_done)
+    }
+
+    /// Loads the rows of entries from a key on, until the room is used up.
+    fn portion(&self, open: &Open, from: &[u8], room: &mut usize) -> Ran<Portion, R> {
+        let (mut entries, mut next) = (Vec::new(), None);
+        self.view().scan(&open.prefix, from, &mut |key, value| {
+            if *room == 0 {
+                next = Some(Bytes::copy_from_slice(key));
+                return false;
+            }
+            *room = room.saturating_sub(ENTRY_COST_BYTES + key.len() + value.len());
+            entries.push((key.to_vec(), value.to_vec()));
+            true
+        })?;
+        Ok((entries, next))
+    }
+}

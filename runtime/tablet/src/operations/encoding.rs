@@ -1,0 +1,56 @@
+//! `OBJECT ENCODING`: what Redis 7.0 with its defaults would say of a value that was written at once. Ours
+//! are stored otherwise; Redis also remembers what a value was before.
+
+use bytes::Bytes;
+use dkc_kv::Value;
+use dkc_kv::number::parse_exact;
+
+use super::Ran;
+use crate::Rows;
+use crate::head::{CollectionKind, Head};
+use crate::view::{KeyRow, View};
+
+/// Up to this length a string is `embstr`.
+const EMBEDDED_MAX_BYTES: usize = 44;
+/// A hash with more fields is no `listpack`.
+const HASH_LISTPACK_MAX_ELEMENTS: u64 = 512;
+/// Nor is a sorted set with more members.
+const SORTED_SET_LISTPACK_MAX_ELEMENTS: u64 = 128;
+/// Nor is either with a longer element.
+const LISTPACK_MAX_BYTES: usize = 64;
+/// A set of more integers is no `intset`.
+const INTSET_MAX_ELEMENTS: u64 = 512;
+
+impl<R: Rows> View<'_, R> {
+    pub(super) fn encoding(&self, key_row: &KeyRow) -> Ran<Value, R> {
+        let word = match (key_row.any_head(), key_row.live()) {
+            (None, None) => return Ok(Value::Nil),
+            (None, Some(record)) if parse_exact(&record.value).is_some() => "int",
+            (None, Some(record)) if record.value.len() <= EMBEDDED_MAX_BYTES => "embstr",
+            (None, Some(_)) => "raw",
+            (Some(head), _) => self.encoding_of_head(key_row, head)?,
+        };
+        Ok(Value::Text(Bytes::from_static(word.as_bytes())))
+    }
+
+    fn encoding_of_head(&self, key_row: &KeyRow, head: &Head) -> Ran<&'static str, R> {
+        let (elements_max, small, large) = match head.kind {
+            CollectionKind::PagedString => return Ok("raw"),
+            CollectionKind::List => return Ok("quicklist"),
+            CollectionKind::Stream => return Ok("stream"),
+            CollectionKind::Hash => (HASH_LISTPACK_MAX_ELEMENTS, "listpack", "hashtable"),
+            CollectionKind::SortedSet => (SORTED_SET_LISTPACK_MAX_ELEMENTS, "listpack", "skiplist"),
+            CollectionKind::Set => (INTSET_MAX_ELEMENTS, "intset", "hashtable"),
+        };
+        if head.elements > elements_max || head.bytes > head.elements * 2 * LISTPACK_MAX_BYTES as u64 {
+            return Ok(large);
+        }
+        let Some(open) = self.open(&key_row.key, head.kind)? else { return Ok(small) };
+        let is_small = self.elements(&open)?.iter().all(|(name, value)| match head.kind {
+            CollectionKind::Set => parse_exact(name).is_some(),
+            CollectionKind::Hash => name.len().max(value.len()) <= LISTPACK_MAX_BYTES,
+            _ => name.len() <= LISTPACK_MAX_BYTES,
+        });
+        Ok(if is_small { small } else { large })
+    }
+}

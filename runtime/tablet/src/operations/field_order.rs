@@ -1,0 +1,58 @@
+//! A small hash answers in the order in which its fields came, as in Redis. Its entry `o` has a short digest
+//! of each.
+//!
+//! *Invariant:* the entry decides nothing but the order of answers, so programs that do not keep it up do no
+//! harm: fields that it lacks come first.
+
+use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::Ran;
+use super::layout::Open;
+use crate::Rows;
+use crate::apply::ApplyContext;
+use crate::head::marks::FIELD_ORDER;
+use crate::view::View;
+
+const FIELDS_MAX: u64 = 128;
+
+fn digest(field: &[u8]) -> [u8; 4] {
+    (xxh3_64(field) as u32).to_be_bytes()
+}
+
+impl<R: Rows> View<'_, R> {
+    fn order(&self, open: &Open) -> Ran<Vec<[u8; 4]>, R> {
+        Ok(self.entry_value(open, &[FIELD_ORDER])?.unwrap_or_default().as_chunks().0.to_vec())
+    }
+
+    pub(super) fn in_order(
+        &self,
+        open: &Open,
+        mut fields: Vec<(Bytes, Bytes)>,
+    ) -> Ran<Vec<(Bytes, Bytes)>, R> {
+        if (2..=FIELDS_MAX).contains(&open.head.elements) {
+            let order = self.order(open)?;
+            fields.sort_by_cached_key(|(field, _)| {
+                let wanted = digest(field);
+                order.iter().rposition(|known| *known == wanted)
+            });
+        }
+        Ok(fields)
+    }
+}
+
+impl<R: Rows> ApplyContext<'_, R> {
+    /// After these fields were added to a hash that had so many, or removed from it.
+    pub(super) fn keep_order(&mut self, open: &mut Open, before: u64, fields: &[&Bytes]) -> Ran<(), R> {
+        let now = open.head.elements;
+        if now == before || now.min(before) > FIELDS_MAX {
+            return Ok(());
+        }
+        let mut order = if before == 0 { Vec::new() } else { self.view().order(open)? };
+        for changed in fields.iter().map(|field| digest(field)) {
+            if now > before { order.push(changed) } else { order.retain(|known| *known != changed) }
+        }
+        let kept = (1..=FIELDS_MAX).contains(&now).then(|| order.concat());
+        self.set_entry(open, &[FIELD_ORDER], kept.as_deref())
+    }
+}

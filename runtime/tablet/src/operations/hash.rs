@@ -1,0 +1,172 @@
+//! Hashes: each field is an element with its value. See also `field_order` and `field_expiry`.
+
+use bytes::Bytes;
+use dkc_kv::decimal::NoSum;
+use dkc_kv::number::{Delta, NotCounted};
+use dkc_kv::operation::HashAct;
+use dkc_kv::{Fault, Key, Value, decimal, number};
+
+use super::layout::Open;
+use super::{Ran, fault, misrouted};
+use crate::Rows;
+use crate::apply::ApplyContext;
+use crate::head::CollectionKind;
+use crate::view::View;
+
+impl<R: Rows> View<'_, R> {
+    pub(super) fn hash(&self, key: &Key, act: &HashAct) -> Ran<Value, R> {
+        let open = self.open(key, CollectionKind::Hash)?;
+        Ok(match act {
+            HashAct::Get { field } => Value::of(self.field(open.as_ref(), field)?),
+            HashAct::GetMany { fields } => {
+                let each = fields.iter().map(|field| self.answer_with(self.field(open.as_ref(), field)?));
+                Value::Array(each.collect::<Result<_, _>>()?)
+            }
+            HashAct::All => {
+                self.meter.reserve_answer(open.as_ref().map_or(0, |open| open.head.bytes as usize))?;
+                Value::Map(pairs(self.all_fields(open)?))
+            }
+            HashAct::Fields => {
+                let Some(open) = open else { return Ok(Value::Array(Vec::new())) };
+                let fields = self.names(Some(&open))?.into_iter().map(|field| (field, Bytes::new()));
+                Value::texts(self.in_order(&open, fields.collect())?.into_iter().map(|(field, _)| field))
+            }
+            HashAct::Values => Value::texts(self.all_fields(open)?.into_iter().map(|(_, value)| value)),
+            HashAct::Length => Value::Integer(open.map_or(0, |open| open.head.elements as i64)),
+            HashAct::Exists { field } => Value::flag(self.field(open.as_ref(), field)?.is_some()),
+            HashAct::ValueLength { field } => {
+                Value::count(self.field(open.as_ref(), field)?.map_or(0, |value| value.len()))
+            }
+            HashAct::Scan { after, count } => {
+                let (found, next) = match open {
+                    Some(open) => {
+                        let (found, next) = self.scan_elements(&open, *after, *count)?;
+                        (self.in_order(&open, found)?, next)
+                    }
+                    None => (Vec::new(), Bytes::from_static(b"0")),
+                };
+                Value::Array(vec![Value::Text(next), Value::Array(pairs(found))])
+            }
+            HashAct::Random { count, with_values, seed } => {
+                let mut some = self.drawn(open.as_ref(), *seed, count.unwrap_or(1))?;
+                if count.is_none() {
+                    return Ok(Value::of(some.pop().map(|(field, _)| field)));
+                }
+                match with_values {
+                    true => Value::Pairs(pairs(some)),
+                    false => Value::texts(some.into_iter().map(|(field, _)| field)),
+                }
+            }
+            _ => return misrouted(),
+        })
+    }
+
+    fn field(&self, open: Option<&Open>, field: &[u8]) -> Result<Option<Bytes>, R::Error> {
+        open.map_or(Ok(None), |open| self.element(open, field))
+    }
+
+    fn all_fields(&self, open: Option<Open>) -> Ran<Vec<(Bytes, Bytes)>, R> {
+        open.map_or(Ok(Vec::new()), |open| self.in_order(&open, self.elements(&open)?))
+    }
+}
+
+/// Names and values in turn.
+fn pairs(all: Vec<(Bytes, Bytes)>) -> Vec<Value> {
+    all.into_iter().flat_map(|(name, value)| [Value::Text(name), Value::Text(value)]).collect()
+}
+
+impl<R: Rows> ApplyContext<'_, R> {
+    pub(super) fn hash(&mut self, key: &Key, act: &HashAct) -> Ran<Value, R> {
+        match act {
+            HashAct::Set { pairs, says_okay } => {
+                for (field, value) in pairs {
+                    self.check_element(field, value)?;
+                }
+                let mut open = self.open_or_new(key, CollectionKind::Hash)?;
+                let (before, mut added) = (open.head.elements, Vec::new());
+                for (field, value) in pairs {
+                    match self.put_element(&mut open, field, value)? {
+                        Some(_) => self.set_field_expiry(&mut open, field, None)?,
+                        None => added.push(field),
+                    }
+                }
+                self.keep_order(&mut open, before, &added)?;
+                self.close(open);
+                Ok(if *says_okay { Value::OKAY } else { Value::count(added.len()) })
+            }
+            HashAct::SetIfAbsent { field, value } => {
+                let open = self.view().open(key, CollectionKind::Hash)?;
+                if self.view().field(open.as_ref(), field)?.is_some() {
+                    return Ok(Value::Integer(0));
+                }
+                self.set_field(key, field, value.clone())?;
+                Ok(Value::Integer(1))
+            }
+            HashAct::Delete { fields } => {
+                let Some(mut open) = self.view().open(key, CollectionKind::Hash)? else {
+                    return Ok(Value::Integer(0));
+                };
+                let removed = self.remove_fields(&mut open, fields)?;
+                if removed > 0 {
+                    self.close(open);
+                }
+                Ok(Value::count(removed))
+            }
+            HashAct::Increment { field, by } => {
+                let open = self.view().open(key, CollectionKind::Hash)?;
+                let old = self.view().field(open.as_ref(), field)?;
+                let counted = match number::count(old.as_deref().unwrap_or(b"0"), Delta::Signed { by: *by }) {
+                    Ok(counted) => counted,
+                    Err(NotCounted::NotANumber) => return fault(Fault::HashNotAnInteger),
+                    Err(NotCounted::OutOfRange) => return fault(Fault::Overflow),
+                };
+                let number = number::parse_exact(&counted.number).unwrap_or_default();
+                self.set_field(key, field, counted.value.into())?;
+                Ok(Value::Integer(number))
+            }
+            HashAct::IncrementFloat { field, by } => {
+                let open = self.view().open(key, CollectionKind::Hash)?;
+                let old = self.view().field(open.as_ref(), field)?;
+                let sum = match decimal::sum(old.as_deref().unwrap_or(b"0"), by) {
+                    Ok(sum) => Bytes::from(sum),
+                    Err(NoSum::NotANumber) => return fault(Fault::HashNotAFloat),
+                    Err(NoSum::Infinite) => return fault(Fault::Infinite),
+                };
+                self.set_field(key, field, sum.clone())?;
+                Ok(Value::Text(sum))
+            }
+            _ => misrouted(),
+        }
+    }
+
+    fn set_field(&mut self, key: &Key, field: &Bytes, value: Bytes) -> Ran<(), R> {
+        self.check_element(field, &value)?;
+        let mut open = self.open_or_new(key, CollectionKind::Hash)?;
+        let before = open.head.elements;
+        self.put_element(&mut open, field, &value)?;
+        self.keep_order(&mut open, before, &[field])?;
+        self.close(open);
+        Ok(())
+    }
+
+    pub(super) fn remove_fields(&mut self, open: &mut Open, fields: &[Bytes]) -> Ran<usize, R> {
+        let (before, mut removed) = (open.head.elements, Vec::new());
+        for field in fields {
+            if self.remove_element(open, field)?.is_some() {
+                self.set_field_expiry(open, field, None)?;
+                removed.push(field);
+            }
+        }
+        self.keep_order(open, before, &removed)?;
+        Ok(removed.len())
+    }
+
+    /// Says how many there were.
+    pub(super) fn remove_all(&mut self, open: &mut Open, names: &[Bytes]) -> Ran<usize, R> {
+        let mut removed = 0;
+        for name in names {
+            removed += usize::from(self.remove_element(open, name)?.is_some());
+        }
+        Ok(removed)
+    }
+}

@@ -1,0 +1,243 @@
+//! Reads and writes the entries of a collection, wherever they are stored.
+//!
+//! An entry has a key, which is a mark and a name, and a value. A collection keeps its entries in a tree
+//! (`tablet::tree`). Up to state format 6 each entry had a row of its own. Such a collection stays usable,
+//! and
+//! `conversion` moves its entries into a tree in the order of their keys. Lists have no keys; see
+//! `list_layout`.
+//!
+//! *Invariant:* entries with keys below `Contents::rows_from` are in the tree, and all others are rows.
+//! *Invariant:* after a change to an entry the collection must be closed, because its head holds the root.
+
+use bytes::Bytes;
+
+use super::Ran;
+use crate::Rows;
+use crate::apply::ApplyContext;
+use crate::head::{CollectionKind, Head, element_prefix, marks, slot_of_row};
+use crate::page::Page;
+use crate::tree::{Target, Tree};
+use crate::view::{KeyRow, View};
+
+/// Receives a name and a value, and returns whether to go on.
+pub type Visit<'v> = &'v mut dyn FnMut(&[u8], &[u8]) -> bool;
+
+/// A collection that is being worked on.
+pub struct Open {
+    pub key_row: KeyRow,
+    pub head: Head,
+    /// All of its rows begin with this.
+    pub(super) prefix: Vec<u8>,
+}
+
+/// The key of an entry.
+pub fn entry_key(mark: u8, name: &[u8]) -> Vec<u8> {
+    [&[mark], name].concat()
+}
+
+fn page_row(prefix: &[u8], number: u64) -> Vec<u8> {
+    [prefix, &[marks::PAGE], &number.to_be_bytes()].concat()
+}
+
+impl Open {
+    pub fn new(key_row: KeyRow, head: Head) -> Open {
+        let prefix = element_prefix(slot_of_row(&key_row.row), head.incarnation);
+        Open { key_row, head, prefix }
+    }
+
+    /// The row of an entry that is not in the tree.
+    pub(super) fn row(&self, key: &[u8]) -> Vec<u8> {
+        [&self.prefix, key].concat()
+    }
+
+    /// The tree, if it holds all entries.
+    pub fn whole_tree(&self) -> Option<&Tree> {
+        self.head
+            .contents
+            .as_ref()
+            .filter(|contents| contents.rows_from.is_none())
+            .map(|contents| &contents.tree)
+    }
+
+    /// The tree, if an entry with this key belongs there.
+    pub fn tree_for(&self, key: &[u8]) -> Option<&Tree> {
+        let contents = self.head.contents.as_ref()?;
+        contents.rows_from.as_ref().is_none_or(|first_row| key < first_row).then_some(&contents.tree)
+    }
+}
+
+impl<R: Rows> View<'_, R> {
+    /// Reads the pages of the collection whose rows have this prefix.
+    pub(super) fn pages(&self, prefix: &[u8]) -> impl Fn(u64) -> Result<Option<Bytes>, R::Error> {
+        move |number| self.row(&page_row(prefix, number))
+    }
+
+    pub fn entry_value(&self, open: &Open, key: &[u8]) -> Result<Option<Bytes>, R::Error> {
+        match open.tree_for(key) {
+            Some(tree) => tree.get(&self.pages(&open.prefix), Target::Key(key)),
+            None => self.row(&open.row(key)),
+        }
+    }
+
+    /// The values of several elements. Names in ascending order are the fastest.
+    pub fn elements_named(&self, open: &Open, names: &[&[u8]]) -> Result<Vec<Option<Bytes>>, R::Error> {
+        let keys: Vec<Vec<u8>> = names.iter().map(|name| entry_key(marks::ELEMENT, name)).collect();
+        let Some(tree) = open.whole_tree() else {
+            return keys.iter().map(|key| self.entry_value(open, key)).collect();
+        };
+        let targets: Vec<Target<'_>> = keys.iter().map(|key| Target::Key(key)).collect();
+        let mut values = Vec::with_capacity(names.len());
+        tree.get_each(&self.pages(&open.prefix), &targets, &mut |found| {
+            values.push(found.map(|(_, value)| Bytes::copy_from_slice(value)));
+            true
+        })?;
+        Ok(values)
+    }
+
+    /// Visits the elements with these ranks, which must ascend.
+    pub fn elements_ranked(
+        &self,
+        open: &Open,
+        ranks: &[u64],
+        visit: &mut dyn FnMut(&[u8], &[u8]),
+    ) -> Ran<(), R> {
+        let Some(tree) = open.whole_tree() else {
+            let (mut wanted, mut rank) = (ranks.iter().peekable(), 0);
+            return self.each(open, &[marks::ELEMENT], &[], &mut |name, value| {
+                if wanted.next_if_eq(&&rank).is_some() {
+                    visit(name, value);
+                }
+                rank += 1;
+                wanted.peek().is_some()
+            });
+        };
+        let targets: Vec<Target<'_>> = ranks.iter().copied().map(Target::Rank).collect();
+        tree.get_each(&self.pages(&open.prefix), &targets, &mut |found| {
+            found.into_iter().for_each(|(key, value)| visit(&key[1..], value));
+            !self.meter.is_exceeded()
+        })?;
+        self.meter.check()
+    }
+
+    /// Visits the entries whose keys have a prefix, from a name on. A name is a key without the prefix.
+    /// Fails as soon as `visit` has loaded more than the meter allows.
+    pub fn each(&self, open: &Open, prefix: &[u8], from: &[u8], visit: Visit<'_>) -> Ran<(), R> {
+        let start = [prefix, from].concat();
+        let mut first_row = &start[..];
+        if let Some(tree) = open.tree_for(&start) {
+            let goes_on = self.scan_tree(open, tree, Target::Key(&start), prefix, visit)?;
+            let rows_from = open.head.contents.as_ref().and_then(|contents| contents.rows_from.as_ref());
+            match rows_from.filter(|rows_from| goes_on && rows_from.starts_with(prefix)) {
+                Some(rows_from) => first_row = rows_from,
+                None => return Ok(()),
+            }
+        }
+        self.scan(&open.row(prefix), &first_row[prefix.len()..], visit)
+    }
+
+    /// As `each`, but skips a number of entries first. A tree skips them without reading them.
+    pub fn each_after(
+        &self,
+        open: &Open,
+        prefix: &[u8],
+        from: &[u8],
+        mut skipped: u64,
+        visit: Visit<'_>,
+    ) -> Ran<(), R> {
+        let Some(tree) = open.whole_tree().filter(|_| skipped > 0) else {
+            return self.each(open, prefix, from, &mut |name, value| {
+                let is_skipped = skipped > 0;
+                skipped -= u64::from(is_skipped);
+                is_skipped || visit(name, value)
+            });
+        };
+        let rank = self.rank_in(open, tree, &[prefix, from].concat())?.saturating_add(skipped);
+        self.scan_tree(open, tree, Target::Rank(rank), prefix, visit).map(drop)
+    }
+
+    /// The number of entries with a prefix whose names are at least `from` and less than `to`.
+    pub fn count_between(&self, open: &Open, prefix: &[u8], from: &[u8], to: &[u8]) -> Ran<u64, R> {
+        if let Some(tree) = open.whole_tree() {
+            let rank = |name| self.rank_in(open, tree, &[prefix, name].concat());
+            return Ok(rank(to)?.saturating_sub(rank(from)?));
+        }
+        let mut count = 0;
+        self.each(open, prefix, from, &mut |name, _| {
+            count += u64::from(name < to);
+            name < to
+        })?;
+        Ok(count)
+    }
+
+    /// The elements come first, and in a sorted set the index by score follows them.
+    fn rank_in(&self, open: &Open, tree: &Tree, key: &[u8]) -> Result<u64, R::Error> {
+        match (key, open.head.kind) {
+            ([marks::ELEMENT], _) => Ok(0),
+            ([marks::BY_SCORE], CollectionKind::SortedSet) => Ok(open.head.elements),
+            _ => tree.rank(&self.pages(&open.prefix), key),
+        }
+    }
+
+    /// Returns whether it reached the end of the tree.
+    pub(super) fn scan_tree(
+        &self,
+        open: &Open,
+        tree: &Tree,
+        from: Target<'_>,
+        prefix: &[u8],
+        visit: Visit<'_>,
+    ) -> Ran<bool, R> {
+        let goes_on = tree.scan(&self.pages(&open.prefix), from, &mut |key, value| {
+            key.strip_prefix(prefix).is_some_and(|name| visit(name, value)) && !self.meter.is_exceeded()
+        })?;
+        self.meter.check().map(|()| goes_on)
+    }
+}
+
+impl<R: Rows> ApplyContext<'_, R> {
+    /// Writes an entry, or removes it with `None`. Returns its previous value.
+    pub fn swap_entry(&mut self, open: &mut Open, key: &[u8], value: Option<&[u8]>) -> Ran<Option<Bytes>, R> {
+        let is_in_tree = open.tree_for(key).is_some();
+        let Some(contents) = open.head.contents.as_mut().filter(|_| is_in_tree) else {
+            return self.swap_row(open.row(key), value);
+        };
+        let edited = {
+            let view = self.view();
+            let pages = view.pages(&open.prefix);
+            match value {
+                Some(value) => contents.tree.put(&pages, Target::Key(key), value),
+                None => contents.tree.remove(&pages, Target::Key(key)),
+            }
+        }?;
+        if key.first().is_some_and(|mark| marks::is_auxiliary(*mark)) {
+            let bytes = |value: Option<&[u8]>| value.map_or(0, |value| (key.len() + value.len()) as u64);
+            contents.auxiliary_bytes = contents.auxiliary_bytes + bytes(value) - bytes(edited.old.as_deref());
+        }
+        self.write_pages(&open.prefix, edited.pages);
+        Ok(edited.old)
+    }
+
+    /// As `swap_entry`, for callers that do not need the previous value.
+    pub fn set_entry(&mut self, open: &mut Open, key: &[u8], value: Option<&[u8]>) -> Ran<(), R> {
+        if open.tree_for(key).is_some() {
+            return self.swap_entry(open, key, value).map(drop);
+        }
+        self.changes.insert(open.row(key), value.map(Bytes::copy_from_slice));
+        Ok(())
+    }
+
+    pub(super) fn swap_row(&mut self, row: Vec<u8>, value: Option<&[u8]>) -> Ran<Option<Bytes>, R> {
+        let old = self.view().row(&row)?;
+        if old.is_some() || value.is_some() {
+            // The value is copied, because a slice would keep its whole log entry in memory.
+            self.changes.insert(row, value.map(Bytes::copy_from_slice));
+        }
+        Ok(old)
+    }
+
+    pub(super) fn write_pages(&mut self, prefix: &[u8], pages: Vec<(u64, Option<Page>)>) {
+        for (number, page) in pages {
+            self.changes.insert(page_row(prefix, number), page.map(|page| page.bytes().clone()));
+        }
+    }
+}

@@ -1,0 +1,345 @@
+//! The commands on lists. `list_layout` finds the elements in the rows.
+
+use bytes::Bytes;
+use dkc_kv::operation::{End, ListAct, Span};
+use dkc_kv::{Fault, Key, Value};
+
+use super::collection::check_count;
+use super::layout::Open;
+use super::list_layout::Change;
+use super::{ELEMENTS_MAX, Ran, fault, key_of, misrouted};
+use crate::Rows;
+use crate::apply::ApplyContext;
+use crate::head::CollectionKind;
+use crate::view::View;
+
+/// A search from the tail reads this many elements first, and twice as many each time it goes on.
+const FIRST_WINDOW: u64 = 8;
+const WINDOW_MAX: u64 = 64 * 1024;
+
+/// A search for the indexes of an element.
+struct Search<'e> {
+    element: &'e [u8],
+    from: End,
+    /// The number of elements to compare at most.
+    looks: u64,
+    /// The number of matches to pass over.
+    skipped: u64,
+    /// The number of matches to return at most.
+    wanted: u64,
+}
+
+impl<'e> Search<'e> {
+    fn new(element: &'e [u8], is_from_tail: bool, wanted: u64) -> Search<'e> {
+        let from = if is_from_tail { End::Right } else { End::Left };
+        Search { element, from, looks: u64::MAX, skipped: 0, wanted: no_limit_if_zero(wanted) }
+    }
+}
+
+fn no_limit_if_zero(limit: u64) -> u64 {
+    if limit == 0 { u64::MAX } else { limit }
+}
+
+impl Open {
+    /// Counted from the end if negative.
+    fn index(&self, index: i64) -> Option<u64> {
+        let length = i64::try_from(self.head.elements).ok()?;
+        let index = if index < 0 { index.checked_add(length)? } else { index };
+        (0..length).contains(&index).then_some(index as u64)
+    }
+}
+
+impl<R: Rows> View<'_, R> {
+    pub(super) fn list(&self, key: &Key, act: &ListAct) -> Ran<Value, R> {
+        let open = self.open(key, CollectionKind::List)?;
+        Ok(match act {
+            ListAct::Length => Value::Integer(open.map_or(0, |open| open.head.elements as i64)),
+            ListAct::Index { index } => {
+                let Some(open) = open else { return Ok(Value::Nil) };
+                let Some(index) = open.index(*index) else { return Ok(Value::Nil) };
+                Value::of(self.element_at(&open, index)?)
+            }
+            ListAct::Range { span } => match open {
+                Some(open) => {
+                    let count_answer = |element: &[u8]| self.meter.count_answer(element.len());
+                    Value::texts(self.list_elements(&open, *span, count_answer)?)
+                }
+                None => Value::Array(Vec::new()),
+            },
+            ListAct::Position { element, rank, count, look_at_max } => {
+                let search = Search {
+                    looks: no_limit_if_zero(*look_at_max),
+                    skipped: rank.unsigned_abs().saturating_sub(1),
+                    ..Search::new(element, *rank < 0, count.unwrap_or(1))
+                };
+                let found = open.map_or(Ok(Vec::new()), |open| self.indexes_of(&open, &search))?;
+                let mut found = found.into_iter().map(|index| Value::Integer(index as i64));
+                if count.is_some() {
+                    Value::Array(found.collect())
+                } else {
+                    found.next().unwrap_or(Value::Nil)
+                }
+            }
+            _ => return misrouted(),
+        })
+    }
+
+    fn list_elements(&self, open: &Open, span: Span, on_load: impl Fn(&[u8])) -> Ran<Vec<Bytes>, R> {
+        let Some(range) = span.of_elements(open.head.elements) else { return Ok(Vec::new()) };
+        let wanted = range.end - range.start;
+        check_count(wanted)?;
+        let mut all = Vec::new();
+        self.each_from(open, range.start, &mut |element| {
+            on_load(element);
+            all.push(self.meter.load(element));
+            (all.len() as u64) < wanted
+        })?;
+        Ok(all)
+    }
+
+    /// The elements from this index to the end of the list.
+    fn list_tail(&self, open: &Open, start: u64) -> Ran<Vec<Bytes>, R> {
+        self.list_elements(open, Span { start: start as i64, end: -1 }, |_| {})
+    }
+
+    /// The indexes of the matches, in the order in which the search meets them. No element is loaded.
+    fn indexes_of(&self, open: &Open, search: &Search<'_>) -> Ran<Vec<u64>, R> {
+        let length = open.head.elements;
+        self.check_count_before_trees(length)?;
+        let (looks, wanted) = (search.looks.min(length), search.wanted.min(ELEMENTS_MAX as u64 + 1));
+        let (mut found, mut skipped) = (Vec::new(), search.skipped);
+        let mut takes_more = |index: u64| {
+            if skipped > 0 {
+                skipped -= 1
+            } else {
+                found.push(index)
+            }
+            (found.len() as u64) < wanted
+        };
+        if search.from == End::Left {
+            self.each_match(open, 0..looks, search.element, &mut takes_more)?;
+        } else {
+            let (mut end, mut size, mut goes_on) = (length, FIRST_WINDOW, true);
+            while goes_on && end > length - looks {
+                let (start, mut matches) = (end.saturating_sub(size).max(length - looks), Vec::new());
+                self.each_match(open, start..end, search.element, &mut |index| {
+                    matches.push(index);
+                    true
+                })?;
+                goes_on = matches.into_iter().rev().all(&mut takes_more);
+                (end, size) = (start, WINDOW_MAX.min(size * 2));
+            }
+        }
+        check_count(found.len() as u64)?;
+        Ok(found)
+    }
+
+    /// Visits the indexes in a range at which the list has this element, until `visit` answers false.
+    fn each_match(
+        &self,
+        open: &Open,
+        range: std::ops::Range<u64>,
+        element: &[u8],
+        visit: &mut dyn FnMut(u64) -> bool,
+    ) -> Ran<(), R> {
+        let mut index = range.start;
+        self.each_from(open, range.start, &mut |present| {
+            index += 1;
+            (present != element || visit(index - 1)) && index < range.end
+        })
+    }
+}
+
+impl<R: Rows> ApplyContext<'_, R> {
+    pub(super) fn list(&mut self, key: &Key, act: &ListAct) -> Ran<Value, R> {
+        match act {
+            ListAct::Push { end, elements, only_if_present } => {
+                self.push(key, *end, elements, *only_if_present)
+            }
+            ListAct::Pop { end, count } => self.pop(key, *end, *count),
+            ListAct::Set { index, element } => self.set_element(key, *index, element),
+            ListAct::Trim { span } => self.trim(key, *span),
+            ListAct::Remove { count, element } => self.remove_from_list(key, *count, element),
+            ListAct::Insert { is_before, pivot, element } => self.insert(key, *is_before, pivot, element),
+            ListAct::Move { to, from_end, to_end } => {
+                self.move_element(key, &key_of(&key.namespace, to), *from_end, *to_end)
+            }
+            ListAct::PopFirst { others, end, count } => {
+                let Some((key, mut open)) = self.first_with_elements(key, others, CollectionKind::List)?
+                else {
+                    return Ok(Value::NilArray);
+                };
+                let elements = self.take_elements(&mut open, *end, *count)?;
+                self.close(open);
+                Ok(Value::Array(vec![Value::Text(key), Value::texts(elements)]))
+            }
+            ListAct::PopOne { others, end } => {
+                let Some((key, mut open)) = self.first_with_elements(key, others, CollectionKind::List)?
+                else {
+                    return Ok(Value::NilArray);
+                };
+                let mut elements = self.take_elements(&mut open, *end, 1)?;
+                self.close(open);
+                Ok(Value::Array(vec![Value::Text(key), Value::of(elements.pop())]))
+            }
+            _ => misrouted(),
+        }
+    }
+
+    /// The first of several keys that has a collection of this type.
+    pub(super) fn first_with_elements(
+        &mut self,
+        key: &Key,
+        others: &[Bytes],
+        kind: CollectionKind,
+    ) -> Ran<Option<(Bytes, Open)>, R> {
+        for bytes in std::iter::once(&key.bytes).chain(others) {
+            if let Some(open) = self.view().open(&key_of(&key.namespace, bytes), kind)? {
+                return Ok(Some((bytes.clone(), open)));
+            }
+        }
+        Ok(None)
+    }
+
+    fn push(&mut self, key: &Key, end: End, elements: &[Bytes], only_if_present: bool) -> Ran<Value, R> {
+        if only_if_present && self.view().open(key, CollectionKind::List)?.is_none() {
+            return Ok(Value::Integer(0));
+        }
+        for element in elements {
+            self.check_element(&[], element)?;
+        }
+        let mut open = self.open_or_new(key, CollectionKind::List)?;
+        for element in elements {
+            self.push_end(&mut open, end, element)?;
+        }
+        let length = open.head.elements as i64;
+        self.close(open);
+        Ok(Value::Integer(length))
+    }
+
+    fn take_elements(&mut self, open: &mut Open, end: End, count: u64) -> Ran<Vec<Bytes>, R> {
+        let wanted = count.min(open.head.elements);
+        check_count(wanted)?;
+        let mut taken = Vec::with_capacity(wanted as usize);
+        for _ in 0..wanted {
+            let element = self.remove_end(open, end)?;
+            self.meter.reserve_answer(element.as_ref().map_or(0, Bytes::len))?;
+            taken.extend(element);
+        }
+        Ok(taken)
+    }
+
+    fn pop(&mut self, key: &Key, end: End, count: Option<u64>) -> Ran<Value, R> {
+        let Some(mut open) = self.view().open(key, CollectionKind::List)? else {
+            return Ok(if count.is_some() { Value::NilArray } else { Value::Nil });
+        };
+        let mut elements = self.take_elements(&mut open, end, count.unwrap_or(1))?;
+        if count != Some(0) {
+            self.close(open);
+        }
+        Ok(match count {
+            Some(_) => Value::texts(elements),
+            None => Value::of(elements.pop()),
+        })
+    }
+
+    fn set_element(&mut self, key: &Key, index: i64, element: &Bytes) -> Ran<Value, R> {
+        let Some(mut open) = self.view().open(key, CollectionKind::List)? else {
+            return fault(Fault::NoSuchKey);
+        };
+        let Some(index) = open.index(index) else { return fault(Fault::IndexOutOfRange) };
+        self.check_element(&[], element)?;
+        self.change_at(&mut open, index, Change::Replace(element))?;
+        self.close(open);
+        Ok(Value::OKAY)
+    }
+
+    fn trim(&mut self, key: &Key, span: Span) -> Ran<Value, R> {
+        let Some(mut open) = self.view().open(key, CollectionKind::List)? else { return Ok(Value::OKAY) };
+        let Some(range) = span.of_elements(open.head.elements) else {
+            self.remove(open.key_row);
+            return Ok(Value::OKAY);
+        };
+        let behind = open.head.elements - range.end;
+        check_count::<R::Error>(range.start + behind)?;
+        for (end, count) in [(End::Left, range.start), (End::Right, behind)] {
+            (0..count).try_for_each(|_| self.remove_end(&mut open, end).map(drop))?;
+        }
+        self.close(open);
+        Ok(Value::OKAY)
+    }
+
+    fn remove_from_list(&mut self, key: &Key, count: i64, element: &Bytes) -> Ran<Value, R> {
+        let Some(mut open) = self.view().open(key, CollectionKind::List)? else {
+            return Ok(Value::Integer(0));
+        };
+        let mut removed =
+            self.view().indexes_of(&open, &Search::new(element, count < 0, count.unsigned_abs()))?;
+        removed.sort_unstable();
+        let Some(&start) = removed.first() else { return Ok(Value::Integer(0)) };
+        if open.whole_tree().is_some() {
+            for index in removed.iter().rev() {
+                self.change_at(&mut open, *index, Change::Remove)?;
+            }
+        } else {
+            let tail = self.view().list_tail(&open, start)?;
+            let kept = (start..).zip(&tail).filter(|(index, _)| removed.binary_search(index).is_err());
+            let kept = kept.map(|(_, element)| element.clone()).collect::<Vec<_>>();
+            self.rewrite(&mut open, start, &tail, &kept)?;
+        }
+        self.close(open);
+        Ok(Value::count(removed.len()))
+    }
+
+    fn insert(&mut self, key: &Key, is_before: bool, pivot: &Bytes, element: &Bytes) -> Ran<Value, R> {
+        let Some(mut open) = self.view().open(key, CollectionKind::List)? else {
+            return Ok(Value::Integer(0));
+        };
+        self.check_element(&[], element)?;
+        let Some(at) = self.view().indexes_of(&open, &Search::new(pivot, false, 1))?.pop() else {
+            return Ok(Value::Integer(-1));
+        };
+        let (start, length) = (at + u64::from(!is_before), open.head.elements + 1);
+        if open.whole_tree().is_some() {
+            self.change_at(&mut open, start, Change::Insert(element))?;
+        } else {
+            let tail = self.view().list_tail(&open, start)?;
+            let new: Vec<Bytes> = std::iter::once(element).chain(&tail).cloned().collect();
+            self.rewrite(&mut open, start, &tail, &new)?;
+        }
+        self.close(open);
+        Ok(Value::Integer(length as i64))
+    }
+
+    /// Replaces the elements from index `start` on, in a list that still has rows for its elements. Elements
+    /// that stay in their place are not written.
+    fn rewrite(&mut self, open: &mut Open, start: u64, old: &[Bytes], new: &[Bytes]) -> Ran<(), R> {
+        for (index, element) in new.iter().enumerate() {
+            match old.get(index) {
+                Some(present) if present == element => {}
+                Some(_) => _ = self.change_at(open, start + index as u64, Change::Replace(element))?,
+                None => self.push_end(open, End::Right, element)?,
+            }
+        }
+        (new.len()..old.len()).try_for_each(|_| self.remove_end(open, End::Right).map(drop))
+    }
+
+    fn move_element(&mut self, from: &Key, to: &Key, from_end: End, to_end: End) -> Ran<Value, R> {
+        let Some(mut source) = self.view().open(from, CollectionKind::List)? else { return Ok(Value::Nil) };
+        // Looked at before anything is changed.
+        self.view().open(to, CollectionKind::List)?;
+        let Some(element) = self.take_elements(&mut source, from_end, 1)?.pop() else {
+            return Ok(Value::Nil);
+        };
+        if from == to {
+            self.push_end(&mut source, to_end, &element)?;
+            self.close(source);
+            return Ok(Value::Text(element));
+        }
+        self.close(source);
+        let mut target = self.open_or_new(to, CollectionKind::List)?;
+        self.push_end(&mut target, to_end, &element)?;
+        self.close(target);
+        Ok(Value::Text(element))
+    }
+}

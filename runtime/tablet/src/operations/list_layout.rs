@@ -1,0 +1,152 @@
+//! Reads and writes the elements of a list by their indexes, wherever they are stored.
+//!
+//! In a tree the index of an element is its rank, so an element is inserted or removed anywhere without
+//! moving the others. A list of state format 6 has a row for each element, named by `Head::first` plus the
+//! index. While such a list is converted, its first elements are in the tree and the others are rows.
+
+use bytes::Bytes;
+use dkc_kv::operation::End;
+
+use super::Ran;
+use super::layout::{Open, entry_key};
+use crate::Rows;
+use crate::apply::ApplyContext;
+use crate::head::marks::ELEMENT;
+use crate::tree::{Target, Tree};
+use crate::view::View;
+
+/// Counted in `Head::bytes` for each element, in addition to its length.
+const POSITION_BYTES: usize = 8;
+
+/// A change at one index of a list.
+#[derive(Clone, Copy)]
+pub enum Change<'a> {
+    Insert(&'a [u8]),
+    Replace(&'a [u8]),
+    Remove,
+}
+
+impl Open {
+    fn list_tree(&self) -> Option<&Tree> {
+        self.head.contents.as_ref().map(|contents| &contents.tree)
+    }
+
+    /// The number of elements that are in the tree.
+    pub(super) fn converted_length(&self) -> u64 {
+        self.whole_tree().map_or_else(|| self.list_tree().map_or(0, Tree::length), |_| self.head.elements)
+    }
+
+    /// The name of an element's row.
+    pub(super) fn position(&self, index: u64) -> [u8; POSITION_BYTES] {
+        self.head.first.wrapping_add(index).to_be_bytes()
+    }
+
+    pub(super) fn row_at(&self, index: u64) -> Vec<u8> {
+        self.row(&entry_key(ELEMENT, &self.position(index)))
+    }
+}
+
+impl<R: Rows> View<'_, R> {
+    pub(super) fn element_at(&self, open: &Open, index: u64) -> Result<Option<Bytes>, R::Error> {
+        match open.list_tree().filter(|_| index < open.converted_length()) {
+            Some(tree) => tree.get(&self.pages(&open.prefix), Target::Rank(index)),
+            None => self.row(&open.row_at(index)),
+        }
+    }
+
+    /// Visits the elements from an index on, until `visit` answers false.
+    pub(super) fn each_from(
+        &self,
+        open: &Open,
+        start: u64,
+        visit: &mut dyn FnMut(&[u8]) -> bool,
+    ) -> Ran<(), R> {
+        let (converted, length) = (open.converted_length(), open.head.elements);
+        if let Some(tree) = open.list_tree().filter(|_| start < converted)
+            && !self.scan_tree(open, tree, Target::Rank(start), &[], &mut |_, element| visit(element))?
+        {
+            return Ok(());
+        }
+        let mut index = start.max(converted);
+        if index >= length {
+            return Ok(());
+        }
+        self.scan(&open.row(&[ELEMENT]), &open.position(index), &mut |_, element| {
+            index += 1;
+            visit(element) && index < length
+        })
+    }
+}
+
+impl<R: Rows> ApplyContext<'_, R> {
+    pub(super) fn push_end(&mut self, open: &mut Open, end: End, element: &[u8]) -> Ran<(), R> {
+        let index = if end == End::Left { 0 } else { open.head.elements };
+        let is_in_tree = open.whole_tree().is_some() || open.list_tree().is_some() && end == End::Left;
+        if end == End::Left {
+            open.head.first = open.head.first.wrapping_sub(1);
+        }
+        self.change_in(open, is_in_tree, index, Change::Insert(element)).map(drop)
+    }
+
+    /// Removes the first or last element of a list that is not empty.
+    pub(super) fn remove_end(&mut self, open: &mut Open, end: End) -> Ran<Option<Bytes>, R> {
+        let index = if end == End::Left { 0 } else { open.head.elements - 1 };
+        let element = self.change_at(open, index, Change::Remove)?;
+        if end == End::Left {
+            open.head.first = open.head.first.wrapping_add(1);
+        }
+        Ok(element)
+    }
+
+    /// Returns the element that was replaced or removed. Only a list that is wholly a tree can insert or
+    /// remove an element between others.
+    pub(super) fn change_at(
+        &mut self,
+        open: &mut Open,
+        index: u64,
+        change: Change<'_>,
+    ) -> Ran<Option<Bytes>, R> {
+        let is_in_tree = open.whole_tree().is_some() || index < open.converted_length();
+        self.change_in(open, is_in_tree, index, change)
+    }
+
+    fn change_in(
+        &mut self,
+        open: &mut Open,
+        is_in_tree: bool,
+        index: u64,
+        change: Change<'_>,
+    ) -> Ran<Option<Bytes>, R> {
+        self.check_changes()?;
+        let new = match change {
+            Change::Insert(element) | Change::Replace(element) => Some(element),
+            Change::Remove => None,
+        };
+        let old = match open.head.contents.as_mut().filter(|_| is_in_tree) {
+            Some(contents) => self.change_tree(&mut contents.tree, &open.prefix, index, change)?,
+            None => self.swap_row(open.row_at(index), new)?,
+        };
+        open.head.count(POSITION_BYTES, old.as_deref(), new);
+        Ok(old)
+    }
+
+    pub(super) fn change_tree(
+        &mut self,
+        tree: &mut Tree,
+        prefix: &[u8],
+        index: u64,
+        change: Change<'_>,
+    ) -> Result<Option<Bytes>, R::Error> {
+        let edited = {
+            let view = self.view();
+            let pages = view.pages(prefix);
+            match change {
+                Change::Insert(element) => tree.insert(&pages, index, element),
+                Change::Replace(element) => tree.put(&pages, Target::Rank(index), element),
+                Change::Remove => tree.remove(&pages, Target::Rank(index)),
+            }
+        }?;
+        self.write_pages(prefix, edited.pages);
+        Ok(edited.old)
+    }
+}

@@ -1,0 +1,231 @@
+//! Carrying out operations (`kv::operation`): one file for each type of value.
+//!
+//! *Invariant:* a command that answers an error has changed nothing. Operations check their arguments before
+//! their first change. If one fails later, or exceeds the budget, `transaction` rolls the command back.
+
+mod bit_fields;
+mod bits;
+mod collection;
+mod combination;
+mod common;
+mod conversion;
+mod dump;
+mod encoding;
+mod events;
+mod field_expiry;
+mod field_order;
+mod geo;
+mod hash;
+mod hyperloglog;
+mod key;
+mod layout;
+mod list;
+mod list_layout;
+mod namespace;
+mod scan;
+mod set;
+mod sort;
+mod sorted_merge;
+mod sorted_range;
+mod sorted_set;
+mod stream;
+mod string;
+#[cfg(test)]
+mod tests;
+mod transaction;
+
+use bytes::Bytes;
+use dkc_base::ids::Namespace;
+use dkc_cluster::ring::slot_of;
+use dkc_kv::channels::Published;
+use dkc_kv::operation::{Act, FieldAct, GeoAct, HyperLogLogAct, Operation, Operations};
+use dkc_kv::{Fault, Feature, Key, Reply, Value};
+pub use transaction::{Step, abort_text};
+
+use crate::apply::ApplyContext;
+use crate::budget::{ANSWER_MAX_BYTES, ELEMENTS_MAX, Meter};
+use crate::overlay::Overlay;
+use crate::stop::{Ran, Stop};
+use crate::view::View;
+use crate::{Rows, Tablet};
+
+fn fault<T, E>(fault: Fault) -> Result<T, Stop<E>> {
+    Err(Stop::Fault(fault))
+}
+
+fn refuse<T, E>(words: impl Into<String>) -> Result<T, Stop<E>> {
+    Err(Stop::Refused(words.into()))
+}
+
+/// For an act whose `is_write` disagrees with the code that carries it out.
+fn misrouted<T, E>() -> Result<T, Stop<E>> {
+    refuse("ERR internal error: a read was taken for a write, or a write for a read; please report this")
+}
+
+/// Answers operations that change nothing. Once their answers exceed the budget, the rest get an error.
+pub fn read<R: Rows>(tablet: &Tablet, rows: &R, operations: &Operations) -> Result<Reply, R::Error> {
+    let (changes, meter) = (Overlay::default(), Meter::enforced(tablet.value_max_bytes));
+    let view = View { tablet, rows, changes: &changes, meter: &meter, cursors: Some(&tablet.cursors) };
+    if !is_in_one_slot(operations) {
+        return Ok(Reply::Value(Value::Fault(Fault::CrossSlot)));
+    }
+    let namespace = &operations.key.namespace;
+    if let Some(key) = operations.key_to_watch() {
+        let key = key_of(namespace, key);
+        let version = match view.version(&key)? {
+            0 => tablet.absent_watches.watch(&key, tablet.position()),
+            version => version,
+        };
+        return Ok(Reply::Value(joined(operations, vec![Value::Integer(version as i64)])));
+    }
+    let (mut answers, mut bytes) = (Vec::with_capacity(operations.all.len()), 0);
+    for operation in &operations.all {
+        let mut answer = Value::Fault(Fault::AnswerTooLarge);
+        if bytes <= meter.answer_max_bytes {
+            meter.reset();
+            let value = meter.answer(view.operation(namespace, operation))?;
+            bytes += if meter.is_exceeded() { meter.answer_max_bytes + 1 } else { value.size_bytes() };
+            if bytes <= meter.answer_max_bytes || meter.is_exceeded() {
+                answer = value;
+            }
+        }
+        answers.push(answer);
+    }
+    Ok(Reply::Value(joined(operations, answers)))
+}
+
+/// The answers of all operations as one.
+pub fn joined(operations: &Operations, mut answers: Vec<Value>) -> Value {
+    match operations.watched {
+        Some(_) => Value::Array(answers),
+        None => answers.pop().unwrap_or(Value::Nil),
+    }
+}
+
+/// Servers and slaves have checked this before sending; a tablet checks again.
+fn is_in_one_slot(operations: &Operations) -> bool {
+    let namespace = &operations.key.namespace;
+    let slot = slot_of(namespace, &operations.key.bytes);
+    let watched = operations.watched.iter().flatten().map(|(key, _)| key);
+    let mut keys = operations.all.iter().flat_map(Operation::keys).chain(watched);
+    keys.all(|key| *key == operations.key.bytes || slot_of(namespace, key) == slot)
+}
+
+fn key_of(namespace: &Namespace, bytes: &Bytes) -> Key {
+    Key { namespace: namespace.clone(), bytes: bytes.clone() }
+}
+
+impl<R: Rows> ApplyContext<'_, R> {
+    /// Carries out one operation whose keys are settled, and publishes its key events.
+    fn answer_settled(&mut self, namespace: &Namespace, operation: &Operation) -> Result<Value, R::Error> {
+        if !operation.act.is_write() {
+            return self.meter.answer(self.view().operation(namespace, operation));
+        }
+        let glances = if self.tablet.events(namespace).is_on() {
+            self.glances(namespace, operation)?
+        } else {
+            Vec::new()
+        };
+        let ran = self.operation(namespace, operation);
+        let value = self.meter.answer(ran)?;
+        // Each key of an `MSET` is a command of its own.
+        for glances in glances.chunks(if matches!(operation.act, Act::String(_)) { 1 } else { usize::MAX }) {
+            glances
+                .iter()
+                .try_for_each(|(key, before)| self.notify_new(key, *before, Some(&operation.act)))?;
+            glances.iter().try_for_each(|(key, before)| self.notify_operation(operation, key, *before))?;
+        }
+        Ok(value)
+    }
+
+    /// Removes a key that has expired, or the fields of it that have, with their events.
+    pub fn settle(&mut self, namespace: &Namespace, key: &Bytes) -> Result<(), R::Error> {
+        let now_ms = self.tablet.clock_ms();
+        if self.tablet.feature < Feature::Settings
+            || self.tablet.expiry_not_before_ms.is_none_or(|at_ms| at_ms > now_ms)
+        {
+            return Ok(());
+        }
+        let key = key_of(namespace, key);
+        let found = self.find_row(&key)?;
+        match found.present.as_ref().filter(|present| present.due_ms().is_some_and(|at_ms| at_ms <= now_ms)) {
+            Some(present) if present.is_live => {
+                // Expiry must succeed however many fields are due, so it has no budget.
+                let meter = std::mem::replace(&mut self.meter, Meter::unenforced());
+                let before = self.changes.pending_bytes();
+                let ran = self.remove_due_fields(&key);
+                self.expired_bytes += self.changes.pending_bytes().saturating_sub(before);
+                self.meter = meter;
+                self.meter.answer(ran)?;
+            }
+            Some(present) => {
+                if present.is_counted {
+                    self.notify(&key, 'x', "expired");
+                }
+                self.remove(found);
+            }
+            None => {}
+        }
+        Ok(())
+    }
+
+    fn operation(&mut self, namespace: &Namespace, operation: &Operation) -> Ran<Value, R> {
+        let key = key_of(namespace, &operation.key);
+        match &operation.act {
+            Act::String(act) => self.string(&key, act),
+            Act::Key(act) => self.key(&key, act),
+            Act::List(act) => self.list(&key, act),
+            Act::Hash(act) => self.hash(&key, act),
+            Act::Set(act) => self.set(&key, act),
+            Act::SortedSet(act) => self.sorted_set(&key, act),
+            Act::Stream(act) => self.stream(&key, act),
+            Act::Publish(message) => {
+                let position = self.tablet.next_version();
+                self.tablet.published.push(Published {
+                    position,
+                    namespace: key.namespace,
+                    message: message.clone(),
+                });
+                Ok(Value::Integer(0))
+            }
+            Act::Script(_) => refuse("ERR scripts run at the leader only"),
+            Act::Geo(GeoAct::Search(search)) => self.search_into(&key, search),
+            Act::HyperLogLog(HyperLogLogAct::Add(elements)) => self.count_in(&key, elements),
+            Act::HyperLogLog(HyperLogLogAct::Merge(sources)) => self.unite(&key, sources),
+            Act::Sort(sort) => self.sort_into(&key, sort),
+            Act::Fields(fields, act) => self.expire_fields(&key, fields, *act),
+            Act::Namespace(_) => {
+                self.flush(namespace, 0);
+                Ok(Value::OKAY)
+            }
+            Act::Geo(_) | Act::HyperLogLog(_) => misrouted(),
+        }
+    }
+}
+
+impl<R: Rows> View<'_, R> {
+    fn operation(&self, namespace: &Namespace, operation: &Operation) -> Ran<Value, R> {
+        let key = key_of(namespace, &operation.key);
+        match &operation.act {
+            Act::String(act) => self.string(&key, act),
+            Act::Key(act) => self.key(&key, act),
+            Act::List(act) => self.list(&key, act),
+            Act::Hash(act) => self.hash(&key, act),
+            Act::Set(act) => self.set(&key, act),
+            Act::SortedSet(act) => self.sorted_set(&key, act),
+            Act::Stream(act) => self.stream(&key, act),
+            Act::Geo(act) => self.geo(&key, act),
+            Act::HyperLogLog(HyperLogLogAct::Count(others)) => {
+                Ok(Value::Integer(self.united(&key, others)?.count()))
+            }
+            Act::Sort(sort) => {
+                Ok(Value::Array(self.sorted(&key, sort)?.into_iter().map(Value::of).collect()))
+            }
+            Act::Fields(fields, FieldAct::Time { is_absolute, in_seconds }) => {
+                self.field_times(&key, fields, *is_absolute, *in_seconds)
+            }
+            Act::Namespace(act) => self.namespace(namespace, act),
+            Act::Publish(_) | Act::Script(_) | Act::HyperLogLog(_) | Act::Fields(..) => misrouted(),
+        }
+    }
+}

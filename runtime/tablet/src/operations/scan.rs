@@ -1,0 +1,88 @@
+//! The steps of `HSCAN`, `SSCAN` and `ZSCAN`.
+//!
+//! Clients expect a cursor to be a number, so it holds a hash of the element that was returned last. Reads
+//! remember that element (`Cursors`). Scripts, transactions and a new leader have to search for it, and start
+//! over if it was deleted. The cursor of a tree also says roughly where the element was, which keeps that
+//! search short.
+
+use bytes::Bytes;
+
+use super::Ran;
+use super::layout::Open;
+use crate::Rows;
+use crate::head::marks::ELEMENT;
+use crate::view::View;
+
+/// The least number of elements in a step, because a step may have to search for its place.
+const SCAN_MIN: usize = 1000;
+const SCAN_MAX: usize = 10_000;
+/// A step ends with the element that reaches this size.
+const SCAN_BYTES: usize = 8 * 1024 * 1024;
+/// The cursor of a tree is even, and the next bits give the element's place in so many parts of the tree.
+const PARTS: u64 = 1 << 14;
+/// The search begins this many elements before that place, because earlier ones may have been deleted.
+const SEARCH_MARGIN: u64 = 128;
+
+/// Names and values of elements, and the cursor that follows them.
+pub type ScanStep = (Vec<(Bytes, Bytes)>, Bytes);
+
+/// Odd, and small enough for clients in any language to take it for a number.
+fn hash(name: &[u8]) -> u64 {
+    (xxhash_rust::xxh3::xxh3_64(name) >> 2) | 1
+}
+
+fn is_cursor_of(cursor: u64, name: &[u8]) -> bool {
+    if cursor % 2 == 1 { hash(name) == cursor } else { hash(name) / (2 * PARTS) == cursor / (2 * PARTS) }
+}
+
+impl<R: Rows> View<'_, R> {
+    /// The elements after a cursor, and the next cursor, which is 0 at the end.
+    pub(super) fn scan_elements(&self, open: &Open, after: u64, count: u32) -> Ran<ScanStep, R> {
+        let count = (count as usize).clamp(SCAN_MIN, SCAN_MAX);
+        let from = self.element_of(open, after)?.map_or_else(Vec::new, |name| [&name[..], &[0]].concat());
+        let (mut found, mut bytes, mut is_more) = (Vec::new(), 0, false);
+        self.each(open, &[ELEMENT], &from, &mut |name, value| {
+            is_more = found.len() == count || bytes >= SCAN_BYTES;
+            bytes += name.len() + value.len();
+            if !is_more {
+                found.push((Bytes::copy_from_slice(name), Bytes::copy_from_slice(value)));
+            }
+            !is_more
+        })?;
+        let next = match found.last().filter(|_| is_more) {
+            Some((last, _)) => self.cursor_after(open, last)?,
+            None => 0,
+        };
+        Ok((found, next.to_string().into()))
+    }
+
+    fn cursor_after(&self, open: &Open, name: &Bytes) -> Ran<u64, R> {
+        let mut cursor = hash(name);
+        if open.whole_tree().is_some() {
+            let part = self.count_between(open, &[ELEMENT], &[], name)? * PARTS / open.head.elements;
+            cursor = (cursor - cursor % (2 * PARTS) + 2 * part).max(2);
+        }
+        if let Some(cursors) = self.cursors {
+            cursors.note(cursor, name.clone());
+        }
+        Ok(cursor)
+    }
+
+    /// The element that a cursor stands for, or `None` if the scan starts from the beginning.
+    fn element_of(&self, open: &Open, cursor: u64) -> Ran<Option<Bytes>, R> {
+        let mut found = self.cursors.and_then(|cursors| cursors.element(cursor));
+        let part = if cursor % 2 == 1 { 0 } else { cursor / 2 % PARTS };
+        let near = (part * open.head.elements / PARTS).saturating_sub(SEARCH_MARGIN);
+        for (first, mut left) in [(near, open.head.elements - near), (0, near)] {
+            if found.is_some() || cursor == 0 || left == 0 {
+                break;
+            }
+            self.each_after(open, &[ELEMENT], &[], first, &mut |name, _| {
+                found = is_cursor_of(cursor, name).then(|| Bytes::copy_from_slice(name));
+                left -= 1;
+                found.is_none() && left > 0
+            })?;
+        }
+        Ok(found)
+    }
+}

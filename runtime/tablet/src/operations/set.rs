@@ -1,0 +1,176 @@
+//! Sets: each member is an element without a value.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use dkc_kv::operation::{Combination, SetAct};
+use dkc_kv::{Key, Value};
+
+use super::collection::check_count;
+use super::layout::Open;
+use super::{Ran, key_of, misrouted};
+use crate::Rows;
+use crate::apply::ApplyContext;
+use crate::head::CollectionKind;
+use crate::view::View;
+
+impl<R: Rows> View<'_, R> {
+    pub(super) fn set(&self, key: &Key, act: &SetAct) -> Ran<Value, R> {
+        // All of them are looked at before anything else: one of another type is an error whatever the others
+        // are.
+        match act {
+            SetAct::Combine { combination, others } => {
+                let keys = std::iter::once(&key.bytes).chain(others);
+                let members = self.combine(*combination, key, keys)?;
+                return Ok(Value::Set(members.into_iter().map(Value::Text).collect()));
+            }
+            SetAct::IntersectionLength { others, limit } => {
+                let sets = self.sets(key, std::iter::once(&key.bytes).chain(others))?;
+                return Ok(Value::Integer(self.intersection_length(&sets, *limit)? as i64));
+            }
+            _ => {}
+        }
+        let open = self.open(key, CollectionKind::Set)?;
+        let contains = |member: &Bytes| -> Ran<Value, R> {
+            let Some(open) = &open else { return Ok(Value::flag(false)) };
+            Ok(Value::flag(self.element(open, member)?.is_some()))
+        };
+        Ok(match act {
+            SetAct::Contains { member } => contains(member)?,
+            SetAct::ContainsMany { members } => {
+                Value::Array(members.iter().map(contains).collect::<Result<_, _>>()?)
+            }
+            SetAct::Members => {
+                self.meter.reserve_answer(open.as_ref().map_or(0, |open| open.head.bytes as usize))?;
+                Value::Set(self.names(open.as_ref())?.into_iter().map(Value::Text).collect())
+            }
+            SetAct::Length => Value::Integer(open.map_or(0, |open| open.head.elements as i64)),
+            SetAct::Random { count, seed } => {
+                let mut some = self.drawn_members(open.as_ref(), *seed, count.unwrap_or(1))?;
+                if count.is_some() { Value::texts(some) } else { Value::of(some.pop()) }
+            }
+            SetAct::Scan { after, count } => {
+                let (found, next) = match open {
+                    Some(open) => self.scan_elements(&open, *after, *count)?,
+                    None => (Vec::new(), Bytes::from_static(b"0")),
+                };
+                let members = Value::texts(found.into_iter().map(|(member, _)| member));
+                Value::Array(vec![Value::Text(next), members])
+            }
+            _ => return misrouted(),
+        })
+    }
+
+    fn drawn_members(&self, open: Option<&Open>, seed: u64, count: i64) -> Ran<Vec<Bytes>, R> {
+        Ok(self.drawn(open, seed, count)?.into_iter().map(|(member, _)| member).collect())
+    }
+
+    fn sets<'k>(&self, beside: &Key, keys: impl Iterator<Item = &'k Bytes>) -> Ran<Vec<Option<Open>>, R> {
+        let sets = keys.map(|key| self.open(&key_of(&beside.namespace, key), CollectionKind::Set));
+        let sets: Vec<Option<Open>> = sets.collect::<Result<_, _>>()?;
+        self.check_count_before_trees(total_elements(&sets))?;
+        Ok(sets)
+    }
+
+    /// The resulting members in ascending order.
+    fn combine<'k>(
+        &self,
+        combination: Combination,
+        beside: &Key,
+        keys: impl Iterator<Item = &'k Bytes>,
+    ) -> Ran<Vec<Bytes>, R> {
+        let sets = self.sets(beside, keys)?;
+        let members = match combination {
+            Combination::Intersection => self.intersection(&sets)?,
+            Combination::Difference => self.difference(&sets)?,
+            Combination::Union => {
+                check_count(total_elements(&sets))?;
+                let mut union = BTreeSet::new();
+                for open in &sets {
+                    union.extend(self.names(open.as_ref())?);
+                }
+                return Ok(union.into_iter().collect());
+            }
+        };
+        Ok(members.into_iter().map(|(member, _)| member).collect())
+    }
+}
+
+fn total_elements(sets: &[Option<Open>]) -> u64 {
+    sets.iter().flatten().map(|open| open.head.elements).sum()
+}
+
+impl<R: Rows> ApplyContext<'_, R> {
+    pub(super) fn set(&mut self, key: &Key, act: &SetAct) -> Ran<Value, R> {
+        match act {
+            SetAct::Add { members } => {
+                for member in members {
+                    self.check_element(member, &[])?;
+                }
+                let mut open = self.open_or_new(key, CollectionKind::Set)?;
+                let before = open.head.elements;
+                for member in members {
+                    self.put_element(&mut open, member, &[])?;
+                }
+                let added = open.head.elements - before;
+                if added > 0 {
+                    self.close(open);
+                }
+                Ok(Value::Integer(added as i64))
+            }
+            SetAct::Remove { members } => {
+                let Some(mut open) = self.view().open(key, CollectionKind::Set)? else {
+                    return Ok(Value::Integer(0));
+                };
+                let removed = self.remove_all(&mut open, members)?;
+                if removed > 0 {
+                    self.close(open);
+                }
+                Ok(Value::count(removed))
+            }
+            SetAct::Pop { count, seed } => {
+                let Some(mut open) = self.view().open(key, CollectionKind::Set)? else {
+                    return Ok(if count.is_some() { Value::Set(Vec::new()) } else { Value::Nil });
+                };
+                let wanted = i64::try_from(count.unwrap_or(1)).unwrap_or(i64::MAX);
+                let mut taken = self.view().drawn_members(Some(&open), *seed, wanted)?;
+                if self.remove_all(&mut open, &taken)? > 0 {
+                    self.close(open);
+                }
+                Ok(match count {
+                    Some(_) => Value::Set(taken.into_iter().map(Value::Text).collect()),
+                    None => Value::of(taken.pop()),
+                })
+            }
+            SetAct::Move { to, member } => self.move_member(key, &key_of(&key.namespace, to), member),
+            SetAct::CombineInto { combination, sources } => {
+                let members = self.view().combine(*combination, key, sources.iter())?;
+                let mut open = self.open_anew(key, CollectionKind::Set)?;
+                for member in &members {
+                    self.put_element(&mut open, member, &[])?;
+                }
+                self.close(open);
+                Ok(Value::count(members.len()))
+            }
+            _ => misrouted(),
+        }
+    }
+
+    fn move_member(&mut self, from: &Key, to: &Key, member: &Bytes) -> Ran<Value, R> {
+        let Some(mut source) = self.view().open(from, CollectionKind::Set)? else {
+            return Ok(Value::Integer(0));
+        };
+        self.view().open(to, CollectionKind::Set)?;
+        if from == to {
+            return Ok(Value::flag(self.view().element(&source, member)?.is_some()));
+        }
+        if self.remove_element(&mut source, member)?.is_none() {
+            return Ok(Value::Integer(0));
+        }
+        self.close(source);
+        let mut target = self.open_or_new(to, CollectionKind::Set)?;
+        self.put_element(&mut target, member, &[])?;
+        self.close(target);
+        Ok(Value::Integer(1))
+    }
+}

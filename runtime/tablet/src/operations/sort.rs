@@ -1,0 +1,119 @@
+//! `SORT`. The keys that its patterns name lie in the slot of its own.
+
+use bytes::Bytes;
+use dkc_cluster::ring::slot_of;
+use dkc_kv::decimal::parse_float;
+use dkc_kv::operation::{End, ListAct, Sort};
+use dkc_kv::{Fault, KEY_MAX_BYTES, Key, Score, Value};
+
+use super::collection::check_count;
+use super::{ANSWER_MAX_BYTES, Ran, fault, key_of, refuse};
+use crate::Rows;
+use crate::apply::ApplyContext;
+use crate::head::CollectionKind;
+use crate::view::View;
+
+impl<R: Rows> View<'_, R> {
+    pub(super) fn sorted(&self, key: &Key, sort: &Sort) -> Ran<Vec<Option<Bytes>>, R> {
+        let mut elements = self.unsorted(key)?;
+        let mut bytes = 0;
+        let mut look_up = |pattern: &[u8], element: &Bytes, is_weight: bool| {
+            let found = self.look_up(key, pattern, element)?;
+            let length = found.as_ref().map_or(0, Bytes::len);
+            // Releases before trees count weights as part of the answer, and replicas must agree (R1).
+            if !is_weight || !self.tablet.uses_trees() {
+                bytes += length;
+            } else if sort.by.is_some() {
+                self.meter.count_loaded(length);
+                self.meter.check()?;
+            }
+            if bytes > ANSWER_MAX_BYTES { fault(Fault::AnswerTooLarge) } else { Ok(found) }
+        };
+        if sort.by.as_ref().is_none_or(|by| by.contains(&b'*')) {
+            let mut weighed = Vec::with_capacity(elements.len());
+            for element in elements {
+                let weight = look_up(sort.by.as_deref().unwrap_or(b"#"), &element, true)?;
+                let (text, number) = if sort.by_bytes { (weight, None) } else { (None, weight) };
+                let Some(number) = number
+                    .filter(|number| !number.is_empty())
+                    .map_or(Some(0.0), |number| parse_float(&number))
+                else {
+                    return refuse("ERR One or more scores can't be converted into double");
+                };
+                weighed.push((Score(number + 0.0), text, element));
+            }
+            weighed.sort();
+            elements = weighed.into_iter().map(|(.., element)| element).collect();
+        }
+        if sort.is_descending {
+            elements.reverse();
+        }
+        let wanted = elements
+            .into_iter()
+            .skip(sort.offset as usize)
+            .take(sort.count.map_or(usize::MAX, |count| count as usize));
+        if sort.gets.is_empty() {
+            return Ok(wanted.map(Some).collect());
+        }
+        check_count((wanted.len() * sort.gets.len()) as u64)?;
+        let mut all = Vec::new();
+        for element in wanted {
+            for pattern in &sort.gets {
+                all.push(look_up(pattern, &element, false)?);
+            }
+        }
+        Ok(all)
+    }
+
+    fn unsorted(&self, key: &Key) -> Ran<Vec<Bytes>, R> {
+        let kind = self.find_row(key)?.head().map_or(CollectionKind::List, |head| head.kind);
+        let Some(open) = self.open(key, kind)? else { return Ok(Vec::new()) };
+        match kind {
+            CollectionKind::List => {
+                Ok(self.elements(&open)?.into_iter().map(|(_, element)| element).collect())
+            }
+            CollectionKind::Set => self.names(Some(&open)),
+            CollectionKind::SortedSet => {
+                Ok(self.ends(&open, false, u64::MAX)?.into_iter().map(|(member, _)| member).collect())
+            }
+            CollectionKind::Hash | CollectionKind::Stream | CollectionKind::PagedString => {
+                fault(Fault::WrongType)
+            }
+        }
+    }
+
+    fn look_up(&self, beside: &Key, pattern: &[u8], element: &Bytes) -> Ran<Option<Bytes>, R> {
+        let Some(star) = memchr::memchr(b'*', pattern) else {
+            return Ok((pattern == b"#").then(|| element.clone()));
+        };
+        let rest = &pattern[star + 1..];
+        let (rest, field) = match memchr::memmem::find(rest, b"->") {
+            Some(arrow) if arrow + 2 < rest.len() => (&rest[..arrow], Some(&rest[arrow + 2..])),
+            _ => (rest, None),
+        };
+        if pattern.len() + element.len() > KEY_MAX_BYTES {
+            return fault(Fault::ElementTooLong);
+        }
+        let key = key_of(&beside.namespace, &[&pattern[..star], element, rest].concat().into());
+        if slot_of(&key.namespace, &key.bytes) != slot_of(&key.namespace, &beside.bytes) {
+            return fault(Fault::CrossSlot);
+        }
+        let found = if field.is_some() { self.find_row(&key)? } else { self.find_with_value(&key)? };
+        match (field, found.head().map(|head| head.kind)) {
+            (None, None) => Ok(found.live().map(|record| record.value.clone())),
+            (Some(field), Some(CollectionKind::Hash)) => self.living_field(&key, field),
+            _ => Ok(None),
+        }
+    }
+}
+
+impl<R: Rows> ApplyContext<'_, R> {
+    pub(super) fn sort_into(&mut self, key: &Key, sort: &Sort) -> Ran<Value, R> {
+        let elements: Vec<Bytes> =
+            self.view().sorted(key, sort)?.into_iter().map(Option::unwrap_or_default).collect();
+        elements.iter().try_for_each(|element| self.check_element(&[], element))?;
+        let into = key_of(&key.namespace, sort.into.as_ref().unwrap_or(&key.bytes));
+        self.remove(self.find_row(&into)?);
+        self.list(&into, &ListAct::Push { end: End::Right, elements, only_if_present: false })
+    }
+}

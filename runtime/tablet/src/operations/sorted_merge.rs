@@ -1,0 +1,118 @@
+//! Sorted sets from several: union, intersection and difference, with weights. A set counts as one whose
+//! scores are all 1.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use dkc_kv::operation::{Aggregate, Combination, Merge};
+use dkc_kv::{Key, Value};
+
+use super::collection::check_count;
+use super::layout::Open;
+use super::sorted_set::score_of;
+use super::{Ran, Stop, key_of};
+use crate::Rows;
+use crate::head::CollectionKind;
+use crate::head::marks::ELEMENT;
+use crate::view::View;
+
+type Elements = Vec<(Bytes, f64)>;
+
+/// The score in an element's value. The members of a set have no value.
+fn score_in(value: &[u8]) -> f64 {
+    if value.is_empty() { 1.0 } else { score_of(value) }
+}
+
+impl<R: Rows> View<'_, R> {
+    /// In the order of scores, then of members.
+    pub(super) fn merged(&self, beside: &Key, merge: &Merge) -> Ran<Elements, R> {
+        let sources = self.sources(beside, merge.sources.iter())?;
+        let score = |source: usize, value: &[u8]| {
+            weighted(score_in(value), merge.weights.get(source).map_or(1.0, |weight| weight.0))
+        };
+        let mut elements: Elements = match merge.combination {
+            Combination::Union => self.union_scores(&sources, merge.aggregate, &score)?,
+            Combination::Intersection => self.intersection_scores(&sources, merge.aggregate, &score)?,
+            Combination::Difference => self
+                .difference(&sources)?
+                .into_iter()
+                .map(|(member, value)| (member, score(0, &value)))
+                .collect(),
+        };
+        elements.sort_by(|(a, x), (b, y)| (x + 0.0).total_cmp(&(y + 0.0)).then_with(|| a.cmp(b)));
+        Ok(elements)
+    }
+
+    pub(super) fn common_members(&self, key: &Key, others: &[Bytes], limit: u64) -> Ran<Value, R> {
+        let sources = self.sources(key, std::iter::once(&key.bytes).chain(others))?;
+        Ok(Value::Integer(self.intersection_length(&sources, limit)? as i64))
+    }
+
+    fn sources<'k>(&self, beside: &Key, keys: impl Iterator<Item = &'k Bytes>) -> Ran<Vec<Option<Open>>, R> {
+        let source = |key: &Bytes| {
+            let key = key_of(&beside.namespace, key);
+            let open = match self.open(&key, CollectionKind::SortedSet) {
+                Err(Stop::Fault(_)) => self.open(&key, CollectionKind::Set)?,
+                open => open?,
+            };
+            self.check_count_before_trees(open.as_ref().map_or(0, |open| open.head.elements))?;
+            Ok(open)
+        };
+        keys.map(source).collect()
+    }
+
+    fn union_scores(
+        &self,
+        sources: &[Option<Open>],
+        aggregate: Aggregate,
+        score: &dyn Fn(usize, &[u8]) -> f64,
+    ) -> Ran<Elements, R> {
+        let mut scores = BTreeMap::new();
+        for (source, open) in sources.iter().enumerate() {
+            let Some(open) = open else { continue };
+            check_count(open.head.elements)?;
+            self.each(open, &[ELEMENT], &[], &mut |member, value| {
+                let score = score(source, value);
+                let merge = |known: &mut f64| *known = aggregated(aggregate, *known, score);
+                scores.entry(self.meter.load(member)).and_modify(merge).or_insert(score);
+                true
+            })?;
+        }
+        Ok(scores.into_iter().collect())
+    }
+
+    /// The scores are aggregated in the order of the sources, because a sum of floats depends on its order.
+    fn intersection_scores(
+        &self,
+        sources: &[Option<Open>],
+        aggregate: Aggregate,
+        score: &dyn Fn(usize, &[u8]) -> f64,
+    ) -> Ran<Elements, R> {
+        let members = self.intersection(sources)?;
+        let names: Vec<&[u8]> = members.iter().map(|(member, _)| &member[..]).collect();
+        let mut scores = vec![0.0; members.len()];
+        for (source, open) in sources.iter().flatten().enumerate() {
+            for (known, value) in scores.iter_mut().zip(self.elements_named(open, &names)?) {
+                let score = score(source, &value.unwrap_or_default());
+                *known = if source == 0 { score } else { aggregated(aggregate, *known, score) };
+            }
+        }
+        Ok(members.into_iter().map(|(member, _)| member).zip(scores).collect())
+    }
+}
+
+fn weighted(score: f64, weight: f64) -> f64 {
+    let product = score * weight;
+    if product.is_nan() { 0.0 } else { product }
+}
+
+fn aggregated(aggregate: Aggregate, one: f64, other: f64) -> f64 {
+    match aggregate {
+        Aggregate::Sum if (one + other).is_nan() => 0.0,
+        Aggregate::Sum => one + other,
+        // Not `f64::min`: which of 0 and -0 that gives depends on the build (R1).
+        Aggregate::Min if other < one => other,
+        Aggregate::Max if other > one => other,
+        Aggregate::Min | Aggregate::Max => one,
+    }
+}

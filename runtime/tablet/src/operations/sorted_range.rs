@@ -1,0 +1,194 @@
+//! Which elements of a sorted set are meant by ranks, by scores and by members.
+
+use bytes::Bytes;
+use dkc_kv::operation::{LexBound, Part, ScoreBound, Span, Which};
+
+use super::collection::check_count;
+use super::layout::Open;
+use super::sorted_set::score_of;
+use super::{ELEMENTS_MAX, Ran};
+use crate::Rows;
+use crate::head::marks::BY_SCORE;
+use crate::head::ordered;
+use crate::view::View;
+
+type Elements = Vec<(Bytes, f64)>;
+
+/// A name in the index that follows every score.
+const END: [u8; 9] = [0xFF; 9];
+
+/// A range as a part of the index by score.
+enum Stretch<'w> {
+    Ranks(std::ops::Range<u64>),
+    /// From the first name up to, but not including, the second.
+    Names(Vec<u8>, Vec<u8>),
+    /// Bounds on members that have to be tested one by one. Redis leaves the answer open when the scores
+    /// differ.
+    Members(&'w LexBound, &'w LexBound),
+}
+
+impl<R: Rows> View<'_, R> {
+    /// In the order in which they are answered.
+    pub(super) fn range(&self, open: &Open, which: &Which, is_reverse: bool, part: Part) -> Ran<Elements, R> {
+        let which = match which {
+            Which::Ranks(span) if is_reverse => Which::Ranks(from_the_end(*span, open.head.elements)),
+            which => which.clone(),
+        };
+        let (stretch, count) = (self.stretch(open, &which)?, part.count.unwrap_or(u64::MAX));
+        if !is_reverse {
+            return self.window(open, &stretch, part.offset, count);
+        }
+        let end = self.length_of(open, &stretch)?.saturating_sub(part.offset);
+        let mut elements = self.window(open, &stretch, end.saturating_sub(count), count.min(end))?;
+        elements.reverse();
+        Ok(elements)
+    }
+
+    /// The lowest or the highest ones, from there on.
+    pub(super) fn ends(&self, open: &Open, is_highest: bool, count: u64) -> Ran<Elements, R> {
+        if count == 0 {
+            return Ok(Vec::new());
+        }
+        let end = i64::try_from(count).unwrap_or(i64::MAX) - 1;
+        let part = Part { offset: 0, count: None };
+        self.range(open, &Which::Ranks(Span { start: 0, end }), is_highest, part)
+    }
+
+    /// From the lowest to the highest.
+    pub(super) fn which(&self, open: &Open, which: &Which) -> Ran<Elements, R> {
+        self.window(open, &self.stretch(open, which)?, 0, u64::MAX)
+    }
+
+    /// Counts the elements of a range without loading them.
+    pub(super) fn count_in_range(&self, open: &Open, which: &Which) -> Ran<u64, R> {
+        self.length_of(open, &self.stretch(open, which)?)
+    }
+
+    fn stretch<'w>(&self, open: &Open, which: &'w Which) -> Ran<Stretch<'w>, R> {
+        Ok(match which {
+            Which::Ranks(span) => Stretch::Ranks(span.of_elements(open.head.elements).unwrap_or_default()),
+            Which::Scores { min, max } => {
+                Stretch::Names(score_position(min, min.is_exclusive), score_position(max, !max.is_exclusive))
+            }
+            Which::Lex { min, max } => match self.only_score(open)? {
+                Some(score) => {
+                    Stretch::Names(member_position(min, score, false), member_position(max, score, true))
+                }
+                None => Stretch::Members(min, max),
+            },
+        })
+    }
+
+    /// The score that all members have, if a tree can tell that.
+    fn only_score(&self, open: &Open) -> Ran<Option<[u8; 8]>, R> {
+        if open.whole_tree().is_none() {
+            return Ok(None);
+        }
+        let mut scores = [None; 2];
+        for (score, rank) in scores.iter_mut().zip([0, open.head.elements.saturating_sub(1)]) {
+            self.each_after(open, &[BY_SCORE], &[], rank, &mut |name, _| {
+                *score = name.first_chunk().copied();
+                false
+            })?;
+        }
+        Ok(scores[0].filter(|_| scores[0] == scores[1]))
+    }
+
+    fn length_of(&self, open: &Open, stretch: &Stretch<'_>) -> Ran<u64, R> {
+        match stretch {
+            Stretch::Ranks(ranks) => Ok(ranks.end - ranks.start),
+            Stretch::Names(from, to) => self.count_between(open, &[BY_SCORE], from, to),
+            Stretch::Members(..) => {
+                let mut count = 0;
+                self.walk(open, stretch, 0, &mut |_| {
+                    count += 1;
+                    true
+                })?;
+                Ok(count)
+            }
+        }
+    }
+
+    /// Loads up to `count` elements of a range in ascending order, after skipping `offset` of them.
+    fn window(&self, open: &Open, stretch: &Stretch<'_>, offset: u64, mut count: u64) -> Ran<Elements, R> {
+        if let Stretch::Ranks(ranks) = stretch {
+            count = count.min((ranks.end - ranks.start).saturating_sub(offset));
+            check_count(count)?;
+        }
+        let (mut elements, most) = (Vec::new(), count.min(ELEMENTS_MAX as u64 + 1) as usize);
+        if most > 0 {
+            self.walk(open, stretch, offset, &mut |name| {
+                let Some((score, member)) = name.split_first_chunk() else { return true };
+                elements.push((self.meter.load(member), unordered(*score)));
+                elements.len() < most
+            })?;
+        }
+        check_count(elements.len() as u64)?;
+        // The index does not distinguish -0 from 0, but the member's own entry does.
+        let unclear: Vec<_> =
+            elements.iter_mut().filter(|(_, score)| *score == 0.0 || score.is_nan()).collect();
+        let names: Vec<&[u8]> = unclear.iter().map(|(member, _)| &member[..]).collect();
+        let exact = self.elements_named(open, &names)?;
+        for ((_, score), exact) in unclear.into_iter().zip(exact) {
+            *score = exact.map_or(0.0, |exact| score_of(&exact));
+        }
+        Ok(elements)
+    }
+
+    /// Visits the names of a range in the index after skipping some, until `visit` answers false. The
+    /// visitor itself must stop at the end of a range of ranks.
+    fn walk(
+        &self,
+        open: &Open,
+        stretch: &Stretch<'_>,
+        mut skipped: u64,
+        visit: &mut dyn FnMut(&[u8]) -> bool,
+    ) -> Ran<(), R> {
+        match stretch {
+            Stretch::Ranks(ranks) => {
+                self.each_after(open, &[BY_SCORE], &[], ranks.start + skipped, &mut |name, _| visit(name))
+            }
+            Stretch::Names(from, to) => self
+                .each_after(open, &[BY_SCORE], from, skipped, &mut |name, _| name < &to[..] && visit(name)),
+            Stretch::Members(min, max) => self.each(open, &[BY_SCORE], &[], &mut |name, _| {
+                let member = name.get(8..).unwrap_or_default();
+                if !min.allows_above(member) {
+                    return true;
+                }
+                let is_skipped = skipped > 0;
+                skipped -= u64::from(is_skipped);
+                max.allows_below(member) && (is_skipped || visit(name))
+            }),
+        }
+    }
+}
+
+pub fn unordered(bytes: [u8; 8]) -> f64 {
+    let bits = u64::from_be_bytes(bytes);
+    f64::from_bits(if bits >> 63 == 1 { bits & !(1 << 63) } else { !bits })
+}
+
+/// The same ranks, counted from the lowest.
+fn from_the_end(span: Span, length: u64) -> Span {
+    let Some(range) = span.of_elements(length) else { return Span { start: 1, end: 0 } };
+    Span { start: (length - range.end) as i64, end: (length - 1 - range.start) as i64 }
+}
+
+/// The place in the index before all members with this score, or after them.
+fn score_position(bound: &ScoreBound, is_after: bool) -> Vec<u8> {
+    u64::from_be_bytes(ordered(bound.score.0)).saturating_add(u64::from(is_after)).to_be_bytes().to_vec()
+}
+
+/// The place in the index at which a range with this bound begins or ends.
+fn member_position(bound: &LexBound, score: [u8; 8], is_end: bool) -> Vec<u8> {
+    match (bound, is_end) {
+        (LexBound::Lowest, _) => Vec::new(),
+        (LexBound::Highest, _) => END.to_vec(),
+        (LexBound::Including(member), false) | (LexBound::Excluding(member), true) => {
+            [&score, &member[..]].concat()
+        }
+        (LexBound::Including(member) | LexBound::Excluding(member), _) => {
+            [&score, &member[..], &[0]].concat()
+        }
+    }
+}

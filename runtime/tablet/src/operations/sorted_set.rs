@@ -1,0 +1,260 @@
+//! Sorted sets. Each member is an element whose value is its score. An index by score and member answers
+//! ranges and ranks.
+
+use bytes::Bytes;
+use dkc_kv::operation::{AddHow, Condition, SortedSetAct};
+use dkc_kv::{Fault, Key, Score, Value};
+
+use super::layout::{Open, entry_key};
+use super::{Ran, fault, misrouted};
+use crate::Rows;
+use crate::apply::ApplyContext;
+use crate::head::marks::BY_SCORE;
+use crate::head::{CollectionKind, ordered};
+use crate::view::View;
+
+/// The name of a member's entry in the index by score.
+pub fn by_score(score: f64, member: &[u8]) -> Vec<u8> {
+    [&ordered(score), member].concat()
+}
+
+pub fn score_of(value: &[u8]) -> f64 {
+    f64::from_be_bytes(value.first_chunk().copied().unwrap_or_default())
+}
+
+/// Members, or members and their scores in turn.
+pub fn answer(elements: Vec<(Bytes, f64)>, with_scores: bool) -> Value {
+    if !with_scores {
+        return Value::texts(elements.into_iter().map(|(member, _)| member));
+    }
+    let pair = |(member, score)| [Value::Text(member), Value::Double(Score(score))];
+    Value::Pairs(elements.into_iter().flat_map(pair).collect())
+}
+
+impl<R: Rows> View<'_, R> {
+    pub(super) fn sorted_set(&self, key: &Key, act: &SortedSetAct) -> Ran<Value, R> {
+        match act {
+            SortedSetAct::Merged { merge, with_scores } => {
+                return Ok(answer(self.merged(key, merge)?, *with_scores));
+            }
+            SortedSetAct::IntersectionLength { others, limit } => {
+                return self.common_members(key, others, *limit);
+            }
+            _ => {}
+        }
+        let open = self.open(key, CollectionKind::SortedSet)?;
+        let score = |member: &Bytes| -> Ran<Value, R> {
+            let Some(open) = &open else { return Ok(Value::Nil) };
+            let score = self.element(open, member)?;
+            Ok(score.map_or(Value::Nil, |score| Value::Double(Score(score_of(&score)))))
+        };
+        Ok(match act {
+            SortedSetAct::Score { member } => score(member)?,
+            SortedSetAct::Scores { members } => {
+                Value::Array(members.iter().map(score).collect::<Result<_, _>>()?)
+            }
+            SortedSetAct::Length => Value::Integer(open.map_or(0, |open| open.head.elements as i64)),
+            SortedSetAct::Rank { member, is_reverse } => {
+                let Some(open) = open else { return Ok(Value::Nil) };
+                self.rank(&open, member, *is_reverse)?
+            }
+            SortedSetAct::Count { which } => match open {
+                Some(open) => Value::Integer(self.count_in_range(&open, which)? as i64),
+                None => Value::Integer(0),
+            },
+            SortedSetAct::Range { which, is_reverse, part, with_scores } => match open {
+                Some(open) => answer(self.range(&open, which, *is_reverse, *part)?, *with_scores),
+                None => Value::Array(Vec::new()),
+            },
+            SortedSetAct::Random { count, with_scores, seed } => {
+                let some = self.drawn(open.as_ref(), *seed, count.unwrap_or(1))?;
+                let mut some: Vec<_> =
+                    some.into_iter().map(|(member, score)| (member, score_of(&score))).collect();
+                match count {
+                    None => Value::of(some.pop().map(|(member, _)| member)),
+                    Some(_) => answer(some, *with_scores),
+                }
+            }
+            SortedSetAct::Scan { after, count } => {
+                let (found, next) = match open {
+                    Some(open) => self.scan_elements(&open, *after, *count)?,
+                    None => (Vec::new(), Bytes::from_static(b"0")),
+                };
+                let text = |score: &[u8]| Value::Text(dkc_kv::decimal::score_text(score_of(score)).into());
+                let pairs =
+                    found.iter().flat_map(|(member, score)| [Value::Text(member.clone()), text(score)]);
+                Value::Array(vec![Value::Text(next), Value::Array(pairs.collect())])
+            }
+            _ => return misrouted(),
+        })
+    }
+
+    fn rank(&self, open: &Open, member: &Bytes, is_reverse: bool) -> Ran<Value, R> {
+        let Some(score) = self.element(open, member)? else { return Ok(Value::Nil) };
+        let rank = self.count_between(open, &[BY_SCORE], &[], &by_score(score_of(&score), member))? as i64;
+        Ok(Value::Integer(if is_reverse { open.head.elements as i64 - 1 - rank } else { rank }))
+    }
+}
+
+impl<R: Rows> ApplyContext<'_, R> {
+    pub(super) fn sorted_set(&mut self, key: &Key, act: &SortedSetAct) -> Ran<Value, R> {
+        match act {
+            SortedSetAct::Add { how, elements } => self.add(key, *how, elements),
+            SortedSetAct::IncrementBy { by, member } => {
+                self.add(key, AddHow { increments: true, ..AddHow::default() }, &[(*by, member.clone())])
+            }
+            SortedSetAct::Remove { members } => {
+                let Some(mut open) = self.view().open(key, CollectionKind::SortedSet)? else {
+                    return Ok(Value::Integer(0));
+                };
+                let mut removed = 0;
+                for member in members {
+                    removed += usize::from(self.remove_member(&mut open, member)?);
+                }
+                if removed > 0 {
+                    self.close(open);
+                }
+                Ok(Value::count(removed))
+            }
+            SortedSetAct::RemoveRange { which } => {
+                let Some(mut open) = self.view().open(key, CollectionKind::SortedSet)? else {
+                    return Ok(Value::Integer(0));
+                };
+                let gone = self.view().which(&open, which)?;
+                for (member, _) in &gone {
+                    self.remove_member(&mut open, member)?;
+                }
+                if !gone.is_empty() {
+                    self.close(open);
+                }
+                Ok(Value::count(gone.len()))
+            }
+            SortedSetAct::Pop { is_highest, count } => {
+                let Some(open) = self.view().open(key, CollectionKind::SortedSet)? else {
+                    return Ok(Value::Array(Vec::new()));
+                };
+                let taken = self.take_members(open, *is_highest, count.unwrap_or(1))?;
+                let Some(_) = count else {
+                    let pair = taken.into_iter().next();
+                    let pair =
+                        pair.map(|(member, score)| vec![Value::Text(member), Value::Double(Score(score))]);
+                    return Ok(Value::Array(pair.unwrap_or_default()));
+                };
+                Ok(answer(taken, true))
+            }
+            SortedSetAct::PopOne { others, is_highest } => {
+                let Some((key, open)) = self.first_with_elements(key, others, CollectionKind::SortedSet)?
+                else {
+                    return Ok(Value::NilArray);
+                };
+                let taken = self.take_members(open, *is_highest, 1)?;
+                let pair = taken
+                    .into_iter()
+                    .flat_map(|(member, score)| [Value::Text(member), Value::Double(Score(score))]);
+                Ok(Value::Array(std::iter::once(Value::Text(key)).chain(pair).collect()))
+            }
+            SortedSetAct::PopFirst { others, is_highest, count } => {
+                let Some((key, open)) = self.first_with_elements(key, others, CollectionKind::SortedSet)?
+                else {
+                    return Ok(Value::NilArray);
+                };
+                let taken = self.take_members(open, *is_highest, *count)?;
+                let pair =
+                    |(member, score)| Value::Array(vec![Value::Text(member), Value::Double(Score(score))]);
+                Ok(Value::Array(vec![Value::Text(key), Value::Array(taken.into_iter().map(pair).collect())]))
+            }
+            SortedSetAct::RangeInto { source, which, is_reverse, part } => {
+                let source = super::key_of(&key.namespace, source);
+                let elements = match self.view().open(&source, CollectionKind::SortedSet)? {
+                    Some(open) => {
+                        self.view().check_count_before_trees(self.view().count_in_range(&open, which)?)?;
+                        self.view().range(&open, which, *is_reverse, *part)?
+                    }
+                    None => Vec::new(),
+                };
+                self.write_anew(key, elements)
+            }
+            SortedSetAct::MergeInto { merge } => {
+                let elements = self.view().merged(key, merge)?;
+                self.write_anew(key, elements)
+            }
+            _ => misrouted(),
+        }
+    }
+
+    pub(super) fn write_anew(&mut self, key: &Key, elements: Vec<(Bytes, f64)>) -> Ran<Value, R> {
+        let mut open = self.open_anew(key, CollectionKind::SortedSet)?;
+        for (member, score) in &elements {
+            self.put_member(&mut open, member, *score)?;
+        }
+        self.close(open);
+        Ok(Value::count(elements.len()))
+    }
+
+    fn add(&mut self, key: &Key, how: AddHow, elements: &[(Score, Bytes)]) -> Ran<Value, R> {
+        let present = self.view().open(key, CollectionKind::SortedSet)?;
+        if how.condition == Some(Condition::Present) && present.is_none() {
+            return Ok(if how.increments { Value::Nil } else { Value::Integer(0) });
+        }
+        for (_, member) in elements {
+            self.check_element(member, &[])?;
+        }
+        // Only a sum can fail, and only one element is counted in.
+        if how.increments
+            && let (Some(open), Some((by, member))) = (&present, elements.first())
+        {
+            let old = self.view().element(open, member)?.map(|score| score_of(&score));
+            if old.is_some_and(|old| (old + by.0).is_nan()) {
+                return fault(Fault::ScoreNotANumber);
+            }
+        }
+        let mut open = self.open_or_new(key, CollectionKind::SortedSet)?;
+        let (mut added, mut changed, mut last) = (0, 0, None);
+        for (score, member) in elements {
+            let old = self.view().element(&open, member)?.map(|score| score_of(&score));
+            let wanted = if how.increments { old.unwrap_or(0.0) + score.0 } else { score.0 };
+            if !how.allows(old, wanted) {
+                last = None;
+                continue;
+            }
+            last = Some(wanted);
+            added += usize::from(old.is_none());
+            if old.is_none_or(|old| old != wanted) {
+                changed += usize::from(old.is_some());
+                self.put_member(&mut open, member, wanted)?;
+            }
+        }
+        if added + changed > 0 {
+            self.close(open);
+        }
+        Ok(match how {
+            AddHow { increments: true, .. } => last.map_or(Value::Nil, |score| Value::Double(Score(score))),
+            AddHow { counts_changed: true, .. } => Value::count(added + changed),
+            _ => Value::count(added),
+        })
+    }
+
+    fn put_member(&mut self, open: &mut Open, member: &[u8], score: f64) -> Ran<(), R> {
+        if let Some(old) = self.put_element(open, member, &score.to_be_bytes())? {
+            self.set_entry(open, &entry_key(BY_SCORE, &by_score(score_of(&old), member)), None)?;
+        }
+        self.set_entry(open, &entry_key(BY_SCORE, &by_score(score, member)), Some(&[]))
+    }
+
+    fn remove_member(&mut self, open: &mut Open, member: &[u8]) -> Ran<bool, R> {
+        let Some(old) = self.remove_element(open, member)? else { return Ok(false) };
+        self.set_entry(open, &entry_key(BY_SCORE, &by_score(score_of(&old), member)), None)?;
+        Ok(true)
+    }
+
+    fn take_members(&mut self, mut open: Open, is_highest: bool, count: u64) -> Ran<Vec<(Bytes, f64)>, R> {
+        let taken = self.view().ends(&open, is_highest, count)?;
+        for (member, _) in &taken {
+            self.remove_member(&mut open, member)?;
+        }
+        if !taken.is_empty() {
+            self.close(open);
+        }
+        Ok(taken)
+    }
+}

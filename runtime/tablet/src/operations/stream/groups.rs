@@ -1,0 +1,283 @@
+//! Consumer groups: delivering entries, acknowledging them, and giving them to another consumer.
+
+use bytes::Bytes;
+use dkc_kv::operation::stream::{Claim, GroupAct, IdRange, Progress, StreamId};
+use dkc_kv::{Fault, Key, Value};
+
+use super::rows::{
+    Group, Pending, Stream, answer_bytes, check_name, entry_value, entry_values, id_value, key_in, keyed,
+    name_of,
+};
+use crate::Rows;
+use crate::apply::ApplyContext;
+use crate::head::marks::{BY_CONSUMER, CONSUMER, GROUP, PENDING};
+use crate::operations::layout::entry_key;
+use crate::operations::{ANSWER_MAX_BYTES, Ran, fault, refuse};
+
+const NO_KEY: &str = "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM \
+                      option to create an empty stream automatically.";
+/// Pending entries that `XAUTOCLAIM` looks at for each that it may claim.
+const ATTEMPTS_PER_CLAIM: u64 = 10;
+
+enum Claimed {
+    Taken(Value),
+    Deleted,
+    Left,
+}
+
+fn group_at(stream: &Stream, Progress { id, entries_read }: Progress) -> Group {
+    Group { last: id.unwrap_or(stream.state.last), entries_read }
+}
+
+impl<R: Rows> ApplyContext<'_, R> {
+    pub(super) fn on_group(&mut self, key: &Key, name: &Bytes, act: &GroupAct) -> Ran<Value, R> {
+        let Some((mut stream, mut group)) = self.view().open_group(key, name)? else {
+            return self.without_group(key, name, act);
+        };
+        let answer = match act {
+            GroupAct::Create { .. } => return refuse("BUSYGROUP Consumer Group name already exists"),
+            GroupAct::Consumers => return self.view().consumers_info(&stream, name),
+            GroupAct::Pending { range, idle_min_ms, consumer } => {
+                return self.view().pending_info(&stream, name, **range, *idle_min_ms, consumer.as_ref());
+            }
+            GroupAct::SetId(progress) => {
+                let group = group_at(&stream, *progress);
+                self.put_group(&mut stream, name, group)?;
+                Value::OKAY
+            }
+            GroupAct::Destroy => {
+                for mark in [CONSUMER, BY_CONSUMER, PENDING] {
+                    for (rest, ()) in self.view().named(&stream.open, &key_in(mark, name, &[]))? {
+                        self.check_changes()?;
+                        self.set_entry(&mut stream.open, &key_in(mark, name, &rest), None)?;
+                    }
+                }
+                self.set_entry(&mut stream.open, &entry_key(GROUP, name), None)?;
+                Value::Integer(1)
+            }
+            GroupAct::CreateConsumer(consumer) => {
+                check_name(consumer)?;
+                if self.view().entry_value(&stream.open, &key_in(CONSUMER, name, consumer))?.is_some() {
+                    return Ok(Value::Integer(0));
+                }
+                self.see(&mut stream, name, consumer)?;
+                Value::Integer(1)
+            }
+            GroupAct::DeleteConsumer(consumer) => {
+                check_name(consumer)?;
+                let own = self.view().pending(&stream, name, Some(consumer), IdRange::ALL, &|_| true)?;
+                for (id, _) in &own {
+                    self.set_pending(&mut stream, name, *id, None)?;
+                }
+                self.set_entry(&mut stream.open, &key_in(CONSUMER, name, consumer), None)?;
+                Value::count(own.len())
+            }
+            GroupAct::Acknowledge(ids) => {
+                let mut count = 0;
+                for id in ids {
+                    count += usize::from(self.set_pending(&mut stream, name, *id, None)?);
+                }
+                Value::count(count)
+            }
+            GroupAct::Claim { claim, ids } => {
+                check_name(&claim.consumer)?;
+                group.last = group.last.max(claim.last_id);
+                self.put_group(&mut stream, name, group)?;
+                let mut taken = Vec::new();
+                for id in ids {
+                    if let Claimed::Taken(entry) = self.claim(&mut stream, name, *id, claim)? {
+                        self.meter.reserve_answer(entry.size_bytes())?;
+                        taken.push(entry);
+                    }
+                }
+                Value::Array(taken)
+            }
+            GroupAct::AutoClaim { claim, start, count } => {
+                self.claim_from(&mut stream, name, claim, *start, *count)?
+            }
+        };
+        self.close_stream(stream)?;
+        Ok(answer)
+    }
+
+    fn without_group(&mut self, key: &Key, name: &Bytes, act: &GroupAct) -> Ran<Value, R> {
+        let has_stream = self.view().open_stream(key)?.is_some();
+        match act {
+            GroupAct::Create { progress, makes_stream } if has_stream || *makes_stream => {
+                let mut stream = self.stream_or_new(key)?;
+                let group = group_at(&stream, *progress);
+                self.put_group(&mut stream, name, group)?;
+                self.close_stream(stream)?;
+                Ok(Value::OKAY)
+            }
+            GroupAct::Acknowledge(_) => Ok(Value::Integer(0)),
+            GroupAct::Claim { .. } | GroupAct::AutoClaim { .. } | GroupAct::Pending { .. } => {
+                self.view().existing_group(key, name, "").map(|_| Value::Nil)
+            }
+            GroupAct::Consumers if !has_stream => fault(Fault::NoSuchKey),
+            _ if !has_stream => refuse(NO_KEY),
+            GroupAct::Destroy => Ok(Value::Integer(0)),
+            _ => {
+                let (key, name) = (String::from_utf8_lossy(&key.bytes), String::from_utf8_lossy(name));
+                refuse(format!("NOGROUP No such consumer group '{name}' for key name '{key}'"))
+            }
+        }
+    }
+
+    fn see(&mut self, stream: &mut Stream, group: &[u8], consumer: &[u8]) -> Ran<(), R> {
+        let now_ms = self.tablet.clock_ms();
+        self.change_consumer(stream, group, consumer, &|consumer| consumer.seen_ms = now_ms)
+    }
+
+    pub(super) fn read_group(
+        &mut self,
+        keys: &[Key],
+        after: &[Option<StreamId>],
+        count: u64,
+        (name, consumer): &(Bytes, Bytes),
+        needs_ack: bool,
+    ) -> Ran<Value, R> {
+        const REST: &str = " in XREADGROUP with GROUP option";
+        check_name(consumer)?;
+        // Nothing counts as delivered whose answer cannot be sent.
+        let mut bytes = 0;
+        for (key, after) in keys.iter().zip(after) {
+            let (stream, group) = self.view().existing_group(key, name, REST)?;
+            let new = self
+                .view()
+                .entries(&stream, IdRange::behind(group.last, if after.is_none() { count } else { 0 }))?;
+            bytes += answer_bytes(std::slice::from_ref(&key.bytes))
+                + new.iter().map(|(_, fields)| answer_bytes(fields)).sum::<usize>();
+            if bytes > ANSWER_MAX_BYTES {
+                return fault(Fault::AnswerTooLarge);
+            }
+        }
+        let delivery =
+            Pending { consumer: consumer.clone(), delivered_ms: self.tablet.clock_ms(), deliveries: 1 };
+        let mut found = Vec::new();
+        for (key, after) in keys.iter().zip(after) {
+            let (mut stream, group) = self.view().existing_group(key, name, REST)?;
+            let entries = match after {
+                Some(after) => {
+                    Some(self.deliver_again(&mut stream, name, IdRange::behind(*after, count), &delivery)?)
+                }
+                None => self.deliver(&mut stream, name, group, count, needs_ack.then_some(&delivery))?,
+            };
+            if let Some(entries) = entries {
+                found.extend([Value::Text(key.bytes.clone()), entries]);
+                self.see(&mut stream, name, consumer)?;
+                self.close_stream(stream)?;
+            }
+        }
+        Ok(keyed(found))
+    }
+
+    fn deliver(
+        &mut self,
+        stream: &mut Stream,
+        name: &[u8],
+        mut group: Group,
+        count: u64,
+        delivery: Option<&Pending>,
+    ) -> Ran<Option<Value>, R> {
+        let entries = self.view().entries(stream, IdRange::behind(group.last, count))?;
+        if entries.is_empty() {
+            return Ok(None);
+        }
+        for (id, _) in &entries {
+            let counted =
+                group.entries_read.filter(|_| !stream.has_holes_from(*id)).map(|read| read.saturating_add(1));
+            group = Group { last: *id, entries_read: counted.or_else(|| stream.added_until(*id)) };
+            if delivery.is_some() {
+                self.set_pending(stream, name, *id, delivery.cloned())?;
+            }
+        }
+        self.put_group(stream, name, group)?;
+        Ok(Some(entry_values(entries)))
+    }
+
+    fn deliver_again(
+        &mut self,
+        stream: &mut Stream,
+        name: &[u8],
+        range: IdRange,
+        delivery: &Pending,
+    ) -> Ran<Value, R> {
+        let mut entries = Vec::new();
+        for (id, before) in self.view().pending(stream, name, Some(&delivery.consumer), range, &|_| true)? {
+            let Some(entry) = self.view().entry(stream, id)? else {
+                entries.push(Value::Array(vec![id_value(id), Value::NilArray]));
+                continue;
+            };
+            self.set_pending(
+                stream,
+                name,
+                id,
+                Some(Pending { deliveries: before.deliveries.saturating_add(1), ..delivery.clone() }),
+            )?;
+            let entry = entry_value(entry);
+            self.meter.reserve_answer(entry.size_bytes())?;
+            entries.push(entry);
+        }
+        Ok(Value::Array(entries))
+    }
+
+    fn claim(&mut self, stream: &mut Stream, group: &[u8], id: StreamId, claim: &Claim) -> Ran<Claimed, R> {
+        let Some(entry) = self.view().entry(stream, id)? else {
+            self.set_pending(stream, group, id, None)?;
+            return Ok(Claimed::Deleted);
+        };
+        let now_ms = self.tablet.clock_ms();
+        let before =
+            match self.view().typed::<Pending>(&stream.open, &key_in(PENDING, group, &name_of(id)))? {
+                Some(pending) if now_ms.saturating_sub(pending.delivered_ms) >= claim.idle_min_ms => {
+                    pending.deliveries
+                }
+                None if claim.is_forced => 1,
+                _ => return Ok(Claimed::Left),
+            };
+        let said_ms = claim.delivered_ms.or_else(|| now_ms.checked_sub(claim.idle_ms?));
+        let pending = Pending {
+            consumer: claim.consumer.clone(),
+            delivered_ms: said_ms.unwrap_or(now_ms).min(now_ms),
+            deliveries: claim.deliveries.unwrap_or(before.saturating_add(u64::from(!claim.only_ids))),
+        };
+        self.see(stream, group, &claim.consumer)?;
+        self.set_pending(stream, group, id, Some(pending))?;
+        Ok(Claimed::Taken(if claim.only_ids { id_value(id) } else { entry_value(entry) }))
+    }
+
+    fn claim_from(
+        &mut self,
+        stream: &mut Stream,
+        group: &[u8],
+        claim: &Claim,
+        start: StreamId,
+        count: u64,
+    ) -> Ran<Value, R> {
+        check_name(&claim.consumer)?;
+        let looks = count.saturating_mul(ATTEMPTS_PER_CLAIM);
+        let range = IdRange { start, ..IdRange::first(looks.saturating_add(1)) };
+        let mut ids =
+            self.view().pending(stream, group, None, range, &|_| true)?.into_iter().map(|(id, _)| id);
+        let (mut taken, mut deleted, mut bytes) = (Vec::new(), Vec::new(), 0);
+        for id in ids.by_ref().take(looks as usize) {
+            match self.claim(stream, group, id, claim)? {
+                Claimed::Taken(entry) => {
+                    bytes += entry.size_bytes();
+                    taken.push(entry);
+                }
+                Claimed::Deleted => deleted.push(id_value(id)),
+                Claimed::Left => {}
+            }
+            if (taken.len() + deleted.len()) as u64 == count || bytes > ANSWER_MAX_BYTES / 2 {
+                break;
+            }
+        }
+        Ok(Value::Array(vec![
+            id_value(ids.next().unwrap_or_default()),
+            Value::Array(taken),
+            Value::Array(deleted),
+        ]))
+    }
+}

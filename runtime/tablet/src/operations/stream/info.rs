@@ -1,0 +1,162 @@
+//! What `XINFO` and `XPENDING` tell.
+
+use bytes::Bytes;
+use dkc_kv::operation::stream::IdRange;
+use dkc_kv::{Key, Value};
+
+use super::rows::{Consumer, Group, Pending, Stream, entry_value, entry_values, id_value, key_in};
+use crate::Rows;
+use crate::head::marks::{GROUP, PENDING};
+use crate::operations::Ran;
+use crate::view::View;
+
+fn number(number: u64) -> Value {
+    Value::Integer(number as i64)
+}
+
+fn array<T>(all: Vec<T>, each: impl FnMut(T) -> Value) -> Value {
+    Value::Array(all.into_iter().map(each).collect())
+}
+
+fn pending_count(consumers: &[(Bytes, Consumer)]) -> Value {
+    number(consumers.iter().map(|(_, consumer)| consumer.pending).sum())
+}
+
+fn progress(stream: &Stream, group: Group) -> [(&'static str, Value); 3] {
+    let added = stream.state.added;
+    let counted = group.entries_read.filter(|_| added > 0 && !stream.has_holes_from(group.last));
+    let read = counted.or_else(|| stream.added_until(group.last));
+    [
+        ("last-delivered-id", id_value(group.last)),
+        ("entries-read", group.entries_read.map_or(Value::Nil, number)),
+        ("lag", read.map_or(Value::Nil, |read| number(added.wrapping_sub(read)))),
+    ]
+}
+
+impl<R: Rows> View<'_, R> {
+    fn groups(&self, stream: &Stream) -> Ran<Vec<(Bytes, Group)>, R> {
+        self.named(&stream.open, &[GROUP])
+    }
+
+    fn idle_ms(&self, since_ms: u64) -> u64 {
+        self.tablet.clock_ms().saturating_sub(since_ms)
+    }
+
+    pub(super) fn stream_info(&self, key: &Key, full: Option<u64>) -> Ran<Value, R> {
+        let stream = self.existing_stream(key)?;
+        let mut fields = vec![
+            ("length", number(stream.length())),
+            // There is no such tree here, but clients read the answer by its positions.
+            ("radix-tree-keys", number(0)),
+            ("radix-tree-nodes", number(0)),
+            ("last-generated-id", id_value(stream.state.last)),
+            ("max-deleted-entry-id", id_value(stream.state.deleted_max)),
+            ("entries-added", number(stream.state.added)),
+            ("recorded-first-entry-id", id_value(stream.state.first)),
+        ];
+        let (groups, range) = (self.groups(&stream)?, IdRange::first(full.unwrap_or(1)));
+        let mut entries = self.entries(&stream, range)?;
+        if full.is_some() {
+            let groups =
+                groups.into_iter().map(|(name, group)| self.whole_group(&stream, name, group, range));
+            fields.extend([
+                ("entries", entry_values(entries)),
+                ("groups", Value::Array(groups.collect::<Ran<_, R>>()?)),
+            ]);
+        } else {
+            fields.extend([
+                ("groups", Value::count(groups.len())),
+                ("first-entry", entries.pop().map_or(Value::Nil, entry_value)),
+                ("last-entry", self.entries_reversed(&stream, range)?.pop().map_or(Value::Nil, entry_value)),
+            ]);
+        }
+        Ok(Value::fields(fields))
+    }
+
+    fn whole_group(&self, stream: &Stream, name: Bytes, group: Group, range: IdRange) -> Ran<Value, R> {
+        let pending = |of: Option<&Bytes>| -> Ran<Value, R> {
+            let all = self.pending(stream, &name, of.map(|of| &of[..]), range, &|_| true)?;
+            Ok(array(all, |(id, Pending { consumer, delivered_ms, deliveries })| {
+                let owner = of.is_none().then_some(Value::Text(consumer));
+                Value::Array(
+                    [id_value(id)]
+                        .into_iter()
+                        .chain(owner)
+                        .chain([delivered_ms, deliveries].map(number))
+                        .collect(),
+                )
+            }))
+        };
+        let consumers = self.consumers(stream, &name)?;
+        let each = consumers.iter().map(|(name, consumer)| {
+            Ok(Value::fields([
+                ("name", Value::Text(name.clone())),
+                ("seen-time", number(consumer.seen_ms)),
+                ("pel-count", number(consumer.pending)),
+                ("pending", pending(Some(name))?),
+            ]))
+        });
+        let rest = [
+            ("pel-count", pending_count(&consumers)),
+            ("pending", pending(None)?),
+            ("consumers", Value::Array(each.collect::<Ran<_, R>>()?)),
+        ];
+        Ok(Value::fields(
+            [("name", Value::Text(name))].into_iter().chain(progress(stream, group)).chain(rest),
+        ))
+    }
+
+    pub(super) fn groups_info(&self, key: &Key) -> Ran<Value, R> {
+        let stream = self.existing_stream(key)?;
+        let each = self.groups(&stream)?.into_iter().map(|(name, group)| {
+            let consumers = self.consumers(&stream, &name)?;
+            let first = [
+                ("name", Value::Text(name)),
+                ("consumers", Value::count(consumers.len())),
+                ("pending", pending_count(&consumers)),
+            ];
+            Ok(Value::fields(first.into_iter().chain(progress(&stream, group))))
+        });
+        each.collect::<Ran<_, R>>().map(Value::Array)
+    }
+
+    pub(super) fn consumers_info(&self, stream: &Stream, group: &[u8]) -> Ran<Value, R> {
+        Ok(array(self.consumers(stream, group)?, |(name, Consumer { seen_ms, pending })| {
+            Value::fields([
+                ("name", Value::Text(name)),
+                ("pending", number(pending)),
+                ("idle", number(self.idle_ms(seen_ms))),
+            ])
+        }))
+    }
+
+    pub(super) fn pending_summary(&self, key: &Key, group: &[u8]) -> Ran<Value, R> {
+        let (stream, _) = self.existing_group(key, group, "")?;
+        let mut consumers = self.consumers(&stream, group)?;
+        consumers.retain(|(_, consumer)| consumer.pending > 0);
+        let total: u64 = consumers.iter().map(|(_, consumer)| consumer.pending).sum();
+        let prefix = key_in(PENDING, group, &[]);
+        let id_at = |rank| self.ids(&stream, &prefix, IdRange::first(1), rank).map(|mut ids| ids.pop());
+        let Some((first, last)) = id_at(0)?.zip(id_at(total.saturating_sub(1))?) else {
+            return Ok(Value::Array(vec![number(0), Value::Nil, Value::Nil, Value::NilArray]));
+        };
+        let each =
+            array(consumers, |(name, consumer)| Value::texts([name, consumer.pending.to_string().into()]));
+        Ok(Value::Array(vec![number(total), id_value(first), id_value(last), each]))
+    }
+
+    pub(super) fn pending_info(
+        &self,
+        stream: &Stream,
+        group: &[u8],
+        range: IdRange,
+        idle_min_ms: u64,
+        of: Option<&Bytes>,
+    ) -> Ran<Value, R> {
+        let is_idle = |pending: &Pending| self.idle_ms(pending.delivered_ms) >= idle_min_ms;
+        Ok(array(self.pending(stream, group, of.map(|of| &of[..]), range, &is_idle)?, |(id, pending)| {
+            let idle = number(self.idle_ms(pending.delivered_ms));
+            Value::Array(vec![id_value(id), Value::Text(pending.consumer), idle, number(pending.deliveries)])
+        }))
+    }
+}

@@ -1,0 +1,93 @@
+//! Streams: entries in the order of their ids, and consumer groups that remember what was delivered and not
+//! acknowledged. An operation costs what it touches, however long the stream is.
+
+mod entries;
+mod groups;
+mod info;
+mod rows;
+mod transfer;
+
+use bytes::Bytes;
+use dkc_kv::codec::pack;
+use dkc_kv::operation::StreamAct;
+use dkc_kv::operation::stream::{IdRange, StreamId};
+use dkc_kv::{Key, Value};
+use rows::{Group, entry_values, keyed};
+
+use super::{Ran, key_of, misrouted};
+use crate::Rows;
+use crate::apply::ApplyContext;
+use crate::view::View;
+
+fn all_keys(first: &Key, others: &[Bytes]) -> Vec<Key> {
+    std::iter::once(&first.bytes).chain(others).map(|key| key_of(&first.namespace, key)).collect()
+}
+
+impl<R: Rows> View<'_, R> {
+    pub(super) fn stream(&self, key: &Key, act: &StreamAct) -> Ran<Value, R> {
+        Ok(match act {
+            StreamAct::Length => {
+                Value::Integer(self.open_stream(key)?.map_or(0, |stream| stream.length() as i64))
+            }
+            StreamAct::Range { range, is_reversed } => match self.open_stream(key)? {
+                None => Value::Array(Vec::new()),
+                Some(_) if range.count == 0 => Value::NilArray,
+                Some(stream) if *is_reversed => entry_values(self.entries_reversed(&stream, *range)?),
+                Some(stream) => entry_values(self.entries(&stream, *range)?),
+            },
+            StreamAct::Read { others, after, count } => {
+                let mut found = Vec::new();
+                for (key, after) in all_keys(key, others).into_iter().zip(after) {
+                    let (Some(stream), Some(after)) = (self.open_stream(&key)?, after) else { continue };
+                    let entries = self.entries(&stream, IdRange::behind(*after, *count))?;
+                    if !entries.is_empty() {
+                        found.extend([Value::Text(key.bytes), entry_values(entries)]);
+                    }
+                }
+                keyed(found)
+            }
+            StreamAct::LastIds { others } => {
+                let last = |key| Ok(self.open_stream(key)?.map_or(StreamId::MIN, |stream| stream.state.last));
+                Value::Text(pack(&all_keys(key, others).iter().map(last).collect::<Ran<Vec<_>, R>>()?))
+            }
+            StreamAct::HasUndelivered { others, group } => {
+                for key in all_keys(key, others) {
+                    let Some((stream, Group { last, .. })) = self.open_group(&key, group)? else {
+                        return Ok(Value::Integer(1));
+                    };
+                    if !self.entries(&stream, IdRange::behind(last, 1))?.is_empty() {
+                        return Ok(Value::Integer(1));
+                    }
+                }
+                Value::Integer(0)
+            }
+            StreamAct::PendingSummary { group } => self.pending_summary(key, group)?,
+            StreamAct::Info { full } => self.stream_info(key, *full)?,
+            StreamAct::Groups => self.groups_info(key)?,
+            StreamAct::Export { from } => self.export_stream(key, from)?,
+            _ => return misrouted(),
+        })
+    }
+}
+
+impl<R: Rows> ApplyContext<'_, R> {
+    pub(super) fn stream(&mut self, key: &Key, act: &StreamAct) -> Ran<Value, R> {
+        match act {
+            StreamAct::Add { only_if_present: true, .. } if self.view().open_stream(key)?.is_none() => {
+                Ok(Value::Nil)
+            }
+            StreamAct::Add { id, fields, trim, .. } => self.add_entry(key, *id, fields, *trim),
+            StreamAct::Trim(trim) => self.trim_stream(key, *trim),
+            StreamAct::Delete(ids) => self.delete_entries(key, ids),
+            StreamAct::SetId { last, added, deleted_max } => {
+                self.set_last_id(key, *last, *added, *deleted_max)
+            }
+            StreamAct::ReadGroup { others, after, count, reader, needs_ack } => {
+                self.read_group(&all_keys(key, others), after, *count, reader, *needs_ack)
+            }
+            StreamAct::Group { group, act } => self.on_group(key, group, act),
+            StreamAct::Import(parts) => self.import_stream(key, parts),
+            _ => misrouted(),
+        }
+    }
+}

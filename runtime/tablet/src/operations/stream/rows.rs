@@ -1,0 +1,447 @@
+//! The entries of a stream's collection (`layout`). Values are postcard.
+//!
+//! ```text
+//! 'e' u128 id                                          → names and values in turn
+//! 'f'                                                  → `State`
+//! 'g' group                                            → `Group`
+//! 'h' u16 length, group, consumer                      → `Consumer`
+//! 'i' u16 length, group, u16 length, consumer, u128 id → nothing: the pending entries of one consumer
+//! 'p' u16 length, group, u128 id                       → `Pending`
+//! 'r' u128 id with all bits turned                     → nothing: only streams without a tree use it
+//! ```
+//!
+//! *Invariant:* a pending entry has its consumer, which counts it; a consumer has its group.
+//! *Invariant:* a pending entry has an entry `i` exactly if it is in the tree.
+
+use bytes::Bytes;
+use dkc_kv::codec::{pack, unpack};
+use dkc_kv::operation::stream::{IdRange, NAME_MAX_BYTES, StreamId};
+use dkc_kv::{Fault, Key, Value};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::Rows;
+use crate::apply::ApplyContext;
+use crate::head::CollectionKind;
+use crate::head::marks::{BY_CONSUMER, CONSUMER, ELEMENT, GROUP, PENDING, REVERSED, STATE};
+use crate::operations::layout::{Open, entry_key};
+use crate::operations::{ANSWER_MAX_BYTES, Ran, Stop, fault};
+use crate::view::View;
+
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub struct State {
+    /// Of the oldest entry; 0-0 without any. Reads begin here, and not among the rows that were removed
+    /// before it.
+    pub first: StreamId,
+    /// The greatest that was ever added.
+    pub last: StreamId,
+    pub added: u64,
+    /// The greatest that `XDEL` has removed.
+    pub deleted_max: StreamId,
+}
+
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub struct Group {
+    pub last: StreamId,
+    pub entries_read: Option<u64>,
+}
+
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub struct Consumer {
+    pub seen_ms: u64,
+    pub pending: u64,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Pending {
+    pub consumer: Bytes,
+    pub delivered_ms: u64,
+    pub deliveries: u64,
+}
+
+/// The index by consumer is read this many ids at a time.
+const PENDING_PORTION: u64 = 1024;
+
+pub type Entry = (StreamId, Vec<Bytes>);
+
+pub struct Stream {
+    pub open: Open,
+    pub state: State,
+}
+
+impl Stream {
+    pub fn length(&self) -> u64 {
+        self.open.head.elements
+    }
+
+    /// Whether `XDEL` may have left a hole from this id on.
+    pub fn has_holes_from(&self, id: StreamId) -> bool {
+        self.length() > 0 && self.state.deleted_max >= self.state.first.max(id)
+    }
+
+    /// How many entries were ever added up to this id, where that can be known.
+    pub fn added_until(&self, id: StreamId) -> Option<u64> {
+        let State { first, last, added, deleted_max } = self.state;
+        if added == 0 || id == last || (self.length() == 0 && id < last) {
+            return Some(added);
+        }
+        (deleted_max < first && id <= first)
+            .then(|| added.saturating_sub(self.length()) + u64::from(id == first))
+    }
+}
+
+/// The key of an entry that belongs to a group.
+pub fn key_in(mark: u8, group: &[u8], name: &[u8]) -> Vec<u8> {
+    [&[mark], &(group.len() as u16).to_be_bytes()[..], group, name].concat()
+}
+
+/// The group at the beginning of an entry's name, and the rest.
+pub fn split_group(name: &[u8]) -> (&[u8], &[u8]) {
+    let split = name.split_first_chunk();
+    split
+        .and_then(|(length, rest)| rest.split_at_checked(u16::from_be_bytes(*length).into()))
+        .unwrap_or_default()
+}
+
+/// The key of a pending entry in the index by consumer.
+fn by_consumer(group: &[u8], consumer: &[u8], id: &[u8]) -> Vec<u8> {
+    key_in(BY_CONSUMER, group, &[&(consumer.len() as u16).to_be_bytes(), consumer, id].concat())
+}
+
+pub fn name_of(id: StreamId) -> [u8; 16] {
+    id.number().to_be_bytes()
+}
+
+pub fn id_of(name: &[u8]) -> StreamId {
+    StreamId::of_number(name.first_chunk().map_or(0, |name| u128::from_be_bytes(*name)))
+}
+
+fn turned(id: StreamId) -> StreamId {
+    StreamId::of_number(!id.number())
+}
+
+pub fn id_value(id: StreamId) -> Value {
+    Value::Text(id.to_string().into())
+}
+
+pub fn entry_value((id, fields): Entry) -> Value {
+    Value::Array(vec![id_value(id), Value::texts(fields)])
+}
+
+pub fn entry_values(entries: Vec<Entry>) -> Value {
+    Value::Array(entries.into_iter().map(entry_value).collect())
+}
+
+/// The answer of a read, from keys and their entries in turn.
+pub fn keyed(found: Vec<Value>) -> Value {
+    if found.is_empty() { Value::NilArray } else { Value::Keyed(found) }
+}
+
+/// What an entry takes of `ANSWER_MAX_BYTES`, at most.
+pub fn answer_bytes(fields: &[Bytes]) -> usize {
+    (5 + fields.len()) * size_of::<Value>() + fields.iter().map(Bytes::len).sum::<usize>()
+}
+
+pub fn check_name<E>(name: &[u8]) -> Result<(), Stop<E>> {
+    if name.len() > NAME_MAX_BYTES { fault(Fault::ElementTooLong) } else { Ok(()) }
+}
+
+impl<R: Rows> View<'_, R> {
+    pub(super) fn decoded<T: DeserializeOwned>(&self, value: &[u8]) -> Ran<T, R> {
+        unpack(value, "row of a stream").map_err(|bad| Stop::Rows(bad.into()))
+    }
+
+    pub(super) fn typed<T: DeserializeOwned>(&self, open: &Open, key: &[u8]) -> Ran<Option<T>, R> {
+        self.entry_value(open, key)?.map(|value| self.decoded(&value)).transpose()
+    }
+
+    /// As `each_after`, with decoded values.
+    fn each_typed<T: DeserializeOwned>(
+        &self,
+        open: &Open,
+        prefix: &[u8],
+        from: &[u8],
+        skipped: u64,
+        visit: &mut dyn FnMut(&[u8], T) -> bool,
+    ) -> Ran<(), R> {
+        let mut result = Ok(());
+        self.each_after(open, prefix, from, skipped, &mut |name, value| match self.decoded(value) {
+            Ok(value) => visit(name, value),
+            Err(stop) => {
+                result = Err(stop);
+                false
+            }
+        })?;
+        result
+    }
+
+    /// All entries with a prefix, by their names.
+    pub(super) fn named<T: DeserializeOwned>(&self, open: &Open, prefix: &[u8]) -> Ran<Vec<(Bytes, T)>, R> {
+        let mut all = Vec::new();
+        self.each_typed(open, prefix, &[], 0, &mut |name, value| {
+            all.push((self.meter.load(name), value));
+            true
+        })?;
+        Ok(all)
+    }
+
+    /// The wanted entries that are named by the ids of a range, after skipping some.
+    fn by_id<T: DeserializeOwned>(
+        &self,
+        open: &Open,
+        prefix: &[u8],
+        range: IdRange,
+        skipped: u64,
+        is_wanted: &dyn Fn(&T) -> bool,
+        bytes_of: fn(&T) -> usize,
+    ) -> Ran<Vec<(StreamId, T)>, R> {
+        let (mut all, mut bytes) = (Vec::new(), 0);
+        if range.count > 0 && range.start <= range.end {
+            self.each_typed(open, prefix, &name_of(range.start), skipped, &mut |name, value| {
+                let id = id_of(name);
+                if id <= range.end && is_wanted(&value) {
+                    bytes += bytes_of(&value);
+                    self.meter.count_loaded(bytes_of(&value));
+                    all.push((id, value));
+                }
+                id < range.end && (all.len() as u64) < range.count && bytes <= ANSWER_MAX_BYTES
+            })?;
+        }
+        if bytes > ANSWER_MAX_BYTES { fault(Fault::AnswerTooLarge) } else { Ok(all) }
+    }
+
+    pub(super) fn open_stream(&self, key: &Key) -> Ran<Option<Stream>, R> {
+        let Some(open) = self.open(key, CollectionKind::Stream)? else { return Ok(None) };
+        let state = self.typed(&open, &[STATE])?.unwrap_or_default();
+        Ok(Some(Stream { open, state }))
+    }
+
+    pub(super) fn existing_stream(&self, key: &Key) -> Ran<Stream, R> {
+        self.open_stream(key)?.ok_or(Stop::Fault(Fault::NoSuchKey))
+    }
+
+    pub(super) fn open_group(&self, key: &Key, name: &[u8]) -> Ran<Option<(Stream, Group)>, R> {
+        check_name(name)?;
+        let Some(stream) = self.open_stream(key)? else { return Ok(None) };
+        Ok(self.typed(&stream.open, &entry_key(GROUP, name))?.map(|group| (stream, group)))
+    }
+
+    /// `rest` ends the sentence of the error.
+    pub(super) fn existing_group(&self, key: &Key, name: &[u8], rest: &str) -> Ran<(Stream, Group), R> {
+        self.open_group(key, name)?.ok_or_else(|| {
+            let (key, name) = (String::from_utf8_lossy(&key.bytes), String::from_utf8_lossy(name));
+            Stop::Refused(format!("NOGROUP No such key '{key}' or consumer group '{name}'{rest}"))
+        })
+    }
+
+    pub(super) fn entry(&self, stream: &Stream, id: StreamId) -> Ran<Option<Entry>, R> {
+        Ok(self.typed(&stream.open, &entry_key(ELEMENT, &name_of(id)))?.map(|fields| (id, fields)))
+    }
+
+    pub(super) fn entries(&self, stream: &Stream, range: IdRange) -> Ran<Vec<Entry>, R> {
+        self.entries_after(stream, within(stream, range), 0)
+    }
+
+    fn entries_after(&self, stream: &Stream, range: IdRange, skipped: u64) -> Ran<Vec<Entry>, R> {
+        self.by_id(&stream.open, &[ELEMENT], range, skipped, &|_| true, |fields: &Vec<Bytes>| {
+            answer_bytes(fields)
+        })
+    }
+
+    pub(super) fn entry_ids(&self, stream: &Stream, range: IdRange) -> Ran<Vec<StreamId>, R> {
+        self.ids(stream, &[ELEMENT], within(stream, range), 0)
+    }
+
+    pub(super) fn ids(
+        &self,
+        stream: &Stream,
+        prefix: &[u8],
+        range: IdRange,
+        skipped: u64,
+    ) -> Ran<Vec<StreamId>, R> {
+        let found =
+            self.by_id(&stream.open, prefix, range, skipped, &|()| true, |()| size_of::<StreamId>())?;
+        Ok(found.into_iter().map(|(id, ())| id).collect())
+    }
+
+    pub(super) fn entries_reversed(&self, stream: &Stream, range: IdRange) -> Ran<Vec<Entry>, R> {
+        let range = within(stream, range);
+        let mut entries = if stream.open.head.contents.is_some() {
+            let behind = [&name_of(range.end)[..], &[0]].concat();
+            let length = self.count_between(&stream.open, &[ELEMENT], &name_of(range.start), &behind)?;
+            self.entries_after(stream, range, length.saturating_sub(range.count))?
+        } else {
+            let turned_range = IdRange { start: turned(range.end), end: turned(range.start), ..range };
+            let Some(oldest) = self.ids(stream, &[REVERSED], turned_range, 0)?.pop() else {
+                return Ok(Vec::new());
+            };
+            self.entries(stream, IdRange { start: turned(oldest), ..range })?
+        };
+        entries.reverse();
+        Ok(entries)
+    }
+
+    /// The wanted pending entries of a group, or of one of its consumers.
+    pub(super) fn pending(
+        &self,
+        stream: &Stream,
+        group: &[u8],
+        consumer: Option<&[u8]>,
+        range: IdRange,
+        is_wanted: &dyn Fn(&Pending) -> bool,
+    ) -> Ran<Vec<(StreamId, Pending)>, R> {
+        let is_loaded = |pending: &Pending| {
+            let is_wanted =
+                consumer.is_none_or(|consumer| pending.consumer == consumer) && is_wanted(pending);
+            if is_wanted {
+                self.meter.count_loaded(pending.consumer.len());
+            }
+            is_wanted
+        };
+        let Some(consumer) = consumer.filter(|_| stream.open.whole_tree().is_some()) else {
+            let prefix = key_in(PENDING, group, &[]);
+            return self.by_id(&stream.open, &prefix, range, 0, &is_loaded, |_| size_of::<StreamId>());
+        };
+        let (prefix, mut found, mut rest) =
+            (by_consumer(group, consumer, &[]), Vec::new(), Some(range.start));
+        while let Some(start) = rest {
+            let count = (range.count - found.len() as u64).min(PENDING_PORTION);
+            let ids = self.ids(stream, &prefix, IdRange { start, count, ..range }, 0)?;
+            rest = ids.last().filter(|_| ids.len() as u64 == count).and_then(|last| last.next());
+            for id in ids {
+                let pending = self.typed(&stream.open, &key_in(PENDING, group, &name_of(id)))?;
+                found.extend(pending.filter(is_loaded).map(|pending| (id, pending)));
+            }
+        }
+        Ok(found)
+    }
+
+    pub(super) fn consumers(&self, stream: &Stream, group: &[u8]) -> Ran<Vec<(Bytes, Consumer)>, R> {
+        self.named(&stream.open, &key_in(CONSUMER, group, &[]))
+    }
+}
+
+fn within(stream: &Stream, range: IdRange) -> IdRange {
+    IdRange {
+        start: range.start.max(stream.state.first),
+        end: range.end.min(stream.state.last),
+        count: range.count.min(stream.length()),
+    }
+}
+
+impl<R: Rows> ApplyContext<'_, R> {
+    pub(super) fn stream_or_new(&mut self, key: &Key) -> Ran<Stream, R> {
+        match self.view().open_stream(key)? {
+            Some(stream) => Ok(stream),
+            None => {
+                Ok(Stream { open: self.open_or_new(key, CollectionKind::Stream)?, state: State::default() })
+            }
+        }
+    }
+
+    pub(super) fn close_stream(&mut self, mut stream: Stream) -> Ran<(), R> {
+        self.set_entry(&mut stream.open, &[STATE], Some(&pack(&stream.state)))?;
+        self.close(stream.open);
+        Ok(())
+    }
+
+    /// Moves an entry from its row into the tree.
+    pub(in crate::operations) fn convert_stream_entry(
+        &mut self,
+        open: &mut Open,
+        key: &[u8],
+        value: &[u8],
+    ) -> Ran<(), R> {
+        match key.split_first() {
+            Some((&REVERSED, _)) => return Ok(()),
+            Some((&PENDING, name)) => {
+                let ((group, id), pending) = (split_group(name), self.view().decoded::<Pending>(value)?);
+                self.set_entry(open, &by_consumer(group, &pending.consumer, id), Some(&[]))?;
+            }
+            _ => {}
+        }
+        self.set_entry(open, key, Some(value))
+    }
+
+    fn set_reversed(&mut self, stream: &mut Stream, id: StreamId, value: Option<&[u8]>) -> Ran<(), R> {
+        if stream.open.head.contents.is_some() {
+            return Ok(());
+        }
+        self.set_entry(&mut stream.open, &entry_key(REVERSED, &name_of(turned(id))), value)
+    }
+
+    pub(super) fn put_entry(&mut self, stream: &mut Stream, id: StreamId, fields: &[Bytes]) -> Ran<(), R> {
+        stream.state.first = if stream.length() == 0 { id } else { stream.state.first.min(id) };
+        stream.state.last = stream.state.last.max(id);
+        if self.put_element(&mut stream.open, &name_of(id), &pack(&fields))?.is_none() {
+            stream.state.added = stream.state.added.saturating_add(1);
+        }
+        self.set_reversed(stream, id, Some(&[]))
+    }
+
+    /// Answers with those that were there.
+    pub(super) fn remove_entries(&mut self, stream: &mut Stream, ids: &[StreamId]) -> Ran<Vec<StreamId>, R> {
+        let mut removed = Vec::new();
+        for id in ids {
+            if self.remove_element(&mut stream.open, &name_of(*id))?.is_some() {
+                self.set_reversed(stream, *id, None)?;
+                removed.push(*id);
+            }
+        }
+        if removed.contains(&stream.state.first) {
+            stream.state.first = self.view().entry_ids(stream, IdRange::first(1))?.pop().unwrap_or_default();
+        }
+        Ok(removed)
+    }
+
+    pub(super) fn put_group(&mut self, stream: &mut Stream, name: &[u8], group: Group) -> Ran<(), R> {
+        self.set_entry(&mut stream.open, &entry_key(GROUP, name), Some(&pack(&group)))
+    }
+
+    /// Makes the consumer if it is not there.
+    pub(super) fn change_consumer(
+        &mut self,
+        stream: &mut Stream,
+        group: &[u8],
+        name: &[u8],
+        change: &dyn Fn(&mut Consumer),
+    ) -> Ran<(), R> {
+        let key = key_in(CONSUMER, group, name);
+        let mut consumer = self.view().typed(&stream.open, &key)?.unwrap_or_else(|| {
+            self.notify(&stream.open.key_row.key, 't', "xgroup-createconsumer");
+            Consumer::default()
+        });
+        change(&mut consumer);
+        self.set_entry(&mut stream.open, &key, Some(&pack(&consumer)))
+    }
+
+    /// Gives an entry to a consumer, or to none. True if one had it.
+    pub(super) fn set_pending(
+        &mut self,
+        stream: &mut Stream,
+        group: &[u8],
+        id: StreamId,
+        new: Option<Pending>,
+    ) -> Ran<bool, R> {
+        self.check_changes()?;
+        let (id, packed) = (name_of(id), new.as_ref().map(pack));
+        let key = key_in(PENDING, group, &id);
+        let old = self.swap_entry(&mut stream.open, &key, packed.as_deref())?;
+        let old: Option<Pending> = old.map(|old| self.view().decoded(&old)).transpose()?;
+        let [from, to] = [&old, &new].map(|pending| pending.as_ref().map(|pending| &pending.consumer));
+        for (consumer, change) in [(from, -1), (to, 1)].into_iter().filter(|_| from != to) {
+            let Some(consumer) = consumer else { continue };
+            let count =
+                |consumer: &mut Consumer| consumer.pending = consumer.pending.saturating_add_signed(change);
+            self.change_consumer(stream, group, consumer, &count)?;
+            if stream.open.tree_for(&key).is_some() {
+                self.set_entry(
+                    &mut stream.open,
+                    &by_consumer(group, consumer, &id),
+                    (change > 0).then_some(&[]),
+                )?;
+            }
+        }
+        Ok(old.is_some())
+    }
+}

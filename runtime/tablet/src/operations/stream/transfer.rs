@@ -1,0 +1,145 @@
+//! A whole stream with its groups, out of and into rows: for exports and backups.
+
+use bytes::Bytes;
+use dkc_kv::codec::pack;
+use dkc_kv::operation::stream::{StreamId, StreamPage, StreamPart};
+use dkc_kv::{Fault, Key, Value};
+
+use super::rows::{Consumer, Group, Pending, State, Stream, check_name, id_of, split_group};
+use crate::Rows;
+use crate::apply::ApplyContext;
+use crate::head::marks::{BY_CONSUMER, CONSUMER, ELEMENT, GROUP, REVERSED, STATE};
+use crate::operations::layout::entry_key;
+use crate::operations::{ANSWER_MAX_BYTES, Ran, fault, refuse};
+use crate::view::View;
+
+/// A page ends with the row that reaches this.
+const PAGE_BYTES: usize = 4 * 1024 * 1024;
+
+impl<R: Rows> View<'_, R> {
+    pub(super) fn export_stream(&self, key: &Key, from: &[u8]) -> Ran<Value, R> {
+        let Some(stream) = self.open_stream(key)? else { return Ok(Value::Nil) };
+        Ok(Value::Text(pack(&self.stream_page(&stream, from, PAGE_BYTES)?)))
+    }
+
+    pub fn whole_stream(&self, key: &Key) -> Ran<Vec<StreamPart<Bytes>>, R> {
+        match self.stream_page(&self.existing_stream(key)?, &[], ANSWER_MAX_BYTES)? {
+            (parts, None) => Ok(parts),
+            _ => fault(Fault::AnswerTooLarge),
+        }
+    }
+
+    fn stream_page(&self, stream: &Stream, from: &[u8], bytes_max: usize) -> Ran<StreamPage, R> {
+        let (mut parts, mut next, mut bytes) = (Vec::new(), None, 0);
+        self.each(&stream.open, &[], from, &mut |row, value| {
+            let Some((mark, name)) = row.split_first().filter(|(mark, _)| **mark != REVERSED) else {
+                return false;
+            };
+            if *mark == BY_CONSUMER {
+                return true;
+            }
+            if bytes >= bytes_max {
+                next = Some(Bytes::copy_from_slice(row));
+                return false;
+            }
+            bytes += row.len() + value.len();
+            parts.push(self.stream_part(*mark, name, value));
+            true
+        })?;
+        Ok((parts.into_iter().collect::<Ran<_, R>>()?, next))
+    }
+
+    fn stream_part(&self, mark: u8, name: &[u8], value: &[u8]) -> Ran<StreamPart<Bytes>, R> {
+        Ok(match mark {
+            ELEMENT => StreamPart::Entry { id: id_of(name), fields: self.decoded(value)? },
+            STATE => {
+                let State { last, added, deleted_max, .. } = self.decoded(value)?;
+                StreamPart::State { last, added, deleted_max }
+            }
+            GROUP => {
+                let Group { last, entries_read } = self.decoded(value)?;
+                StreamPart::Group { group: Bytes::copy_from_slice(name), last, entries_read }
+            }
+            CONSUMER => {
+                let (group, consumer) = split_group(name);
+                let Consumer { seen_ms, .. } = self.decoded(value)?;
+                StreamPart::Consumer {
+                    group: Bytes::copy_from_slice(group),
+                    consumer: Bytes::copy_from_slice(consumer),
+                    seen_ms,
+                }
+            }
+            _ => {
+                let (group, id) = split_group(name);
+                let Pending { consumer, delivered_ms, deliveries } = self.decoded(value)?;
+                StreamPart::Pending {
+                    group: Bytes::copy_from_slice(group),
+                    consumer,
+                    id: id_of(id),
+                    delivered_ms,
+                    deliveries,
+                }
+            }
+        })
+    }
+}
+
+impl<R: Rows> ApplyContext<'_, R> {
+    pub fn check_parts(&self, parts: &[StreamPart<Bytes>]) -> Ran<(), R> {
+        for part in parts {
+            match part {
+                StreamPart::Entry { id, fields }
+                    if *id == StreamId::MIN || fields.is_empty() || fields.len() % 2 == 1 =>
+                {
+                    return refuse(
+                        "ERR an entry of a stream has an id above 0-0, and names with their values",
+                    );
+                }
+                StreamPart::Entry { fields, .. } => self.check_entry(fields)?,
+                other => other.texts().into_iter().try_for_each(|name| check_name(name))?,
+            }
+        }
+        Ok(())
+    }
+
+    pub fn import_stream(&mut self, key: &Key, parts: &[StreamPart<Bytes>]) -> Ran<Value, R> {
+        self.check_parts(parts)?;
+        let mut stream = self.stream_or_new(key)?;
+        for part in parts {
+            if let StreamPart::Consumer { group, .. } | StreamPart::Pending { group, .. } = part
+                && self.view().entry_value(&stream.open, &entry_key(GROUP, group))?.is_none()
+            {
+                self.put_group(&mut stream, group, Group::default())?;
+            }
+            match part.clone() {
+                StreamPart::Entry { id, fields } => self.put_entry(&mut stream, id, &fields)?,
+                StreamPart::State { last, added, deleted_max } => {
+                    stream.state = State {
+                        last: last.max(stream.state.last),
+                        added: added.max(stream.length()),
+                        deleted_max,
+                        ..stream.state
+                    };
+                }
+                StreamPart::Group { group, last, entries_read } => {
+                    self.put_group(&mut stream, &group, Group { last, entries_read })?
+                }
+                StreamPart::Consumer { group, consumer, seen_ms } => {
+                    self.change_consumer(&mut stream, &group, &consumer, &|consumer| {
+                        consumer.seen_ms = seen_ms
+                    })?
+                }
+                StreamPart::Pending { group, consumer, id, delivered_ms, deliveries } => {
+                    self.set_pending(
+                        &mut stream,
+                        &group,
+                        id,
+                        Some(Pending { consumer, delivered_ms, deliveries }),
+                    )?;
+                }
+            }
+        }
+        self.close_stream(stream)?;
+        Ok(Value::OKAY)
+    }
+}

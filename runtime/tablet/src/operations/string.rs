@@ -1,0 +1,336 @@
+//! Commands on strings. A command that needs only a part of the value uses `paged_string`.
+
+use bytes::Bytes;
+use dkc_kv::decimal::NoSum;
+use dkc_kv::number::{Delta, NotCounted};
+use dkc_kv::operation::{Condition, SetAnswer, StringAct};
+use dkc_kv::{Expiry, Fault, Key, Recache, Record, Value, decimal, number};
+
+use super::{Ran, Stop, bit_fields, bits, common, fault, misrouted};
+use crate::Rows;
+use crate::apply::ApplyContext;
+use crate::paged_string::{Edit, Text};
+use crate::rows::{RecordHeader, encode_record};
+use crate::view::{KeyRow, View};
+
+/// Steps of comparing two strings, about 20 ms.
+const COMPARISONS_MAX: usize = 16 * 1024 * 1024;
+
+impl<R: Rows> View<'_, R> {
+    pub(super) fn string(&self, key: &Key, act: &StringAct) -> Ran<Value, R> {
+        Ok(match act {
+            StringAct::Get => Value::of(self.text(key)?),
+            StringAct::GetMany { others } => {
+                let mut all = vec![self.text_or_nil(key)?];
+                for other in others {
+                    all.push(self.text_or_nil(&super::key_of(&key.namespace, other))?);
+                }
+                Value::Array(all)
+            }
+            StringAct::Length => Value::count(self.locate(key)?.map_or(0, |text| text.length())),
+            StringAct::GetRange { span } => {
+                let text = self.locate(key)?.unwrap_or_default();
+                Value::Text(self.part(&text, span.of(text.length()).unwrap_or_default())?)
+            }
+            StringAct::GetBit { offset } => {
+                let text = self.locate(key)?.unwrap_or_default();
+                Value::flag(bits::get(&self.part(&text, bits::byte_of(*offset))?, offset % 8))
+            }
+            StringAct::BitCount { span, in_bits } => {
+                let text = self.locate(key)?.unwrap_or_default();
+                bits::count(text.length(), *span, *in_bits, |range| self.part(&text, range))?
+            }
+            StringAct::BitPosition { bit, start, end, in_bits } => match self.locate(key)? {
+                None => Value::Integer(if *bit { -1 } else { 0 }),
+                Some(text) => bits::position(text.length(), *bit, *start, *end, *in_bits, |range| {
+                    self.part(&text, range)
+                })?,
+            },
+            StringAct::LongestCommon { other, length_only } => {
+                let (one, other) = self.two_texts(key, other)?;
+                let common = common::longest(&one, &other);
+                if *length_only { Value::count(common.len()) } else { Value::Text(common.into()) }
+            }
+            StringAct::CommonRanges { other, length_min, with_length } => {
+                let (one, other) = self.two_texts(key, other)?;
+                common::ranges(&one, &other, *length_min, *with_length)
+            }
+            StringAct::BitFields { acts } => {
+                let text = self.locate(key)?.unwrap_or_default();
+                let mut answers = Vec::with_capacity(acts.len());
+                for (range, act) in acts.iter().map(bit_fields::localize) {
+                    answers.push(bit_fields::carry_out(&mut self.part(&text, range)?.to_vec(), &act));
+                }
+                Value::Array(answers)
+            }
+            _ => return misrouted(),
+        })
+    }
+
+    /// The value of a string.
+    pub(super) fn text(&self, key: &Key) -> Ran<Option<Bytes>, R> {
+        text_of(&self.find_with_value(key)?)
+    }
+
+    /// Finds a string without loading its pages.
+    fn locate(&self, key: &Key) -> Ran<Option<Text>, R> {
+        let key_row = self.find_row(key)?;
+        check_type(&key_row)?;
+        Ok(Text::of(&key_row))
+    }
+
+    /// Two strings that are short enough to be compared.
+    fn two_texts(&self, key: &Key, other: &Bytes) -> Ran<(Bytes, Bytes), R> {
+        let other = super::key_of(&key.namespace, other);
+        let text = |key| match self.text(key) {
+            Err(Stop::Fault(_)) => fault(Fault::NotStrings),
+            text => text.map(Option::unwrap_or_default),
+        };
+        let (one, other) = (text(key)?, text(&other)?);
+        if one.len().saturating_mul(other.len()) > COMPARISONS_MAX {
+            fault(Fault::TooManyElements)
+        } else {
+            // The table of `common` has a row and a column more than the strings have bytes.
+            self.meter.count_loaded((one.len() + 1) * (other.len() + 1) * size_of::<u32>());
+            self.meter.check().map(|()| (one, other))
+        }
+    }
+
+    /// One of the many values that make up an answer.
+    pub(super) fn answer_with(&self, text: Option<Bytes>) -> Ran<Value, R> {
+        self.meter.reserve_answer(text.as_ref().map_or(0, Bytes::len))?;
+        Ok(Value::of(text))
+    }
+
+    fn text_or_nil(&self, key: &Key) -> Ran<Value, R> {
+        match self.text(key) {
+            Err(Stop::Fault(_)) => Ok(Value::Nil),
+            text => self.answer_with(text?),
+        }
+    }
+}
+
+fn check_type<E>(key_row: &KeyRow) -> Result<(), Stop<E>> {
+    if key_row.head().is_some() { fault(Fault::WrongType) } else { Ok(()) }
+}
+
+/// The row must come from `find_with_value`.
+fn text_of<E>(key_row: &KeyRow) -> Result<Option<Bytes>, Stop<E>> {
+    check_type(key_row)?;
+    Ok(key_row.live().map(|record| record.value.clone()))
+}
+
+impl<R: Rows> ApplyContext<'_, R> {
+    pub(super) fn string(&mut self, key: &Key, act: &StringAct) -> Ran<Value, R> {
+        match act {
+            StringAct::Set { value, condition, expiry, answer } => {
+                self.set_string(key, value, *condition, *expiry, *answer)
+            }
+            StringAct::SetMany { value, others, only_if_none } => {
+                self.set_many(key, value, others, *only_if_none)
+            }
+            StringAct::GetAndExpire { expiry } => {
+                let key_row = self.view().find_with_value(key)?;
+                let Some(text) = text_of(&key_row)? else { return Ok(Value::Nil) };
+                if let Some(expiry) = expiry {
+                    self.expire(key_row, self.resolve(*expiry));
+                }
+                Ok(Value::Text(text))
+            }
+            StringAct::GetAndDelete => {
+                let key_row = self.view().find_with_value(key)?;
+                let text = text_of(&key_row)?;
+                if text.is_some() {
+                    self.remove(key_row);
+                }
+                Ok(Value::of(text))
+            }
+            StringAct::Append { value } => {
+                let (key_row, length) = self.find_string(key)?;
+                self.overwrite(key_row, length, value)?.ok_or(Stop::Fault(Fault::TooLarge))?;
+                Ok(Value::count(length as usize + value.len()))
+            }
+            StringAct::SetRange { offset, value } => self.set_range(key, *offset, value),
+            StringAct::Increment { by } => {
+                let text = self.view().text(key)?;
+                let counted = match number::count(text.as_deref().unwrap_or(b"0"), Delta::Signed { by: *by })
+                {
+                    Ok(counted) => counted,
+                    Err(NotCounted::NotANumber) => return fault(Fault::NotAnInteger),
+                    Err(NotCounted::OutOfRange) => return fault(Fault::Overflow),
+                };
+                let number = number::parse_exact(&counted.number).unwrap_or_default();
+                self.change_string(key, counted.value.into())?;
+                Ok(Value::Integer(number))
+            }
+            StringAct::IncrementFloat { by } => {
+                let text = self.view().text(key)?;
+                let sum = match decimal::sum(text.as_deref().unwrap_or(b"0"), by) {
+                    Ok(sum) => Bytes::from(sum),
+                    Err(NoSum::NotANumber) => return fault(Fault::NotAFloat),
+                    Err(NoSum::Infinite) => return fault(Fault::Infinite),
+                };
+                self.change_string(key, sum.clone())?;
+                Ok(Value::Text(sum))
+            }
+            StringAct::SetBit { offset, bit } => {
+                let range = bits::byte_of(*offset);
+                let mut edit = self.edit_string(key, range.end as u64)?;
+                let mut byte = self.read_part(&edit, range.clone())?;
+                let before = bits::set(&mut byte, offset % 8, *bit);
+                self.write_part(&mut edit, range.start, &byte)?;
+                self.finish_edit(edit);
+                Ok(Value::flag(before))
+            }
+            StringAct::BitFields { acts } => {
+                let mut edit = self.edit_string(key, bit_fields::bytes_written(acts))?;
+                let mut answers = Vec::with_capacity(acts.len());
+                for (range, act) in acts.iter().map(bit_fields::localize) {
+                    let mut part = self.read_part(&edit, range.clone())?;
+                    answers.push(bit_fields::carry_out(&mut part, &act));
+                    if let (true, _) = act.field() {
+                        self.write_part(&mut edit, range.start, &part)?;
+                    }
+                }
+                self.finish_edit(edit);
+                Ok(Value::Array(answers))
+            }
+            StringAct::BitOperation { operator, sources } => {
+                let mut texts = Vec::new();
+                for source in sources {
+                    let text = self.view().text(&super::key_of(&key.namespace, source))?.unwrap_or_default();
+                    self.meter.count_loaded(text.len());
+                    self.meter.check()?;
+                    texts.push(text);
+                }
+                let result = bits::operate(*operator, &texts);
+                let length = result.len();
+                let key_row = self.find_row(key)?;
+                match length {
+                    0 if key_row.live().is_some() => self.remove(key_row),
+                    0 => {}
+                    _ => self.put_string(key_row, result.into(), 0, None)?,
+                }
+                Ok(Value::count(length))
+            }
+            _ => misrouted(),
+        }
+    }
+
+    fn set_string(
+        &mut self,
+        key: &Key,
+        value: &Bytes,
+        condition: Option<Condition>,
+        expiry: Option<Expiry>,
+        answer: SetAnswer,
+    ) -> Ran<Value, R> {
+        let wants_old = answer == SetAnswer::Old;
+        let key_row = if wants_old { self.view().find_with_value(key)? } else { self.find_row(key)? };
+        let old = if wants_old { text_of(&key_row)? } else { None };
+        let is_met = match condition {
+            None => true,
+            Some(Condition::Absent) => key_row.live().is_none(),
+            Some(Condition::Present) => key_row.live().is_some(),
+        };
+        if is_met {
+            let kept_ms = key_row.live().and_then(|record| record.expires_at_ms);
+            let expires_at_ms = expiry.map_or(kept_ms, |expiry| self.resolve(expiry));
+            self.put_string(key_row, value.clone(), 0, expires_at_ms)?;
+        }
+        Ok(match answer {
+            SetAnswer::Okay if is_met => Value::OKAY,
+            SetAnswer::Okay => Value::Nil,
+            SetAnswer::Flag => Value::flag(is_met),
+            SetAnswer::Old => Value::of(old),
+        })
+    }
+
+    fn set_many(
+        &mut self,
+        key: &Key,
+        value: &Bytes,
+        others: &[(Bytes, Bytes)],
+        only_if_none: bool,
+    ) -> Ran<Value, R> {
+        let others =
+            others.iter().map(|(other, value)| (super::key_of(&key.namespace, other), value.clone()));
+        let all: Vec<(Key, Bytes)> = std::iter::once((key.clone(), value.clone())).chain(others).collect();
+        for (key, value) in &all {
+            if value.len() > self.tablet.value_max_bytes {
+                return fault(Fault::TooLarge);
+            }
+            if only_if_none && self.find_row(key)?.live().is_some() {
+                return Ok(Value::Integer(0));
+            }
+        }
+        for (key, value) in all {
+            let key_row = self.find_row(&key)?;
+            self.put_string(key_row, value, 0, None)?;
+        }
+        Ok(if only_if_none { Value::Integer(1) } else { Value::OKAY })
+    }
+
+    fn set_range(&mut self, key: &Key, offset: u64, value: &Bytes) -> Ran<Value, R> {
+        let (key_row, length) = self.find_string(key)?;
+        if value.is_empty() {
+            return Ok(Value::count(length as usize));
+        }
+        self.overwrite(key_row, offset, value)?.ok_or(Stop::Fault(Fault::TooLarge))?;
+        Ok(Value::count((length as usize).max(offset as usize + value.len())))
+    }
+
+    /// The row and the length of a string or of an absent key.
+    fn find_string(&self, key: &Key) -> Ran<(KeyRow, u64), R> {
+        let key_row = self.find_row(key)?;
+        check_type(&key_row)?;
+        let length = key_row.present().map_or(0, |present| present.value_bytes());
+        Ok((key_row, length))
+    }
+
+    fn edit_string(&mut self, key: &Key, length_min: u64) -> Ran<Edit, R> {
+        let (key_row, _) = self.find_string(key)?;
+        self.begin_edit(key_row, length_min).ok_or(Stop::Fault(Fault::TooLarge))
+    }
+
+    /// Another value for a string; flags and expiry stay.
+    pub(super) fn change_string(&mut self, key: &Key, value: Bytes) -> Ran<(), R> {
+        let key_row = self.find_row(key)?;
+        let (flags, expires_at_ms) =
+            key_row.live().map_or((0, None), |record| (record.flags, record.expires_at_ms));
+        self.put_string(key_row, value, flags, expires_at_ms)
+    }
+
+    pub(super) fn put_string(
+        &mut self,
+        key_row: KeyRow,
+        value: Bytes,
+        flags: u32,
+        expires_at_ms: Option<u64>,
+    ) -> Ran<(), R> {
+        if value.len() > self.tablet.value_max_bytes {
+            return fault(Fault::TooLarge);
+        }
+        let header = self.new_header(flags, expires_at_ms);
+        self.put(key_row, &header, encode_record(&header, [&value, &[]]), value.len());
+        Ok(())
+    }
+
+    /// Of something that changes now.
+    pub fn new_header(&mut self, flags: u32, expires_at_ms: Option<u64>) -> RecordHeader {
+        RecordHeader {
+            flags,
+            version: self.tablet.next_version(),
+            expires_at_ms,
+            modified_at_ms: self.tablet.state.clock_ms,
+            recache: Recache::default(),
+        }
+    }
+
+    /// Gives what is there another expiry; what is over is gone.
+    pub(super) fn expire(&mut self, key_row: KeyRow, expires_at_ms: Option<u64>) {
+        let Some(Record { flags, recache, value, .. }) = key_row.live().cloned() else { return };
+        let header = RecordHeader { recache, ..self.new_header(flags, expires_at_ms) };
+        self.put_again(key_row, &header, &value);
+    }
+}

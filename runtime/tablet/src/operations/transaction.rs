@@ -1,0 +1,201 @@
+//! Carries out the operations of one command or transaction as a whole, within the budget of the entry.
+//!
+//! An error of one operation, such as `WRONGTYPE`, is only that operation's answer, as in Redis. The whole
+//! command is rolled back if it exceeds the budget, or if an operation fails after it has changed a row.
+
+use dkc_base::ids::Namespace;
+use dkc_kv::{Fault, Operation, Operations, Reply, Value};
+
+use super::{is_in_one_slot, joined, key_of};
+use crate::apply::ApplyContext;
+use crate::budget::{Meter, WORK_MAX_BYTES, too_much_work};
+use crate::recount::Recount;
+use crate::rows::NamespaceState;
+use crate::sessions::KEPT_VALUE_MAX_BYTES;
+use crate::stop::{Ran, Stop};
+use crate::watches::is_token;
+use crate::{Rows, Tablet};
+
+/// The result of one operation.
+pub enum Step {
+    /// Its answer, which may be an error that has changed nothing.
+    Answer(Value),
+    /// An error after which the whole command must be rolled back.
+    Abort(Value),
+}
+
+/// The state that a command can change apart from rows. It writes in one namespace only.
+struct Savepoint {
+    namespace: Option<NamespaceState>,
+    version: u64,
+    sweep_from: Option<Vec<u8>>,
+    convert_from: Option<Vec<u8>>,
+    recount: Option<Recount>,
+    expiry_not_before_ms: Option<u64>,
+    has_garbage: bool,
+    published: usize,
+}
+
+impl Savepoint {
+    fn of(tablet: &Tablet, namespace: &Namespace) -> Savepoint {
+        Savepoint {
+            namespace: tablet.namespaces.get(namespace).cloned(),
+            version: tablet.state.version,
+            sweep_from: tablet.sweep_from.clone(),
+            convert_from: tablet.convert_from.clone(),
+            recount: tablet.recount.clone(),
+            expiry_not_before_ms: tablet.expiry_not_before_ms,
+            has_garbage: tablet.has_garbage,
+            published: tablet.published.len(),
+        }
+    }
+
+    fn restore(self, tablet: &mut Tablet, namespace: &Namespace) {
+        match self.namespace {
+            Some(state) => tablet.namespaces.insert(namespace.clone(), state),
+            None => tablet.namespaces.remove(namespace),
+        };
+        tablet.state.version = self.version;
+        tablet.sweep_from = self.sweep_from;
+        tablet.convert_from = self.convert_from;
+        tablet.recount = self.recount;
+        tablet.expiry_not_before_ms = self.expiry_not_before_ms;
+        tablet.has_garbage = self.has_garbage;
+        tablet.published.truncate(self.published);
+    }
+}
+
+fn error_text(value: &Value) -> Option<String> {
+    match value {
+        Value::Fault(fault) => Some(fault.to_string()),
+        Value::Error(text) => Some(String::from_utf8_lossy(text).into_owned()),
+        _ => None,
+    }
+}
+
+/// The text of the error with which a command or transaction was rolled back.
+pub fn abort_text(operations: &Operations, error: &Value) -> String {
+    let text = error_text(error).unwrap_or_default();
+    match operations.watched {
+        Some(_) => format!("EXECABORT Transaction discarded because of: {text}"),
+        None => text,
+    }
+}
+
+impl<R: Rows> ApplyContext<'_, R> {
+    /// `None` if they were carried out but their answer was dropped (`drops_answers`).
+    pub fn operations(&mut self, operations: &Operations) -> Result<Option<Reply>, R::Error> {
+        if let Some(refusal) = self.refusal(operations)? {
+            return Ok(Some(refusal));
+        }
+        if !self.tablet.has_budget() {
+            return self.operations_without_budget(operations);
+        }
+        let namespace = &operations.key.namespace;
+        let savepoint = Savepoint::of(self.tablet, namespace);
+        self.begin_command();
+        let (mut answers, mut bytes) = (Vec::with_capacity(operations.all.len()), 0);
+        for operation in &operations.all {
+            let error = match self.step(namespace, operation)? {
+                Step::Abort(error) => error,
+                Step::Answer(answer) if self.meter.is_exceeded() => answer,
+                Step::Answer(answer) => {
+                    bytes += answer.size_bytes();
+                    if bytes <= self.meter.answer_max_bytes && answer != Value::Fault(Fault::AnswerTooLarge) {
+                        answers.push(answer);
+                        continue;
+                    }
+                    Value::Fault(Fault::AnswerTooLarge)
+                }
+            };
+            self.changes.roll_back();
+            savepoint.restore(self.tablet, namespace);
+            let is_transaction = operations.watched.is_some();
+            let error = if is_transaction { Value::error(abort_text(operations, &error)) } else { error };
+            return Ok(Some(Reply::Value(error)));
+        }
+        self.changes.commit();
+        self.answer_bytes += bytes;
+        Ok(Some(Reply::Value(joined(operations, answers))))
+    }
+
+    /// Changes the same rows as releases without a budget do.
+    fn operations_without_budget(&mut self, operations: &Operations) -> Result<Option<Reply>, R::Error> {
+        self.meter = Meter::unenforced();
+        let (mut answers, mut bytes) = (Some(Vec::new()), 0);
+        for operation in &operations.all {
+            let (Step::Answer(answer) | Step::Abort(answer)) =
+                self.step(&operations.key.namespace, operation)?;
+            bytes += answer.size_bytes();
+            self.answer_bytes += answer.size_bytes();
+            // A session keeps no answer of this size, so its row is the same with and without it.
+            answers.take_if(|_| bytes > KEPT_VALUE_MAX_BYTES && self.drops_answers());
+            if let Some(answers) = &mut answers {
+                answers.push(answer);
+            }
+        }
+        Ok(answers.map(|answers| Reply::Value(joined(operations, answers))))
+    }
+
+    /// Repeats the writes of a rehearsal. The leader has checked their budget and has their answers.
+    pub fn apply_effects(&mut self, operations: &Operations) -> Result<(), R::Error> {
+        self.meter = Meter::unenforced();
+        if self.refusal(operations)?.is_none() {
+            for operation in &operations.all {
+                self.step(&operations.key.namespace, operation)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts to measure a command. It ends with `commit` or `roll_back` of the changes.
+    pub fn begin_command(&mut self) {
+        self.meter = Meter::enforced(self.tablet.value_max_bytes);
+        self.expired_bytes = 0;
+        self.changes.begin();
+    }
+
+    /// The reply if none of the operations may be carried out.
+    pub fn refusal(&mut self, operations: &Operations) -> Result<Option<Reply>, R::Error> {
+        if !is_in_one_slot(operations) {
+            return Ok(Some(Reply::Value(Value::Fault(Fault::CrossSlot))));
+        }
+        if operations.check_limits().is_err() {
+            return Ok(Some(Reply::TooLarge));
+        }
+        for (key, version) in operations.watched.iter().flatten() {
+            self.settle(&operations.key.namespace, key)?;
+            let version = if is_token(*version) { 0 } else { *version };
+            if self.view().version(&key_of(&operations.key.namespace, key))? != version {
+                return Ok(Some(Reply::Value(Value::NilArray)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Carries out one operation of the running command.
+    pub fn step(&mut self, namespace: &Namespace, operation: &Operation) -> Result<Step, R::Error> {
+        operation.keys().try_for_each(|key| self.settle(namespace, key))?;
+        self.meter.reset();
+        let writes_before = self.changes.writes();
+        let answer = self.answer_settled(namespace, operation)?;
+        Ok(if self.changes.writes() == writes_before {
+            Step::Answer(answer)
+        } else if matches!(answer, Value::Fault(_) | Value::Error(_)) {
+            Step::Abort(answer)
+        } else if self.has_changed_too_much() {
+            Step::Abort(Value::error(too_much_work()))
+        } else {
+            Step::Answer(answer)
+        })
+    }
+
+    fn has_changed_too_much(&self) -> bool {
+        self.meter.is_enforced && self.changes.pending_bytes() > WORK_MAX_BYTES + self.expired_bytes
+    }
+
+    /// Called in loops over elements, so that an operation ends as soon as it has exceeded the budget.
+    pub(super) fn check_changes(&self) -> Ran<(), R> {
+        if self.has_changed_too_much() { Err(Stop::Refused(too_much_work())) } else { Ok(()) }
+    }
+}

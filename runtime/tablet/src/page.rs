@@ -1,0 +1,215 @@
+//! One page of a collection's tree: an immutable array of keys and values.
+//!
+//! ```text
+//! page   u8 level (0 = leaf) | u32 items | for each item: u32 end of its key, u32 end of its value | data
+//! child  the value of an item above the leaves: u64 page number | u64 entries below it | u32 size of the page
+//! ```
+//!
+//! The ends are offsets into the data, so a page is searched without being decoded.
+
+use std::ops::Range;
+
+use bytes::{BufMut, Bytes};
+use dkc_kv::codec::BadBytes;
+
+const HEADER_BYTES: usize = 1 + 4;
+const ENDS_BYTES: usize = 4 + 4;
+const CHILD_BYTES: usize = 8 + 8 + 4;
+
+/// A key and its value.
+pub type Item<'a> = (&'a [u8], &'a [u8]);
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Page {
+    bytes: Bytes,
+    length: usize,
+}
+
+/// A parent page's reference to one child page.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Child {
+    pub number: u64,
+    /// The number of entries in all leaves below it.
+    pub entries: u64,
+    /// Its size, so that a merge can be ruled out without reading it.
+    pub bytes: usize,
+}
+
+impl Child {
+    pub fn encode(self) -> [u8; CHILD_BYTES] {
+        let mut out = [0; CHILD_BYTES];
+        out[..8].copy_from_slice(&self.number.to_be_bytes());
+        out[8..16].copy_from_slice(&self.entries.to_be_bytes());
+        out[16..].copy_from_slice(&(self.bytes as u32).to_be_bytes());
+        out
+    }
+}
+
+fn u32_at(bytes: &[u8], at: usize) -> usize {
+    u32::from_be_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]) as usize
+}
+
+fn u64_at(bytes: &[u8], at: usize) -> u64 {
+    (u32_at(bytes, at) as u64) << 32 | u32_at(bytes, at + 4) as u64
+}
+
+impl Page {
+    pub fn new(level: u8, items: &[Item<'_>]) -> Page {
+        let empty = Page { bytes: Bytes::copy_from_slice(&[level, 0, 0, 0, 0]), length: 0 };
+        empty.splice(0..0, items)
+    }
+
+    /// Checks every offset, so that no other method can read outside the page.
+    pub fn decode(bytes: Bytes) -> Result<Page, BadBytes> {
+        let bad = |rule| BadBytes { what: "page", at: 0, rule };
+        if bytes.len() < HEADER_BYTES {
+            return Err(bad("ends too early"));
+        }
+        let (is_leaf, length) = (bytes[0] == 0, u32_at(&bytes, 1));
+        let split = bytes[HEADER_BYTES..].split_at_checked(length.saturating_mul(ENDS_BYTES));
+        let (ends, data) = split.ok_or(bad("ends too early"))?;
+        let mut end = 0;
+        for pair in ends.as_chunks::<ENDS_BYTES>().0 {
+            let pair = u64::from_be_bytes(*pair);
+            let (key_end, value_end) = (pair >> 32, pair & u64::from(u32::MAX));
+            if key_end < end || value_end < key_end || !is_leaf && value_end - key_end != CHILD_BYTES as u64 {
+                return Err(bad("the offsets of an item are wrong"));
+            }
+            end = value_end;
+        }
+        if end != data.len() as u64 || !is_leaf && length == 0 {
+            return Err(bad("the items do not fill the page"));
+        }
+        Ok(Page { bytes, length })
+    }
+
+    pub fn bytes(&self) -> &Bytes {
+        &self.bytes
+    }
+
+    /// The height above the leaves.
+    pub fn level(&self) -> u8 {
+        self.bytes[0]
+    }
+
+    pub fn is_leaf(&self) -> bool {
+        self.level() == 0
+    }
+
+    /// The number of items.
+    pub fn length(&self) -> usize {
+        self.length
+    }
+
+    fn data_at(&self) -> usize {
+        HEADER_BYTES + self.length * ENDS_BYTES
+    }
+
+    /// The offset of an item in the data.
+    fn start(&self, index: usize) -> usize {
+        if index == 0 { 0 } else { u32_at(&self.bytes, HEADER_BYTES + index * ENDS_BYTES - 4) }
+    }
+
+    pub fn item(&self, index: usize) -> Item<'_> {
+        let (bytes, ends_at) = (&self.bytes[..], HEADER_BYTES + index * ENDS_BYTES);
+        let (data, key_end) = (&bytes[self.data_at()..], u32_at(bytes, ends_at));
+        (&data[self.start(index)..key_end], &data[key_end..u32_at(bytes, ends_at + 4)])
+    }
+
+    pub fn items(&self, range: Range<usize>) -> impl Iterator<Item = Item<'_>> {
+        range.map(|index| self.item(index))
+    }
+
+    /// A small value is copied, so that it does not keep its page in memory.
+    pub fn value(&self, index: usize) -> Bytes {
+        let (_, value) = self.item(index);
+        if value.len() > self.bytes.len() / 2 {
+            self.bytes.slice_ref(value)
+        } else {
+            Bytes::copy_from_slice(value)
+        }
+    }
+
+    pub fn child(&self, index: usize) -> Child {
+        let (_, value) = self.item(index);
+        Child { number: u64_at(value, 0), entries: u64_at(value, 8), bytes: u32_at(value, 16) }
+    }
+
+    /// The number of entries in or below the items before this index.
+    pub fn entries_before(&self, index: usize) -> u64 {
+        if self.is_leaf() { index as u64 } else { (0..index).map(|index| self.child(index).entries).sum() }
+    }
+
+    /// The first index from `low` on whose key fails the test. The keys that pass it must come first.
+    pub fn partition_point(&self, mut low: usize, passes: impl Fn(&[u8]) -> bool) -> usize {
+        let mut high = self.length;
+        while low < high {
+            let middle = low.midpoint(high);
+            if passes(self.item(middle).0) { low = middle + 1 } else { high = middle }
+        }
+        low
+    }
+
+    /// A copy in which `new` replaces a range of items.
+    pub fn splice(&self, range: Range<usize>, new: &[Item<'_>]) -> Page {
+        let (bytes, from, to) = (&self.bytes[..], self.start(range.start), self.start(range.end));
+        let (data, length) = (&bytes[self.data_at()..], self.length - range.len() + new.len());
+        let new_bytes: usize = new.iter().map(|(key, value)| key.len() + value.len()).sum();
+        let mut out =
+            Vec::with_capacity(HEADER_BYTES + length * ENDS_BYTES + data.len() - (to - from) + new_bytes);
+        out.put_u8(self.level());
+        out.put_u32(length as u32);
+        out.extend_from_slice(&bytes[HEADER_BYTES..HEADER_BYTES + range.start * ENDS_BYTES]);
+        let mut end = from;
+        for (key, value) in new {
+            out.put_u32((end + key.len()) as u32);
+            end += key.len() + value.len();
+            out.put_u32(end as u32);
+        }
+        let later_ends = &bytes[HEADER_BYTES + range.end * ENDS_BYTES..self.data_at()];
+        if end == to {
+            out.extend_from_slice(later_ends);
+        } else {
+            for old in later_ends.as_chunks().0 {
+                let moved = u32::from_be_bytes(*old) - to as u32 + end as u32;
+                out.extend_from_slice(&moved.to_be_bytes());
+            }
+        }
+        out.extend_from_slice(&data[..from]);
+        for (key, value) in new {
+            out.extend_from_slice(key);
+            out.extend_from_slice(value);
+        }
+        out.extend_from_slice(&data[to..]);
+        Page { bytes: out.into(), length }
+    }
+
+    /// The index that divides the bytes most evenly and leaves `least` items on each side.
+    pub fn middle(&self, least: usize) -> Option<usize> {
+        let half = (self.bytes.len() - HEADER_BYTES) / 2;
+        let candidates = least..=self.length.checked_sub(least)?;
+        candidates.min_by_key(|index| (self.start(*index) + index * ENDS_BYTES).abs_diff(half))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_damaged_page_is_refused_or_readable(at: usize, byte: u8, cut in 0..3_usize, level in 0..2_u8) {
+            let child = Child { number: 7, entries: 9, bytes: 11 }.encode();
+            let mut bytes = Page::new(level, &[(b"", &child), (b"key", &child)]).bytes().to_vec();
+            let at = at % bytes.len();
+            bytes[at] = byte;
+            bytes.truncate(bytes.len() - cut);
+            if let Ok(page) = Page::decode(bytes.into()) {
+                let items: Vec<Item<'_>> = page.items(0..page.length()).collect();
+                prop_assert_eq!(&Page::new(page.level(), &items), &page);
+            }
+        }
+    }
+}

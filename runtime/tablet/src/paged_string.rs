@@ -1,0 +1,247 @@
+//! Reads and edits parts of a string. A large string is stored in pages, so that the cost of a command
+//! depends on the part and not on the length.
+//!
+//! A string starts as one row. The first edit that leaves it longer than `ROW_MAX_BYTES` turns it into a head
+//! of the kind `PagedString` and a row for each page (`head`). A command that replaces the whole value writes
+//! one row again. Expiry, removal, renaming, copying and counting treat a paged string like a collection.
+//!
+//! A page row holds no trailing zeros, and a page of zeros has no row.
+//!
+//! The sizes below are part of the state format, because all replicas must write the same rows (R1).
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use dkc_kv::Key;
+use dkc_kv::codec::BadBytes;
+
+use crate::Rows;
+use crate::apply::ApplyContext;
+use crate::head::{CollectionKind, Head, element_prefix, marks, slot_of_row};
+use crate::rows::{RecordHeader, encode_record};
+use crate::view::{KeyRow, View};
+
+pub const PAGE_BYTES: usize = 4096;
+/// An edited string up to this length stays in one row.
+pub const ROW_MAX_BYTES: usize = 32 * 1024;
+/// Up to this many pages are looked up one by one, which uses the row cache. More pages are scanned.
+const LOOK_UPS_MAX: usize = 16;
+
+/// The value of a string, or the place from which it can be loaded.
+pub enum Text {
+    Row(Bytes),
+    Paged { pages: Pages, length: usize },
+}
+
+impl Default for Text {
+    fn default() -> Text {
+        Text::Row(Bytes::new())
+    }
+}
+
+impl Text {
+    /// `None` if the key is absent or holds a collection.
+    pub fn of(key_row: &KeyRow) -> Option<Text> {
+        let present = key_row.present()?;
+        match &present.head {
+            None => Some(Text::Row(present.record.value.clone())),
+            Some(head) if head.is_string() => {
+                Some(Text::Paged { pages: Pages::of(key_row, head), length: head.bytes as usize })
+            }
+            Some(_) => None,
+        }
+    }
+
+    pub fn length(&self) -> usize {
+        match self {
+            Text::Row(value) => value.len(),
+            Text::Paged { length, .. } => *length,
+        }
+    }
+}
+
+/// The names of the page rows of one string.
+pub struct Pages {
+    prefix: Vec<u8>,
+}
+
+impl Pages {
+    fn of(key_row: &KeyRow, head: &Head) -> Pages {
+        let mut prefix = element_prefix(slot_of_row(&key_row.row), head.incarnation);
+        prefix.push(marks::PAGE);
+        Pages { prefix }
+    }
+
+    fn row(&self, number: usize) -> Vec<u8> {
+        [&self.prefix[..], &(number as u64).to_be_bytes()].concat()
+    }
+}
+
+/// The numbers of the pages that hold these bytes.
+fn page_numbers(range: &Range<usize>) -> Range<usize> {
+    if range.is_empty() { 0..0 } else { range.start / PAGE_BYTES..range.end.div_ceil(PAGE_BYTES) }
+}
+
+/// Copies the bytes that two parts of a string have in common. Each part comes with its offset in the string.
+fn copy_overlap((from_offset, from): (usize, &[u8]), (to_offset, to): (usize, &mut [u8])) {
+    let (start, end) = (from_offset.max(to_offset), (from_offset + from.len()).min(to_offset + to.len()));
+    if start < end {
+        to[start - to_offset..end - to_offset].copy_from_slice(&from[start - from_offset..end - from_offset]);
+    }
+}
+
+/// The value of a page's row, if it needs one.
+fn stored_page(page: &[u8]) -> Option<Bytes> {
+    page.iter().rposition(|byte| *byte != 0).map(|last| Bytes::copy_from_slice(&page[..=last]))
+}
+
+impl<R: Rows> View<'_, R> {
+    /// Like `find_row`, but the record of a paged string has its whole value.
+    pub fn find_with_value(&self, key: &Key) -> Result<KeyRow, R::Error> {
+        let mut key_row = self.find_row(key)?;
+        let Some(head) = key_row.any_head().filter(|head| head.is_string()) else { return Ok(key_row) };
+        let value = self.load_pages(&Pages::of(&key_row, head), 0..head.bytes as usize)?;
+        if let Some(present) = &mut key_row.present {
+            present.record.value = value.into();
+        }
+        Ok(key_row)
+    }
+
+    /// The bytes in this range, as far as the string reaches.
+    pub fn part(&self, text: &Text, range: Range<usize>) -> Result<Bytes, R::Error> {
+        let range = range.start.min(text.length())..range.end.min(text.length());
+        match text {
+            Text::Row(value) => Ok(value.slice(range)),
+            Text::Paged { pages, .. } => self.load_pages(pages, range).map(Bytes::from),
+        }
+    }
+
+    fn load_pages(&self, pages: &Pages, range: Range<usize>) -> Result<Vec<u8>, R::Error> {
+        let mut part = vec![0; range.len()];
+        let mut copy =
+            |number: usize, page: &[u8]| copy_overlap((number * PAGE_BYTES, page), (range.start, &mut part));
+        let numbers = page_numbers(&range);
+        if numbers.len() <= LOOK_UPS_MAX {
+            for number in numbers {
+                copy(number, &self.row(&pages.row(number))?.unwrap_or_default());
+            }
+            return Ok(part);
+        }
+        let mut is_valid = true;
+        self.scan_unmetered(&pages.prefix, &(numbers.start as u64).to_be_bytes(), &mut |name, page| {
+            let number = name.try_into().ok().map(|name| u64::from_be_bytes(name) as usize);
+            is_valid = number.is_some();
+            number.filter(|number| *number < numbers.end).map(|number| copy(number, page)).is_some()
+        })?;
+        if is_valid { Ok(part) } else { Err(BadBytes { what: "page row", at: 0, rule: "a number" }.into()) }
+    }
+}
+
+/// A string that a command is changing. `finish_edit` must follow.
+pub struct Edit {
+    key_row: KeyRow,
+    header: RecordHeader,
+    draft: Draft,
+}
+
+enum Draft {
+    Row(Vec<u8>),
+    Paged(Pages, Head),
+}
+
+impl<R: Rows> ApplyContext<'_, R> {
+    /// Starts to change a string or an absent key, and pads it with zeros to `length_min`. Flags and expiry
+    /// stay. `None` if the string would be too long, in which case nothing has changed.
+    pub fn begin_edit(&mut self, key_row: KeyRow, length_min: u64) -> Option<Edit> {
+        debug_assert!(key_row.head().is_none(), "the caller has checked the type");
+        let length = length_min.max(key_row.present().map_or(0, |present| present.value_bytes()));
+        if length > self.tablet.value_max_bytes as u64 {
+            return None;
+        }
+        let (flags, expires_at_ms, value) = match key_row.live() {
+            Some(record) => (record.flags, record.expires_at_ms, &record.value[..]),
+            None => (0, None, &[][..]),
+        };
+        let header = self.new_header(flags, expires_at_ms);
+        let head = |incarnation| Head {
+            kind: CollectionKind::PagedString,
+            incarnation,
+            elements: 0,
+            bytes: length,
+            first: 0,
+            contents: None,
+        };
+        let is_large = length > ROW_MAX_BYTES as u64;
+        let draft = if let Some(old) = key_row.any_head() {
+            Draft::Paged(Pages::of(&key_row, old), head(old.incarnation))
+        } else if is_large && self.tablet.uses_paged_strings() {
+            let head = head(header.version);
+            let pages = Pages::of(&key_row, &head);
+            let row = |(number, page)| stored_page(page).map(|page| (pages.row(number), Some(page)));
+            self.changes.extend(value.chunks(PAGE_BYTES).enumerate().filter_map(row));
+            Draft::Paged(pages, head)
+        } else {
+            self.tablet.has_edited_large_string |= is_large;
+            let mut padded = Vec::with_capacity(length as usize);
+            padded.extend_from_slice(value);
+            padded.resize(length as usize, 0);
+            Draft::Row(padded)
+        };
+        Some(Edit { key_row, header, draft })
+    }
+
+    /// The bytes in this range, with the changes so far. Bytes beyond the end are zeros.
+    pub fn read_part(&self, edit: &Edit, range: Range<usize>) -> Result<Vec<u8>, R::Error> {
+        match &edit.draft {
+            Draft::Row(value) => {
+                let mut part = vec![0; range.len()];
+                copy_overlap((0, value), (range.start, &mut part));
+                Ok(part)
+            }
+            Draft::Paged(pages, _) => self.view().load_pages(pages, range),
+        }
+    }
+
+    /// Overwrites bytes within the length that was given to `begin_edit`.
+    pub fn write_part(&mut self, edit: &mut Edit, offset: usize, part: &[u8]) -> Result<(), R::Error> {
+        let pages = match &mut edit.draft {
+            Draft::Row(value) => {
+                value[offset..offset + part.len()].copy_from_slice(part);
+                return Ok(());
+            }
+            Draft::Paged(pages, _) => &*pages,
+        };
+        for number in page_numbers(&(offset..offset + part.len())) {
+            let row = pages.row(number);
+            let old = self.view().row(&row)?;
+            let mut page = [0; PAGE_BYTES];
+            copy_overlap((0, old.as_deref().unwrap_or_default()), (0, &mut page));
+            copy_overlap((offset, part), (number * PAGE_BYTES, &mut page));
+            let new = stored_page(&page);
+            if new != old {
+                self.changes.insert(row, new);
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the key's row, and returns its new version.
+    pub fn finish_edit(&mut self, edit: Edit) -> u64 {
+        let Edit { key_row, header, draft } = edit;
+        match draft {
+            Draft::Row(value) => {
+                self.put(key_row, &header, encode_record(&header, [&value, &[]]), value.len())
+            }
+            Draft::Paged(_, head) => self.put_head(key_row, &header, &head),
+        }
+        header.version
+    }
+
+    /// An edit that writes one part. Returns the new version, or `None` if the string would be too long.
+    pub fn overwrite(&mut self, key_row: KeyRow, offset: u64, part: &[u8]) -> Result<Option<u64>, R::Error> {
+        let end = offset.saturating_add(part.len() as u64);
+        let Some(mut edit) = self.begin_edit(key_row, end) else { return Ok(None) };
+        self.write_part(&mut edit, offset as usize, part)?;
+        Ok(Some(self.finish_edit(edit)))
+    }
+}

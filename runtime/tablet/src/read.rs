@@ -1,0 +1,112 @@
+//! Reads of a tablet, decided by its replicated clock and its flushes.
+
+use bytes::Bytes;
+use dkc_base::ids::Namespace;
+use dkc_kv::{Key, Read, Reply};
+
+use crate::budget::Meter;
+use crate::head::due_ms;
+use crate::overlay::Overlay;
+use crate::rows::{
+    KIND_DATA, data_row, decode_record, is_head, peek_record, prefix_end, split_data_row, try_scan_range,
+};
+use crate::view::View;
+use crate::{Rows, Tablet};
+
+/// Rows that one scan looks at, so that a namespace with few records among many does not hold up its tablet.
+const SCAN_VISITED_MAX: usize = 10_000;
+/// Keys in one answer, whatever the caller asks for.
+const SCAN_KEYS_MAX: usize = 10_000;
+/// Bytes of keys after which an answer is full.
+const SCAN_BYTES_MAX: usize = 1024 * 1024;
+
+pub fn read<R: Rows>(tablet: &Tablet, rows: &R, read: &Read) -> Result<Reply, R::Error> {
+    match read {
+        Read::Get { key } => get(tablet, rows, key),
+        Read::Operations(operations) => crate::operations::read(tablet, rows, operations),
+        Read::Channels(_) => Ok(Reply::Number { value: 0, version: tablet.position() }),
+        Read::Scan { namespace, after, limit } => scan(tablet, rows, namespace, after, *limit),
+        Read::Evicted { namespace } => Ok(Reply::Count {
+            records: tablet.namespaces.get(namespace).map_or(0, |state| state.evicted),
+            bytes: 0,
+        }),
+        Read::Count { namespace } => {
+            Ok(match (crate::recount::ahead(tablet, rows, namespace)?, tablet.namespaces.get(namespace)) {
+                (Some(exact), _) => Reply::Count { records: exact.records, bytes: exact.bytes },
+                (None, Some(state)) => Reply::Count { records: state.records, bytes: state.bytes },
+                (None, None) => Reply::Count { records: 0, bytes: 0 },
+            })
+        }
+    }
+}
+
+fn get<R: Rows>(tablet: &Tablet, rows: &R, key: &Key) -> Result<Reply, R::Error> {
+    let Some(state) = tablet.namespaces.get(&key.namespace) else { return Ok(Reply::NotFound) };
+    let Some(value) = rows.get(&data_row(key))? else { return Ok(Reply::NotFound) };
+    let record = decode_record(&value)?;
+    let is_live = tablet.is_live(state, record.version, record.expires_at_ms);
+    if is_live && is_head(&value) {
+        return get_with_head(tablet, rows, key);
+    }
+    Ok(if is_live { Reply::Record(record) } else { Reply::NotFound })
+}
+
+/// Reads a key that holds a collection or a paged string.
+#[cold]
+fn get_with_head<R: Rows>(tablet: &Tablet, rows: &R, key: &Key) -> Result<Reply, R::Error> {
+    let view =
+        View { tablet, rows, changes: &Overlay::default(), meter: &Meter::unenforced(), cursors: None };
+    let found = view.find_with_value(key)?;
+    Ok(found.live().filter(|_| found.head().is_none()).cloned().map_or(Reply::WrongType, Reply::Record))
+}
+
+/// Whether a key is there by the clock of the log, and would not be at this time.
+pub fn is_key_overdue<R: Rows>(tablet: &Tablet, rows: &R, key: &Key, now_ms: u64) -> Result<bool, R::Error> {
+    let Some(state) = tablet.namespaces.get(&key.namespace) else { return Ok(false) };
+    let Some(value) = rows.get(&data_row(key))? else { return Ok(false) };
+    let (version, expires_at_ms, _) = peek_record(&value)?;
+    Ok(due_ms(&value)?.is_some_and(|at| at <= now_ms) && tablet.is_live(state, version, expires_at_ms))
+}
+
+/// The cursor is the last data row that was looked at, without its kind byte. An answer may be empty and
+/// still have a cursor to go on from.
+fn scan<R: Rows>(
+    tablet: &Tablet,
+    rows: &R,
+    namespace: &Namespace,
+    after: &Bytes,
+    limit: u32,
+) -> Result<Reply, R::Error> {
+    let Some(state) = tablet.namespaces.get(namespace) else {
+        return Ok(Reply::Keys { keys: Vec::new(), next: None });
+    };
+    let mut from = [&[KIND_DATA], &after[..]].concat();
+    if !after.is_empty() {
+        from.push(0); // the first row that can stand after the cursor
+    }
+    // All keys of a namespace with a tag are in one slot, next to each other.
+    let prefix = match namespace.tag() {
+        Some(_) => data_row(&Key { namespace: namespace.clone(), bytes: Bytes::new() }),
+        None => vec![KIND_DATA],
+    };
+    let limit = (limit as usize).clamp(1, SCAN_KEYS_MAX);
+    let (mut keys, mut key_bytes, mut visited) = (Vec::new(), 0, 0);
+    let (mut last, mut is_more) = (Vec::new(), false);
+    try_scan_range(rows, (&from).max(&prefix), &prefix_end(&prefix), |row, value| {
+        if keys.len() == limit || visited == SCAN_VISITED_MAX || key_bytes >= SCAN_BYTES_MAX {
+            is_more = true;
+            return Ok(false);
+        }
+        visited += 1;
+        last.clear();
+        last.extend_from_slice(&row[1..]);
+        let (name, key) = split_data_row(row)?;
+        let (version, expires_at_ms, _) = peek_record(value)?;
+        if name == namespace.as_str() && tablet.is_live(state, version, expires_at_ms) {
+            key_bytes += key.len();
+            keys.push(Bytes::copy_from_slice(key));
+        }
+        Ok(true)
+    })?;
+    Ok(Reply::Keys { keys, next: is_more.then(|| Bytes::from(last)) })
+}

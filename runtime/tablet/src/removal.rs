@@ -1,0 +1,218 @@
+//! What an empty batch removes: expired records, found through the expiry rows, and records killed by a
+//! flush, found by a sweep over all data rows. Both are bounded, so that no batch holds up its tablet for
+//! long.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use dkc_kv::Feature;
+use dkc_kv::codec::BadBytes;
+
+use crate::apply::ApplyContext;
+use crate::head::{Head, due_ms, garbage_row, slot_of_row};
+use crate::row_queue::RowQueue;
+use crate::rows::{
+    KIND_DATA, KIND_ELEMENT, KIND_EXPIRY, KIND_GARBAGE, SWEEP_ROW, encode_sweep, expiry_row, is_head,
+    peek_record, prefix_end, split_data_row, split_expiry_row, try_scan_range,
+};
+use crate::{Changes, Rows};
+
+/// Expired records that one empty batch removes: a few milliseconds of work.
+pub const EXPIRE_PER_BATCH_MAX: usize = 1024;
+/// Data rows that one empty batch looks at for dead ones.
+pub const SWEEP_PER_BATCH_MAX: usize = 2048;
+/// Elements without a head that one empty batch removes.
+pub const GARBAGE_PER_BATCH_MAX: usize = 2048;
+/// Collections that they may be of.
+const COLLECTIONS_PER_BATCH_MAX: usize = 256;
+
+/// How far removal has come. It is kept in memory only and saves work without changing any result.
+#[derive(Debug)]
+pub struct Progress {
+    expiry: RowQueue,
+    garbage: RowQueue,
+    /// The first remaining element row of each partly removed collection, by its garbage row.
+    next_elements: BTreeMap<Vec<u8>, Vec<u8>>,
+}
+
+impl Default for Progress {
+    fn default() -> Self {
+        Progress {
+            expiry: RowQueue::new(KIND_EXPIRY),
+            garbage: RowQueue::new(KIND_GARBAGE),
+            next_elements: BTreeMap::new(),
+        }
+    }
+}
+
+impl Progress {
+    /// The time of the earliest expiry row.
+    pub fn first_expiry_ms<R: Rows>(&mut self, rows: &R) -> Result<Option<u64>, R::Error> {
+        let first = self.expiry.front(rows, 1, |_| true)?.pop();
+        Ok(first.map(|row| split_expiry_row(&row)).transpose()?.map(|(at_ms, _)| at_ms))
+    }
+
+    /// Whether there are elements to remove.
+    pub fn has_garbage<R: Rows>(&mut self, rows: &R) -> Result<bool, R::Error> {
+        Ok(!self.garbage.front(rows, 1, |_| true)?.is_empty())
+    }
+
+    /// Must be called with the changes of every batch.
+    pub fn update(&mut self, changes: &Changes) {
+        self.expiry.update(changes);
+        self.garbage.update(changes);
+    }
+}
+
+/// Removes records whose time has come, the earliest first.
+pub fn remove_expired<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), R::Error> {
+    let clock_ms = context.tablet.state.clock_ms;
+    if context.tablet.expiry_not_before_ms.is_none_or(|at| at > clock_ms) {
+        return Ok(());
+    }
+    let mut expired = Vec::new();
+    let mut next_ms = None;
+    let due_end = prefix_end(&expiry_row(clock_ms, &[KIND_DATA]));
+    let queue = &mut context.tablet.removal.expiry;
+    for row in queue.front(context.rows, EXPIRE_PER_BATCH_MAX + 1, |row| *row >= *due_end)? {
+        let (at_ms, data_row) = split_expiry_row(&row)?;
+        if at_ms > clock_ms || expired.len() == EXPIRE_PER_BATCH_MAX {
+            next_ms = Some(at_ms);
+            break;
+        }
+        expired.push((row, data_row));
+    }
+    for (expiry_row, data_row) in expired {
+        let (name, key) = split_data_row(&data_row)?;
+        let may_have_events = context.tablet.feature >= Feature::Settings;
+        match context
+            .tablet
+            .namespaces
+            .keys()
+            .find(|known| may_have_events && known.as_str() == name)
+            .cloned()
+        {
+            Some(namespace) => {
+                context.settle(&namespace, &Bytes::copy_from_slice(key))?;
+                context.changes.insert(expiry_row, None);
+            }
+            None => remove_one(context, expiry_row, data_row)?,
+        }
+    }
+    // A hash has a new row for its next field.
+    let mut changed = context.changes.rows_from(&[KIND_EXPIRY]).take_while(|(row, _)| row[0] == KIND_EXPIRY);
+    let added = changed.find(|(_, value)| value.is_some());
+    let added_ms = added.map(|(row, _)| split_expiry_row(row)).transpose()?.map(|(at_ms, _)| at_ms);
+    context.tablet.expiry_not_before_ms = next_ms.into_iter().chain(added_ms).min();
+    Ok(())
+}
+
+fn remove_one<R: Rows>(
+    context: &mut ApplyContext<'_, R>,
+    expiry_row: Vec<u8>,
+    data_row: Vec<u8>,
+) -> Result<(), R::Error> {
+    if let Some(value) = context.rows.get(&data_row)? {
+        let (version, _, value_bytes) = peek_record(&value)?;
+        abandon_elements(context, &data_row, &value)?;
+        let (namespace, key) = split_data_row(&data_row)?;
+        let record_bytes = (key.len() + value_bytes) as u64;
+        // A tablet knows a handful of namespaces, and this path is not hot: no allocation of a name to look
+        // it up.
+        let recount = &mut context.tablet.recount;
+        let found = context.tablet.namespaces.iter_mut().find(|(name, _)| name.as_str() == namespace);
+        if let Some((name, state)) = found
+            && version > state.flushed_version
+        {
+            state.take(record_bytes);
+            state.is_changed = true;
+            let counted = recount.as_mut().and_then(|recount| recount.of(&data_row, name));
+            counted.into_iter().for_each(|count| count.take(record_bytes));
+        }
+        context.changes.insert(data_row, None);
+    }
+    context.changes.insert(expiry_row, None);
+    Ok(())
+}
+
+/// What a head row was the head of becomes garbage.
+fn abandon_elements<R: Rows>(
+    context: &mut ApplyContext<'_, R>,
+    data_row: &[u8],
+    value: &[u8],
+) -> Result<(), BadBytes> {
+    if let Some(head) = Head::peek(value)?.filter(|head| !head.is_single_row()) {
+        let row = garbage_row(slot_of_row(data_row), head.incarnation);
+        context.changes.insert(row, Some(Bytes::new()));
+        context.tablet.has_garbage = true;
+    }
+    Ok(())
+}
+
+/// Removes elements that lost their head before this batch. No command sees them, so releases may differ in
+/// how many.
+pub fn remove_garbage<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), R::Error> {
+    let (progress, changes) = (&mut context.tablet.removal, &mut context.changes);
+    let all = progress.garbage.front(context.rows, COLLECTIONS_PER_BATCH_MAX, |_| false)?;
+    context.tablet.has_garbage = changes.rows_from(&[KIND_GARBAGE]).next().is_some();
+    let (mut removed, mut next) = (0, None);
+    context.tablet.has_garbage |= all.len() == COLLECTIONS_PER_BATCH_MAX;
+    for garbage in all {
+        let prefix = [&[KIND_ELEMENT], &garbage[1..]].concat();
+        let end = prefix_end(&prefix);
+        // No command writes to a collection without a head, so the rows before this one stay absent.
+        let from = progress.next_elements.remove(&garbage).unwrap_or(prefix);
+        context.rows.scan_range(&from, &end, &mut |row, _| {
+            if removed == GARBAGE_PER_BATCH_MAX {
+                next = Some(row.to_vec());
+                return false;
+            }
+            changes.insert(row.to_vec(), None);
+            removed += 1;
+            true
+        })?;
+        if let Some(next) = next.take() {
+            progress.next_elements.insert(garbage, next);
+            context.tablet.has_garbage = true;
+            break;
+        }
+        changes.insert(garbage, None);
+    }
+    Ok(())
+}
+
+/// Goes on with the sweep for rows that a flush killed.
+pub fn sweep<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), R::Error> {
+    let Some(from) = context.tablet.sweep_from.take() else { return Ok(()) };
+    let tablet = &*context.tablet;
+    let mut dead = Vec::new();
+    let mut visited = 0;
+    let mut next = None;
+    try_scan_range(context.rows, &from, &[KIND_DATA + 1], |row, value| {
+        if visited == SWEEP_PER_BATCH_MAX {
+            next = Some(row.to_vec());
+            return Ok(false);
+        }
+        visited += 1;
+        let (version, ..) = peek_record(value)?;
+        let (name, _) = split_data_row(row)?;
+        let state = tablet.namespaces.iter().find(|(namespace, _)| namespace.as_str() == name);
+        if state.is_some_and(|(_, state)| version <= state.flushed_version) {
+            let head = is_head(value).then(|| value.to_vec());
+            dead.push((row.to_vec(), due_ms(value)?, head));
+        }
+        Ok(true)
+    })?;
+    for (row, expires_at_ms, head) in dead {
+        if let Some(head) = head {
+            abandon_elements(context, &row, &head)?;
+        }
+        if let Some(at_ms) = expires_at_ms {
+            context.changes.insert(expiry_row(at_ms, &row), None);
+        }
+        context.changes.insert(row, None);
+    }
+    context.changes.insert(SWEEP_ROW.to_vec(), next.as_deref().map(encode_sweep));
+    context.tablet.sweep_from = next;
+    Ok(())
+}

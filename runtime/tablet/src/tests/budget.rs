@@ -1,0 +1,164 @@
+//! The budget of a whole entry, entries without one, and watches across a change of leader.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use dkc_base::ids::Namespace;
+use dkc_cluster::ring::ALL_SLOTS;
+use dkc_kv::channels::Message;
+use dkc_kv::operation::Script;
+use dkc_kv::{Fault, Feature, Operation, Operations, Read, Reply, VALUE_MAX_BYTES_DEFAULT, Value, Write};
+use dkc_resp::request;
+
+use crate::evaluation::{Ended, Host, Leader, Rehearsal};
+use crate::rows::{KIND_SESSION, write_changes};
+use crate::{Batch, EntryTerms, Item, Outcome, Tablet};
+
+const MB: usize = 1_000_000;
+
+struct Replica {
+    tablet: Tablet,
+    rows: BTreeMap<Vec<u8>, Bytes>,
+}
+
+fn namespace() -> Namespace {
+    "{app}".parse().unwrap()
+}
+
+fn operation(line: &str) -> Operation {
+    let words: Vec<Bytes> = line.split(' ').map(|word| word.to_owned().into()).collect();
+    request(&words, 0).unwrap().operation().unwrap().clone()
+}
+
+fn item(operations: Operations) -> Item {
+    let write = Write::Operations(Box::new(operations));
+    Item { session: 0, sequence: 0, answered_below: 0, is_retry: false, write }
+}
+
+fn command(line: &str) -> Item {
+    item(Operations::one(namespace(), operation(line)))
+}
+
+fn transaction(lines: &[&str], watched: Vec<(Bytes, u64)>) -> Item {
+    let all: Vec<Operation> = lines.iter().map(|line| operation(line)).collect();
+    item(Operations {
+        watched: Some(watched),
+        all: all.clone(),
+        ..Operations::one(namespace(), all[0].clone())
+    })
+}
+
+fn reply(value: Value) -> Outcome {
+    Outcome::Reply(Reply::Value(value))
+}
+
+impl Replica {
+    fn of(rows: BTreeMap<Vec<u8>, Bytes>) -> Replica {
+        Replica { tablet: Tablet::open(&rows, VALUE_MAX_BYTES_DEFAULT, ALL_SLOTS).unwrap(), rows }
+    }
+
+    /// With the list `l` of this many elements of 1 MB.
+    fn with_list(elements: usize) -> Replica {
+        let (mut replica, push) =
+            (Replica::of(BTreeMap::new()), command(&format!("rpush l {}", "v".repeat(MB))));
+        (0..elements).for_each(|_| drop(replica.apply(vec![push.clone()])));
+        replica
+    }
+
+    fn apply(&mut self, items: Vec<Item>) -> Vec<Outcome> {
+        let mut batch = Batch { now_ms: 1000, epoch: 1, items };
+        if batch.items.iter().any(Item::needs_rehearsal) {
+            batch =
+                Rehearsal::new(&self.tablet, &batch, 0).run(&self.rows, &batch, &NoScripts).unwrap().batch;
+        }
+        let (outcomes, changes) = self.tablet.apply(&self.rows, &batch).unwrap();
+        write_changes(&mut self.rows, changes);
+        outcomes
+    }
+
+    fn watch(&self, key: &'static str) -> Vec<(Bytes, u64)> {
+        let read = Read::Operations(Box::new(Operations::watch(namespace(), key.into())));
+        match self.tablet.read(&self.rows, &read, 1).unwrap() {
+            Some(Reply::Value(Value::Array(all))) if let [Value::Integer(version)] = all[..] => {
+                vec![(key.into(), version as u64)]
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+pub(crate) struct NoScripts;
+
+impl Leader for NoScripts {
+    fn run(&self, _: &Namespace, _: &Script, _: &mut dyn Host) -> Result<Value, Ended> {
+        unreachable!("these tests have no scripts")
+    }
+
+    fn is_known(&self, _: Feature) -> bool {
+        true
+    }
+
+    fn receivers(&self, _: &Namespace, _: &Message) -> u64 {
+        0
+    }
+
+    fn takes_more(&self, _: &[Item]) -> bool {
+        true
+    }
+}
+
+#[test]
+fn a_full_entry_leaves_its_remaining_commands_to_be_retried() {
+    let mut replica = Replica::with_list(50);
+    let outcomes = replica.apply(vec![command("lpop l"); 50]);
+    assert_eq!(outcomes.iter().position(|outcome| *outcome == Outcome::NotHere), Some(34));
+    assert!(outcomes[34..].iter().all(|outcome| *outcome == Outcome::NotHere));
+    assert_eq!(replica.apply(vec![command("llen l")]), [reply(Value::Integer(16))]);
+    let mut items = vec![command("lindex l 0"); 50];
+    items.push(command("publish c m"));
+    assert_eq!(replica.apply(items).len(), 34, "a rehearsal ends the entry at the same place");
+}
+
+#[test]
+fn a_rollback_restores_rows_counters_and_versions_exactly() {
+    let (mut one, mut other) = (Replica::with_list(40), Replica::with_list(40));
+    let failing = transaction(&["set k v px 10", "sadd s a", "del s", "lpop l 40"], Vec::new());
+    one.apply(vec![command("incr n"), failing, command("incr n")]);
+    other.apply(vec![command("incr n"), command("incr n")]);
+    assert!(one.rows == other.rows);
+    assert_eq!(one.tablet.next_expiry_ms(), None);
+}
+
+#[test]
+fn an_entry_without_a_budget_changes_the_rows_that_earlier_releases_change() {
+    let mut replica = Replica::with_list(50);
+    replica.tablet.set_terms(EntryTerms {
+        value_max_bytes: VALUE_MAX_BYTES_DEFAULT,
+        has_budget: false,
+        starts: None,
+    });
+    let outcomes = replica.apply(vec![command("lpop l 40"), command("llen l")]);
+    assert_eq!(outcomes, [reply(Value::Fault(Fault::AnswerTooLarge)), reply(Value::Integer(10))]);
+    // Its answers are dropped instead of filling the memory, and its session notes that they are unknown.
+    let lines = [&["incr n"][..], &["lrange l 0 -1"; 20], &["incr n"]].concat();
+    let large = Item { session: 1, sequence: 1, ..transaction(&lines, Vec::new()) };
+    assert_eq!(replica.apply(vec![large, command("incr n")]), [Outcome::Unknown, reply(Value::Integer(3))]);
+    assert!(replica.rows.keys().any(|row| row[0] == KIND_SESSION));
+}
+
+#[test]
+fn a_watch_of_an_absent_key_sees_its_own_entry_and_survives_a_new_leader_after_one_abort() {
+    let mut leader = Replica::of(BTreeMap::new());
+    let exec = |watched| transaction(&["incr n"], watched);
+    let items = vec![command("set k v"), command("del k"), exec(leader.watch("k"))];
+    assert_eq!(leader.apply(items)[2], reply(Value::NilArray));
+    let watched = leader.watch("k");
+    leader.apply(vec![command("set k v"), command("del k")]);
+    let mut successor = Replica::of(leader.rows.clone());
+    assert_eq!(successor.apply(vec![exec(watched)]), [reply(Value::NilArray)]);
+    // A token from another replica is accepted once the successor knows the key.
+    assert_eq!(
+        successor.apply(vec![exec(leader.watch("k"))]),
+        [reply(Value::Array(vec![Value::Integer(1)]))]
+    );
+}

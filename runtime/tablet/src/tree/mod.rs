@@ -1,0 +1,199 @@
+//! A counted B+-tree whose pages are rows. It holds the entries of one collection.
+//!
+//! Every page above the leaves records how many entries lie below each child. An entry is therefore found by
+//! its key or by its rank in logarithmic time. A list uses ranks alone and leaves its keys empty.
+//!
+//! Pages are read by point lookups only. Deleted rows, which an LSM tree keeps as tombstones until they are
+//! compacted, therefore cost nothing: a queue is as fast after ten million jobs as on its first day. The root
+//! is stored in the collection's head row, so a small collection is a single row.
+//!
+//! *Invariant:* the key of an item above the leaves is greater than every key of the children before it, and
+//! not greater than any key of its own child. The key of a page's first item is not used.
+//! *Invariant (R1):* the same edits give the same pages on every replica.
+
+mod edit;
+#[cfg(test)]
+mod tests;
+
+use bytes::Bytes;
+use dkc_kv::codec::BadBytes;
+
+use crate::page::{Item, Page};
+
+/// Reads the row of a page by its number.
+pub type ReadPage<'a, E> = &'a dyn Fn(u64) -> Result<Option<Bytes>, E>;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Tree {
+    pub root: Page,
+    /// The number that the next new page gets.
+    pub next_page: u64,
+}
+
+/// A place in a tree.
+#[derive(Debug, Clone, Copy)]
+pub enum Target<'a> {
+    Key(&'a [u8]),
+    /// Counted from 0.
+    Rank(u64),
+}
+
+impl Target<'_> {
+    /// The child that holds the target. `base` is the rank of the page's first entry.
+    fn child_in(self, page: &Page, mut base: u64) -> usize {
+        match self {
+            Target::Key(key) => page.partition_point(1, |separator| separator <= key) - 1,
+            Target::Rank(rank) => {
+                let holds = |index: &usize| {
+                    base += page.child(*index).entries;
+                    rank < base
+                };
+                (0..page.length() - 1).find(holds).unwrap_or(page.length() - 1)
+            }
+        }
+    }
+
+    /// The rank of a child's first entry. A search by key does not need it.
+    fn base_of(self, page: &Page, base: u64, child: usize) -> u64 {
+        match self {
+            Target::Key(_) => 0,
+            Target::Rank(_) => base + page.entries_before(child),
+        }
+    }
+
+    /// The index in a leaf at which the target is or would be, and whether it is there.
+    fn index_in(self, leaf: &Page, base: u64) -> (usize, bool) {
+        match self {
+            Target::Key(key) => {
+                let index = leaf.partition_point(0, |other| other < key);
+                (index, index < leaf.length() && leaf.item(index).0 == key)
+            }
+            Target::Rank(rank) => {
+                let index = rank.saturating_sub(base).min(leaf.length() as u64) as usize;
+                (index, index < leaf.length())
+            }
+        }
+    }
+}
+
+/// The way from the root to a place in a leaf.
+struct Path {
+    /// The pages above the leaf, each with the index of the child that was followed.
+    parents: Vec<(Page, usize)>,
+    leaf: Page,
+    index: usize,
+    is_found: bool,
+}
+
+fn read_child<E: From<BadBytes>>(read: ReadPage<'_, E>, parent: &Page, index: usize) -> Result<Page, E> {
+    let bad = |rule| BadBytes { what: "page", at: 0, rule };
+    let page = Page::decode(read(parent.child(index).number)?.ok_or(bad("its row is missing"))?)?;
+    if page.level() == parent.level() - 1 { Ok(page) } else { Err(bad("its level is wrong").into()) }
+}
+
+impl Default for Tree {
+    fn default() -> Tree {
+        Tree { root: Page::new(0, &[]), next_page: 0 }
+    }
+}
+
+impl Tree {
+    /// The number of entries.
+    pub fn length(&self) -> u64 {
+        self.root.entries_before(self.root.length())
+    }
+
+    fn path<E: From<BadBytes>>(&self, read: ReadPage<'_, E>, target: Target<'_>) -> Result<Path, E> {
+        let (mut parents, mut page, mut base) = (Vec::new(), self.root.clone(), 0);
+        while !page.is_leaf() {
+            let index = target.child_in(&page, base);
+            base = target.base_of(&page, base, index);
+            let child = read_child(read, &page, index)?;
+            parents.push((std::mem::replace(&mut page, child), index));
+        }
+        let (index, is_found) = target.index_in(&page, base);
+        Ok(Path { parents, leaf: page, index, is_found })
+    }
+
+    pub fn get<E: From<BadBytes>>(
+        &self,
+        read: ReadPage<'_, E>,
+        target: Target<'_>,
+    ) -> Result<Option<Bytes>, E> {
+        let Path { leaf, index, is_found, .. } = self.path(read, target)?;
+        Ok(is_found.then(|| leaf.value(index)))
+    }
+
+    /// The number of entries with a smaller key.
+    pub fn rank<E: From<BadBytes>>(&self, read: ReadPage<'_, E>, key: &[u8]) -> Result<u64, E> {
+        let Path { parents, index, .. } = self.path(read, Target::Key(key))?;
+        Ok(parents.iter().map(|(page, child)| page.entries_before(*child)).sum::<u64>() + index as u64)
+    }
+
+    /// Visits the entries from a place on, until `visit` answers false. Returns whether it reached the end.
+    pub fn scan<E: From<BadBytes>>(
+        &self,
+        read: ReadPage<'_, E>,
+        from: Target<'_>,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<bool, E> {
+        scan_page(read, &self.root, 0, from, visit)
+    }
+
+    /// Looks up several targets in turn, until `visit` answers false. If the targets are in ascending order,
+    /// no page is read twice.
+    pub fn get_each<E: From<BadBytes>>(
+        &self,
+        read: ReadPage<'_, E>,
+        targets: &[Target<'_>],
+        visit: &mut dyn FnMut(Option<Item<'_>>) -> bool,
+    ) -> Result<bool, E> {
+        get_each_in(read, &self.root, 0, targets, visit)
+    }
+}
+
+fn scan_page<E: From<BadBytes>>(
+    read: ReadPage<'_, E>,
+    page: &Page,
+    base: u64,
+    from: Target<'_>,
+    visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+) -> Result<bool, E> {
+    if page.is_leaf() {
+        let (first, _) = from.index_in(page, base);
+        return Ok(page.items(first..page.length()).all(|(key, value)| visit(key, value)));
+    }
+    let first = from.child_in(page, base);
+    for index in first..page.length() {
+        let (base, from) =
+            if index == first { (from.base_of(page, base, index), from) } else { (0, Target::Rank(0)) };
+        if !scan_page(read, &read_child(read, page, index)?, base, from, visit)? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+fn get_each_in<E: From<BadBytes>>(
+    read: ReadPage<'_, E>,
+    page: &Page,
+    base: u64,
+    targets: &[Target<'_>],
+    visit: &mut dyn FnMut(Option<Item<'_>>) -> bool,
+) -> Result<bool, E> {
+    if page.is_leaf() {
+        let mut places = targets.iter().map(|target| target.index_in(page, base));
+        return Ok(places.all(|(index, is_found)| visit(is_found.then(|| page.item(index)))));
+    }
+    let mut rest = targets;
+    while let Some(first) = rest.first() {
+        let index = first.child_in(page, base);
+        let count = 1 + rest[1..].iter().take_while(|target| target.child_in(page, base) == index).count();
+        let (child, child_base) = (read_child(read, page, index)?, first.base_of(page, base, index));
+        if !get_each_in(read, &child, child_base, &rest[..count], visit)? {
+            return Ok(false);
+        }
+        rest = &rest[count..];
+    }
+    Ok(true)
+}

@@ -1,0 +1,75 @@
+//! `WATCH` of a key that does not exist. Such a key has no version, so its rows cannot show that another
+//! client created it and deleted it again. Instead, the replica remembers since when each watched key has not
+//! been written. `WATCH` gets a token with the tablet's position, and the leader checks the token before it
+//! proposes the transaction.
+//!
+//! A replica that does not remember a key aborts the transaction, for example after an election. Clients
+//! retry aborted transactions, and the replica remembers the key from then on.
+//!
+//! *Invariant (R1):* applying an entry never reads this state, because it differs between replicas.
+
+use std::collections::BTreeMap;
+
+use dkc_kv::Key;
+use parking_lot::Mutex;
+
+/// Marks a token among the versions of watched keys. Versions never get this large.
+const TOKEN: u64 = 1 << 62;
+/// A version that no key has, which aborts the transaction on every replica.
+const NO_VERSION: u64 = TOKEN - 1;
+/// Keys in each of the two generations.
+const GENERATION_KEYS: usize = 4096;
+
+/// Whether a watched version is a token for an absent key.
+pub fn is_token(version: u64) -> bool {
+    version & TOKEN != 0
+}
+
+#[derive(Debug, Default)]
+pub struct AbsentWatches(Mutex<Generations>);
+
+/// For each fingerprint of a key, the position since which the key has not been written.
+#[derive(Debug, Default)]
+struct Generations {
+    young: BTreeMap<u64, u64>,
+    old: BTreeMap<u64, u64>,
+}
+
+impl AbsentWatches {
+    /// Remembers the key, and returns the token for a `WATCH` at this position.
+    pub fn watch(&self, key: &Key, position: u64) -> u64 {
+        self.unwritten_since(key.fingerprint(), position);
+        TOKEN | position
+    }
+
+    fn unwritten_since(&self, fingerprint: u64, position: u64) -> u64 {
+        let known = &mut *self.0.lock();
+        let since = known.old.remove(&fingerprint).or_else(|| known.young.remove(&fingerprint));
+        if known.young.len() >= GENERATION_KEYS {
+            known.old = std::mem::take(&mut known.young);
+        }
+        *known.young.entry(fingerprint).or_insert(since.unwrap_or(position))
+    }
+
+    pub fn note_write(&mut self, key: &Key) {
+        let Generations { young, old } = self.0.get_mut();
+        if !young.is_empty() || !old.is_empty() {
+            let fingerprint = key.fingerprint();
+            young.remove(&fingerprint);
+            old.remove(&fingerprint);
+        }
+    }
+
+    /// A copy for a rehearsal at this position, with only these keys.
+    pub fn copy_for(&self, keys: impl Iterator<Item = Key>, position: u64) -> AbsentWatches {
+        let fingerprints = keys.map(|key| key.fingerprint());
+        let young = fingerprints.map(|it| (it, self.unwritten_since(it, position))).collect();
+        AbsentWatches(Mutex::new(Generations { young, old: BTreeMap::new() }))
+    }
+
+    /// The version that replaces a token in the log: 0 if the key has not been written since the `WATCH`.
+    pub fn resolve(&self, key: &Key, token: u64) -> u64 {
+        let since = self.0.lock().young.get(&key.fingerprint()).copied();
+        if since.is_some_and(|since| since <= token & !TOKEN) { 0 } else { NO_VERSION }
+    }
+}
