@@ -1,13 +1,13 @@
-//! How long a certificate is good for, as people say it. Knows nothing of who has it.
+//! Computes how long a certificate remains valid, and describes its expiry for messages.
 
 const DAY_S: i64 = 86_400;
 
-/// Whole days until then.
+/// Returns the whole days until `until_s`, rounded down. The result is negative once that time has passed.
 pub(crate) fn days_left(until_s: i64, now_s: i64) -> i64 {
     (until_s - now_s).div_euclid(DAY_S)
 }
 
-/// When a certificate ends, as people say it.
+/// Describes a certificate that expires in `days` days. `None` means that no certificate could be read.
 pub fn certificate_words(days: Option<i64>) -> String {
     match days {
         None => "has no readable certificate".into(),

@@ -1,5 +1,5 @@
-//! The certificates of a cluster as rows: its authority, its servers, its slaves. What the files on a host
-//! say, and where a running node differs from them.
+//! Lists the certificates of a cluster's authority, servers and slaves as table rows. A row shows the
+//! certificate file on the host, with a notice if the running node uses a different certificate.
 
 use dkc_core::ids::{ClusterName, NodeUuid};
 use serde::Serialize;
@@ -10,47 +10,51 @@ use crate::model::{Inventory, NodeName};
 use crate::observed::{CertificateView, HostView, NodeView, Observed};
 use crate::status::{JoinedSlave, joined_slaves};
 
-/// One certificate.
+/// One certificate in the list. Optional fields are `None` if the certificate could not be read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct CertificateRow {
-    /// `c0-0`, or `authority`.
+    /// The owner: a node name such as `c0-0`, the UUID of an unknown slave, or `authority`.
     pub holder: String,
-    /// `authority`, `server` or `slave`.
+    /// The owner's role: `authority`, `server` or `slave`.
     pub role: &'static str,
-    /// Where it lies; `None` for the authority.
+    /// The host that stores the certificate. It is `None` for the authority.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
-    /// Seconds since the Unix epoch.
+    /// The start of the validity period, in seconds since the Unix epoch.
     pub from_s: Option<i64>,
-    /// Seconds since the Unix epoch.
+    /// The expiry time, in seconds since the Unix epoch.
     pub until_s: Option<i64>,
-    /// Whole days; negative once it has ended.
+    /// Whole days until expiry. The number is negative once the certificate has expired.
     pub days_left: Option<i64>,
-    /// `authority`, or the server that signed it.
+    /// The signer of the certificate: `authority`, or a server.
     pub issuer: Option<String>,
-    /// SHA-256 of the certificate, in hex.
+    /// The SHA-256 of the certificate, in hex.
     pub fingerprint: Option<String>,
-    /// In hex.
+    /// The serial number, in hex.
     pub serial: Option<String>,
-    /// Days until a server's own issuer expires.
+    /// Days until a server's issuer (its intermediate signing certificate) expires.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub issuer_days_left: Option<i64>,
-    /// What a slave may use.
+    /// The namespaces that a slave may access.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub namespaces: Vec<String>,
-    /// Where applications reach a slave over TLS.
+    /// The addresses at which applications may reach a slave over TLS.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<String>,
-    /// What an operator should know of it.
+    /// A remark for the operator, such as `revoked` or `not installed`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub notice: Option<String>,
-    /// The host did not answer.
+    /// Whether the host failed to answer.
     #[serde(skip)]
     pub is_silent: bool,
 }
 
-/// The authority first, then servers and slaves in the order of the inventory, then slaves that joined and
-/// are not adopted, then those that are connected and that nobody has registered.
+/// Returns the rows for a cluster, in this order:
+///
+/// 1. the authority,
+/// 2. the registered servers and slaves, in inventory order,
+/// 3. slaves that joined with a token and have not been adopted,
+/// 4. connected slaves that are neither registered nor enrolled with a token.
 pub fn rows(
     inventory: &Inventory,
     observed: &Observed,
@@ -92,7 +96,8 @@ fn unknown_row(slave: UnknownSlave, now_s: i64) -> CertificateRow {
     row
 }
 
-/// The shell has no login to its host, so servers tell what they know of it.
+/// Builds the row of a slave that joined with a token. The shell cannot log in to that slave's host, so the
+/// data comes from the servers.
 fn joined_row(slave: JoinedSlave, cluster: &ClusterName, now_s: i64) -> CertificateRow {
     let mut row = empty(NodeName::Slave(cluster.clone(), slave.id).to_string(), "slave");
     row.until_s = slave.certificate_until_s;
@@ -130,7 +135,8 @@ fn row(inventory: &Inventory, observed: &Observed, node: &NodeName, now_s: i64) 
     row
 }
 
-/// Where the running node does not agree with its files, or could not renew them.
+/// Returns a notice if the running node failed to renew its certificate, or uses a different certificate than
+/// the one in `file`.
 fn notice(view: &NodeView, file: &CertificateView) -> Option<String> {
     let in_use = view.status.as_ref()?.certificate.as_ref()?;
     match &in_use.trouble {

@@ -1,29 +1,30 @@
-//! Comments that people write into the inventory. The file is written anew with each change; what stood above
-//! or beside a line stands there again, for as long as that line does.
+//! Preserves hand-written comments in the inventory file. Every change regenerates the file, so this module
+//! copies each comment from the old text to the matching line of the new text. A comment is dropped when its
+//! line no longer exists.
 
 use std::collections::BTreeMap;
 
-/// What belongs to one line.
+/// The comments attached to one YAML line.
 #[derive(Debug, Default)]
 struct Remarks {
     above: Vec<String>,
     beside: Option<String>,
 }
 
-/// Where a line is: the names of the fields and the items around it.
+/// The path of a line in the YAML tree: the indentation and name of each enclosing field or list item.
 #[derive(Debug, Default)]
 struct Place(Vec<(usize, String)>);
 
 impl Place {
-    /// Moves on to this line, which has no comment.
+    /// Advances to `line`, whose comment must already be stripped, and returns its path as a map key.
     fn enter(&mut self, line: &str) -> String {
         let indent = line.len() - line.trim_start().len();
         let text = line.trim();
-        // The fields of an item stand to the right of its dash.
+        // The fields of a list item are indented further than its dash.
         while self.0.last().is_some_and(|(before, _)| *before >= indent) {
             self.0.pop();
         }
-        // The colons of an IPv6 address end no name.
+        // Split at ": " only, because a key may be an IPv6 address.
         let field = || text.split(": ").next().unwrap_or(text).trim_end_matches(':');
         let name = if text.starts_with('-') { text } else { field() };
         self.0.push((indent, name.trim_matches(['"', '\'']).to_owned()));
@@ -31,7 +32,8 @@ impl Place {
     }
 }
 
-/// The new text with the comments of the old one. `head`: the line that every file begins with.
+/// Returns `new` with the comments of `old` inserted. `head` is the generated first line of every file, which
+/// is not copied.
 pub fn kept(old: &str, new: &str, head: &str) -> String {
     let mut remarks: BTreeMap<String, Remarks> = BTreeMap::new();
     let (mut place, mut pending) = (Place::default(), Vec::new());
@@ -41,7 +43,7 @@ pub fn kept(old: &str, new: &str, head: &str) -> String {
             pending.extend(comment.map(str::to_owned));
             continue;
         }
-        // A merge is written as its fields: its comments go above the line that has it.
+        // A YAML merge key (`<<:`) is expanded in the new text, so its comments move above the parent line.
         if text.trim_start().starts_with("<<:") {
             let around = place.enter(text).rsplit_once('\n').map(|(around, _)| around.to_owned());
             let above = &mut remarks.entry(around.unwrap_or_default()).or_default().above;
@@ -66,7 +68,7 @@ pub fn kept(old: &str, new: &str, head: &str) -> String {
     out
 }
 
-/// A line without its comment, and the comment.
+/// Splits a line into its content and its comment, if any.
 fn split(line: &str) -> (&str, Option<&str>) {
     let (mut quote, mut before) = (None, ' ');
     for (at, c) in line.char_indices() {
@@ -74,7 +76,7 @@ fn split(line: &str) -> (&str, Option<&str>) {
             (None, '#') if before.is_whitespace() => {
                 return (line[..at].trim_end(), Some(line[at..].trim_end()));
             }
-            // An apostrophe inside of a word quotes nothing.
+            // An apostrophe inside a word does not open a quoted string.
             (None, '"' | '\'') if !before.is_alphanumeric() => quote = Some(c),
             (Some(open), c) if open == c => quote = None,
             _ => {}

@@ -1,4 +1,4 @@
-//! The condition of one node, from its host's view: its state, the reason, and what its daemon said.
+//! Derives the state of one node, and the reason for that state, from the facts that its host reported.
 
 use std::fmt;
 
@@ -10,7 +10,8 @@ use crate::model::{Inventory, NodeName};
 use crate::observed::{HostView, NodeView, Observed, RunState};
 use crate::plan::CERTIFICATE_RENEW_DAYS;
 
-/// The ancestor's states and the ones it lacked, ordered by severity: the largest of several counts.
+/// The state of a node or cluster. Variants are ordered by severity, so the maximum of several states is the
+/// worst one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum State {
@@ -20,7 +21,7 @@ pub enum State {
     Merging,
     /// Serving, but replicas or servers are missing.
     Degraded,
-    /// No answer.
+    /// The host or the daemon does not answer.
     Unknown,
     /// Not running.
     Stopped,
@@ -33,7 +34,7 @@ impl State {
     pub const ALL: [State; 6] =
         [State::Running, State::Merging, State::Degraded, State::Unknown, State::Stopped, State::Error];
 
-    /// The state in words, for the reference.
+    /// Returns a description of the state for the reference manual.
     pub fn meaning(self) -> &'static str {
         match self {
             State::Running => "serving, with all replicas",
@@ -59,11 +60,11 @@ impl fmt::Display for State {
     }
 }
 
-/// One node: its state, the reason, and its daemon's status.
+/// A node's state, the reason for it, and the status that its daemon reported.
 pub(crate) struct NodeCondition {
     pub(crate) state: State,
     pub(crate) why: Option<String>,
-    /// What will need a hand, although everything works now.
+    /// A warning about something that will need attention, although everything works now.
     pub(crate) notice: Option<String>,
     pub(crate) said: Option<Box<NodeStatus>>,
     pub(crate) restarts: u64,
@@ -132,8 +133,8 @@ impl NodeCondition {
     }
 }
 
-/// That it ends, from 30 days before on, while there is time to renew it; or that it has ended, which is a
-/// trouble.
+/// Returns a notice and an error about the node's certificate. The notice is set while the certificate
+/// expires within `CERTIFICATE_RENEW_DAYS`. The error is set once it has expired.
 fn certificate_end(view: &NodeView) -> (Option<String>, Option<String>) {
     match view.certificate_days {
         Some(days) if days < 0 => (None, Some(certificate_words(Some(days)))),
@@ -149,7 +150,7 @@ fn trouble(status: &NodeStatus) -> Option<String> {
     }
 }
 
-/// A node's state from its host's view.
+/// Returns a node's state, judged from the facts that its host reported.
 pub fn state_of(view: &NodeView) -> State {
     NodeCondition::of_view(view).state
 }

@@ -1,5 +1,7 @@
-//! What a node goes by against what the inventory says: the rows of `diff config`, and what `apply config`
-//! and `deploy` have to do about it. *Invariant:* both ask here, so that what is shown is what is done.
+//! Compares the configuration that a node uses with the configuration that the inventory specifies.
+//!
+//! *Invariant:* `diff config`, `apply config` and `deploy` all use this module, so the differences that dkc
+//! shows are the differences that it acts on.
 
 use dkc_core::config::{ConfigChange, NodeConfig, Pair, Parameter, layout};
 use dkc_core::control::RoleStatus;
@@ -9,23 +11,24 @@ use crate::model::{Inventory, NodeName};
 use crate::observed::{HostView, NodeView, Observed};
 use crate::render;
 
-/// What brings a node to its wanted configuration.
+/// The action that brings a node to its wanted configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Way {
-    /// It goes by it.
+    /// The node already has the wanted configuration.
     Nothing,
-    /// Its file is written; it does not run, or what it goes by is the same.
+    /// Only the file must be written. The node is not running, or already uses the wanted values.
     Write,
-    /// Its file is right, or written, and the running node reads it again.
+    /// The running node must reload its file, which is written first if necessary.
     Reload(ConfigChange),
-    /// Only the next start takes it over. `None`: a running node that does not report its configuration.
+    /// The change takes effect only after a restart. It is `None` if the running node does not report its
+    /// configuration.
     Restart(Option<ConfigChange>),
-    /// Only a deploy can install it.
+    /// The node is not installed, so it needs a full deploy.
     NotInstalled,
 }
 
 impl Way {
-    /// Decides from the node's file and from what it says; both were just observed.
+    /// Chooses the action from the node's configuration file and reported status. `view` must be up to date.
     pub fn of(inventory: &Inventory, node: &NodeName, view: &NodeView) -> Way {
         let Some(wanted) = render::node_config(inventory, node) else { return Way::NotInstalled };
         if view.identity.is_none() || !view.files.contains_key(layout::CONFIG) {
@@ -48,14 +51,17 @@ impl Way {
     }
 }
 
-/// What a running node goes by; `None` when it does not run or does not say. Another release may know other
-/// parameters: then only a restart is certain to help.
+/// Returns the configuration that a running node uses.
+///
+/// Returns `None` if the node is not running, does not report its configuration, or reports one that this
+/// release cannot parse. In the last two cases only a restart is certain to apply a change.
 pub fn in_use(view: &NodeView) -> Option<NodeConfig> {
     let text = view.status.as_ref().filter(|_| view.is_running())?.config_in_use.as_deref()?;
     NodeConfig::parse(text, layout::CONFIG).ok()
 }
 
-/// What a running node has to take over, and whether its program can; `None` as for `in_use`.
+/// Returns the parameters that a running node must change, divided into those that its program can reload and
+/// those that need a restart. Returns `None` whenever [`in_use`] does.
 pub fn change_in_use(view: &NodeView, wanted: &NodeConfig) -> Option<ConfigChange> {
     let change = in_use(view)?.change_to(&render::as_read(wanted, view));
     let reloads_pairs = match &view.status.as_ref()?.role {
@@ -65,8 +71,8 @@ pub fn change_in_use(view: &NodeView, wanted: &NodeConfig) -> Option<ConfigChang
     Some(if reloads_pairs { change } else { change.with_fixed_pairs() })
 }
 
-/// What applications notice when a slave reloads: who is connected to a pair that changes or goes has to
-/// connect anew.
+/// Returns a warning that names the listeners that a slave closes when it reloads. Applications must
+/// reconnect if their pair is changed or removed.
 pub fn closed_by_reload(inventory: &Inventory, node: &NodeName, view: &NodeView) -> Option<String> {
     let (in_use, wanted) = (in_use(view)?, render::node_config(inventory, node)?);
     let is_closed = |pair: &&Pair| !wanted.pairs().contains(pair);
@@ -78,23 +84,22 @@ pub fn closed_by_reload(inventory: &Inventory, node: &NodeName, view: &NodeView)
 /// A row of `diff config`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct DiffRow {
-    /// Its directory's name.
+    /// The node's name, such as `c0-0`.
     pub node: String,
-    /// What differs; empty where the node as a whole does.
+    /// The parameter that differs. It is empty if the row is about the whole node.
     pub parameter: String,
-    /// What the node goes by, or what its file says if it does not run.
+    /// The value that the node uses, or the value in its file if it is not running.
     pub now: String,
-    /// What the inventory says.
+    /// The value that the inventory specifies.
     pub wanted: String,
-    /// What brings the node there.
+    /// The action needed to apply the value, such as `reload` or `restart`.
     pub takes: &'static str,
-    /// The host did not answer, so that nothing is known.
+    /// Whether the host failed to answer, so that the current value is unknown.
     #[serde(skip)]
     pub is_silent: bool,
 }
 
-/// Everything that differs on these nodes, in their order; no row for a node that goes by what the inventory
-/// says.
+/// Returns all differences on `nodes`, in the order given. A node that is up to date has no rows.
 pub fn rows(inventory: &Inventory, observed: &Observed, nodes: &[NodeName]) -> Vec<DiffRow> {
     nodes.iter().flat_map(|node| rows_of(inventory, observed, node)).collect()
 }
@@ -140,7 +145,7 @@ fn rows_of(inventory: &Inventory, observed: &Observed, node: &NodeName) -> Vec<D
     }
 }
 
-/// One row for each parameter or part that differs.
+/// Returns one row for each parameter or section, such as the pairs, that differs.
 fn changed(
     inventory: &Inventory,
     node: &NodeName,

@@ -1,6 +1,8 @@
-//! A document as people read it: ordered fields, written as YAML in the shape of the PAXOS shell, or
-//! serialised (in the same order) as JSON. Every scalar is written so that readers of YAML 1.1 and 1.2 see
-//! the same text; there is no anchor, tag or multi-line scalar.
+//! Formats documents with ordered fields, either as YAML in the layout of the PAXOS shell (the predecessor of
+//! dkc's shell) or as JSON.
+//!
+//! Scalars are quoted wherever a YAML 1.1 or 1.2 parser could read them as another type. The output has no
+//! anchors, tags or multi-line scalars.
 
 use std::fmt::Write as _;
 
@@ -11,23 +13,23 @@ use serde::{Serialize, Serializer};
 /// A YAML or JSON value that remembers the order of its fields.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Document {
-    /// `name:` with nothing behind it; `null` in JSON.
+    /// No value: a bare `name:` in YAML, and `null` in JSON.
     Nothing,
     /// `true` or `false`.
     Bool(bool),
-    /// Written as it is.
+    /// A number, written without quotes.
     Number(serde_json::Number),
-    /// Quoted only where it must be.
+    /// A string that is quoted only if necessary.
     Text(String),
-    /// Quoted always, as the PAXOS shell does for host names and users.
+    /// A string that is always quoted, as the PAXOS shell does for host names and users.
     Quoted(String),
-    /// `[a, b]` on one line.
+    /// A list written on one line, as in `[a, b]`.
     Flow(Vec<Document>),
-    /// One element a line, after `- `.
+    /// A list written with one `- ` item per line.
     List(Vec<Document>),
-    /// In the order of the pairs; keys are plain words.
+    /// A map with string keys, written in the order given.
     Map(Vec<(String, Document)>),
-    /// A map whose keys are numbers and are written as such.
+    /// A map with numeric keys, which are written without quotes.
     ById(Vec<(u64, Document)>),
 }
 
@@ -140,14 +142,15 @@ impl Serialize for Document {
 }
 
 impl Document {
-    /// The text in the shape of the PAXOS shell's `show`, beginning with `---`.
+    /// Returns YAML in the layout of the PAXOS shell's `show` command, starting with `---`.
     pub fn shown(&self) -> String {
         let mut out = String::from("---\n");
         write_block(&mut out, self, 0, Dash::Alone);
         out
     }
 
-    /// The text of a file: the same, with the first field of a list's element beside its dash.
+    /// Returns YAML for a file. Unlike [`Document::shown`], it omits `---` and puts the first field of a list
+    /// item on the same line as the dash.
     pub fn file_text(&self) -> String {
         let mut out = String::new();
         write_block(&mut out, self, 0, Dash::BesideFirst);
@@ -179,7 +182,7 @@ impl Document {
     }
 }
 
-/// Indent of a list's dash when its element is a map.
+/// Whether the dash of a list item that is a map has its own line, or shares it with the first field.
 #[derive(Clone, Copy, PartialEq)]
 enum Dash {
     Alone,
@@ -207,7 +210,7 @@ fn write_block(out: &mut String, document: &Document, depth: usize, dash: Dash) 
     }
 }
 
-/// `name: value` behind an indent that is already written.
+/// Writes `name: value`. The caller has already written the indentation.
 fn write_field(out: &mut String, name: &str, value: &Document, depth: usize, dash: Dash) {
     match value {
         Document::Nothing => {
@@ -244,17 +247,18 @@ fn write_item(out: &mut String, item: &Document, depth: usize, dash: Dash) {
     }
 }
 
-/// A field's name. Names of ours hold a space at most (`name space`), which a plain scalar may.
+/// Formats a field name. A name with a space, such as `name space`, needs no quotes if none of its words
+/// does.
 fn key(name: &str) -> String {
     if name.split(' ').all(|word| scalar(word) == word) { name.to_owned() } else { quoted(name) }
 }
 
-/// A string as a YAML scalar: plain where no reader of YAML 1.1 or 1.2 can take it for something else.
+/// Formats a string as a YAML scalar. It stays unquoted only if YAML 1.1 and 1.2 both read it as a string.
 pub fn scalar(text: &str) -> String {
     if is_plain(text) { text.to_owned() } else { quoted(text) }
 }
 
-/// In double quotes. JSON's escapes are YAML's.
+/// Formats a string in double quotes, with escapes that are valid in both JSON and YAML.
 pub fn quoted(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 2);
     out.push('"');
@@ -265,8 +269,8 @@ pub fn quoted(text: &str) -> String {
             '\n' => out.push_str("\\n"),
             '\t' => out.push_str("\\t"),
             '\r' => out.push_str("\\r"),
-            // YAML counts these among line ends and invisible marks; inside quotes they would be folded or
-            // refused.
+            // YAML treats these as line breaks or non-printable characters. A parser would fold or reject
+            // them if they were not escaped.
             c if c.is_control() || matches!(c, '\u{2028}' | '\u{2029}' | '\u{feff}') => {
                 let _ = write!(out, "\\u{:04X}", c as u32);
             }
@@ -286,7 +290,7 @@ fn is_plain(text: &str) -> bool {
     begins_well && is_made_well && !text.ends_with(':') && !is_retyped(text)
 }
 
-/// Would some YAML reader make a boolean, null, number, time of day (base 60) or date of this word?
+/// Returns whether some YAML parser would read `text` as a boolean, null, number, base-60 number or date.
 fn is_retyped(text: &str) -> bool {
     const WORDS: [&str; 13] =
         ["y", "n", "yes", "no", "on", "off", "true", "false", "null", "nan", "inf", "infinity", "none"];

@@ -1,6 +1,6 @@
-//! How long something takes or has lasted, as people say it.
+//! Formats durations for messages.
 
-/// In the largest unit that fits.
+/// Formats a duration in whole seconds, minutes, hours or (from 48 hours on) days, rounded down.
 pub fn duration(seconds: u64) -> String {
     match seconds {
         0..60 => format!("{seconds} s"),

@@ -1,5 +1,5 @@
-//! Tokens of a cluster, the slaves that joined with them, and slaves that nobody has registered, from what
-//! its servers answered.
+//! Combines the servers' reports of a cluster's tokens, of the slaves that joined with them, and of connected
+//! slaves that are not registered.
 
 use std::collections::BTreeSet;
 
@@ -12,23 +12,24 @@ use crate::model::{Inventory, NodeName};
 use crate::observed::Observed;
 use crate::ring_facts::RingFacts;
 
-/// A slave that is connected with a good certificate, and neither this inventory nor a token tells of it:
-/// another operator's, one that was unregistered while no server answered, or a copy of one.
+/// A slave that is connected with a valid certificate, but is neither in this inventory nor enrolled with a
+/// token. It may belong to another operator, or have been unregistered while no server answered. It may also
+/// be a copy of such a slave.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct UnknownSlave {
-    /// Its identity, by which it can be revoked.
+    /// The slave's UUID, which `tls revoke` accepts.
     pub node_uuid: NodeUuid,
-    /// Its cluster.
+    /// The cluster to which the slave is connected.
     pub cluster: ClusterName,
-    /// Where it is connected from.
+    /// The address from which the slave is connected.
     pub address: String,
-    /// When its certificate ends, in seconds since the Unix epoch.
+    /// The expiry time of its certificate, in seconds since the Unix epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_until_s: Option<i64>,
 }
 
 impl UnknownSlave {
-    /// What it is, and what cuts it off.
+    /// Returns a notice for the operator, including the command that disconnects the slave.
     pub fn notice(&self) -> String {
         format!(
             "not in this inventory; to disconnect it: tls revoke -n {} --slave {}",
@@ -37,7 +38,7 @@ impl UnknownSlave {
     }
 }
 
-/// By identity.
+/// Returns the cluster's unknown slaves that are not revoked, ordered by UUID.
 pub fn unknown_slaves(
     inventory: &Inventory,
     observed: &Observed,
@@ -62,12 +63,12 @@ pub fn unknown_slaves(
     unknown.collect()
 }
 
-/// What the servers that answered know together; `None` if none does.
+/// Merges the token reports of all servers that answered. Returns `None` if there is no report.
 pub fn tokens(inventory: &Inventory, observed: &Observed, cluster: &ClusterName) -> Option<TokensView> {
     views(inventory, observed, cluster).cloned().reduce(merged)
 }
 
-/// What each server that answered knows.
+/// Returns the token report of each server that answered.
 pub(crate) fn views<'a>(
     inventory: &Inventory,
     observed: &'a Observed,
@@ -76,7 +77,8 @@ pub(crate) fn views<'a>(
     inventory.servers_of(cluster).into_iter().filter_map(|node| observed.node(&node)?.tokens.as_deref())
 }
 
-/// A server may lag behind: of a token that two know, the one with more of its life behind it is newer.
+/// Merges two reports. A server may lag behind, so the newer record of each token wins: a token that has
+/// ended, or else the record with more uses spent.
 fn merged(mut one: TokensView, other: TokensView) -> TokensView {
     let age = |token: &TokenView| (token.end.is_some(), token.uses - token.uses_left.min(token.uses));
     for token in other.tokens {
@@ -88,7 +90,7 @@ fn merged(mut one: TokensView, other: TokensView) -> TokensView {
     }
     one.enrolled.extend(other.enrolled);
     one.connected.extend(other.connected);
-    // The server that signed the newest certificate knows it; others have seen the one before.
+    // Keep the latest expiry. Only the server that signed a renewed certificate may know of it.
     for (slave, until_s) in other.certificates_until_s {
         let known = one.certificates_until_s.entry(slave).or_insert(until_s);
         *known = until_s.max(*known);

@@ -1,12 +1,13 @@
-//! The generation of an inventory. *Invariant:* generations are only compared or incremented; the difference
-//! between two has no meaning.
+//! Defines the generation, which is the version number of an inventory.
+//!
+//! *Invariant:* generations are only compared or incremented. The difference between two has no meaning.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// Counts the states of an inventory; every change increments it.
+/// The version number of an inventory. Every change increments it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Generation(u64);
@@ -15,23 +16,23 @@ impl Generation {
     /// The generation of an inventory that was never written.
     pub const NONE: Generation = Generation(0);
 
-    /// From a number in a file or on the command line.
+    /// Wraps a number read from a file or from the command line.
     pub const fn new(number: u64) -> Generation {
         Generation(number)
     }
 
-    /// Its number.
+    /// Returns the generation as a plain number.
     pub const fn number(self) -> u64 {
         self.0
     }
 
-    /// The generation after a change.
+    /// Returns the generation that follows this one.
     #[must_use]
     pub const fn next(self) -> Generation {
         Generation(self.0 + 1)
     }
 
-    /// The next generation if there was a change, else the same.
+    /// Returns the next generation if `is_changed` is true, and this one otherwise.
     #[must_use]
     pub const fn next_if(self, is_changed: bool) -> Generation {
         if is_changed { self.next() } else { self }

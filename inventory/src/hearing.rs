@@ -1,31 +1,32 @@
-//! Who hears whom: what the servers that answered say of themselves and of each other, gathered once. Pure.
+//! Works out which members of a cluster are up, by combining each server's report on itself with its reports
+//! on its peers.
 
 use std::collections::BTreeMap;
 
 use dkc_core::control::ServerStatus;
 use dkc_core::ids::NodeId;
 
-/// What is said of one member.
+/// The combined reports on one member.
 #[derive(Debug, Clone, Default)]
 struct Heard {
-    /// It answered itself.
+    /// The member itself answered the shell.
     answers: bool,
-    /// And named a trouble.
+    /// The member reported a problem, such as a full disk.
     is_hindered: bool,
-    /// Another server has it among its members.
+    /// Another server lists the member.
     is_named: bool,
-    /// And has it up.
+    /// Another server considers the member up.
     is_heard: bool,
-    /// The least that any says.
+    /// The shortest time for which another server has not heard from the member, in milliseconds.
     silent_ms: Option<u64>,
 }
 
-/// By member.
+/// The liveness of each member, according to the servers that answered.
 #[derive(Debug, Clone)]
 pub struct Hearing(BTreeMap<NodeId, Heard>);
 
 impl Hearing {
-    /// From the servers that answered.
+    /// Combines the statuses of the servers that answered.
     pub fn of(statuses: &[&ServerStatus]) -> Hearing {
         let mut all: BTreeMap<NodeId, Heard> = BTreeMap::new();
         for status in statuses {
@@ -41,32 +42,32 @@ impl Hearing {
         Hearing(all)
     }
 
-    /// It answered, or another server sees it up.
+    /// Returns whether the member answered, or another server considers it up.
     pub fn is_up(&self, node: NodeId) -> bool {
         self.0.get(&node).is_some_and(|heard| heard.answers || heard.is_heard)
     }
 
-    /// For how long no server has heard a member: the least that any says. `None` for one that is up, or of
-    /// which nobody says it.
+    /// Returns the milliseconds since any server last heard from a member that is down. Returns `None` if the
+    /// member is up, or if no server reports a time.
     pub fn silent_ms(&self, node: NodeId) -> Option<u64> {
         self.0.get(&node)?.silent_ms.filter(|_| !self.is_up(node))
     }
 
-    /// For how long no other server has heard a member, which may answer here all the same. `None`: one does,
-    /// or no other answered.
+    /// Returns the milliseconds since any other server last heard from a member, even if that member answers
+    /// the shell. Returns `None` if another server considers it up, or if no other server lists it.
     pub fn unheard_ms(&self, node: NodeId) -> Option<u64> {
         let heard = self.0.get(&node)?;
         (heard.is_named && !heard.is_heard).then(|| heard.silent_ms.unwrap_or(0))
     }
 
-    /// Another server hears this one, or none other has answered. One that is cut off from the others knows
-    /// little of the ring.
+    /// Returns whether another server considers the member up, or no other server lists it. A member that is
+    /// cut off from its peers may have an outdated view of the ring.
     pub fn is_in_touch(&self, node: NodeId) -> bool {
         self.unheard_ms(node).is_none()
     }
 
-    /// It can acknowledge a write now: it runs, another server hears it if there is one, and nothing hinders
-    /// it, such as a full disk.
+    /// Returns whether the member can acknowledge a write now. It must be up, be in touch with its peers, and
+    /// report no problem such as a full disk.
     pub fn takes_writes(&self, node: NodeId) -> bool {
         self.is_up(node)
             && self.is_in_touch(node)

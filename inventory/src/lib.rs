@@ -1,7 +1,55 @@
-//! The inventory of dkc: the wanted state, the observed state, and the plan from one to the other.
+//! The administration logic of dkc: the wanted state, the observed state, and the plans that lead from one to
+//! the other.
 //!
-//! *Invariant:* pure. No file, socket, clock, randomness, environment or printing; callers pass in the time,
-//! new UUIDs and observed facts. `clippy.toml` forbids the standard library's I/O.
+//! The *inventory* is the operator's description of hosts, clusters and slaves (the proxies that applications
+//! connect to). This crate edits the inventory and compares it with facts collected from the hosts. The
+//! result is a plan or a report. The crate only computes. The shell (the `dkc` crate) reads and writes the
+//! files, queries the hosts, carries out the plans and prints the results.
+//!
+//! ```text
+//!  inventory file                         hosts and daemons
+//!     ↑ │ yaml                                    │ queried by the shell
+//!     │ ↓                                         ↓
+//!  model::Inventory ⟲ edit               observed::Observed
+//!  (wanted state)                         (observed state)
+//!       │                                         │
+//!       └────────────────────┬────────────────────┘
+//!               ┌────────────┴────────────┐
+//!               ↓                         ↓
+//!             plan             status, check, troubles,
+//!    (steps or a refusal)           live, autoscale
+//!               │                         │
+//!               ↓                         ↓
+//!    the shell runs the steps    reports and decisions
+//! ```
+//!
+//! # Invariants
+//!
+//! - **The crate is pure.** It uses no files, sockets, clocks, random numbers or environment variables, and
+//!   it prints nothing. Callers pass in the time, new UUIDs and the observed facts. The crate's `clippy.toml`
+//!   forbids the usual I/O calls of the standard library.
+//! - **An edit never modifies its input.** It returns a new inventory or an error. The generation increases
+//!   only if something changed.
+//! - **Output is deterministic.** The same inventory always gives the same inventory file and the same node
+//!   configurations. Deploys rely on this when they compare digests.
+//! - **A plan is bound to its inputs.** [`plan::Plan::check_fresh`] refuses a plan if the inventory's
+//!   generation or the ring version has changed since the plan was made.
+//! - **States are never guessed.** A node whose host does not answer is `unknown`, never `stopped`.
+//! - **There is one diagnosis.** `status`, `check` and `top` all get their problems from [`troubles`], so
+//!   they agree on whether a node is healthy.
+//!
+//! # Where to start reading
+//!
+//! 1. [`model`] and [`observed`] define the two inputs. [`yaml`] reads and writes the inventory file.
+//! 2. [`edit`] implements `register`, `modify` and `unregister`. [`edit::register_cluster`] is a typical
+//!    edit.
+//! 3. [`render`] turns the inventory into each node's `node.yaml` and systemd unit.
+//! 4. [`plan`] has one file per command. Read [`plan::Plan`], and then [`plan::deploy()`].
+//! 5. [`ring_facts`] combines the servers' answers into one view of a cluster, which plans and reports share.
+//! 6. [`troubles`] holds the rules that detect problems, each with advice for the operator.
+//!
+//! The tests in `inventory/tests/it` need no hosts. `symbolic.rs` there runs a plan against an
+//! [`observed::Observed`] value instead of real machines.
 
 #![warn(missing_docs)]
 
@@ -38,5 +86,6 @@ pub mod troubles;
 mod undeployed;
 pub mod yaml;
 
-/// Of more hosts, servers or slaves than these, a terminal names what is unusual and counts the rest.
+/// The longest list of hosts, servers or slaves that a terminal shows in full. For longer lists it shows the
+/// unusual entries and counts the rest.
 pub const LISTED_MAX: usize = 40;

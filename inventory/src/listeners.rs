@@ -1,11 +1,11 @@
-//! The TCP addresses that a node will listen on, from its configuration.
+//! Derives the TCP addresses on which a node listens from its configuration.
 
 use dkc_core::config::Role;
 
 use crate::model::{Inventory, NodeName};
 use crate::render;
 
-/// The TCP addresses that a node listens on.
+/// Returns the host and port of each TCP listener of a node. Unix sockets are left out.
 pub(crate) fn listeners(inventory: &Inventory, node: &NodeName) -> Vec<(String, u16)> {
     match render::node_config(inventory, node).map(|config| config.role) {
         Some(Role::Server(server)) => vec![(server.listen.host.to_string(), server.listen.port)],

@@ -1,6 +1,8 @@
-//! The inventory as a value: hosts, clusters with their servers, slaves with their pairs, and common queries.
-//! It holds the wanted state and what the last deploy wrote; facts from hosts are in `observed`. Ordered maps
-//! make its text deterministic.
+//! Defines the inventory and common queries on it. An inventory lists hosts, clusters with their servers, and
+//! slaves with their pairs.
+//!
+//! The inventory holds the wanted state and a record of the last deploy. Facts reported by hosts are in
+//! [`crate::observed`]. All maps are ordered, so the same inventory always serialises to the same text.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,39 +15,40 @@ use serde::{Deserialize, Serialize};
 
 use crate::generation::Generation;
 
-/// The version of the file's format.
+/// The version of the inventory file format.
 pub const INVENTORY_VERSION: u32 = 1;
-/// Servers that the configuration of a slave, or of a server that joins, names. One that answers is enough,
-/// and all of them in every file would grow with the square of the ring.
+/// The maximum number of seed servers in the configuration of a slave or of a joining server. One reachable
+/// seed is enough. Listing every server in every file would make the total size quadratic in the cluster
+/// size.
 pub const CONTACTS_MAX: usize = 16;
 /// The default login user.
 pub const DEFAULT_USER: &str = "dkc";
-/// The SSH port of hosts without one.
+/// The SSH port of a host that specifies none.
 pub const DEFAULT_SSH_PORT: u16 = 22;
-/// The host of a slave without one: this machine, without SSH.
+/// The host name used for a slave that has no host. Such a slave runs on the shell's machine, without SSH.
 pub const THIS_MACHINE: &str = "localhost";
 
 /// The content of the inventory file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Inventory {
-    /// `INVENTORY_VERSION`; any other is refused.
+    /// The file format version. Any value other than [`INVENTORY_VERSION`] is refused.
     pub version: u32,
-    /// Incremented by every change.
+    /// The version number of the content. Every change increments it.
     pub generation: Generation,
-    /// By SSH address.
+    /// The registered hosts, by SSH address.
     #[serde(default)]
     pub hosts: BTreeMap<HostAddress, Host>,
-    /// Configuration groups by name: what the operator set in them. What a group leaves out has its default.
+    /// The configuration groups, by name. A parameter that a group does not set has its default value.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub configs: BTreeMap<ConfigName, Overrides>,
-    /// By name.
+    /// The registered clusters, by name.
     #[serde(default)]
     pub clusters: BTreeMap<ClusterName, Cluster>,
-    /// By id, which is unique over all clusters.
+    /// The registered slaves, by id. Ids are unique across all clusters.
     #[serde(default)]
     pub slaves: BTreeMap<SlaveId, Slave>,
-    /// Pinned host keys (`SHA256:…`) of jump hosts that are not registered themselves, by their `ssh_name`.
+    /// The pinned host keys (`SHA256:…`) of jump hosts that are not in `hosts`, keyed by [`ssh_name`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub jump_hosts: BTreeMap<String, Vec<String>>,
 }
@@ -53,39 +56,40 @@ pub struct Inventory {
 /// Parameters that an operator set, by name.
 pub type Overrides = BTreeMap<String, Setting>;
 
-/// What a host is called in lists of known hosts.
+/// Returns the name under which a host appears in SSH's `known_hosts` file.
 pub fn ssh_name(host: &str, port: u16) -> String {
     if port == DEFAULT_SSH_PORT { host.to_owned() } else { format!("[{host}]:{port}") }
 }
 
-/// How a host is reached, and what placement knows of it.
+/// A host's login settings, data directory and failure domain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Host {
-    /// SSH login; nodes run as this user too.
+    /// The SSH login user. Nodes also run as this user, unless they get a [`crate::system_user`].
     pub user: String,
     /// SSH port.
     #[serde(default = "default_ssh_port")]
     pub port: u16,
-    /// Names that select several hosts at once.
+    /// The host groups that contain this host. A group name selects several hosts at once.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub group: Vec<String>,
-    /// Pinned host keys (`SHA256:…`); empty = not yet seen.
+    /// The pinned host keys (`SHA256:…`). The list is empty until a key has been accepted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub host_key: Vec<String>,
-    /// Pin the key that the host presents at first contact without asking.
+    /// Whether to pin the key that the host presents at first contact, without asking.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub accept_new: bool,
-    /// Its sudo wants a password, which is asked for.
+    /// Whether `sudo` on this host needs a password, for which the shell then prompts.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sudo_password: bool,
-    /// The nodes' root, an absolute path; `None`: chosen on the host (`HostFacts::root`).
+    /// The absolute path of the directory that contains the node directories. If it is `None`, the path is
+    /// chosen on the host (see [`crate::observed::HostFacts::root`]).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data_dir: Option<String>,
-    /// Failure domain for placement; `None`: the host is a zone of its own.
+    /// The failure domain for replica placement. A host without a zone counts as a zone of its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
-    /// The local machine: steps run without SSH.
+    /// Whether this is the shell's own machine, where steps run without SSH.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub local: bool,
 }
@@ -93,30 +97,31 @@ fn default_ssh_port() -> u16 {
     DEFAULT_SSH_PORT
 }
 
-/// A named ring of servers.
+/// A cluster's identity, servers and parameters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Cluster {
-    /// In every certificate and Hello; minted at `register cluster`.
+    /// The cluster's UUID, generated by `register cluster`. Every certificate and `Hello` message carries it.
     pub id: ClusterId,
-    /// Copies of each tablet; fixed at founding.
+    /// The number of replicas of each tablet. It cannot change after bootstrap.
     pub replicas: u32,
-    /// Raft groups that the key space is divided into; fixed at founding.
+    /// The initial number of tablets (Raft groups). This field cannot change after bootstrap, but splits add
+    /// tablets to the ring.
     pub tablets: u16,
-    /// Members, in the order of registration.
+    /// The current members, in order of registration.
     pub servers: Vec<Server>,
     /// Removed members. Their numbers and directories are never reused.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub removed: Vec<Server>,
-    /// The next server's Raft id; ids are never reused.
+    /// The Raft id for the next server. Ids are never reused.
     pub next_node_id: NodeId,
-    /// The configuration group that it is attached to.
+    /// The configuration group to which the cluster is attached.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub config: Option<ConfigName>,
-    /// Parameters set for this cluster alone, before those of its group. `crate::parameters` resolves them.
+    /// Parameters set for this cluster alone. They override its group's values (see [`crate::parameters`]).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub parameters: Overrides,
-    /// Set once `start cluster` has founded the ring.
+    /// Whether `start cluster` has bootstrapped ("founded") the ring.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub founded: bool,
 }
@@ -125,21 +130,21 @@ pub struct Cluster {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Server {
-    /// For people; unique in the cluster, also among removed members.
+    /// The number that operators use. It is unique in the cluster, including removed members.
     #[serde(rename = "No.")]
     pub number: MemberNo,
-    /// Raft id; never reused in the cluster.
+    /// The Raft id, which is never reused in the cluster.
     pub node_id: NodeId,
-    /// Identity of the data directory; minted at registration, never reused.
+    /// The identity of the data directory. It is generated at registration and never reused.
     pub node_uuid: NodeUuid,
-    /// Host and node port; unique in the inventory.
+    /// The host and node port. The address is unique in the inventory.
     pub address: NodeAddress,
-    /// Its address was changed after the founding, so that ring maps may have another one.
+    /// Whether the address was changed after bootstrap. If so, ring maps may still hold the old address.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_moved: bool,
-    /// Registered before the cluster was founded.
+    /// Whether this is an initial member, registered before the cluster was bootstrapped.
     pub is_founder: bool,
-    /// Members that this one joined, which it knows before it has the ring map.
+    /// The seed members that a joining server contacts before it has the ring map.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub joins: Vec<NodeId>,
     /// SHA-256 of the `node.yaml` that the last deploy wrote.
@@ -147,18 +152,18 @@ pub struct Server {
     pub deployed: Option<String>,
 }
 
-/// A process beside applications that listens for them and forwards to its cluster.
+/// A proxy that runs next to applications and forwards their requests to a cluster. It stores no data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Slave {
-    /// Whose data it gives access to.
+    /// The cluster to which the slave forwards requests.
     pub cluster: ClusterName,
-    /// None = this machine.
+    /// The slave's host. `None` means the shell's own machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<HostAddress>,
-    /// Identity in its certificate; minted at registration.
+    /// The identity in the slave's certificate. It is generated at registration.
     pub node_uuid: NodeUuid,
-    /// Where it listens; no two at the same place of a host.
+    /// The slave's listeners. No two pairs on one host may have overlapping addresses.
     #[serde(default)]
     pub pairs: Vec<Pair>,
     /// SHA-256 of the `node.yaml` that the last deploy wrote.
@@ -166,26 +171,27 @@ pub struct Slave {
     pub deployed: Option<String>,
 }
 
-/// A node of either role, by the name of its directory and unit: `c0-0`, `c0-slave1`.
+/// The name of a server or slave, such as `c0-0` or `c0-slave1`. The node's directory and systemd unit are
+/// named after it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum NodeName {
-    /// By cluster and member number.
+    /// A server, identified by cluster and member number.
     Server(ClusterName, MemberNo),
-    /// By cluster and slave id.
+    /// A slave, identified by cluster and slave id.
     Slave(ClusterName, SlaveId),
 }
 impl NodeName {
-    /// Also of a slave: the cluster it gives access to.
+    /// Returns the cluster that a server belongs to, or that a slave forwards to.
     pub fn cluster(&self) -> &ClusterName {
         match self {
             NodeName::Server(cluster, _) | NodeName::Slave(cluster, _) => cluster,
         }
     }
-    /// False for a slave.
+    /// Returns `true` for a server and `false` for a slave.
     pub fn is_server(&self) -> bool {
         matches!(self, NodeName::Server(..))
     }
-    /// For messages: `server 0 of c0`, `slave 1`.
+    /// Returns the name as messages spell it: `server 0 of c0` or `slave 1`.
     pub fn spoken(&self) -> String {
         match self {
             NodeName::Server(cluster, number) => format!("server {number} of {cluster}"),
@@ -196,7 +202,7 @@ impl NodeName {
 impl std::str::FromStr for NodeName {
     type Err = ();
 
-    /// `c0-0` and `c0-slave1`, as `Display` writes them.
+    /// Parses names such as `c0-0` and `c0-slave1`, as `Display` writes them.
     fn from_str(word: &str) -> Result<NodeName, ()> {
         let (cluster, node) = word.rsplit_once('-').ok_or(())?;
         let cluster: ClusterName = cluster.parse().map_err(|_| ())?;
@@ -216,13 +222,13 @@ impl std::fmt::Display for NodeName {
     }
 }
 
-/// The address of this machine.
+/// Returns [`THIS_MACHINE`] as a host address.
 pub fn this_machine() -> HostAddress {
     THIS_MACHINE.parse().expect("a constant that is a host name")
 }
 
 impl Host {
-    /// A host registered by its address only.
+    /// Returns the settings of a host that is registered without any options.
     pub fn with_defaults() -> Host {
         Host {
             user: DEFAULT_USER.into(),
@@ -245,7 +251,7 @@ impl Default for Inventory {
 }
 
 impl Inventory {
-    /// An empty inventory.
+    /// Returns an empty inventory at generation [`Generation::NONE`].
     pub fn empty() -> Inventory {
         Inventory {
             version: INVENTORY_VERSION,
@@ -258,7 +264,7 @@ impl Inventory {
         }
     }
 
-    /// The pinned keys of everybody who may be a jump host.
+    /// Returns the pinned keys of all possible jump hosts, registered or not, keyed by [`ssh_name`].
     pub fn jump_pins(&self) -> BTreeMap<String, Vec<String>> {
         let registered = self.hosts.iter().filter(|(_, host)| !host.host_key.is_empty());
         let registered =
@@ -266,7 +272,7 @@ impl Inventory {
         self.jump_hosts.clone().into_iter().chain(registered).collect()
     }
 
-    /// A registered host, or this machine.
+    /// Returns a registered host. [`THIS_MACHINE`] is found even if it is not registered.
     pub fn host(&self, address: &HostAddress) -> Option<Cow<'_, Host>> {
         match self.hosts.get(address) {
             Some(host) => Some(Cow::Borrowed(host)),
@@ -277,53 +283,53 @@ impl Inventory {
         }
     }
 
-    /// A present member.
+    /// Returns a current member of a cluster. Removed members are not found.
     pub fn server(&self, cluster: &ClusterName, number: MemberNo) -> Option<&Server> {
         self.clusters.get(cluster)?.servers.iter().find(|s| s.number == number)
     }
 
-    /// A member, or a removed one whose directory may still exist.
+    /// Returns a current member, or a removed member whose directory may still exist.
     fn server_ever(&self, cluster: &ClusterName, number: MemberNo) -> Option<&Server> {
         let cluster = self.clusters.get(cluster)?;
         cluster.servers.iter().chain(&cluster.removed).find(|server| server.number == number)
     }
 
-    /// Removed members.
+    /// Returns the names of a cluster's removed members.
     pub fn removed_of(&self, cluster: &ClusterName) -> Vec<NodeName> {
         let removed = self.clusters.get(cluster).map(|c| c.removed.as_slice()).unwrap_or_default();
         removed.iter().map(|server| NodeName::Server(cluster.clone(), server.number)).collect()
     }
 
-    /// Every node; servers come first within each cluster.
+    /// Returns the names of all nodes, cluster by cluster, with servers before slaves.
     pub fn node_names(&self) -> Vec<NodeName> {
         self.clusters.keys().flat_map(|cluster| self.nodes_of(cluster)).collect()
     }
 
-    /// The servers of a cluster in order of their numbers, then its slaves.
+    /// Returns a cluster's servers ordered by number, followed by its slaves.
     pub fn nodes_of(&self, cluster: &ClusterName) -> Vec<NodeName> {
         let mut nodes = self.servers_of(cluster);
         nodes.extend(self.slaves_of(cluster).into_iter().map(|id| NodeName::Slave(cluster.clone(), id)));
         nodes
     }
 
-    /// In order of their numbers; empty for an unknown cluster.
+    /// Returns a cluster's servers ordered by number. The list is empty for an unknown cluster.
     pub fn servers_of(&self, cluster: &ClusterName) -> Vec<NodeName> {
         let servers = self.clusters.get(cluster).map(|c| c.servers.as_slice()).unwrap_or_default();
         let numbers: BTreeSet<MemberNo> = servers.iter().map(|s| s.number).collect();
         numbers.into_iter().map(|n| NodeName::Server(cluster.clone(), n)).collect()
     }
 
-    /// In order of their ids; empty for an unknown cluster.
+    /// Returns the ids of a cluster's slaves in ascending order. The list is empty for an unknown cluster.
     pub fn slaves_of(&self, cluster: &ClusterName) -> Vec<SlaveId> {
         self.slaves.iter().filter(|(_, s)| s.cluster == *cluster).map(|(id, _)| *id).collect()
     }
 
-    /// The name of a slave's node.
+    /// Returns the node name of a registered slave.
     pub fn slave_node(&self, id: SlaveId) -> Option<NodeName> {
         Some(NodeName::Slave(self.slaves.get(&id)?.cluster.clone(), id))
     }
 
-    /// A node's host.
+    /// Returns the host of a node, which may be a removed member.
     pub fn host_of(&self, node: &NodeName) -> Option<HostAddress> {
         match node {
             NodeName::Server(cluster, number) => {
@@ -333,7 +339,7 @@ impl Inventory {
         }
     }
 
-    /// Servers and slaves; a slave without a host is on this machine.
+    /// Returns the servers and slaves on a host. A slave without a host counts as being on [`THIS_MACHINE`].
     pub fn nodes_on(&self, host: &HostAddress) -> Vec<NodeName> {
         let (mut nodes, here) = (Vec::new(), this_machine());
         for (name, cluster) in &self.clusters {
@@ -348,7 +354,7 @@ impl Inventory {
         nodes
     }
 
-    /// Also of a removed member whose directory may still exist.
+    /// Returns the UUID of a node, which may be a removed member whose directory still exists.
     pub fn uuid_of(&self, node: &NodeName) -> Option<NodeUuid> {
         match node {
             NodeName::Server(cluster, number) => Some(self.server_ever(cluster, *number)?.node_uuid),
@@ -356,7 +362,7 @@ impl Inventory {
         }
     }
 
-    /// The digest of the configuration that the last deploy wrote for a node.
+    /// Returns the digest of the configuration that the last deploy wrote for a node.
     pub fn deployed_of(&self, node: &NodeName) -> Option<&str> {
         match node {
             NodeName::Server(cluster, number) => self.server(cluster, *number)?.deployed.as_deref(),
@@ -364,7 +370,7 @@ impl Inventory {
         }
     }
 
-    /// A cluster's servers as listed in its nodes' configuration, with the zones of their hosts.
+    /// Returns a cluster's servers in the form that node configurations use, including their hosts' zones.
     pub fn server_entries(&self, cluster: &ClusterName) -> Vec<ServerEntry> {
         let servers = self.clusters.get(cluster).map(|c| c.servers.as_slice()).unwrap_or_default();
         servers.iter().map(|server| self.server_entry(server)).collect()
@@ -381,19 +387,21 @@ impl Inventory {
     }
 }
 
-/// The directory of a node below its host's root.
+/// Returns the path of a node's directory below its host's root directory.
 pub fn node_dir(root: &str, node: &NodeName) -> String {
     format!("{}/{node}", root.trim_end_matches('/'))
 }
 
 impl Cluster {
-    /// The next member's number: never a removed member's, whose directory may still exist.
+    /// Returns the number for the next member. Removed members' numbers are skipped, because their
+    /// directories may still exist.
     pub fn next_number(&self) -> MemberNo {
         let all = self.servers.iter().chain(&self.removed).map(|server| server.number.0 + 1);
         MemberNo(all.max().unwrap_or(0))
     }
 
-    /// Replicas of each tablet: the configured number, at most the number of servers.
+    /// Returns the effective number of replicas per tablet: the configured number, capped at the number of
+    /// servers.
     pub fn copies(&self) -> u32 {
         self.replicas.min(self.servers.len() as u32)
     }

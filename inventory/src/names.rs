@@ -1,13 +1,13 @@
-//! Suggestions for mistyped names. Only small edit distances count; two letters in the wrong order are one
-//! edit.
+//! Suggests corrections for mistyped names. Only names within a small edit distance are suggested. Swapping
+//! two adjacent letters counts as one edit.
 
-/// Suggestions shown at most.
+/// The maximum number of suggestions shown.
 const SUGGESTIONS_MAX: usize = 3;
 
 /// Largest edit distance of a suggestion.
 const DISTANCE_MAX: usize = 2;
 
-/// The registered names closest to `word`: all at the smallest distance, in order.
+/// Returns up to three of the `known` names that have the smallest edit distance to `word`, sorted.
 pub fn nearest(word: &str, known: impl IntoIterator<Item = String>) -> Vec<String> {
     let reach = (word.chars().count() / 3).clamp(1, DISTANCE_MAX);
     let mut ranked: Vec<(usize, String)> = known
@@ -20,7 +20,7 @@ pub fn nearest(word: &str, known: impl IntoIterator<Item = String>) -> Vec<Strin
     ranked.into_iter().filter(|(d, _)| *d == best).take(SUGGESTIONS_MAX).map(|(_, name)| name).collect()
 }
 
-/// Advice for an unknown name: the closest ones, or how to list all.
+/// Returns advice for an unknown name: the closest known names, if any, and the command that lists them all.
 pub fn suggestion(word: &str, known: impl IntoIterator<Item = String>, noun: &str) -> Vec<String> {
     let near = nearest(word, known);
     if near.is_empty() {

@@ -1,4 +1,5 @@
-//! The observed state of hosts and daemons: the other input of every plan.
+//! Defines the observed state of hosts and daemons. The shell collects it and passes it, together with the
+//! inventory, to the functions that make plans and reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,225 +11,232 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::NodeName;
 
-/// What the hosts answered. Every fact may be out of date by the time it is used; steps check again.
+/// The answers of all queried hosts. Any fact may be out of date when it is used, so plan steps check again.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Observed {
-    /// Only hosts that were asked.
+    /// The answer of each queried host. Hosts that were not queried have no entry.
     pub hosts: BTreeMap<HostAddress, HostView>,
 }
 
 /// One host's answer.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum HostView {
-    /// Why there is no answer: unreachable, login refused, host key.
+    /// The host gave no facts, for example because it is unreachable or refused the login.
     Silent {
-        /// Decides code and advice of the refusal.
+        /// The kind of failure, which determines the error code and the advice.
         kind: Silence,
-        /// What ssh or the host said.
+        /// The error message from ssh or from the host.
         message: String,
     },
-    /// It answered.
+    /// The host answered with these facts.
     Facts(Box<HostFacts>),
 }
 
 /// Why a host did not answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Silence {
-    /// No connection.
+    /// No connection could be established.
     Unreachable,
-    /// No answer within the limit.
+    /// No answer arrived before the timeout.
     Timeout,
-    /// It takes connections, and its sshd says nothing: its processes do not run.
+    /// The host accepts TCP connections, but its sshd sends nothing. Its processes are not being run.
     Hangs,
-    /// It answered and refused the key or the user.
+    /// The host rejected the SSH key or the user.
     Login,
-    /// No pin, and accepting a new key was not allowed.
+    /// No host key is pinned, and accepting a new key was not allowed.
     HostKeyUnknown,
-    /// The key is not the pinned one: an attack, or a reinstalled host.
+    /// The host key differs from the pinned key. This indicates an attack or a reinstalled host.
     HostKeyChanged,
-    /// Anything else that ssh reports.
+    /// Any other error that ssh reports.
     Other,
 }
 
-/// What a host says of itself and of the nodes registered on it.
+/// The facts that a host reports about itself and the nodes on it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct HostFacts {
-    /// `uname -m`.
+    /// The output of `uname -m`.
     pub architecture: String,
-    /// `uname -sr`.
+    /// The output of `uname -sr`.
     pub kernel: String,
-    /// First line of `ldd --version` or "unknown".
+    /// The first line of `ldd --version`, or "unknown".
     pub libc: String,
-    /// `machine-id`, to detect two addresses of one machine.
+    /// The host's `machine-id`, used to detect two addresses of one machine.
     pub machine_id: Option<String>,
-    /// Who the login is on the host.
+    /// The name of the login user on the host.
     pub user: String,
     /// The nodes' root directory: `--data-dir`, else `/var/lib/dkc` if writable, else `~/.local/share/dkc`.
     pub root: String,
-    /// It contains `.dkc-root`.
+    /// Whether the root contains the marker file `.dkc-root`.
     pub root_has_marker: bool,
-    /// The root contains foreign files (not empty, no marker).
+    /// Whether the root contains files that are not dkc's: it is not empty and has no marker.
     pub root_is_foreign: bool,
-    /// By the login user.
+    /// Whether the login user can write to the root.
     pub root_is_writable: bool,
-    /// Why another user could replace our files: owner or mode of the root.
-    /// Begins with `EXPOSED_BY_MODE` where the mode is the reason.
+    /// The reason, if any, why another user could replace dkc's files: the root's owner or mode. The text
+    /// starts with [`EXPOSED_BY_MODE`] if the mode is the reason.
     #[serde(default)]
     pub root_exposure: Option<String>,
-    /// The same of the directory in which the user's systemd listens, where that keeps the nodes.
+    /// Set if another user can write to the runtime directory of the login user's systemd. It is checked only
+    /// if that systemd manages the nodes.
     #[serde(default)]
     pub runtime_exposure: Option<Exposure>,
-    /// On the root's file system, for the login user.
+    /// The bytes available to the login user on the root's file system.
     pub disk_free_bytes: u64,
-    /// The same of files; `None` where they are not counted, or nobody asked.
+    /// The free inodes on the root's file system. It is `None` if the file system does not count them, or if
+    /// they were not queried.
     #[serde(default)]
     pub inodes_free: Option<u64>,
-    /// Lower ones need a capability.
+    /// The lowest port on which a process can listen without a capability.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_unprivileged_port: Option<u16>,
-    /// The user's systemd runs, but may not outlive the login.
+    /// Whether the login user's systemd runs without linger, so that it may stop when the user logs out.
     #[serde(default)]
     pub lacks_linger: bool,
-    /// SELinux is on, enforcing or not.
+    /// Whether SELinux is enabled, in either enforcing or permissive mode.
     #[serde(default)]
     pub has_selinux: bool,
-    /// No program can be started from the root's file system.
+    /// Whether the root's file system is mounted `noexec`.
     #[serde(default)]
     pub root_is_noexec: bool,
-    /// What its distribution or its operator has put in the way.
+    /// Settings of the host that may prevent nodes from working.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub obstacles: BTreeSet<Obstacle>,
-    /// Paths of what interrupted steps have left, too old for a step that still runs.
+    /// The paths of files left by interrupted steps. They are too old to belong to a step that is still
+    /// running.
     #[serde(default)]
     pub leftovers: Vec<String>,
-    /// The host's clock minus ours, half the round trip subtracted.
+    /// The host's clock minus the shell's clock, in milliseconds, corrected by half the round trip.
     pub clock_offset_ms: i64,
-    /// How far that may be from the truth: half of the round trip and of the step of the host's `date`.
+    /// The uncertainty of `clock_offset_ms`: half the round trip plus half the resolution of the host's
+    /// `date`.
     #[serde(default)]
     pub clock_doubt_ms: i64,
-    /// What starts and restarts nodes there.
+    /// The service manager that starts and restarts nodes on this host.
     pub service: ServiceManager,
-    /// Why nodes cannot have a system user of their own there although systemd keeps them. Empty where nobody
-    /// asked.
+    /// The reason why nodes cannot have their own system user, although systemd manages them. It is `None` if
+    /// they can, or if this was not queried.
     #[serde(default)]
     pub login_user_only: Option<String>,
-    /// Whether the user's systemd can put a service into a sandbox; `None`: it was not asked.
+    /// Whether the login user's systemd can sandbox a service. It is `None` if this was not queried.
     #[serde(default)]
     pub user_sandbox: Option<bool>,
-    /// Programs under `bin/`: the first 16 hex digits of their SHA-256, and how many bytes are there.
+    /// The size in bytes of each program under `bin/`, keyed by the first 16 hex digits of its SHA-256.
     pub programs: BTreeMap<String, u64>,
-    /// What these programs say of themselves, by the same digest. Only where somebody asked.
+    /// The versions that the programs report, keyed like `programs`. The map is filled only on request.
     #[serde(default)]
     pub program_versions: BTreeMap<String, ProgramVersions>,
     /// Listening TCP ports, as `ADDRESS:PORT`.
     pub listening: BTreeSet<String>,
-    /// Directories of nodes below the root that nobody asked about.
+    /// The node directories below the root that the query did not ask about.
     #[serde(default)]
     pub other_nodes: BTreeSet<String>,
-    /// Only nodes that were asked about.
+    /// The state of each node that the query asked about.
     pub nodes: BTreeMap<NodeName, NodeView>,
     /// For each tested `HOST:PORT`, whether this host could connect.
     #[serde(default)]
     pub reaches: BTreeMap<String, bool>,
 }
 
-/// Something on a host that `check` names. Most are only looked for where a node may be installed.
+/// A host setting that `check` reports. Most are only looked for on hosts where a node may be installed.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Obstacle {
-    /// The scripts of a deploy need this program.
+    /// The named program, which the deploy scripts need, is missing.
     NoTool(String),
-    /// The root is on a file system in memory, as all of a diskless Alpine is.
+    /// The root is on an in-memory file system, as on a diskless Alpine installation.
     RootInMemory,
-    /// Only programs that fapolicyd trusts may start.
+    /// fapolicyd is running, so only programs that it trusts may start.
     Fapolicyd,
-    /// It is on, whatever its rules are.
+    /// A firewall is enabled. Its rules are not examined.
     Firewall(Firewall),
-    /// The login user cannot read what its own services write to the journal.
+    /// The login user cannot read the journal entries of its own services.
     JournalClosed,
-    /// Why cron would start nothing after a reboot.
+    /// cron would not start the nodes after a reboot, for the given reason.
     Cron(CronLack),
-    /// This node runs, and was started while there was no cron to tell.
+    /// The node is running but has no crontab entry, because cron was unavailable when it was started.
     NotInCrontab(NodeName),
 }
 
-/// Those that distributions switch on.
+/// The firewalls that Linux distributions commonly enable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Firewall {
-    /// RHEL, Fedora, SUSE.
+    /// firewalld, used by RHEL, Fedora and SUSE.
     Firewalld,
-    /// Ubuntu.
+    /// ufw, used by Ubuntu.
     Ufw,
 }
 
-/// Why cron is of no use.
+/// The reason why cron cannot start nodes after a reboot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum CronLack {
-    /// There is no `crontab`.
+    /// The `crontab` program is not installed.
     Missing,
     /// The login user may not have a crontab.
     Refused,
-    /// Its daemon does not run.
+    /// The cron daemon is not running.
     Stopped,
-    /// The same on a host with OpenRC.
+    /// The cron daemon is not running, and the host uses OpenRC.
     StoppedUnderOpenrc,
-    /// It runs, but OpenRC does not start it.
+    /// The cron daemon is running, but OpenRC does not start it at boot.
     InNoRunlevel,
 }
 
-/// A directory that somebody else may write to.
+/// A directory that another user can write to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exposure {
-    /// Its path.
+    /// The directory's path.
     pub dir: String,
-    /// Its owner or mode.
+    /// The reason: the directory's owner or its mode.
     pub why: String,
 }
 
 /// The service manager of a host's nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServiceManager {
-    /// System systemd: units in /etc/systemd/system, through `sudo -n` or as root.
+    /// The system's systemd. Units are installed in `/etc/systemd/system`, through `sudo -n` or as root.
     SystemdSystem,
     /// The login user's systemd, with linger.
     SystemdUser,
     /// No usable systemd: `dkcd supervise`, which the user's crontab restarts after a reboot.
     Cron,
-    /// Neither systemd nor cron: `dkcd supervise`, until the next reboot.
+    /// Neither systemd nor cron is usable. `dkcd supervise` runs the node until the next reboot.
     Supervise,
 }
 
-/// How the message of a `Failing` node begins that is started over and over.
+/// The prefix of the [`RunState::Failing`] message for a node that is in a crash loop.
 pub const KEEPS_CRASHING: &str = "it keeps crashing";
-/// How the reason begins why others could replace files, where a directory's mode allows it to them; else it
-/// has another owner.
+/// The prefix of an exposure's reason if the directory's mode lets other users write. Any other reason means
+/// that the directory has another owner.
 pub const EXPOSED_BY_MODE: &str = "others may write there";
-/// How the names of clusters' system users begin, and of no other user.
+/// The name prefix that identifies the system users created for clusters.
 pub const SYSTEM_USER_PREFIX: &str = "dkc-";
-/// The key of the unit's digest in `NodeView::files`; the unit is outside the node's directory.
+/// The key of the systemd unit's digest in [`NodeView::files`]. The unit has no relative path, because it is
+/// outside the node's directory.
 pub const UNIT_FILE: &str = "unit";
 
-/// A node's certificate as it lies on its host.
+/// The content of the certificate file on a node's host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificateView {
-    /// In hex.
+    /// The serial number, in hex.
     pub serial: String,
     /// SHA-256 of the certificate.
     pub fingerprint: String,
-    /// The server whose issuer signed it; `None` for the authority itself.
+    /// The server whose issuer signed the certificate. It is `None` if the authority signed it directly.
     pub issuer: Option<NodeUuid>,
-    /// Of the authority's key that vouches for it, directly or through the issuer. Empty where it does not
-    /// say.
+    /// The id of the authority key that signed the certificate, directly or through an issuer. It is empty if
+    /// the certificate does not name that key.
     pub authority: String,
-    /// Seconds since the Unix epoch.
+    /// The start of the validity period, in seconds since the Unix epoch.
     pub from_s: i64,
-    /// Seconds since the Unix epoch.
+    /// The expiry time, in seconds since the Unix epoch.
     pub until_s: i64,
-    /// What a slave may use; `None` for servers, and where an earlier release made it.
+    /// The namespaces that a slave may access. It is `None` for servers and for certificates from an earlier
+    /// release.
     pub namespaces: Option<BTreeSet<Namespace>>,
-    /// By which it can be taken back from a slave without its identity.
+    /// The id of the slave's namespace grant. It allows revoking the grant without revoking the slave's
+    /// identity.
     #[serde(default)]
     pub access: Option<NodeUuid>,
-    /// Where applications reach a slave over TLS.
+    /// The addresses at which applications may reach a slave over TLS.
     #[serde(default)]
     pub addresses: BTreeSet<HostAddress>,
 }
@@ -236,118 +244,123 @@ pub struct CertificateView {
 /// The observed state of a node's directory.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct NodeView {
-    /// The directory is there, whatever it contains.
+    /// Whether the directory exists, regardless of its content.
     pub exists: bool,
-    /// The user that it belongs to.
+    /// The user that owns the directory.
     #[serde(default)]
     pub owner: Option<String>,
-    /// The login user may not look into it.
+    /// Whether the login user lacks permission to read the directory.
     #[serde(default)]
     pub is_closed: bool,
     /// The UUID in the marker file.
     pub marker: Option<NodeUuid>,
-    /// The marker and the key, where a power cut has left them empty.
+    /// The files that a power cut has left empty. Only the marker and the key file are checked.
     #[serde(default)]
     pub torn: BTreeSet<String>,
     /// The UUID in `data/identity`.
     pub identity: Option<NodeUuid>,
-    /// In its daemon's words: its data was put back from an older copy, so that it may not serve any more.
+    /// The daemon's message if the node's data was restored from an old disk image. Such a node may no longer
+    /// serve.
     #[serde(default)]
     pub put_back: Option<String>,
-    /// In its daemon's words: its data cannot be read, so that it does not start.
+    /// The daemon's message if the node's data is unreadable, which prevents it from starting.
     #[serde(default)]
     pub damaged: Option<String>,
-    /// A server that has begun to run at least once.
+    /// Whether this is a server that has been started at least once.
     #[serde(default)]
     pub has_run: bool,
-    /// The cluster has removed it: it never starts again.
+    /// Whether the cluster has removed this server. A removed server never starts again.
     #[serde(default)]
     pub is_removed: bool,
-    /// The program that the link points to.
+    /// The program to which the node's `dkcd` link points.
     pub program: Option<String>,
-    /// What that program reads of a configuration; `None` where nobody asked it.
+    /// The configuration vocabulary that the program understands. It is `None` if the program was not
+    /// queried.
     #[serde(default)]
     pub reads: Option<Vocabulary>,
-    /// The one that it pointed to before.
+    /// The program to which the link pointed previously.
     #[serde(default)]
     pub program_before: Option<String>,
-    /// SHA-256 of deployed files (`node.yaml`, `tls/ca.pem`, `tls/node.pem`, the unit under `UNIT_FILE`), by
-    /// relative path.
+    /// The SHA-256 of each deployed file (`node.yaml`, `tls/ca.pem`, `tls/node.pem`), by relative path. The
+    /// systemd unit is listed under [`UNIT_FILE`].
     pub files: BTreeMap<String, String>,
-    /// The current `node.yaml`, for the diff.
+    /// The current text of `node.yaml`, used for diffs.
     pub config_text: Option<String>,
-    /// The current unit, for the diff.
+    /// The current text of the systemd unit, used for diffs.
     #[serde(default)]
     pub unit_text: Option<String>,
     /// Days until the certificate expires.
     pub certificate_days: Option<i64>,
-    /// What the certificate says.
+    /// The content of the node's certificate.
     #[serde(default)]
     pub certificate: Option<CertificateView>,
-    /// Days until a server's issuer expires; `None` where it has none.
+    /// Days until a server's issuer (its intermediate signing certificate) expires. It is `None` if the node
+    /// has no issuer.
     #[serde(default)]
     pub issuer_days: Option<i64>,
-    /// Whether its daemon runs.
+    /// Whether the node's daemon is running.
     pub run: RunState,
-    /// Its supervisor or systemd does not start it any more: it ended with what another start does not
-    /// change.
+    /// Whether the supervisor or systemd has stopped restarting the daemon, because it exited with an error
+    /// that a restart cannot fix.
     #[serde(default)]
     pub has_given_up: bool,
-    /// What its daemon waits for before it starts (`before_start_*`), in its own words.
+    /// The daemon's description of the `before_start_*` condition for which it is waiting.
     #[serde(default)]
     pub waits_for: Option<String>,
-    /// Restarts of the daemon by its supervisor or systemd, since it was started.
+    /// How often the supervisor or systemd has restarted the daemon since the node was started.
     #[serde(default)]
     pub restarts: u64,
-    /// It was started, and nobody has stopped it since.
+    /// Whether the node should be running: it was started and has not been stopped since.
     #[serde(default)]
     pub is_wanted: bool,
-    /// How long ago its daemon last ended without being asked to.
+    /// Seconds since the daemon last exited unexpectedly.
     #[serde(default)]
     pub ended_s: Option<u64>,
-    /// Why it did, in its supervisor's words; `None` where systemd restarted it.
+    /// The supervisor's description of the last unexpected exit. It is `None` if systemd restarted the
+    /// daemon.
     #[serde(default)]
     pub last_end: Option<String>,
-    /// Its configuration or its certificate was written after that.
+    /// Whether the configuration or the certificate was written after the last unexpected exit.
     #[serde(default)]
     pub is_changed_since: bool,
-    /// What the daemon itself says, when it answers.
+    /// The status that the daemon reported, if it answered.
     pub status: Option<Box<NodeStatus>>,
-    /// A running server's view of members and merges. Few of those that answer briefly are asked for it.
+    /// A running server's view of members and merges. Of the servers that send a brief status, only a few are
+    /// asked for it.
     #[serde(default)]
     pub meta: Option<Box<MetaView>>,
     /// A running server's view of tokens and slaves.
     #[serde(default)]
     pub tokens: Option<Box<TokensView>>,
-    /// Last lines of its log; asked for only where it helps to explain a failure.
+    /// The last lines of the node's log. They are fetched only when they help to explain a failure.
     pub log_tail: Vec<String>,
 }
 
 /// The state of a node's daemon, from locks and processes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RunState {
-    /// No daemon runs; not necessarily an error.
+    /// No daemon is running. This is not necessarily an error.
     #[default]
     Stopped,
-    /// It runs, and is started again if it ends.
+    /// The daemon is running and will be restarted if it exits.
     Running {
-        /// Process number of the daemon.
+        /// The daemon's process id.
         pid: u32,
     },
-    /// The daemon serves, but its supervisor has ended: it would not be restarted.
+    /// The daemon is running, but its supervisor has exited. It would not be restarted after a crash.
     Orphaned {
-        /// Process number of the daemon.
+        /// The daemon's process id.
         pid: u32,
     },
-    /// The supervisor has given up or keeps restarting it.
+    /// The supervisor has given up on the daemon, or keeps restarting it.
     Failing {
-        /// Why, in the supervisor's words.
+        /// The reason, as reported by the supervisor.
         message: String,
     },
 }
 
 impl HostView {
-    /// `None` for a host that is silent.
+    /// Returns the host's facts, or `None` if the host did not answer.
     pub fn facts(&self) -> Option<&HostFacts> {
         match self {
             HostView::Facts(facts) => Some(facts),
@@ -357,12 +370,13 @@ impl HostView {
 }
 
 impl Observed {
-    /// `None` for a host that is silent or was not asked.
+    /// Returns a host's facts, or `None` if the host did not answer or was not queried.
     pub fn facts(&self, host: &HostAddress) -> Option<&HostFacts> {
         self.hosts.get(host)?.facts()
     }
 
-    /// A node on any host. Hosts are queried only about their own nodes.
+    /// Returns the state of a node whose directory exists. It searches all hosts that answered, which is safe
+    /// because each host is queried only about its own nodes.
     pub fn node(&self, node: &NodeName) -> Option<&NodeView> {
         let facts = self.hosts.values().filter_map(HostView::facts);
         facts.filter_map(|facts| facts.nodes.get(node)).find(|view| view.exists)
@@ -370,17 +384,18 @@ impl Observed {
 }
 
 impl HostFacts {
-    /// How far the host's clock is from ours for certain.
+    /// Returns a lower bound on the absolute clock offset: the measured offset minus its uncertainty.
     pub fn clock_is_off_by_ms(&self) -> i64 {
         (self.clock_offset_ms.saturating_abs() - self.clock_doubt_ms).max(0)
     }
 
-    /// The node's observed state; a node that was not observed counts as absent.
+    /// Returns a copy of the node's observed state. A node that was not observed is returned as not
+    /// installed.
     pub fn node(&self, node: &NodeName) -> NodeView {
         self.nodes.get(node).cloned().unwrap_or_default()
     }
 
-    /// The listener on this port that conflicts with `address`.
+    /// Returns an existing listener that would prevent a node from binding to `address` and `port`.
     pub fn listener_on(&self, address: &str, port: u16) -> Option<&str> {
         let hinders = |listener: &&String| {
             let Some((place, its_port)) = listener.rsplit_once(':') else { return false };
@@ -396,18 +411,19 @@ impl HostFacts {
 }
 
 impl NodeView {
-    /// A server of a large ring that has left out what the voters of the meta group say.
+    /// Returns whether this is a server of a large ring that sent a brief status. A brief status omits the
+    /// data that the voters of the meta group report.
     pub fn is_brief(&self) -> bool {
         self.status.as_ref().is_some_and(|status| status.is_brief())
     }
 
-    /// The directory contains nothing of a node.
+    /// Returns whether the directory contains no identity, deployed file or program link.
     pub fn looks_empty(&self) -> bool {
         self.identity.is_none() && self.files.is_empty() && self.program.is_none()
     }
 
-    /// The directory of this node, whose marker a power cut has left empty, and nothing in it contradicts
-    /// that.
+    /// Returns whether this may be the directory of node `uuid` with a marker file that a power cut left
+    /// empty. The identity file and the configuration must not name another node.
     pub fn is_torn_directory_of(&self, uuid: NodeUuid) -> bool {
         let says_otherwise =
             |text: &String| !text.trim_matches(['\0', '\n']).is_empty() && !text.contains(&uuid.to_string());
@@ -416,29 +432,29 @@ impl NodeView {
             && !self.config_text.as_ref().is_some_and(says_otherwise)
     }
 
-    /// The words in which its configuration has to be written. A program that nobody asked is taken for one
-    /// of this release.
+    /// Returns the vocabulary in which the node's configuration must be written. A program that was not
+    /// queried is assumed to be from this release.
     pub fn vocabulary(&self) -> Vocabulary {
         self.reads.unwrap_or(Vocabulary::NEWEST)
     }
 
-    /// Whether its program finds the key in the file of the certificate, where deploys write it. The first
-    /// release has another file for it.
+    /// Returns whether the node's program reads its private key from the certificate file, where deploys
+    /// write it. The first release expects the key in a separate file.
     pub fn takes_certificates(&self) -> bool {
         self.vocabulary() > Vocabulary::FIRST
     }
 
-    /// The system user of its cluster, where it has one; `None` where it belongs to the login user.
+    /// Returns the cluster's system user if that user owns the directory, and `None` if the login user does.
     pub fn system_owner(&self) -> Option<&str> {
         self.owner.as_deref().filter(|owner| owner.starts_with(SYSTEM_USER_PREFIX))
     }
 
-    /// A daemon runs, supervised or not.
+    /// Returns whether a daemon is running, with or without a supervisor.
     pub fn is_running(&self) -> bool {
         matches!(self.run, RunState::Running { .. } | RunState::Orphaned { .. })
     }
 
-    /// Runs, and its supervisor or systemd would restart it.
+    /// Returns whether the daemon is running and its supervisor or systemd would restart it.
     pub fn is_kept(&self) -> bool {
         matches!(self.run, RunState::Running { .. })
     }

@@ -1,20 +1,22 @@
-//! Where the value of a parameter comes from: set for the cluster, else by its configuration group, else the
-//! default. *Invariant:* this is the only place that resolves one; configurations of nodes, checks and
-//! `show config` all ask here.
+//! Resolves parameter values. A value set for the cluster wins over a value from its configuration group,
+//! which wins over the default.
+//!
+//! *Invariant:* only this module resolves parameters. Node configurations, checks and `show config` all use
+//! it.
 
 use dkc_core::config::{PARAMETERS, Parameter, Parameters, Setting};
 use dkc_core::ids::{ClusterName, ConfigName};
 
 use crate::model::{Cluster, Inventory, Overrides};
 
-/// Who set a value.
+/// The source of a parameter's value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Origin {
-    /// Not set.
+    /// The parameter is not set and has its default value.
     Default,
-    /// The configuration group.
+    /// The named configuration group sets the value.
     Config(ConfigName),
-    /// The operator, for this cluster alone.
+    /// The value is set for the named cluster alone.
     Cluster(ClusterName),
 }
 
@@ -28,18 +30,18 @@ impl std::fmt::Display for Origin {
     }
 }
 
-/// A parameter with its value.
+/// A parameter with its effective value and the source of that value.
 pub struct Resolved {
-    /// Its row in the table.
+    /// The parameter's definition in the parameter table.
     pub parameter: &'static Parameter,
-    /// What a node gets.
+    /// The value that nodes receive.
     pub value: Setting,
-    /// Who set it.
+    /// The source of the value.
     pub origin: Origin,
 }
 
 impl Inventory {
-    /// What is set for a cluster, by itself or by its group.
+    /// Returns the parameters that the cluster or its group sets. The cluster's own values win.
     pub fn overrides_of(&self, cluster: &Cluster) -> Overrides {
         let group = cluster.config.as_ref().and_then(|name| self.configs.get(name));
         let mut all = group.cloned().unwrap_or_default();
@@ -47,18 +49,19 @@ impl Inventory {
         all
     }
 
-    /// The parameters of a cluster's nodes; the error names an unknown or invalid one.
+    /// Returns the effective parameters of a cluster's nodes. The error names an unknown or invalid
+    /// parameter.
     pub fn parameters_of(&self, cluster: &Cluster) -> Result<Parameters, String> {
         Parameters::with_overrides(&self.overrides_of(cluster))
     }
 
-    /// The clusters that are attached to a group.
+    /// Returns the clusters that are attached to a configuration group.
     pub fn attached_to(&self, config: &ConfigName) -> Vec<&ClusterName> {
         let is_attached = |cluster: &Cluster| cluster.config.as_ref() == Some(config);
         self.clusters.iter().filter(|(_, cluster)| is_attached(cluster)).map(|(name, _)| name).collect()
     }
 
-    /// Every parameter of a cluster; none if it is not registered.
+    /// Resolves every parameter for a cluster. The list is empty if the cluster is not registered.
     pub fn resolved_of_cluster(&self, name: &ClusterName) -> Vec<Resolved> {
         let Some(cluster) = self.clusters.get(name) else { return Vec::new() };
         let of_group = cluster.config.as_ref().and_then(|config| Some((config, self.configs.get(config)?)));
@@ -71,7 +74,7 @@ impl Inventory {
         resolved(resolve)
     }
 
-    /// Every parameter of a group; none if it is not registered.
+    /// Resolves every parameter for a configuration group. The list is empty if the group is not registered.
     pub fn resolved_of_config(&self, name: &ConfigName) -> Vec<Resolved> {
         let Some(set) = self.configs.get(name) else { return Vec::new() };
         resolved(|parameter| {

@@ -1,8 +1,9 @@
-//! Renders what a deploy writes on hosts: each node's complete configuration and its systemd unit.
-//! Deterministic: the digest of the text decides what a deploy does.
+//! Renders the files that a deploy writes to hosts: each node's complete configuration and its systemd unit.
+//! The output is deterministic, because a deploy compares digests to decide which files to write.
 //!
-//! Parameters that only systemd can carry out stand in the unit itself, so that drop-ins are the operator's
-//! alone. Words of operators never become lines of a unit, except for names of units, which are checked.
+//! Parameters that only systemd can enforce go into the unit itself, so drop-in files are left entirely to
+//! the operator. Operator-supplied text never becomes a line of a unit, except for unit names, which are
+//! validated.
 
 use std::collections::BTreeSet;
 
@@ -21,11 +22,11 @@ pub const SOCKET_PATH_MAX_BYTES: usize = 107;
 /// Watchdog timeout after which systemd restarts a hung daemon: ten times the longest pause seen on a loaded
 /// two-core host.
 const WATCHDOG_S: u32 = 30;
-/// Start timeout: the first start after a power cut replays the log of every tablet. A node that waits before
-/// its start extends it.
+/// The start timeout in seconds. It is long because the first start after a power cut replays every tablet's
+/// log. A node that waits for a `before_start_*` condition extends the timeout.
 const START_MAX_S: u32 = 300;
 
-/// A node's configuration; `None` if the node is unknown or its parameters are invalid.
+/// Returns a node's configuration, or `None` if the node is unknown or its parameters are invalid.
 pub fn node_config(inventory: &Inventory, node: &NodeName) -> Option<NodeConfig> {
     let cluster = inventory.clusters.get(node.cluster())?;
     let role = match node {
@@ -67,8 +68,9 @@ pub fn node_config(inventory: &Inventory, node: &NodeName) -> Option<NodeConfig>
     })
 }
 
-/// A server only needs to know whom it founded the ring with, or whom it joined: a list that changed with
-/// every member that comes or leaves would make the configuration of all others differ for nothing.
+/// Returns a server's seed list: all initial members for an initial member, and otherwise the members that it
+/// joined. The list ignores later membership changes, which would needlessly change every server's
+/// configuration.
 fn first_contacts<'a>(cluster: &'a Cluster, server: &Server) -> Vec<&'a Server> {
     let ever = cluster.servers.iter().chain(&cluster.removed);
     let is_listed = |other: &&Server| {
@@ -79,8 +81,9 @@ fn first_contacts<'a>(cluster: &'a Cluster, server: &Server) -> Vec<&'a Server> 
     listed
 }
 
-/// Of a large ring those whose identities are nearest to the slave's. So slaves begin at different servers,
-/// and a member that comes or leaves changes the files of few.
+/// Returns a slave's seed list. In a large ring, these are the [`CONTACTS_MAX`] servers whose UUIDs are
+/// closest to the slave's by XOR distance. Slaves therefore start at different servers, and a membership
+/// change affects the files of only a few slaves.
 fn contacts_of_slave(cluster: &Cluster, slave: NodeUuid) -> Vec<&Server> {
     let mut listed: Vec<&Server> = cluster.servers.iter().collect();
     if listed.len() > CONTACTS_MAX {
@@ -92,7 +95,7 @@ fn contacts_of_slave(cluster: &Cluster, slave: NodeUuid) -> Vec<&Server> {
     listed
 }
 
-/// `node.yaml` as it is written.
+/// Returns the text of `node.yaml` for a program of this release.
 pub fn config_text(config: &NodeConfig) -> String {
     file_text(serde_yaml::to_value(config).expect("a configuration is plain data"))
 }
@@ -102,8 +105,8 @@ fn file_text(content: serde_yaml::Value) -> String {
     format!("{head}\n{}", Document::from(content).file_text())
 }
 
-/// The same for a program that knows these words only, in place of what is there. `Err`: what it cannot be
-/// told.
+/// Returns the text of `node.yaml` for a program that understands only `vocabulary`. `present` is the text of
+/// the file that is to be replaced. The error names a setting that the vocabulary cannot express.
 pub fn config_text_for(
     config: &NodeConfig,
     vocabulary: Vocabulary,
@@ -117,7 +120,7 @@ pub fn config_text_for(
     config.parameters.retired_cache_bytes =
         present.as_ref().and_then(|(_, present)| present.parameters.retired_cache_bytes);
     let text = file_text(config.in_words_of(vocabulary)?);
-    // The comment of another release is no reason to write the file again.
+    // Keep the existing file if it differs only in form, such as another release's header comment.
     let is_same = |present: &NodeConfig| NodeConfig::parse(&text, layout::CONFIG).as_ref() == Ok(present);
     Ok(match present {
         Some((kept, present)) if vocabulary.reads(kept) && is_same(&present) => kept.to_owned(),
@@ -125,13 +128,14 @@ pub fn config_text_for(
     })
 }
 
-/// What the program that is there makes of a configuration.
+/// Returns `config` as the node's installed program would read it from the deployed file.
 pub fn as_read(config: &NodeConfig, view: &NodeView) -> NodeConfig {
     let text = config_text_for(config, view.vocabulary(), view.config_text.as_deref());
     text.ok().and_then(|text| NodeConfig::parse(&text, layout::CONFIG).ok()).unwrap_or_else(|| config.clone())
 }
 
-/// Whether a node's file is what a deploy would write for the program that is there.
+/// Returns whether the node's `node.yaml` equals the file that a deploy would write for its installed
+/// program.
 pub fn is_written(config: &NodeConfig, view: &NodeView) -> bool {
     let wanted = config_text_for(config, view.vocabulary(), view.config_text.as_deref());
     view.files
@@ -139,39 +143,44 @@ pub fn is_written(config: &NodeConfig, view: &NodeView) -> bool {
         .is_some_and(|present| wanted.is_ok_and(|wanted| *present == digest(&wanted)))
 }
 
-/// SHA-256 of `node.yaml`, in hex.
+/// Returns the SHA-256 of `node.yaml`, in hex.
 pub fn config_digest(config: &NodeConfig) -> String {
     digest(&config_text(config))
 }
 
-/// SHA-256 of a text, in hex.
+/// Returns the SHA-256 of `text`, in hex.
 pub fn digest(text: &str) -> String {
     hex::encode(Sha256::digest(text))
 }
 
-/// `dkcd@c0-0.service`.
+/// Returns the name of a node's systemd unit, such as `dkcd@c0-0.service`.
 pub fn unit_name(node: &NodeName) -> String {
     format!("dkcd@{node}.service")
 }
 
-/// What a unit depends on of its host.
+/// The properties of a host that affect the text of a systemd unit.
 #[derive(Debug, Clone, Copy)]
 pub struct UnitHost {
-    /// Who reads it.
+    /// The service manager that will load the unit.
     pub manager: ServiceManager,
-    /// The manager can put the node into one.
+    /// Whether the service manager can sandbox the node.
     pub is_in_sandbox: bool,
-    /// As `HostFacts::has_selinux`.
+    /// Whether SELinux is enabled on the host.
     pub has_selinux: bool,
 }
 
-/// The targeted policy of Fedora and RHEL lets systemd start programs of type `bin_t`, which those below
-/// `/var/lib` are not, as `unconfined_service_t` (selinux-policy, `system/unconfined.te`). `env` is one.
-/// Labels of our own would lead to the same domain, and be lost when the file system is relabelled.
+/// Starts the daemon through `env` on hosts with SELinux.
+///
+/// The targeted policy of Fedora and RHEL lets systemd start programs of type `bin_t` as
+/// `unconfined_service_t` (see `system/unconfined.te` in selinux-policy). `env` has that type, but programs
+/// below `/var/lib` do not. Labelling dkc's files would lead to the same domain, and the labels would be lost
+/// when the file system is relabelled.
 const START_WITH_SELINUX: &str = "SyslogIdentifier=dkcd\nExecStart=/usr/bin/env ";
 
-/// The unit of one node. `dir` is the node's directory, `user` who runs it (the system's manager only). Unix
-/// sockets of a slave lie outside of its directory, so the sandbox grants write access to each.
+/// Returns the text of a node's systemd unit, or `None` if the host does not use systemd.
+///
+/// `dir` is the node's directory. `user` is the user to run as, which applies only to the system's systemd. A
+/// slave's Unix sockets are outside `dir`, so the sandbox also grants write access to their directories.
 pub fn unit_text(
     node: &NodeName,
     dir: &str,
@@ -237,8 +246,8 @@ pub fn unit_text(
     Some(format!("{UNIT_HEAD}{}\n{body}", short_digest(&body)))
 }
 
-/// How the first line of a unit begins; the digest of the lines below it follows, so that the file itself
-/// says whether somebody changed it.
+/// The start of a unit's first line. A digest of the remaining lines follows, so manual changes can be
+/// detected from the file alone.
 const UNIT_HEAD: &str =
     "# Written by dkc deploy, which overwrites manual changes. Digest of the lines below: ";
 const UNIT_DIGEST_DIGITS: usize = 16;
@@ -249,41 +258,44 @@ fn short_digest(body: &str) -> String {
     digest
 }
 
-/// Whether a unit is as a deploy wrote it; `None` where it does not say, as units of earlier releases.
+/// Returns whether a unit is unchanged since a deploy wrote it. Returns `None` if the unit has no digest,
+/// like the units of earlier releases.
 pub fn is_unit_as_written(text: &str) -> Option<bool> {
     let (head, body) = text.split_once('\n')?;
     Some(head.strip_prefix(UNIT_HEAD)? == short_digest(body))
 }
 
-/// The directories that the process writes to.
+/// Returns the `PrivateTmp` and `ReadWritePaths` lines of a sandboxed unit.
 fn writable_paths(dir: &str, pairs: &[Pair], awaited: Option<&str>) -> String {
     let sockets = pairs.iter().filter(|pair| pair.listen.starts_with('/'));
     let parents: BTreeSet<&str> = sockets.filter_map(|pair| Some(pair.listen.rsplit_once('/')?.0)).collect();
-    // A /tmp of its own would hide a socket there from the applications, and their file from the node.
+    // A private /tmp would hide the node's sockets there from applications, and the awaited pid file from the
+    // node.
     let needs_tmp = parents
         .iter()
         .chain(&awaited)
         .any(|parent| parent.starts_with("/tmp") || parent.starts_with("/var/tmp"));
     let private_tmp = if needs_tmp { "no" } else { "yes" };
-    // With `-` a directory may be missing.
+    // The `-` prefix tells systemd that the directory may be missing.
     let paths: Vec<&str> = [dir].into_iter().chain(parents).collect();
     format!("PrivateTmp={private_tmp}\nReadWritePaths={}\n", paths.join(" -"))
 }
 
-/// Whether a unit asks the manager of a user for a sandbox.
+/// Returns whether a unit requests a sandbox from a user's systemd.
 pub fn is_in_sandbox(unit: &str) -> bool {
     unit.contains(USER_ONLY)
 }
 
-/// Only root may make a process less likely to be ended for its memory.
+/// The option for system units only. Lowering a process's OOM score requires root.
 const SYSTEM_ONLY: &str = "OOMScoreAdjust=-100\n";
 
-/// The manager of a user has neither mount namespaces nor capabilities to set up a sandbox with, except in a
-/// user namespace. Where the system keeps these from users, systemd refuses to start a unit that asks for
-/// one.
+/// The option for user units only. A user's systemd gets the mount namespaces and capabilities for a sandbox
+/// only inside a user namespace. On hosts that forbid user namespaces, a unit with this option fails to
+/// start.
 const USER_ONLY: &str = "PrivateUsers=yes\n";
 
-/// Not `RemoveIPC`, which removes the semaphores of the user's other programs, too.
+/// The sandbox options. `RemoveIPC` is left out, because it would also remove the semaphores of the user's
+/// other programs.
 const SANDBOX: &str = "\
 ProtectSystem=strict
 ProtectHome=read-only
@@ -300,8 +312,11 @@ CapabilityBoundingSet=
 AmbientCapabilities=
 ";
 
-/// Options that need no privileges, so every manager can apply them: seccomp filters need `NoNewPrivileges`
-/// only. The filter of an old systemd lacks `clone3`, and glibc falls back to `clone` only after `ENOSYS`.
+/// The options that need no privileges, so every systemd instance can apply them. Seccomp filters need only
+/// `NoNewPrivileges`.
+///
+/// Filtered system calls fail with `ENOSYS`, because an old systemd's filter blocks `clone3`, and glibc falls
+/// back to `clone` only after that error.
 const PROCESS: &str = "\
 NoNewPrivileges=yes
 RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6

@@ -1,5 +1,5 @@
-//! Diagnoses stopped and differing replicas from the servers' reports. `status` and `repair` both use it, so
-//! the command that `status` prints is one that `repair` accepts.
+//! Diagnoses stopped and differing replicas from the servers' reports. `status` and `repair` both use this
+//! module, so `repair` accepts the commands that `status` suggests.
 
 use std::collections::BTreeSet;
 
@@ -8,20 +8,20 @@ use dkc_core::ids::{MemberNo, NodeId, TabletId};
 
 use crate::ring_facts::RingFacts;
 
-/// The replicas of one tablet, by the numbers of their servers.
+/// The health of one tablet's replicas, which are identified by their servers' member numbers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TabletReplicas {
-    /// The tablet.
+    /// The tablet's id.
     pub tablet: TabletId,
-    /// The server that leads it, if one answers.
+    /// The tablet's leader, if it answered.
     pub leader: Option<MemberNo>,
-    /// Voters that apply entries.
+    /// The voters that are applying log entries.
     pub running: Vec<MemberNo>,
-    /// Replicas that apply no entries.
+    /// The replicas that have stopped applying log entries.
     pub stopped: Vec<(MemberNo, StoppedReplica)>,
-    /// Voters that do not answer.
+    /// The voters that did not report on this tablet.
     pub silent: Vec<MemberNo>,
-    /// The latest difference that a server knows of.
+    /// The latest checksum mismatch that any server reports.
     pub difference: Option<Difference>,
 }
 
@@ -30,14 +30,14 @@ pub struct TabletReplicas {
 pub struct Difference {
     /// The log index of the comparison.
     pub index: u64,
-    /// The replicas that share the checksum of more than half. Empty if there is no such checksum.
+    /// The replicas that have the majority's checksum. The list is empty if no checksum has a majority.
     pub majority: Vec<MemberNo>,
     /// All other compared replicas.
     pub odd: Vec<MemberNo>,
 }
 
 impl TabletReplicas {
-    /// Returns `None` if the ring has no such tablet.
+    /// Collects the servers' reports on a tablet. Returns `None` if the ring has no such tablet.
     pub fn of(ring: &RingFacts<'_>, tablet: TabletId) -> Option<TabletReplicas> {
         let place = ring.view.ring.place_of(tablet)?;
         let mut found = TabletReplicas {
@@ -72,7 +72,7 @@ impl TabletReplicas {
         Some(found)
     }
 
-    /// Every tablet for which some server reports a problem.
+    /// Returns every tablet for which some server reports a stopped or differing replica.
     pub fn with_problems(ring: &RingFacts<'_>) -> Vec<TabletReplicas> {
         let named = |said: &&ServerStatus| -> Vec<TabletId> {
             let stopped = said.replica_problems.stopped.iter().map(|stopped| stopped.tablet);
@@ -82,20 +82,22 @@ impl TabletReplicas {
         tablets.into_iter().filter_map(|tablet| TabletReplicas::of(ring, tablet)).collect()
     }
 
-    /// The entry that stops the whole tablet, and its failure: no voter that answers has got past it.
+    /// Returns the index and failure message of the log entry that blocks the whole tablet. An entry blocks
+    /// the tablet if no voter that answers has applied it.
     pub fn blocking_entry(&self) -> Option<(u64, &str)> {
         let (_, furthest) = self.stopped.iter().max_by_key(|(_, stopped)| stopped.index)?;
         Some((furthest.index, furthest.failure.as_deref()?)).filter(|_| self.running.is_empty())
     }
 
-    /// The replica to rebuild `target` from. It runs and, if replicas differ, it belongs to the majority.
+    /// Chooses the replica from which to rebuild `target`. The source must be running and, if the replicas
+    /// differ, belong to the majority.
     pub fn source_for(&self, target: MemberNo) -> Option<MemberNo> {
         let sources = self.running.iter().copied().filter(|no| *no != target && self.is_trusted(*no));
-        // A follower has more capacity to spare.
+        // Prefer a follower, which has more spare capacity than the leader.
         sources.min_by_key(|no| Some(*no) == self.leader)
     }
 
-    /// False if replicas differ and this one is not known to agree with the majority.
+    /// Returns `false` if the replicas differ and this replica is not known to agree with the majority.
     pub fn is_trusted(&self, number: MemberNo) -> bool {
         self.difference.as_ref().is_none_or(|difference| difference.majority.contains(&number))
     }
@@ -113,12 +115,12 @@ impl Difference {
     }
 }
 
-/// The `No.` of a member.
+/// Returns the member number of the server with this Raft id.
 pub fn number_of(ring: &RingFacts<'_>, node: NodeId) -> Option<MemberNo> {
     Some(ring.view.ring.node(node)?.number)
 }
 
-/// `No.0, No.2`
+/// Formats member numbers as a list, such as `No.0, No.2`.
 pub fn listed(numbers: &[MemberNo]) -> String {
     numbers.iter().map(|number| format!("No.{number}")).collect::<Vec<_>>().join(", ")
 }

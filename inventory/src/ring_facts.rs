@@ -1,5 +1,5 @@
-//! The ring of one cluster from its servers' answers: which members are up, failures tolerated, the data a
-//! change of members would move, and a merge's progress. Pure.
+//! Derives facts about a cluster's ring from its servers' answers: which members are up, how many failures
+//! the cluster tolerates, how much data a membership change would move, and how far a merge has progressed.
 
 use std::collections::BTreeMap;
 
@@ -16,66 +16,68 @@ use crate::hearing::Hearing;
 use crate::model::Inventory;
 use crate::observed::Observed;
 
-/// The answers of the reachable servers. The newest view of the ring wins.
+/// The combined answers of a cluster's reachable servers. The newest view of the ring wins.
 #[derive(Debug, Clone)]
 pub struct RingFacts<'a> {
     /// The view with the highest ring version.
     pub view: &'a MetaView,
-    /// Of every server that answered.
+    /// The status of every server that answered.
     pub statuses: Vec<&'a ServerStatus>,
-    /// The status of the server with that view, of several one that others hear; it also knows the voters of
-    /// the meta group.
+    /// The status of the server that supplied `view`, which also lists the voters of the meta group. If
+    /// several servers have the newest view, a server that is in touch with its peers is preferred.
     pub speaker: &'a ServerStatus,
     hearing: Hearing,
-    /// Of the replica that has the most.
+    /// The size of each tablet's largest replica, in bytes.
     bytes: BTreeMap<TabletId, u64>,
 }
 
-/// The result and cost of a change of members.
+/// The predicted result and cost of a membership change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reshape {
     /// The placement after the change.
     pub target: Assignment,
-    /// Members that hold replicas after the change.
+    /// The number of members that hold replicas after the change.
     pub servers_after: usize,
-    /// Tablets whose replicas change.
+    /// The number of tablets whose voters change.
     pub tablets: usize,
-    /// Replicas to copy, and their bytes.
+    /// The number of replicas to copy.
     pub replicas: usize,
-    /// By the sizes that the servers report.
+    /// The bytes to copy, estimated from the sizes that the servers report.
     pub bytes: u64,
-    /// Failures tolerated now and by the new placement. `None`: a tablet has too few running replicas.
+    /// The number of server failures tolerated now. It is `None` if a tablet has no quorum.
     pub tolerates_now: Option<u32>,
-    /// By the target placement, with joining members up.
+    /// The number of server failures tolerated after the change, assuming that the joining members are up.
     pub tolerates_after: Option<u32>,
-    /// Tablets that would have too few running replicas.
+    /// The number of tablets that would have no quorum after the change.
     pub weak_tablets: usize,
 }
 
-/// MergeProgress of a merge.
+/// The progress of a merge, which moves replicas between servers after a membership change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct MergeProgress {
-    /// Their voters have changed, or are ready to.
+    /// The number of tablets whose new replicas have caught up. Once the merge is completing, it counts only
+    /// tablets whose voters have changed.
     pub tablets_done: usize,
-    /// Tablets that move at all.
+    /// The total number of tablets that the merge moves.
     pub tablets: usize,
-    /// Received by the new replicas so far.
+    /// The bytes that the new replicas have received so far.
     pub bytes_done: u64,
-    /// Of all copies; an estimate.
+    /// The estimated total of bytes to copy.
     pub bytes: u64,
-    /// All transfers together.
+    /// The combined rate of all transfers.
     pub bytes_per_s: u64,
-    /// At the present rate; `None` while nothing moves.
+    /// The remaining time at the current rate. It is `None` while no data is moving.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seconds_left: Option<u64>,
-    /// COMPMERGE has started; abortmerge is no longer possible.
+    /// Whether the final phase (COMPMERGE) has started. After that, `abortmerge` is no longer possible.
     pub is_completing: bool,
-    /// `tablet 3 to No.4: 45 %`
+    /// One line per running transfer, such as `tablet 3 to No.4: 45 %`.
     pub moving: Vec<String>,
 }
 
 impl<'a> RingFacts<'a> {
-    /// `None` if no server with a founded ring answers.
+    /// Combines the answers of a cluster's servers. Returns `None` if no server with a bootstrapped ring
+    /// answered.
     pub fn of(inventory: &Inventory, observed: &'a Observed, cluster: &ClusterName) -> Option<RingFacts<'a>> {
         let views = inventory.servers_of(cluster).into_iter().filter_map(|node| observed.node(&node));
         RingFacts::from_answers(
@@ -83,7 +85,8 @@ impl<'a> RingFacts<'a> {
         )
     }
 
-    /// `None` if no server among them has told the ring. One that answered briefly need not have been asked.
+    /// Combines the given answers. Returns `None` if none of them includes a view of the ring. A server with
+    /// a brief status counts even without a view, because it may not have been asked for one.
     pub fn from_answers(
         answers: impl IntoIterator<Item = (Option<&'a MetaView>, &'a NodeStatus)>,
     ) -> Option<RingFacts<'a>> {
@@ -98,7 +101,7 @@ impl<'a> RingFacts<'a> {
         let rank = |(view, server): &(&MetaView, &ServerStatus)| {
             (view.ring.version, hearing.is_in_touch(server.node_id), !server.is_brief)
         };
-        // The first of several, as they are listed.
+        // `max_by_key` returns the last maximum, so reverse the list to prefer the first server on a tie.
         let with_view = answers.iter().rev().filter_map(|(view, server)| Some(((*view)?, *server)));
         let (view, speaker) = with_view.max_by_key(rank)?;
         let mut bytes = BTreeMap::new();
@@ -109,38 +112,40 @@ impl<'a> RingFacts<'a> {
         Some(RingFacts { view, statuses, speaker, hearing, bytes })
     }
 
-    /// A member by the number that people use.
+    /// Looks up a member of the ring by its member number.
     pub fn node(&self, number: MemberNo) -> Option<&'a Node> {
         self.view.ring.nodes.iter().find(|node| node.number == number)
     }
 
-    /// A member out of service, which has nothing that applications miss.
+    /// Returns whether the member is SERVICE OUT with no pending action. Such a member holds no data that
+    /// applications need.
     pub fn holds_nothing(&self, number: MemberNo) -> bool {
         let is_idle = |node: &Node| node.in_ring == InRing::ServiceOut && node.action == MemberAction::None;
         self.node(number).is_some_and(is_idle)
     }
 
-    /// See `Hearing::is_up`.
+    /// See [`Hearing::is_up`].
     pub fn is_up(&self, node: NodeId) -> bool {
         self.hearing.is_up(node)
     }
 
-    /// See `Hearing::silent_ms`.
+    /// See [`Hearing::silent_ms`].
     pub fn silent_ms(&self, node: NodeId) -> Option<u64> {
         self.hearing.silent_ms(node)
     }
 
-    /// See `Hearing::unheard_ms`.
+    /// See [`Hearing::unheard_ms`].
     pub fn unheard_ms(&self, node: NodeId) -> Option<u64> {
         self.hearing.unheard_ms(node)
     }
 
-    /// See `Hearing::takes_writes`.
+    /// See [`Hearing::takes_writes`].
     pub fn takes_writes(&self, node: NodeId) -> bool {
         self.hearing.takes_writes(node)
     }
 
-    /// Members in service that can take a write, and all.
+    /// Returns the number of SERVICE IN members that can accept writes, and the total number of SERVICE IN
+    /// members.
     pub fn able(&self) -> (usize, usize) {
         let in_service = self.view.ring.nodes.iter().filter(|node| node.in_ring == InRing::ServiceIn);
         let (able, hindered): (Vec<&Node>, Vec<&Node>) =
@@ -148,19 +153,20 @@ impl<'a> RingFacts<'a> {
         (able.len(), able.len() + hindered.len())
     }
 
-    /// Tablets with too few servers that can take a write.
+    /// Returns the number of tablets in which fewer than a quorum of voters can accept writes.
     pub fn tablets_without_writers(&self) -> usize {
         let places = self.view.ring.tablets.iter();
         places.filter(|place| self.room(&place.voters, &[]).is_none()).count()
     }
 
-    /// Members in service that do not answer.
+    /// Returns the SERVICE IN members that are down.
     pub fn down(&self) -> Vec<&'a Node> {
         let is_down = |node: &&Node| node.in_ring == InRing::ServiceIn && !self.is_up(node.node_id);
         self.view.ring.nodes.iter().filter(is_down).collect()
     }
 
-    /// Why the cluster cannot change: the meta group or some tablets have no leader.
+    /// Returns a message if the meta group or some tablets have no leader, which prevents changes to the
+    /// cluster.
     pub fn trouble(&self) -> Option<String> {
         if self.statuses.iter().all(|status| status.meta_leader.is_none()) {
             return Some("the meta group has no leader".into());
@@ -169,48 +175,50 @@ impl<'a> RingFacts<'a> {
         (without > 0).then(|| leaderless(without))
     }
 
-    /// Whether a server reports a group without a leader, perhaps only during an election.
+    /// Returns whether any server reports a Raft group without a leader, which may only be a brief election.
     pub fn lacks_leader(&self) -> bool {
         self.statuses
             .iter()
             .any(|status| status.meta_leader.is_none() || !status.tablets_without_leader.is_empty())
     }
 
-    /// The size of one replica, from the server that reports the most.
+    /// Returns the size of the tablet's largest replica, in bytes.
     pub fn tablet_bytes(&self, tablet: TabletId) -> u64 {
         self.bytes.get(&tablet).copied().unwrap_or(0)
     }
 
-    /// Replicas that each tablet should have: the configured number, at most the number of members in
-    /// service.
+    /// Returns the number of replicas that each tablet should have: the configured number, capped at the
+    /// number of SERVICE IN members.
     pub fn copies_wanted(&self) -> usize {
         let in_service = self.view.ring.nodes.iter().filter(|node| node.in_ring == InRing::ServiceIn);
         (self.view.ring.replicas as usize).min(in_service.count())
     }
 
-    /// Tablets with too few running replicas.
+    /// Returns the number of tablets that have fewer running voters than [`RingFacts::copies_wanted`].
     pub fn tablets_below_target(&self) -> usize {
         let wanted = self.copies_wanted();
         let up = |voters: &Vec<NodeId>| voters.iter().filter(|node| self.is_up(**node)).count();
         self.view.ring.tablets.iter().filter(|place| up(&place.voters) < wanted).count()
     }
 
-    /// Further server failures that every group survives, by the servers that can take a write now; `None`: a
-    /// group is below its quorum.
+    /// Returns how many more server failures every Raft group survives. Only servers that can accept writes
+    /// now are counted. Returns `None` if a tablet has already lost its quorum.
     pub fn tolerates(&self) -> Option<u32> {
         let places = self.view.ring.tablets.iter().map(|place| &place.voters);
         let room = places.map(|voters| self.room(voters, &[])).min().unwrap_or(Some(0))?;
         Some(room.min(self.speaker.tolerates))
     }
 
-    /// Further failures that these voters survive; `None` below the quorum.
+    /// Returns how many more failures these voters survive, or `None` if they have no quorum. The joining
+    /// members in `come` are assumed to be up.
     fn room(&self, voters: &[NodeId], come: &[NodeId]) -> Option<u32> {
         let up = voters.iter().filter(|node| come.contains(node) || self.takes_writes(**node)).count();
         up.checked_sub(voters.len() / 2 + 1).map(|room| room as u32)
     }
 
-    /// The placement of a ring after members join and leave, as the meta group will compute it; with the size
-    /// of each tablet.
+    /// Predicts the placement that the meta group will compute after the members in `come` join and those in
+    /// `leave` leave. If a merge is running, its target is used instead. `sizes` gives each tablet's size in
+    /// bytes.
     pub fn reshape(
         &self,
         ring: &RingMap,
@@ -242,7 +250,7 @@ impl<'a> RingFacts<'a> {
         reshape
     }
 
-    /// MergeProgress of the running merge, if any.
+    /// Returns the progress of the running merge, if any.
     pub fn progress(&self) -> Option<MergeProgress> {
         let merge = self.view.merge.as_ref()?;
         let transfers: Vec<_> = self.statuses.iter().flat_map(|status| &status.transfers).collect();
@@ -281,7 +289,8 @@ impl<'a> RingFacts<'a> {
 }
 
 impl MergeProgress {
-    /// `merging 2 of 6 tablets, 3.0 of 12.0 MB, 1.5 MB/s, 6 s left; tablet 3 to No.4: 45 %`
+    /// Formats the progress as one line, such as `merging: 2 of 6 tablets done, …, 6 s left; tablet 3 to
+    /// No.4: 45 %`.
     pub fn words(&self) -> String {
         let verb = if self.is_completing { "completing" } else { "merging" };
         let mut words = format!(
@@ -305,12 +314,12 @@ impl MergeProgress {
     }
 }
 
-/// `340 KiB`, `3.1 GiB`.
+/// Formats a size in bytes, such as `340 KiB`. This is an alias of [`dkc_core::units::format_size`].
 pub fn amount(bytes: u64) -> String {
     dkc_core::units::format_size(bytes)
 }
 
-/// `1 tablet has no leader`, `2 tablets have no leader`
+/// Returns a message such as `1 tablet has no leader` or `2 tablets have no leader`.
 pub fn leaderless(tablets: usize) -> String {
     let have = if tablets == 1 { "has" } else { "have" };
     format!("{tablets} {} {have} no leader", plural(tablets, "tablet"))

@@ -1,16 +1,17 @@
-//! Takes secrets out of text before it is shown or given away: private keys, tokens, and values of fields
-//! whose names say that they are secret. *Invariant:* what is taken out leaves a mark, so that a reader knows
-//! that something was there.
+//! Redacts secrets from text before it is shown or shared. It removes private keys, tokens, and the values of
+//! fields with names such as `password`.
+//!
+//! *Invariant:* every removed secret is replaced by [`MASK`], so the reader can see that something was there.
 
 use dkc_core::token;
 
-/// In the place of a secret.
+/// The text that replaces a secret.
 pub const MASK: &str = "********";
-/// Names that contain one of these have a secret value.
+/// A field is treated as secret if its name contains one of these words.
 const SECRET_NAMES: [&str; 7] =
     ["password", "passphrase", "passwd", "secret", "token", "private", "authorization"];
 
-/// The text without secrets, line by line.
+/// Returns `text` with all secrets masked, including private keys that span several lines.
 pub fn mask(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut is_in_key = false;
@@ -22,7 +23,7 @@ pub fn mask(text: &str) -> String {
         }
         match line.find("-----BEGIN ").filter(|at| line[*at..].contains("PRIVATE KEY")) {
             Some(at) => {
-                // A whole key may stand in one line, such as a text in JSON.
+                // A whole key can be on one line, for example in a JSON string.
                 is_in_key = !line[at..].contains("-----END ");
                 out.push_str(&format!("{}{MASK} (a private key){end}", &line[..at]));
             }
@@ -32,20 +33,20 @@ pub fn mask(text: &str) -> String {
     out
 }
 
-/// One line, without the value of a secret field and without tokens.
+/// Returns one line with its tokens and the values of its secret fields masked.
 pub fn mask_line(line: &str) -> String {
     let line = mask_fields(line);
     if line.contains(token::PREFIX) { mask_tokens(&line) } else { line }
 }
 
-/// `name: value`, `name=value` and `"name": "value"`: the rest of the line behind a secret name, or the value
-/// where it is quoted or a word.
+/// Masks the values of secret fields written as `name: value`, `name=value` or `"name": "value"`. A quoted
+/// value ends at its closing quote. An unquoted value extends to the end of the line.
 fn mask_fields(line: &str) -> String {
     let lower = line.to_ascii_lowercase();
     let found = SECRET_NAMES.iter().filter_map(|name| lower.find(name)).min();
     let Some(at) = found else { return line.to_owned() };
     let Some(sign) = line[at..].find([':', '=']).map(|offset| at + offset) else { return line.to_owned() };
-    // Only the rest of the name may stand between: a sentence about passwords is no field.
+    // Only the rest of a field name may precede the separator. A sentence about passwords is not a field.
     let name = &line[at..sign];
     let is_name = name.chars().all(|c| c.is_ascii_alphanumeric() || "_-.\"' ".contains(c)) && name.len() < 64;
     let value = line[sign + 1..].trim_start();
@@ -60,7 +61,8 @@ fn mask_fields(line: &str) -> String {
     format!("{}{MASK}{}", &line[..begin], mask_fields(&line[end..]))
 }
 
-/// A quoted value, or all of the rest.
+/// Returns the length of the value at the start of `value`: through the closing quote if it is quoted, and
+/// the whole string otherwise.
 fn value_bytes(value: &str) -> usize {
     match value.as_bytes()[0] {
         quote @ (b'"' | b'\'') => {
@@ -118,7 +120,7 @@ mod tests {
             "\"pem\": \"-----BEGIN EC PRIVATE KEY-----\\nMIGH\\n-----END EC PRIVATE KEY-----\\n\"\nb",
             "\"pem\": \"******** (a private key)\nb",
         );
-        // Cut off before its end: nothing of it stays.
+        // A truncated key is removed completely.
         check("-----BEGIN PRIVATE KEY-----\nMIGH", "******** (a private key)\n");
     }
 

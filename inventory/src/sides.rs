@@ -1,5 +1,5 @@
-//! Compares the servers' views of each other. A server is good if it answers, has the newest ring map, and
-//! all servers that answer agree that it is up. Pure.
+//! Cross-checks the servers' views of each other. A server is good if it answers, has the newest ring map,
+//! and all servers that answer agree that it is up.
 
 use dkc_core::control::{NodeStatus, RoleStatus, ServerStatus};
 use dkc_core::ids::{ClusterName, RingVersion};
@@ -10,20 +10,20 @@ use crate::LISTED_MAX;
 use crate::model::{Inventory, NodeName, Server};
 use crate::observed::Observed;
 
-/// Of one server among many.
+/// The maximum number of lines per server in [`brief_text`].
 const BRIEF_LINES_MAX: usize = 3;
 
-/// One server and the findings about it.
+/// The result of the cross-check for one server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Side {
-    /// Member number.
+    /// The server's member number.
     #[serde(rename = "No.")]
     pub number: u32,
-    /// Its node port.
+    /// The server's host and node port.
     pub address: String,
-    /// It answers, has the newest ring map, and nobody disagrees about it.
+    /// Whether the server answers, has the newest ring map, and all servers agree on its state.
     pub is_good: bool,
-    /// If good, the state that all agree on; else each disagreement.
+    /// The agreed state if the server is good, and otherwise one line per disagreement.
     pub lines: Vec<String>,
 }
 
@@ -33,7 +33,7 @@ struct Answer<'a> {
     server: &'a ServerStatus,
 }
 
-/// Empty if no server that knows the ring answers.
+/// Cross-checks every server of a cluster. The list is empty if no server that knows the ring answered.
 pub fn sides(inventory: &Inventory, observed: &Observed, name: &ClusterName) -> Vec<Side> {
     let servers = inventory.clusters.get(name).map(|c| c.servers.as_slice()).unwrap_or_default();
     let answers: Vec<Answer<'_>> = servers
@@ -91,7 +91,7 @@ fn side(server: &Server, answers: &[Answer<'_>], newest: RingVersion) -> Side {
     Side { number: server.number.0, address: server.address.to_string(), is_good, lines }
 }
 
-/// One block per server under the cluster's name.
+/// Formats the results as a heading with the cluster's name, followed by one block per server.
 pub fn text(name: &ClusterName, sides: &[Side]) -> String {
     let mut out = format!("{name}: each server as the others see it\n");
     for side in sides {
@@ -102,7 +102,7 @@ pub fn text(name: &ClusterName, sides: &[Side]) -> String {
     out
 }
 
-/// The same for a terminal: of many servers the good ones are counted.
+/// Formats the results for a terminal. With more than [`LISTED_MAX`] servers, the good ones are only counted.
 pub fn brief_text(name: &ClusterName, sides: &[Side]) -> String {
     if sides.len() <= LISTED_MAX {
         return text(name, sides);

@@ -1,25 +1,34 @@
-//! The system user of a cluster's nodes on a host, where root is to be had: one for each cluster, so that a
-//! node cannot read what another cluster's node on the same host keeps. *Invariant:* two clusters never get
-//! the same user, because its name ends with a part of the cluster's id.
+//! Chooses the system user that runs a cluster's nodes on a host where dkc has root access. Each cluster gets
+//! its own user, so a node cannot read the files of another cluster's node on the same host.
 //!
-//! The user's directories belong to the login user's group, which may look and use the control socket, so
-//! that only changes need `sudo`; keys and data are the user's alone. A node that is there keeps its owner,
-//! because its files would be closed to the daemon that runs. The login user runs slaves with Unix sockets,
-//! whose directories are the operator's, and everything where its group is shared or a directory above is
-//! closed. Users stay when nodes are destroyed: another user with the same number would own what is left.
+//! *Invariant:* two clusters never get the same user, because the name ends with part of the cluster's id.
+//!
+//! The user's directories belong to the login user's group. That group may inspect them and use the control
+//! socket, so only changes need `sudo`. Keys and data are accessible only to the system user.
+//!
+//! The login user runs the node instead if any of the following is true:
+//!
+//! - The node is a slave with a Unix socket, whose directory belongs to the operator.
+//! - The login user's group has other members.
+//! - Other users cannot traverse the directories above the root.
+//!
+//! An installed node keeps its owner, because its running daemon would otherwise lose access to its files.
+//! Destroying a node does not delete the user, because a later user with the same uid would own any remaining
+//! files.
 
 use dkc_core::ids::{ClusterId, ClusterName};
 
 use crate::model::{Inventory, NodeName};
 use crate::observed::{HostFacts, SYSTEM_USER_PREFIX, ServiceManager};
 
-/// What Linux takes as the name of a user.
+/// The longest user name that Linux accepts.
 const NAME_MAX_BYTES: usize = 32;
-/// Hexadecimal digits of the cluster's id: 48 bits tell the clusters of one host apart.
+/// The number of hex digits taken from the cluster's id. 48 bits are enough to distinguish the clusters on
+/// one host.
 const ID_DIGITS: usize = 12;
 
-/// `dkc-c0-0f1e2d3c4b5a`: the name for people, the id for uniqueness. A long name is cut, and what a user's
-/// name cannot hold is replaced.
+/// Returns a cluster's system user name, such as `dkc-c0-0f1e2d3c4b5a`. The cluster name makes it readable
+/// and the id makes it unique. The cluster name is converted to lower case and truncated if necessary.
 pub fn system_user(name: &ClusterName, id: ClusterId) -> String {
     let id: String = id.to_string().chars().filter(char::is_ascii_hexdigit).take(ID_DIGITS).collect();
     let room = NAME_MAX_BYTES - SYSTEM_USER_PREFIX.len() - ID_DIGITS - 1;
@@ -27,9 +36,10 @@ pub fn system_user(name: &ClusterName, id: ClusterId) -> String {
     format!("{SYSTEM_USER_PREFIX}{name}-{id}")
 }
 
-/// The system user that a node runs as; `None` for the login user. The user who owns a node's directory goes
-/// on running it: its files would be closed to anybody else. A slave with a Unix socket stays with the login
-/// user, who owns the socket's directory.
+/// Returns the system user that runs a node, or `None` for the login user.
+///
+/// An installed node keeps running as the owner of its directory, because no other user could access its
+/// files. A slave with a Unix socket runs as the login user, who owns the socket's directory.
 pub fn runs_as(inventory: &Inventory, facts: &HostFacts, node: &NodeName) -> Option<String> {
     let view = facts.node(node);
     if view.exists {

@@ -1,6 +1,8 @@
-//! The inventory file: from text to a checked inventory and back. Unknown fields, dangling names and invalid
-//! values are refused with file, line and column; nothing is repaired silently. Parameters that the release
-//! before had and this one has not are left out.
+//! Parses, validates and writes the inventory file.
+//!
+//! Unknown fields, dangling references and invalid values are refused with file, line and column. They are
+//! never repaired silently. Retired parameters from the previous release are the exception: the parser drops
+//! them.
 
 use dkc_core::config::{Parameters, Retired};
 use dkc_core::ids::{ClusterName, MemberNo, NodeAddress, SlaveId};
@@ -16,18 +18,18 @@ use crate::problem::{Problem, ProblemKind};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{file}:{line}:{column}: {message}")]
 pub struct YamlError {
-    /// As it was given to `parse`.
+    /// The file name that was passed to [`parse`].
     pub file: String,
-    /// Counts from 1.
+    /// The line number, counting from 1.
     pub line: usize,
-    /// Counts from 1.
+    /// The column number, counting from 1.
     pub column: usize,
     /// The rule that was broken.
     pub message: String,
 }
 
 impl YamlError {
-    /// The error as the shell prints it.
+    /// Converts the error to the form that the shell prints.
     pub fn problem(&self) -> Problem {
         Problem {
             code: "DKC-E0310",
@@ -39,27 +41,27 @@ impl YamlError {
     }
 }
 
-/// Fields that are taken over from another place of the file.
+/// YAML's merge key, which copies fields from another part of the file.
 const MERGE: &str = "<<:";
 /// The first line of every file.
 const HEAD: &str = "# dkc inventory. dkc rewrites this file; edit it by hand only while no dkc runs.\n";
 
-/// The text of a file: the same inventory gives the same bytes.
+/// Returns the text of the inventory file. The same inventory always gives the same bytes.
 pub fn to_text(inventory: &Inventory) -> String {
     let value = serde_yaml::to_value(inventory).expect("an inventory is plain data");
     format!("{HEAD}{}", Document::from(value).file_text())
 }
 
-/// The same with the comments that people have written into the text before.
+/// Like [`to_text`], but preserves the hand-written comments in `before`, the previous text of the file.
 pub fn to_text_after(inventory: &Inventory, before: &str) -> String {
     let text = to_text(inventory);
     let has_comments = before.lines().any(|line| line.contains('#') && line.trim() != HEAD.trim());
     let kept = has_comments.then(|| comments::kept(before, &text, HEAD));
-    // A comment is never worth an inventory that says something else.
+    // Drop the comments if inserting them would change the meaning of the file.
     kept.filter(|kept| parse(kept, "").is_ok_and(|read| read == *inventory)).unwrap_or(text)
 }
 
-/// Reads and checks a whole file; `file_name` is only for errors.
+/// Parses and validates a whole file. `file_name` is used only in error messages.
 pub fn parse(text: &str, file_name: &str) -> Result<Inventory, YamlError> {
     let at = Source { text, file: file_name };
     if text.trim().is_empty() {
@@ -79,7 +81,8 @@ pub fn parse(text: &str, file_name: &str) -> Result<Inventory, YamlError> {
         serde_yaml::from_str(text)
     };
     let mut inventory: Inventory = read.map_err(|e| at.yaml_error(&e))?;
-    // They have no effect, and an upgrade of dkc alone must not make its inventory unreadable.
+    // Retired parameters have no effect. Drop them, so that upgrading dkc does not make the inventory
+    // unreadable.
     let of_clusters = inventory.clusters.values_mut().map(|cluster| &mut cluster.parameters);
     for set in of_clusters.chain(inventory.configs.values_mut()) {
         set.retain(|name, _| Retired::named(name).is_none());
@@ -91,12 +94,13 @@ pub fn parse(text: &str, file_name: &str) -> Result<Inventory, YamlError> {
     }
 }
 
-/// Why `parse` would refuse the text of this inventory.
+/// Returns the reason why [`parse`] would refuse this inventory, or `None` if it is valid.
 pub fn fault_of(inventory: &Inventory) -> Option<String> {
     find_fault(inventory).map(|fault| fault.message)
 }
 
-/// Checks the version first: a newer format has fields that would look like mistakes.
+/// Checks the format version. This comes first, because a newer format's fields would otherwise be reported
+/// as mistakes.
 fn check_version(at: &Source, value: &serde_yaml::Value) -> Result<(), YamlError> {
     let number =
         |version: &serde_yaml::Value| version.as_f64().or_else(|| version.as_str()?.trim().parse().ok());
@@ -123,7 +127,8 @@ struct Source<'a> {
 }
 
 impl Source<'_> {
-    /// A blank that looks like a space or an indentation and is none, outside of comments.
+    /// Finds the first tab in an indentation, or non-ASCII space, outside comments. Returns its position and
+    /// a message.
     fn odd_blank(&self) -> Option<((usize, usize), &'static str)> {
         self.text.lines().enumerate().find_map(|(index, line)| {
             let text = line.split(" #").next().filter(|text| !text.trim_start().starts_with('#'))?;
@@ -144,15 +149,17 @@ impl Source<'_> {
             return self.error(place, what.into());
         }
         let whole = error.to_string();
-        // After a merge there are no positions: the word that the message quotes stands for one.
+        // After merge keys are expanded, errors have no position. Search for the word that the message
+        // quotes.
         let quoted = || self.find(&Vec::from_iter(whole.split(['`', '"']).nth(1)));
         let place = error.location().map_or_else(quoted, |l| (l.line(), l.column()));
-        // The position is printed once, in front.
+        // Strip the position from the message, because `YamlError` already prints it.
         let message = whole.split(" at line ").next().unwrap_or(&whole);
         self.error(place, message.to_owned())
     }
 
-    /// The line of these words, each after the one before: section, then name, then value.
+    /// Searches for `words` in order, each on a later line, for example a section, a name and a value.
+    /// Returns the line and column of the last word found.
     fn find(&self, words: &[impl AsRef<str>]) -> (usize, usize) {
         let mut found = (1, 1);
         let mut lines = self.text.lines().enumerate();
@@ -167,7 +174,7 @@ impl Source<'_> {
     }
 }
 
-/// A fault of the inventory, and the words that locate its line.
+/// An inconsistency in the inventory, with the words that locate its line in the file.
 pub(crate) struct Fault {
     near: Vec<String>,
     message: String,
@@ -177,7 +184,7 @@ fn fault<const N: usize>(near: [String; N], message: impl Into<String>) -> Fault
     Fault { near: near.into(), message: message.into() }
 }
 
-/// The first inconsistency. Every edit keeps this `None`.
+/// Returns the first inconsistency, if any. Every edit must keep a valid inventory valid.
 pub(crate) fn find_fault(inventory: &Inventory) -> Option<Fault> {
     host_fault(inventory)
         .or_else(|| config_fault(inventory))
@@ -280,8 +287,8 @@ fn slave_fault(inventory: &Inventory, id: SlaveId) -> Option<Fault> {
     Some(fault(near(), format!("slave {id}: {}", said(&error))))
 }
 
-/// A UUID identifies one data directory permanently: two nodes with the same one could start on each other's
-/// data.
+/// Finds a duplicate node UUID. A UUID identifies one data directory permanently, so two nodes that share one
+/// could start on each other's data.
 fn uuid_fault(inventory: &Inventory) -> Option<Fault> {
     let mut seen = BTreeSet::new();
     let mut nodes = inventory.node_names().into_iter();

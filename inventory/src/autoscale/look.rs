@@ -1,5 +1,5 @@
-//! What `autoscale` sees of a cluster at one moment, taken from two observations: rates are what was counted
-//! between them.
+//! Samples a cluster's usage for `autoscale`. Rates are computed from the counters of two consecutive
+//! observations.
 
 use std::collections::BTreeMap;
 
@@ -12,36 +12,38 @@ use crate::model::{Inventory, NodeName};
 use crate::observed::Observed;
 use crate::ring_facts::RingFacts;
 
-/// A cluster at one moment.
+/// A sample of a cluster's usage at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Look {
-    /// When, on any clock that only rises.
+    /// The time of the sample, in milliseconds on any monotonic clock.
     pub at_ms: u64,
-    /// Every member.
+    /// One entry for each registered server that is in the ring.
     pub servers: Vec<ServerLook>,
-    /// Why nothing may change now.
+    /// The reason, if any, why the membership must not change now.
     pub busy: Option<String>,
 }
 
-/// A server at that moment.
+/// A sample of one server's usage. A measurement is `None` if the server did not report it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerLook {
-    /// Its number.
+    /// The server's member number.
     pub number: MemberNo,
-    /// It answers us, or other servers hear it.
+    /// Whether the server answers the shell, or other servers consider it up.
     pub is_up: bool,
-    /// Since no server has heard it; `None` for one that is up, or of which nobody says it.
+    /// Milliseconds since any server last heard from it. It is `None` if the server is up, or if no server
+    /// reports a time.
     pub silent_ms: Option<u64>,
-    /// Used of its memory budget.
+    /// The memory in use, as a percentage of the server's memory budget.
     pub memory_percent: Option<u64>,
-    /// Used of what its data has and could still take of the disk.
+    /// The size of the server's data, as a percentage of that size plus the free disk space.
     pub disk_percent: Option<u64>,
-    /// Since the observation before.
+    /// Reads and writes per second since the previous observation.
     pub operations_per_s: Option<u64>,
 }
 
 impl Look {
-    /// What is above its bound.
+    /// Describes the first measurement that exceeds its threshold, checking memory, disk and load in that
+    /// order.
     pub fn high(&self, rules: &Rules) -> Option<String> {
         let memory = self.fullest(|server| server.memory_percent);
         if let Some((number, percent)) = memory.filter(|(_, percent)| *percent > rules.memory_percent.into())
@@ -56,7 +58,7 @@ impl Look {
         (load > bound).then(|| format!("{load} operations/s per server"))
     }
 
-    /// Whether one server less would carry everything, with room to spare.
+    /// Returns whether the cluster could lose one server and still stay well below its thresholds.
     pub fn is_low(&self, rules: &Rules) -> bool {
         let count = self.servers.len() as u64;
         if count < 2 {
@@ -66,8 +68,8 @@ impl Look {
         let fits = |now: Option<u64>, bound: u64| {
             now.is_some_and(|now| after(now) * 100 < bound * LOW_PERCENT_OF_HIGH)
         };
-        // A budget of memory is used whatever there is to keep, so that less of it says nothing; only more
-        // would.
+        // A server fills its memory budget however little data it holds, so memory use cannot show that the
+        // cluster is too large. It only has to be within its threshold.
         let memory = self.fullest(|server| server.memory_percent).map(|(_, percent)| percent);
         let disk = self.fullest(|server| server.disk_percent).map(|(_, percent)| percent);
         let load = match rules.operations_per_s {
@@ -90,7 +92,8 @@ impl Look {
     }
 }
 
-/// What two observations say; `None` while no server tells of a founded ring.
+/// Builds a sample from the current observation and the previous one, each with its time in milliseconds.
+/// Returns `None` if no server reports a bootstrapped ring.
 pub fn look(
     inventory: &Inventory,
     name: &ClusterName,
@@ -119,7 +122,8 @@ pub fn look(
             operations_per_s: rate,
         }
     };
-    // One that never came into the ring, because its `grow` was rolled back, is nobody who has fallen silent.
+    // Skip servers that never entered the ring because their `grow` was rolled back. They must not count as
+    // dead.
     let members = cluster.servers.iter().filter(|server| facts.node(server.number).is_some());
     Some(Look { at_ms, servers: members.map(server).collect(), busy: busy(&facts) })
 }
@@ -163,7 +167,8 @@ fn memory_percent(status: &NodeStatus) -> Option<u64> {
     status.memory_bytes.saturating_mul(100).checked_div(status.memory_max_bytes)
 }
 
-/// Of the records it holds and what is free beside them: other files on the disk are not its own.
+/// Returns the server's data size as a percentage of data size plus free space. Other files on the disk are
+/// not counted as its data.
 fn disk_percent(server: &ServerStatus) -> u64 {
     let used = server.tablets.iter().map(|tablet| tablet.bytes).sum::<u64>();
     used.saturating_mul(100).checked_div(used.saturating_add(server.disk_free_bytes)).unwrap_or(0)

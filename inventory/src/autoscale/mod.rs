@@ -1,10 +1,12 @@
-//! `autoscale`: when a cluster grows, shrinks, or gets another server in the place of a dead one. A pure
-//! function of what was seen, by stated rules. *Invariant:* one change at a time, never while another one or
-//! a merge runs, never outside of the bounds, and after a change nothing for the cool-down, but for the
-//! replacement of a dead server.
+//! Decides when `autoscale` grows a cluster, shrinks it, or replaces a dead server. The decision depends only
+//! on the usage samples and the operator's [`Rules`].
 //!
-//! It runs where an operator runs it, with the plans, locks and refusals of the commands. Rejected: servers
-//! that add servers. They would need logins to hosts that hold nothing yet.
+//! *Invariant:* `autoscale` makes one change at a time, and none while another membership operation or a
+//! merge is running. It never grows above the maximum or shrinks below the minimum. During the cool-down
+//! after a change, it only replaces dead servers.
+//!
+//! `autoscale` runs in the operator's shell and uses the same plans, locks and refusals as the manual
+//! commands. Servers do not add servers themselves, because they would need SSH logins to the spare hosts.
 
 mod look;
 mod rules;
@@ -18,45 +20,45 @@ use crate::edit::plural;
 pub use look::{Look, ServerLook, look};
 pub use rules::{BadRules, PERCENT_MAX, Rules};
 
-/// What to do about a cluster now.
+/// The action that `autoscale` should take now.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Decision {
-    /// Nothing, and why.
+    /// Do nothing, for the given reason.
     Wait(String),
-    /// One server more.
+    /// Add one server on a spare host.
     Grow {
-        /// For the operator.
+        /// The reason, as a message for the operator.
         why: String,
     },
-    /// Without this server.
+    /// Remove one server.
     Shrink {
-        /// The one with the highest number: the last that came.
+        /// The server to remove. It has the highest number, so it joined last.
         number: MemberNo,
-        /// For the operator.
+        /// The reason, as a message for the operator.
         why: String,
     },
-    /// A spare in the place of this server.
+    /// Replace a dead server with a new server on a spare host.
     Replace {
-        /// The dead one.
+        /// The dead server's member number.
         number: MemberNo,
-        /// For the operator.
+        /// The reason, as a message for the operator.
         why: String,
     },
 }
 
-/// What is remembered between two looks.
+/// The state that `autoscale` keeps between samples.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Scaler {
-    /// When something began to be above its bound.
+    /// The time at which usage rose above a threshold.
     high_since_ms: Option<u64>,
-    /// When a smaller cluster began to suffice.
+    /// The time at which usage became low enough for a smaller cluster.
     low_since_ms: Option<u64>,
-    /// When the last change was begun.
+    /// The time at which the last change started.
     changed_ms: Option<u64>,
 }
 
 impl Scaler {
-    /// Judges one look. Times only rise.
+    /// Decides what to do about a sample, given the number of spare hosts. Sample times must not decrease.
     pub fn decide(&mut self, rules: &Rules, look: &Look, spares: usize) -> Decision {
         let high = look.high(rules);
         remember(&mut self.high_since_ms, high.is_some(), look.at_ms);
@@ -77,7 +79,7 @@ impl Scaler {
             return self.about_dead(rules, dead, spares);
         }
         if !silent.is_empty() {
-            // It may be we who are cut off, or a rack that comes back.
+            // The shell itself may be cut off, or a whole rack may be down temporarily.
             return Decision::Wait(format!("{} servers are silent: an operator must decide", silent.len()));
         }
         if let Some(rest_ms) = self.rest_of_cooldown_ms(rules, look.at_ms) {
@@ -152,7 +154,7 @@ impl Scaler {
     }
 }
 
-/// `1 server`, `2 servers`.
+/// Formats a count, such as `1 server` or `2 servers`.
 fn servers(count: usize) -> String {
     format!("{count} {}", plural(count, "server"))
 }
@@ -168,7 +170,7 @@ fn remember(since: &mut Option<u64>, is_so: bool, now_ms: u64) {
     *since = if is_so { since.or(Some(now_ms)) } else { None };
 }
 
-/// How much of `whole_ms` is left; `None` when it is over.
+/// Returns how much of a period of `whole_ms` that began at `since_ms` is left, or `None` if it is over.
 fn rest_ms(since_ms: Option<u64>, now_ms: u64, whole_ms: u64) -> Option<u64> {
     let passed = now_ms.saturating_sub(since_ms.unwrap_or(now_ms));
     whole_ms.checked_sub(passed).filter(|rest| *rest > 0)

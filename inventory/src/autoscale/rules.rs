@@ -1,40 +1,42 @@
-//! The rules of `autoscale`, checked.
+//! Defines and validates the thresholds and delays of `autoscale`.
 
 use dkc_core::config::SERVICEOUT_AFTER_MIN_MS;
 
-/// What a percentage is at most.
+/// The largest valid percentage threshold.
 pub const PERCENT_MAX: u32 = 100;
-/// What a smaller cluster would carry must be below this part of each bound, or it would grow again at once.
+/// A cluster shrinks only if its disk use and load would then be below this percentage of their thresholds.
+/// Without this margin it would grow again at once.
 pub const LOW_PERCENT_OF_HIGH: u64 = 60;
 
-/// When a cluster changes.
+/// The limits, thresholds and delays that decide when a cluster changes size.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rules {
-    /// Never fewer servers.
+    /// The minimum number of servers.
     pub min: usize,
-    /// Never more servers.
+    /// The maximum number of servers.
     pub max: usize,
-    /// Used of each server's memory budget, of the fullest server.
+    /// The cluster grows if any server uses more than this percentage of its memory budget.
     pub memory_percent: u32,
-    /// Used of each server's disk, of the fullest server.
+    /// The cluster grows if any server uses more than this percentage of its disk.
     pub disk_percent: u32,
-    /// Operations a second of an average server; `None`: load is no reason.
+    /// The cluster grows if the average operations per second per server exceed this. With `None`, load is
+    /// ignored.
     pub operations_per_s: Option<u64>,
-    /// How long it must be so.
+    /// How long usage must stay high or low before the cluster changes.
     pub for_ms: u64,
-    /// How long nothing else changes after a change.
+    /// How long the cluster neither grows nor shrinks after a change.
     pub cooldown_ms: u64,
-    /// A server that has been silent for so long is replaced.
+    /// How long a server must be silent before it is replaced.
     pub serviceout_after_ms: u64,
 }
 
-/// Why rules contradict themselves.
+/// An error message about invalid or contradictory rules.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct BadRules(String);
 
 impl Rules {
-    /// With the defaults of the command.
+    /// Returns the command's default rules for a cluster of `min` to `max` servers.
     pub fn between(min: usize, max: usize) -> Rules {
         Rules {
             min,
@@ -48,7 +50,7 @@ impl Rules {
         }
     }
 
-    /// Says what is wrong with them.
+    /// Validates the rules and returns the first error.
     pub fn check(&self) -> Result<(), BadRules> {
         let bad = |what: String| Err(BadRules(what));
         if self.min == 0 || self.max < self.min {

@@ -1,5 +1,5 @@
-//! Days of load against the decision: a model of a cluster that does what it is told, and the rules that must
-//! hold at every moment.
+//! Runs `autoscale` against days of simulated load. A model cluster carries out each decision, and the tests
+//! check the rules that must always hold.
 
 use dkc_core::ids::MemberNo;
 
@@ -8,12 +8,12 @@ use super::*;
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
 const DAY_MS: u64 = 24 * HOUR_MS;
-/// Between two looks.
+/// The time between two samples.
 const STEP_MS: u64 = 30_000;
-/// A merge takes so long.
+/// The duration of a merge.
 const MERGE_MS: u64 = 4 * MINUTE_MS;
 
-/// A cluster as the model has it.
+/// A simulated cluster.
 struct Model {
     rules: Rules,
     scaler: Scaler,
@@ -22,7 +22,7 @@ struct Model {
     next: u32,
     spares: usize,
     merging_until_ms: u64,
-    /// Every change: when, and how many servers there are afterwards.
+    /// The time and decision of every change.
     changes: Vec<(u64, Decision)>,
 }
 
@@ -41,8 +41,8 @@ impl Model {
         }
     }
 
-    /// Operations a second of all servers together, and percent of one server's disk that all data would
-    /// fill.
+    /// Advances by one sample. `operations` is the cluster's total rate per second. `data_percent` is the
+    /// total data size as a percentage of one server's disk.
     fn step(&mut self, operations: u64, data_percent: u64) -> Decision {
         self.now_ms += STEP_MS;
         let up = self.servers.iter().filter(|(_, dead)| dead.is_none()).count().max(1) as u64;
@@ -107,7 +107,7 @@ fn by_load(min: usize, max: usize) -> Rules {
     Rules { operations_per_s: Some(10_000), ..Rules::between(min, max) }
 }
 
-/// Between 10,000 at night and 80,000 at noon, without floating point: a triangle over the day.
+/// Returns a load that rises linearly from 10,000 at midnight to 80,000 at noon, and falls again.
 fn of_the_day(now_ms: u64) -> u64 {
     let hour_ms = now_ms % DAY_MS;
     let from_noon = hour_ms.abs_diff(DAY_MS / 2);
@@ -125,7 +125,7 @@ fn it_follows_the_load_of_a_week_within_its_bounds_and_never_flaps() {
     let mut model = Model::of(by_load(3, 9), 3, 6);
     let (mut seed, mut overloaded_ms) = (7, 0);
     while model.now_ms < 7 * DAY_MS {
-        // A fifth up or down from look to look, and a peak of one look in a hundred.
+        // Add up to 20 % of noise to each sample, and a spike to one sample in a hundred.
         let load = of_the_day(model.now_ms) * (80 + noise(&mut seed) % 41) / 100;
         let load = if noise(&mut seed).is_multiple_of(100) { load * 3 } else { load };
         model.step(load, 30);
@@ -140,7 +140,7 @@ fn it_follows_the_load_of_a_week_within_its_bounds_and_never_flaps() {
     for pair in model.changes.windows(2) {
         assert!(pair[1].0 - pair[0].0 >= model.rules.cooldown_ms, "two changes too close: {pair:?}");
     }
-    // Once up and once down a day, in runs: never up and down within hours.
+    // The cluster grows and shrinks once a day, and never reverses direction within an hour.
     for pair in model.changes.windows(2) {
         let turns = grows(&pair[0].1) != grows(&pair[1].1);
         assert!(!turns || pair[1].0 - pair[0].0 > HOUR_MS, "it flaps: {pair:?}");
@@ -186,7 +186,7 @@ fn one_dead_server_is_replaced_after_its_time_also_during_the_cool_down_and_two_
     );
     assert_eq!((model.count(), model.spares), (3, 1));
 
-    // The next one dies right after the merge: the cool-down does not keep it waiting.
+    // The next server dies right after the merge. The cool-down must not delay its replacement.
     while model.now_ms < model.merging_until_ms {
         model.step(25_000, 30);
     }
@@ -241,7 +241,7 @@ fn the_bounds_hold_whatever_the_load() {
         model.step(0, 0);
     }
     assert_eq!(model.count(), 3);
-    // Fewer than wanted, whatever the load.
+    // A cluster below the minimum grows regardless of load.
     let mut model = Model::of(by_load(3, 5), 2, 9);
     model.step(0, 0);
     assert_eq!(model.count(), 3);

@@ -1,4 +1,4 @@
-//! When certificates end, and why they would not be renewed.
+//! Checks when certificates expire, and whether anything prevents their automatic renewal.
 
 use dkc_core::certificate::ISSUER_RENEW_DAYS;
 use dkc_core::ids::{ClusterName, HostAddress};
@@ -12,7 +12,7 @@ use crate::plan::CERTIFICATE_RENEW_DAYS;
 use crate::status::{JoinedSlave, joined_slaves};
 use crate::troubles::renew_command;
 
-/// `None`: there is none that can be read.
+/// Grades a certificate by its remaining days. `None` means that no certificate could be read.
 fn grade(days_left: Option<i64>) -> Grade {
     match days_left {
         Some(CERTIFICATE_RENEW_DAYS..) => Grade::Ok,
@@ -21,7 +21,8 @@ fn grade(days_left: Option<i64>) -> Grade {
     }
 }
 
-/// When each installed node's certificate ends. From then on it gets no new connection.
+/// Reports the expiry of each installed node's certificate. After expiry, the node cannot make new
+/// connections.
 pub(super) fn certificates(inventory: &Inventory, address: &HostAddress, facts: &HostFacts) -> Vec<Finding> {
     let installed: Vec<NodeName> =
         inventory.nodes_on(address).into_iter().filter(|node| facts.node(node).exists).collect();
@@ -39,8 +40,8 @@ pub(super) fn certificates(inventory: &Inventory, address: &HostAddress, facts: 
     installed.into_iter().map(found).chain(renewals).collect()
 }
 
-/// When the certificates of slaves that joined with a token, and are not adopted, end. Found where they are
-/// connected from.
+/// Reports the certificate expiry of slaves that joined with a token and have not been adopted. Each finding
+/// is attributed to the address from which the slave is connected.
 pub fn joined(inventory: &Inventory, observed: &Observed, cluster: &ClusterName, now_s: i64) -> Vec<Finding> {
     let found = |slave: JoinedSlave| {
         let address = slave.address.as_deref()?.parse().ok()?;
@@ -56,7 +57,7 @@ pub fn joined(inventory: &Inventory, observed: &Observed, cluster: &ClusterName,
     joined_slaves(inventory, observed, cluster).into_iter().filter_map(found).collect()
 }
 
-/// Why the certificate would not be renewed by itself.
+/// Returns a warning if the node's certificate would not be renewed automatically.
 fn renewal(address: &HostAddress, node: &NodeName, view: &NodeView) -> Option<Finding> {
     let trouble = view.status.as_ref().and_then(|status| status.certificate.as_ref()?.trouble.clone());
     let why = match (trouble, node.is_server(), view.issuer_days) {

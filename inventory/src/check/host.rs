@@ -1,4 +1,4 @@
-//! What a host itself is like: its login, program architecture, clock, directory, disk and service manager.
+//! Checks the host itself: its login, processor architecture, clock, directories, disk and service manager.
 
 use std::collections::BTreeSet;
 
@@ -13,14 +13,14 @@ use crate::system_user::runs_as;
 
 /// A larger clock offset gets a warning, although everything works.
 const CLOCK_OFFSET_WARN_MS: i64 = 500;
-/// A smaller doubt about the offset is not worth words.
+/// The uncertainty of the clock offset is shown only if it is at least this many milliseconds.
 const CLOCK_DOUBT_TOLD_MS: i64 = 100;
 /// Below this a busy cluster may fill the disk before an operator notices.
 const DISK_FREE_WARN_BYTES: u64 = 2 * 1024 * 1024 * 1024;
 /// Below this a server cannot create its log.
 const DISK_FREE_FAIL_BYTES: u64 = 300 * 1024 * 1024;
 
-/// The state of a server is hundreds of files.
+/// Fewer free inodes than this fail the check, because a server's state consists of hundreds of files.
 const INODES_FREE_FAIL: u64 = 1000;
 
 pub(super) fn login(address: &HostAddress, facts: &HostFacts, host: Option<&Host>) -> Vec<Finding> {
@@ -92,8 +92,9 @@ pub(super) fn directory(inventory: &Inventory, address: &HostAddress, facts: &Ho
     findings
 }
 
-/// Directories of removed servers, which stay until somebody deletes them. One whose host was away during a
-/// `recover` does not know that it was removed, and may serve the old cluster.
+/// Reports leftovers of interrupted steps and the directories of removed servers, which remain until the
+/// operator deletes them. A server whose host was down during `recover` does not know that it was removed,
+/// and may still serve the old cluster.
 pub(super) fn left_behind(inventory: &Inventory, address: &HostAddress, facts: &HostFacts) -> Vec<Finding> {
     let removed = inventory.clusters.keys().flat_map(|name| inventory.removed_of(name));
     let here = removed.filter(|node| inventory.host_of(node).as_ref() == Some(address));
@@ -115,8 +116,9 @@ pub(super) fn left_behind(inventory: &Inventory, address: &HostAddress, facts: &
     told.chain(parts).collect()
 }
 
-/// Nodes that run as the login user can read each other's keys, and may ask those with a user of their own
-/// anything: that user's group is the login user's.
+/// Warns if different clusters on one host are not isolated from each other. Nodes that run as the login user
+/// can read each other's keys. They can also use the control sockets of nodes that have their own system
+/// user, because those nodes' directories belong to the login user's group.
 pub(super) fn isolation(inventory: &Inventory, address: &HostAddress, facts: &HostFacts) -> Option<Finding> {
     let nodes = inventory.nodes_on(address);
     let (own, shared): (Vec<&NodeName>, Vec<&NodeName>) =
@@ -216,7 +218,7 @@ pub(super) fn tools(address: &HostAddress, facts: &HostFacts) -> Option<Finding>
     missing_tools(address, facts).map(|refusal| Finding::of(address, "tools", &refusal))
 }
 
-/// Those that no other finding names.
+/// Reports the obstacles that no other finding covers.
 pub(super) fn obstacles(address: &HostAddress, facts: &HostFacts) -> Vec<Finding> {
     let HostFacts { root, user, .. } = facts;
     let told = facts.obstacles.iter().filter_map(|obstacle| {
@@ -226,7 +228,8 @@ pub(super) fn obstacles(address: &HostAddress, facts: &HostFacts) -> Vec<Finding
                 format!("{root} is in memory: a reboot deletes the nodes and their data"),
                 format!("mount a disk there, or: modify host --data-dir /on/a/disk {address}"),
             ),
-            // Its rules are root's to read. A program that is there has run once.
+            // Only root can read fapolicyd's rules. If a program is installed, it has already run, so they
+            // allow it.
             Obstacle::Fapolicyd if facts.programs.is_empty() => (
                 "tools",
                 "fapolicyd runs, and by default blocks programs that were not installed from a package"
@@ -258,7 +261,7 @@ pub(super) fn obstacles(address: &HostAddress, facts: &HostFacts) -> Vec<Finding
     told.collect()
 }
 
-/// Two addresses of one machine look like independent hosts but fail together.
+/// Warns if two host addresses belong to one machine. They look like independent hosts but fail together.
 pub(super) fn same_machine(observed: &Observed, address: &HostAddress, facts: &HostFacts) -> Option<Finding> {
     let id = facts.machine_id.as_ref().filter(|id| !id.is_empty())?;
     let is_same = |other: &&HostAddress| {

@@ -1,5 +1,5 @@
-//! Preflight: judges the facts of hosts before anything changes on them. A reason for deploy or start to
-//! refuse is a `fail`; a weakness that does not prevent them is a `warn`. Both come with advice.
+//! Runs preflight checks on the facts that hosts report. A finding is graded `fail` if `deploy` or `start`
+//! would refuse to run, and `warn` if it is a weakness that does not stop them. Both grades come with advice.
 
 mod certificates;
 mod host;
@@ -21,7 +21,7 @@ pub use certificates::joined;
 pub use text::{brief_text, documents, table, text};
 pub use ways::wanted_reaches;
 
-/// How serious a finding is; the worst one decides the exit status of `check host`.
+/// The seriousness of a finding. The worst grade determines the exit status of `check host`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Grade {
@@ -33,17 +33,17 @@ pub enum Grade {
     Fail,
 }
 
-/// The judgement of one topic on one host.
+/// The result of checking one topic on one host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// Where it was found.
+    /// The host that was checked.
     pub host: HostAddress,
-    /// How serious it is.
+    /// The seriousness of the finding.
     pub grade: Grade,
-    /// `login`, `host key`, `architecture`, `disk`, `clock`, `directory`, `port`, `mesh`, `server`, `slave`,
-    /// `cluster`, `machine`, `service`, `certificate`, `isolation`, `tools`.
+    /// One of `login`, `host key`, `architecture`, `disk`, `clock`, `directory`, `port`, `mesh`, `server`,
+    /// `slave`, `cluster`, `machine`, `service`, `certificate`, `isolation` and `tools`.
     pub topic: &'static str,
-    /// The fact, without advice.
+    /// A description of the finding, without advice.
     pub what: String,
     /// A command or a task for the operator.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -60,7 +60,7 @@ impl Finding {
         self
     }
 
-    /// A finding in the words of a refusal.
+    /// Converts a plan's refusal into a `fail` finding with the same message and its first line of advice.
     fn of(host: &HostAddress, topic: &'static str, refusal: &Refusal) -> Finding {
         let what = refusal.to_string();
         let what = what.strip_prefix(&format!("{host}: ")).unwrap_or(&what).to_owned();
@@ -68,7 +68,7 @@ impl Finding {
     }
 }
 
-/// All findings about these hosts, host by host. `program` is the one to deploy.
+/// Returns all findings for `hosts`, grouped by host. `program` is the executable that would be deployed.
 pub fn check(
     inventory: &Inventory,
     observed: &Observed,
@@ -89,7 +89,7 @@ pub fn check(
                 findings.push(host::clock(address, facts));
                 findings.extend(host::directory(inventory, address, facts));
                 findings.extend(host::left_behind(inventory, address, facts));
-                // Without its tools a host reports no free space.
+                // A host that lacks the required tools reports no free space, so skip the disk check.
                 findings.push(host::tools(address, facts).unwrap_or_else(|| host::disk(address, facts)));
                 findings.push(host::service(address, facts));
                 findings.extend(host::obstacles(address, facts));
@@ -108,7 +108,7 @@ pub fn check(
     findings
 }
 
-/// The worst grade; `Ok` without findings.
+/// Returns the worst grade, or `Ok` if there are no findings.
 pub fn worst(findings: &[Finding]) -> Grade {
     findings.iter().map(|finding| finding.grade).max().unwrap_or(Grade::Ok)
 }

@@ -1,4 +1,4 @@
-//! Nodes that do not do their work, in the words of `troubles`.
+//! Converts the problems that [`crate::troubles`] detects into findings.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,8 @@ use crate::model::{Inventory, NodeName};
 use crate::observed::{Observed, RunState};
 use crate::troubles::{Severity, Trouble, troubles_of};
 
-/// Of all clusters that have nodes on these hosts. A silent host has one finding, whatever runs there.
+/// Returns the findings for all bootstrapped clusters that have nodes on `hosts`. Hosts that did not answer
+/// are skipped, because the login check already reports them.
 pub(super) fn nodes(
     inventory: &Inventory,
     observed: &Observed,

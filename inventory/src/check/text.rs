@@ -1,4 +1,4 @@
-//! Findings as text, as a table and as documents.
+//! Formats findings as text, as a table or as documents.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,7 +7,7 @@ use super::{Finding, Grade};
 use crate::LISTED_MAX;
 use crate::document::Document;
 
-/// One line per finding, grouped by host, with totals at the end.
+/// Formats one line per finding, grouped by host, with totals at the end.
 pub fn text(findings: &[Finding]) -> String {
     let mut out = String::new();
     let mut host = None;
@@ -21,7 +21,8 @@ pub fn text(findings: &[Finding]) -> String {
     out + &totals(findings)
 }
 
-/// The same for a terminal. Of many hosts only what is not ok, and what several have stands once.
+/// Formats findings for a terminal. With more than [`LISTED_MAX`] hosts, it omits `ok` findings and prints a
+/// finding that several hosts share only once.
 pub fn brief_text(findings: &[Finding]) -> String {
     let hosts = findings.iter().map(|found| &found.host).collect::<BTreeSet<_>>().len();
     if hosts <= LISTED_MAX {
@@ -60,7 +61,7 @@ fn totals(findings: &[Finding]) -> String {
     format!("{} ok, {} warn, {} fail\n", count(Grade::Ok), count(Grade::Warn), count(Grade::Fail))
 }
 
-/// Header and rows for a table.
+/// Returns the header and rows of a table of findings.
 pub fn table(findings: &[Finding]) -> (Vec<&'static str>, Vec<Vec<String>>) {
     let grade = |grade| match grade {
         Grade::Ok => "ok",
@@ -80,7 +81,7 @@ pub fn table(findings: &[Finding]) -> (Vec<&'static str>, Vec<Vec<String>>) {
     (vec!["HOST", "GRADE", "TOPIC", "WHAT", "ADVICE"], findings.iter().map(row).collect())
 }
 
-/// One document per finding.
+/// Returns one document per finding.
 pub fn documents(findings: &[Finding]) -> Vec<Document> {
     let document =
         |found: &Finding| serde_yaml::to_value(found).map(Document::from).unwrap_or(Document::Nothing);

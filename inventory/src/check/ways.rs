@@ -1,4 +1,4 @@
-//! Ports where nodes listen, and the ways between hosts.
+//! Checks the ports on which nodes listen, and the connectivity between hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,11 +10,11 @@ use crate::model::{Inventory, NodeName, Server};
 use crate::observed::{Firewall, HostFacts, Observed, Obstacle, ServiceManager};
 use crate::plan::Refusal;
 
-/// Servers of one cluster that a host tries beside those of the next host: all pairs of a thousand would be a
-/// million connections.
+/// The maximum number of a cluster's servers that one host probes, in addition to the servers on the next
+/// host. Probing all pairs among a thousand servers would take a million connections.
 const TRIED_MAX: usize = 64;
 
-/// Each port is free, or used by the right node.
+/// Checks that each node's ports are free, or in use by that node.
 pub(super) fn ports(inventory: &Inventory, address: &HostAddress, facts: &HostFacts) -> Vec<Finding> {
     let mut findings = Vec::new();
     for node in inventory.nodes_on(address) {
@@ -24,7 +24,7 @@ pub(super) fn ports(inventory: &Inventory, address: &HostAddress, facts: &HostFa
                 Some(_) if runs => {
                     finding(address, Grade::Ok, "port", format!("{port}: {node} is listening"))
                 }
-                // A host that shows no port at all, not even that of its sshd, does not tell.
+                // If the host lists no ports at all, not even sshd's, it cannot report them.
                 None if runs && facts.listening.is_empty() => finding(
                     address,
                     Grade::Ok,
@@ -54,14 +54,18 @@ pub(super) fn ports(inventory: &Inventory, address: &HostAddress, facts: &HostFa
     findings
 }
 
-/// A system's unit has no capabilities, not even as root.
+/// Returns whether a node lacks the privilege to listen on `port`. A systemd system unit has no capabilities,
+/// even if it runs as root.
 fn is_privileged(facts: &HostFacts, port: u16) -> bool {
     let is_capable = facts.user == "root" && facts.service != ServiceManager::SystemdSystem;
     !is_capable && facts.first_unprivileged_port.is_some_and(|first| port < first)
 }
 
-/// Every host of a cluster's nodes must reach each of its servers; its own, too, if they go by a name, which
-/// may be one that only the operator's ssh knows.
+/// Returns the server addresses that `host` should probe.
+///
+/// Every host with a node of a cluster must reach all of that cluster's servers. Servers on the host itself
+/// are included if they are addressed by name, because the name may be known only to the operator's SSH
+/// configuration.
 pub fn wanted_reaches(inventory: &Inventory, host: &HostAddress) -> BTreeSet<NodeAddress> {
     let clusters: BTreeSet<_> = inventory.nodes_on(host).iter().map(|node| node.cluster().clone()).collect();
     let clusters = clusters.iter().filter_map(|name| inventory.clusters.get(name));
@@ -70,20 +74,21 @@ pub fn wanted_reaches(inventory: &Inventory, host: &HostAddress) -> BTreeSet<Nod
     servers.map(|server| server.address.clone()).filter(is_asked).collect()
 }
 
-/// Of a large cluster an even choice, and all servers of the next host, so that each is tried from somewhere.
+/// Selects the servers that `host` probes. In a large cluster these are an evenly spaced sample plus all
+/// servers on the next host, so that every server is probed from at least one host.
 fn tried_by<'a>(inventory: &Inventory, host: &HostAddress, servers: &'a [Server]) -> Vec<&'a Server> {
     let own = servers.iter().rposition(|server| server.address.host == *host);
     let begin = own.or_else(|| inventory.hosts.keys().position(|known| known == host)).unwrap_or(0) + 1;
     let count = servers.len().min(TRIED_MAX);
     let even = (0..count).map(|at| &servers[(begin + at * servers.len() / count) % servers.len()]);
-    // Hosts follow each other as their last servers do.
+    // Hosts are ordered by the position of their last server in the list.
     let host_at = |at: usize| &servers[at].address.host;
     let is_last = |at: &usize| (at + 1..servers.len()).all(|later| host_at(later) != host_at(*at));
     let next = own.and_then(|own| (own + 1..servers.len()).chain(0..own).find(is_last)).map(host_at);
     even.chain(servers.iter().filter(|server| Some(&server.address.host) == next)).collect()
 }
 
-/// Whether this host can connect to every server it needs.
+/// Checks that this host can connect to every server that it needs.
 pub(super) fn mesh(
     inventory: &Inventory,
     observed: &Observed,
@@ -93,7 +98,7 @@ pub(super) fn mesh(
     let wanted = wanted_reaches(inventory, address);
     let asked: BTreeMap<&NodeAddress, bool> =
         wanted.iter().filter_map(|to| Some((to, *facts.reaches.get(&to.to_string())?))).collect();
-    // Only the host itself can tell whether somebody listens there.
+    // Only the target host can report whether a process listens on that port.
     let standing = |to: &NodeAddress| {
         let facts = observed.facts(&to.host).filter(|facts| !facts.listening.is_empty())?;
         Some(match facts.listener_on(to.host.as_str(), to.port) {
@@ -130,7 +135,7 @@ pub(super) fn mesh(
     findings
 }
 
-/// What opens a server's port, where its host has a known firewall.
+/// Returns the command that opens a server's port, if its host runs a known firewall.
 fn opening(observed: &Observed, NodeAddress { host, port }: &NodeAddress) -> Option<String> {
     let command = observed.facts(host)?.obstacles.iter().find_map(|obstacle| match obstacle {
         Obstacle::Firewall(Firewall::Firewalld) => {

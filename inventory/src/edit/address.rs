@@ -1,5 +1,5 @@
-//! Hosts that have got other addresses. They keep their pinned keys, so that a mistyped address is noticed at
-//! the first login.
+//! Changes the addresses of hosts. A host keeps its pinned keys, so a mistyped address is detected at the
+//! first login.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -10,7 +10,8 @@ use super::unknown::unknown_host;
 use super::{EditError, Edited};
 use crate::model::{Inventory, Slave};
 
-/// Each of `hosts` gets the address at its place in `addresses`, all at once, so that two may swap theirs.
+/// Gives each of `hosts` the address at the same index in `addresses`. All changes apply at once, so two
+/// hosts can swap addresses.
 pub fn change_addresses(
     inventory: &Inventory,
     hosts: &[HostAddress],
@@ -43,7 +44,7 @@ pub fn change_addresses(
                 moved.push(server.address.clone());
             }
         }
-        // The first contacts of servers, among which no address may stand twice, include removed ones.
+        // Seed lists include removed members and must not contain an address twice.
         let mut stayed =
             inventory.clusters[name].removed.iter().filter(|gone| !changes.contains_key(&gone.address.host));
         if let Some(gone) = stayed.find(|gone| moved.contains(&gone.address)) {
@@ -71,7 +72,7 @@ fn taken(address: &HostAddress, by: &str) -> EditError {
     EditError::BadValue { what: format!("address {address}"), rule: format!("it belongs to {by}") }
 }
 
-/// With the pairs that other hosts reach at the old address.
+/// Moves a slave to a new host address, together with its pairs that listen on the old non-loopback address.
 fn move_slave(slave: &mut Slave, new: &HostAddress) {
     let old = slave.host.replace(new.clone()).and_then(|old| old.ip()).filter(|old| !old.is_loopback());
     for pair in &mut slave.pairs {

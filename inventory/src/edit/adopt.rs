@@ -1,5 +1,5 @@
-//! A slave that joined with a token gets its place in the inventory: from then on it is like one that was
-//! registered here.
+//! Adds a slave that joined with a token to the inventory. From then on it is managed like any registered
+//! slave.
 
 use dkc_core::config::Pair;
 use dkc_core::ids::{ClusterName, HostAddress, NodeUuid, SlaveId};
@@ -9,24 +9,24 @@ use super::slave::{check_cluster_and_host, check_same};
 use super::{EditError, Edited, RegisterSlave};
 use crate::model::{Inventory, Slave};
 
-/// `adopt slave`, with what its host said.
+/// The request of `adopt slave`, including the facts read from the slave's host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AdoptSlave {
-    /// Whose data it gives access to.
+    /// The cluster to which the slave forwards requests.
     pub cluster: ClusterName,
-    /// The id that the cluster gave it.
+    /// The id that the cluster assigned to the slave.
     pub id: SlaveId,
-    /// Where it runs. None = this machine.
+    /// The slave's host. `None` means the shell's own machine.
     pub host: Option<HostAddress>,
-    /// Its identity.
+    /// The UUID in the slave's certificate.
     pub node_uuid: NodeUuid,
-    /// Where it listens.
+    /// The slave's current listeners.
     pub pairs: Vec<Pair>,
-    /// SHA-256 of its `node.yaml`.
+    /// The SHA-256 of the slave's `node.yaml`.
     pub deployed: String,
 }
 
-/// Adds the slave as it runs. The same request again changes nothing.
+/// Registers the slave with its current configuration. Repeating the request changes nothing.
 pub fn adopt_slave(inventory: &Inventory, request: &AdoptSlave) -> Result<Edited, EditError> {
     let AdoptSlave { cluster, id, host, node_uuid, pairs, deployed } = request;
     check_cluster_and_host(inventory, cluster, host.as_ref())?;

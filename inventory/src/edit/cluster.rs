@@ -1,4 +1,4 @@
-//! Clusters: a name, a permanent identity, and the servers that create the ring.
+//! Registers, modifies and unregisters clusters.
 
 use std::collections::BTreeSet;
 
@@ -11,55 +11,57 @@ use super::unknown::{unknown_cluster, unknown_config};
 use super::{Change, EditError, Edited, Fresh};
 use crate::model::{Cluster, Host, Inventory, Overrides, Server};
 
-/// Default number of replicas: one server may fail.
+/// The default number of replicas, which tolerates the failure of one server.
 pub const DEFAULT_REPLICAS: u32 = 3;
-/// Default number of tablets by the number of servers at registration, and no more than that: they are split
-/// when the cluster grows.
+/// Returns the default number of tablets for a new cluster with this many servers. It includes no reserve for
+/// growth, because tablets are split when the cluster grows.
 pub const fn default_tablets(servers: usize) -> u16 {
     let wanted = tablets_wanted(servers);
     if wanted < TABLETS_MAX as usize { wanted as u16 } else { TABLETS_MAX }
 }
-/// Upper bound: more tablets cost each server more Raft rounds and memory than they gain.
+/// The maximum initial number of tablets. More would cost each server more Raft rounds and memory than they
+/// gain.
 pub const TABLETS_MAX: u16 = 1024;
-/// Upper bound: more replicas only make writes slower.
+/// The maximum number of replicas. More would only make writes slower.
 pub const REPLICAS_MAX: u32 = 7;
 
 /// `register cluster -n NAME [--replicas R] [--tablets T] HOST:PORT…`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RegisterCluster {
-    /// Becomes part of directory and unit names; can never change.
+    /// The cluster's name. It becomes part of directory and unit names, so it can never change.
     pub name: ClusterName,
-    /// The founders, at least one; member numbers follow the order.
+    /// The addresses of the initial members, at least one. Member numbers are assigned in this order.
     pub servers: Vec<NodeAddress>,
-    /// Copies of each tablet, 1 to `REPLICAS_MAX`; `None`: `DEFAULT_REPLICAS`.
+    /// The number of replicas of each tablet, from 1 to `REPLICAS_MAX`. `None` selects `DEFAULT_REPLICAS`.
     pub replicas: Option<u32>,
-    /// 1 to `TABLETS_MAX`, to begin with; `None`: `default_tablets`.
+    /// The initial number of tablets, from 1 to [`TABLETS_MAX`]. `None` selects a default for the number of
+    /// servers.
     pub tablets: Option<u16>,
-    /// The configuration group to attach it to; must be registered.
+    /// The configuration group to attach the cluster to. It must be registered.
     pub config: Option<ConfigName>,
-    /// Set for this cluster alone, checked against the table in `dkc_core::config`.
+    /// Parameters for this cluster alone. They are checked against the parameter table in `dkc_core::config`.
     pub parameters: Overrides,
 }
 
 /// `modify cluster -n NAME [--replicas R] [--tablets T] [--config …] [--reset …]`. `None` keeps a value.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ModifyCluster {
-    /// Which cluster.
+    /// The cluster to modify.
     pub name: ClusterName,
-    /// Refused once the cluster is founded.
+    /// The new number of replicas. A change is refused after bootstrap.
     pub replicas: Option<u32>,
-    /// Refused once the cluster is founded.
+    /// The new initial number of tablets. A change is refused after bootstrap.
     pub tablets: Option<u16>,
-    /// Its configuration group.
+    /// The change to the cluster's configuration group.
     pub config: Change<ConfigName>,
-    /// Overrides to add or replace; checked together with those that stay.
+    /// Parameters to add or replace. They are validated together with the remaining overrides.
     pub set: Overrides,
-    /// Parameters that are no longer set for this cluster alone.
+    /// The names of parameters to remove from the cluster's overrides.
     pub unset: Vec<String>,
 }
 
 impl ModifyCluster {
-    /// Changes what is set for this cluster alone, and nothing else.
+    /// Builds a request that changes only the cluster's own parameters.
     pub fn parameters(name: ClusterName, set: Overrides, unset: Vec<String>) -> ModifyCluster {
         ModifyCluster { name, replicas: None, tablets: None, config: Change::Keep, set, unset }
     }
@@ -68,13 +70,14 @@ impl ModifyCluster {
 /// `unregister cluster -n NAME`
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnregisterCluster {
-    /// Which cluster; slaves that use it are a reason to refuse.
+    /// The cluster to unregister. No slave may refer to it.
     pub name: ClusterName,
-    /// Unregister it although it is installed on hosts.
+    /// Whether to unregister the cluster even if it is still installed on hosts.
     pub forget: bool,
 }
 
-/// Adds a cluster with new ids. The same request again changes nothing; different values are refused.
+/// Adds a cluster and generates its ids. Repeating the request changes nothing. A request for an existing
+/// cluster with different values is refused.
 pub fn register_cluster(
     inventory: &Inventory,
     request: &RegisterCluster,
@@ -129,7 +132,9 @@ fn founders(addresses: &[NodeAddress], fresh: Fresh<'_>) -> Vec<Server> {
     addresses.iter().enumerate().map(founder).collect()
 }
 
-/// The PAXOS shell requires each server twice, for UDP and TCP; lines written for it must work.
+/// Returns the typed addresses, and refuses an empty list or duplicates. A list in which every address
+/// appears twice in a row is accepted, because the PAXOS shell requires that form (for UDP and TCP) and its
+/// scripts must keep working.
 pub(super) fn once_each(
     typed: &[NodeAddress],
     lines: &mut Vec<String>,
@@ -151,7 +156,7 @@ pub(super) fn once_each(
     }
 }
 
-/// No cluster but `own` has a server at one of these addresses.
+/// Checks that no cluster other than `own` has a server at any of these addresses.
 pub(super) fn check_addresses_free(
     inventory: &Inventory,
     addresses: &[NodeAddress],
@@ -169,7 +174,7 @@ pub(super) fn check_addresses_free(
     Ok(())
 }
 
-/// A replacement counts beside the server that it replaces.
+/// Checks the limit on servers per cluster. During a replacement, both the old and the new server count.
 pub(super) fn check_size(servers: usize) -> Result<(), EditError> {
     if servers > SERVERS_MAX {
         let rule = format!("a cluster has {SERVERS_MAX} at most");
@@ -178,7 +183,7 @@ pub(super) fn check_size(servers: usize) -> Result<(), EditError> {
     Ok(())
 }
 
-/// The rules for replicas and tablets, for the command line and the file.
+/// Validates the numbers of replicas and tablets, both for commands and for the inventory file.
 pub(crate) fn check_shape(replicas: u32, tablets: u16) -> Result<(), EditError> {
     let bad = |what: String, rule: String| Err(EditError::BadValue { what, rule });
     if replicas == 0 || replicas > REPLICAS_MAX {
@@ -197,8 +202,8 @@ fn check_config_known(inventory: &Inventory, config: Option<&ConfigName>) -> Res
     }
 }
 
-/// As in the PAXOS shell: unknown hosts of servers are registered, and all join the group named after the
-/// cluster.
+/// Registers the servers' hosts if they are unknown, and adds them all to the host group named after the
+/// cluster. The PAXOS shell does the same.
 pub(super) fn register_unknown_hosts(
     after: &mut Inventory,
     cluster: &ClusterName,
@@ -291,8 +296,8 @@ fn check_same(
     }
 }
 
-/// Changes parameters, and the ring's shape and the limit of values while it is not founded. A deploy brings
-/// them to the nodes.
+/// Changes a cluster's parameters or configuration group. The replicas, the tablets and `value_max_bytes` can
+/// change only before bootstrap. Nodes receive the change with the next `deploy` or `apply config`.
 pub fn modify_cluster(inventory: &Inventory, request: &ModifyCluster) -> Result<Edited, EditError> {
     let mut after = inventory.clone();
     let Some(cluster) = after.clusters.get_mut(&request.name) else {

@@ -1,5 +1,8 @@
-//! Configuration groups: parameters under a name, for any number of clusters. A group is valid by itself and
-//! together with what each attached cluster sets; a change brings nothing to nodes before it is applied.
+//! Registers, modifies and unregisters configuration groups, which are named sets of parameters that clusters
+//! can share.
+//!
+//! A group must be valid both by itself and combined with each attached cluster's overrides. A change does
+//! not reach the nodes until it is applied.
 
 use dkc_core::ids::ConfigName;
 
@@ -11,24 +14,25 @@ use crate::model::{Inventory, Overrides};
 /// `register config -n NAME [KEY=VALUE]…`
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RegisterConfig {
-    /// Not that of a cluster.
+    /// The group's name, which must differ from every cluster's name.
     pub name: ConfigName,
-    /// What it sets; everything else has its default.
+    /// The parameters that the group sets. All others keep their defaults.
     pub set: Overrides,
 }
 
 /// `modify config -n NAME [KEY=VALUE]… [--reset KEY]…`
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ModifyConfig {
-    /// Must be registered.
+    /// The group to modify. It must be registered.
     pub name: ConfigName,
     /// Values to add or replace.
     pub set: Overrides,
-    /// Parameters that the group sets no longer.
+    /// The names of parameters to remove from the group.
     pub unset: Vec<String>,
 }
 
-/// Adds a group. The same request again changes nothing; different values are refused.
+/// Adds a group. Repeating the request changes nothing. A request for an existing group with different values
+/// is refused.
 pub fn register_config(inventory: &Inventory, request: &RegisterConfig) -> Result<Edited, EditError> {
     let RegisterConfig { name, set } = request;
     if inventory.clusters.keys().any(|cluster| cluster.as_str() == name.as_str()) {
@@ -63,7 +67,7 @@ fn check_same(name: &ConfigName, present: &Overrides, set: &Overrides) -> Result
     }
 }
 
-/// Changes what a group sets.
+/// Changes a group's parameters, and validates the result for every attached cluster.
 pub fn modify_config(inventory: &Inventory, request: &ModifyConfig) -> Result<Edited, EditError> {
     let mut after = inventory.clone();
     let Some(config) = after.configs.get_mut(&request.name) else {

@@ -1,4 +1,4 @@
-//! Why an edit was refused, with advice.
+//! Defines the errors of inventory edits, with their codes and their advice for the operator.
 
 use dkc_core::ids::{ClusterName, ConfigName, HostAddress, MemberNo, NodeAddress, SlaveId};
 
@@ -13,151 +13,151 @@ fn unknown_pair(id: SlaveId, listen: Option<&str>, known: &[String]) -> String {
     }
 }
 
-/// Why an edit was refused; the inventory is unchanged.
+/// The reason why an edit was refused. The inventory is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EditError {
-    /// DKC-E0301
+    /// DKC-E0301: the request names a host that is not registered.
     #[error("host {name} is not registered")]
     UnknownHost {
-        /// As it was typed.
+        /// The address that the operator typed.
         name: HostAddress,
-        /// All names, for a suggestion.
+        /// All registered hosts, used to suggest a correction.
         known: Vec<String>,
     },
-    /// DKC-E0302
+    /// DKC-E0302: the request names a cluster that is not registered.
     #[error("cluster {name} is not registered")]
     UnknownCluster {
-        /// As it was typed.
+        /// The name that the operator typed.
         name: ClusterName,
-        /// All names, for a suggestion.
+        /// All registered clusters, used to suggest a correction.
         known: Vec<String>,
     },
-    /// DKC-E0306
+    /// DKC-E0306: the request names a configuration group that is not registered.
     #[error("configuration group {name} is not registered")]
     UnknownConfig {
-        /// As it was typed.
+        /// The name that the operator typed.
         name: ConfigName,
-        /// All names, for a suggestion.
+        /// All registered groups, used to suggest a correction.
         known: Vec<String>,
-        /// There is a cluster of that name.
+        /// Whether a cluster has that name.
         is_cluster: bool,
     },
-    /// DKC-E0303
+    /// DKC-E0303: the request names a slave that is not registered.
     #[error("slave {id} is not registered")]
     UnknownSlave {
-        /// As it was typed.
+        /// The id that the operator typed.
         id: SlaveId,
-        /// All ids, for advice.
+        /// All registered slave ids, which the advice lists.
         known: Vec<String>,
     },
-    /// DKC-E0304
+    /// DKC-E0304: the request does not identify one of the slave's pairs.
     #[error("{}", unknown_pair(*id, listen.as_deref(), known))]
     UnknownPair {
-        /// A slave that exists.
+        /// The slave, which is registered.
         id: SlaveId,
-        /// As it was typed; `None` stands for the only pair.
+        /// The listen address that the operator typed, if any.
         listen: Option<String>,
-        /// Where the slave's pairs listen, for advice.
+        /// The listen addresses of the slave's pairs, which the advice lists.
         known: Vec<String>,
     },
-    /// DKC-E0401: a register command repeated with other values.
+    /// DKC-E0401: a `register` command was repeated with different values.
     #[error("{what} is already registered with different values")]
     Different {
-        /// Noun and name.
+        /// The kind and name of the entry, such as `cluster c0`.
         what: String,
         /// One line for each value that differs.
         differences: Vec<String>,
         /// The command that would change them.
         modify: String,
     },
-    /// DKC-E0402: something else refers to it.
+    /// DKC-E0402: the entry cannot be removed, because other entries refer to it.
     #[error("{what} is in use")]
     InUse {
-        /// Noun and name.
+        /// The kind and name of the entry, such as `cluster c0`.
         what: String,
-        /// What refers to it.
+        /// The entries that refer to it.
         by: Vec<String>,
         /// The commands that remove the references.
         first: Vec<String>,
     },
-    /// DKC-E0403
+    /// DKC-E0403: another server already has this address.
     #[error("address {address} already belongs to server {number} of {cluster}")]
     AddressTaken {
-        /// Host and node port.
+        /// The requested host and node port.
         address: NodeAddress,
-        /// The cluster of the server that has it.
+        /// The cluster of the server that has the address.
         cluster: ClusterName,
-        /// That server.
+        /// The member number of the server that has the address.
         number: MemberNo,
     },
-    /// DKC-E0212
+    /// DKC-E0212: the request lists a server address more than once.
     #[error("address {address} is given more than once")]
     AddressTwice {
-        /// The one that is repeated.
+        /// The repeated address.
         address: NodeAddress,
     },
-    /// DKC-E0409
+    /// DKC-E0409: `launch` needs more free hosts than are available.
     #[error("too few free hosts: {wanted} wanted, {} free", free.len())]
     TooFewHosts {
-        /// Servers to launch.
+        /// The number of servers to launch.
         wanted: usize,
-        /// Hosts without a node.
+        /// The candidate hosts that have no node.
         free: Vec<String>,
-        /// The others, with their nodes.
+        /// One line for each occupied candidate host, naming its nodes.
         taken: Vec<String>,
     },
-    /// DKC-E0404
+    /// DKC-E0404: a pair on the same host already uses this listen address.
     #[error("slave {by} on the same host already listens on {listen}")]
     ListenTaken {
-        /// Address and port, or the path of a Unix socket.
+        /// The requested address and port, or Unix socket path.
         listen: String,
-        /// The slave that has it.
+        /// The slave that already listens there.
         by: SlaveId,
     },
-    /// DKC-E0405
+    /// DKC-E0405: a pair without a password would be reachable from other hosts.
     #[error("{listen} is not a loopback address")]
     NotLoopback {
-        /// As it was typed.
+        /// The listen address that the operator typed.
         listen: String,
     },
-    /// DKC-E0210
+    /// DKC-E0210: a value is invalid.
     #[error("invalid {what}: {rule}")]
     BadValue {
-        /// What the value is for.
+        /// The setting, usually with the rejected value.
         what: String,
-        /// What a correct value is.
+        /// The rule that a valid value must follow.
         rule: String,
     },
-    /// DKC-E0211
+    /// DKC-E0211: the request lists no host or server.
     #[error("nothing to register: no {noun} given")]
     Nothing {
-        /// What is missing.
+        /// The kind of item that is missing, such as `host`.
         noun: &'static str,
     },
-    /// DKC-E0407: decided at founding.
+    /// DKC-E0407: the property became fixed when the cluster was bootstrapped or the slave was installed.
     #[error("{what} of {cluster} can no longer change")]
     Fixed {
-        /// The property.
+        /// The property that the request would change.
         what: &'static str,
-        /// Its cluster.
+        /// The affected cluster.
         cluster: ClusterName,
         /// Why it cannot change.
         why: &'static str,
     },
-    /// DKC-E0408: unregistering would leave it running.
+    /// DKC-E0408: the cluster or slave is still installed, and unregistering would leave it running.
     #[error("{what} is installed on its hosts")]
     Deployed {
-        /// Noun and name.
+        /// The kind and name of the entry, such as `cluster c0`.
         what: String,
         /// The command that removes it from its hosts.
         remove: String,
     },
-    /// DKC-E0213
+    /// DKC-E0213: a local host was given login settings.
     #[error("--local excludes an SSH port, user or key")]
     LocalWithLogin,
 }
 
-/// `1 server`, `2 servers`.
+/// Returns `noun` in the form that agrees with `count`, such as `server` or `servers`.
 pub(crate) fn plural(count: usize, noun: &str) -> String {
     match count {
         1 => noun.to_owned(),
@@ -165,14 +165,14 @@ pub(crate) fn plural(count: usize, noun: &str) -> String {
     }
 }
 
-/// `1 record`, `2 records`.
+/// Returns the count followed by the noun, such as `1 record` or `2 records`.
 pub(crate) fn counted<N: std::fmt::Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
     let ending = if count == N::from(1) { "" } else { "s" };
     format!("{count} {noun}{ending}")
 }
 
 impl EditError {
-    /// Decides the exit status.
+    /// Returns the kind of error, which determines the shell's exit status.
     pub fn kind(&self) -> ProblemKind {
         use EditError::*;
         match self {
@@ -186,7 +186,7 @@ impl EditError {
         }
     }
 
-    /// Stable: `explain CODE` finds it, and it is never reused.
+    /// Returns the error code, which the `explain` command accepts. Codes are stable and never reused.
     pub fn code(&self) -> &'static str {
         use EditError::*;
         match self {
@@ -274,7 +274,7 @@ impl EditError {
         }
     }
 
-    /// The error as the shell prints it.
+    /// Converts the error to the form that the shell prints.
     pub fn problem(&self) -> Problem {
         Problem {
             code: self.code(),

@@ -1,6 +1,8 @@
-//! `fetch`: rebuilds what the inventory knew of clusters from what hosts carry: the configuration of each
-//! node, and the ring as running servers tell it. *Invariant:* what is registered already stays as it is; a
-//! cluster of the same name with another id is refused.
+//! Implements `fetch`, which rebuilds inventory entries from the hosts. It uses each node's configuration
+//! file and the ring that running servers report.
+//!
+//! *Invariant:* registered entries are only completed, never replaced by conflicting data. A cluster with a
+//! known name but a different id is refused.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,19 +14,19 @@ use super::{EditError, Edited, plural};
 use crate::model::{CONTACTS_MAX, Cluster, Host, Inventory, NodeName, Overrides, Server, Slave};
 use crate::observed::{HostView, NodeView, Observed};
 
-/// In the place of the digest of a configuration that was deployed, but on a host that was not asked.
+/// The placeholder for the configuration digest of a server that is deployed on a host that was not queried.
 pub const DEPLOYED_UNSEEN: &str = "unseen";
 
-/// `fetch HOST…`, with what the hosts said.
+/// The request of `fetch HOST…`, including the hosts' answers.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Fetch {
-    /// The hosts that were asked, with their logins.
+    /// The queried hosts, with their login settings.
     pub hosts: BTreeMap<HostAddress, Host>,
-    /// Their answers.
+    /// The answers of those hosts.
     pub observed: Observed,
 }
 
-/// A node as its host carries it.
+/// A node found on a host, with its parsed configuration.
 struct Found<'a> {
     host: &'a HostAddress,
     config: NodeConfig,
@@ -44,7 +46,7 @@ impl Found<'_> {
     }
 }
 
-/// Adds the clusters, servers and slaves that the hosts carry.
+/// Adds the clusters, servers and slaves that are installed on the queried hosts.
 pub fn fetch(inventory: &Inventory, request: &Fetch) -> Result<Edited, EditError> {
     let mut lines = Vec::new();
     let found = found(&request.observed, &mut lines);
@@ -72,7 +74,8 @@ pub fn fetch(inventory: &Inventory, request: &Fetch) -> Result<Edited, EditError
     Ok(Edited::from(inventory, after, lines))
 }
 
-/// What can be read, and is what it says that it is.
+/// Returns the nodes whose configuration is readable and matches their directory name and marker. Adds a
+/// message to `lines` for every other node.
 fn found<'a>(observed: &'a Observed, lines: &mut Vec<String>) -> Vec<Found<'a>> {
     let mut found = Vec::new();
     for (host, view) in &observed.hosts {
@@ -107,7 +110,8 @@ fn read(name: &NodeName, view: &NodeView) -> Result<NodeConfig, String> {
     }
 }
 
-/// All say one id, and it is that of the inventory if it knows the cluster.
+/// Checks that all nodes have the same cluster id, and that it matches the inventory if the cluster is
+/// registered.
 fn check_one_id(inventory: &Inventory, name: &ClusterName, nodes: &[&Found<'_>]) -> Result<(), EditError> {
     let known = inventory.clusters.get(name).map(|cluster| cluster.id);
     let id = known.unwrap_or(nodes[0].config.cluster_id);
@@ -128,7 +132,7 @@ fn check_one_id(inventory: &Inventory, name: &ClusterName, nodes: &[&Found<'_>])
     }
 }
 
-/// The ring of the server that knows its newest version.
+/// Returns the newest view of the ring that any of the servers reported.
 fn newest_ring<'a>(nodes: &[&'a Found<'_>]) -> Option<&'a MetaView> {
     let views = nodes.iter().filter_map(|node| node.view.meta.as_deref());
     views.max_by_key(|view| view.ring.version)
@@ -145,7 +149,7 @@ fn fetched_cluster(nodes: &[&Found<'_>]) -> Option<Cluster> {
     let named = nodes.iter().flat_map(|node| &node.config.servers);
     let in_ring: Vec<ServerEntry> =
         ring.map(|ring| ring.ring.nodes.iter().map(ServerEntry::from).collect()).unwrap_or_default();
-    // What the ring says is newer than what a file named when it was written.
+    // Ring entries come last and win, because they are newer than the seed lists in configuration files.
     for entry in named.chain(&in_ring) {
         servers.insert(entry.node_id, unseen(entry, &founders));
     }
@@ -184,7 +188,8 @@ fn by_number(mut servers: Vec<Server>) -> Vec<Server> {
     servers
 }
 
-/// Whether the ring exists. A mistake on this side costs nothing; on the other a second authority.
+/// Returns whether the node shows any sign that the ring was bootstrapped. A false positive is harmless, but
+/// a false negative would lead to a second certificate authority.
 fn has_served(node: &Found<'_>) -> bool {
     let says_so = node
         .view
@@ -194,7 +199,7 @@ fn has_served(node: &Found<'_>) -> bool {
     says_so || node.view.meta.is_some() || node.view.has_run || node.view.is_removed
 }
 
-/// A member that others name; its own host was not asked.
+/// Builds the entry of a member that is known only from other nodes, because its own host was not queried.
 fn unseen(entry: &ServerEntry, founders: &BTreeSet<NodeId>) -> Server {
     Server {
         number: entry.number,
@@ -226,7 +231,7 @@ fn seen(node: &Found<'_>, role: &ServerRole) -> Server {
     }
 }
 
-/// Members that were removed, as the ring remembers them or their own directories say.
+/// Returns the removed members, according to the ring and to the members' own directories.
 fn gone(
     nodes: &[&Found<'_>],
     ring: Option<&MetaView>,
@@ -248,7 +253,7 @@ fn gone(
     remembered.chain(marked).collect()
 }
 
-/// What differs from the defaults of this release.
+/// Returns the parameters that differ from this release's defaults.
 fn overrides(parameters: &Parameters) -> Overrides {
     let set = PARAMETERS.iter().filter(|row| row.value_in(parameters) != row.default_value());
     set.map(|row| (row.name.to_owned(), row.value_in(parameters))).collect()
@@ -276,7 +281,8 @@ fn merge_cluster(
     }
 }
 
-/// What an earlier fetch could not see is completed; everything else stays.
+/// Adds the servers, and fills in the entries, that an earlier `fetch` could not see. Other entries are
+/// unchanged.
 fn complete(present: &mut Cluster, name: &ClusterName, fetched: Cluster, lines: &mut Vec<String>) {
     let removed: Vec<NodeUuid> = present.removed.iter().map(|server| server.node_uuid).collect();
     for server in fetched.servers {
@@ -330,8 +336,8 @@ fn add_slaves(
     Ok(())
 }
 
-/// The hosts of all nodes. A server's host is named by the address that other servers know, with the login
-/// that reached it.
+/// Registers the hosts of all nodes. A server's host is registered under the address that other servers use,
+/// with the login settings that reached it.
 fn add_hosts(after: &mut Inventory, request: &Fetch, found: &[Found<'_>], lines: &mut Vec<String>) {
     for node in found {
         let Some(login) = request.hosts.get(node.host) else { continue };

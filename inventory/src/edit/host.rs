@@ -1,4 +1,4 @@
-//! Hosts and their logins.
+//! Registers, modifies and unregisters hosts, and pins their SSH keys.
 
 use std::collections::BTreeSet;
 
@@ -11,54 +11,56 @@ use crate::model::{DEFAULT_SSH_PORT, DEFAULT_USER, Host, Inventory, NodeName};
 /// `register host [-u USER] [-p PORT] [-g GROUP]… HOST…`. `None` means the default.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RegisterHosts {
-    /// At least one; all get the same values.
+    /// The hosts to register, at least one. All get the same settings.
     pub hosts: Vec<HostAddress>,
-    /// SSH login; must be able to write the data directory.
+    /// The SSH login user, who must be able to write to the data directory.
     pub user: Option<String>,
     /// SSH port.
     pub port: Option<u16>,
-    /// Names that select several hosts at once.
+    /// The host groups to join. A group name selects several hosts at once.
     pub group: Vec<String>,
     /// Fingerprints (`SHA256:…`) to pin, so that the first contact is verified.
     pub host_key: Vec<String>,
-    /// Pin whatever key the host presents at first contact, without asking.
+    /// Whether to pin the key that the host presents at first contact, without asking.
     pub accept_new: bool,
-    /// Its sudo wants a password.
+    /// Whether `sudo` on the host needs a password.
     pub sudo_password: bool,
-    /// The nodes' root; an absolute path.
+    /// The absolute path of the directory that contains the node directories.
     pub data_dir: Option<String>,
-    /// Failure domain for placement.
+    /// The failure domain for replica placement.
     pub zone: Option<String>,
-    /// This machine: no SSH; excludes user, port and key.
+    /// Whether this is the shell's own machine, which needs no SSH. It cannot be combined with a user, port
+    /// or key.
     pub local: bool,
 }
 
 /// `modify host [-u USER] [-p PORT] … HOST…`
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ModifyHost {
-    /// All get the same changes; each must be registered.
+    /// The hosts to modify, which must be registered. All get the same changes.
     pub hosts: Vec<HostAddress>,
-    /// SSH login.
+    /// The SSH login user.
     pub user: Change<String>,
     /// SSH port.
     pub port: Change<u16>,
-    /// Replaces all groups.
+    /// The host groups. A new list replaces the old one.
     pub group: Change<Vec<String>>,
-    /// Replaces all pins.
+    /// The pinned host keys. A new list replaces the old one.
     pub host_key: Change<Vec<String>>,
-    /// Trust at first contact.
+    /// Whether to pin the key that the host presents at first contact, without asking.
     pub accept_new: Change<bool>,
-    /// Whether its sudo wants a password.
+    /// Whether `sudo` on the host needs a password.
     pub sudo_password: Change<bool>,
-    /// Installed nodes keep their directory until they are replaced.
+    /// The directory for new nodes. Installed nodes keep their directory until they are replaced.
     pub data_dir: Change<String>,
-    /// Failure domain for placement.
+    /// The failure domain for replica placement.
     pub zone: Change<String>,
     /// Whether steps run without SSH.
     pub local: Change<bool>,
 }
 
-/// Adds hosts. The same values again change nothing; different ones are refused.
+/// Adds hosts. Repeating the request changes nothing. A request for an existing host with different values is
+/// refused.
 pub fn register_hosts(inventory: &Inventory, request: &RegisterHosts) -> Result<Edited, EditError> {
     if request.hosts.is_empty() {
         return Err(EditError::Nothing { noun: "host" });
@@ -99,12 +101,12 @@ fn wanted_host(request: &RegisterHosts) -> Result<Host, EditError> {
     Ok(host)
 }
 
-/// Sorted without duplicates: the order of groups and keys has no meaning.
+/// Sorts `words` and removes duplicates. The order of groups and keys has no meaning.
 fn ordered(words: &[String]) -> Vec<String> {
     words.iter().cloned().collect::<BTreeSet<_>>().into_iter().collect()
 }
 
-/// The rules of a host's fields, for the command line and the file.
+/// Validates a host's fields, both for commands and for the inventory file.
 pub(crate) fn check_host(host: &Host) -> Result<(), EditError> {
     check_user(&host.user)?;
     if host.local && host.sudo_password {
@@ -118,7 +120,8 @@ pub(crate) fn check_host(host: &Host) -> Result<(), EditError> {
     host.data_dir.iter().try_for_each(|dir| check_data_dir(dir))
 }
 
-/// Compares only the given fields: `register host A` ignores A's groups.
+/// Checks that a repeated registration matches the existing host. Only the fields in the request are
+/// compared, so `register host A` ignores A's groups.
 fn check_same(address: &HostAddress, present: &Host, request: &RegisterHosts) -> Result<(), EditError> {
     let mut differences = Vec::new();
     let mut compare = |name: &str, is: String, wanted: Option<String>| {
@@ -152,7 +155,7 @@ fn check_same(address: &HostAddress, present: &Host, request: &RegisterHosts) ->
     }
 }
 
-/// Changes hosts, all of them or none.
+/// Changes the given hosts. If any change is invalid, no host is changed.
 pub fn modify_host(inventory: &Inventory, request: &ModifyHost) -> Result<Edited, EditError> {
     if request.hosts.is_empty() {
         return Err(EditError::Nothing { noun: "host" });
@@ -236,7 +239,7 @@ pub fn set_jump_pins(inventory: &Inventory, name: &str, pins: &[String]) -> Resu
     Ok(Edited::from(inventory, after, Vec::new()))
 }
 
-/// The command that unregisters a node.
+/// Returns the command that unregisters a node.
 fn unregister_words(node: &NodeName) -> String {
     match node {
         NodeName::Server(cluster, _) => format!("unregister cluster -n {cluster}"),

@@ -1,6 +1,8 @@
-//! `launch`: a cluster on free hosts, and slaves beside its applications, as one edit. A host is free when no
-//! node is registered on it. Repeated, it leaves the cluster as it is, so that a launch that was cut off goes
-//! on with the hosts that it chose.
+//! Implements the edit of `launch`, which registers a cluster on free hosts and slaves on the application
+//! hosts in one step. A host is free if no node is registered on it.
+//!
+//! Repeating the edit leaves the cluster unchanged, so an interrupted launch continues on the hosts that it
+//! chose.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -15,23 +17,23 @@ use crate::model::{Inventory, Overrides};
 /// `launch cluster -n NAME --servers COUNT --from HOST|@GROUP … [--slaves HOST|@GROUP …]`
 #[derive(Debug, Clone, PartialEq)]
 pub struct LaunchCluster {
-    /// As in `RegisterCluster`.
+    /// See [`RegisterCluster::name`].
     pub name: ClusterName,
-    /// At least one.
+    /// The number of servers, at least one.
     pub servers: usize,
     /// Registered hosts to choose from.
     pub from: BTreeSet<HostAddress>,
     /// The node port of each server.
     pub port: u16,
-    /// As in `RegisterCluster`.
+    /// See [`RegisterCluster::replicas`].
     pub replicas: Option<u32>,
-    /// As in `RegisterCluster`.
+    /// See [`RegisterCluster::tablets`].
     pub tablets: Option<u16>,
-    /// As in `RegisterCluster`.
+    /// See [`RegisterCluster::config`].
     pub config: Option<ConfigName>,
-    /// As in `RegisterCluster`.
+    /// See [`RegisterCluster::parameters`].
     pub parameters: Overrides,
-    /// Registered hosts that get a slave with one pair each; they need not be free.
+    /// Registered hosts that each get a slave with one pair. They need not be free.
     pub slaves: BTreeSet<HostAddress>,
 }
 
@@ -70,7 +72,7 @@ pub fn launch_cluster(
     Ok(Edited::from(inventory, after, lines))
 }
 
-/// Free hosts, from a different zone in each turn.
+/// Chooses free hosts for the servers, round-robin across zones.
 fn choose(inventory: &Inventory, request: &LaunchCluster) -> Result<Vec<NodeAddress>, EditError> {
     let is_free = |host: &&HostAddress| inventory.nodes_on(host).is_empty();
     let (free, taken): (Vec<&HostAddress>, Vec<&HostAddress>) = request.from.iter().partition(is_free);
@@ -103,8 +105,8 @@ fn choose(inventory: &Inventory, request: &LaunchCluster) -> Result<Vec<NodeAddr
     Ok(chosen.into_iter().map(address).collect())
 }
 
-/// Those of these hosts that no node is registered on, first those in whose zones the cluster has the fewest
-/// servers.
+/// Returns the hosts in `of` that have no registered node. Hosts in the zones where the cluster has the
+/// fewest servers come first.
 pub fn spare_hosts(
     inventory: &Inventory,
     name: &ClusterName,

@@ -1,5 +1,7 @@
-//! Edits of the inventory, one file per noun. Each takes an inventory and a request and returns the next
-//! inventory with messages for the operator, or an error; its input is not modified.
+//! Edits the inventory. There is one file for each kind of entry or command.
+//!
+//! Each edit takes an inventory and a request. It returns either the next inventory with messages for the
+//! operator, or an error. It never modifies its input.
 
 mod address;
 mod adopt;
@@ -53,14 +55,15 @@ use crate::model::Inventory;
 /// The source of new UUIDs, passed in to keep this crate pure.
 pub type Fresh<'a> = &'a mut dyn FnMut() -> Uuid;
 
-/// A successful edit.
+/// The result of a successful edit.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Edited {
-    /// What was edited. The command that saves the result later checks that it is still there.
+    /// The inventory before the edit. The command that saves the result checks that the file still has this
+    /// content.
     pub before: Inventory,
-    /// The next generation, or the same inventory if nothing changed.
+    /// The inventory after the edit. Its generation is incremented only if something changed.
     pub inventory: Inventory,
-    /// False: the request was already fulfilled, and the generation is the same.
+    /// Whether the edit changed anything. It is `false` if the request was already fulfilled.
     pub is_changed: bool,
     /// Messages for the operator: side effects and next steps.
     pub lines: Vec<String>,
@@ -76,31 +79,32 @@ impl Edited {
         Edited { before: before.clone(), inventory: after, is_changed, lines }
     }
 
-    /// This edit and one of its result, as one generation.
+    /// Combines this edit with `next`, which was applied to its result. Together they count as one
+    /// generation.
     pub fn and(self, next: Edited) -> Edited {
         Edited::from(&self.before, next.inventory, [self.lines, next.lines].concat())
     }
 
-    /// For a command that may have nothing to edit.
+    /// Returns an edit that changes nothing.
     pub fn nothing(inventory: &Inventory) -> Edited {
         Edited::from(inventory, inventory.clone(), Vec::new())
     }
 }
 
-/// A field of a `modify`: keep, set or reset it.
+/// The change that a `modify` command makes to one field.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum Change<T> {
-    /// Leave it.
+    /// Keep the current value.
     #[default]
     Keep,
-    /// To this value.
+    /// Set the field to this value.
     Set(T),
-    /// To the default.
+    /// Reset the field to its default.
     Reset,
 }
 
 impl<T: Clone> Change<T> {
-    /// The value, where there is nothing yet to keep.
+    /// Returns the value of a `Set`. This is for new entries, where `Keep` and `Reset` both mean the default.
     pub fn given(self) -> Option<T> {
         match self {
             Change::Set(value) => Some(value),

@@ -1,5 +1,5 @@
-//! Pairs: the address a slave listens on for applications, their namespace, and the store that they move away
-//! from.
+//! Registers, modifies and unregisters pairs. A pair is a slave's listen address together with its protocol,
+//! its namespace and, during a migration, its upstream store.
 
 use std::net::SocketAddr;
 
@@ -16,63 +16,63 @@ use crate::model::{Inventory, Slave};
 pub struct RegisterPair {
     /// The slave that will listen.
     pub id: SlaveId,
-    /// Address and port, or the path of a Unix socket; `None`: the protocol's usual port on 127.0.0.1.
+    /// An address and port, or a Unix socket path. `None` selects the protocol's usual port on 127.0.0.1.
     pub listen: Option<String>,
-    /// `None`: memcache.
+    /// The protocol that applications use. `None` selects memcached's protocol.
     pub protocol: Option<Protocol>,
-    /// `None`: `default`.
+    /// The namespace of the pair's keys. `None` selects `default`.
     pub namespace: Option<Namespace>,
-    /// An existing memcached or Redis.
+    /// An existing memcached or Redis server from which missing keys are fetched.
     pub upstream: Option<NodeAddress>,
-    /// `None`: to the cluster only.
+    /// Whether writes also go to the upstream. With `None`, they go only to the cluster.
     pub upstream_writes: Option<UpstreamWrites>,
-    /// How the upstream is reached.
+    /// The settings for connecting to the upstream, such as its password.
     pub upstream_access: UpstreamAccess,
-    /// Any replica answers reads, with what is older than this.
+    /// If set, any replica may answer reads, with data that is at most this many milliseconds out of date.
     pub staleness_max_ms: Option<u32>,
-    /// What was read is answered again from memory.
+    /// If set, the slave caches read results in memory.
     pub cache: Option<PairCache>,
-    /// Of a new password. A pair that has one keeps it.
+    /// The hash of a new password. If the pair already exists with a password, it keeps the old one.
     pub password: Option<PasswordHash>,
 }
 
 /// `modify pair`. `None` keeps a value. Takes effect with the next deploy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ModifyPair {
-    /// The slave of the pair.
+    /// The slave that has the pair.
     pub id: SlaveId,
-    /// The pair's listen address; None = the only pair.
+    /// The pair's current listen address. `None` selects the slave's only pair.
     pub listen: Option<String>,
-    /// Address and port, or the path of a Unix socket.
+    /// The new address and port, or Unix socket path.
     pub new_listen: Option<String>,
-    /// What applications speak.
+    /// The protocol that applications use.
     pub protocol: Option<Protocol>,
-    /// Where the keys of the pair live; the old namespace keeps its data.
+    /// The namespace of the pair's keys. The old namespace keeps its data.
     pub namespace: Option<Namespace>,
-    /// An existing memcached or Redis.
+    /// An existing memcached or Redis server from which missing keys are fetched.
     pub upstream: Change<NodeAddress>,
-    /// Refused without an upstream.
+    /// Whether writes also go to the upstream. It is refused if the pair has no upstream.
     pub upstream_writes: Option<UpstreamWrites>,
-    /// How the upstream is reached.
+    /// The settings for connecting to the upstream, such as its password.
     pub upstream_access: UpstreamAccess,
-    /// Reset: the leader answers reads.
+    /// The staleness limit for reads from any replica. After a reset, only the leader answers reads.
     pub staleness_max_ms: Change<u32>,
-    /// Reset: nothing is cached.
+    /// The slave's read cache. A reset turns it off.
     pub cache: Change<PairCache>,
-    /// Of a new password. Reset: none, and no TLS.
+    /// The hash of a new password. A reset turns off both the password and TLS.
     pub password: Change<PasswordHash>,
 }
 
 /// `unregister pair`
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnregisterPair {
-    /// The slave of the pair.
+    /// The slave that has the pair.
     pub id: SlaveId,
-    /// The pair's listen address; None = the only pair.
+    /// The pair's listen address. `None` selects the slave's only pair.
     pub listen: Option<String>,
 }
 
-/// Adds a pair. Refused where another slave of the same host listens.
+/// Adds a pair. It is refused if another pair on the same host listens on an overlapping address.
 pub fn register_pair(inventory: &Inventory, request: &RegisterPair) -> Result<Edited, EditError> {
     let slave = slave(inventory, request.id)?;
     let protocol = request.protocol.unwrap_or(Protocol::Memcache);
@@ -99,7 +99,7 @@ pub fn register_pair(inventory: &Inventory, request: &RegisterPair) -> Result<Ed
     Ok(Edited::from(inventory, after, lines))
 }
 
-/// Who is notified of writes is an upstream.
+/// Builds a pair's upstream setting. A write mode without an upstream address is refused.
 fn upstream(
     address: Option<NodeAddress>,
     writes: Option<UpstreamWrites>,
@@ -158,7 +158,7 @@ fn same_or_different(
     })
 }
 
-/// `10.0.0.9:11211, writes to both`
+/// Describes an upstream, for example as `10.0.0.9:11211, writes to both`.
 pub(crate) fn upstream_word(upstream: &Upstream) -> String {
     let writes = match upstream.writes {
         UpstreamWrites::Cluster => "",
@@ -167,10 +167,10 @@ pub(crate) fn upstream_word(upstream: &Upstream) -> String {
     format!("{}{writes}", upstream.address)
 }
 
-/// The word for a pair that has a password.
+/// The label shown for a pair that has a password.
 pub(crate) const PROTECTED: &str = "TLS and a password";
 
-/// How a pair reads, unless it is as usual.
+/// Describes a pair's read options: stale reads and the cache. The list is empty if it uses neither.
 pub(crate) fn near_words(pair: &Pair) -> Vec<String> {
     let any = pair.staleness_max_ms.map(|ms| format!("read any, {ms} ms stale at most"));
     let cache =
@@ -178,7 +178,7 @@ pub(crate) fn near_words(pair: &Pair) -> Vec<String> {
     any.into_iter().chain(cache).collect()
 }
 
-/// Changes a pair; its listen address identifies it.
+/// Changes the pair that has the given listen address.
 pub fn modify_pair(inventory: &Inventory, request: &ModifyPair) -> Result<Edited, EditError> {
     let present = slave(inventory, request.id)?;
     let index = find(present, request.id, request.listen.as_deref())?;
@@ -191,7 +191,7 @@ pub fn modify_pair(inventory: &Inventory, request: &ModifyPair) -> Result<Edited
     pair.namespace = request.namespace.clone().unwrap_or(pair.namespace);
     let mut address = pair.upstream.as_ref().map(|upstream| upstream.address.clone());
     request.upstream.apply_optional(&mut address);
-    // A password is never shown to another server than the one that it was given for.
+    // Drop the old credentials if the upstream changes, so that a password is never sent to another server.
     let is_same = address.as_ref() == pair.upstream.as_ref().map(|upstream| &upstream.address);
     pair.upstream_access = request
         .upstream_access
@@ -210,7 +210,7 @@ pub fn modify_pair(inventory: &Inventory, request: &ModifyPair) -> Result<Edited
     Ok(Edited::from(inventory, after, deploy_note(present, request.id)))
 }
 
-/// Removes a pair; the slave listens until the next deploy.
+/// Removes a pair. The slave keeps listening on it until the next deploy.
 pub fn unregister_pair(inventory: &Inventory, request: &UnregisterPair) -> Result<Edited, EditError> {
     let present = slave(inventory, request.id)?;
     let index = find(present, request.id, request.listen.as_deref())?;
@@ -243,7 +243,8 @@ fn is_same_listener(a: &str, b: &str) -> bool {
     }
 }
 
-/// Whether one of them keeps the other from listening. `0.0.0.0` is every address of IPv4, `[::]` of both.
+/// Returns whether two listen addresses conflict. `0.0.0.0` covers all IPv4 addresses, and `[::]` covers both
+/// IPv4 and IPv6.
 fn overlap(a: &str, b: &str) -> bool {
     let (Ok(first), Ok(second)) = (a.parse::<SocketAddr>(), b.parse::<SocketAddr>()) else { return a == b };
     let covers = |one: &SocketAddr, other: &SocketAddr| {
@@ -253,7 +254,7 @@ fn overlap(a: &str, b: &str) -> bool {
     first.port() == second.port() && is_same_place
 }
 
-/// Two slaves on one host cannot listen on the same address.
+/// Checks that no other slave on the same host listens on an address that overlaps `listen`.
 pub(crate) fn check_free(inventory: &Inventory, id: SlaveId, listen: &str) -> Result<(), EditError> {
     let host = inventory.slaves.get(&id).map(|s| &s.host);
     let listens = |slave: &Slave| slave.pairs.iter().any(|pair| overlap(&pair.listen, listen));
@@ -264,8 +265,8 @@ pub(crate) fn check_free(inventory: &Inventory, id: SlaveId, listen: &str) -> Re
     }
 }
 
-/// The options of each pair are possible, the listeners of one slave differ from each other, and none is the
-/// upstream of a pair: it would ask itself.
+/// Validates one slave's pairs. Their options must be valid, and their listen addresses must not overlap. No
+/// upstream may be one of the slave's own listeners, or the slave would forward requests to itself.
 pub(crate) fn check_own(slave: &Slave, id: SlaveId) -> Result<(), EditError> {
     for (index, pair) in slave.pairs.iter().enumerate() {
         if let Some((what, rule)) = pair.fault() {

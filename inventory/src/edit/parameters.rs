@@ -1,4 +1,4 @@
-//! What every change of parameters has to leave true, whether it is of a configuration group or of a cluster.
+//! Validates and applies parameter changes, for both configuration groups and clusters.
 
 use dkc_core::config::{PARAMETERS, Parameter, Parameters};
 use dkc_core::ids::ClusterName;
@@ -6,12 +6,13 @@ use dkc_core::ids::ClusterName;
 use super::EditError;
 use crate::model::{Cluster, Inventory, Overrides};
 
-/// Names, values and how they fit together.
+/// Validates the parameters' names, their values and their combination.
 pub(crate) fn check_parameters(parameters: &Overrides) -> Result<(), EditError> {
     Parameters::with_overrides(parameters).map(|_| ()).map_err(bad)
 }
 
-/// Values that are set now, not read.
+/// Validates values that are being set now. The rules are stricter than for stored values, which an earlier
+/// release may have accepted.
 pub(super) fn check_new(set: &Overrides) -> Result<(), EditError> {
     Parameters::check_new(set).map_err(bad)
 }
@@ -20,7 +21,7 @@ fn bad(rule: String) -> EditError {
     EditError::BadValue { what: "parameter".into(), rule }
 }
 
-/// Sets and resets values; the names to reset must be parameters.
+/// Applies `unset` and then `set` to `overrides`. Unknown names in `unset` are refused.
 pub(super) fn change(overrides: &mut Overrides, set: &Overrides, unset: &[String]) -> Result<(), EditError> {
     for name in unset {
         if Parameter::named(name).is_none() {
@@ -35,7 +36,8 @@ pub(super) fn change(overrides: &mut Overrides, set: &Overrides, unset: &[String
     Ok(())
 }
 
-/// Whether a cluster may have the parameters that it would have after a change.
+/// Checks that a cluster's effective parameters are valid after a change, and that no fixed parameter
+/// changed.
 pub(super) fn check_cluster(
     before: &Inventory,
     after: &Inventory,
@@ -46,8 +48,8 @@ pub(super) fn check_cluster(
     let wanted = after.parameters_of(cluster).map_err(bad)?;
     let was = before.clusters.get(name).and_then(|was| before.parameters_of(was).ok());
     if cluster.founded && was.is_some_and(|was| was.value_max_bytes != wanted.value_max_bytes) {
-        // Replicas decide by it what an entry of their log does: while some have another limit, or one that
-        // replays its log after the change, they would differ.
+        // This limit affects the result of applying a log entry. Replicas would diverge while their limits
+        // differ, or if one replayed its log after the change.
         let why = "replicas with different limits would diverge; create a new cluster with the limit you \
              want, and move the data with `data export` and `data import`";
         return Err(EditError::Fixed { what: "value_max_bytes", cluster: name.clone(), why });
@@ -55,7 +57,8 @@ pub(super) fn check_cluster(
     Ok(())
 }
 
-/// How a change of parameters reaches the nodes of a cluster; `None` if none is installed.
+/// Returns a message that names the command that applies a parameter change to a cluster's nodes. Returns
+/// `None` if no server is installed.
 pub(super) fn apply_words(inventory: &Inventory, name: &ClusterName) -> Option<String> {
     let cluster: &Cluster = inventory.clusters.get(name)?;
     let is_installed = cluster.servers.iter().any(|server| server.deployed.is_some());

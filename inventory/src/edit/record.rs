@@ -1,4 +1,5 @@
-//! Records the result of a plan: the configurations deployed to hosts, and that a ring was founded.
+//! Records the results of plans in the inventory: which configurations are deployed, and which rings are
+//! bootstrapped.
 
 use dkc_core::ids::ClusterName;
 
@@ -16,7 +17,8 @@ pub fn record_deployed(inventory: &Inventory, nodes: &[NodeName]) -> Edited {
     Edited::from(inventory, after, Vec::new())
 }
 
-/// Records that these nodes were removed from their hosts. A ring without servers has to be founded again.
+/// Records that these nodes were removed from their hosts. A cluster with no deployed server left must be
+/// bootstrapped again.
 pub fn forget_deployed(inventory: &Inventory, nodes: &[NodeName]) -> Edited {
     let mut after = inventory.clone();
     nodes.iter().for_each(|node| set_deployed(&mut after, node, None));
@@ -28,7 +30,7 @@ pub fn forget_deployed(inventory: &Inventory, nodes: &[NodeName]) -> Edited {
     Edited::from(inventory, after, Vec::new())
 }
 
-/// Records that this cluster's ring is founded.
+/// Records that this cluster's ring has been bootstrapped.
 pub fn record_founded(inventory: &Inventory, cluster: &ClusterName) -> Edited {
     let mut after = inventory.clone();
     if let Some(cluster) = after.clusters.get_mut(cluster) {
@@ -37,8 +39,8 @@ pub fn record_founded(inventory: &Inventory, cluster: &ClusterName) -> Edited {
     Edited::from(inventory, after, Vec::new())
 }
 
-/// Prepares an earlier inventory to replace the current one: registered values are restored, records about
-/// hosts are kept, because hosts do not change.
+/// Prepares an earlier inventory to replace the current one in an undo. The operator's settings come from
+/// `earlier`. Records of deploys and membership come from `now`, because an undo does not change the hosts.
 pub fn keep_recorded(mut earlier: Inventory, now: &Inventory) -> Inventory {
     for (name, cluster) in &mut earlier.clusters {
         let Some(present) = now.clusters.get(name).filter(|present| present.id == cluster.id) else {
@@ -46,10 +48,10 @@ pub fn keep_recorded(mut earlier: Inventory, now: &Inventory) -> Inventory {
         };
         cluster.founded = present.founded;
         if present.founded {
-            // Membership is decided by the ring; an undo cannot revert it.
+            // The ring decides membership, so an undo cannot revert it.
             let mut before = std::mem::replace(&mut cluster.servers, present.servers.clone());
             before.extend(std::mem::replace(&mut cluster.removed, present.removed.clone()));
-            // Addresses are the operator's.
+            // The operator sets addresses, so an undo does revert them.
             for server in
                 cluster.servers.iter_mut().chain(&mut cluster.removed).filter(|server| server.has_moved)
             {

@@ -1,5 +1,6 @@
-//! `recover`: the cluster of this name starts over, with another id, on the hosts that are left. What its
-//! servers were is kept as removed: their numbers, ids and directories are never used again.
+//! Implements the edit of `recover`, which restarts a cluster under the same name but with a new id, on the
+//! remaining hosts. The old servers are kept as removed members, so their numbers, ids and directories are
+//! never reused.
 
 use dkc_core::ids::{ClusterId, ClusterName, NodeAddress, NodeId, NodeUuid};
 
@@ -11,9 +12,9 @@ use crate::model::{Inventory, Server};
 /// `recover -n NAME [HOST:PORT…]`
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecoverCluster {
-    /// Which cluster.
+    /// The cluster to recover.
     pub name: ClusterName,
-    /// The founders of the new one, at least one, on registered hosts.
+    /// The initial members of the new cluster, at least one. Their hosts must be registered.
     pub servers: Vec<NodeAddress>,
 }
 
@@ -36,7 +37,7 @@ pub fn recover_cluster(
     let first = cluster.next_number();
     cluster.removed.append(&mut cluster.servers);
     for server in &mut cluster.removed {
-        // They founded another cluster.
+        // The old servers are not initial members of the new cluster.
         (server.is_founder, server.joins, server.deployed) = (false, Vec::new(), None);
     }
     cluster.id = ClusterId(fresh());

@@ -1,6 +1,8 @@
-//! Members added and removed after the ring was founded. Registering one changes only the inventory;
-//! `plan::change_members` adds it to the ring. Removed members stay in `removed`: their number, identity and
-//! directory are never reused.
+//! Adds and removes members after bootstrap. Adding a member here changes only the inventory.
+//! [`crate::plan::change_members()`] then adds it to the ring.
+//!
+//! Removed members stay in [`Cluster::removed`], so their numbers, identities and directories are never
+//! reused.
 
 use std::collections::BTreeSet;
 
@@ -11,8 +13,8 @@ use super::unknown::unknown_cluster;
 use super::{EditError, Edited, Fresh};
 use crate::model::{CONTACTS_MAX, Cluster, Inventory, Server};
 
-/// Adds a server for each new address; unknown hosts are registered with defaults. Existing members are left
-/// unchanged.
+/// Adds a server for each new address, and registers unknown hosts with default settings. Existing members
+/// are unchanged.
 pub fn add_members(
     inventory: &Inventory,
     name: &ClusterName,
@@ -53,7 +55,7 @@ fn newcomer(cluster: &Cluster, address: &NodeAddress, joins: Vec<NodeId>, fresh:
     }
 }
 
-/// Records that these members have left the ring. Unknown and earlier numbers are ignored.
+/// Records that these members have left the ring. Numbers that are unknown or already removed are ignored.
 pub fn remove_members(inventory: &Inventory, name: &ClusterName, numbers: &[MemberNo]) -> Edited {
     let mut after = inventory.clone();
     let mut hosts = BTreeSet::new();

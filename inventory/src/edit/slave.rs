@@ -1,4 +1,4 @@
-//! Slaves: their cluster and host.
+//! Registers, modifies and unregisters slaves.
 
 use dkc_core::ids::{ClusterName, HostAddress, NodeUuid, SlaveId};
 
@@ -9,35 +9,35 @@ use crate::model::{Inventory, Slave};
 /// `register slave --cluster NAME [--id N] [--host HOST]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RegisterSlave {
-    /// Whose data it gives access to.
+    /// The cluster to which the slave forwards requests.
     pub cluster: ClusterName,
-    /// None = the smallest free one.
+    /// The slave's id. `None` selects the smallest free id.
     pub id: Option<SlaveId>,
-    /// None = this machine.
+    /// The slave's host. `None` means the shell's own machine.
     pub host: Option<HostAddress>,
 }
 
 /// `modify slave`. `None` keeps a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ModifySlave {
-    /// Which slave.
+    /// The slave to modify.
     pub id: SlaveId,
-    /// Refused while the slave is installed.
+    /// The new cluster. A change is refused while the slave is installed.
     pub cluster: Option<ClusterName>,
-    /// Refused while the slave is installed.
+    /// The new host. A change is refused while the slave is installed.
     pub host: Change<HostAddress>,
 }
 
 /// `unregister slave`
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnregisterSlave {
-    /// Which slave; its pairs go with it.
+    /// The slave to unregister, together with its pairs.
     pub id: SlaveId,
-    /// Unregister it although it is installed on its host.
+    /// Whether to unregister the slave even if it is still installed on its host.
     pub forget: bool,
 }
 
-/// Adds a slave without pairs. The same request again changes nothing.
+/// Adds a slave without pairs. Repeating a request that has an id changes nothing.
 pub fn register_slave(
     inventory: &Inventory,
     request: &RegisterSlave,

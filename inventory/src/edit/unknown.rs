@@ -1,4 +1,5 @@
-//! The refusal of a name that is not registered; it lists those that are.
+//! Builds the errors for names that are not registered. Each error carries the registered names for its
+//! advice.
 
 use dkc_core::ids::{ClusterName, ConfigName, HostAddress, SlaveId};
 

@@ -1,5 +1,5 @@
-//! The rules for values without a type in `dkc_core`: users, groups, directories, keys, listeners. They apply
-//! to the command line and to the file.
+//! Validates values that have no type of their own in `dkc_core`: users, groups, directories, host keys and
+//! listen addresses. The same rules apply to commands and to the inventory file.
 
 use std::net::SocketAddr;
 
@@ -8,7 +8,7 @@ use dkc_core::config::Pair;
 use super::EditError;
 use crate::render::SOCKET_PATH_MAX_BYTES;
 
-/// Longest name of a user or group: what `useradd` takes.
+/// The maximum length of a login user, host group or zone name.
 const WORD_MAX_BYTES: usize = 64;
 
 fn bad(what: &str, word: &str, rule: &str) -> EditError {
@@ -26,7 +26,7 @@ pub fn check_user(user: &str) -> Result<(), EditError> {
     }
 }
 
-/// A group or a zone.
+/// Validates the name of a host group or a zone.
 pub fn check_group(group: &str) -> Result<(), EditError> {
     let is_made_well = group.chars().all(|c| c.is_ascii_alphanumeric() || "_.:-".contains(c));
     if is_made_well && !group.is_empty() && group.len() <= WORD_MAX_BYTES {
@@ -36,7 +36,8 @@ pub fn check_group(group: &str) -> Result<(), EditError> {
     }
 }
 
-/// Directories end up in units, argument lists and links: characters with a meaning there are refused.
+/// Validates a directory path. Paths appear in systemd units, argument lists and links, so characters with a
+/// special meaning there are refused.
 pub fn check_data_dir(dir: &str) -> Result<(), EditError> {
     let is_made_well = dir.chars().all(|c| c.is_ascii_alphanumeric() || "/_.+-=@,~".contains(c));
     let climbs = dir.split('/').any(|part| part == ".." || part == ".");
@@ -48,7 +49,7 @@ pub fn check_data_dir(dir: &str) -> Result<(), EditError> {
     }
 }
 
-/// A fingerprint as `ssh-keygen -l` prints it.
+/// Validates a host key fingerprint, in the form that `ssh-keygen -l` prints.
 pub fn check_pin(pin: &str) -> Result<(), EditError> {
     let digest = pin.strip_prefix("SHA256:").unwrap_or_default();
     let is_base64 = digest.chars().all(|c| c.is_ascii_alphanumeric() || c == '+' || c == '/');
@@ -59,7 +60,8 @@ pub fn check_pin(pin: &str) -> Result<(), EditError> {
     }
 }
 
-/// A slave's listener: loopback or a Unix socket, unless applications have to show a password.
+/// Validates a pair's listen address. It must be a loopback address or a Unix socket, unless the pair
+/// requires a password.
 pub fn check_listen(pair: &Pair) -> Result<(), EditError> {
     let listen = pair.listen.as_str();
     if listen.starts_with('/') {

@@ -1,4 +1,4 @@
-//! What has changed from one look to the next, in words.
+//! Compares two consecutive samples of a cluster and describes the changes as events.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,14 +9,14 @@ use super::look::Look;
 use crate::edit::counted;
 use crate::status::{RingReport, ServerReport, SlaveReport, State};
 
-/// A change that was seen.
+/// A change between two samples.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
-    /// When the look was taken, on its clock.
+    /// The time of the sample that showed the change, in milliseconds on the caller's monotonic clock.
     pub at_ms: u64,
-    /// It makes the service worse, or may.
+    /// Whether the change harms the service, or may do so.
     pub is_bad: bool,
-    /// `server 1: running -> stopped`
+    /// The description, such as `server 1: running -> stopped`.
     pub words: String,
 }
 

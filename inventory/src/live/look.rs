@@ -1,4 +1,4 @@
-//! One look at a cluster.
+//! Takes one sample of a cluster's state for `top`.
 
 use std::collections::BTreeMap;
 
@@ -11,21 +11,21 @@ use crate::observed::Observed;
 use crate::ring_facts::RingFacts;
 use crate::status::{ClusterReport, SlaveReport};
 
-/// What the hosts and daemons said at one moment.
+/// The state that a cluster's hosts and daemons reported at one moment.
 #[derive(Debug, Clone)]
 pub struct Look {
-    /// Milliseconds on a clock that only goes forward.
+    /// The time of the sample, in milliseconds on a monotonic clock.
     pub at_ms: u64,
-    /// The cluster and its servers.
+    /// The report on the cluster and its servers.
     pub cluster: ClusterReport,
-    /// The registered slaves of the cluster.
+    /// The reports on the cluster's registered slaves.
     pub slaves: Vec<SlaveReport>,
-    /// The newest map, if a server with a founded ring answered.
+    /// The newest ring map, if a server with a bootstrapped ring answered.
     pub ring: Option<RingMap>,
 }
 
 impl Look {
-    /// `None` if the cluster is not registered.
+    /// Builds a sample from an observation. Returns `None` if the cluster is not registered.
     pub fn of(inventory: &Inventory, observed: &Observed, name: &ClusterName, at_ms: u64) -> Option<Look> {
         Some(Look {
             at_ms,
@@ -35,7 +35,7 @@ impl Look {
         })
     }
 
-    /// The worst trouble of the cluster and its slaves, and how many others there are.
+    /// Describes the worst problem of the cluster and its slaves, and counts the other problems.
     pub(super) fn trouble(&self) -> Option<String> {
         let of_slaves = self.slaves.iter().flat_map(|slave| &slave.troubles);
         let troubles = self.cluster.troubles.iter().chain(of_slaves);
@@ -46,7 +46,7 @@ impl Look {
         })
     }
 
-    /// Who leads each tablet, by what the servers themselves say; the newest term wins.
+    /// Returns each tablet's leader according to the servers. The report with the highest term wins.
     pub(super) fn leaders(&self) -> BTreeMap<u16, MemberNo> {
         let mut newest: BTreeMap<u16, (u64, NodeId)> = BTreeMap::new();
         for tablet in
@@ -69,7 +69,7 @@ impl Look {
     }
 }
 
-/// What a slave said of itself.
+/// Returns the status that a slave's daemon reported.
 pub(super) fn slave_said(slave: &SlaveReport) -> Option<&SlaveStatus> {
     match &slave.long.as_ref()?.role {
         RoleStatus::Slave(said) => Some(said),

@@ -1,7 +1,8 @@
-//! What `top` shows: rates, latencies and events, from two looks at a cluster one after the other. Pure; the
-//! caller brings the time.
+//! Computes the data that `top` shows. Rates, latencies and events come from consecutive samples of a
+//! cluster. The caller supplies the time.
 //!
-//! *Invariant:* everything kept is bounded: `HISTORY_MAX` numbers for each curve and `EVENTS_MAX` events.
+//! *Invariant:* memory use is bounded. Each graph keeps at most [`HISTORY_MAX`] values, and at most
+//! [`EVENTS_MAX`] events are kept.
 
 mod events;
 mod look;
@@ -15,34 +16,34 @@ pub use look::Look;
 pub use past::{NodePast, Past};
 pub use picture::{Picture, Rates, ServerLine, SlaveLine, TabletLine};
 
-/// Numbers that a curve keeps: more than the columns of a wide terminal.
+/// The number of values kept for each graph. It exceeds the number of columns of a wide terminal.
 pub const HISTORY_MAX: usize = 240;
-/// Events that are kept.
+/// The number of events kept.
 pub const EVENTS_MAX: usize = 200;
 
-/// A cluster over time.
+/// The state that `top` accumulates about a cluster over time.
 #[derive(Debug, Default)]
 pub struct Live {
     last: Option<Look>,
-    /// What the last look showed.
+    /// The display data for the latest sample.
     pub picture: Option<Picture>,
-    /// What the nodes remember, once that was asked for.
+    /// The history recorded by the nodes, once it has been requested.
     pub past: Option<Past>,
-    /// Operations a second of all servers together, the newest last.
+    /// The total operations per second of all servers, oldest first.
     pub operations: VecDeque<u64>,
-    /// In how many microseconds 99 of 100 writes were answered, the newest last.
+    /// The 99th percentile of write latency in microseconds, oldest first.
     pub write_p99_us: VecDeque<u64>,
-    /// The newest last.
+    /// The most recent events, oldest first.
     pub events: VecDeque<Event>,
 }
 
 impl Live {
-    /// When the last look was taken.
+    /// Returns the time of the latest sample.
     pub fn now_ms(&self) -> Option<u64> {
         self.last.as_ref().map(|look| look.at_ms)
     }
 
-    /// Takes the next look. The first one has no rates.
+    /// Adds the next sample. The first sample yields no rates.
     pub fn take(&mut self, look: Look) {
         let picture = Picture::of(self.last.as_ref(), &look);
         if let Some(rates) = &picture.rates {

@@ -1,40 +1,41 @@
-//! What the nodes of a cluster remember, on one axis of time.
+//! Aligns the histories that a cluster's nodes have recorded on one time axis.
 
 use dkc_core::control::{HEAT_RANGES, HotSlot, PastEvent, SAMPLE_S, Sample};
 use serde::Serialize;
 
-/// For `status --since`, `top` and the page.
+/// A cluster's history in equal time steps, as shown by `status --since`, `top` and the web page.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Past {
-    /// Its name.
+    /// The cluster's name.
     pub cluster: String,
     /// The beginning of the first step, in seconds since the Unix epoch.
     pub from_s: u64,
-    /// Whole minutes.
+    /// The length of a step in seconds. It is always a whole number of minutes.
     pub step_s: u64,
-    /// Servers, then slaves.
+    /// The history of each node, with servers before slaves.
     pub nodes: Vec<NodePast>,
-    /// For each step, the operations of all servers in each of `HEAT_RANGES`.
+    /// For each step, the operations of all servers in each of the `HEAT_RANGES` equal slot ranges.
     pub heat: Vec<Vec<u64>>,
-    /// Of any minute.
+    /// The busiest slot of any sample.
     pub hottest: Option<HotSlot>,
-    /// Of nodes and operators, the oldest first.
+    /// The events from nodes and operators, oldest first.
     pub events: Vec<PastEvent>,
-    /// Which nodes said nothing, and why.
+    /// One line for each node that returned no history, with the reason.
     pub missing: Vec<String>,
 }
 
-/// One node's part.
+/// One node's history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct NodePast {
-    /// `c0-1`
+    /// The node's name, such as `c0-1`.
     pub node: String,
-    /// One for each step; `None` where it did not run. Their heat and events are the cluster's.
+    /// One sample per step, or `None` if the node was not running then. Heat and events are moved out of the
+    /// samples into [`Past`].
     pub samples: Vec<Option<Sample>>,
 }
 
 impl Past {
-    /// Empty, from `since_s` ago up to now, in at most one step more than `steps`.
+    /// Creates an empty history that covers the last `since_s` seconds in at most `steps + 1` steps.
     pub fn new(cluster: String, now_s: u64, since_s: u64, steps: u64) -> Past {
         let since_s = since_s.min(now_s);
         let step_s = since_s.div_ceil(steps).max(1).next_multiple_of(SAMPLE_S);
@@ -52,14 +53,14 @@ impl Past {
         }
     }
 
-    /// `None` for a time off the axis.
+    /// Returns the index of the step that contains `at_s`, or `None` if that time is outside the history.
     pub fn step_of(&self, at_s: u64) -> Option<usize> {
         usize::try_from(at_s.checked_sub(self.from_s)? / self.step_s)
             .ok()
             .filter(|step| *step < self.heat.len())
     }
 
-    /// Takes a node's answer.
+    /// Adds the samples that a node returned.
     pub fn add(&mut self, node: String, answer: Vec<Sample>) {
         let mut samples = vec![None; self.heat.len()];
         for mut sample in answer {

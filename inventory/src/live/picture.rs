@@ -1,4 +1,4 @@
-//! What one look shows beside the look before it: the lines of the screen, in numbers.
+//! Computes the numbers on `top`'s screen from the current sample and the previous one.
 
 use dkc_core::control::{Latency, NodeStatus, TabletStatus};
 use dkc_core::ids::{MemberNo, SlaveId, TabletId};
@@ -7,114 +7,115 @@ use super::look::{Look, slave_said};
 use crate::ring_facts::MergeProgress;
 use crate::status::{ServerReport, SlaveReport, State};
 
-/// A cluster at one moment.
+/// The data for one refresh of `top`'s screen.
 #[derive(Debug, Clone)]
 pub struct Picture {
-    /// Its name.
+    /// The cluster's name.
     pub name: String,
-    /// Its state.
+    /// The cluster's overall state.
     pub state: State,
-    /// Why, and what is going on.
+    /// The reason for the state, the current activity and the number of failures tolerated.
     pub words: String,
-    /// The worst that is wrong, if anything is.
+    /// The worst problem, if there is one.
     pub trouble: Option<String>,
     /// Version of the ring map.
     pub ring_version: Option<u64>,
-    /// Of all servers together; `None` before there were two looks.
+    /// The combined rates of all servers. It is `None` until there are two samples.
     pub rates: Option<Rates>,
-    /// By number.
+    /// The servers, in inventory order. In a large cluster, servers that are not running come first.
     pub servers: Vec<ServerLine>,
-    /// In slot order.
+    /// The tablets, in slot order.
     pub tablets: Vec<TabletLine>,
-    /// By id.
+    /// The slaves, ordered by id.
     pub slaves: Vec<SlaveLine>,
-    /// The merge that runs.
+    /// The progress of the running merge, if any.
     pub merge: Option<MergeProgress>,
-    /// `tablet 3 into 3 and 12`
+    /// The pending splits, such as `tablet 3 into 3 and 12`.
     pub splits: Vec<String>,
 }
 
-/// What was done between two looks.
+/// The request rates and write latency between two samples.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Rates {
-    /// Read requests.
+    /// Read requests per second.
     pub reads_per_s: u64,
-    /// Write requests.
+    /// Write requests per second.
     pub writes_per_s: u64,
-    /// Of the writes in between.
+    /// The latency distribution of the writes between the two samples.
     pub write_latency: Latency,
 }
 
-/// A server.
+/// A row of the server table.
 #[derive(Debug, Clone)]
 pub struct ServerLine {
-    /// `No.`
+    /// The server's member number.
     pub number: MemberNo,
-    /// HOST:PORT
+    /// The server's address, as `HOST:PORT`.
     pub address: String,
-    /// Its state.
+    /// The state of the server's process.
     pub state: State,
-    /// In the ring, in CHMPX's notation.
+    /// The server's state in the ring, in CHMPX's notation, such as `[SERVICE IN] [UP] …`.
     pub ring: String,
-    /// `None` if it did not answer twice.
+    /// The server's rates. It is `None` unless the same process answered in both samples.
     pub rates: Option<Rates>,
-    /// Tablets that it leads.
+    /// The number of tablets that the server leads.
     pub leads: Option<usize>,
-    /// Tablets that it holds.
+    /// The number of replicas that the server holds.
     pub replicas: Option<usize>,
-    /// Why its state is what it is.
+    /// The reason for the state, followed by any notice.
     pub what: String,
-    /// All that its daemon said.
+    /// The full status that the daemon reported.
     pub said: Option<Box<NodeStatus>>,
 }
 
-/// A tablet.
+/// A row of the tablet table.
 #[derive(Debug, Clone)]
 pub struct TabletLine {
-    /// Its id.
+    /// The tablet's id.
     pub tablet: TabletId,
-    /// The first slot, and how many.
+    /// The tablet's first slot and its number of slots.
     pub slots: (u32, u32),
-    /// The server that leads it.
+    /// The server that leads the tablet.
     pub leader: Option<MemberNo>,
-    /// Servers with a vote.
+    /// The servers that hold a voting replica.
     pub voters: Vec<MemberNo>,
-    /// Servers that catch up.
+    /// The servers whose replica is still catching up.
     pub learners: Vec<MemberNo>,
-    /// Live records.
+    /// The number of live records.
     pub records: u64,
-    /// Their size.
+    /// The size of the live records, in bytes.
     pub bytes: u64,
-    /// Requests; `None` before there were two looks.
+    /// Requests per second. It is `None` until there are two samples.
     pub operations_per_s: Option<u64>,
-    /// Entries that the slowest replica has not applied.
+    /// The number of log entries that the slowest replica has not applied.
     pub lag: u64,
 }
 
-/// A slave.
+/// A row of the slave table.
 #[derive(Debug, Clone)]
 pub struct SlaveLine {
-    /// Its id.
+    /// The slave's id.
     pub id: SlaveId,
-    /// Its host.
+    /// The slave's host.
     pub address: String,
-    /// Its state.
+    /// The slave's state.
     pub state: State,
-    /// Answered to applications; `None` if it did not answer twice.
+    /// Application requests answered per second. It is `None` unless the same process answered in both
+    /// samples.
     pub operations_per_s: Option<u64>,
-    /// Of what applications have sent together.
+    /// The latency distribution, measured per batch of pipelined requests.
     pub latency: Option<Latency>,
-    /// Of applications.
+    /// The number of open application connections.
     pub connections: u32,
-    /// Servers that it is connected to, of how many.
+    /// The number of connected servers, and the total number of the slave's server links.
     pub servers: (usize, usize),
-    /// Why its state is what it is.
+    /// The reason for the state, followed by any notice.
     pub what: String,
-    /// All that its daemon said.
+    /// The full status that the daemon reported.
     pub said: Option<Box<NodeStatus>>,
 }
 
-/// The time between two looks, in milliseconds.
+/// The time between two samples, in milliseconds.
 #[derive(Clone, Copy)]
 struct Elapsed(u64);
 impl Elapsed {
@@ -163,7 +164,7 @@ fn together(servers: &[ServerLine]) -> Option<Rates> {
     })
 }
 
-/// Both looks saw the same process.
+/// Returns whether both statuses come from the same process, so that their counters can be subtracted.
 fn is_same_process(before: Option<&NodeStatus>, now: Option<&NodeStatus>) -> bool {
     let process = |said: &NodeStatus| (said.pid, said.node_uuid);
     matches!((before, now), (Some(before), Some(now)) if process(before) == process(now) && before.uptime_s <= now.uptime_s)
@@ -255,7 +256,8 @@ fn replicas(look: &Look, tablet: TabletId) -> impl Iterator<Item = (&ServerRepor
     })
 }
 
-/// Of all replicas together: only the leader is asked for much, but it may change.
+/// Returns a tablet's request rate, summed over all replicas. The leader serves most requests, but leadership
+/// may have moved between the samples.
 fn operations_per_s(elapsed: Elapsed, before: &Look, now: &Look, tablet: TabletId) -> u64 {
     replicas(now, tablet)
         .filter_map(|(server, held)| {

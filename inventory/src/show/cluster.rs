@@ -1,4 +1,4 @@
-//! `show cluster` and `list cluster`.
+//! Implements `show cluster` and `list cluster`.
 
 use dkc_core::ids::{ClusterName, HostAddress};
 
@@ -7,21 +7,21 @@ use crate::document::Document;
 use crate::edit::{EditError, unknown_cluster};
 use crate::model::{Cluster, Inventory, Server};
 
-/// All given fields must match.
+/// Selects the clusters that match all fields that are set.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClusterFilter {
-    /// Must be registered.
+    /// The cluster's name, which must be registered.
     pub name: Option<ClusterName>,
-    /// Clusters with a server on this host.
+    /// A host on which the cluster must have a server.
     pub host: Option<HostAddress>,
 }
 
-/// Names only, in order.
+/// Returns the names of the matching clusters, sorted.
 pub fn list_clusters(inventory: &Inventory, filter: &ClusterFilter) -> Result<Vec<String>, EditError> {
     Ok(select(inventory, filter)?.into_iter().map(|(name, _)| name.to_string()).collect())
 }
 
-/// Servers as rows, one document for each cluster.
+/// Returns one document per matching cluster, and one table row per server.
 pub fn show_clusters(inventory: &Inventory, filter: &ClusterFilter) -> Result<Shown, EditError> {
     let mut shown = Shown::new(&["CLUSTER", "No.", "ADDRESS", "REPLICAS", "TABLETS", "DEPLOYED"]);
     for (name, cluster) in select(inventory, filter)? {
@@ -62,7 +62,8 @@ fn fields(name: &ClusterName, cluster: &Cluster) -> Vec<(String, Document)> {
     let set = (!cluster.parameters.is_empty()).then(|| Document::Map(set.collect()));
     match (&cluster.config, &set) {
         (Some(config), _) => fields.push(field("config", config.to_string())),
-        // Scripts of the first release, which knew no groups, read the parameters there.
+        // The first release had no groups and printed the parameters under `config`. Scripts written for it
+        // still read them there.
         (None, Some(set)) => fields.push(field("config", set.clone())),
         (None, None) => {}
     }

@@ -1,11 +1,11 @@
-//! `list config`, and the refusal of `show config` for a group that is not registered.
+//! Implements `list config`, and the name check of `show config`.
 
 use dkc_core::ids::ConfigName;
 
 use crate::edit::{EditError, unknown_config};
 use crate::model::Inventory;
 
-/// Names only, in order.
+/// Returns the names of all configuration groups, sorted.
 pub fn list_configs(inventory: &Inventory) -> Vec<String> {
     inventory.configs.keys().map(|name| name.to_string()).collect()
 }

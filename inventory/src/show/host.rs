@@ -1,4 +1,4 @@
-//! `show host` and `list host`.
+//! Implements `show host` and `list host`.
 
 use dkc_core::ids::HostAddress;
 
@@ -7,25 +7,25 @@ use crate::document::Document;
 use crate::edit::{EditError, unknown_host};
 use crate::model::{DEFAULT_SSH_PORT, Host, Inventory};
 
-/// All given fields must match; names must be registered.
+/// Selects the hosts that match all fields that are set.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HostFilter {
-    /// Empty: all of them.
+    /// The hosts to consider, which must be registered. An empty list means all hosts.
     pub hosts: Vec<HostAddress>,
-    /// SSH login.
+    /// The SSH login user.
     pub user: Option<String>,
     /// SSH port.
     pub port: Option<u16>,
-    /// A host must be in all of them.
+    /// Host groups. A host must belong to all of them.
     pub group: Vec<String>,
 }
 
-/// Addresses only, in order.
+/// Returns the addresses of the matching hosts, sorted.
 pub fn list_hosts(inventory: &Inventory, filter: &HostFilter) -> Result<Vec<String>, EditError> {
     Ok(select(inventory, filter)?.into_iter().map(|(address, _)| address.to_string()).collect())
 }
 
-/// One row and one document for each host.
+/// Returns one table row and one document per matching host.
 pub fn show_hosts(inventory: &Inventory, filter: &HostFilter) -> Result<Shown, EditError> {
     let mut shown = Shown::new(&["HOST", "USER", "PORT", "GROUP", "ZONE", "KEY", "NODES"]);
     for (address, host) in select(inventory, filter)? {
@@ -50,7 +50,7 @@ fn select<'a>(
     Ok(inventory.hosts.iter().filter(matches).collect())
 }
 
-/// The PAXOS shell's fields, then those that differ from the default.
+/// Returns the fields that the PAXOS shell prints, followed by any others that differ from their defaults.
 fn fields(address: &HostAddress, host: &Host) -> Vec<(String, Document)> {
     let mut fields = vec![
         field("hostname", Document::Quoted(address.to_string())),

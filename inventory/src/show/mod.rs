@@ -1,6 +1,7 @@
-//! `show` and `list`. `show` returns documents (YAML in the PAXOS shell's format, or JSON) and table rows;
-//! `list` returns names only. A filter with an unknown name is refused; one that matches nothing returns
-//! nothing.
+//! Implements the `show` and `list` commands. `show` returns table rows and documents, which are printed as
+//! JSON or as YAML in the PAXOS shell's format. `list` returns only names.
+//!
+//! A filter with an unknown name is refused. A filter that matches nothing gives an empty result.
 
 mod cluster;
 mod config;
@@ -17,16 +18,16 @@ use crate::document::Document;
 /// The result of `show`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Shown {
-    /// One for each thing that was found, for YAML and JSON.
+    /// One document per matching entry, for YAML and JSON output.
     pub documents: Vec<Document>,
     /// Column titles of `rows`.
     pub header: Vec<&'static str>,
-    /// As wide as `header`.
+    /// The table rows. Each has as many cells as `header`.
     pub rows: Vec<Vec<String>>,
 }
 
 impl Shown {
-    /// YAML documents.
+    /// Formats the documents as a YAML stream.
     pub fn text(&self) -> String {
         self.documents.iter().map(Document::shown).collect()
     }
@@ -41,7 +42,7 @@ impl Shown {
     }
 }
 
-/// A field of a document.
+/// Builds one field of a document.
 fn field(name: &str, value: impl Into<Document>) -> (String, Document) {
     (name.to_owned(), value.into())
 }

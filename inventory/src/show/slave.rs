@@ -1,4 +1,4 @@
-//! `show slave`, `show pair` and their lists.
+//! Implements `show` and `list` for slaves and pairs.
 
 use std::net::SocketAddr;
 
@@ -10,36 +10,36 @@ use crate::document::Document;
 use crate::edit::{EditError, PROTECTED, near_words, unknown_cluster, unknown_slave, upstream_word};
 use crate::model::{Inventory, Slave, this_machine};
 
-/// All given fields must match.
+/// Selects the slaves that match all fields that are set.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SlaveFilter {
-    /// Must be registered.
+    /// The slave's id, which must be registered.
     pub id: Option<SlaveId>,
-    /// Must be registered.
+    /// The slave's cluster, which must be registered.
     pub cluster: Option<ClusterName>,
-    /// Must be registered.
+    /// The slave's host.
     pub host: Option<HostAddress>,
-    /// Slaves with a pair in this namespace.
+    /// A namespace in which the slave must have a pair.
     pub namespace: Option<Namespace>,
 }
 
-/// All given fields must match.
+/// Selects the pairs that match all fields that are set.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PairFilter {
-    /// Must be registered.
+    /// The id of the pair's slave, which must be registered.
     pub id: Option<SlaveId>,
-    /// The whole address, as registered.
+    /// The complete listen address, exactly as registered.
     pub listen: Option<String>,
     /// The pair's namespace.
     pub namespace: Option<Namespace>,
 }
 
-/// Ids only, in order.
+/// Returns the ids of the matching slaves, sorted.
 pub fn list_slaves(inventory: &Inventory, filter: &SlaveFilter) -> Result<Vec<String>, EditError> {
     Ok(select(inventory, filter)?.into_iter().map(|(id, _)| id.to_string()).collect())
 }
 
-/// One row and one document for each slave.
+/// Returns one table row and one document per matching slave.
 pub fn show_slaves(inventory: &Inventory, filter: &SlaveFilter) -> Result<Shown, EditError> {
     let mut shown = Shown::new(&["ID", "CLUSTER", "HOST", "PAIRS", "DEPLOYED"]);
     for (id, slave) in select(inventory, filter)? {
@@ -56,7 +56,7 @@ pub fn show_slaves(inventory: &Inventory, filter: &SlaveFilter) -> Result<Shown,
     Ok(shown)
 }
 
-/// `ID LISTEN`, the arguments of `unregister pair`.
+/// Returns one `ID LISTEN` line per matching pair. These are the values that `unregister pair` needs.
 pub fn list_pairs(inventory: &Inventory, filter: &PairFilter) -> Result<Vec<String>, EditError> {
     Ok(select_pairs(inventory, filter)?
         .into_iter()
@@ -64,11 +64,11 @@ pub fn list_pairs(inventory: &Inventory, filter: &PairFilter) -> Result<Vec<Stri
         .collect())
 }
 
-/// One row and one document for each pair.
+/// Returns one table row and one document per matching pair.
 pub fn show_pairs(inventory: &Inventory, filter: &PairFilter) -> Result<Shown, EditError> {
     let pairs = select_pairs(inventory, filter)?;
     let mut header = vec!["SLAVE", "LISTEN", "PROTOCOL", "NAMESPACE"];
-    // Few pairs have any.
+    // Few pairs have options, so add that column only if it is needed.
     let has_options = pairs.iter().any(|(_, pair)| !options(pair).is_empty());
     header.extend(has_options.then_some("OPTIONS"));
     let mut shown = Shown::new(&header);
@@ -140,8 +140,8 @@ fn select_pairs<'a>(
     Ok(pairs.filter(matches).collect())
 }
 
-/// The PAXOS shell's fields. Each pair has its own namespace; a namespace shared by all pairs is shown for
-/// the slave.
+/// Returns the fields that the PAXOS shell prints for a slave. In dkc each pair has its own namespace, so
+/// `name space` is a list if the pairs use several.
 fn fields(id: SlaveId, slave: &Slave) -> Vec<(String, Document)> {
     let mut spaces: Vec<String> = slave.pairs.iter().map(|pair| pair.namespace.to_string()).collect();
     spaces.sort();
@@ -161,7 +161,7 @@ fn fields(id: SlaveId, slave: &Slave) -> Vec<(String, Document)> {
     fields
 }
 
-/// `["127.0.0.1", 11211, memcache, default]`: the first two as in the PAXOS shell.
+/// Formats a pair as `["127.0.0.1", 11211, memcache, default]`. The first two elements match the PAXOS shell.
 fn pair_document(pair: &Pair) -> Document {
     let (place, port) = match pair.listen.parse::<SocketAddr>() {
         Ok(address) => (address.ip().to_string(), address.port()),
@@ -181,7 +181,7 @@ fn pair_word(pair: &Pair) -> String {
     word
 }
 
-/// What a pair does beyond reading and writing in the cluster.
+/// Describes a pair's optional settings: password, upstream, stale reads and cache.
 fn options(pair: &Pair) -> Vec<String> {
     let protected = pair.password_sha256.map(|_| PROTECTED.to_owned());
     let upstream = pair.upstream.iter().map(|upstream| format!("upstream {}", upstream_word(upstream)));

@@ -1,4 +1,4 @@
-//! Reports on a cluster and its servers.
+//! Builds the status reports of a cluster and its servers.
 
 use dkc_core::control::{NodeStatus, QuotaStatus, RoleStatus, ServerStatus};
 use dkc_core::ids::{ClusterName, MemberNo};
@@ -12,77 +12,78 @@ use crate::observed::Observed;
 use crate::ring_facts::leaderless;
 use crate::troubles::{Severity, Trouble, troubles_of};
 
-/// A cluster's report.
+/// The status of a cluster, as shown by `status cluster`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ClusterReport {
-    /// Its name.
+    /// The cluster's name.
     pub name: String,
-    /// Its state.
+    /// The cluster's overall state.
     pub status: State,
-    /// Why the state is what it is.
+    /// The reason for the state.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
-    /// Current activity and remaining tolerance, in a few words.
+    /// A short summary of the current activity and the number of failures tolerated.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub what: String,
-    /// What is wrong with it and its servers and what to type, the worst first.
+    /// The problems of the cluster and its servers, with advice, worst first.
     pub troubles: Vec<Trouble>,
     /// The newest ring version that a server knows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ring_version: Option<u64>,
-    /// The best informed server's view of the ring.
+    /// The ring, as seen by the server with the newest view.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ring: Option<RingReport>,
-    /// Further server failures that it tolerates.
+    /// The number of further server failures that the cluster tolerates.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tolerates: Option<u32>,
-    /// Of all servers that answer.
+    /// The usage of each namespace quota, summed over all servers that answered.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub quotas: Vec<QuotaStatus>,
-    /// Its members.
+    /// One report per member.
     pub server: Vec<ServerReport>,
 }
 
-/// A server's report.
+/// The status of one server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ServerReport {
-    /// Its number in the cluster.
+    /// The server's member number.
     #[serde(rename = "No.")]
     pub number: MemberNo,
-    /// Its host.
+    /// The server's host.
     pub address: String,
-    /// Its state.
+    /// The state of the server's process.
     pub status: State,
-    /// Its port.
+    /// The server's node port.
     pub port: u16,
-    /// In the ring, in CHMPX's notation.
+    /// The server's state in the ring, in CHMPX's notation, such as `[SERVICE IN] [UP] …`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<String>,
-    /// Tablets that it leads.
+    /// The number of tablets that the server leads.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leads: Option<usize>,
-    /// Tablets that it holds.
+    /// The number of replicas that the server holds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replicas: Option<usize>,
-    /// Why the state is what it is.
+    /// The reason for `status`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
-    /// What will need attention, although everything works now.
+    /// A warning about something that will need attention, although everything works now.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub notice: Option<String>,
-    /// For how long no other server has heard it, if it is down; at most since these have started.
+    /// If the server is down, the seconds since another server last heard from it. The value is capped by the
+    /// other servers' uptime.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub silent_s: Option<u64>,
-    /// How often its daemon ended by itself and was started again.
+    /// How often the daemon exited unexpectedly and was restarted.
     #[serde(skip_serializing_if = "is_zero")]
     pub restarts: u64,
-    /// All that its daemon said.
+    /// The full status that the daemon reported.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub long: Option<Box<NodeStatus>>,
 }
 
 impl ClusterReport {
-    /// `None` if the cluster is not registered.
+    /// Builds a cluster's report. Returns `None` if the cluster is not registered.
     pub fn of(inventory: &Inventory, observed: &Observed, name: &ClusterName) -> Option<ClusterReport> {
         let cluster = inventory.clusters.get(name)?;
         let report = |server| ServerReport::of(inventory, observed, name, server);
@@ -97,12 +98,12 @@ impl ClusterReport {
         let ring_version = speaker.map(|(ring, _)| ring).filter(|ring| *ring > 0);
         let ring = RingReport::of(inventory, observed, name);
         let mut troubles = troubles_of(inventory, observed, name);
-        // Those of slaves stand with them.
+        // Problems of slaves belong in the slaves' own reports.
         troubles.retain(|trouble| trouble.node(name).is_none_or(|node| node.is_server()));
         let (status, why) = judge(&server, speaker.map(|(_, status)| status), &troubles);
         let is_merging = ring.as_ref().is_some_and(|ring| ring.merge.is_some());
         let status = match status {
-            // Members that are down are listed separately; the operator waits for the merge.
+            // Show the merge that the operator is waiting for. Members that are down are listed separately.
             State::Running | State::Degraded if is_merging => State::Merging,
             status => status,
         };
@@ -130,13 +131,15 @@ impl ClusterReport {
         })
     }
 
-    /// Lists only these members; the state remains that of the whole cluster.
+    /// Keeps only these members in the list, or all of them if `numbers` is empty. The state still describes
+    /// the whole cluster.
     pub fn only(mut self, numbers: &[MemberNo]) -> Self {
         self.server.retain(|server| numbers.is_empty() || numbers.contains(&server.number));
         self
     }
 
-    /// Whether applications are served, how much more may fail, and what is going on.
+    /// Returns one line that says whether the cluster is serving, how many more failures it tolerates, and
+    /// which operations are running.
     pub fn verdict(&self) -> String {
         let name = &self.name;
         let served = match self.status {
@@ -158,14 +161,15 @@ impl ClusterReport {
         [vec![served], activity].concat().join("; ")
     }
 
-    /// The reason, current activity and remaining tolerance.
+    /// Joins the reason for the state, the current activity and the number of failures tolerated into one
+    /// line.
     pub fn words(&self) -> String {
         let why = self.why.iter().cloned();
         why.chain((!self.what.is_empty()).then(|| self.what.clone())).collect::<Vec<_>>().join("; ")
     }
 }
 
-/// Each server tells of the tablets that it leads.
+/// Sums quota usage by namespace. Each server reports only the tablets that it leads.
 fn quotas(servers: &[&ServerStatus]) -> Vec<QuotaStatus> {
     let mut sums: Vec<QuotaStatus> = Vec::new();
     for part in servers.iter().flat_map(|said| &said.quotas) {
@@ -177,7 +181,7 @@ fn quotas(servers: &[&ServerStatus]) -> Vec<QuotaStatus> {
     sums
 }
 
-/// Only for a cluster that serves; otherwise the reason is reported.
+/// Summarises activity and failure tolerance. The result is empty for a cluster that is not serving.
 fn what(ring: Option<&RingReport>, tolerates: Option<u32>) -> String {
     let Some(count) = tolerates else { return String::new() };
     let failures = if count == 1 { "failure" } else { "failures" };
@@ -187,7 +191,7 @@ fn what(ring: Option<&RingReport>, tolerates: Option<u32>) -> String {
 }
 
 impl ServerReport {
-    /// As it can be typed back: an IPv6 address in brackets.
+    /// Returns the address in the form that commands accept, with an IPv6 address in brackets.
     pub fn address_and_port(&self) -> String {
         let ServerReport { address, port, .. } = self;
         if address.contains(':') { format!("[{address}]:{port}") } else { format!("{address}:{port}") }
@@ -224,7 +228,7 @@ impl ServerReport {
         report
     }
 
-    /// Its daemon's status as a server.
+    /// Returns the server-specific part of the status that the daemon reported.
     pub fn said(&self) -> Option<&ServerStatus> {
         match &self.long.as_ref()?.role {
             RoleStatus::Server(server) => Some(server),
@@ -232,14 +236,14 @@ impl ServerReport {
         }
     }
 
-    /// The same if it knows a founded ring.
+    /// Returns the server's ring version and status, if it knows a bootstrapped ring.
     fn founded(&self) -> Option<(u64, &ServerStatus)> {
         let said = self.said().filter(|said| said.is_founded)?;
         Some((self.long.as_ref()?.ring_version.0, said))
     }
 }
 
-/// The cluster's state, from its servers' states and the best informed server's view.
+/// Derives the cluster's state and its reason. `speaker` is the status of the server with the newest ring.
 fn judge(
     servers: &[ServerReport],
     speaker: Option<&ServerStatus>,

@@ -1,5 +1,4 @@
-//! One line for each node of all clusters: where it runs, what it belongs to, which release it is, and how it
-//! is.
+//! Builds a one-line report for each node of any cluster, with its address, cluster, release and state.
 
 use std::collections::BTreeMap;
 
@@ -10,41 +9,41 @@ use crate::model::{Inventory, NodeName};
 use crate::observed::Observed;
 use crate::ring_facts::RingFacts;
 
-/// The reason of a server that `detach` took out of the ring.
+/// The reason shown for a server that `detach` took out of the ring.
 const DETACHED: &str = "detached: a member without data";
 
-/// A node among those of all clusters.
+/// The summary of one server or slave.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct InstanceReport {
-    /// Its directory's name.
+    /// The node's name, such as `c0-0`.
     pub instance: String,
-    /// `server` or `slave`.
+    /// The node's role: `server` or `slave`.
     pub role: &'static str,
-    /// Whose data it holds or gives access to.
+    /// The name of the node's cluster.
     pub cluster: String,
-    /// The configuration group of that cluster.
+    /// The cluster's configuration group. It is `None` for a detached server.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub config: Option<String>,
-    /// Its host, and a server's port.
+    /// The node's host, followed by the port for a server.
     pub address: String,
-    /// The release that runs; what its link names is in `program`.
+    /// The release of the running daemon, which may differ from the installed `program`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// The digest of the program that its next start runs.
+    /// The digest of the program that the node will run at its next start.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub program: Option<String>,
-    /// Since its daemon was started.
+    /// Seconds since the daemon started.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub uptime_s: Option<u64>,
-    /// Its state.
+    /// The node's state.
     pub status: State,
-    /// Why the state is what it is.
+    /// The reason for the state, or a notice.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
 }
 
 impl InstanceReport {
-    /// Of those that are registered, in this order.
+    /// Returns the reports of `nodes`, in the order given. Nodes that are not registered are skipped.
     pub fn all(inventory: &Inventory, observed: &Observed, nodes: &[NodeName]) -> Vec<InstanceReport> {
         let facts = |name| Some((name, RingFacts::of(inventory, observed, name)?));
         let rings: BTreeMap<_, _> = inventory.clusters.keys().filter_map(facts).collect();

@@ -1,5 +1,5 @@
-//! Slaves that joined with a token. They are in no inventory until they are adopted: the cluster knows them,
-//! and servers know which of them are connected.
+//! Reports on slaves that joined with a token. They are not in the inventory until they are adopted, so the
+//! data comes from the cluster's servers.
 
 use std::collections::BTreeSet;
 
@@ -16,29 +16,30 @@ use crate::ring_facts::RingFacts;
 /// A slave that joined with a token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct JoinedSlave {
-    /// Its id.
+    /// The id that the cluster assigned to the slave.
     pub id: SlaveId,
-    /// Its cluster.
+    /// The name of the slave's cluster.
     pub cluster: String,
-    /// Where it is connected from.
+    /// The address from which the slave is connected, if it is connected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
-    /// Running if some server has a connection of it, else stopped as far as servers can tell.
+    /// `Running` if the slave is connected to some server, and `Stopped` otherwise.
     pub status: State,
-    /// Its identity.
+    /// The UUID in the slave's certificate.
     pub node_uuid: NodeUuid,
-    /// What it may use.
+    /// The namespaces that the slave may access.
     pub namespaces: Vec<Namespace>,
-    /// The token that it showed.
+    /// The token with which the slave joined.
     pub token: TokenId,
-    /// Milliseconds since the Unix epoch.
+    /// The time of joining, in milliseconds since the Unix epoch.
     pub joined_at_ms: u64,
-    /// When its certificate ends, in seconds since the Unix epoch; not known while it is not connected.
+    /// The expiry time of its certificate, in seconds since the Unix epoch. It is unknown while the slave is
+    /// not connected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_until_s: Option<i64>,
 }
 
-/// The slaves that joined and are neither in the inventory nor revoked, by id.
+/// Returns the slaves that joined with a token and are neither adopted nor revoked, ordered by id.
 pub fn joined_slaves(inventory: &Inventory, observed: &Observed, cluster: &ClusterName) -> Vec<JoinedSlave> {
     let Some(view) = tokens(inventory, observed, cluster) else { return Vec::new() };
     let revoked = RingFacts::of(inventory, observed, cluster).map(|facts| &facts.view.revoked);

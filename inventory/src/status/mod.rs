@@ -1,5 +1,6 @@
-//! The status of clusters, slaves and hosts as data, judged from observed facts; callers draw it.
-//! *Invariant:* states are never guessed: a host that does not answer is `unknown`, never `stopped`.
+//! Derives status reports on clusters, servers and slaves from observed facts. Callers format the reports.
+//!
+//! *Invariant:* states are never guessed. A node whose host does not answer is `unknown`, never `stopped`.
 
 mod cluster;
 mod instance;

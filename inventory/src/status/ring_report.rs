@@ -1,5 +1,6 @@
-//! The ring's report for `status cluster`: each member's state in CHMPX's notation, the merge, the running
-//! operation and its holder, and missing replicas. Pure.
+//! Builds the report on the ring for `status cluster`. It covers each member's state, the running merge and
+//! membership operation, and missing replicas. Member states use the notation of CHMPX, one of the systems
+//! that dkc succeeds.
 
 use dkc_core::ids::{ClusterName, MemberNo};
 use dkc_core::member::MemberState;
@@ -10,36 +11,36 @@ use crate::model::Inventory;
 use crate::observed::Observed;
 use crate::ring_facts::{MergeProgress, RingFacts};
 
-/// The best informed server's view of the ring.
+/// The state of the ring, as seen by the server with the newest view.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct RingReport {
     /// Version of the ring map.
     pub version: u64,
-    /// Replicas that each tablet should have with the current members.
+    /// The number of replicas that each tablet should have with the current members.
     pub replicas: usize,
     /// Number of tablets.
     pub tablets: usize,
-    /// Tablets with too few running replicas.
+    /// The number of tablets with too few running replicas.
     pub tablets_below_replicas: usize,
-    /// MergeProgress of the running merge, if any.
+    /// The progress of the running merge, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub merge: Option<MergeProgress>,
-    /// `tablet 3 into 3 and 12`: tablets that are being split.
+    /// The pending splits, such as `tablet 3 into 3 and 12`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub splits: Vec<String>,
-    /// SUSPENDMERGE is in effect.
+    /// Whether merges are suspended (SUSPENDMERGE).
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_merge_suspended: bool,
     /// The running membership operation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub operation: Option<OperationReport>,
-    /// By number: `[SERVICE IN] [UP] [n/a] [Nothing] [NoSuspend]`.
+    /// Each member's state, such as `[SERVICE IN] [UP] [n/a] [Nothing] [NoSuspend]`.
     #[serde(skip)]
     pub states: Vec<(MemberNo, String)>,
-    /// By number: for how many seconds no server has heard it.
+    /// For each member that is down, the seconds since any server last heard from it.
     #[serde(skip)]
     pub silent_s: Vec<(MemberNo, u64)>,
-    /// Further server failures that it tolerates.
+    /// The number of further server failures that the cluster tolerates.
     #[serde(skip)]
     pub tolerates: Option<u32>,
 }
@@ -47,9 +48,9 @@ pub struct RingReport {
 /// A running membership operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct OperationReport {
-    /// `ann@admin1`
+    /// The operator who holds the operation's lock, such as `ann@admin1`.
     pub holder: String,
-    /// `grow c0 by 10.0.0.14:8020`
+    /// The operation's description, such as `grow c0 by 10.0.0.14:8020`.
     pub what: String,
 }
 
@@ -58,7 +59,7 @@ fn split_words(split: &Split) -> String {
 }
 
 impl RingReport {
-    /// `None` when no server answers that knows a founded ring.
+    /// Builds the report. Returns `None` if no server with a bootstrapped ring answered.
     pub fn of(inventory: &Inventory, observed: &Observed, name: &ClusterName) -> Option<RingReport> {
         let facts = RingFacts::of(inventory, observed, name)?;
         let ring = &facts.view.ring;
@@ -87,17 +88,17 @@ impl RingReport {
         })
     }
 
-    /// The member's state in the ring, if it is in it.
+    /// Returns a member's state, or `None` if it is not in the ring.
     pub fn state_of(&self, number: MemberNo) -> Option<&str> {
         self.states.iter().find(|(other, _)| *other == number).map(|(_, state)| state.as_str())
     }
 
-    /// For how long no server has heard the member, if it is down.
+    /// Returns the seconds since any server last heard from a member, if that member is down.
     pub fn silent_s_of(&self, number: MemberNo) -> Option<u64> {
         self.silent_s.iter().find(|(other, _)| *other == number).map(|(_, silent_s)| *silent_s)
     }
 
-    /// Details besides the state, a few words each.
+    /// Returns the phrases of [`RingReport::activity`], followed by a phrase about replica counts.
     pub fn words(&self) -> Vec<String> {
         let mut words = self.activity();
         words.push(match self.tablets_below_replicas {
@@ -107,7 +108,8 @@ impl RingReport {
         words
     }
 
-    /// What is going on, a few words each.
+    /// Returns a short phrase for each current activity: a merge, splits, a membership operation or suspended
+    /// merges.
     pub fn activity(&self) -> Vec<String> {
         let mut words = Vec::new();
         words.extend(self.merge.as_ref().map(MergeProgress::words));

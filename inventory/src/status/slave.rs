@@ -1,4 +1,4 @@
-//! One slave's report: whether it runs and reaches its servers.
+//! Builds the status report of a slave, which says whether it is running and can reach its servers.
 
 use dkc_core::control::{NodeStatus, RoleStatus, UpstreamStatus};
 use dkc_core::ids::SlaveId;
@@ -11,36 +11,37 @@ use crate::model::Inventory;
 use crate::observed::Observed;
 use crate::troubles::{Severity, Trouble, link_trouble, troubles_of_slaves};
 
-/// A slave's report.
+/// The status of one registered slave.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct SlaveReport {
-    /// Its id.
+    /// The slave's id.
     pub id: SlaveId,
-    /// Its cluster.
+    /// The name of the slave's cluster.
     pub cluster: String,
-    /// Its host.
+    /// The slave's host.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
-    /// Its state.
+    /// The slave's state.
     pub status: State,
-    /// Why the state is what it is.
+    /// The reason for the state.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
-    /// What is wrong and what to type, the worst first.
+    /// The slave's problems, with advice, worst first.
     pub troubles: Vec<Trouble>,
-    /// What will need attention, although everything works now.
+    /// A warning about something that will need attention, although everything works now.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub notice: Option<String>,
-    /// How often its daemon ended by itself and was started again.
+    /// How often the daemon exited unexpectedly and was restarted.
     #[serde(skip_serializing_if = "is_zero")]
     pub restarts: u64,
-    /// All that its daemon said.
+    /// The full status that the daemon reported.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub long: Option<Box<NodeStatus>>,
 }
 
 impl SlaveReport {
-    /// Of those that are registered, in this order. What the servers say is gathered once for all of them.
+    /// Returns the reports of `ids`, in the order given. Slaves that are not registered are skipped. The
+    /// servers' answers are combined only once per cluster.
     pub fn all(inventory: &Inventory, observed: &Observed, ids: &[SlaveId]) -> Vec<SlaveReport> {
         let mut troubles = troubles_of_slaves(inventory, observed, ids);
         ids.iter().filter_map(|id| SlaveReport::of(inventory, observed, *id, troubles.remove(id)?)).collect()
@@ -63,7 +64,7 @@ impl SlaveReport {
         let hindered = troubles.iter().find(|trouble| trouble.severity <= Severity::Weak);
         let (status, why) = match (state, links) {
             (State::Running, Some(trouble)) => (State::Degraded, Some(trouble)),
-            // Its certificate has ended: it works only as long as its connections last.
+            // The certificate has expired, so the slave works only while its existing connections last.
             (State::Running, None) if why.is_some() => (State::Degraded, why),
             (State::Running, None) if hindered.is_some() => {
                 (State::Degraded, hindered.map(|trouble| trouble.what.clone()))
@@ -100,7 +101,7 @@ impl SlaveReport {
     }
 }
 
-/// Whether the store that applications move away from is still needed.
+/// Describes when each upstream last supplied a key, so the operator can see whether it is still needed.
 fn upstream_words(upstreams: &[UpstreamStatus]) -> Option<String> {
     let each = upstreams.iter().map(|upstream| {
         let address = &upstream.address;

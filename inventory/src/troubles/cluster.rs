@@ -1,11 +1,12 @@
-//! What is wrong with a cluster as a whole: it rests, or too few of its servers can take part.
+//! Detects problems of a whole cluster: it is stopped, has no quorum, or has too few servers.
 
 use super::{Look, Severity, Trouble};
 use crate::edit::plural;
 use crate::model::NodeName;
 use crate::observed::{HostFacts, RunState};
 
-/// A cluster none of whose servers runs, and nothing hinders them: one command is enough for all.
+/// Reports a cluster whose servers are all stopped and undamaged. One command then fixes all servers, so this
+/// problem replaces the per-server problems.
 pub(super) fn at_rest(look: &Look<'_>) -> Option<Trouble> {
     let (name, cluster) = (look.cluster, look.inventory.clusters.get(look.cluster)?);
     let servers = look.inventory.servers_of(name);
@@ -37,12 +38,13 @@ pub(super) fn at_rest(look: &Look<'_>) -> Option<Trouble> {
     }
 }
 
-/// Too few servers, for now or by design.
+/// Reports a lost quorum, and a cluster with too few members for its replicas.
 pub(super) fn cluster(look: &Look<'_>) -> Vec<Trouble> {
     quorum(look).into_iter().chain(replicas(look)).collect()
 }
 
-/// The servers' own troubles say why, and what to do.
+/// Reports a lost quorum. It gives no advice, because the servers' own problems explain the cause and the
+/// fix.
 fn quorum(look: &Look<'_>) -> Option<Trouble> {
     let cluster = look.inventory.clusters.get(look.cluster)?;
     let Some(ring) = &look.ring else {
@@ -68,7 +70,8 @@ fn quorum(look: &Look<'_>) -> Option<Trouble> {
     Some(Trouble::new(Severity::Outage, "", what))
 }
 
-/// Fewer servers than replicas, as after a `recover`.
+/// Reports a cluster with fewer than three servers that is configured for more replicas than it has servers,
+/// for example after `recover`.
 fn replicas(look: &Look<'_>) -> Option<Trouble> {
     let cluster = look.inventory.clusters.get(look.cluster).filter(|cluster| cluster.founded)?;
     let (servers, replicas) = (cluster.servers.len(), cluster.replicas as usize);

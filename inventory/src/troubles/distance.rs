@@ -1,5 +1,5 @@
-//! Servers that are farther from each other than the cluster's parameters allow for: everything works, and
-//! reads wait now and then.
+//! Detects servers whose network latency is higher than the cluster's parameters allow for. Such a cluster
+//! works, but reads occasionally wait for the leader's lease.
 
 use dkc_core::config::Parameters;
 use dkc_core::control::Health;
@@ -7,10 +7,11 @@ use dkc_core::ids::NodeId;
 
 use super::{Look, Severity, Trouble};
 
-/// A value that is proposed is a multiple of this.
+/// The suggested `round_trip_ms` is a multiple of this.
 const STEP_MS: u64 = 10;
 
-/// What its lease costs a leader that is farthest from a majority.
+/// Reports a problem if some server's round trip to a majority is too long for a leader to hold its lease
+/// continuously.
 pub(super) fn far_apart(look: &Look<'_>) -> Option<Trouble> {
     let name = look.cluster;
     let cluster = look.inventory.clusters.get(name)?;
@@ -23,8 +24,8 @@ pub(super) fn far_apart(look: &Look<'_>) -> Option<Trouble> {
         .filter_map(|server| to_majority_us(look.health(server.number)?, &nodes, replicas))
         .max()?;
     let round_trip_ms = farthest_us.div_ceil(1_000);
-    // A busy host measures more than the distance: a value that is right within a quarter is not worth a
-    // restart.
+    // A busy host inflates the measurement. An excess of up to 25 % is not worth the restart that a change
+    // needs.
     if parameters.has_lease_over(round_trip_ms) || round_trip_ms <= parameters.round_trip_ms * 5 / 4 {
         return None;
     }
@@ -39,8 +40,8 @@ pub(super) fn far_apart(look: &Look<'_>) -> Option<Trouble> {
     Some(Trouble::new(Severity::Slow, "", what).advise(advice))
 }
 
-/// The round trip that a server needs to hear from a majority of the replicas, itself included, if all are as
-/// near as can be.
+/// Returns the round-trip time that a server needs to reach a majority of the replicas, counting itself. It
+/// assumes that the replicas are on the server's nearest peers.
 fn to_majority_us(health: &Health, nodes: &[NodeId], replicas: usize) -> Option<u64> {
     let others = health.peers.iter().filter(|peer| nodes.contains(&peer.node));
     let mut round_trips_us: Vec<u64> = others.filter_map(|peer| peer.round_trip_us).collect();

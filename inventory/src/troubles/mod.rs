@@ -1,6 +1,8 @@
-//! What is wrong, how bad that is, since when, and the one command that mends it or leads on. *Invariant:*
-//! `status`, `check` and `top` ask these functions, so that none of them calls well what another one calls
-//! broken.
+//! Detects problems in a cluster. Each problem has a severity and, where known, a duration and the command
+//! that fixes or investigates it.
+//!
+//! *Invariant:* `status`, `check` and `top` all use these functions, so they agree on whether a node is
+//! healthy.
 
 mod cluster;
 mod distance;
@@ -28,33 +30,33 @@ pub use screen::screen;
 pub(crate) use silence::silent_advice;
 pub(crate) use slave::link_trouble;
 
-/// What it means for applications; the worst stands first.
+/// A problem's effect on applications. The worst severity sorts first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
-    /// Some of them are refused.
+    /// Some application requests fail.
     Outage,
-    /// All of them are served, with fewer failures to spare.
+    /// All requests are served, but the cluster tolerates fewer failures.
     Weak,
-    /// Works, slower than it should.
+    /// Everything works, but more slowly than it should.
     Slow,
-    /// Works, and needs a hand before long.
+    /// Everything works, but the problem needs attention soon.
     Notice,
 }
 
-/// One thing that is wrong.
+/// A problem of a cluster, a node or a link between servers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Trouble {
-    /// What it means.
+    /// The problem's effect on applications.
     pub severity: Severity,
-    /// Whose it is: `No.3`, `slave 0`, `No.3 and No.5`, or empty for the whole cluster.
+    /// The affected nodes, such as `No.3`, `slave 0` or `No.3 and No.5`. It is empty for the whole cluster.
     pub subject: String,
-    /// The fact, with its cause if that is known.
+    /// A description of the problem, including its cause if known.
     pub what: String,
-    /// For how long, if that is known.
+    /// How long the problem has lasted, in seconds, if known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since_s: Option<u64>,
-    /// What to type; the words of a task where no command can mend it.
+    /// The command to run, or a manual task if no command can fix the problem.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub advice: Option<String>,
 }
@@ -73,7 +75,7 @@ impl Trouble {
         Trouble { advice: Some(advice.into()), ..self }
     }
 
-    /// The node that it is about, or the first of several.
+    /// Returns the first node that `subject` names, or `None` for a problem of the whole cluster.
     pub fn node(&self, cluster: &ClusterName) -> Option<NodeName> {
         let mut words = self.subject.split_whitespace();
         match (words.next()?, words.next()) {
@@ -83,7 +85,7 @@ impl Trouble {
     }
 }
 
-/// The worst first. What the same command mends is told once.
+/// Sorts problems worst first, and keeps only the worst of those that have the same advice.
 fn each_remedy_once(mut found: Vec<Trouble>) -> Vec<Trouble> {
     found.sort_by_key(|trouble| trouble.severity);
     let mut seen = BTreeSet::new();
@@ -91,12 +93,12 @@ fn each_remedy_once(mut found: Vec<Trouble>) -> Vec<Trouble> {
     found
 }
 
-/// What all rules look at.
+/// The inputs that all detection rules share.
 struct Look<'a> {
     inventory: &'a Inventory,
     observed: &'a Observed,
     cluster: &'a ClusterName,
-    /// `None` if no server with a founded ring answers.
+    /// The combined view of the ring. It is `None` if no server with a bootstrapped ring answered.
     ring: Option<RingFacts<'a>>,
 }
 
@@ -105,12 +107,12 @@ impl<'a> Look<'a> {
         Look { inventory, observed, cluster, ring: RingFacts::of(inventory, observed, cluster) }
     }
 
-    /// Every tablet has servers enough that take a write.
+    /// Returns whether every tablet has a leader and a quorum of servers that can accept writes.
     fn has_quorum(&self) -> bool {
         self.ring.as_ref().is_some_and(|ring| ring.tolerates().is_some() && ring.trouble().is_none())
     }
 
-    /// So few servers run that tablets have no leader.
+    /// Returns whether the meta group or some tablets have no leader, or no server answers at all.
     fn has_lost_majority(&self) -> bool {
         match &self.ring {
             Some(ring) => ring.trouble().is_some(),
@@ -118,13 +120,13 @@ impl<'a> Look<'a> {
         }
     }
 
-    /// Some server's daemon answers.
+    /// Returns whether at least one server's daemon answered.
     fn is_answered(&self) -> bool {
         let servers = self.inventory.servers_of(self.cluster);
         servers.iter().any(|node| self.observed.node(node).is_some_and(|view| view.status.is_some()))
     }
 
-    /// What a server has measured.
+    /// Returns a server's measurements of its disk, clock and links.
     fn health(&self, number: MemberNo) -> Option<&Health> {
         let status = self.observed.node(&NodeName::Server(self.cluster.clone(), number))?.status.as_ref()?;
         match &status.role {
@@ -138,7 +140,7 @@ impl<'a> Look<'a> {
     }
 }
 
-/// All that is wrong with each of these slaves, the worst first; nothing if its host was not asked.
+/// Returns the problems of each of these slaves, worst first. A slave whose host was not queried has none.
 pub fn troubles_of_slaves(
     inventory: &Inventory,
     observed: &Observed,
@@ -153,8 +155,9 @@ pub fn troubles_of_slaves(
     ids.iter().filter_map(troubles).collect()
 }
 
-/// All that is wrong with a cluster, its servers and its slaves, the worst first. *Invariant:* only about
-/// hosts that were asked.
+/// Returns all problems of a cluster, its servers and its slaves, worst first.
+///
+/// *Invariant:* a host that was not queried is never reported as a problem.
 pub fn troubles_of(inventory: &Inventory, observed: &Observed, cluster: &ClusterName) -> Vec<Trouble> {
     let look = Look::of(inventory, observed, cluster);
     let mut found = match cluster::at_rest(&look) {
@@ -168,7 +171,7 @@ pub fn troubles_of(inventory: &Inventory, observed: &Observed, cluster: &Cluster
         }
     };
     found.extend(slave::strangers(&look));
-    // What is as bad or worse about the same server says more.
+    // Skip a measured problem if the same server already has a problem of equal or higher severity.
     let is_told = |slow: &Trouble| {
         found.iter().any(|known| known.subject == slow.subject && known.severity <= slow.severity)
     };

@@ -1,4 +1,5 @@
-//! What keeps a node of either role from working although its host answers, and what brings it back.
+//! Detects the problems that servers and slaves have in common, on hosts that answer, and chooses the command
+//! that fixes each problem.
 
 use dkc_core::config::{NodeConfig, layout};
 
@@ -11,15 +12,15 @@ use crate::observed::{HostFacts, KEEPS_CRASHING, NodeView, Observed, RunState};
 use crate::plan::CERTIFICATE_RENEW_DAYS;
 use crate::render;
 
-/// For so long a node that ended without being asked to counts as one that may do it once more.
+/// For this many seconds after an unexpected restart, a node is considered likely to crash again.
 pub const RESTARTED_LATELY_S: u64 = 120;
 
-/// So long after its start a node is connected to the others, however busy the hosts are.
+/// The seconds that a node needs after its start to connect to its peers, even on busy hosts.
 const HEARD_WITHIN_S: u64 = 15;
-/// How a daemon begins to say why it ends.
+/// The prefix of the error message that a daemon prints when it exits.
 const DAEMON_SAYS: &str = "dkcd: ";
 
-/// What is wrong with a node, and what to type.
+/// A node's problem and its advice, before a subject and a severity are attached.
 pub(super) struct Ill {
     pub what: String,
     pub since_s: Option<u64>,
@@ -36,7 +37,7 @@ impl Ill {
     }
 }
 
-/// A connection that it lacks is no longer explained by its start.
+/// Returns whether the node has been running long enough that its start cannot explain a missing connection.
 pub(super) fn has_settled(observed: &Observed, node: &NodeName) -> bool {
     observed
         .node(node)
@@ -65,12 +66,13 @@ pub(super) fn logs(node: &NodeName) -> String {
     }
 }
 
-/// Writes configuration and certificates.
+/// Returns the command that rewrites a node's configuration and certificates.
 pub(super) fn write_files(node: &NodeName) -> String {
     format!("deploy -n {} --config-only", node.cluster())
 }
 
-/// Brings a new certificate, which the program of the first release would not find.
+/// Returns the command that installs a new certificate. A node of the first release must be upgraded first,
+/// because its program would not find the new key.
 pub(crate) fn renew_command(node: &NodeName, view: &NodeView) -> String {
     match (view.takes_certificates(), node.cluster()) {
         (true, _) => write_files(node),
@@ -78,7 +80,8 @@ pub(crate) fn renew_command(node: &NodeName, view: &NodeView) -> String {
     }
 }
 
-/// A new server with the data of the others, or what is left where there are too few of them.
+/// Returns the command for a node that has lost its data. `rescue` rebuilds a server from the others if they
+/// have a quorum. Otherwise `recover` salvages the remaining data.
 fn rescue(look: &Look<'_>, node: &NodeName) -> String {
     match node {
         NodeName::Server(cluster, number) if look.has_quorum() => {
@@ -88,12 +91,12 @@ fn rescue(look: &Look<'_>, node: &NodeName) -> String {
     }
 }
 
-/// The login user may look into the directory, and it is not there.
+/// Returns whether the node's directory is readable and has an identity, but no `node.yaml`.
 fn lacks_configuration(view: &NodeView) -> bool {
     view.identity.is_some() && !view.files.contains_key(layout::CONFIG)
 }
 
-/// The certificate is missing or has ended.
+/// Returns a message if the node's certificate is missing or has expired.
 fn certificate(view: &NodeView) -> Option<String> {
     match view.certificate_days {
         _ if view.is_closed => None,
@@ -102,8 +105,8 @@ fn certificate(view: &NodeView) -> Option<String> {
     }
 }
 
-/// What a next start makes of a `node.yaml` that is not as it was deployed; nothing of one that is, or of
-/// which nobody knows it.
+/// Describes how a `node.yaml` that was changed after the deploy affects the next start. Returns `None` if
+/// the file is unchanged, or if its deployed digest is unknown.
 fn changed_configuration(look: &Look<'_>, node: &NodeName, view: &NodeView) -> Option<String> {
     let (present, deployed) = (view.files.get(layout::CONFIG)?, look.inventory.deployed_of(node)?);
     if present == deployed || deployed == DEPLOYED_UNSEEN || is_written(look, node, view) {
@@ -116,12 +119,12 @@ fn changed_configuration(look: &Look<'_>, node: &NodeName, view: &NodeView) -> O
     })
 }
 
-/// `node.yaml` is what a deploy would write.
+/// Returns whether `node.yaml` equals the file that a deploy would write.
 pub(super) fn is_written(look: &Look<'_>, node: &NodeName, view: &NodeView) -> bool {
     render::node_config(look.inventory, node).is_some_and(|wanted| render::is_written(&wanted, view))
 }
 
-/// Why a node does nothing; `None` if its daemon answers.
+/// Explains why a node is not serving. Returns `None` if its daemon answers and its data was not rolled back.
 pub(super) fn idle(look: &Look<'_>, node: &NodeName, facts: &HostFacts) -> Option<Ill> {
     let view = facts.node(node);
     if let Some(words) = &view.put_back {
@@ -160,7 +163,7 @@ pub(super) fn idle(look: &Look<'_>, node: &NodeName, facts: &HostFacts) -> Optio
     Some(Ill { since_s: ill.since_s.or(view.ended_s), ..ill })
 }
 
-/// Its daemon ends, or has ended, without being asked to.
+/// Diagnoses a daemon that has exited unexpectedly or keeps crashing.
 fn failing(look: &Look<'_>, node: &NodeName, view: &NodeView, message: &str) -> Ill {
     let certificate = certificate(view);
     let is_written = is_written(look, node, view) && certificate.is_none();
@@ -181,20 +184,21 @@ fn failing(look: &Look<'_>, node: &NodeName, view: &NodeView, message: &str) -> 
     }
 }
 
-/// What the daemon itself said when it ended, without the way to its own directory; else the words of whoever
-/// watched it end.
+/// Extracts the daemon's own exit message from the supervisor's `message`, and shortens paths in the node's
+/// directory. If the daemon printed no exit message, it returns the supervisor's text.
 fn cause(message: &str, node: &NodeName) -> String {
     let said = message.split_once(DAEMON_SAYS).map(|(_, said)| said);
     let said = said.or_else(|| message.split_once("exit-code: ").map(|(_, said)| said));
     let Some(said) = said else { return without_log_line(message).to_owned() };
-    // systemd's part of the message is in brackets.
+    // systemd's message has the daemon's text in parentheses. Remove the closing one.
     let said = if message.starts_with("systemd") { said.strip_suffix(')').unwrap_or(said) } else { said };
     let directory = format!("/{node}/");
     let words = said.split(' ').map(|word| word.split_once(&directory).map_or(word, |(_, file)| file));
     words.collect::<Vec<_>>().join(" ")
 }
 
-/// `signal: 9 (SIGKILL): 2026-12-24T03:59:41Z INFO connected …`: what it logged last is not why it ended.
+/// Removes a trailing log line from a message such as `signal: 9 (SIGKILL): 2026-12-24T03:59:41Z INFO
+/// connected …`. The last log line is not the cause of the exit.
 fn without_log_line(why: &str) -> &str {
     let is_logged = |rest: &str| {
         let year = rest.split('-').next().unwrap_or_default();
@@ -204,7 +208,7 @@ fn without_log_line(why: &str) -> &str {
     ends.find(|at| is_logged(&why[at + 2..])).map_or(why, |at| &why[..at])
 }
 
-/// What is wrong with a node that answers, whatever its role.
+/// Returns the problems of a server or slave whose daemon answers.
 pub(super) fn working(look: &Look<'_>, node: &NodeName, view: &NodeView) -> Vec<(Severity, Ill)> {
     use Severity::{Notice, Weak};
     let mut found = Vec::new();
@@ -232,7 +236,7 @@ pub(super) fn working(look: &Look<'_>, node: &NodeName, view: &NodeView) -> Vec<
     found
 }
 
-/// `was killed 3 times, the last time 12 s ago`
+/// Describes recent restarts, for example as `was killed 3 times, the last time 12 s ago`.
 fn restarted(view: &NodeView, up_s: u64) -> String {
     let why = view.last_end.as_deref().map(without_log_line);
     let times = match view.restarts {
@@ -241,7 +245,7 @@ fn restarted(view: &NodeView, up_s: u64) -> String {
     };
     let ago = duration(up_s);
     match why {
-        // Only root or its own user can, and the kernel where memory runs out.
+        // Only root, the node's own user or the kernel's OOM killer can send this signal.
         Some(why) if why.contains("SIGKILL") => {
             format!("was killed {times} {ago} ago, by a user or the out-of-memory killer")
         }

@@ -1,4 +1,4 @@
-//! Tablets and replicas that have stopped at a log entry, and replicas that differ from each other.
+//! Detects tablets and replicas that have stopped at a log entry, and replicas whose data differs.
 
 use dkc_core::ids::MemberNo;
 

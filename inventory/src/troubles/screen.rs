@@ -1,16 +1,16 @@
-//! Troubles as a person reads them in the night: one below the other, the worst first, each with what to
-//! type.
+//! Formats problems for an operator during an incident. They are listed worst first, each with its advice,
+//! and fit on one terminal screen.
 
 use super::{Severity, Trouble};
 use crate::duration::duration;
 
 /// A terminal's usual width.
 const COLUMNS: usize = 80;
-/// The screen has 24 lines, and the table of nodes stands below.
+/// The maximum number of lines. The node table needs the other half of a 24-line screen.
 const LINES_MAX: usize = 12;
 
-/// The verdict, then the troubles. What is wrong with the cluster as a whole says more than the verdict, and
-/// takes its place.
+/// Formats the verdict, followed by `troubles`, which must be sorted worst first. An outage of the whole
+/// cluster is more informative than the verdict, so it replaces the verdict.
 pub fn screen(cluster: &str, verdict: &str, troubles: &[Trouble]) -> String {
     let of_whole = troubles.first().filter(|first| {
         let is_of_cluster = first.subject.is_empty();
@@ -48,7 +48,7 @@ fn lines_of(trouble: &Trouble) -> Vec<String> {
     lines
 }
 
-/// Broken between words; one that is longer than a line stands alone.
+/// Wraps `text` at spaces. `first` and `rest` are the line prefixes. An overlong word gets a line of its own.
 fn wrapped(text: &str, first: &str, rest: &str) -> Vec<String> {
     let mut lines = vec![first.to_owned()];
     let mut is_empty = true;
@@ -69,7 +69,8 @@ fn wrapped(text: &str, first: &str, rest: &str) -> Vec<String> {
 }
 
 impl Trouble {
-    /// Without what to do about it: `No.3: refuses writes: its disk is full (0 MiB free), for 4 min`
+    /// Formats the problem without its advice, for example as `No.3: refuses writes: its disk is full (0 MiB
+    /// free), for 4 min`.
     pub fn sentence(&self) -> String {
         let since = self.since_s.filter(|since_s| *since_s > 0);
         let since = since.map(|since_s| format!(", for {}", duration(since_s))).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Servers that cannot take a write, or will not for long.
+//! Detects servers that cannot accept writes, or that are running out of disk space or memory.
 
 use dkc_core::control::{NodeStatus, RoleStatus, ServerStatus};
 
@@ -7,11 +7,12 @@ use super::{Look, Severity, Trouble, silence};
 use crate::model::NodeName;
 use crate::observed::{HostFacts, HostView};
 
-/// Memory that a server may use beside `memory_bytes`, and again for each replica that it holds.
+/// The memory that a server may use beyond `memory_bytes`. It may also use `REPLICA_OVERHEAD_MIB` per
+/// replica.
 const OVERHEAD_MIB: u64 = 64;
 const REPLICA_OVERHEAD_MIB: u64 = 1;
 
-/// What is wrong with one server.
+/// Returns the problems of one server.
 pub(super) fn server(look: &Look<'_>, node: &NodeName) -> Vec<Trouble> {
     let NodeName::Server(cluster, number) = node else { return Vec::new() };
     let Some(server) = look.inventory.server(cluster, *number) else { return Vec::new() };
@@ -45,7 +46,7 @@ pub(super) fn server(look: &Look<'_>, node: &NodeName) -> Vec<Trouble> {
     super::each_remedy_once(found)
 }
 
-/// It uses more memory than `memory_bytes` and the documented overhead.
+/// Reports a server that uses more memory than `memory_bytes` plus the documented overhead.
 fn over_memory(look: &Look<'_>, status: &NodeStatus, said: &ServerStatus) -> Option<Ill> {
     let (used_mib, budget_mib) = (status.memory_bytes >> 20, status.memory_max_bytes >> 20);
     let allowed_mib = budget_mib + OVERHEAD_MIB + REPLICA_OVERHEAD_MIB * said.tablets.len() as u64;
@@ -57,7 +58,7 @@ fn over_memory(look: &Look<'_>, status: &NodeStatus, said: &ServerStatus) -> Opt
     })
 }
 
-/// Its state can grow by less than a quarter.
+/// Reports a server whose disk leaves room for its state to grow by less than a quarter.
 fn filling(said: &ServerStatus) -> Option<Ill> {
     let room = said
         .disk_free_bytes
@@ -69,7 +70,7 @@ fn filling(said: &ServerStatus) -> Option<Ill> {
     ))
 }
 
-/// Why a server that runs takes no writes.
+/// Explains why a running server cannot accept writes.
 fn hindered(look: &Look<'_>, node: &NodeName, facts: &HostFacts, said: &ServerStatus) -> Option<Ill> {
     let host = look.host_of(node);
     let wanted = &look.inventory.server(look.cluster, said.number)?.address;

@@ -1,5 +1,5 @@
-//! Hosts that do not answer: what that means, and what to do. Only the host itself can tell more, so that no
-//! command leads to another look at it.
+//! Diagnoses hosts that do not answer. Only the host itself could give more information, so the advice never
+//! suggests querying it again.
 
 use dkc_core::ids::HostAddress;
 
@@ -8,13 +8,13 @@ use crate::model::NodeName;
 use crate::observed::Silence;
 use crate::plan::Refusal;
 
-/// A silent host in words, and what to do about it.
+/// A description of an unresponsive host, with advice.
 struct Diagnosis {
     what: String,
     advice: String,
 }
 
-/// What to do about a silent host; never to ask it once more.
+/// Returns advice for a host that does not answer.
 pub(crate) fn silent_advice(host: &HostAddress, kind: Silence, message: &str) -> String {
     match kind {
         Silence::Hangs => format!("restart {host} (power off and on)"),
@@ -40,7 +40,8 @@ fn told(host: &HostAddress, kind: Silence, message: &str) -> Diagnosis {
     Diagnosis { what, advice: silent_advice(host, kind, message) }
 }
 
-/// Of a node on a silent host. `is_heard`: others are connected to it.
+/// Returns the problem of a node whose host does not answer. `is_heard` says whether the cluster's servers
+/// are still connected to the node.
 pub(super) fn silent(
     look: &Look<'_>,
     node: &NodeName,

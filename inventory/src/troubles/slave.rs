@@ -1,5 +1,5 @@
-//! Slaves whose applications are refused, or will be after the next failure, and slaves that nobody has
-//! registered.
+//! Detects slaves that cannot serve their applications or are one failure away from that, and connected
+//! slaves that are not registered.
 
 use dkc_core::control::{RoleStatus, ServerLink, SlaveStatus};
 use dkc_core::ids::{ClusterName, SlaveId};
@@ -12,7 +12,7 @@ use crate::enrolled::{unknown_slaves, views};
 use crate::model::{Inventory, NodeName};
 use crate::observed::{HostView, Observed, RunState};
 
-/// What is wrong with one slave.
+/// Returns the problems of one slave.
 pub(super) fn slave(look: &Look<'_>, id: SlaveId) -> Vec<Trouble> {
     let node = NodeName::Slave(look.cluster.clone(), id);
     let subject = || format!("slave {id}");
@@ -26,7 +26,7 @@ pub(super) fn slave(look: &Look<'_>, id: SlaveId) -> Vec<Trouble> {
     };
     let view = facts.node(&node);
     if let Some(ill) = node::idle(look, &node, facts) {
-        // What was stopped on purpose, or never installed, is no trouble.
+        // A slave that was stopped on purpose, or never installed, is only a notice.
         let is_missed = view.is_wanted || view.run != RunState::Stopped;
         return vec![ill.of(subject(), if is_missed { Severity::Outage } else { Severity::Notice })];
     }
@@ -39,7 +39,7 @@ pub(super) fn slave(look: &Look<'_>, id: SlaveId) -> Vec<Trouble> {
         .collect();
     found.extend(links(look, &node, said));
     found.extend(closed_pair(look, &node, said));
-    // Without a good certificate it gets no connection, and one trouble is enough to say so.
+    // An invalid certificate prevents all connections, so merge the two problems into one.
     let has_none = !said.servers.is_empty() && said.servers.iter().all(|link| !link.is_connected);
     if has_none && let Some(first) = found.first_mut().filter(|first| first.severity == Severity::Weak) {
         first.severity = Severity::Outage;
@@ -51,7 +51,7 @@ pub(super) fn slave(look: &Look<'_>, id: SlaveId) -> Vec<Trouble> {
 
 const NO_SERVER: &str = "not connected to any server";
 
-/// A pair that the slave has started without.
+/// Reports a Unix socket pair on which the slave does not listen, because its directory was missing at start.
 fn closed_pair(look: &Look<'_>, node: &NodeName, said: &SlaveStatus) -> Option<Trouble> {
     let config = in_use(look.observed.node(node)?)?;
     let is_open = |listen: &str| said.listeners.iter().any(|open| open.starts_with(&format!("{listen} (")));
@@ -67,7 +67,7 @@ fn closed_pair(look: &Look<'_>, node: &NodeName, said: &SlaveStatus) -> Option<T
     Some(Trouble::new(Severity::Outage, format!("slave {}", said.id), what).advise(advice))
 }
 
-/// What a running slave misses.
+/// Reports a running slave that has no listener or lacks connections to servers.
 fn links(look: &Look<'_>, node: &NodeName, said: &SlaveStatus) -> Option<Trouble> {
     let subject = format!("slave {}", said.id);
     if said.listeners.is_empty() {
@@ -94,7 +94,7 @@ fn links(look: &Look<'_>, node: &NodeName, said: &SlaveStatus) -> Option<Trouble
     }
     let what = link_trouble(look.inventory, look.observed, look.cluster, said)?;
     Some(if cut.is_empty() {
-        // The server's own trouble tells what to do.
+        // The server's own problem carries the advice.
         Trouble::new(Severity::Notice, subject, what)
     } else {
         Trouble::new(Severity::Weak, subject, what).advise(way(&cut))
@@ -104,20 +104,20 @@ fn links(look: &Look<'_>, node: &NodeName, said: &SlaveStatus) -> Option<Trouble
 fn runs(look: &Look<'_>, link: &ServerLink) -> bool {
     let server = NodeName::Server(look.cluster.clone(), link.number);
     let state = NodeCondition::of(look.inventory, look.observed, &server).state;
-    // One that listens elsewhere, or that nobody hears, is no matter of this slave's way there.
+    // If no other server hears this server either, the cause is not the slave's network path.
     let ring = look.ring.as_ref();
     let node_id = look.inventory.server(look.cluster, link.number).map(|server| server.node_id);
     let is_heard = ring.zip(node_id).is_none_or(|(ring, node_id)| ring.unheard_ms(node_id).is_none());
     state == State::Running && is_heard && node::has_settled(look.observed, &server)
 }
 
-/// By what the servers say.
+/// Returns whether any server reports a connection from this slave.
 fn is_connected(look: &Look<'_>, node: &NodeName) -> bool {
     let Some(uuid) = look.inventory.uuid_of(node) else { return false };
     views(look.inventory, look.observed, look.cluster).any(|view| view.connected.contains_key(&uuid))
 }
 
-/// Connected, with a good certificate, and in no inventory.
+/// Reports slaves that are connected with a valid certificate but are not in this inventory.
 pub(super) fn strangers(look: &Look<'_>) -> Vec<Trouble> {
     let unknown = unknown_slaves(look.inventory, look.observed, look.cluster);
     let told = unknown.into_iter().map(|slave| {
@@ -128,7 +128,8 @@ pub(super) fn strangers(look: &Look<'_>) -> Vec<Trouble> {
     told.collect()
 }
 
-/// A slave serves as long as it has a server connection; without any, applications wait.
+/// Describes a slave's missing listeners or server connections. A slave keeps serving while it is connected
+/// to at least one server. Without any connection, applications wait.
 pub(crate) fn link_trouble(
     inventory: &Inventory,
     observed: &Observed,

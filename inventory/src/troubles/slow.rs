@@ -1,9 +1,10 @@
-//! Disks, links and clocks that work, and worse than those of the other servers. Servers measure themselves
-//! and each other (`dkc_core::control::Health`) over half a minute, so one bad moment is no trouble, and a
-//! trouble is over soon after its cause.
+//! Detects degraded disks, network links and clocks.
 //!
-//! *Invariant:* what all servers have in common is no trouble: a healthy cluster is quiet over any distance
-//! and on any disk.
+//! Servers measure themselves and each other over 30 seconds ([`dkc_core::control::Health`]). A brief spike
+//! is therefore not reported, and a problem disappears soon after its cause does.
+//!
+//! *Invariant:* slowness that all servers share is not reported. A healthy cluster has no problems here,
+//! whatever its network latency and disk speed.
 
 use std::collections::BTreeSet;
 
@@ -13,32 +14,33 @@ use dkc_core::ids::{ClusterName, MemberNo, NodeAddress, NodeId};
 use super::{Look, Severity, Trouble};
 use crate::model::{NodeName, Server};
 
-/// Servers count packets over this time.
+/// The window over which servers count lost packets, in seconds.
 const MEASURED_S: u64 = 30;
-/// A disk that syncs faster than this is fast enough, whatever the others' do.
+/// A disk that syncs faster than this is never reported as slow.
 const SYNC_SLOW_US: u64 = 100_000;
-/// And a slow one takes so many times as long as the others' usually do.
+/// A slow disk must also take at least this many times the median sync time of the other servers.
 const SYNC_SLOW_TIMES: u64 = 5;
-/// A disk that has not completed a sync for so long is in trouble, whatever the others' do.
+/// A disk that has not completed a sync for this long is reported regardless of the other servers.
 const SYNC_STUCK_MS: u64 = 5_000;
-/// Bad lines over a distance lose one or two packets of a hundred.
+/// The packet loss at which a link is reported. Even poor long-distance links lose only 1 to 2 %.
 const LOSS_PERMILLE: u32 = 50;
-/// Connections are given up after two seconds of silence and take a moment to come back.
+/// The silence after which a link counts as down. Servers drop a connection after two seconds of silence and
+/// need a moment to reconnect.
 const SILENT_MS: u64 = 5_000;
-/// Over a link that loses packets it may take many attempts.
+/// The silence after which a lossy link counts as down. Reconnecting over such a link may take many attempts.
 const SILENT_AND_LOSSY_MS: u64 = 20_000;
-/// Below it clocks are as good as the time they are compared with. Servers go by the others' clocks from one
-/// second on.
+/// The clock offset at which a server is reported. A smaller offset is within the error of the reference
+/// time. From an offset of one second, a server follows the other servers' clocks anyway.
 const CLOCK_OFF_MS: i64 = 2_000;
 
-/// A registered server; without `health` it did not say anything of itself.
+/// The measurements of one registered server. `health` is `None` if the server reported none.
 struct Seen {
     number: MemberNo,
     node: NodeId,
     address: NodeAddress,
-    /// Its host answers.
+    /// Whether the server's host answered.
     is_host_there: bool,
-    /// Of its process, if that answers.
+    /// The uptime of the server's process, if it answered.
     uptime_s: Option<u64>,
     health: Option<Health>,
 }
@@ -53,12 +55,12 @@ impl Seen {
     }
 
     fn loss_permille(&self, other: &Seen) -> u32 {
-        // What was sent to it before its start was not lost by the network.
+        // Packets sent to a server before it started were not lost by the network.
         let counts = other.uptime_s.is_none_or(|uptime_s| uptime_s > MEASURED_S);
         self.peer(other).filter(|_| counts).map_or(0, |peer| peer.sent_again_permille)
     }
 
-    /// For how long the other one has said nothing to this one, where that is more than a pause.
+    /// Returns how long `other` has not answered this server, if that is long enough to count as a failure.
     fn silence_ms(&self, other: &Seen) -> Option<u64> {
         let is_lossy = self.loss_permille(other).max(other.loss_permille(self)) >= LOSS_PERMILLE;
         let least_ms = if is_lossy { SILENT_AND_LOSSY_MS } else { SILENT_MS };
@@ -67,7 +69,7 @@ impl Seen {
     }
 }
 
-/// By what the servers measure of themselves and of each other.
+/// Returns the problems found in the servers' measurements of themselves and of each other.
 pub(super) fn slow(look: &Look<'_>) -> Vec<Trouble> {
     let cluster = look.cluster;
     let servers = look.inventory.clusters.get(cluster).map(|of| of.servers.as_slice()).unwrap_or_default();
@@ -96,14 +98,14 @@ fn judge(cluster: &ClusterName, servers: &[Seen]) -> Vec<Trouble> {
     own.chain(links(servers)).collect()
 }
 
-/// A server whose host takes connections while it answers none of the others.
+/// Reports a hung server: its host accepts connections, but the process answers none of its peers.
 fn hang(cluster: &ClusterName, servers: &[Seen], server: &Seen) -> Option<Trouble> {
     if server.health.is_some() {
         return None;
     }
     let mut silent_ms = u64::MAX;
     let mut is_hanging = false;
-    // In a large ring not everybody is connected to it.
+    // In a large ring, only some servers are connected to this one.
     for other in servers.iter().filter(|other| other.peer(server).is_some()) {
         silent_ms = silent_ms.min(other.silence_ms(server)?);
         is_hanging |= other.peer(server)?.hangs;
@@ -171,7 +173,7 @@ fn clock(server: &Seen) -> Option<Trouble> {
     })
 }
 
-/// What is wrong between servers that answer us.
+/// Returns the problems of the links between servers that answered the shell.
 fn links(servers: &[Seen]) -> Vec<Trouble> {
     let alive: Vec<&Seen> = servers.iter().filter(|server| server.health.is_some()).collect();
     let is_cut_off = |server: &&Seen| {
@@ -180,7 +182,7 @@ fn links(servers: &[Seen]) -> Vec<Trouble> {
     };
     let alone: Vec<&Seen> = alive.iter().copied().filter(is_cut_off).collect();
     let mut found = Vec::new();
-    // Where nobody reaches anybody, each pair says it better.
+    // If every server is isolated, report each link instead.
     let alone = if alone.len() == alive.len() { Vec::new() } else { alone };
     for server in &alone {
         let silent_ms = alive.iter().filter_map(|other| other.silence_ms(server)).min();
@@ -195,7 +197,7 @@ fn links(servers: &[Seen]) -> Vec<Trouble> {
     for (at, one) in alive.iter().enumerate() {
         let peers: BTreeSet<NodeId> =
             one.health.iter().flat_map(|it| &it.peers).map(|peer| peer.node).collect();
-        // Circles are mutual, but for the moment in which they change.
+        // Peer sets are symmetric except while they change, so checking one direction is enough.
         for other in alive[at + 1..].iter().filter(|other| peers.contains(&other.node)) {
             if !alone.iter().any(|server| [one.node, other.node].contains(&server.node)) {
                 found.extend(link(one, other));
@@ -232,7 +234,8 @@ fn link(one: &Seen, other: &Seen) -> Vec<Trouble> {
         }
         (None, None) => {
             let (there, back) = (one.loss_permille(other), other.loss_permille(one));
-            // A lost confirmation has its packet sent again, too, so the way back seems to lose some as well.
+            // A lost ACK also causes a retransmission, so the opposite direction appears to lose some packets
+            // too.
             let is_lossy =
                 |permille: u32, opposite: u32| permille >= LOSS_PERMILLE && permille * 2 > opposite;
             let loss = |from: &Seen, to: &Seen, permille: u32| {
@@ -269,7 +272,7 @@ mod tests {
         }
     }
 
-    /// Three servers that are well; No.0 is node 1.
+    /// Returns three healthy servers. No.0 is node 1.
     fn well() -> Vec<Seen> {
         let seen = |node: u64| Seen {
             number: MemberNo(node as u32 - 1),
@@ -332,7 +335,7 @@ mod tests {
             |servers| health(servers, 3).disk_waits_ms = Some(12_300),
             &["No.2: its disk has not completed a sync for 12 s"],
         );
-        // One server has nobody to compare itself with.
+        // A single server has no peers to compare with.
         check(
             |servers| {
                 servers.truncate(1);
@@ -362,7 +365,7 @@ mod tests {
             ],
         );
         check(|servers| way(servers, 1, 3).sent_again_permille = 20, &[]);
-        // Between two attempts to connect nothing else is said.
+        // A short silence on a lossy link is reported only as packet loss.
         check(
             |servers| {
                 way(servers, 1, 3).sent_again_permille = 400;
@@ -409,7 +412,7 @@ mod tests {
             }
         };
         check(|servers| silent(servers, true), &["No.2: hangs: it has not answered for 12 s"]);
-        // Switched off: `status` says so itself.
+        // A host that is switched off is reported by other rules.
         check(|servers| silent(servers, false), &[]);
         check(
             |servers| {
