@@ -1,5 +1,5 @@
-//! The check of a whole history: keys are independent, so each is checked by itself, with the checker for its
-//! use.
+//! Checks a whole history. Keys are independent, so each key is checked separately as a register, a counter
+//! or a list.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,7 +8,8 @@ use crate::operation::{Call, Operation, Reply};
 use crate::violation::{Kind, Verdict, Violation};
 use crate::{register, steps};
 
-/// What a check found. Undecided keys prove nothing; whoever asks decides how many are too many.
+/// The result of checking a history. Undecided keys prove nothing, so the caller must decide how many are
+/// acceptable.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Report {
     pub operations: u64,
@@ -27,7 +28,7 @@ impl Report {
         self.violations.is_empty()
     }
 
-    /// Of all operations; 0 for none.
+    /// Returns the fraction of operations whose outcome is unknown, or 0 for an empty history.
     pub fn unknown_share(&self) -> f64 {
         self.unknown as f64 / self.operations.max(1) as f64
     }
@@ -43,7 +44,7 @@ impl fmt::Display for Report {
     }
 }
 
-/// Checks every key of a history; the order of the operations does not matter.
+/// Checks every key of a history. The operations may be in any order.
 pub fn check(history: &[Operation]) -> Report {
     let mut keys: BTreeMap<u32, Vec<&Operation>> = BTreeMap::new();
     for operation in history {
@@ -68,11 +69,12 @@ pub fn check(history: &[Operation]) -> Report {
 /// Checks the operations of one key, which was absent before the first of them.
 pub fn check_key(operations: &[&Operation]) -> Verdict {
     let any = |is: fn(&Call) -> bool| operations.iter().any(|operation| is(&operation.call));
-    // Perhaps nobody appended, and what was added is read in pieces all the same.
+    // A key that is read as pieces is a list, even if no client appended to it.
     let reads_pieces = operations.iter().any(|operation| matches!(operation.reply(), Some(Reply::Pieces(_))));
     let is_list = reads_pieces || any(|call| matches!(call, Call::Append { .. }));
     let replaces = any(|call| matches!(call, Call::Set { .. } | Call::Cas { .. } | Call::Delete));
-    // Several clients may make a counter that nobody increments then: they write the same value.
+    // A key created by `add 0` is a counter even without increments. It cannot be checked as a register,
+    // because several clients may write that same value.
     let begins_at_zero = !replaces && any(|call| matches!(call, Call::Add { value: 0 }));
     let is_counter = begins_at_zero || any(|call| matches!(call, Call::Increment { .. }));
     match (is_counter, is_list) {

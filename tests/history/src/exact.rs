@@ -1,13 +1,14 @@
-//! The exact check of a short history, straight from the definition: is there an order of the operations that
-//! keeps real time and in which every reply is what a store without faults would answer? Wing and Gong's
-//! search with Lowe's memory of what was tried. Exponential, and therefore only the judge of the fast
-//! checkers.
+//! Checks a short history directly against the definition of linearizability. It searches for an order of the
+//! operations that respects real time and gives the replies of a fault-free store.
+//!
+//! This is Wing and Gong's search with Lowe's memoisation. It takes exponential time, so it serves only as
+//! the test oracle for the fast checkers.
 
 use std::collections::{BTreeMap, HashSet};
 
 use crate::operation::{Call, Operation, Outcome, Reply};
 
-/// More than this many operations take too long.
+/// The longest history that the exact search accepts. Longer ones take too much time.
 pub const EXACT_MAX_OPERATIONS: usize = 24;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -17,7 +18,8 @@ enum State {
     Pieces(Vec<u64>),
 }
 
-/// The operations of one key, absent before. Panics beyond `EXACT_MAX_OPERATIONS`.
+/// Returns whether the operations on one initially absent key are linearizable. Panics if there are more than
+/// [`EXACT_MAX_OPERATIONS`].
 pub fn is_linearizable(operations: &[&Operation]) -> bool {
     assert!(operations.len() <= EXACT_MAX_OPERATIONS, "{} operations are too many", operations.len());
     let Some(versions) = versions(operations) else { return false };
@@ -26,7 +28,7 @@ pub fn is_linearizable(operations: &[&Operation]) -> bool {
     Search { operations: happened, versions, tried: HashSet::new() }.from(0, State::Absent)
 }
 
-/// Which value each version names. `None` when a version names two values or a value has two versions.
+/// Maps each version to its value. Returns `None` if a version has two values or a value has two versions.
 fn versions(operations: &[&Operation]) -> Option<BTreeMap<u64, u64>> {
     let (mut by_version, mut by_value) = (BTreeMap::new(), BTreeMap::new());
     for operation in operations {
@@ -46,7 +48,8 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Whether the operations outside `done` can follow in the state.
+    /// Returns whether the operations that are not in the bit set `done` can be linearized, starting from
+    /// `state`.
     fn from(&mut self, done: u32, state: State) -> bool {
         let is_open = |i: usize| done & (1 << i) == 0;
         if (0..self.operations.len()).all(|i| !is_open(i) || self.operations[i].is_unknown()) {
@@ -101,7 +104,8 @@ impl Search<'_> {
     }
 }
 
-/// Versions have been compared already; a list of one piece is a value.
+/// Compares a recorded reply with the model's reply. Versions are ignored, because they were checked earlier.
+/// A list of one piece equals a plain value.
 fn is_same(told: &Reply, reply: &Reply) -> bool {
     match (told, reply) {
         (Reply::Value { value: told, .. }, Reply::Value { value, .. }) => told == value,

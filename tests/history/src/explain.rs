@@ -1,5 +1,5 @@
-//! Gives a contradiction its name. That there is one is certain by now; which of its operations is to blame
-//! is read from the times, and where no pair of them shows it the answer is `NoOrder`.
+//! Classifies a violation that the register checker has already proved. It looks for a pair of operations
+//! whose times show the cause, and falls back to [`Kind::NoOrder`] if there is none.
 
 use crate::operation::{Call, Operation, Reply};
 use crate::register::Facts;
@@ -34,13 +34,14 @@ fn seen(facts: &Facts<'_>, operation: &Operation) -> Option<Seen> {
     }
 }
 
-/// A value that had been replaced or deleted before it was asked for, or that was written only afterwards.
+/// Classifies a read of a value that was replaced or deleted before the read began, or written only after it
+/// ended.
 fn value_seen(facts: &Facts<'_>, reader: &Operation, value: u64) -> (Kind, String) {
     let writer = facts.operations[facts.writers[&value]];
     if writer.begin > reader.end {
         return (Kind::FromNowhere, format!("value {value} was first written at {}", writer.begin));
     }
-    // From then on the value was there for certain.
+    // The time by which the value had certainly been written.
     let known_from = facts.first_seen.get(&value).copied().unwrap_or(u64::MAX);
     let known_from = if writer.is_unknown() { known_from } else { known_from.min(writer.end) };
     let is_between = |other: &&&Operation| {
@@ -71,7 +72,8 @@ fn is_change(operation: &Operation) -> bool {
     matches!(operation.reply(), Some(Reply::Stored | Reply::Deleted))
 }
 
-/// The key was absent though a write of it had been acknowledged and nobody deleted it in between.
+/// Classifies an operation that found the key absent, although a write was acknowledged and no delete
+/// intervened.
 fn absent_seen(facts: &Facts<'_>, reader: &Operation) -> (Kind, String) {
     let is_store = |other: &&&Operation| other.reply() == Some(&Reply::Stored) && other.precedes(reader);
     let Some(write) = facts.operations.iter().filter(is_store).max_by_key(|other| other.begin) else {

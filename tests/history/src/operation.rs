@@ -1,18 +1,19 @@
-//! What one client did: a call on a key, when it began and ended, and what is known of its outcome.
+//! Defines a recorded operation: a client's call on a key, its start and end times, and its outcome.
 
-/// Values and versions are numbers here; how they are written in a protocol is the recorder's business.
+/// A client's request. Values and versions are plain numbers. The recorder maps them to and from its
+/// protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Call {
     Get,
-    /// Value and counter alike: whatever was there is replaced.
+    /// Stores the value unconditionally.
     Set {
         value: u64,
     },
-    /// Only if the key is absent.
+    /// Stores the value only if the key is absent.
     Add {
         value: u64,
     },
-    /// Only if the key still has the version that a read of it showed.
+    /// Stores the value only if the key still has `version`, which an earlier read returned.
     Cas {
         version: u64,
         value: u64,
@@ -21,44 +22,46 @@ pub enum Call {
     Increment {
         by: u64,
     },
-    /// Adds a piece at the end of what is there.
+    /// Appends a piece to the existing value.
     Append {
         piece: u64,
     },
 }
 
+/// The store's reply to a completed call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
-    /// The answer to a get, with the version if it was asked for.
+    /// The reply to a get. It includes the version if the client requested it.
     Value {
         value: u64,
         version: Option<u64>,
     },
-    /// The answer to a get of what appends made.
+    /// The reply to a get of a list that was built by appends.
     Pieces(Box<[u64]>),
-    /// The answer to an increment: the counter afterwards.
+    /// The reply to an increment, which is the counter's new value.
     Number(u64),
     Stored,
     /// The condition of an add or append did not hold.
     NotStored,
-    /// cas: it has another version by now.
+    /// A cas failed because the key now has another version.
     Exists,
     Deleted,
-    /// The key is absent: to a get, a cas, a delete or an increment.
+    /// A get, cas, delete or increment found the key absent.
     NotFound,
 }
 
+/// The client's knowledge of whether its call took effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
     Done(Reply),
-    /// It did not happen and never will.
+    /// The call did not take effect and never will.
     Refused,
-    /// It may have happened, may happen later, or never.
+    /// The call may have taken effect, may take effect later, or may never do so.
     Unknown,
 }
 
-/// One operation. For an unknown outcome `end` is when the client gave up, and says nothing about when it
-/// happens.
+/// One recorded operation. If the outcome is unknown, `end` is the time at which the client gave up, and the
+/// call may still take effect later.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operation {
     pub key: u32,
@@ -81,7 +84,7 @@ impl Operation {
         self.outcome == Outcome::Unknown
     }
 
-    /// The value it wrote or may have written.
+    /// Returns the value that a set, add or cas tried to write, regardless of the outcome.
     pub fn written(&self) -> Option<u64> {
         match self.call {
             Call::Set { value } | Call::Add { value } | Call::Cas { value, .. } => Some(value),
@@ -89,7 +92,8 @@ impl Operation {
         }
     }
 
-    /// It happened before the other one was called: whatever explains both has them in this order.
+    /// Returns whether this operation completed before `other` began. Every linearization must keep that
+    /// order.
     pub fn precedes(&self, other: &Operation) -> bool {
         !self.is_unknown() && self.end < other.begin
     }

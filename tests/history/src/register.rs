@@ -1,15 +1,18 @@
-//! Registers: get, set, add, cas and delete on one key, decided exactly in one sweep over time. What is
-//! carried along are the states the key may be in, each with the calls under way that took effect already
-//! (just-in-time linearization: Lowe, "Testing for linearizability", 2017). Few clients share a key, so there
-//! are few such states, and a million operations take a million small steps.
+//! Checks a register, which is a key used with get, set, add, cas and delete. The check is exact and makes
+//! one sweep over time.
 //!
-//! What keeps unknown writes from multiplying the states: one that was read took effect before the first read
-//! of it ended; of those never read only their number matters, because each leaves the key with a value
-//! nobody knows.
+//! The sweep keeps the set of possible states. Each state is the key's value plus the set of in-flight calls
+//! that have already taken effect (just-in-time linearization: Lowe, "Testing for linearizability", 2017).
+//! Few clients share a key, so the set stays small and the cost is roughly linear in the number of
+//! operations.
 //!
-//! What keeps calls that piled up during an outage from doing so: writes under way that need and leave the
-//! same (deletes, or sets of values that nobody read) can be exchanged with each other in any order that
-//! explains the answers, so only the one that ends first is tried.
+//! Two rules keep the set small under faults:
+//!
+//! - A write with an unknown outcome whose value was read must have taken effect before the first such read
+//!   ended. Unknown writes that were never read are called *spare*. They are interchangeable, so only their
+//!   number matters.
+//! - Calls pile up during an outage. In-flight writes with the same precondition and effect (deletes, or sets
+//!   of values that were never read) are interchangeable, so only the write that ends first is tried.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -17,21 +20,22 @@ use crate::explain::explain;
 use crate::operation::{Call, Operation, Outcome, Reply};
 use crate::violation::{Kind, Verdict, Violation};
 
-/// Calls under way at one time that are told apart; a bit for each.
+/// The maximum number of concurrent calls on one key. Each takes one bit of a `u64`.
 const UNDER_WAY_MAX: usize = 64;
-/// States looked at for one key before the check gives up: far more than any run with a dozen clients to a
-/// key needs.
+/// The number of states explored for one key before the check gives up. This is far more than a run with a
+/// dozen clients per key needs.
 const STATES_MAX: usize = 2_000_000;
 
+/// The content of the register.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Now {
     Absent,
     Value(u64),
-    /// Present, with a value that nobody ever read.
+    /// The key is present, with a value that was never read.
     Nameless,
 }
 
-/// What an operation needs to find.
+/// The precondition that the register must meet for an operation to give its recorded reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Need {
     Anything,
@@ -53,18 +57,19 @@ impl Need {
     }
 }
 
-/// An operation that took effect for certain, between `begin` and `end`.
+/// An operation that certainly took effect between `begin` and `end`. `at` is its index in the key's history.
 #[derive(Debug, Clone, Copy)]
 struct Step {
     at: usize,
     begin: u64,
     end: u64,
     need: Need,
-    /// The state it leaves, unless it changes nothing.
+    /// The register's content after the operation. It is `None` if the operation changes nothing.
     leaves: Option<Now>,
 }
 
-/// An unknown write of which nobody saw anything: from `begin` on it may take effect, at any time or never.
+/// A write with an unknown outcome whose effect was never read. It may take effect at any time after `begin`,
+/// or never.
 #[derive(Debug, Clone, Copy)]
 struct Spare {
     begin: u64,
@@ -79,16 +84,17 @@ enum SpareKind {
     Cas { expected: u64 },
 }
 
-/// How many spare deletes, sets and adds a state has used up.
+/// The numbers of spare deletes, sets and adds that a state has consumed.
 type Used = [u32; 3];
 
+/// Indexes over the operations of one key.
 pub(crate) struct Facts<'a> {
     pub operations: &'a [&'a Operation],
-    /// The value that a version names.
+    /// The value of each version.
     pub versions: BTreeMap<u64, u64>,
-    /// Who wrote a value.
+    /// For each value, the index of the operation that wrote it.
     pub writers: HashMap<u64, usize>,
-    /// The first end of an operation that saw a value.
+    /// For each value, the earliest end time of a read that returned it.
     pub first_seen: HashMap<u64, u64>,
 }
 
@@ -115,7 +121,7 @@ fn violated(operation: &Operation, kind: Kind, why: String) -> Verdict {
     Verdict::Violated(Violation { key: operation.key, kind, why })
 }
 
-/// What can be said without any order of events.
+/// Builds the indexes, and runs the checks that do not depend on the order of operations.
 fn gather<'a>(operations: &'a [&'a Operation]) -> Result<Facts<'a>, Verdict> {
     let mut facts =
         Facts { operations, versions: BTreeMap::new(), writers: HashMap::new(), first_seen: HashMap::new() };
@@ -176,7 +182,7 @@ impl Facts<'_> {
         Ok(())
     }
 
-    /// Every value that was seen was written by somebody who was not told that it did not happen.
+    /// Checks that every value that was read comes from a write that did not definitely fail.
     fn check_sources(&self) -> Result<(), Verdict> {
         for operation in self.operations {
             let Some(&Reply::Value { value, .. }) = operation.reply() else { continue };
@@ -229,7 +235,7 @@ impl Facts<'_> {
 
     fn done(&self, call: &Call, reply: &Reply) -> Result<(Need, Option<Now>), Verdict> {
         let named = |version: &u64| self.versions.get(version).copied();
-        // Whatever nobody read is alike.
+        // All values that were never read are equivalent.
         let written = |value: &u64| {
             if self.first_seen.contains_key(value) { Now::Value(*value) } else { Now::Nameless }
         };
@@ -252,7 +258,8 @@ impl Facts<'_> {
         })
     }
 
-    /// An unknown write is bounded by the first read of what it wrote, or it is spare.
+    /// Translates a call with an unknown outcome. If its value was read, it becomes a step that ends with the
+    /// first such read. Otherwise a write becomes a spare.
     fn unknown(&self, at: usize, steps: &mut Vec<Step>, spares: &mut Vec<Spare>) {
         let operation = self.operations[at];
         let begin = operation.begin;
@@ -265,7 +272,8 @@ impl Facts<'_> {
             let need = match (&operation.call, expected) {
                 (Call::Add { .. }, _) => Need::Absent,
                 (Call::Cas { .. }, Some(expected)) => Need::Is(expected),
-                // A version that no read showed names its own value at most, and that cannot be.
+                // No read returned this version, so the cas cannot have succeeded. Use a precondition that is
+                // never met.
                 (Call::Cas { .. }, None) => Need::Is(value),
                 _ => Need::Anything,
             };
@@ -284,7 +292,7 @@ impl Facts<'_> {
 }
 
 enum Stuck {
-    /// This operation's answer cannot be explained.
+    /// No order explains the reply of the operation at this index.
     At(usize),
     TooMuch(&'static str),
 }
@@ -296,12 +304,14 @@ enum Event {
     End(usize),
 }
 
-/// States and what was used up to reach them; of two ways to the same state the more frugal is kept.
+/// The possible states, each with the spare writes consumed to reach it. A path to a state is dropped if
+/// another path consumes no more spares of any kind.
 #[derive(Default)]
 struct States(HashMap<(Now, u64), Vec<Used>>);
 
 impl States {
-    /// False when it is there already, or there with less used up.
+    /// Adds a state. Returns `false` if the state is already known with the same or lower consumption of
+    /// spares.
     fn insert(&mut self, now: Now, taken: u64, used: Used) -> bool {
         let ways = self.0.entry((now, taken)).or_default();
         let is_within = |a: &Used, b: &Used| a.iter().zip(b).all(|(a, b)| a <= b);
@@ -321,19 +331,19 @@ impl States {
 struct Sweep<'a> {
     steps: &'a [Step],
     states: States,
-    /// Which step holds which bit.
+    /// The in-flight step that occupies each bit position.
     places: [Option<usize>; UNDER_WAY_MAX],
-    /// For each place, the places of steps that need and leave the same and end earlier: those are taken
-    /// first.
+    /// For each bit position, the mask of interchangeable steps that end earlier. Those steps must take
+    /// effect first.
     before: [u64; UNDER_WAY_MAX],
-    /// Spare writes whose call has begun.
+    /// The numbers of spare deletes, sets and adds whose calls have begun.
     spare: Used,
     spare_cas: HashSet<u64>,
     looked_at: usize,
 }
 
 fn sweep(steps: &[Step], spares: &[Spare]) -> Result<(), Stuck> {
-    // At one moment what begins comes before what ends: only a strict order in time binds.
+    // At equal times, begins sort before ends, because only a strict order in time constrains two calls.
     let mut events: Vec<(u64, Event)> = Vec::with_capacity(steps.len() * 2 + spares.len());
     events.extend(spares.iter().enumerate().map(|(i, spare)| (spare.begin, Event::Spare(i))));
     for (i, step) in steps.iter().enumerate() {
@@ -386,8 +396,9 @@ impl Sweep<'_> {
         Ok(())
     }
 
-    /// The step must have taken effect by now: states in which it has not are led there, by letting other
-    /// calls under way take effect before it, or dropped.
+    /// Handles the end of a step, which must have taken effect by now. In each state where it has not, the
+    /// search applies it, possibly after other in-flight calls. States in which that is impossible are
+    /// dropped.
     fn end(&mut self, step: usize) -> Result<(), Stuck> {
         let place = self.places.iter().position(|held| *held == Some(step));
         let bit = 1u64 << place.expect("a step ends after it began");
@@ -435,7 +446,8 @@ impl Sweep<'_> {
         Ok(())
     }
 
-    /// Calls under way that change nothing and whose need is met take effect at once: later is never better.
+    /// Marks every in-flight read-only call whose precondition holds as done. Delaying such a call never
+    /// helps.
     fn take_reads(&self, now: Now, taken: u64) -> u64 {
         let mut all = taken;
         for (place, step) in self.under_way() {
@@ -450,7 +462,8 @@ impl Sweep<'_> {
         self.places.iter().enumerate().filter_map(|(place, held)| Some((place, &self.steps[(*held)?])))
     }
 
-    /// The states that one write under way, other than that of `but`, or one spare write leads to.
+    /// Calls `put` for each state that one more write leads to. The write is a spare, or an in-flight step
+    /// other than the one whose bit is `but`.
     fn successors(&self, now: Now, taken: u64, used: Used, but: u64, mut put: impl FnMut(Now, u64, Used)) {
         for (place, step) in self.under_way() {
             let bit = 1 << place;
@@ -488,7 +501,8 @@ impl Sweep<'_> {
         }
     }
 
-    /// A spare write may as well wait until right before a call whose need it meets.
+    /// Returns whether an in-flight call has an unmet precondition that a spare write could meet. Spare
+    /// writes can always be delayed until then.
     fn is_spare_wanted(&self, now: Now, taken: u64) -> bool {
         let is_meant = |need| matches!(need, Need::Absent | Need::Present | Need::PresentAndNot(_));
         self.under_way()

@@ -1,22 +1,25 @@
-//! Counters and lists: keys of which every answer tells where in a single sequence of steps the operation
-//! stood. An increment that answered 7 took the counter from 6 to 7; an append that is third in the list took
-//! it from two pieces to three. So each operation has a place `low..high`, places must not overlap, must
-//! follow real time, and what is between them must be the work of unknown calls. No order has to be searched:
-//! sorting suffices.
+//! Checks counters and lists. For these keys, the replies reveal each operation's position in a single
+//! sequence. An increment by 1 that returned 7 moved the counter from 6 to 7. An append whose piece is third
+//! in the list moved the length from 2 to 3.
+//!
+//! Each operation therefore covers an interval `low..high`. The intervals must not overlap and must respect
+//! real time. Gaps between them must be explained by calls with unknown outcomes. Sorting is enough to check
+//! this, so no search is needed.
 
 use std::collections::{BTreeSet, HashMap};
 
 use crate::operation::{Call, Operation, Outcome, Reply};
 use crate::violation::{Kind, Verdict, Violation};
 
-/// Sums of unknown increments that are told apart; beyond it only their total is compared.
+/// The maximum number of subset sums of unknown increments to enumerate. Beyond that, only their total is
+/// checked.
 const SUMS_MAX: usize = 100_000;
 
-/// An operation and the part of the sequence it is known to stand at. A read has `low == high`.
+/// An operation and the interval of the sequence that it covers. A read has `low == high`.
 #[derive(Debug, Clone, Copy)]
 struct Place<'a> {
     operation: &'a Operation,
-    /// When it had taken effect for certain.
+    /// The time by which the operation had certainly taken effect.
     end: u64,
     low: u64,
     high: u64,
@@ -45,7 +48,7 @@ pub(crate) fn check_counter(operations: &[&Operation]) -> Verdict {
     verdict(counter(operations))
 }
 
-/// The counter is made by `add 0` and changed by increments only.
+/// Checks a counter, which is created by `add 0` and changed only by increments.
 fn counter(operations: &[&Operation]) -> Found<()> {
     let mut places = Vec::new();
     for &operation in operations {
@@ -68,7 +71,7 @@ fn counter(operations: &[&Operation]) -> Found<()> {
     check_sums(operations, &places)
 }
 
-/// Made once, and never absent again.
+/// Checks that the key is created at most once, is not seen before that, and is never absent afterwards.
 fn check_presence(operations: &[&Operation]) -> Found<()> {
     let stored = |operation: &&&Operation| {
         matches!(operation.call, Call::Add { .. }) && operation.reply() == Some(&Reply::Stored)
@@ -109,14 +112,14 @@ fn check_presence(operations: &[&Operation]) -> Found<()> {
     Ok(())
 }
 
-/// The answer shows that the key is there.
+/// Returns whether the operation's reply proves that the key exists.
 fn is_presence(operation: &Operation) -> bool {
     let reply = operation.reply();
     matches!(reply, Some(Reply::Value { .. } | Reply::Pieces(_) | Reply::Number(_) | Reply::Stored))
         || (matches!(operation.call, Call::Add { .. }) && reply == Some(&Reply::NotStored))
 }
 
-/// What ended before another began stands before it.
+/// Checks real-time order: an operation that ended before another began must come first in the sequence.
 fn check_order(places: &mut [Place<'_>]) -> Found<()> {
     places.sort_by_key(|place| place.operation.begin);
     let mut by_end: Vec<Place<'_>> = places.to_vec();
@@ -136,8 +139,8 @@ fn check_order(places: &mut [Place<'_>]) -> Found<()> {
     Ok(())
 }
 
-/// A read that goes back is stale; a write that starts from what was before an acknowledged one has undone
-/// it.
+/// Classifies an operation that is too early in the sequence. A read is stale. A write has overwritten an
+/// acknowledged write, which is therefore lost.
 fn out_of_order(place: &Place<'_>) -> Kind {
     if place.low == place.high { Kind::Stale } else { Kind::Lost }
 }
@@ -155,7 +158,7 @@ fn said(before: &Place<'_>, after: &Place<'_>) -> String {
     )
 }
 
-/// No two steps share a part of the sequence, and no read stands inside a step.
+/// Checks that no two writes overlap in the sequence, and that no read falls inside a write's interval.
 fn check_overlap(places: &mut [Place<'_>]) -> Found<()> {
     places.sort_by_key(|place| (place.low, place.high));
     let mut highest: Option<Place<'_>> = None;
@@ -180,15 +183,15 @@ fn check_overlap(places: &mut [Place<'_>]) -> Found<()> {
     Ok(())
 }
 
-/// Nothing was added that nobody called for: below every number that was seen, what acknowledged increments
-/// leave over is the sum of unknown ones that had begun.
+/// Checks that the counter never exceeds the increments that clients sent. For every observed value, the part
+/// that acknowledged increments do not explain must be covered by unknown increments that had already begun.
 fn check_sums(operations: &[&Operation], places: &[Place<'_>]) -> Found<()> {
     let unknown = UnknownSums::of(operations);
     let mut acknowledged = 0;
     let mut last: Option<Place<'_>> = None;
     for place in places {
         acknowledged += place.high - place.low;
-        // A read of the same number later in the list adds nothing.
+        // A read has an empty interval, so it adds nothing to `acknowledged`.
         let left_over = place.high.checked_sub(acknowledged);
         match left_over {
             None => {
@@ -217,8 +220,9 @@ fn check_sums(operations: &[&Operation], places: &[Place<'_>]) -> Found<()> {
     violated(last.operation, Kind::Double, why)
 }
 
+/// The increments whose outcome is unknown.
 struct UnknownSums {
-    /// Begin and sum up to it.
+    /// The start time of each increment, with the running total up to and including it.
     sums: Vec<(u64, u64)>,
     steps: Vec<u64>,
 }
@@ -245,7 +249,8 @@ impl UnknownSums {
         if count == 0 { 0 } else { self.sums[count - 1].1 }
     }
 
-    /// Some of them add up to it. Answers yes when there are too many sums to try.
+    /// Returns whether some subset of the increments adds up to `sum`. Returns `true` if there are too many
+    /// sums to try.
     fn reaches(&self, sum: u64) -> bool {
         let mut sums = BTreeSet::from([0]);
         for step in &self.steps {
@@ -264,7 +269,7 @@ pub(crate) fn check_list(operations: &[&Operation]) -> Verdict {
     verdict(list(operations))
 }
 
-/// The list is made by an add of its first piece and changed by appends only.
+/// Checks a list, which is created by an add of its first piece and changed only by appends.
 fn list(operations: &[&Operation]) -> Found<()> {
     check_presence(operations)?;
     let reads = operations.iter().copied().filter_map(|operation| Some((operation, pieces(operation)?)));
@@ -327,8 +332,9 @@ fn list_place<'a>(
     }
 }
 
-/// An acknowledged piece that is not in the longest list stands behind all of it. So whatever began after the
-/// acknowledgement cannot stand in the list, nor have read it.
+/// Checks for lost pieces. An acknowledged piece that is missing from the longest read must come after all
+/// pieces in that read. So no operation that began after the acknowledgement can have a position within that
+/// read.
 fn check_missing(
     operations: &[&Operation],
     places: &[Place<'_>],
@@ -360,7 +366,7 @@ fn check_missing(
     }
 }
 
-/// Every piece was written by somebody, before it was read.
+/// Checks that every piece was sent by some client before it was read.
 fn check_known(operations: &[&Operation], longest: &Operation, all: &[u64]) -> Found<()> {
     let written = |operation: &&Operation| match operation.call {
         Call::Append { piece } | Call::Add { value: piece } => Some((piece, operation.begin)),
@@ -368,7 +374,7 @@ fn check_known(operations: &[&Operation], longest: &Operation, all: &[u64]) -> F
     };
     let writers: HashMap<u64, u64> = operations.iter().copied().filter_map(|one| written(&one)).collect();
     for operation in operations {
-        // What stands at the end is the newest: earlier pieces were looked at in shorter reads or below.
+        // Check all pieces of the longest read, but only the last and newest piece of every other read.
         let read = pieces(operation).unwrap_or_default();
         let is_known = |piece: &u64| writers.get(piece).is_some_and(|begin| *begin <= operation.end);
         let suspects =

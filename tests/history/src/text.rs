@@ -1,5 +1,5 @@
-//! A history as text, one operation a line, so that a failed run can be kept, read, cut down and checked
-//! again:
+//! Writes and parses histories as text, with one operation per line. A failed run can then be saved, read,
+//! minimised and checked again:
 //!
 //! ```text
 //! KEY CLIENT BEGIN END CALL OUTCOME
@@ -11,6 +11,7 @@ use std::fmt::Write;
 
 use crate::operation::{Call, Operation, Outcome, Reply};
 
+/// A line of a history that could not be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("line {line} of the history: {why}: {text}")]
 pub struct BadLine {
@@ -19,7 +20,7 @@ pub struct BadLine {
     pub text: String,
 }
 
-/// Appends an operation and the end of its line.
+/// Appends an operation to `out` as one line, including the newline.
 pub fn write_line(out: &mut String, operation: &Operation) {
     let Operation { key, client, begin, end, call, outcome } = operation;
     let call = match call {
@@ -58,7 +59,7 @@ fn write_answer(out: &mut String, reply: &Reply) {
     }
 }
 
-/// Reads what `write_line` wrote; empty lines and lines that begin with `#` are left out.
+/// Parses lines written by [`write_line`]. Empty lines and lines that start with `#` are skipped.
 pub fn parse(text: &str) -> Result<Vec<Operation>, BadLine> {
     let lines = text.lines().enumerate().filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
     lines
@@ -68,7 +69,7 @@ pub fn parse(text: &str) -> Result<Vec<Operation>, BadLine> {
         .collect()
 }
 
-/// Reads one line.
+/// Parses one line into an operation.
 pub fn parse_line(line: &str) -> Result<Operation, &'static str> {
     let mut words = Words(line.split_ascii_whitespace());
     let key = words.number()?.try_into().map_err(|_| "the key is too large")?;

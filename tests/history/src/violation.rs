@@ -1,24 +1,25 @@
-//! How a history contradicts itself.
+//! Defines the results of checking a key, and the kinds of violation.
 
 use std::fmt;
 
+/// The way in which a history violates linearizability.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
     /// An acknowledged write is gone.
     Lost,
-    /// An answer is older than what somebody had been told before it was asked.
+    /// A read returned older data than a reply that some client had received before the read began.
     Stale,
     /// One write took effect twice.
     Double,
-    /// What was deleted came back.
+    /// A deleted value reappeared.
     Resurrected,
-    /// One version accepted more than one cas.
+    /// More than one cas succeeded for the same version.
     TwoWinners,
-    /// A value that nobody wrote.
+    /// A read returned a value that no client had written.
     FromNowhere,
-    /// A write that was refused for certain took effect.
+    /// A write took effect although the store definitely refused it.
     RefusedHappened,
-    /// No order of events explains it, though no single pair of operations shows why.
+    /// The history is not linearizable, but no single pair of operations shows why.
     NoOrder,
 }
 
@@ -50,12 +51,12 @@ impl fmt::Display for Kind {
     }
 }
 
-/// The first contradiction found in a key; what follows in the same key may be its consequence.
+/// The first violation found for a key. Later ones are not reported, because they may be its consequences.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
     pub key: u32,
     pub kind: Kind,
-    /// A sentence for a person, with times and values.
+    /// A human-readable explanation, with times and values.
     pub why: String,
 }
 
@@ -65,11 +66,12 @@ impl fmt::Display for Violation {
     }
 }
 
-/// What a check of one key answers.
+/// The result of checking one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
     Fine,
     Violated(Violation),
-    /// Too much happened at once to decide within bounds, or the key was used in a way that is not checked.
+    /// The key had too much concurrency to decide within the limits, or was used in a way that no checker
+    /// supports.
     Undecided(&'static str),
 }

@@ -1,5 +1,5 @@
-//! One short history for each way to go wrong, and those that look wrong and are not. The text is the format
-//! of kept histories: KEY CLIENT BEGIN END CALL OUTCOME.
+//! Tests short histories for each kind of violation, and valid histories that only look wrong. Each line has
+//! the format of saved histories: KEY CLIENT BEGIN END CALL OUTCOME.
 
 use dkc_history::{Kind, Report, check, is_linearizable, parse, write_line};
 
@@ -17,7 +17,7 @@ fn report(text: &str) -> Report {
     report
 }
 
-/// The kinds of violations in the history, or "fine".
+/// Asserts that the history has exactly one violation of kind `want`, or none.
 #[track_caller]
 fn check_kind(text: &str, want: Option<Kind>) {
     let report = report(text);
@@ -50,7 +50,7 @@ fn a_stale_read_is_found() {
         Kind::Stale,
     );
     wrong("1 1 0 1 set 5 stored\n1 2 2 3 get not_found\n1 2 4 5 get value 5", Kind::Stale);
-    // Two readers of an unknown write: once it was seen it stays.
+    // Once one reader has seen an unknown write, later readers must see it too.
     wrong(
         "1 1 0 1 set 5 stored\n1 1 2 3 set 6 unknown\n1 2 4 5 get value 6\n1 3 6 7 get value 5",
         Kind::NoOrder,
@@ -79,9 +79,9 @@ fn two_winners_of_a_version_are_found() {
         Kind::TwoWinners,
     );
     fine("1 1 0 1 set 5 stored\n1 1 2 3 get value 5 10\n1 1 4 6 cas 10 7 stored\n1 2 4 6 cas 10 8 exists");
-    // The loser's version was good until somebody else changed it, and nobody did.
+    // The cas must not fail, because no other write changed the version.
     wrong("1 1 0 1 set 5 stored\n1 1 2 3 get value 5 10\n1 2 4 6 cas 10 8 exists", Kind::NoOrder);
-    // A cas on what had been replaced: the set is undone.
+    // The cas succeeded on a replaced version, so the set is lost.
     wrong(
         "1 1 0 1 set 5 stored\n1 1 2 3 get value 5 10\n1 2 4 5 set 6 stored\n1 1 6 7 cas 10 8 stored",
         Kind::Lost,
@@ -104,7 +104,7 @@ fn a_refused_write_that_happened_is_found() {
 #[test]
 fn unknown_writes_explain_what_they_can() {
     fine("1 1 0 1 set 5 unknown\n1 2 2 3 get not_found\n1 2 4 5 get value 5");
-    // Never read, and still the reason for what others were told.
+    // An unknown write that is never read can still explain other replies.
     fine("1 1 0 1 set 5 unknown\n1 2 2 3 delete deleted");
     fine("1 1 0 1 add 5 unknown\n1 2 2 3 add 6 not_stored");
     fine("1 1 0 1 set 5 stored\n1 2 2 3 delete unknown\n1 3 4 5 get not_found\n1 3 6 7 get not_found");
@@ -135,7 +135,7 @@ fn what_overlaps_may_be_seen_in_either_order() {
          1 3 10 11 get value 6",
         Kind::NoOrder,
     );
-    // At one moment: not known to be in order.
+    // Equal times do not order two operations.
     fine("1 1 0 5 set 5 stored\n1 2 5 6 get not_found");
 }
 
@@ -197,7 +197,7 @@ fn lists_hold_each_piece_once_in_the_order_of_time() {
     wrong(&format!("{begin}1 2 4 5 get pieces 5 6\n1 2 6 7 get pieces 5"), Kind::Stale);
     wrong(&format!("{begin}1 1 4 5 append 7 refused\n1 2 6 7 get pieces 5 6 7"), Kind::RefusedHappened);
     wrong(&format!("{begin}1 1 4 5 append 7 stored\n1 2 6 7 get pieces 5 7 6"), Kind::Lost);
-    // No client appended: it is a list by what was read.
+    // No client appended, but the key is a list because it was read as pieces.
     fine("1 1 0 1 add 5 stored\n1 2 2 3 get pieces 5");
     wrong("1 1 0 1 add 5 stored\n1 2 2 3 get not_found\n1 2 4 5 get pieces 5", Kind::Lost);
 }

@@ -1,10 +1,11 @@
-//! Histories of a simulated key that is linearizable by construction, with calls that overlap and outcomes
-//! that nobody learned, are accepted; what a mutation makes of them is judged as the exact search judges it.
+//! Generates histories that are linearizable by construction, with overlapping calls and unknown outcomes.
+//! The fast checkers must accept them. After a random mutation, the fast checkers must agree with the exact
+//! search.
 
 use dkc_history::{Call, Operation, Outcome, Reply, Verdict, check, check_key, is_linearizable};
 use proptest::prelude::*;
 
-/// A small generator of numbers, so that a history is a function of its seed.
+/// A small pseudo-random number generator, so that a seed determines a history.
 struct Chance(u64);
 impl Chance {
     fn next(&mut self) -> u64 {
@@ -37,7 +38,7 @@ enum State {
     Pieces(Vec<u64>),
 }
 
-/// One key and what happened to it so far, in the order of taking effect.
+/// A model of one key, to which calls are applied in the order in which they take effect.
 struct Model {
     state: State,
     version: u64,
@@ -105,7 +106,7 @@ impl Model {
     }
 }
 
-/// When a call begins, takes effect and ends. `None`: it never takes effect.
+/// The times at which a call begins, takes effect and ends. `effect` is `None` if it never takes effect.
 struct Plan {
     client: u32,
     begin: u64,
@@ -186,7 +187,7 @@ fn without_version(usage: Use, outcome: Outcome) -> Outcome {
     }
 }
 
-/// Changes one answer into another that the same call might have had.
+/// Replaces one reply with another reply that is valid for the same kind of call.
 fn mutate(operations: &mut [Operation], usage: Use, chance: &mut Chance) {
     let values: Vec<u64> = operations.iter().filter_map(Operation::written).collect();
     if values.is_empty() {
@@ -288,8 +289,8 @@ proptest! {
     }
 }
 
-/// Found by the property above in one run of many: the lost piece was acknowledged while the only read was
-/// under way, and a piece appended later is in the list.
+/// A regression test for a rare failure of the list property. The lost piece was acknowledged while the only
+/// read was in flight, and a piece that was appended later is in the list.
 #[test]
 fn a_lost_piece_is_found_by_the_pieces_after_it() {
     let seed = 5_045_533_455_522_446_332;
