@@ -158,17 +158,14 @@ pub enum EditError {
 }
 
 /// Returns `noun` in the form that agrees with `count`, such as `server` or `servers`.
-pub(crate) fn plural(count: usize, noun: &str) -> String {
-    match count {
-        1 => noun.to_owned(),
-        _ => format!("{noun}s"),
-    }
+pub(crate) fn plural<N: PartialEq + From<u8>>(count: N, noun: &str) -> String {
+    if count == N::from(1) { noun.to_owned() } else { format!("{noun}s") }
 }
 
 /// Returns the count followed by the noun, such as `1 record` or `2 records`.
 pub(crate) fn counted<N: std::fmt::Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
-    let ending = if count == N::from(1) { "" } else { "s" };
-    format!("{count} {noun}{ending}")
+    let number = count.to_string();
+    format!("{number} {}", plural(count, noun))
 }
 
 impl EditError {
