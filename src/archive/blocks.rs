@@ -1,13 +1,18 @@
-//! What an increment leaves out. Records are taken in blocks of a few keys each; beside every chunk lies a
-//! file with a digest of each of its blocks, by which the next backup recognises those that are as they were.
-//! Blocks end at certain keys, so that a key that comes or goes changes one block and not all that follow.
-//! *Invariant:* a restore does not read these files: a damaged, missing or foreign one makes the next
-//! increment larger, never wrong.
+//! Finds the records that an incremental backup need not store again.
 //!
-//! Keys lie in the order of their hashes, so that one changed key in a hundred touches every chunk, however
-//! it is cut. Rejected: deltas of single records, whose digests are a fifth of a backup of small records; and
-//! hard links, which buckets do not have. A digest is an HMAC (`backup-blocks.key`, beside the inventory), so
-//! that a reader of encrypted backups cannot guess what is in them.
+//! Records are grouped into blocks of a few keys. Each chunk has a companion file with a digest of each
+//! block, from which the next backup recognises unchanged blocks. A key's hash decides whether it ends a
+//! block, so adding or removing a key changes only nearby blocks instead of all later ones.
+//!
+//! Blocks are small because keys are stored in hash order. If one key in a hundred changes, every chunk
+//! changes. Two alternatives were rejected. Digests of single records would take a fifth of a backup of small
+//! records, and buckets have no hard links.
+//!
+//! Each digest is an HMAC (see [`BlocksKey`]), so it cannot be used to guess the content of an encrypted
+//! backup.
+//!
+//! *Invariant:* a restore does not read the digest files. A damaged, missing or mismatched file makes the
+//! next incremental backup larger, but never wrong.
 
 use std::fs;
 use std::io;
@@ -21,15 +26,17 @@ use sha2::{Digest as _, Sha256};
 
 use super::{ArchiveError, Counted, lines};
 
-/// A block of fewer keys has more of the digests than of what it saves.
+/// Minimum number of keys before a key's hash may end a block. For smaller blocks, the digests would cost
+/// more than they save.
 const KEYS_MIN: u64 = 3;
-/// One in so many keys ends a block; with the others before it, a block has six keys on average.
+/// One key in this many ends a block. Together with `KEYS_MIN`, a block has six keys on average.
 const END_ONE_IN: u8 = 4;
-/// Large values need no company.
+/// A block also ends at this size, so a large value does not share its block with later keys.
 const TEXT_BYTES_MAX: usize = 16 * 1024;
-/// One more may come: the second part of a collection.
+/// Maximum number of records in a block. The count must fit in a `u8`, and the second part of a collection
+/// may still be added.
 const RECORDS_MAX: u64 = u8::MAX as u64 - 1;
-/// By accident two of a billion blocks are equal once in 10^10 backups.
+/// Length of a truncated digest. With a billion blocks, a collision occurs once in 10^10 backups.
 const DIGEST_BYTES: usize = 12;
 const ENTRY_BYTES: usize = DIGEST_BYTES + 1;
 const SUM_BYTES: usize = 32;
@@ -37,15 +44,15 @@ const KEY_BYTES: usize = 32;
 const KEY_MODE: u32 = 0o600;
 
 pub type Digest = [u8; DIGEST_BYTES];
-/// Of a block that is never recognised.
+/// The digest of a block that must never be reused.
 pub const NEVER: Digest = [0; DIGEST_BYTES];
 
-/// Digests are made with a key, so that nobody can try from an encrypted backup what is in it. It lies beside
-/// the inventory.
+/// The HMAC key for block digests. It is stored next to the inventory, in `backup-blocks.key`. Without it,
+/// the digests cannot be used to test guesses about an encrypted backup.
 pub struct BlocksKey(hmac::Key);
 
 impl BlocksKey {
-    /// Makes the file if there is none.
+    /// Reads the key file, or creates it with a random key.
     pub fn read_or_make(path: &Path) -> Result<BlocksKey, ArchiveError> {
         let bytes = match fs::read(path) {
             Ok(bytes) if bytes.len() == KEY_BYTES => bytes,
@@ -78,13 +85,14 @@ impl BlocksKey {
     }
 }
 
-/// Records on their way into a chunk.
+/// A group of consecutive records that is written or reused as a whole.
 #[derive(Debug, Default)]
 pub struct Block {
-    /// As in the chunk.
+    /// The records as they appear in the chunk, one per line.
     pub text: String,
     pub counted: Counted,
-    /// It has a part of a collection that takes several records. Those stay together: their order matters.
+    /// Whether the block has a part of a collection that spans several records. Such blocks are never reused,
+    /// because the parts must be restored in order.
     pub is_part: bool,
     ends: bool,
 }
@@ -99,8 +107,8 @@ impl Block {
         self.ends = is_end || self.text.len() >= TEXT_BYTES_MAX || self.counted.records == RECORDS_MAX;
     }
 
-    /// Whether this record belongs to the next block. A part of a collection shows only by the part that
-    /// follows it.
+    /// Returns whether `next` must start a new block. Only the second record of a collection reveals that it
+    /// has several parts, so that record joins the block of the first.
     pub fn is_full(&self, next: &ExportedRecord) -> bool {
         self.counted.records > 0 && if next.continues { self.is_part } else { self.ends || self.is_part }
     }
@@ -110,7 +118,7 @@ impl Block {
     }
 }
 
-/// The blocks of one chunk, in their order.
+/// The digest and record count of each block of one chunk, in order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Blocks {
     entries: Vec<(Digest, u8)>,
@@ -125,7 +133,7 @@ impl Blocks {
         self.entries.iter().map(|(_, records)| u64::from(*records)).sum()
     }
 
-    /// The blocks that can be recognised: the digest, the number of its first record, and how many it has.
+    /// Returns the reusable blocks, each as its digest, the index of its first record and its record count.
     pub fn known(&self) -> impl Iterator<Item = (Digest, u64, u64)> {
         let numbered = self.entries.iter().scan(0, |next, (digest, records)| {
             let first = *next;
@@ -135,7 +143,7 @@ impl Blocks {
         numbered.filter(|(digest, ..)| *digest != NEVER)
     }
 
-    /// `chunk` is the SHA-256 of the file that they are of.
+    /// Encodes the digest file. `chunk` is the SHA-256 of the chunk's file, which ties the two together.
     pub fn to_bytes(&self, chunk: &str) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.entries.len() * ENTRY_BYTES + SUM_BYTES);
         for (digest, records) in &self.entries {
@@ -147,7 +155,7 @@ impl Blocks {
         bytes
     }
 
-    /// `None` if they are damaged, or of another file.
+    /// Decodes a digest file. Returns `None` if it is damaged or belongs to another chunk.
     pub fn parse(bytes: &[u8], chunk: &str) -> Option<Blocks> {
         let (entries, end) = bytes.split_at_checked(bytes.len().checked_sub(SUM_BYTES)?)?;
         if sum(entries, chunk) != end || entries.len() % ENTRY_BYTES != 0 {

@@ -1,6 +1,8 @@
-//! One file of a backup: records of one tablet and one namespace, a whole export of its own compressed with
-//! zstd, and then encrypted if the backup is. `age -d`, `zstd -d` and `data import` read it, too. The
-//! manifest knows its size and SHA-256, as it is on disk.
+//! Writes and reads chunks, the data files of a backup.
+//!
+//! A chunk holds records of one tablet and one namespace. It is a complete export, compressed with zstd and
+//! then optionally encrypted, so `age -d`, `zstd -d` and `data import` can read it too. The manifest records
+//! the size and SHA-256 of each stored file.
 
 use std::io::{self, BufRead as _, BufReader, Read, Write};
 use std::path::PathBuf;
@@ -20,35 +22,37 @@ use super::pieces::{Compared, PieceRecorder, Pieces};
 use super::seal::{self, Identities, Opened, Sealed};
 use super::store::{NewFile, Store};
 
-/// zstd's usual one: faster than a disk, and a third of the size.
+/// The default zstd level. It is faster than a disk and shrinks the data to about a third.
 const LEVEL: i32 = 3;
 const SUFFIX: &str = ".jsonl.zst";
 const SEALED_SUFFIX: &str = ".jsonl.zst.age";
-/// Of the file with the digests of a chunk's blocks, and of one that says which records of a chunk are kept.
+/// Suffix of the file with a chunk's block digests. `KEPT_SUFFIX` marks a file that lists the reused records
+/// of an earlier chunk.
 const BLOCKS_SUFFIX: &str = ".blocks";
 const KEPT_SUFFIX: &str = ".kept";
 
-/// What the manifest says of a chunk.
+/// A chunk's entry in the manifest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Chunk {
     pub file: String,
     pub tablet: TabletId,
     pub namespace: Namespace,
-    /// Lines; a large collection has several.
+    /// Number of records, which is one per line. A large collection takes several.
     pub records: u64,
     pub keys: u64,
-    /// Keys that may be gone at some time, because they or their hash fields expire.
+    /// Number of keys that may disappear, because they or all their hash fields expire.
     pub expiring: u64,
-    /// As it is on disk.
+    /// Size of the stored file, after compression and encryption.
     pub bytes: u64,
     pub sha256: String,
-    /// The file is of an earlier backup, and this one has these of its records.
+    /// Set if the file belongs to an earlier backup. It says which of the file's records this backup reuses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept: Option<Kept>,
 }
 
 impl Chunk {
-    /// The name is our own, so it leads nowhere else.
+    /// Returns whether the file names follow dkc's pattern, so that they cannot point outside the backup's
+    /// location.
     pub fn is_name_sound(&self) -> bool {
         let is_kept_sound = |kept: &Kept| {
             super::check_name(&kept.of).is_ok()
@@ -57,7 +61,7 @@ impl Chunk {
         stem(&self.file, &[SUFFIX, SEALED_SUFFIX]).is_some() && self.kept.as_ref().is_none_or(is_kept_sound)
     }
 
-    /// The file with the digests of its blocks.
+    /// Returns the name of the file with this chunk's block digests.
     pub fn blocks_file(&self) -> String {
         let stem = stem(&self.file, &[SUFFIX, SEALED_SUFFIX]).unwrap_or_default();
         format!("{stem}{BLOCKS_SUFFIX}")
@@ -68,7 +72,7 @@ fn stem_of(tablet: TabletId, number: usize) -> String {
     format!("{:05}-{number:05}", tablet.0)
 }
 
-/// The name of a file that says which records of a chunk are kept.
+/// Returns the name of a file that lists the reused records of an earlier chunk.
 pub fn kept_file(tablet: TabletId, number: usize) -> String {
     stem_of(tablet, number) + KEPT_SUFFIX
 }
@@ -79,12 +83,12 @@ fn stem<'n>(name: &'n str, suffixes: &[&str]) -> Option<&'n str> {
     is_ours.then_some(stem)
 }
 
-/// Whether a chunk, or a file beside one, is called so.
+/// Returns whether this is the name of a chunk or of one of its companion files.
 pub fn is_name_of_chunk(name: &str) -> bool {
     stem(name, &[SUFFIX, SEALED_SUFFIX, BLOCKS_SUFFIX, KEPT_SUFFIX]).is_some()
 }
 
-/// Of what has passed.
+/// The running size and digests of the data so far.
 #[derive(Default)]
 struct Total {
     noted: PieceRecorder,
@@ -97,7 +101,8 @@ impl Total {
     }
 }
 
-/// Counts and hashes what passes, for somebody who cannot reach it behind what reads from it.
+/// A reader or writer that counts and hashes its bytes. The total is shared, so it stays accessible after a
+/// decoder has taken ownership of the stream.
 struct Sum<F> {
     inner: F,
     total: Arc<Mutex<Total>>,
@@ -140,12 +145,12 @@ pub struct ChunkWriter {
     out: zstd::Encoder<'static, Sealed<Sum<Box<dyn NewFile>>>>,
     chunk: Chunk,
     blocks: Blocks,
-    /// Before compression.
+    /// Number of bytes written so far, before compression.
     pub text_bytes: u64,
 }
 
 impl ChunkWriter {
-    /// Replaces a file of an interrupted attempt.
+    /// Creates a chunk, replacing any file that an interrupted attempt has left.
     pub fn create(
         store: &dyn Store,
         tablet: TabletId,
@@ -195,7 +200,7 @@ impl ChunkWriter {
         self.lines(&block.text)
     }
 
-    /// Durable when it returns, apart from its name.
+    /// Finishes the chunk. Its content is then durable, but its directory entry needs [`Store::sync`].
     pub fn finish(mut self) -> Result<(Chunk, Blocks), ArchiveError> {
         self.lines(&lines::end_line(self.chunk.records))?;
         let failed = || ArchiveError::file("write", &self.path);
@@ -209,7 +214,8 @@ impl ChunkWriter {
     }
 }
 
-/// Whether the file is what the manifest says, without a key and without a look at its records.
+/// Checks the file's size and digest against the manifest. It needs no key, because it does not decode the
+/// records.
 pub fn check_sum(store: &dyn Store, chunk: &Chunk) -> Result<(), ArchiveError> {
     let (path, file) = file_of(store, chunk)?;
     let mut sum = Sum::new(file);
@@ -233,8 +239,8 @@ fn is_as_said(chunk: &Chunk, total: &Total) -> Result<(), String> {
     }
 }
 
-/// Reads a chunk record by record. What it said is right only once it has ended without an error, or if it
-/// was read before.
+/// Reads a chunk record by record. The records can be trusted only after the end was reached without an
+/// error, or if the reader was opened with the [`Pieces`] of an earlier successful read.
 pub struct ChunkReader<'c> {
     path: PathBuf,
     chunk: &'c Chunk,
@@ -243,14 +249,14 @@ pub struct ChunkReader<'c> {
     total: Arc<Mutex<Total>>,
     lines: Lines,
     number: u64,
-    /// `None` if it has all records of the file.
+    /// The records of the file that belong to this backup. `None` means all.
     kept: Option<Runs>,
     records: u64,
 }
 
 impl<'c> ChunkReader<'c> {
-    /// Without identities it is taken as not encrypted. With the pieces of an earlier reading nothing else is
-    /// given out.
+    /// Opens a chunk. Without `identities`, the chunk is assumed to be unencrypted. With the `pieces` of an
+    /// earlier read, data that has changed since is never returned.
     pub fn open(
         store: &dyn Store,
         chunk: &'c Chunk,
@@ -282,7 +288,7 @@ impl<'c> ChunkReader<'c> {
         })
     }
 
-    /// Of the file, once it has ended without an error.
+    /// Returns the digests of the file's pieces. They are valid once the end was reached without an error.
     pub fn pieces(&self) -> Pieces {
         self.total.lock().noted.pieces()
     }
@@ -299,12 +305,12 @@ impl<'c> ChunkReader<'c> {
         ArchiveError::Damaged { path: self.path.clone(), why: why.into() }
     }
 
-    /// The next record and the bytes of its line.
+    /// Returns the next record and the length of its line in bytes.
     pub fn next_record(&mut self) -> Result<Option<(ExportedRecord, usize)>, ArchiveError> {
         loop {
             let mut line = Vec::new();
             let read = (&mut self.from).take(LINE_MAX_BYTES + 1).read_until(b'\n', &mut line);
-            // A damaged file is what the decompressor complains of, too.
+            // Report read errors as damage, because that is how the decompressor signals a corrupt file.
             let bytes = read.map_err(|error| self.damaged(error.to_string()))?;
             if bytes == 0 {
                 return self.end().map(|()| None);
@@ -420,7 +426,7 @@ mod tests {
         let (store, cluster): (_, ClusterName) = (store(directory.path()), "c0".parse().unwrap());
         let namespace = "default".parse().unwrap();
         let mut writer = ChunkWriter::create(&*store, TabletId(3), 1, &cluster, &namespace, &[]).unwrap();
-        // More than the decompressor takes at once.
+        // Write more data than the decompressor reads at once.
         for number in 0..20_000 {
             let mut block = Block::default();
             block.push(&record(number + 3));

@@ -1,5 +1,7 @@
-//! What an increment has of the backup before it, its parent. A chunk of which half is gone is not kept: its
-//! records are stored again, so that old backups come free at some time.
+//! Tracks which blocks an incremental backup reuses from its parent.
+//!
+//! A chunk is not reused if the parent needs less than half of its records. Those records are stored again,
+//! so that old backups can eventually be deleted.
 
 use std::collections::HashMap;
 
@@ -11,19 +13,19 @@ use super::kept::{Kept, Runs};
 use super::store::Store;
 use super::{ArchiveError, Backup, Counted};
 
-/// The chunks of one tablet in the parent, and what of them is still so.
+/// The parent's chunks of one tablet, and the blocks in them that are still unchanged.
 pub struct Reuse {
     chunks: Vec<Reused>,
-    /// The chunk and the number of the block's first record.
+    /// For each reusable block, the index of its chunk and of its first record.
     known: HashMap<Digest, (usize, u32)>,
 }
 
 struct Reused {
-    /// As in the parent's manifest.
+    /// The chunk's entry in the parent's manifest.
     chunk: Chunk,
-    /// The backup that has its file.
+    /// The name of the backup that holds the chunk's file.
     of: String,
-    /// In the file.
+    /// Total number of records in the file.
     records: u64,
     ranges: Vec<(u32, u32)>,
     counted: Counted,
@@ -59,9 +61,9 @@ impl Reuse {
         Ok(reuse)
     }
 
-    /// Whether the parent has such a block. It is kept then.
+    /// Returns whether the parent has a block with this digest, and marks it as reused if so.
     pub fn take(&mut self, digest: &Digest, block: Counted) -> bool {
-        // Two equal blocks would be two keys of one name.
+        // A digest matches at most once, because two equal blocks would contain the same keys.
         let Some((number, first)) = self.known.remove(digest) else { return false };
         let reused = &mut self.chunks[number];
         reused.ranges.push((first, block.records as u32));
@@ -69,7 +71,8 @@ impl Reuse {
         true
     }
 
-    /// The chunks that are kept. `number` is the first one that no file of this tablet has.
+    /// Writes the runs files and returns the manifest entries of the reused chunks. `number` is the first
+    /// unused file number of this tablet.
     pub fn finish(self, store: &dyn Store, number: usize) -> Result<Vec<Chunk>, ArchiveError> {
         let kept = self.chunks.into_iter().filter(|reused| !reused.ranges.is_empty());
         let chunk = |(reused, number): (Reused, usize)| {

@@ -1,5 +1,4 @@
-//! Which records of an earlier backup's chunk a later one has, as runs: so many are left out, so many kept,
-//! and so on.
+//! Describes which records of an earlier backup's chunk an incremental backup reuses, in run-length encoding.
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -7,15 +6,15 @@ use sha2::{Digest as _, Sha256};
 use super::ArchiveError;
 use super::store::{self, Store};
 
-/// More runs than a chunk has records are none of ours.
+/// Maximum size of a runs file. A larger file would have more runs than a chunk has records.
 const RUNS_MAX_BYTES: u64 = 64 * 1024 * 1024;
 
-/// Where a chunk is that is not written again.
+/// A reference to a chunk of an earlier backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Kept {
-    /// The backup that has the file, beside this one.
+    /// The name of the backup that holds the file. It is in the same location as this backup.
     pub of: String,
-    /// Which of its records; none named means all.
+    /// The file that lists the reused records. `None` means all records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runs: Option<RunsFile>,
 }
@@ -26,16 +25,16 @@ pub struct RunsFile {
     pub sha256: String,
 }
 
-/// Lengths of runs: the first one is left out, the second one kept, and so on.
+/// A set of records as alternating run lengths: first skipped records, then reused records, and so on.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Runs {
     lengths: Vec<u32>,
-    /// The run of the next record, and how many of it have passed.
+    /// The index of the current run, and the number of its records that have been consumed.
     at: (usize, u32),
 }
 
 impl Runs {
-    /// Of ranges that do not overlap: the number of the first record, and how many.
+    /// Builds the runs from non-overlapping ranges, each given as its first record and its length.
     pub fn of(mut ranges: Vec<(u32, u32)>) -> Runs {
         ranges.sort_unstable();
         let (mut lengths, mut end) = (Vec::new(), 0);
@@ -49,7 +48,7 @@ impl Runs {
         Runs { lengths, at: (0, 0) }
     }
 
-    /// Whether the next record of the file is kept.
+    /// Advances by one record of the file, and returns whether that record is reused.
     pub fn has_next(&mut self) -> bool {
         while self.lengths.get(self.at.0).is_some_and(|length| self.at.1 == *length) {
             self.at = (self.at.0 + 1, 0);
@@ -58,7 +57,7 @@ impl Runs {
         self.at.0 % 2 == 1 && self.at.0 < self.lengths.len()
     }
 
-    /// The kept ranges: the first record, and the one behind the last.
+    /// Returns the reused records as half-open ranges.
     pub fn ranges(&self) -> impl Iterator<Item = (u64, u64)> {
         let mut end = 0;
         self.lengths.chunks(2).map(move |pair| {

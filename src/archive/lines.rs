@@ -1,18 +1,18 @@
-//! The file of an export: a line that says what it is, a line for each record, and a line with their number,
-//! so that a file that was cut short is noticed. A file without the first line is taken too, for records that
-//! another program wrote.
+//! Defines the export format, which consists of JSON lines: a header, one line per record, and a trailer with
+//! the record count. The trailer exposes a truncated file. A file without a header is accepted too, so that
+//! other programs can produce records.
 
 use dkc_core::control::ExportedRecord;
 use dkc_core::ids::{ClusterName, Namespace};
 use serde::{Deserialize, Serialize};
 
-/// Longer than the line of any record: a request with it would not reach a server.
+/// Maximum length of a line. A longer record would not fit into a request to a server.
 pub const LINE_MAX_BYTES: u64 = 95 * 1024 * 1024;
 
-/// Rises when a reader of before would misread what a writer of now writes.
+/// The format version. Increase it when an older reader would misread a new file.
 const FORMAT: u32 = 1;
 
-/// The first line.
+/// The first line of an export.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
     pub format: u32,
@@ -25,7 +25,7 @@ struct HeaderLine {
     dkc_export: Header,
 }
 
-/// The last line.
+/// The last line of an export.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct EndLine {
     end: End,
@@ -50,11 +50,11 @@ pub fn end_line(records: u64) -> String {
 }
 
 fn line(value: &impl Serialize) -> String {
-    // Nothing in these types can fail to be JSON.
+    // Serialising these types cannot fail.
     serde_json::to_string(value).unwrap_or_default() + "\n"
 }
 
-/// Reads lines one after the other.
+/// Parses an export line by line, and checks its header and trailer.
 #[derive(Debug, Default)]
 pub struct Lines {
     header: Option<Header>,
@@ -63,9 +63,9 @@ pub struct Lines {
 }
 
 impl Lines {
-    /// The record of a line, if it is one. `number` counts from 1.
+    /// Parses one line. Returns `None` for the header, the trailer and empty lines. `number` counts from 1.
     pub fn take(&mut self, number: u64, line: &[u8]) -> Result<Option<ExportedRecord>, String> {
-        // An editor may have put a byte-order mark before the first one.
+        // An editor may have added a byte-order mark.
         let line = if number == 1 { line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line) } else { line };
         let line = line.trim_ascii();
         if line.is_empty() {
@@ -73,7 +73,7 @@ impl Lines {
         }
         self.check_open(number)?;
         let bad = |error: serde_json::Error| {
-            // Its own words end with the place, which counts lines from this one.
+            // Drop the position from serde's message, because it always says line 1.
             let text = error.to_string();
             let why = text.split(" at line ").next().unwrap_or(&text);
             format!("line {number}, column {}: {why}", error.column())
@@ -133,7 +133,7 @@ impl Lines {
         self.header.as_ref()
     }
 
-    /// The input has ended; how many records it had.
+    /// Checks at the end of input that the export is complete, and returns its record count.
     pub fn end(&self) -> Result<u64, String> {
         match (&self.header, self.has_end) {
             (Some(_), false) => {

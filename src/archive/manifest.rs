@@ -1,5 +1,5 @@
-//! What a backup says of itself: `manifest.json` is one line of JSON, and a second one with its SHA-256. The
-//! spelling never changes; a later release only adds to it.
+//! Reads and writes `manifest.json`, which describes a backup. The file has one line of JSON, and a second
+//! line with the SHA-256 of the first. Existing fields never change. Later releases only add fields.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use super::chunk::Chunk;
 use super::store::{self, Store};
 use super::{ArchiveError, MANIFEST};
 
-/// A chunk takes about 300 bytes of it.
+/// Maximum size of a manifest. Each chunk takes about 300 bytes.
 const MANIFEST_MAX_BYTES: u64 = 256 * 1024 * 1024;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,28 +23,29 @@ pub struct Manifest {
     pub description: String,
     pub cluster: ClusterName,
     pub cluster_id: ClusterId,
-    /// Of the shell that wrote it.
+    /// The release of the shell that wrote the backup.
     pub release: String,
-    /// The operation that wrote it, so that a repetition recognises its own work.
+    /// The id of the operation that wrote the backup, so that a resumed operation recognises its own work.
     pub operation: String,
     pub servers: u32,
     pub ring_version: RingVersion,
-    /// The one moment of all records; milliseconds since the Unix epoch.
+    /// The time of the consistent snapshot, in milliseconds since the Unix epoch.
     pub taken_at_ms: u64,
-    /// Of a recovery: what is known of what it lacks, in words. Its tablets are of different moments, and
-    /// this is the newest.
+    /// Set for a backup made by `recover`: descriptions of the data that may be missing. The tablets of such
+    /// a backup are from different times, and `taken_at_ms` is the latest of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recovered: Vec<String>,
-    /// Who can read the chunks; nobody named means that they are not encrypted. The manifest itself never is.
+    /// The public keys to which the chunks are encrypted. If the list is empty, they are unencrypted. The
+    /// manifest itself is never encrypted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub encrypted_to: Vec<String>,
-    /// Of an increment: the backup before it.
+    /// The name of the parent, if this is an incremental backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<String>,
     /// The cluster's parameters that were set in the inventory. Backups of earlier releases have `None`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parameters: Option<Overrides>,
-    /// In the order in which they are restored.
+    /// The chunks, in the order in which they are restored.
     pub chunks: Vec<Chunk>,
 }
 
@@ -58,18 +59,19 @@ struct Seal {
     sha256: String,
 }
 
-/// A command line may contain a secret, and the manifest is never encrypted.
+/// A parameter that backups omit, because its command line may contain a secret and the manifest is never
+/// encrypted.
 const UNRECORDED_PARAMETER: &str = "before_start_command";
 
 impl Manifest {
-    /// Rises when a reader of before would misread what a writer of now writes. 2: chunks are encrypted. 3:
-    /// chunks may be of another backup.
+    /// The newest format version. Increase it when an older reader would misread a new backup. Version 2
+    /// added encrypted chunks, and version 3 added chunks that are reused from another backup.
     pub const FORMAT: u32 = 3;
     const FORMAT_ENCRYPTED: u32 = 2;
-    /// What readers of all releases take.
+    /// The format version that all releases can read.
     const FORMAT_PLAIN: u32 = 1;
 
-    /// The lowest format that says what is in such a backup.
+    /// Returns the lowest format version that supports the features that a backup uses.
     pub fn format_of(encrypted_to: &[String], parent: Option<&str>) -> u32 {
         match (encrypted_to, parent) {
             (_, Some(_)) => Manifest::FORMAT,
@@ -78,7 +80,7 @@ impl Manifest {
         }
     }
 
-    /// The parameters that a backup of this cluster records.
+    /// Returns the parameters that a backup of this cluster records.
     pub fn parameters_of(inventory: &Inventory, cluster: &ClusterName) -> Option<Overrides> {
         let mut parameters = inventory.overrides_of(inventory.clusters.get(cluster)?);
         parameters.remove(UNRECORDED_PARAMETER);
@@ -89,7 +91,7 @@ impl Manifest {
         Manifest::read_in(store, "")
     }
 
-    /// The one in a folder of a place; `folder` is empty or ends with a slash.
+    /// Reads the manifest in a folder of the store. `folder` is empty or ends with a slash.
     pub fn read_in(store: &dyn Store, folder: &str) -> Result<Manifest, ArchiveError> {
         let file = format!("{folder}{MANIFEST}");
         let path = store.path(&file);
@@ -116,7 +118,8 @@ impl Manifest {
         }
     }
 
-    /// Durable when it returns, apart from the directory's own name.
+    /// Writes the manifest durably. The caller must still sync the entry of the backup's directory in its
+    /// parent.
     pub fn write(&self, store: &dyn Store) -> Result<(), ArchiveError> {
         let line = json(self);
         let text = format!("{line}\n{}\n", json(&Seal { sha256: digest(&line) }));
@@ -127,17 +130,17 @@ impl Manifest {
         self.chunks.iter().map(|chunk| chunk.records).sum()
     }
 
-    /// Of what stopped servers had. That cannot be taken again.
+    /// Returns whether the backup was salvaged from stopped servers. Such a backup cannot be taken again.
     pub fn is_recovery(&self) -> bool {
         !self.recovered.is_empty() || self.ring_version == RingVersion(0)
     }
 
-    /// Of its own files.
+    /// Returns the size of the backup's own chunks, without the reused ones.
     pub fn bytes(&self) -> u64 {
         self.chunks.iter().filter(|chunk| chunk.kept.is_none()).map(|chunk| chunk.bytes).sum()
     }
 
-    /// The earlier backups that have files of this one.
+    /// Returns the earlier backups whose chunks this backup reuses.
     pub fn needs(&self) -> BTreeSet<&str> {
         self.chunks.iter().filter_map(|chunk| Some(chunk.kept.as_ref()?.of.as_str())).collect()
     }
@@ -146,14 +149,14 @@ impl Manifest {
         self.chunks.iter().map(|chunk| chunk.namespace.clone()).collect()
     }
 
-    /// Equal for equal backups.
+    /// Returns the SHA-256 of the manifest, which identifies the backup's content.
     pub fn digest(&self) -> String {
         digest(&json(self))
     }
 }
 
 fn json(value: &impl Serialize) -> String {
-    // Nothing in these types can fail to be JSON.
+    // Serialising these types cannot fail.
     serde_json::to_string(value).unwrap_or_default()
 }
 

@@ -1,7 +1,11 @@
-//! Files that hold the records of a cluster: the lines of an export, and backups, which are compressed and,
-//! by choice, encrypted exports with a manifest, in a directory or under a prefix of a bucket. A backup is
-//! one only when it is whole and durable: in a directory it is `NAME.part` until then, and in a bucket it has
-//! no manifest.
+//! Defines the file formats of exports and backups.
+//!
+//! An export is a file of JSON lines (see [`lines`]). A backup is a manifest and a set of compressed,
+//! optionally encrypted exports, called chunks. It is stored in a directory on this machine or on another
+//! host, or in an S3 bucket (see [`store`]).
+//!
+//! *Invariant:* a backup is listed only once it is complete and durable. Until then it is named `NAME.part`
+//! in a local directory, and has no manifest elsewhere.
 
 mod blocks;
 mod chunk;
@@ -32,12 +36,12 @@ pub use tablet::{Form, TabletWriter};
 pub use unfinished::{Progress, Unfinished, is_taken, list_unfinished, remove_unfinished};
 pub use whole::Backup;
 
-/// The manifest in the directory of a backup.
+/// File name of a backup's manifest.
 const MANIFEST: &str = "manifest.json";
-/// What an unfinished backup is called.
+/// Suffix of an unfinished backup's directory.
 const PART: &str = ".part";
 const NAME_MAX_BYTES: usize = 64;
-/// What is in a backup is as private as in the cluster.
+/// Permissions of a backup's files. The data is as private as it is in the cluster.
 const FILE_MODE: u32 = 0o600;
 const DIRECTORY_MODE: u32 = 0o700;
 
@@ -72,7 +76,8 @@ impl ArchiveError {
     }
 }
 
-/// Letters, digits and `.`, `_`, `-` inside, so that it is one part of a path on any system.
+/// Validates a backup's name. It may contain only letters, digits, `.`, `_` and `-`, so that it is a single
+/// path component on any system.
 pub fn check_name(name: &str) -> Result<String, String> {
     let is_inner = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
     let begins = name.bytes().next().is_some_and(|first| first.is_ascii_alphanumeric());
@@ -86,17 +91,17 @@ pub fn check_name(name: &str) -> Result<String, String> {
     }
 }
 
-/// A backup's name and what it says of itself.
+/// A backup's name, and its manifest or the error from reading it.
 pub type Found = (String, Result<Manifest, ArchiveError>);
 
-/// The backups in a place by name, also unreadable ones; none where there is no directory.
+/// Lists the backups in a location by name, including unreadable ones. A missing directory has no backups.
 pub fn list(place: &Place) -> Result<Vec<Found>, ArchiveError> {
     let store = place.open()?;
     let mut found = Vec::new();
     for name in store::folders(&*store)?.into_iter().filter(|name| check_name(name).is_ok()) {
         match Manifest::read_in(&*store, &format!("{name}/")) {
             Err(ArchiveError::NoBackup { .. }) => {}
-            // Where the place itself fails, there is no list.
+            // An I/O error from a remote location means that the location itself has failed.
             Err(error @ ArchiveError::File { .. }) if !matches!(place, Place::Directory(_)) => {
                 return Err(error);
             }
@@ -106,7 +111,7 @@ pub fn list(place: &Place) -> Result<Vec<Found>, ArchiveError> {
     Ok(found)
 }
 
-/// The backups beside this one that have files in it, also unfinished ones.
+/// Returns the backups in `place` that depend on the backup `name`, including unfinished ones.
 pub fn dependants(place: &Place, name: &str) -> Result<Vec<String>, ArchiveError> {
     let whole = list(place)?.into_iter().filter_map(|(other, read)| Some((other, read.ok()?)));
     let begun = list_unfinished(place)?.into_iter();
@@ -117,13 +122,14 @@ pub fn dependants(place: &Place, name: &str) -> Result<Vec<String>, ArchiveError
     Ok(needing.map(|(other, _)| other).collect())
 }
 
-/// Removes a whole backup. An interrupted removal leaves what is no backup any more.
+/// Removes a finished backup. The manifest goes first, so an interrupted removal does not leave a damaged
+/// backup.
 pub fn remove(place: &Place) -> Result<(), ArchiveError> {
     let store = place.open()?;
     store.remove(MANIFEST)?;
     match place {
         Place::Directory(path) => fs::remove_dir_all(path).map_err(ArchiveError::file("remove", path)),
-        // What others put there stays.
+        // Keep files that do not belong to the backup.
         Place::Bucket { .. } | Place::Host { .. } => store
             .names()?
             .iter()

@@ -1,19 +1,23 @@
-//! A file that is read twice: what its pieces were when it was found to be right, and the second reading,
-//! which compares each of them before it gives out a byte. *Invariant:* what changed between the readings is
-//! never used.
+//! Guards against a file changing between two reads, such as the check and the restore of a backup. The first
+//! read records a digest for each piece of the file. The second read verifies each piece before it returns
+//! any byte of it.
+//!
+//! *Invariant:* data that changed between the two reads is never returned.
 
 use std::io::{self, Read};
 
 use sha2::{Digest as _, Sha256};
 
-/// Compared at once, and held in memory meanwhile. Their digests take a thirty-thousandth of the file.
+/// Size of a piece, which is held in memory while it is verified. The digests take about 1/30,000 of the
+/// file's size.
 const PIECE_BYTES: usize = 1024 * 1024;
 
-/// SHA-256 of all bytes up to the end of each piece. The last piece may be shorter.
+/// For each piece, the SHA-256 of the file from its start to the end of that piece. The last piece may be
+/// shorter.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Pieces(Vec<[u8; 32]>);
 
-/// Notes pieces while a file is read.
+/// Records the digests of the pieces during the first read.
 #[derive(Default)]
 pub struct PieceRecorder {
     hash: Sha256,
@@ -39,12 +43,12 @@ impl PieceRecorder {
         self.piece_bytes = 0;
     }
 
-    /// Of all that has passed.
+    /// Returns the SHA-256 of all bytes so far.
     pub fn digest(&self) -> [u8; 32] {
         self.hash.clone().finalize().into()
     }
 
-    /// Of all that has passed, to its end.
+    /// Returns the digests of all pieces so far, including a final partial piece.
     pub fn pieces(&self) -> Pieces {
         let mut pieces = self.pieces.clone();
         if self.piece_bytes > 0 {
@@ -54,13 +58,13 @@ impl PieceRecorder {
     }
 }
 
-/// The second reading.
+/// A reader for the second read. It fails at the first piece that differs from its recorded digest.
 pub struct Compared<F> {
     inner: F,
     wanted: std::vec::IntoIter<[u8; 32]>,
     hash: Sha256,
     piece: Vec<u8>,
-    /// Given out of the piece.
+    /// Number of bytes of `piece` that have been returned.
     given: usize,
 }
 
@@ -70,7 +74,7 @@ impl<F: Read> Compared<F> {
         Compared { inner, wanted, hash: Sha256::new(), piece, given: 0 }
     }
 
-    /// Keeps the next piece only if it is what it was.
+    /// Reads the next piece, and fails if it has changed.
     fn next_piece(&mut self) -> io::Result<()> {
         let mut piece = std::mem::take(&mut self.piece);
         piece.clear();
@@ -112,7 +116,7 @@ mod tests {
         noted.pieces()
     }
 
-    /// How many bytes are given out before the refusal, if there is one.
+    /// Returns the number of bytes that could be read, and whether the read succeeded.
     fn read(bytes: &[u8], wanted: &Pieces) -> (usize, bool) {
         let (mut given, mut into) = (0, vec![0; 70_000]);
         let mut compared = Compared::new(bytes, wanted.clone());

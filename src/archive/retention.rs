@@ -1,13 +1,16 @@
-//! Which backups stay, by rules that restic and borg have, too: the newest ones, and the newest one of each
-//! of the last hours, days, ISO weeks and months that have one, in UTC. Each cluster by itself. *Invariant:*
-//! what a backup that stays needs stays, too.
+//! Decides which backups `backup prune` keeps, separately for each cluster.
+//!
+//! The rules are like those of restic and borg. They keep the newest backups, and the newest backup of each
+//! of the last hours, days, ISO weeks and months that have one, in UTC.
+//!
+//! *Invariant:* every backup that a kept backup depends on is kept too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use time::OffsetDateTime;
 
-/// How many stay by each rule; 0 means that there is no such rule.
+/// The number of backups that each rule keeps. 0 disables a rule.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Rules {
     pub last: usize,
@@ -17,22 +20,23 @@ pub struct Rules {
     pub monthly: usize,
 }
 
-/// What decides about a backup.
+/// The facts about a backup that the rules consider.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Candidate {
     pub name: String,
     pub cluster: String,
     pub taken_at_ms: u64,
-    /// What is left of a cluster that lost its quorum: no rule takes it away.
+    /// Whether the backup was salvaged from a cluster that lost its quorum. Such a backup is always kept.
     pub is_recovery: bool,
-    /// The backups that have some of its files.
+    /// The earlier backups whose chunks this backup reuses.
     pub needs: BTreeSet<String>,
 }
 
-/// Why a backup stays; for no reason it does not.
+/// The reasons to keep a backup. A backup without any reason is removed.
 pub type Reasons = Vec<String>;
 
-/// For each backup, in the same order. Somebody is writing an increment of those that are held.
+/// Returns the reasons to keep each backup, in the order of `backups`. `held` names the backups that an
+/// unfinished incremental backup depends on.
 pub fn decide(rules: &Rules, backups: &[Candidate], held: &BTreeSet<String>) -> Vec<Reasons> {
     let mut reasons = by_rules(rules, backups);
     for (backup, why) in backups.iter().zip(&mut reasons) {
@@ -40,7 +44,7 @@ pub fn decide(rules: &Rules, backups: &[Candidate], held: &BTreeSet<String>) -> 
             why.push("needed by an unfinished one".into());
         }
     }
-    // What is kept for another one is to be whole itself.
+    // Keep dependencies transitively, so that every kept backup can be restored.
     loop {
         let kept = backups.iter().zip(&reasons).filter(|(_, why)| !why.is_empty());
         let needed: BTreeMap<&str, &str> =
@@ -102,7 +106,7 @@ fn day(ms: u64) -> String {
     day
 }
 
-/// A time that no calendar has is the beginning of all.
+/// Converts Unix milliseconds to a date. A time that is out of range becomes the Unix epoch.
 fn time_of(ms: u64) -> OffsetDateTime {
     OffsetDateTime::from_unix_timestamp((ms / 1000) as i64).unwrap_or(OffsetDateTime::UNIX_EPOCH)
 }

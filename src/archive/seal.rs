@@ -1,7 +1,9 @@
-//! The encryption of backups: each chunk is a file of the `age` format (https://age-encryption.org/v1),
-//! encrypted to the public keys of those who may read it, its recipients. Writing needs no secret; reading
-//! needs the identity of one recipient, which lies in a file of the operator. *Invariant:* no identity is in
-//! a backup, a plan, an argument, a journal or a message.
+//! Encrypts and decrypts the chunks of a backup, in the `age` format (<https://age-encryption.org/v1>).
+//!
+//! A chunk is encrypted to one or more public keys, called recipients, so writing a backup needs no secret.
+//! Reading needs the private key of one recipient, called an identity, which the operator keeps in a file.
+//!
+//! *Invariant:* an identity never appears in a backup, a plan, an argument, a journal or a message.
 
 use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -14,15 +16,15 @@ use zeroize::Zeroizing;
 
 use super::ArchiveError;
 
-/// What a file of the `age` format begins with.
+/// The first bytes of a file in the `age` format.
 const AGE_MAGIC: &[u8] = b"age-encryption.org/";
-/// A recipient takes about 100 bytes of every chunk.
+/// Maximum number of recipients. Each adds about 100 bytes to every chunk.
 pub const RECIPIENTS_MAX: usize = 64;
-/// Of a file of recipients or identities.
+/// Maximum size of a file of recipients or identities.
 const KEY_FILE_MAX_BYTES: u64 = 64 * 1024;
 const KEY_FILE_MODE: u32 = 0o600;
 
-/// A public key, as `age1…`.
+/// Validates a public key of the form `age1…`.
 pub fn parse_recipient(word: &str) -> Result<String, String> {
     match word.parse::<Recipient>() {
         Ok(recipient) => Ok(recipient.to_string()),
@@ -35,7 +37,8 @@ pub fn parse_recipient(word: &str) -> Result<String, String> {
     }
 }
 
-/// A file of recipients as `age -R` takes it: one a line, empty lines and `#` lines are left out.
+/// Reads a file of recipients in the format of `age -R`: one key per line, ignoring empty lines and `#`
+/// comments.
 pub fn read_recipients(path: &Path) -> Result<Vec<String>, ArchiveError> {
     let text = read_key_file(path)?;
     let bad = |why: String| ArchiveError::BadKeys { path: path.into(), why };
@@ -66,7 +69,7 @@ fn read_key_file(path: &Path) -> Result<Zeroizing<String>, ArchiveError> {
     Ok(Zeroizing::new(text.to_owned()))
 }
 
-/// Lines that are neither empty nor comments, with their numbers.
+/// Returns the lines that are neither empty nor comments, with their line numbers.
 fn meaningful(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let lines = text.lines().enumerate().map(|(index, line)| (index + 1, line.trim()));
     lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
@@ -78,12 +81,12 @@ pub struct Identities {
 }
 
 impl Identities {
-    /// A file as `age-keygen` and `backup key` write it.
+    /// Reads an identity file, as written by `age-keygen` or `backup key`.
     pub fn read(path: &Path) -> Result<Identities, ArchiveError> {
         let text = read_key_file(path)?;
         let bad = |why: String| ArchiveError::BadKeys { path: path.into(), why };
         let parsed = meaningful(&text).map(|(number, line)| {
-            // The line may be a secret with a slip in it: it is never shown.
+            // Never show the line, because it may be a secret key with a typo.
             line.parse::<Identity>()
                 .map_err(|why| bad(format!("line {number} is not an age identity: {why}")))
         });
@@ -95,7 +98,7 @@ impl Identities {
         self.keys.iter().map(|key| key.to_public().to_string()).collect()
     }
 
-    /// What a reader of ciphertext hides. `Ok(None)` if it was not encrypted to one of these keys.
+    /// Returns a reader that decrypts `from`, or `Ok(None)` if it is not encrypted to any of these keys.
     pub fn open<R: BufRead>(&self, from: R) -> Result<Option<impl Read + use<R>>, DecryptError> {
         let decryptor = Decryptor::new_buffered(from)?;
         match decryptor.decrypt(self.keys.iter().map(|key| key as &dyn age::Identity)) {
@@ -106,7 +109,7 @@ impl Identities {
     }
 }
 
-/// Writes a new identity into a file that was not there, for its owner only, and gives its recipient.
+/// Generates an identity, writes it to a new private file, and returns its public key.
 pub fn make_identity(path: &Path) -> Result<String, ArchiveError> {
     if path.symlink_metadata().is_ok() {
         return Err(ArchiveError::Exists { path: path.into() });
@@ -120,14 +123,14 @@ pub fn make_identity(path: &Path) -> Result<String, ArchiveError> {
     Ok(recipient)
 }
 
-/// Where the bytes of a chunk go: as they are, or encrypted.
+/// A writer that either encrypts its input or passes it through.
 pub enum Sealed<W: Write> {
     Plain(W),
     Age(age::stream::StreamWriter<W>),
 }
 
 impl<W: Write> Sealed<W> {
-    /// An empty list means that nothing is encrypted.
+    /// Wraps `out` to encrypt to these recipients. With an empty list, nothing is encrypted.
     pub fn to(recipients: &[String], out: W) -> io::Result<Sealed<W>> {
         if recipients.is_empty() {
             return Ok(Sealed::Plain(out));
@@ -166,7 +169,7 @@ impl<W: Write> Write for Sealed<W> {
 /// A reader of an encrypted or a plain chunk.
 pub type Opened = Box<dyn Read + Send>;
 
-/// Opens a chunk; `None` if these identities are of others.
+/// Opens a chunk, decrypting it if identities are given. Returns `None` if none of them matches.
 pub fn open(from: impl Read + Send + 'static, identities: Option<&Identities>) -> io::Result<Option<Opened>> {
     let Some(identities) = identities else { return Ok(Some(Box::new(from))) };
     match identities.open(BufReader::new(from)) {
@@ -210,7 +213,7 @@ mod tests {
         for at in 0..sealed.len() {
             let mut changed = sealed.clone();
             changed[at] ^= 1;
-            // A changed stanza is of nobody we know; all else is an error.
+            // A changed recipient stanza matches no identity. Any other change is an error.
             assert!(!matches!(read(&changed, &one), Ok(Some(_))), "byte {at}");
         }
     }

@@ -1,4 +1,4 @@
-//! Some records of a backup: those of one namespace, those whose keys begin in some way, or all.
+//! Selects the records of a backup by namespace and key prefix, and counts them.
 
 use std::ops::AddAssign;
 
@@ -10,12 +10,13 @@ use super::Chunk;
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Selection<'s> {
     pub namespace: Option<&'s Namespace>,
-    /// None given means all keys.
+    /// The key prefixes to select. An empty list selects all keys.
     pub prefixes: &'s [String],
 }
 
 impl Selection<'_> {
-    /// Whether the chunk may have such records. A whole namespace includes its users and functions.
+    /// Returns whether the chunk may contain selected records. Selecting a whole namespace includes its users
+    /// and functions.
     pub fn is_in(&self, chunk: &Chunk) -> bool {
         self.namespace.is_none_or(|only| {
             *only == chunk.namespace || self.prefixes.is_empty() && only.settings() == chunk.namespace
@@ -28,13 +29,13 @@ impl Selection<'_> {
     }
 }
 
-/// What was read.
+/// Statistics about a set of records.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counted {
-    /// Lines; a large collection has several.
+    /// Number of records, which is one per line. A large collection takes several.
     pub records: u64,
     pub keys: u64,
-    /// Keys that may be gone at some time, because they expire or their hash fields do.
+    /// Number of keys that may disappear, because they or all their hash fields expire.
     pub expiring: u64,
     pub largest_value_bytes: usize,
 }

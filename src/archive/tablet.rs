@@ -1,4 +1,4 @@
-//! The chunks of one tablet, as its records arrive.
+//! Writes the records of one tablet into chunks as they arrive.
 
 use dkc_core::control::CutPage;
 use dkc_core::ids::{ClusterName, Namespace, TabletId};
@@ -8,18 +8,18 @@ use super::increment::Reuse;
 use super::store::Store;
 use super::{ArchiveError, Backup, Chunk, ChunkWriter};
 
-/// A chunk ends with the block that reaches this, before compression.
+/// Target size of a chunk before compression. A chunk ends with the block that reaches it.
 const CHUNK_BYTES: u64 = 64 * 1024 * 1024;
 
-/// How the records of a backup are written.
+/// The options for writing the records of a backup.
 #[derive(Clone, Copy)]
 pub struct Form<'f> {
     pub cluster: &'f ClusterName,
-    /// An empty list means that nothing is encrypted.
+    /// The public keys to encrypt to. If the list is empty, nothing is encrypted.
     pub recipients: &'f [String],
-    /// For the digests of blocks; without it no increment can build on this backup.
+    /// The key for block digests. Without it, no incremental backup can build on this one.
     pub key: Option<&'f BlocksKey>,
-    /// Only what has changed since is written.
+    /// The parent of an incremental backup. Only blocks that have changed since the parent are written.
     pub parent: Option<&'f Backup>,
 }
 

@@ -1,6 +1,10 @@
-//! A backup that is being written: its chunks, and `progress.json`, which says which tablets are whole and at
-//! which moment. A shell that was killed goes on from it while the servers keep that moment. In a directory
-//! it is `NAME.part`; elsewhere it has its name, and no manifest yet.
+//! Manages a backup while it is being written.
+//!
+//! `progress.json` records the consistent snapshot that is being copied and the tablets that are complete. An
+//! interrupted backup can resume from it as long as the servers keep that snapshot.
+//!
+//! In a local directory, an unfinished backup is named `NAME.part`. In a bucket or on another host it has its
+//! final name, but no manifest yet.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -16,35 +20,36 @@ use super::store::{self, Store};
 use super::{ArchiveError, DIRECTORY_MODE, MANIFEST, Manifest, PART, Place};
 
 const PROGRESS: &str = "progress.json";
-/// As large as a manifest.
+/// Maximum size of `progress.json`. It contains a manifest, so it has the same limit.
 const PROGRESS_MAX_BYTES: u64 = 256 * 1024 * 1024;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
-    /// The moment that the servers keep.
+    /// The id of the consistent snapshot that the servers keep for this backup.
     pub cut: u64,
     pub parts: Vec<CutPart>,
-    /// Whose chunks are all there.
+    /// The tablets whose chunks have all been written.
     pub done: Vec<TabletId>,
-    /// With the chunks of these.
+    /// The manifest so far, with the chunks of the tablets in `done`.
     pub manifest: Manifest,
 }
 
-/// Whether the file's name is one that a backup has, finished or not.
+/// Returns whether a file name belongs to a backup, finished or not.
 pub fn is_ours(name: &str) -> bool {
     let name = name.trim_start_matches('.');
     [PROGRESS, MANIFEST].iter().any(|known| name.starts_with(known)) || super::chunk::is_name_of_chunk(name)
 }
 
+/// A backup that is being written.
 pub struct Unfinished {
-    /// What it will be.
+    /// The location of the finished backup.
     whole: Place,
     part: Place,
-    /// Of the part.
+    /// The opened `part`, where the files are written.
     store: Box<dyn Store>,
 }
 
-/// Whether something has the name of a backup already.
+/// Returns whether the backup's name is already in use.
 pub fn is_taken(whole: &Place) -> Result<bool, ArchiveError> {
     match whole {
         Place::Directory(path) => Ok(path.symlink_metadata().is_ok()),
@@ -56,7 +61,7 @@ pub fn is_taken(whole: &Place) -> Result<bool, ArchiveError> {
     }
 }
 
-/// Those in a place that were begun and have not ended, each with what it has so far.
+/// Lists the unfinished backups in a location, each with its manifest so far.
 pub fn list_unfinished(place: &Place) -> Result<Vec<(String, Manifest)>, ArchiveError> {
     let store = place.open()?;
     let mut found = Vec::new();
@@ -77,7 +82,7 @@ pub fn list_unfinished(place: &Place) -> Result<Vec<(String, Manifest)>, Archive
     Ok(found)
 }
 
-/// What others put there stays.
+/// Removes an unfinished backup. Files that do not belong to a backup are kept.
 pub fn remove_unfinished(whole: &Place) -> Result<(), ArchiveError> {
     let part = part_of(whole);
     let store = part.open()?;
@@ -99,7 +104,7 @@ fn part_of(whole: &Place) -> Place {
     }
 }
 
-/// How far the one in a folder is; what is invalid counts as nothing.
+/// Reads `progress.json` in a folder. An invalid file is treated as missing.
 fn read_progress(store: &dyn Store, folder: &str) -> Result<Option<Progress>, ArchiveError> {
     let bytes = match store::read_small(store, &format!("{folder}{PROGRESS}"), PROGRESS_MAX_BYTES) {
         Err(ArchiveError::Damaged { .. }) => None,
@@ -109,7 +114,7 @@ fn read_progress(store: &dyn Store, folder: &str) -> Result<Option<Progress>, Ar
 }
 
 impl Unfinished {
-    /// Begins or goes on. `None` if this operation has finished it already.
+    /// Starts or resumes a backup. Returns `None` if this operation has already finished it.
     pub fn open(whole: &Place, operation: &str) -> Result<Option<Unfinished>, ArchiveError> {
         if is_taken(whole)? {
             return match Manifest::read(&*whole.open()?) {
@@ -129,15 +134,15 @@ impl Unfinished {
         &*self.store
     }
 
-    /// How far it is; what is invalid counts as nothing.
+    /// Reads the saved progress. An invalid file is treated as missing.
     pub fn progress(&self) -> Result<Option<Progress>, ArchiveError> {
         read_progress(self.store(), "")
     }
 
-    /// The chunks that it names are durable once this has returned.
+    /// Saves the progress, after making the chunks that it names durable.
     pub fn save(&self, progress: &Progress) -> Result<(), ArchiveError> {
         if progress.manifest.chunks.is_empty() {
-            // The first one is saved before there is a chunk.
+            // The first save happens before any chunk is written.
             self.make_directory()?
         } else {
             self.store.sync()?
@@ -145,7 +150,8 @@ impl Unfinished {
         self.store.replace(PROGRESS, &serde_json::to_vec(progress).unwrap_or_default())
     }
 
-    /// Of this user alone: one that somebody else made, where others may write, would stay open to him.
+    /// Creates the directory with access for this user only. An existing empty directory is replaced, because
+    /// another user may have created it and would keep access to it.
     fn make_directory(&self) -> Result<(), ArchiveError> {
         let Place::Directory(path) = &self.part else { return Ok(()) };
         if self.progress()?.is_some() {
@@ -165,7 +171,7 @@ impl Unfinished {
         make(false, path)
     }
 
-    /// Forgets all that was written.
+    /// Removes all files written so far. Fails if the location contains other files.
     pub fn begin_again(&self) -> Result<(), ArchiveError> {
         let names = self.store.names()?;
         if let Some(foreign) = names.iter().find(|name| !is_ours(name)) {
@@ -174,7 +180,7 @@ impl Unfinished {
         names.iter().try_for_each(|name| self.store.remove(name))
     }
 
-    /// Gives the backup its name. It is whole and durable then.
+    /// Writes the manifest and gives the backup its final name. The backup is then complete and durable.
     pub fn finish(&self, manifest: &Manifest) -> Result<(), ArchiveError> {
         manifest.write(self.store())?;
         self.store.remove(PROGRESS)?;
@@ -264,7 +270,7 @@ mod tests {
         assert_eq!(fs::metadata(&part).unwrap().permissions().mode() & 0o777, DIRECTORY_MODE);
         unfinished.save(&progress("op-00000001")).unwrap();
 
-        // Nor is a link to one.
+        // A symlink to a directory is not used either.
         let elsewhere = directory.path().join("elsewhere");
         fs::create_dir(&elsewhere).unwrap();
         std::os::unix::fs::symlink(&elsewhere, directory.path().join("m.part")).unwrap();

@@ -1,5 +1,7 @@
-//! A finished backup that is read: its manifest, and the keys that open its chunks if they are encrypted.
-//! *Invariant:* an encrypted backup gives no record before an identity of one of its recipients is there.
+//! Reads and verifies a finished backup.
+//!
+//! *Invariant:* an encrypted backup returns no record until it has been unlocked with the private key of one
+//! of its recipients.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,20 +13,21 @@ use super::seal::Identities;
 use super::store::{self, Store};
 use super::{ArchiveError, Chunk, Counted, Manifest, Pieces, Place, Selection};
 
-/// Of one file of digests: a chunk has less than this before compression.
+/// Maximum size of a digest file. It is always smaller than its uncompressed chunk.
 const BLOCKS_MAX_BYTES: u64 = 64 * 1024 * 1024;
 
+/// A finished backup that is open for reading.
 pub struct Backup {
     place: Place,
     store: Box<dyn Store>,
-    /// Of the earlier backups that have some of its files.
+    /// The earlier backups whose chunks this backup reuses, by name.
     others: BTreeMap<String, Box<dyn Store>>,
     pub manifest: Manifest,
     identities: Option<Identities>,
 }
 
 impl Backup {
-    /// Its manifest is read; nothing else is known of it yet.
+    /// Opens a backup and reads its manifest. The chunks are not checked yet.
     pub fn open(place: &Place) -> Result<Backup, ArchiveError> {
         let store = place.open()?;
         let manifest = Manifest::read(&*store)?;
@@ -38,19 +41,19 @@ impl Backup {
         Ok(Backup { place: place.clone(), store, others, manifest, identities: None })
     }
 
-    /// Where the file of a chunk is.
+    /// Returns the store that holds the chunk's file.
     fn store_of(&self, chunk: &Chunk) -> &dyn Store {
         let other = chunk.kept.as_ref().and_then(|kept| self.others.get(&kept.of));
         &**other.unwrap_or(&self.store)
     }
 
-    /// The records of the chunk's file that this backup has; `None` if all.
+    /// Returns which records of the chunk's file belong to this backup. `None` means all.
     pub(super) fn runs(&self, chunk: &Chunk) -> Result<Option<Runs>, ArchiveError> {
         let runs = chunk.kept.as_ref().and_then(|kept| kept.runs.as_ref());
         runs.map(|runs| Runs::read(&*self.store, runs)).transpose()
     }
 
-    /// The digests of the chunk's blocks, if they are there and sound.
+    /// Returns the chunk's block digests, or `None` if their file is missing or damaged.
     pub(super) fn blocks(&self, chunk: &Chunk) -> Result<Option<Blocks>, ArchiveError> {
         let bytes = store::read_small(self.store_of(chunk), &chunk.blocks_file(), BLOCKS_MAX_BYTES);
         match bytes {
@@ -67,8 +70,8 @@ impl Backup {
         !self.manifest.encrypted_to.is_empty()
     }
 
-    /// Takes the identities of this file; refused if the backup is encrypted to others. One that is not
-    /// encrypted needs none.
+    /// Loads the private keys from a file. Fails if the backup is encrypted and none of them matches a
+    /// recipient.
     pub fn unlock(&mut self, file: &Path) -> Result<(), ArchiveError> {
         let identities = Identities::read(file)?;
         if !self.is_encrypted() {
@@ -86,13 +89,14 @@ impl Backup {
         !self.is_encrypted() || self.identities.is_some()
     }
 
-    /// Why its records cannot be read without a key.
+    /// Returns the error for reading an encrypted backup without a key.
     pub fn locked(&self) -> ArchiveError {
         let recipients = self.manifest.encrypted_to.clone();
         ArchiveError::Locked { path: self.place.shown(), recipients }
     }
 
-    /// With its pieces as [`Backup::read`] found them, no record comes out of a file that has changed since.
+    /// Opens a chunk. With the `pieces` that [`Backup::read`] returned, the reader fails instead of returning
+    /// data that has changed since.
     pub fn chunk<'b>(
         &'b self,
         chunk: &'b Chunk,
@@ -105,8 +109,8 @@ impl Backup {
         ChunkReader::open(self.store_of(chunk), chunk, cluster, identities, (self.runs(chunk)?, pieces))
     }
 
-    /// Reads a chunk to its end: its records where there is a key, otherwise its bytes. Counts those of the
-    /// selection.
+    /// Verifies a chunk and counts its selected records. For an encrypted backup without a key, it verifies
+    /// only the size and digest, and counts nothing.
     pub fn check(&self, chunk: &Chunk, selection: Selection<'_>) -> Result<Counted, ArchiveError> {
         if !self.is_readable() {
             self.runs(chunk)?;
@@ -116,8 +120,8 @@ impl Backup {
         Ok(self.read(chunk, selection)?.0)
     }
 
-    /// Reads all records of a chunk, checks and counts the selected ones, and notes the pieces of the file.
-    /// `backup verify` and `restore` both use this, so they refuse the same backups.
+    /// Reads all records of a chunk, and checks and counts the selected ones. Also returns the digests of the
+    /// file's pieces. `backup verify` and `restore` both use this, so they refuse the same backups.
     pub fn read(&self, chunk: &Chunk, selection: Selection<'_>) -> Result<(Counted, Pieces), ArchiveError> {
         let (mut counted, mut reader) = (Counted::default(), self.chunk(chunk, None)?);
         while let Some((record, _)) = reader.next_record()? {

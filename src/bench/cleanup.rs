@@ -1,4 +1,4 @@
-//! Notes which keys a load writes, and removes them after it.
+//! Records which keys a benchmark writes, and deletes them afterwards.
 
 use std::io::{self, Write as _};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -11,11 +11,11 @@ use super::protocol::Protocol;
 
 const KEYS_AT_ONCE: usize = 1024;
 
-/// One bit for each key.
+/// A bitmap with one bit for each key.
 pub struct WrittenKeys(Vec<AtomicU64>);
 
 impl WrittenKeys {
-    /// Keys from this number on are not noted.
+    /// Creates a bitmap for the key numbers below `keys`. With 0, no keys are recorded.
     pub fn below(keys: u64) -> Self {
         WrittenKeys((0..keys.div_ceil(64)).map(|_| AtomicU64::new(0)).collect())
     }

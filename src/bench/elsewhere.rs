@@ -1,6 +1,6 @@
-//! The loader as a separate program, `dkcd bench-load`: `bench` starts the deployed program on a slave's
-//! host. The load is one argument in JSON, the result one line of JSON. It knows no inventory, session or
-//! terminal.
+//! Runs the load generator as a separate process, `dkcd bench-load`, which `bench` starts on a slave's host.
+//! It takes the load as one JSON argument and prints the result as one line of JSON. It needs no inventory,
+//! session or terminal.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Figures, Load};
 
-/// The word after `dkcd`.
+/// The subcommand of `dkcd` that runs the load generator.
 pub const WORD: &str = "bench-load";
 
 /// The result of a load.
@@ -20,13 +20,13 @@ pub struct Ran {
     pub first_error: Option<String>,
 }
 
-/// The load, if these arguments of the daemon request one.
+/// Parses the load if the daemon's arguments are a `bench-load` command.
 pub fn asked(arguments: &[OsString]) -> Option<Result<Load, serde_json::Error>> {
     let [word, load] = arguments else { return None };
     (word == WORD).then(|| serde_json::from_str(&load.to_string_lossy()))
 }
 
-/// Runs it; errors go to standard error.
+/// Runs the load and prints its result. Errors go to standard error.
 pub fn main(load: Result<Load, serde_json::Error>) -> ExitCode {
     let run = || -> Result<String, String> {
         let load = load.map_err(|error| format!("invalid load: {error}"))?;

@@ -1,10 +1,10 @@
-//! Latencies of a load in microseconds, exact to one part in a thousand.
+//! Records the latencies of a benchmark in microseconds, with a precision of one part in a thousand.
 
 use hdrhistogram::Histogram as Counts;
 
 /// Significant digits of a latency.
 const DIGITS: u8 = 3;
-/// Longer latencies are counted as this one: a day.
+/// The largest recorded latency, which is one day. Longer latencies are clamped to it.
 const LATENCY_MAX_US: u64 = 86_400_000_000;
 
 #[derive(Clone)]
@@ -33,7 +33,7 @@ impl Histogram {
         self.0.max()
     }
 
-    /// The quantile of this share (0 to 1) of all operations.
+    /// Returns the latency at the quantile `share`, which is between 0 and 1.
     pub fn percentile_us(&self, share: f64) -> u64 {
         self.0.value_at_quantile(share).min(self.0.max())
     }

@@ -1,5 +1,6 @@
-//! The load generator behind `dkc bench`: many connections, each with a fixed number of requests in flight,
-//! over the memcached text protocol or RESP, so that one loader measures this system and its peers alike.
+//! Implements the load generator of `dkc bench`. It opens many connections, each with a fixed number of
+//! requests in flight. It speaks the memcached text protocol and RESP, so it can also measure memcached and
+//! Redis.
 
 mod cleanup;
 pub mod elsewhere;
@@ -22,19 +23,19 @@ pub use protocol::Protocol;
 use protocol::{Seen, next_answer, write_get, write_set};
 use workload::{Generator, Values};
 
-/// Most connections of one run.
+/// Maximum number of connections in one run.
 pub const CLIENTS_MAX: u32 = 4096;
-/// Most requests in flight on one connection.
+/// Maximum number of requests in flight on one connection.
 pub const PIPELINE_MAX: u32 = 1024;
-/// Most keys in one read.
+/// Maximum number of keys in one read.
 pub const KEYS_PER_READ_MAX: u32 = 1000;
-/// Timeout per reply, after which the loader closes the connection.
+/// Timeout per reply, after which the load generator closes the connection.
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Load {
-    /// `HOST:PORT`.
+    /// The server's address, as `HOST:PORT`.
     pub target: String,
     pub protocol: Protocol,
     pub clients: u32,
@@ -42,13 +43,13 @@ pub struct Load {
     pub value_bytes: usize,
     /// Keys are `bench:0` to `bench:<keys - 1>`.
     pub keys: u64,
-    /// Share of reads, 0 to 100.
+    /// Percentage of requests that are reads.
     pub read_percent: u32,
-    /// Keys in one read; each counts as one operation.
+    /// Number of keys in one read. Each key counts as one operation.
     pub keys_per_read: u32,
     /// Write every key once, in order, instead of random keys for a time.
     pub is_fill: bool,
-    /// Afterwards, the keys that it wrote. Earlier releases refuse the field.
+    /// Whether to delete the written keys afterwards. Earlier releases refuse this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub removes: bool,
     /// Keys follow Zipf's law. Earlier releases refuse this field and the next.
@@ -83,7 +84,7 @@ struct Tally {
     first_error: Option<String>,
 }
 
-/// Time of the latest reply to any client and the longest gap so far, in µs since the start.
+/// Tracks the time of the latest reply to any client and the longest gap between replies, in microseconds.
 #[derive(Default)]
 struct Silence {
     last_us: AtomicU64,
@@ -99,7 +100,7 @@ impl Silence {
 
 /// Runs the load and returns its figures, with the first error if there were any.
 pub async fn run(load: &Load) -> std::io::Result<Ran> {
-    // One connection first: a wrong address is an error, not a run of errors.
+    // Connect once first, so that a wrong address fails at once instead of producing a run full of errors.
     TcpStream::connect(&load.target).await?;
     let written = Arc::new(WrittenKeys::below(if load.removes { load.keys } else { 0 }));
     let values = if load.has_random_values { Values::random } else { Values::repeated };
@@ -190,7 +191,8 @@ async fn connection(
     Ok(())
 }
 
-/// The keys of one client: random ones for a time, or each of its share once (fill).
+/// Generates one client's requests: random keys until the time is up or, for a fill, each key of its share
+/// once.
 struct Keys {
     generator: Generator,
     values: Arc<Values>,
@@ -250,8 +252,8 @@ impl Keys {
     }
 }
 
-/// Removes all complete replies from the input; returns the number of keys that they answered, hits and
-/// misses.
+/// Removes all complete replies from the input. Returns the number of keys that they answered, counting both
+/// hits and misses.
 fn take_answers(load: &Load, input: &mut Vec<u8>, open: &mut u32, tally: &mut Tally) -> u64 {
     let (mut used, mut answered) = (0, 0);
     while let Some(answer) = next_answer(load.protocol, &input[used..]) {

@@ -1,4 +1,5 @@
-//! The two client protocols as a loader needs them: writing requests and finding the end of each reply.
+//! Implements the parts of the memcached and Redis protocols that the load generator needs: writing requests
+//! and finding the end of each reply.
 
 use std::fmt::Write as _;
 
@@ -9,11 +10,12 @@ use serde::{Deserialize, Serialize};
 pub enum Protocol {
     Memcache,
     Redis,
-    /// `WAITAOF 1 1` behind each write: on two disks before the answer, as here.
+    /// Redis with `WAITAOF 1 1` after each write. Redis then syncs to two disks before it replies, as dkc
+    /// does.
     RedisDurable,
 }
 
-/// The kind of a reply, as far as a loader cares.
+/// Whether a reply reports success or an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Seen {
     Answered,
@@ -24,12 +26,12 @@ pub enum Seen {
 pub struct ReplyKind {
     pub length: usize,
     pub seen: Seen,
-    /// Hits of a read; its other keys were misses.
+    /// Whether this is the reply to a read. If so, `values` counts the hits, and the other keys were misses.
     pub is_read: bool,
     pub values: u64,
 }
 
-/// A read of one key, or of several in one request.
+/// Appends a request that reads one or several keys.
 pub fn write_get(protocol: Protocol, out: &mut Vec<u8>, keys: &[String]) {
     match protocol {
         Protocol::Memcache => {
@@ -73,7 +75,7 @@ fn push(out: &mut Vec<u8>, parts: &[&str]) {
     parts.iter().for_each(|part| out.extend_from_slice(part.as_bytes()));
 }
 
-/// The first complete reply in `bytes`; `None` = incomplete.
+/// Parses the first reply in `bytes`. Returns `None` if it is incomplete.
 pub fn next_answer(protocol: Protocol, bytes: &[u8]) -> Option<ReplyKind> {
     match protocol {
         Protocol::Memcache => next_of_memcache(bytes),
@@ -129,7 +131,7 @@ fn next_of_durable(bytes: &[u8]) -> Option<ReplyKind> {
     if reply.is_read {
         return Some(reply);
     }
-    // Two numbers, or an error.
+    // The reply to `WAITAOF` is an array of two numbers, or an error.
     let is_synced = *bytes.get(reply.length)? == b'*';
     for _ in 0..if is_synced { 3 } else { 1 } {
         reply.length += line(&bytes[reply.length..])?;
@@ -137,7 +139,7 @@ fn next_of_durable(bytes: &[u8]) -> Option<ReplyKind> {
     Some(ReplyKind { seen: if is_synced { reply.seen } else { Seen::Error }, ..reply })
 }
 
-/// A RESP bulk string: its length including framing, and whether it is a value (1) or nil (0).
+/// Parses a RESP bulk string. Returns its length including framing, and 1 for a value or 0 for nil.
 fn bulk(bytes: &[u8]) -> Option<(usize, u64)> {
     let line_end = line(bytes)?;
     match bytes.get(1..line_end - 2)? {
@@ -153,7 +155,7 @@ fn number(digits: &[u8]) -> Option<usize> {
     std::str::from_utf8(digits).ok()?.parse().ok()
 }
 
-/// The length of the first line including its line end.
+/// Returns the length of the first line, including its line end.
 fn line(bytes: &[u8]) -> Option<usize> {
     let at = bytes.iter().position(|b| *b == b'\n')?;
     (at >= 1).then_some(at + 1)

@@ -1,4 +1,4 @@
-//! The keys and values of a load. Both come from a small seeded generator, so every run sends the same ones.
+//! Generates the keys and values of a benchmark. The generator is seeded, so every run sends the same data.
 
 /// Random values are slices of a pool that is this much larger than one value. The pool is far larger than a
 /// compressed block or a compressor's window, so neighbouring values practically never overlap.
@@ -6,7 +6,7 @@ const POOL_SLACK_BYTES: usize = 16 * 1024 * 1024;
 /// A prime above the largest number of keys. Multiplying by it permutes the key numbers.
 const SCATTER: u64 = 2_654_435_761;
 
-/// xorshift64. Keys need to be spread, not unpredictable.
+/// An xorshift64 generator. Keys only need to be well spread, so it need not be unpredictable.
 pub struct Generator(u64);
 
 impl Generator {
@@ -21,12 +21,12 @@ impl Generator {
         self.0
     }
 
-    /// A number below `keys`, all equally likely.
+    /// Draws a number below `keys` uniformly.
     pub fn uniform_key(&mut self, keys: u64) -> u64 {
         self.next() % keys
     }
 
-    /// A number below `keys` that follows Zipf's law: the n-th most popular key is drawn in proportion to
+    /// Draws a number below `keys` following Zipf's law: the n-th most popular key is drawn in proportion to
     /// about 1/n. Popular keys are scattered, so that they are not neighbours on disk.
     pub fn skewed_key(&mut self, keys: u64) -> u64 {
         let fraction = (self.next() >> 11) as f64 / (1u64 << 53) as f64;
@@ -42,12 +42,12 @@ pub struct Values {
 }
 
 impl Values {
-    /// One value that repeats the letter x.
+    /// Creates a single value that repeats the letter x.
     pub fn repeated(value_bytes: usize) -> Values {
         Values { pool: vec![b'x'; value_bytes], value_bytes }
     }
 
-    /// Values that a store cannot compress.
+    /// Creates values that a store cannot compress.
     pub fn random(value_bytes: usize) -> Values {
         let mut generator = Generator::of_client(u32::MAX);
         let bytes = std::iter::repeat_with(|| generator.next().to_le_bytes()).flatten();

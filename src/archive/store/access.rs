@@ -1,6 +1,8 @@
 //! Resolves the keys and the address of an S3 server from the environment and from the AWS tools' files.
 //! `docs/src/operations/buckets.md` lists the supported settings. Nothing here uses the network.
-//! *Invariant:* keys stay in this process: they are in no plan, journal, argument or message.
+//!
+//! *Invariant:* keys stay in this process. They appear in no plan, journal, argument or message.
+//!
 //! *Invariant:* a configuration file that cannot be read or parsed is an error. Skipping it could send
 //! requests for a private server to Amazon.
 
@@ -22,7 +24,7 @@ const DEFAULT_PROFILE: &str = "default";
 const UNSUPPORTED_SOURCES: [&str; 4] = ["role_arn", "sso_session", "sso_start_url", "login_session"];
 const ATTEMPTS_LIMIT: u32 = 100;
 
-/// Not `Debug`, because a command line may contain secrets.
+/// The source of the S3 credentials. It is not `Debug`, because a command line may contain secrets.
 #[derive(Clone)]
 pub enum Keys {
     Fixed(Credentials),
@@ -31,7 +33,7 @@ pub enum Keys {
 }
 
 impl Keys {
-    /// The keys for the next request. Those of a process can change during a backup.
+    /// Returns the keys for the next request. Keys from a `credential_process` can change during a backup.
     pub fn current(&self) -> Result<Credentials, String> {
         match self {
             Keys::Fixed(credentials) => Ok(credentials.clone()),
@@ -104,7 +106,7 @@ impl Access {
         })
     }
 
-    /// The address of a bucket on this server.
+    /// Returns the address of a bucket on this server.
     pub fn bucket(&self, name: &str) -> Result<Bucket, String> {
         let region = &self.region;
         let endpoint = match &self.endpoint {

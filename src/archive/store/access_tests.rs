@@ -1,4 +1,4 @@
-//! The resolution of AWS settings, tested by value. No test here makes a request.
+//! Tests the resolution of AWS settings. No test here makes a request.
 
 use std::io;
 

@@ -7,7 +7,8 @@ pub type Section = BTreeMap<String, String>;
 
 #[derive(Default)]
 pub struct AwsFile {
-    /// By title, without quotes and repeated spaces, for example `profile team`.
+    /// The sections by title. Titles are stored without quotes and repeated spaces, for example `profile
+    /// team`.
     sections: BTreeMap<String, Section>,
     /// The number of the first line that could not be parsed. Its text may be a secret, so it is not kept.
     pub invalid_line: Option<usize>,

@@ -1,4 +1,4 @@
-//! A prefix of an S3 bucket as a place for files: the object `PREFIX/FILE` is the file.
+//! Implements a [`Store`] under a prefix of an S3 bucket. Each file is the object `PREFIX/FILE`.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -12,12 +12,12 @@ use super::object::{ObjectReader, ObjectWriter};
 use super::remote::{Remote, unexpected};
 use super::{NewFile, Store, join_path};
 
-/// Pages of a list, of up to a thousand names.
+/// Maximum number of pages in one listing. A page has up to a thousand names.
 const PAGES_MAX: usize = 10_000;
 
 pub struct BucketStore {
     remote: Arc<Remote>,
-    /// Empty, or with a slash at its end.
+    /// The key prefix, which is empty or ends with a slash.
     prefix: String,
     shown: PathBuf,
 }

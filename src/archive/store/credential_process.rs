@@ -1,4 +1,5 @@
 //! Runs the `credential_process` of an AWS profile and caches its keys until shortly before they expire.
+//!
 //! *Invariant:* no message contains the program's arguments or its standard output, which hold secrets.
 
 use std::collections::BTreeMap;
@@ -27,10 +28,11 @@ struct CachedKeys {
     expires_at: SystemTime,
 }
 
-/// By command line. One dkc command opens a bucket many times, and the program may be slow or ask for a code.
+/// The cached keys of each command line. One dkc command opens a bucket many times, and the program may be
+/// slow or ask for a code.
 static CACHE: Mutex<BTreeMap<String, CachedKeys>> = Mutex::new(BTreeMap::new());
 
-/// The keys to sign with at `now`. If a renewal fails, the old keys are used until they expire.
+/// Returns the keys to sign with at `now`. If a renewal fails, the old keys are used until they expire.
 pub fn credentials(command: &str, now: SystemTime) -> Result<Credentials, String> {
     let mut cache = CACHE.lock();
     if let Some(cached) = cache.get(command).filter(|cached| now < cached.renew_at) {

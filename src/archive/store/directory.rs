@@ -1,4 +1,4 @@
-//! A directory of this machine as a place for files.
+//! Implements a [`Store`] in a directory on this machine.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, BufWriter, Read, Write};
@@ -83,7 +83,7 @@ impl Store for DirectoryStore {
         for entry in entries {
             let entry = entry.map_err(failed())?;
             let name = entry.file_name().to_string_lossy().into_owned();
-            // Also through a link, as an operator may lay out a disk for backups.
+            // Follow symlinks, because an operator may link to another disk.
             let is_directory = entry.path().is_dir();
             names.push(if is_directory { name + "/" } else { name });
         }

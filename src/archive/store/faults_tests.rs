@@ -1,4 +1,5 @@
-//! S3's ordinary errors, injected by a proxy on loopback in front of a real S3 server.
+//! Tests the handling of S3's ordinary errors, which a proxy on loopback injects in front of a real S3
+//! server.
 
 use std::collections::VecDeque;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -40,7 +41,7 @@ type Faults = Arc<Mutex<VecDeque<(Request, Fault)>>>;
 
 struct FaultyBucket {
     server: S3Server,
-    /// Each fault strikes the next request that matches it, in this order.
+    /// The pending faults, in order. Each applies to the next request that matches it.
     faults: Faults,
     store: BucketStore,
 }
@@ -57,7 +58,7 @@ impl FaultyBucket {
         FaultyBucket { server, faults, store }
     }
 
-    /// Runs `action`, which must meet all of the faults.
+    /// Runs `action`, which must trigger all of the faults.
     #[track_caller]
     fn with<T>(&self, faults: &[(Request, Fault)], action: impl FnOnce(&BucketStore) -> T) -> T {
         self.faults.lock().extend(faults);

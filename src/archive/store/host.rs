@@ -1,6 +1,9 @@
-//! A directory of another host as a place for files, by the operator's own `ssh`: its configuration, keys and
-//! known hosts decide, as they do for scp. *Invariant:* nobody is asked anything, so that a timer can use it
-//! too; what a connection that broke left half written is never taken for whole.
+//! Implements a [`Store`] in a directory on another host. It runs plain `ssh`, so the operator's own
+//! configuration, keys and known hosts apply, as they do for scp.
+//!
+//! *Invariant:* ssh never prompts, so scheduled backups can use this store.
+//!
+//! *Invariant:* a file that a broken connection left incomplete is never treated as complete.
 
 use std::io::{self, BufRead as _, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
@@ -11,7 +14,7 @@ use super::{NewFile, Store, join_path};
 use crate::world::digest::digest_of;
 use crate::world::files::{WRITE, with_digest};
 
-/// Without an answer, and then without a keep-alive.
+/// Options for ssh: no prompts, a connect timeout, and keep-alives that detect a dead connection.
 const OPTIONS: [&str; 8] = [
     "-o",
     "BatchMode=yes",
@@ -22,22 +25,24 @@ const OPTIONS: [&str; 8] = [
     "-o",
     "ServerAliveCountMax=4",
 ];
-/// Of what ssh and the host say about a failure.
+/// Maximum number of bytes to read from ssh's standard error.
 const REASON_MAX_BYTES: u64 = 4096;
 
-/// $1 the file. The first line says whether it is there.
+/// A script that prints `yes` and the content of file $1, or `no` if it does not exist.
 const READ: &str = r#"if [ -f "$1" ]; then echo yes; exec cat "$1"; else echo no; fi"#;
-/// $1 the file. Never into one that is there, or through a link: others may write to the directory.
+/// A script that writes its input to a new file $1. It never writes into an existing file or through a
+/// symlink, because other users may have write access to the directory.
 const CREATE: &str =
     with_digest!(r#"umask 077; mkdir -p "${1%/*}" && rm -f "$1" && set -C && cat > "$1" && settle "$1""#);
-/// $1 the directory, which may be as new as its files.
+/// A script that syncs directory $1, and also its parent because the directory may be new.
 const SYNC: &str = with_digest!(r#"settle "$1" && settle "${1%/*}""#);
-/// $1 the directory.
+/// A script that lists directory $1, with a slash after each subdirectory.
 const NAMES: &str = r#"[ -e "$1" ] || exit 0
 cd "$1" && for name in * .[!.]*; do
   if [ -d "$name" ]; then printf '%s/\n' "$name"; elif [ -e "$name" ]; then printf '%s\n' "$name"; fi
 done"#;
-/// $1 the file. A directory without files is no backup, in a bucket neither.
+/// A script that removes file $1, and its directory if that is then empty. This matches a bucket, which has
+/// no empty directories.
 const REMOVE: &str = r#"rm -f "$1" && { rmdir "${1%/*}" 2>/dev/null || true; }"#;
 
 pub struct HostStore {
@@ -52,7 +57,7 @@ impl HostStore {
         HostStore { host: host.into(), dir: dir.into(), shown: shown.into() }
     }
 
-    /// Begins a script there. Its input and output are pipes.
+    /// Starts a script on the host, with pipes for its input and output.
     fn begin(&self, script: &str, file: &str, more: &[&str]) -> io::Result<Ssh> {
         let path = join_path(&self.dir, file).to_string_lossy().into_owned();
         let words = ["sh", "-c", script, "sh", &path].into_iter().chain(more.iter().copied());
@@ -68,10 +73,10 @@ impl HostStore {
             .map_err(|error| io::Error::new(error.kind(), format!("ssh does not start: {error}")))
     }
 
-    /// Runs a script to its end, and answers what it printed.
+    /// Runs a script to completion and returns its standard output.
     fn run(&self, script: &str, file: &str, more: &[&str], input: &[u8]) -> io::Result<String> {
         let mut ssh = self.begin(script, file, more)?;
-        // If the host takes no more, its reason says why.
+        // If the write fails, the script's error message explains why, so it is reported first.
         let written = ssh.0.stdin.take().map_or(Ok(()), |mut stdin| stdin.write_all(input));
         let mut said = String::new();
         let read = ssh.0.stdout.take().map_or(Ok(0), |mut stdout| stdout.read_to_string(&mut said));
@@ -79,11 +84,11 @@ impl HostStore {
     }
 }
 
-/// An ssh that ends with what needs it.
+/// An ssh process that is killed when this value is dropped.
 struct Ssh(Child);
 
 impl Ssh {
-    /// Waits for the end; a failure has the last line that was said about it.
+    /// Waits for ssh to exit. On failure, the error is the last line of its standard error.
     fn ended(&mut self) -> io::Result<()> {
         let mut said = Vec::new();
         if let Some(stderr) = self.0.stderr.take() {
@@ -131,7 +136,7 @@ struct NewRemoteFile {
 impl Write for NewRemoteFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.to.as_mut().map_or(Ok(0), |to| to.write(bytes));
-        // The host's reason says more than "broken pipe".
+        // Prefer the host's error message to "broken pipe".
         written.or_else(|error| self.ssh.ended().and(Err(error)))
     }
 

@@ -1,6 +1,10 @@
-//! Places for backups: a directory of this machine or of another host, or a prefix of an S3 bucket. A place
-//! is a value that can be written down and read again (in plans, too); opened, it takes and gives files by
-//! their names. *Invariant:* nothing secret is part of a place.
+//! Abstracts over the locations of backups: a directory on this machine or on another host, or a prefix of an
+//! S3 bucket.
+//!
+//! A [`Place`] names a location, and can be written as text and parsed again, for example in a plan. Opening
+//! it returns a [`Store`], which reads and writes files by name.
+//!
+//! *Invariant:* a [`Place`] contains no secrets.
 
 mod access;
 #[cfg(test)]
@@ -29,33 +33,34 @@ use super::ArchiveError;
 
 const S3_SCHEME: &str = "s3";
 const SSH_SCHEME: &str = "ssh";
-/// What a place may be, for errors.
+/// The accepted forms of a location, for error messages.
 const PLACES: &str = "a directory, ssh://HOST/DIR or s3://BUCKET/PREFIX";
-/// S3's own bounds of a bucket's name.
+/// S3's limits on the length of a bucket's name.
 const BUCKET_NAME_BYTES: std::ops::RangeInclusive<usize> = 3..=63;
-/// A key has at most 1,024 bytes; the rest is for the backup's and the file's name.
+/// Maximum length of a prefix. An S3 key has at most 1,024 bytes, and must also hold the names of the backup
+/// and the file.
 const PREFIX_MAX_BYTES: usize = 512;
 
-/// Where backups are, or, joined with a name, where one is.
+/// The location of a set of backups or, after [`Place::join`], of one backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Place {
     Directory(PathBuf),
-    /// The prefix has no slash at its ends.
+    /// A prefix of an S3 bucket. The prefix has no leading or trailing slash.
     Bucket {
         bucket: String,
         prefix: String,
     },
-    /// Reached by the operator's own `ssh`.
+    /// A directory on another host, reached with the operator's own `ssh` configuration.
     Host {
         /// `[USER@]HOST[:PORT]`
         host: String,
-        /// Absolute.
+        /// The absolute path on the host.
         path: PathBuf,
     },
 }
 
 impl Place {
-    /// A directory, `file:///DIR`, `ssh://[USER@]HOST[:PORT]/DIR` or `s3://BUCKET/PREFIX`.
+    /// Parses a directory, `file:///DIR`, `ssh://[USER@]HOST[:PORT]/DIR` or `s3://BUCKET/PREFIX`.
     pub fn parse(word: &str) -> Result<Place, String> {
         match word.split_once("://") {
             None if word.is_empty() => Err(format!("a place for backups is {PLACES}")),
@@ -78,7 +83,7 @@ impl Place {
         }
     }
 
-    /// Another backup beside this one.
+    /// Returns the location of another backup in the same parent location.
     pub fn beside(&self, name: &str) -> Place {
         match self {
             Place::Directory(path) => Place::Directory(path.with_file_name(name)),
@@ -90,7 +95,7 @@ impl Place {
         }
     }
 
-    /// As errors and plans show it, and `parse` reads it.
+    /// Returns the location as errors and plans show it. [`Place::parse`] accepts this form.
     pub fn shown(&self) -> PathBuf {
         match self {
             Place::Directory(path) => path.clone(),
@@ -102,7 +107,7 @@ impl Place {
         }
     }
 
-    /// Ready to be used; what that takes of the environment is looked up now.
+    /// Opens the location. For a bucket, this resolves the AWS settings and credentials.
     pub fn open(&self) -> Result<Box<dyn Store>, ArchiveError> {
         match self {
             Place::Directory(path) => Ok(Box::new(DirectoryStore::new(path))),
@@ -172,30 +177,32 @@ fn parse_bucket(rest: &str) -> Result<Place, String> {
     Ok(Place::Bucket { bucket: bucket.into(), prefix: prefix.into() })
 }
 
-/// A file that is being written. It is there, whole and durable, once `finish` has returned, and not before
-/// in a bucket.
+/// A file that is being written. It is complete and durable once `finish` has returned. In a bucket, it is
+/// invisible until then.
 pub trait NewFile: Write + Send {
     fn finish(self: Box<Self>) -> std::io::Result<()>;
 }
 
-/// An opened place: the files directly in it.
+/// An opened location, which gives access to its files.
 pub trait Store: Send + Sync {
-    /// As errors show it.
+    /// Returns the file's path for error messages.
     fn path(&self, file: &str) -> PathBuf;
-    /// `None` if there is no such file.
+    /// Opens a file for reading. Returns `None` if it does not exist.
     fn read(&self, file: &str) -> Result<Option<Box<dyn Read + Send>>, ArchiveError>;
-    /// Replaces one of that name.
+    /// Creates a file, replacing any existing file with that name.
     fn create(&self, file: &str) -> Result<Box<dyn NewFile>, ArchiveError>;
-    /// Writes a small file: afterwards it is the one before or this one, whatever happens meanwhile.
+    /// Atomically writes a small file. After a crash, it has either the old or the new content.
     fn replace(&self, file: &str, bytes: &[u8]) -> Result<(), ArchiveError>;
-    /// Also what is not ours; a directory in it by its name with a slash. Empty if the place does not exist.
+    /// Lists all entries, including those that dkc did not write. Directory names end with a slash. The list
+    /// is empty if the location does not exist.
     fn names(&self) -> Result<Vec<String>, ArchiveError>;
     fn remove(&self, file: &str) -> Result<(), ArchiveError>;
-    /// What was created before is durable under its name once this has returned.
+    /// Makes the names of all files created so far durable.
     fn sync(&self) -> Result<(), ArchiveError>;
 }
 
-/// A small file as a whole; `None` if there is none. Longer ones are cut where the reader notices it.
+/// Reads a whole file, or returns `None` if it does not exist. A file larger than `max_bytes` is reported as
+/// damaged.
 pub fn read_small(store: &dyn Store, file: &str, max_bytes: u64) -> Result<Option<Vec<u8>>, ArchiveError> {
     let Some(from) = store.read(file)? else { return Ok(None) };
     let mut bytes = Vec::new();
@@ -208,7 +215,7 @@ pub fn read_small(store: &dyn Store, file: &str, max_bytes: u64) -> Result<Optio
     }
 }
 
-/// The directories directly in a place, in their order.
+/// Returns the sorted names of a store's immediate subdirectories.
 pub fn folders(store: &dyn Store) -> Result<Vec<String>, ArchiveError> {
     let names = store.names()?;
     let mut names: Vec<String> =

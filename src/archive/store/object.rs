@@ -1,6 +1,10 @@
-//! One object of a bucket as a stream. *Invariants:* memory is bounded by one part, whatever the size; an
-//! object has its name only when all of it was taken; a connection that breaks while an object is read is
-//! continued at the byte where it broke.
+//! Streams one object to or from a bucket.
+//!
+//! *Invariant:* memory use is bounded by one part, regardless of the object's size.
+//!
+//! *Invariant:* an object appears under its name only after the server has accepted all of it.
+//!
+//! *Invariant:* if the connection breaks during a download, reading resumes at the same byte.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -11,7 +15,7 @@ use super::NewFile;
 use super::remote::{Remote, Upload, header, unexpected};
 use super::retry::{Backoff, Failure, FailureKind};
 
-/// Of an upload in parts; S3 takes 10,000 of at least 5 MiB.
+/// Part size of a multipart upload. S3 allows 10,000 parts of at least 5 MiB each.
 const PART_BYTES: usize = 16 * 1024 * 1024;
 const PARTS_MAX: usize = 10_000;
 
@@ -19,7 +23,7 @@ pub struct ObjectWriter {
     remote: Arc<Remote>,
     key: String,
     buffer: Vec<u8>,
-    /// Begun when the object outgrows one part.
+    /// The multipart upload, which starts when the object outgrows one part.
     upload: Option<Upload>,
 }
 
@@ -72,7 +76,7 @@ impl NewFile for ObjectWriter {
 }
 
 impl Drop for ObjectWriter {
-    /// Parts of an upload that nobody ends cost money.
+    /// Aborts an unfinished upload, because its parts would keep incurring storage costs.
     fn drop(&mut self) {
         if let Some(upload) = self.upload.take() {
             let _ = self.remote.abort_upload(&self.key, &upload);
@@ -84,14 +88,14 @@ pub struct ObjectReader {
     remote: Arc<Remote>,
     key: String,
     body: BodyReader<'static>,
-    /// Not every server says it for an empty object.
+    /// The object's size. Some servers omit it for an empty object.
     bytes: Option<u64>,
     etag: Option<String>,
     read: u64,
 }
 
 impl ObjectReader {
-    /// `None` if there is no such object.
+    /// Opens an object. Returns `None` if it does not exist.
     pub fn open(remote: Arc<Remote>, key: String) -> io::Result<Option<ObjectReader>> {
         let response = match remote.get(&key, 0) {
             Err(failure) if failure.code == "NoSuchKey" => return Ok(None),
@@ -120,7 +124,7 @@ impl Read for ObjectReader {
         let mut backoff = Backoff::default();
         loop {
             let why = match self.body.read(into) {
-                // The end, or nothing was wanted.
+                // The object has ended, or the buffer is empty.
                 Ok(0) if self.bytes.is_none_or(|bytes| bytes == self.read) || into.is_empty() => {
                     return Ok(0);
                 }

@@ -1,5 +1,5 @@
-//! The requests that dkc sends to an S3 server: signed, retried and bounded in time. Every request here is
-//! safe to repeat. Each attempt is signed again, because the keys may have been renewed.
+//! Sends signed requests to an S3 server, with retries and timeouts. Every request here is safe to repeat.
+//! Each attempt is signed again, because the keys may have been renewed.
 
 use std::io::{self, Read as _};
 use std::sync::Arc;
@@ -17,17 +17,19 @@ use super::access::{Access, Keys};
 use super::retry::{Backoff, Failure, FailureKind, RetryPolicy};
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(10);
-/// Without a byte; a whole part may take as long as the line needs.
+/// Timeout of a single read or write. A whole part may take any time, as long as bytes keep flowing.
 const SILENCE_LIMIT: Duration = Duration::from_secs(60);
-/// A signed URL is used at once, but clocks differ.
+/// Validity of a signed URL. The URL is used at once, but the clocks may differ.
 const SIGNATURE_LIMIT: Duration = Duration::from_secs(3600);
-/// Attempts while the server has never responded. The address is probably wrong, so the error comes soon.
+/// Maximum number of attempts while the server has never responded. The address is probably wrong, so fail
+/// early.
 const FIRST_CONTACT_ATTEMPTS: u32 = 5;
-/// Attempts to abort an upload. It follows a failure whose message should not be delayed.
+/// Maximum number of attempts to abort an upload. An abort follows a failure, whose message should not be
+/// delayed.
 const ABORT_ATTEMPTS: u32 = 2;
-/// Of answers that are read as a whole: lists of a thousand names, errors.
+/// Maximum size of a response that is read into memory, such as an error or a page of a listing.
 const ANSWER_MAX_BYTES: u64 = 8 * 1024 * 1024;
-/// The namespace of S3's answers, and how some servers spell it.
+/// The XML namespace of S3's responses. Some servers use `NAMESPACE_OF_OTHERS` instead.
 const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 const NAMESPACE_OF_OTHERS: &str = "http://doc.s3.amazonaws.com/2006-03-01/";
 /// The metadata header that holds `Upload::marker`.
@@ -47,20 +49,20 @@ pub struct Upload {
     /// A random value in the object's metadata. It distinguishes the result of this upload from an older
     /// object of the same name, which the size and the ETag cannot do on every server.
     marker: String,
-    /// One for each part that the server has accepted.
+    /// The ETag of each part that the server has accepted.
     pub etags: Vec<String>,
 }
 
 impl Remote {
     pub fn new(access: &Access, bucket: &str) -> Result<Remote, String> {
         let (bucket, agent) = (access.bucket(bucket)?, agent(access)?);
-        // A failing `credential_process` is reported as a problem of access, before any request.
+        // Fetch the keys now, so that a failing `credential_process` is reported as an access error.
         access.keys.current()?;
         let has_responded = AtomicBool::new(false);
         Ok(Remote { agent, bucket, keys: access.keys.clone(), retry: access.retry, has_responded })
     }
 
-    /// One page of the names directly below a prefix, as XML.
+    /// Returns one page of the names directly below a prefix, as XML.
     pub fn list(&self, prefix: &str, token: Option<&str>) -> Result<String, Failure> {
         self.retrying(self.retry, |keys| {
             let mut list = self.bucket.list_objects_v2(Some(keys));
@@ -73,7 +75,8 @@ impl Remote {
         })
     }
 
-    /// The caller reads the body, and asks again from a later byte if the connection breaks.
+    /// Requests an object from `from_byte` on. The caller reads the body, and calls this again if the
+    /// connection breaks.
     pub fn get(&self, key: &str, from_byte: u64) -> Result<Response<Body>, Failure> {
         self.retrying(self.retry, |keys| {
             let request = self.agent.get(signed(&self.bucket.get_object(Some(keys), key)));
@@ -194,7 +197,7 @@ fn signed<'a>(action: &impl S3Action<'a>) -> String {
 fn agent(access: &Access) -> Result<Agent, String> {
     let config = Agent::config_builder()
         .http_status_as_error(false)
-        // A bucket of another region: following would send the request there without the region's signature.
+        // A redirect means that the bucket is in another region, where this signature would be invalid.
         .max_redirects(0)
         .max_redirects_will_error(false)
         .timeout_connect(Some(CONNECT_LIMIT))
@@ -240,8 +243,8 @@ fn body_text(response: &mut Response<Body>) -> Result<String, Failure> {
     }
 }
 
-/// The XML of a response with a status of success. S3 may send that status before it has done the work, so
-/// the body can still be an error, or end before the `expected` element.
+/// Returns the XML body of a successful response. S3 may send the status before it has done the work, so the
+/// body can still be an error, or end before the `expected` element.
 fn document(mut response: Response<Body>, expected: &str) -> Result<String, Failure> {
     let text = body_text(&mut response)?;
     if text.contains("</Error>") {
@@ -269,14 +272,14 @@ fn error_response(response: &Response<Body>, text: &str) -> Failure {
     }
 }
 
-/// The text of an element without attributes; not every server gives its answers the namespace that a strict
-/// reader wants.
+/// Returns the text of an XML element that has no attributes. A strict parser would fail on servers that omit
+/// the namespace.
 fn element<'t>(text: &'t str, name: &str) -> Option<&'t str> {
     let (_, rest) = text.split_once(&format!("<{name}>"))?;
     rest.split_once(&format!("</{name}>")).map(|(inner, _)| inner)
 }
 
-/// An answer that is not what S3 says it is.
+/// Creates the error for a response that does not follow the S3 API.
 pub fn unexpected(error: impl std::fmt::Display) -> io::Error {
     io::Error::other(format!("unexpected answer: {error}"))
 }

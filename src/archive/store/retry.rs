@@ -83,7 +83,7 @@ pub struct RetryPolicy {
     pub attempts_max: u32,
     /// The longest pause before the second attempt.
     pub first_pause: Duration,
-    /// The same if the server asks the client to slow down.
+    /// The longest pause before the second attempt if the server asks the client to slow down.
     pub first_throttled_pause: Duration,
 }
 

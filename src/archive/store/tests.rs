@@ -1,4 +1,4 @@
-//! Objects of several parts, and what a server refuses, beside an S3 server of another project.
+//! Tests multipart objects and error responses against a third-party S3 server.
 
 use std::io::{Read as _, Write as _};
 use std::path::Path;
@@ -20,7 +20,7 @@ mod faults;
 
 use s3::{ACCOUNT, S3Server};
 
-/// The real pauses are tested by value.
+/// A short retry pause. The unit tests in `retry.rs` cover the real pauses.
 const PAUSE: Duration = Duration::from_millis(1);
 
 fn store(server: &S3Server, bucket: &str, key: &str) -> BucketStore {
@@ -40,7 +40,7 @@ fn store_at(port: u16, bucket: &str, key: &str) -> BucketStore {
     BucketStore::new(&access, bucket, "a/b", Path::new(&shown)).unwrap()
 }
 
-/// Bytes that look like none before them.
+/// Returns pseudo-random bytes.
 fn bytes(count: usize) -> Vec<u8> {
     let mut state = 1_u64;
     let next = |_| {
@@ -111,7 +111,8 @@ fn what_the_server_says_is_wrong_is_said() {
     }
 }
 
-/// That server knows no object lock. The digest is the example of RFC 1321.
+/// Uses a bare socket, because the test server does not support object lock. The digest is the example from
+/// RFC 1321.
 #[test]
 fn an_upload_has_its_signed_md5() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
