@@ -1,7 +1,12 @@
-//! A copy of an authority in one file, to be kept where the inventory cannot be lost with it. The file is of
-//! the `age` format (https://age-encryption.org/v1); inside are the cluster's name, the certificate and the
-//! key as PEM, so that `age -d` and `openssl` can read it without us.
-//! *Invariant:* a key leaves the inventory only encrypted. One that is there is never replaced by another.
+//! Exports an authority to one encrypted file and imports it again, so that losing the inventory does not
+//! lose the key.
+//!
+//! The file uses the `age` format (<https://age-encryption.org/v1>). It contains the cluster's name and the
+//! certificate and key as PEM, so `age -d` and `openssl` can read it without dkc.
+//!
+//! *Invariant:* a key leaves the inventory only in encrypted form.
+//!
+//! *Invariant:* an import never replaces an existing key with a different one.
 
 use std::io::{self, Read as _, Write as _};
 use std::path::Path;
@@ -20,11 +25,11 @@ use crate::archive::seal::{Identities, Sealed};
 const CLUSTER: &str = "cluster: ";
 const KEY_BEGINS: &str = "-----BEGIN PRIVATE KEY-----";
 const CERTIFICATE_ENDS: &str = "-----END CERTIFICATE-----";
-/// A copy has about two kilobytes, and a hundred more for each recipient.
+/// Maximum size of an exported file. A real one has about two kilobytes, plus a hundred bytes per recipient.
 pub const COPY_MAX_BYTES: u64 = 64 * 1024;
-/// As `age -p` takes it: a guess costs 256 MB and about a second.
+/// The scrypt work factor, as `age -p` uses it. One guess costs 256 MB and about a second.
 const WORK_FACTOR: u8 = 18;
-/// More would only keep this machine busy.
+/// The highest work factor accepted on import, so that a file cannot keep this machine busy.
 const WORK_FACTOR_MAX: u8 = 22;
 
 #[derive(Debug, thiserror::Error)]
@@ -39,13 +44,13 @@ pub enum CopyError {
     WrongPassphrase,
 }
 
-/// Who can read a copy.
+/// The recipients or the passphrase to encrypt an export with.
 pub enum Readers {
     Recipients(Vec<String>),
     Passphrase(SecretString),
 }
 
-/// What opens a copy.
+/// The private keys or the passphrase to decrypt an export with.
 pub enum Opener {
     Identities(Identities),
     Passphrase(SecretString),
@@ -60,8 +65,8 @@ pub struct AuthorityCopy {
 }
 
 impl AuthorityCopy {
-    /// Of the authority that signs now. During a rotation there are two, and the one to keep is not there
-    /// yet.
+    /// Reads the signing authority for export. Fails during a rotation, because the authority to keep is not
+    /// final yet.
     pub fn of(root: &Path, cluster: &ClusterName, id: ClusterId) -> Result<AuthorityCopy, AuthorityError> {
         if rotation::rotation(root, cluster, id)? != Rotation::None {
             return Err(AuthorityError::Rotating { cluster: cluster.clone() });
@@ -97,7 +102,7 @@ impl AuthorityCopy {
         }
     }
 
-    /// Whether a passphrase opens this file.
+    /// Returns whether the file is encrypted with a passphrase instead of public keys.
     pub fn wants_passphrase(file: &[u8]) -> Result<bool, CopyError> {
         Ok(Decryptor::new_buffered(file).map_err(|error| unreadable(&error))?.is_scrypt())
     }
@@ -151,8 +156,8 @@ impl AuthorityCopy {
         })
     }
 
-    /// The other authorities that a node with these trust anchors (`tls/ca.pem`) trusts; `None` if it does
-    /// not trust this one.
+    /// Returns the other authorities in a node's trust anchors (`tls/ca.pem`), or `None` if the anchors do
+    /// not include this authority.
     pub fn others_trusted(&self, anchors_pem: &str) -> Option<Vec<String>> {
         let own = certificates(&self.certificate_pem);
         let (same, others): (Vec<_>, Vec<_>) =
@@ -160,7 +165,8 @@ impl AuthorityCopy {
         (!same.is_empty()).then(|| others.into_iter().map(|(pem, _)| pem).collect())
     }
 
-    /// Whether it is beside the inventory. Another key there is an error.
+    /// Returns whether this authority is already stored below `root`. Fails if a different authority is
+    /// stored there.
     pub fn is_in(&self, root: &Path) -> Result<bool, AuthorityError> {
         let dir = root.join(self.cluster.as_str());
         match Authority::open(root, &self.cluster, self.id) {
@@ -171,9 +177,10 @@ impl AuthorityCopy {
         }
     }
 
-    /// Puts the authority beside the inventory, unless it is there. `other` is the certificate of another
-    /// authority that the nodes trust as well: a rotation was under way when the inventory was lost, and
-    /// `tls rotate --ca` ends it.
+    /// Stores the authority below `root`, unless it is already there.
+    ///
+    /// `other` is the certificate of a second authority that the nodes trust, if the inventory was lost
+    /// during a rotation. `tls rotate --ca` finishes that rotation.
     pub fn place(&self, root: &Path, other: Option<&str>) -> Result<(), AuthorityError> {
         if self.is_in(root)? {
             return Ok(());
@@ -184,7 +191,7 @@ impl AuthorityCopy {
         if let Some(other) = other {
             rotation::keep_trusting(&dir, other)?;
         }
-        // Last, so that an interruption leaves an authority that is missing.
+        // Write the key last, so that the authority still counts as missing after an interruption.
         write(&dir.join(KEY), &self.key_pem, 0o600)
     }
 }
@@ -198,7 +205,7 @@ fn unreadable(error: &DecryptError) -> CopyError {
     }
 }
 
-/// Each certificate of a PEM text, as text and as DER.
+/// Splits a PEM text into its certificates, each as PEM and as DER.
 fn certificates(pem: &str) -> Vec<(String, Vec<u8>)> {
     let texts = pem.split_inclusive(CERTIFICATE_ENDS).map(|text| text.trim_start().to_owned() + "\n");
     let contents = Pem::iter_from_buffer(pem.as_bytes()).filter_map(|one| Some(one.ok()?.contents));
@@ -214,7 +221,7 @@ mod tests {
 
     const ID: &str = "0b1e7c1c-6f0f-4f0e-9d55-3f2b8d0c7a11";
 
-    /// An inventory's authorities, with that of c0.
+    /// Creates a directory of authorities that contains one for cluster c0.
     fn made() -> (tempfile::TempDir, ClusterName, ClusterId) {
         let root = tempfile::tempdir().unwrap();
         let (name, id) = ("c0".parse().unwrap(), ID.parse().unwrap());
@@ -316,7 +323,7 @@ mod tests {
         assert_eq!(copy.others_trusted(&copy.certificate_pem), Some(Vec::new()));
         rotation::begin_rotation(root.path(), &name, id).unwrap();
         assert!(matches!(AuthorityCopy::of(root.path(), &name, id), Err(AuthorityError::Rotating { .. })));
-        // As the nodes have it.
+        // These are the trust anchors that the nodes have.
         let anchors = Authority::open(root.path(), &name, id).unwrap().anchors_pem().to_owned();
         let others = copy.others_trusted(&anchors).unwrap();
         assert_eq!(others.len(), 1);

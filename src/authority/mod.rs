@@ -1,9 +1,14 @@
-//! The certificate authority of each cluster: its key is stored next to the inventory
-//! (`authority/<cluster>/ca.key`, mode 0600) and never leaves this machine. It signs the certificate of every
-//! node, and gives each server an issuer of its own.
-//! *Invariant:* a leaf names role, cluster and node in a URI; authorisation uses that, never the common name.
-//! *Invariant:* its files are always in a state between two steps of a rotation (`rotation`). No network
-//! access here.
+//! Manages each cluster's certificate authority, without any network access. The authority signs the leaf
+//! certificate of every node. It also gives each server an issuer, which is an intermediate authority.
+//!
+//! The key is stored next to the inventory (`authority/<cluster>/ca.key`, mode 0600) and is never sent to a
+//! host.
+//!
+//! *Invariant:* a leaf names its role, cluster and node in a URI. Authorisation uses that URI, never the
+//! common name.
+//!
+//! *Invariant:* an opened authority is always between two steps of a rotation. Opening completes an
+//! interrupted step.
 
 mod copy;
 mod read;
@@ -29,13 +34,14 @@ pub use read::{days_left, days_until, view};
 pub use rotation::{begin_rotation, end_rotation, switch};
 pub use sign::Subject;
 
-/// The files of an authority in its directory.
+/// File names of the certificate and the key in an authority's directory.
 const CERTIFICATE: &str = "ca.pem";
 const KEY: &str = "ca.key";
-/// What the name of an authority begins with; the cluster's id follows.
+/// Prefix of an authority's common name. The cluster's id follows it.
 const NAME: &str = "dkc authority ";
 const AUTHORITY_DAYS: i64 = 3650;
-/// The authority signs issuers, and those sign leaves. Earlier releases created it with 0: leaves only.
+/// The X.509 path length constraint. It lets the authority sign issuers, which sign leaves. Earlier releases
+/// used 0, which allows only leaves.
 const PATH_LENGTH: u8 = 1;
 
 #[derive(Debug, thiserror::Error)]
@@ -92,7 +98,7 @@ impl From<AuthorityError> for CommandError {
 }
 
 pub struct Authority {
-    /// The trust anchors of nodes: two during a rotation.
+    /// The certificates that nodes trust. There are two during a rotation.
     anchors_pem: String,
     /// Expiry, in seconds since the Unix epoch.
     until_s: i64,
@@ -140,12 +146,12 @@ impl Authority {
         Ok(Authority { anchors_pem, until_s, is_delegating: found.is_delegating, key_id, issuer })
     }
 
-    /// The trust anchors of nodes.
+    /// Returns the certificates that nodes trust, as PEM.
     pub fn anchors_pem(&self) -> &str {
         &self.anchors_pem
     }
 
-    /// What a plan needs to know about it.
+    /// Returns the facts about the authority that a plan needs.
     pub fn view(&self) -> AuthorityView {
         AuthorityView {
             anchors: render::digest(&self.anchors_pem),
@@ -154,7 +160,8 @@ impl Authority {
         }
     }
 
-    /// Creates the authority of a cluster that was never founded. An existing one is left unchanged.
+    /// Opens the cluster's authority, creating it if it is missing. Refuses to create one for a cluster that
+    /// has already been bootstrapped (`is_founded`).
     pub fn make(
         root: &Path,
         cluster: &ClusterName,
@@ -175,13 +182,14 @@ impl Authority {
     }
 }
 
-/// As a clone of a repository leaves it. A group may read it: operators who share an inventory are one.
+/// Returns whether all users can read the key, as happens after cloning a repository. Group access is
+/// allowed, so that operators can share an inventory.
 fn is_exposed(key: &Path) -> bool {
     let allows = |path: &Path, bit| path.metadata().is_ok_and(|file| file.permissions().mode() & bit != 0);
     allows(key, 0o004) && key.parent().is_some_and(|dir| allows(dir, 0o001))
 }
 
-/// The id of another cluster of this name, whose authority is still there.
+/// Returns the id of an earlier cluster with the same name, if its authority is still in the directory.
 pub fn predecessor(root: &Path, cluster: &ClusterName, id: ClusterId) -> Option<ClusterId> {
     match Authority::open(root, cluster, id) {
         Err(AuthorityError::Foreign { found, .. }) => found.strip_prefix(NAME)?.parse().ok(),
@@ -189,8 +197,8 @@ pub fn predecessor(root: &Path, cluster: &ClusterName, id: ClusterId) -> Option<
     }
 }
 
-/// Renames the authority of the cluster that had this name before: it signs nothing any more, and its files
-/// stay. Idempotent.
+/// Moves the authority of an earlier cluster with the same name to `<cluster>.<id>`. Its files are kept, but
+/// it no longer signs anything. This is idempotent.
 pub fn set_aside(root: &Path, cluster: &ClusterName, old: ClusterId) -> Result<(), AuthorityError> {
     let dir = root.join(cluster.as_str());
     let certificate = dir.join(CERTIFICATE);
@@ -206,7 +214,8 @@ pub fn set_aside(root: &Path, cluster: &ClusterName, old: ClusterId) -> Result<(
     durable_file::sync_directory_of(&aside).map_err(failed)
 }
 
-/// Writes the certificate first: on its own it is useless, so an interruption does no harm.
+/// Creates an authority's files. The certificate is written first: it is useless without the key, so an
+/// interruption does no harm.
 fn make_in(dir: &Path, id: ClusterId, certificate: &str, key: &str) -> Result<(), AuthorityError> {
     let wrong = |source| AuthorityError::Certificate { what: authority_name(id), source };
     let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(wrong)?;
@@ -223,14 +232,14 @@ fn make_in(dir: &Path, id: ClusterId, certificate: &str, key: &str) -> Result<()
 fn make_directory(dir: &Path) -> Result<(), AuthorityError> {
     let made = DirBuilder::new().recursive(true).mode(0o700).create(dir);
     made.map_err(|source| AuthorityError::File { what: "make", path: dir.to_owned(), source })?;
-    // An inventory may lie in a repository; a key never belongs into one.
+    // The inventory may be in a Git repository, and keys must never be committed.
     match dir.parent().map(|root| root.join(".gitignore")).filter(|ignored| !ignored.exists()) {
         Some(ignored) => write(&ignored, "*\n", 0o600),
         None => Ok(()),
     }
 }
 
-/// Every authority below `root` with its remaining days.
+/// Lists every authority below `root` with its remaining days.
 pub fn ages(root: &Path) -> Result<Vec<AuthorityAge>, AuthorityError> {
     let Ok(entries) = std::fs::read_dir(root) else { return Ok(Vec::new()) };
     let mut ages = Vec::new();
@@ -250,13 +259,13 @@ pub fn ages(root: &Path) -> Result<Vec<AuthorityAge>, AuthorityError> {
     Ok(ages)
 }
 
-/// The certificate of a cluster's authority, if present.
+/// Returns a summary of the certificate of a cluster's authority, if the file exists.
 pub fn certificate(root: &Path, cluster: &ClusterName) -> Result<Option<CertificateView>, AuthorityError> {
     let path = root.join(cluster.as_str()).join(CERTIFICATE);
     if path.exists() { Ok(view(&read(&path)?)) } else { Ok(None) }
 }
 
-/// What a plan needs to know about a cluster's authority; `None` if it is missing.
+/// Returns the facts that a plan needs about a cluster's authority, or `None` if it is missing.
 pub fn present(
     root: &Path,
     cluster: &ClusterName,
@@ -278,7 +287,8 @@ fn read(path: &Path) -> Result<String, AuthorityError> {
     std::fs::read_to_string(path).map_err(failed)
 }
 
-/// Written whole and synced; created with its final mode, so that others can never read a key.
+/// Writes a file atomically and durably. The file is created with its final mode, so other users can never
+/// read a key.
 fn write(path: &Path, text: &str, mode: u32) -> Result<(), AuthorityError> {
     let failed = |source| AuthorityError::File { what: "write", path: path.to_owned(), source };
     durable_file::replace(path, text.as_bytes(), mode).map_err(failed)

@@ -36,18 +36,19 @@ pub(super) fn authority(path: &Path, pem: &str) -> Result<Found, AuthorityError>
     })
 }
 
-/// Whole days until the first certificate of a PEM text expires; negative once it has.
+/// Returns the whole days until the first certificate of a PEM text expires. The result is negative after
+/// expiry.
 pub fn days_left(pem: &str) -> Option<i64> {
     let (_, pem) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).ok()?;
     days_until(pem.parse_x509().ok()?.validity().not_after.timestamp())
 }
 
-/// The same for an end in seconds since the Unix epoch.
+/// Returns the whole days until a time that is given in seconds since the Unix epoch.
 pub fn days_until(end_s: i64) -> Option<i64> {
     Some((OffsetDateTime::from_unix_timestamp(end_s).ok()? - OffsetDateTime::now_utc()).whole_days())
 }
 
-/// A node's certificate with the issuer that signed it, if any.
+/// Summarises a node's certificate chain: its leaf, and the server's issuer if one signed the leaf.
 pub fn view(chain_pem: &str) -> Option<CertificateView> {
     let chain: Vec<Pem> = Pem::iter_from_buffer(chain_pem.as_bytes()).collect::<Result<_, _>>().ok()?;
     let (first, last) = (chain.first()?, chain.last()?);
@@ -75,7 +76,7 @@ pub fn view(chain_pem: &str) -> Option<CertificateView> {
     })
 }
 
-/// The public key of the first certificate of a PEM text, as SubjectPublicKeyInfo.
+/// Returns the public key of the first certificate of a PEM text, as SubjectPublicKeyInfo.
 pub(super) fn public_key(pem: &str) -> Option<Vec<u8>> {
     let (_, pem) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).ok()?;
     Some(pem.parse_x509().ok()?.public_key().raw.to_vec())

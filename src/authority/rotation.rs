@@ -1,6 +1,9 @@
-//! Replaces an authority so that every node trusts the signing one at all times. Three idempotent steps on
-//! disk: the next authority is created (`next.pem`, `next.key`) and both are trusted; the next one signs and
-//! the previous one stays trusted (`previous.pem`); the previous one is removed.
+//! Replaces an authority so that every node trusts the signing authority at all times. A rotation has three
+//! idempotent steps on disk:
+//!
+//! 1. The next authority is created (`next.pem`, `next.key`), and both are trusted.
+//! 2. The next authority starts signing. The previous one stays trusted (`previous.pem`).
+//! 3. The previous authority is removed.
 
 use std::path::Path;
 
@@ -42,7 +45,7 @@ pub fn begin_rotation(root: &Path, cluster: &ClusterName, id: ClusterId) -> Resu
     }
 }
 
-/// From now on the next authority signs.
+/// Makes the next authority the signing one.
 pub fn switch(root: &Path, cluster: &ClusterName, id: ClusterId) -> Result<(), AuthorityError> {
     if rotation(root, cluster, id)? != Rotation::Begun {
         return Ok(());
@@ -65,8 +68,8 @@ pub fn end_rotation(root: &Path, cluster: &ClusterName, id: ClusterId) -> Result
     sync_directory_of(&path)
 }
 
-/// Nodes trust this authority as well, whose key is lost: as after a switch, until the rotation ends. Files
-/// of a rotation that are there stay.
+/// Keeps trusting an authority whose key is lost, by storing it as the previous authority until the rotation
+/// ends. Does nothing if the directory already has the files of a rotation.
 pub(super) fn keep_trusting(dir: &Path, certificate_pem: &str) -> Result<(), AuthorityError> {
     let path = dir.join(PREVIOUS_CERTIFICATE);
     if path.exists() || dir.join(NEXT_CERTIFICATE).exists() {
@@ -86,7 +89,7 @@ pub(super) fn complete_switch(dir: &Path) -> Result<(), AuthorityError> {
     }
 }
 
-/// Trust anchors besides the signing authority; empty outside a rotation.
+/// Returns the trusted certificate other than the signing authority's. It is empty outside a rotation.
 pub(super) fn other_anchor(dir: &Path, own_pem: &str) -> Result<String, AuthorityError> {
     let is_begun = dir.join(NEXT_KEY).exists();
     let path = dir.join(if is_begun { NEXT_CERTIFICATE } else { PREVIOUS_CERTIFICATE });

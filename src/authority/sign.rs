@@ -11,9 +11,9 @@ use uuid::Uuid;
 
 use super::{Authority, AuthorityError};
 
-/// The files of a node. Once written there, its keys exist nowhere else.
+/// The TLS files of a node. After they are written to the node, its private keys exist nowhere else.
 pub struct NodeFiles {
-    /// Key and certificate.
+    /// The node's private key and leaf certificate.
     pub node_pem: String,
     /// Key and certificate of a server's issuer.
     pub issuer_pem: Option<String>,
@@ -29,7 +29,7 @@ pub struct Subject {
     pub node: NodeUuid,
     /// The namespaces that a slave may use.
     pub namespaces: Vec<Namespace>,
-    /// Where applications reach a slave over TLS.
+    /// The addresses at which applications reach a slave over TLS.
     pub addresses: Vec<HostAddress>,
 }
 
@@ -66,7 +66,8 @@ impl Authority {
         self.signed(leaf_params(&subject.uris(), &subject.addresses, validity(LEAF_DAYS, self.until_s))?)
     }
 
-    /// An issuer signs leaves only (path length 0); peers check that it signed them for the right node.
+    /// Creates a server's issuer. It can sign only leaves (path length 0), and peers check that it signed
+    /// them for the right node.
     fn issuer(&self, subject: &Subject) -> Result<String, rcgen::Error> {
         let mut params = params(validity(ISSUER_DAYS, self.until_s))?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -84,7 +85,7 @@ impl Authority {
     }
 }
 
-/// Valid from now on for some days, but not beyond `until_s`.
+/// Returns a validity period of `days` days from now, which ends at `until_s` at the latest.
 pub(super) fn validity(days: i64, until_s: i64) -> Validity {
     let whole = Validity::days(OffsetDateTime::now_utc().unix_timestamp(), days);
     Validity { until_s: whole.until_s.min(until_s), ..whole }

@@ -1,14 +1,16 @@
-//! Compares a host's clock with ours.
+//! Compares a host's clock with this machine's clock.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::world::{Host, Input, Script, WorldError};
 
 const LIMIT: Duration = Duration::from_secs(5);
-/// Nanoseconds since 1970, and how many later it may be: BusyBox's `date` has no %N.
+/// A script that prints the Unix time and its resolution, both in nanoseconds. The resolution is one second
+/// with BusyBox, whose `date` has no `%N`.
 const CLOCK: &str = r#"n=$(date +%s%N); if [ ${#n} -ge 16 ]; then echo "$n 0"; else echo "$(date +%s)000000000 1000000000"; fi"#;
 
-/// The host's clock minus ours, and how far that may be from the truth.
+/// Returns the host's clock minus this machine's clock, and the maximum error of that offset, in
+/// milliseconds.
 pub async fn offset_and_doubt_ms(host: &Host) -> Result<(i64, i64), WorldError> {
     let asked_ns = now_ns();
     let script =
@@ -17,7 +19,8 @@ pub async fn offset_and_doubt_ms(host: &Host) -> Result<(i64, i64), WorldError> 
     compare(&said.text(), asked_ns, now_ns()).ok_or_else(|| host.failed("the clock", 0, &said.stdout))
 }
 
-/// The host read its clock at some moment between question and answer.
+/// Computes the offset and its error. The host read its clock at an unknown moment between `asked_ns` and
+/// `answered_ns`.
 fn compare(said: &str, asked_ns: i128, answered_ns: i128) -> Option<(i64, i64)> {
     let (theirs, step) = said.trim().split_once(' ')?;
     let (theirs, step) = (i128::from(theirs.parse::<u64>().ok()?), i128::from(step.parse::<u32>().ok()?));

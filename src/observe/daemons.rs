@@ -1,5 +1,5 @@
-//! What the running daemons say in one look at the hosts. In a large ring only a few servers are asked for
-//! the ring itself, so that a look grows with the servers and not with their square.
+//! Queries the running daemons during one observation. In a large cluster only a few servers are asked for
+//! the ring map, so that the cost grows linearly with the number of servers instead of quadratically.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::world::Host;
 pub struct Daemons {
     limit: Duration,
     may_be_brief: bool,
-    /// The newest ring of each cluster that was told in this look.
+    /// The newest ring version of each cluster that this observation has fetched.
     told: Mutex<BTreeMap<ClusterId, RingVersion>>,
 }
 
@@ -24,7 +24,7 @@ impl Daemons {
         Daemons { limit, may_be_brief, told: Mutex::default() }
     }
 
-    /// Queries each running daemon of a host concurrently: one that hangs must not delay the others.
+    /// Queries the running daemons of a host concurrently, so that a hung daemon does not delay the others.
     pub async fn ask(&self, host: &Host, facts: &mut HostFacts) {
         let root = facts.root.clone();
         let running = facts.nodes.iter_mut().filter(|(_, view)| view.is_running());
@@ -54,7 +54,8 @@ impl Daemons {
             }
             view.meta = meta;
         }
-        // The voters of the meta group are never brief. A server of the first release does not know this.
+        // The voters of the meta group always give the full reply. A server of the first release does not
+        // know this request.
         let request = ControlRequest::Tokens { is_brief: status.is_brief() };
         if let Ok(ControlReply::Tokens(tokens)) = control.ask(&request, self.limit).await {
             view.tokens = Some(tokens);

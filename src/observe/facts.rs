@@ -1,5 +1,5 @@
-//! Parses the probe's output. Pure: text in, facts out. Unknown lines are ignored for compatibility with
-//! newer probes.
+//! Parses the output of the probe script (`probe.sh`) into facts about a host, without any I/O. Unknown lines
+//! are ignored for compatibility with newer probes.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -11,7 +11,7 @@ use dkc_inventory::observed::{
 
 use crate::authority;
 
-/// The facts of one host, or why the text is incomplete.
+/// Parses the facts of one host. Fails if the output is truncated or invalid.
 pub fn parse(text: &str, nodes: &[NodeName]) -> Result<HostFacts, String> {
     let mut reader = Reader::new(nodes);
     for line in text.lines() {
@@ -100,7 +100,7 @@ impl Reader {
     }
 }
 
-/// Lines about one node.
+/// The probe's lines about one node, collected before they are combined into a `NodeView`.
 #[derive(Default)]
 struct NodeLines {
     view: NodeView,
@@ -109,21 +109,21 @@ struct NodeLines {
     certificate: Vec<String>,
     issuer: Vec<String>,
     pid: Option<u32>,
-    /// The daemon's process, whether or not a supervisor or systemd runs it.
+    /// The pid of the daemon itself, whether or not a supervisor or systemd runs it.
     daemon: Option<u32>,
     restarts: Option<(u64, String)>,
     gave_up: Option<String>,
     unit: BTreeMap<String, String>,
-    /// Since the supervisor last noted an end of the daemon.
+    /// Seconds since the supervisor last recorded an exit of the daemon.
     ended_s: Option<u64>,
-    /// Since its configuration or its certificate was written.
+    /// Seconds since the node's configuration or certificate was last written.
     changed_s: Option<u64>,
-    /// Since the host's boot.
+    /// Seconds since the host booted.
     up_s: Option<u64>,
 }
 
 impl NodeLines {
-    /// Parses the line if it is about a node.
+    /// Parses the line if it is about a node, and returns whether it was.
     fn take(&mut self, word: &str, value: &str) -> bool {
         match word {
             "exists" => self.view.exists = true,
@@ -178,8 +178,8 @@ impl NodeLines {
         let gave_up =
             self.gave_up.is_some() || self.unit.get("ActiveState").is_some_and(|state| state == "failed");
         self.view.has_given_up = gave_up && matches!(self.view.run, RunState::Failing { .. });
-        // A daemon that was killed while it waited leaves the words behind; one that has its lock has
-        // started.
+        // Ignore a stale "waiting" note. A daemon that was killed while waiting leaves the note behind, and a
+        // daemon that holds its lock has finished waiting.
         if self.daemon.is_some() || !self.view.is_running() {
             self.view.waits_for = None;
         }
@@ -197,18 +197,20 @@ impl NodeLines {
         self.view
     }
 
-    /// systemd counts from the host's boot, in microseconds; 0 is never.
+    /// Returns the seconds since the daemon last exited. systemd reports that time in microseconds since
+    /// boot, with 0 for never.
     fn ended_s(&self) -> Option<u64> {
         let Some(at_us) = self.unit.get("InactiveEnterTimestampMonotonic") else { return self.ended_s };
         let at_s = at_us.parse::<u64>().ok().filter(|at_us| *at_us > 0)? / 1_000_000;
         self.up_s?.checked_sub(at_s)
     }
 
-    /// systemd is authoritative if it has the unit; otherwise the pid file.
+    /// Determines the run state from systemd if the unit is active or has failed, and otherwise from the pid
+    /// file.
     fn run(&self) -> RunState {
         let unit = |name: &str| self.unit.get(name).map(String::as_str).unwrap_or_default();
         let main_pid = unit("MainPID").parse().ok().filter(|pid| *pid > 0);
-        // What the daemon said when it ended; nothing of one that was killed.
+        // `StatusText` is the daemon's own reason for exiting. It is empty if the daemon was killed.
         let cause = match (unit("Result"), unit("StatusText")) {
             (result, "") => result.to_owned(),
             (result, words) => format!("{result}: {words}"),
@@ -303,26 +305,26 @@ fn obstacle(word: &str, value: &str) -> Option<Obstacle> {
     })
 }
 
-/// `feed 1024`
+/// Parses a program's digest and size, such as `feed 1024`.
 fn program_with_bytes(value: &str) -> Option<(String, u64)> {
     let (digest, bytes) = value.split_once(' ')?;
     Some((digest.to_owned(), bytes.trim().parse().ok()?))
 }
 
-/// `3 signal: 9 (SIGKILL): …`
+/// Parses a restart count and the last exit reason, such as `3 signal: 9 (SIGKILL): …`.
 fn restarts(line: &str) -> Option<(u64, String)> {
     let (count, why) = line.split_once(' ')?;
     Some((count.parse().ok()?, why.trim_end_matches([':', ' ']).to_owned()))
 }
 
-/// `../bin/<digest>/dkc` names the program by the folder it lies in.
+/// Extracts the digest from a link target of the form `../bin/<digest>/dkc`.
 fn program_of_link(link: &str) -> Option<String> {
     let (folder, _) = link.rsplit_once('/')?;
     folder.rsplit('/').next().filter(|digest| !digest.is_empty()).map(str::to_owned)
 }
 
-/// `0100007F:1F54` as `127.0.0.1:8020`: the kernel prints each 32-bit word of the address in its own byte
-/// order.
+/// Converts an address such as `0100007F:1F54` to `127.0.0.1:8020`. The kernel prints each 32-bit word of the
+/// address in host byte order.
 fn listening(word: &str) -> Option<String> {
     let (address, port) = word.split_once(':')?;
     let port = u16::from_str_radix(port, 16).ok()?;
@@ -338,7 +340,7 @@ fn listening(word: &str) -> Option<String> {
     Some(std::net::SocketAddr::new(ip, port).to_string())
 }
 
-/// `DIR why`. Such directories have no blank in their names.
+/// Parses `DIR REASON`. These directories have no spaces in their names.
 fn exposure(value: &str) -> Option<Exposure> {
     let (dir, why) = value.split_once(' ')?;
     Some(Exposure { dir: dir.into(), why: why.into() })

@@ -1,4 +1,4 @@
-//! Where a node is, for commands that need no other fact of its host.
+//! Locates a node's host and directory, for commands that do not need the full probe.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ pub async fn open(world: &World, inventory: &Inventory, address: &HostAddress) -
     world.host(address, &entry).await
 }
 
-/// The root directory of a host's nodes.
+/// Opens a host and returns it with the root directory of its nodes.
 pub async fn root_of(
     world: &World,
     inventory: &Inventory,
@@ -42,7 +42,7 @@ pub async fn root_of(
     Ok((host, root))
 }
 
-/// Where a node is: its host and its directory there.
+/// Opens a node's host and returns it with the node's directory.
 pub async fn home_of(
     world: &World,
     inventory: &Inventory,

@@ -1,7 +1,10 @@
-//! Hosts not worth waiting for: the servers that answered have theirs DOWN. *Invariant:* a host is given up
-//! only if its sshd did not greet within its limit and every server that reported on it has it DOWN, and
-//! never while the operator is asked something: a server that is partitioned from the others, but not from
-//! us, must be shown.
+//! Stops waiting early for a host whose servers the rest of the cluster reports as DOWN.
+//!
+//! *Invariant:* a host is given up only if its sshd did not send a banner in time and every server that
+//! reported on it says DOWN. A server that is partitioned from the cluster, but reachable from this machine,
+//! is therefore still shown.
+//!
+//! *Invariant:* no host is given up while a login waits for the operator's answer.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,13 +18,14 @@ use tokio::time::Instant;
 
 use crate::world::{Door, World, knock, master};
 
-/// The number of servers that report a host's servers UP, and DOWN.
+/// The number of reports that a host's servers are UP, and the number of reports that they are DOWN.
 #[derive(Debug, Clone, Copy, Default)]
 struct Said {
     up: u32,
     down: u32,
 }
 
+/// Collects the servers' reports about each other during one observation, to decide which hosts are down.
 pub struct Lost {
     limit: Duration,
     said: watch::Sender<BTreeMap<HostAddress, Said>>,
@@ -32,7 +36,7 @@ impl Lost {
         Lost { limit, said: watch::Sender::new(BTreeMap::new()) }
     }
 
-    /// Adds what the servers of a host report about others.
+    /// Counts the UP and DOWN reports of the servers on one host.
     pub fn learn(&self, facts: &HostFacts) {
         let statuses = facts.nodes.values().filter_map(|view| view.status.as_ref());
         self.said.send_modify(|said| {
@@ -46,7 +50,8 @@ impl Lost {
         });
     }
 
-    /// Returns once the host's limit has passed and all servers that reported on it have it DOWN.
+    /// Completes once the host has failed to answer within the limit and all reports about it say DOWN. Never
+    /// completes for a responsive host.
     pub async fn given_up(&self, world: &World, address: &HostAddress, host: &model::Host) -> HostView {
         let door = if host.local { Door::Speaks } else { knock(address, host.port, self.limit).await };
         if door == Door::Speaks {
@@ -60,7 +65,7 @@ impl Lost {
         loop {
             tokio::time::sleep_until(until).await;
             if said.wait_for(is_down).await.is_err() {
-                // No server is left that could report it.
+                // The channel is closed, so no further report can arrive.
                 std::future::pending::<()>().await;
             }
             if !world.is_somebody_asked() {
@@ -107,7 +112,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_host_whose_sshd_says_nothing_hangs() {
-        // The kernel takes the connection; nobody ever accepts it.
+        // The kernel completes the handshake, but the listener never accepts the connection.
         let frozen = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let host: HostAddress = "127.0.0.1".parse().unwrap();
         let entry = model::Host { port: frozen.local_addr().unwrap().port(), ..model::Host::with_defaults() };

@@ -1,5 +1,7 @@
-//! Queries hosts and daemons and fills [`Observed`]. Read-only: it leaves nothing on hosts. Hosts are queried
-//! concurrently; one that does not answer costs its timeout once and is reported as silent, not as an error.
+//! Queries hosts and daemons and collects the results in [`Observed`]. It changes nothing on the hosts.
+//!
+//! Hosts are queried concurrently. A host that does not answer costs one timeout and is reported as silent.
+//! It does not make the observation fail.
 
 mod clock;
 mod daemons;
@@ -28,18 +30,22 @@ use roll::{Heard, Roll};
 
 use crate::world::{Host, Input, Script, World, WorldError};
 
-/// Hosts queried concurrently: enough for a large cluster, few enough for one machine's ssh processes.
+/// Number of hosts to query concurrently. It is enough for a large cluster, without too many ssh processes on
+/// this machine.
 pub const WIDTH: usize = 16;
-/// Longest wait for a host whose servers are DOWN in the ring: a host that is up accepts the login within it.
+/// Maximum wait for a host whose servers are DOWN in the ring. A host that is up sends its SSH banner within
+/// this time.
 pub const DOWN_TIMEOUT: Duration = Duration::from_secs(1);
-/// The probe reads some files; unreachable ports take 3 s of it.
+/// Timeout of the probe script. It only reads some files, but testing unreachable ports takes 3 s.
 const PROBE_LIMIT: Duration = Duration::from_secs(20);
-/// It starts two dozen processes for each node, beside all nodes of a busy host.
+/// Extra time for each additional node. The probe starts two dozen processes per node, and competes with the
+/// nodes of a busy host.
 const PROBE_LIMIT_PER_NODE: Duration = Duration::from_secs(1);
 
 const PROBE: &str =
     concat!(include_str!("../world/alive.sh"), include_str!("root.sh"), include_str!("probe.sh"));
-/// $1 root. A digest, and what the program says in a line of JSON.
+/// A script that prints one line for each program below root directory $1: its digest, and its versions as
+/// JSON.
 const PROGRAMS: &str = r#"for program in "$1"/bin/*/dkc; do
   [ -x "$program" ] || continue
   digest=${program%/dkc}
@@ -47,28 +53,28 @@ const PROGRAMS: &str = r#"for program in "$1"/bin/*/dkc; do
 done
 true"#;
 
-/// What to observe.
+/// The hosts to observe, and the optional facts to collect.
 pub struct Scope {
     pub hosts: BTreeSet<HostAddress>,
     /// Also test which members each host can reach.
     pub wants_reaches: bool,
     /// Do not use this machine's systemd (playground).
     pub is_supervised: bool,
-    /// Also detect the service manager for nodes to be installed, which may try sudo: once for each
-    /// connection to a host.
+    /// Also detect the service manager for new nodes. This may try sudo, once per connection.
     pub wants_manager: bool,
-    /// Also ask the programs on each host what they speak and read.
+    /// Also ask the programs on each host which protocol and file format versions they support.
     pub wants_programs: bool,
     /// Also ask about nodes on the hosts that the inventory does not know.
     pub wants_unregistered: bool,
-    /// Also ask each server of a large ring for all members, which the voters of its meta group tell anyway.
+    /// Also ask each server of a large cluster for its view of all members. By default only the voters of the
+    /// meta group report that.
     pub wants_all_members: bool,
-    /// Only what `status` shows of nodes matters, so that those of a large ring may be heard by a roll call.
-    /// Of a host that has no others, nothing is known then but `nodes`.
+    /// Allow a roll call for the servers of a large cluster. Set this if you need only the facts that
+    /// `status` shows. If all nodes of a host answer the roll call, its facts contain only `nodes`.
     pub may_call_roll: bool,
     /// Timeout of a daemon's reply.
     pub limit: Duration,
-    /// Longest wait for hosts whose servers are DOWN in the ring. `None`: the same as for all hosts.
+    /// Maximum wait for hosts whose servers are DOWN in the ring. With `None`, they get the normal timeouts.
     pub down_limit: Option<Duration>,
     /// Notified of each host's reply.
     pub on_view: Option<OnView>,
@@ -138,7 +144,7 @@ pub async fn observe(world: &World, inventory: &Inventory, scope: &Scope) -> Obs
     Observed { hosts: hosts.into_iter().collect() }
 }
 
-/// For each host, the servers that it has to reach.
+/// Returns, for each host, the server addresses that it must be able to reach.
 fn ports_to_reach(inventory: &Inventory) -> BTreeMap<HostAddress, BTreeSet<String>> {
     let hosts: BTreeSet<_> =
         inventory.node_names().iter().filter_map(|node| inventory.host_of(node)).collect();
@@ -173,7 +179,8 @@ async fn ask_host(
     }
 }
 
-/// Converts a host error: a kind for the exit status and a message for the operator.
+/// Converts a host error to a silent host view, with a kind for the exit status and a message for the
+/// operator.
 pub fn silence(error: WorldError) -> HostView {
     match error {
         WorldError::Silent { kind, message, .. } => HostView::Silent { kind, message },
@@ -237,13 +244,14 @@ async fn facts_of(
     Ok(facts)
 }
 
-/// What a running node says that its program reads, if that is the program that it starts with the next time.
+/// Returns the configuration vocabulary that a running node reports. Returns `None` if the node will start
+/// with a different program next time.
 fn vocabulary_told(view: &NodeView) -> Option<Vocabulary> {
     let running = view.status.as_ref()?.program.as_ref()?;
     (running.digest.is_some() && running.digest == view.program).then_some(running.versions.vocabulary)
 }
 
-/// What the probe is asked for besides nodes.
+/// The probe's arguments, apart from the nodes.
 struct Question<'a> {
     data_dir: &'a str,
     service: &'static str,
@@ -276,7 +284,7 @@ impl Question<'_> {
     }
 }
 
-/// What the programs on a host say of themselves; nothing of those that say nothing.
+/// Asks each program on a host for its versions. Programs without a valid answer are omitted.
 async fn ask_programs(host: &Host, root: &str) -> Result<BTreeMap<String, ProgramVersions>, WorldError> {
     let script = Script {
         what: "the programs",

@@ -1,7 +1,9 @@
-//! Hears the servers of a large ring through one of them, instead of logging in to each host.
+//! Collects the status of a large cluster's servers through one of them (a roll call), instead of logging in
+//! to every host.
 //!
-//! *Invariant:* only of a server about which its host would tell nothing more that `status` shows. All
-//! others, and the voters of the meta group, which tell the ring, are asked on their hosts.
+//! *Invariant:* a roll call answer is used only if the server's host could add nothing that `status` shows.
+//! All other servers are queried on their hosts. So are the voters of the meta group, which report the ring
+//! map.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +19,7 @@ use super::home::home_of;
 use crate::authority;
 use crate::world::{ControlClient, World};
 
-/// The servers that need no look at their hosts.
+/// The servers whose roll call answers suffice, so that their hosts need not be queried.
 pub type Heard = BTreeMap<NodeName, NodeView>;
 
 pub struct Roll<'a> {
@@ -28,7 +30,7 @@ pub struct Roll<'a> {
 }
 
 impl Roll<'_> {
-    /// Of all large clusters, the servers that are wanted.
+    /// Runs a roll call in every large cluster, for the servers that `is_wanted` selects.
     pub async fn call(&self, is_wanted: impl Fn(&Server) -> bool) -> Heard {
         let calls = self.inventory.clusters.iter().map(|(name, cluster)| {
             self.call_cluster(name, cluster.servers.iter().filter(|server| is_wanted(server)).collect())
@@ -44,7 +46,7 @@ impl Roll<'_> {
         let Some(mut caller) = self.caller(cluster, &servers).await else { return heard };
         for some in servers.chunks(ROLL_CALL_MAX) {
             let request = ControlRequest::RollCall { nodes: some.iter().map(|it| it.node_id).collect() };
-            // An earlier release refuses it.
+            // A server of an earlier release refuses this request.
             let Ok(ControlReply::Roll(answers)) = caller.ask(&request, self.limit).await else { break };
             heard.extend(answers.into_iter().filter_map(|present| {
                 let server = some.iter().find(|server| server.node_uuid == present.status.node_uuid)?;
@@ -54,7 +56,8 @@ impl Roll<'_> {
         heard
     }
 
-    /// A voter of the meta group, which is connected to all servers. Any server names the voters.
+    /// Connects to a voter of the meta group, because voters are connected to all servers. Any server can
+    /// name the voters.
     async fn caller(&self, cluster: &ClusterName, servers: &[&Server]) -> Option<ControlClient> {
         let far_apart = [0, servers.len() / 2, servers.len() - 1].map(|at| servers[at].node_id);
         let (control, said) = self.first_to_answer(cluster, servers, &far_apart).await?;
@@ -91,7 +94,8 @@ impl Roll<'_> {
     }
 }
 
-/// `None` where advice would need what only the host knows.
+/// Converts a roll call answer to a node view. Returns `None` if the server is in an unusual state, because
+/// advice then needs facts from its host.
 fn view_of(server: &Server, Present { status, tokens, config_digest }: Present) -> Option<NodeView> {
     let RoleStatus::Server(said) = &status.role else { return None };
     let is_as_deployed = server.deployed.as_ref().is_none_or(|deployed| *deployed == config_digest);

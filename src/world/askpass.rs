@@ -1,6 +1,10 @@
-//! `dkc` as SSH_ASKPASS and KnownHostsCommand: ssh starts `dkc` with the path of a private socket in its
-//! environment; that child passes the question to its parent over the socket and prints the answer.
-//! *Invariant:* a secret travels only over that socket (in a directory of mode 0700) and the pipe to ssh.
+//! Lets ssh call back into `dkc`, as its `SSH_ASKPASS`, `KnownHostsCommand` and `ProxyCommand` helper.
+//!
+//! ssh starts a second `dkc` process, with the path of a private socket in its environment. This helper sends
+//! ssh's question over the socket to the main `dkc` process and prints the answer.
+//!
+//! *Invariant:* a secret travels only over that socket, which is in a directory of mode 0700, and over the
+//! pipe to ssh.
 
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader, Write};
@@ -16,39 +20,41 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt};
 use super::jump;
 use super::login::Login;
 
-/// Makes `dkc` run as the helper. Holds a path, never a secret.
+/// The environment variable that makes `dkc` run as the helper. It holds the socket's path, never a secret.
 pub const SOCKET_VARIABLE: &str = "DKC_ASKPASS_SOCKET";
-/// First argument when ssh asks about a host key; ssh fills in the others.
+/// The helper's first argument when ssh asks about a host key. ssh fills in the other arguments.
 const HOST_KEY_WORD: &str = "host-key";
-/// Longest question: a host key in base64 is below 2 KiB, prompts are lines.
+/// Maximum size of a question. A host key in base64 is below 2 KiB, and a prompt is a single line.
 const QUESTION_MAX_BYTES: usize = 64 * 1024;
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Question {
-    /// `ssh` is the process that asks; for a jump host it is not the one we started.
+    /// A prompt for the operator. `ssh` is the pid of the asking process. For a jump host, that differs from
+    /// the ssh that dkc started.
     Prompt { text: String, is_confirmation: bool, ssh: u32 },
     HostKey {
         kind: String,
         fingerprint: String,
-        /// The number of the jump host that presents the key.
+        /// The index of the jump host that presents the key, or `None` for the destination.
         jump: Option<usize>,
     },
-    /// How to open the jump host with this number, to reach the next host.
+    /// A request for the ssh arguments that connect through jump host `jump` to `host` and `port`.
     Way { jump: usize, host: String, port: String },
 }
 
-/// The value of `-o KnownHostsCommand=` for this program.
+/// Returns the value of `-o KnownHostsCommand=` that calls this program.
 pub fn known_hosts_command(program: &Path) -> String {
     format!("{} {HOST_KEY_WORD} %t %f %K %H", jump::quoted(program))
 }
 
-/// This program. A file replaced under a running shell shows as "(deleted)"; the process still has it.
+/// Returns a path to the running executable. If its file was replaced or deleted, returns the `/proc` link,
+/// which still works.
 pub fn own_program() -> std::io::Result<PathBuf> {
     let path = std::env::current_exe()?;
     Ok(if path.exists() { path } else { PathBuf::from(format!("/proc/{}/exe", std::process::id())) })
 }
 
-/// Runs the helper if this process is one; called first in `main`.
+/// Runs the helper if ssh started this process as one. `main` calls this before it parses any arguments.
 pub fn run_if_helper(arguments: &[OsString]) -> Option<ExitCode> {
     let socket = std::env::var_os(SOCKET_VARIABLE)?;
     let words: Vec<String> =
@@ -67,7 +73,7 @@ pub fn run_if_helper(arguments: &[OsString]) -> Option<ExitCode> {
     })
 }
 
-/// ssh reads the answer from our standard output; nothing else may appear there.
+/// Prints the answer to standard output, where ssh reads it. Nothing else may be printed there.
 fn print_answer(text: &str) {
     let mut out = std::io::stdout().lock();
     let _ = writeln!(out, "{text}");
@@ -80,13 +86,13 @@ fn answer_to(words: &[String], socket: &Path) -> Option<String> {
         _ => None,
     };
     if let Some((jump, [kind, fingerprint, key, name])) = key {
-        // ssh also asks for the order of key types; there is no preference.
+        // ssh also calls the helper to learn the preferred order of key types. dkc has no preference.
         if !fingerprint.starts_with("SHA256:") {
             return Some(String::new());
         }
         let question = Question::HostKey { kind: kind.clone(), fingerprint: fingerprint.clone(), jump };
         ask(socket, &question)?;
-        // A line of known_hosts makes ssh accept the key; no line refuses it.
+        // Printing a known_hosts line makes ssh accept the key. Printing nothing makes it refuse the key.
         return Some(format!("{name} {kind} {key}"));
     }
     let question = match words {
@@ -100,7 +106,7 @@ fn answer_to(words: &[String], socket: &Path) -> Option<String> {
     ask(socket, &question)
 }
 
-/// Becomes the ssh of a jump host.
+/// Replaces this process with the ssh that connects through a jump host.
 fn open_way(socket: &Path, number: &str, host: &str, port: &str) -> ExitCode {
     let arguments = || -> Option<Vec<String>> {
         let question =
@@ -123,7 +129,7 @@ fn ask(socket: &Path, question: &Question) -> Option<String> {
     serde_json::from_str::<Option<String>>(&answer).ok()?
 }
 
-/// The parent's part: answers the helpers of one login until dropped.
+/// Runs in the main process and answers the helpers of one login, until the future is dropped.
 pub async fn serve(listener: tokio::net::UnixListener, login: Arc<Login>) {
     while let Ok((stream, _)) = listener.accept().await {
         tokio::spawn(serve_one(stream, login.clone()));

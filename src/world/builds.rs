@@ -1,5 +1,5 @@
-//! The builds of a program for other architectures: `dkc-aarch64` beside `dkc`, or in `../lib/dkc` as
-//! packages have it.
+//! Finds builds of the program for other architectures. A build such as `dkc-aarch64` is either next to `dkc`
+//! or, in packages, in `../lib/dkc`.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use dkc_inventory::plan;
 
 use super::program::{ARCHITECTURES, Program};
 
-/// A program as plans name it.
+/// Returns the description of a program that plans use.
 pub fn planned(program: &Program, file: Option<&Path>) -> plan::Program {
     plan::Program {
         digest: program.short_digest().to_owned(),
@@ -20,7 +20,8 @@ pub fn planned(program: &Program, file: Option<&Path>) -> plan::Program {
     }
 }
 
-/// Of the program at `path`. A file of another release does not count.
+/// Returns the builds for other architectures that accompany the program at `path`. Builds of another release
+/// are ignored.
 pub fn beside(path: &Path, program: &Program) -> Vec<plan::Program> {
     let architectures =
         ARCHITECTURES.iter().map(|(_, name)| *name).filter(|name| program.architecture() != Some(name));

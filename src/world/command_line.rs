@@ -1,18 +1,22 @@
-//! The line that sshd gives to a login shell, which may be any shell and may print what it likes first.
+//! Encodes a script as the command line that sshd passes to the login shell. The login shell may be any
+//! shell, and may print its own output first.
 //!
-//! *Invariant:* it has only what sh, csh and fish read alike: short words in single quotes, without a quote,
-//! an exclamation mark, a line end or two backslashes in them. `sh` makes the script of them.
+//! *Invariant:* the line uses only syntax that sh, csh and fish read alike. The script is encoded as short
+//! single-quoted words, which contain no quote, exclamation mark, newline or double backslash. `sh` decodes
+//! and runs it.
 
 use std::time::Duration;
 
-/// A line of both outputs; what comes before it is not ours.
+/// A marker line that is printed to standard output and standard error before the script runs. Earlier output
+/// comes from the login shell.
 pub const MARK: &str = "dkc-output-begins";
-/// The first csh takes 1,024.
+/// Length at which a new word begins. The original csh accepts at most 1,024 bytes per word.
 const WORD_BYTES: usize = 900;
 
-/// Runs a script under a limit on the host, so a lost connection leaves nothing running. The `timeout` of
-/// BusyBox 1.30 (Debian 11) has no `-k`; that of early uutils takes 100 ms to run anything, but not to
-/// tell its version.
+/// A wrapper that runs a script with a timeout on the host, so that a lost connection leaves nothing running.
+///
+/// The `timeout` of BusyBox 1.30 (Debian 11) has no `-k`. The `timeout` of early uutils takes 100 ms to run
+/// any command, so the wrapper first tries the faster `--version`.
 const UNDER_LIMIT: &str = r#"limit=$1 script=$2; shift 2
 if { timeout --version || timeout -k 5 5 true; } >/dev/null 2>&1; then
   exec timeout -k 5 "$limit" sh -c "$script" dkc "$@"; fi
@@ -38,12 +42,13 @@ pub fn command_line(text: &str, arguments: &[&str], limit: Duration) -> String {
     line + "'"
 }
 
-/// Quotes for a POSIX shell: inside single quotes only the quote itself has a meaning.
+/// Quotes a word for a POSIX shell. Inside single quotes, only the quote itself is special.
 fn quote(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
-/// Removes what is not the script's. False if that has not begun.
+/// Removes the login shell's output, up to and including the marker. Returns false if the marker is missing,
+/// which means that the script never started.
 pub fn drop_greeting(output: &mut Vec<u8>) -> bool {
     let mark = format!("{MARK}\n");
     let at = output.windows(mark.len()).position(|part| part == mark.as_bytes());

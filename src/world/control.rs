@@ -1,5 +1,5 @@
-//! Client of one daemon's control socket: one JSON line per request and reply. How the socket of a host is
-//! reached is in [`super::ssh`] and [`super::local`].
+//! Implements the client of a daemon's control socket. Each request and each reply is one line of JSON.
+//! [`super::ssh`] and [`super::local`] open the connection.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,12 +22,12 @@ pub struct ControlClient {
 
 enum Transport {
     Stream(BufReader<UnixStream>),
-    /// Through a program on the host, one run per request: where sshd forbids forwarding.
+    /// Runs `dkcd ctl` on the host for each request, because sshd forbids forwarding.
     Program(Arc<SshHost>),
 }
 
 impl ControlClient {
-    /// The daemon in `dir` of a host, through a forwarded socket if sshd lets it.
+    /// Connects to the daemon in `dir` on a remote host, through a forwarded socket if sshd allows that.
     pub async fn over_ssh(host: &Arc<SshHost>, dir: &str) -> Result<Self, WorldError> {
         match host.control_stream(dir).await? {
             Some(stream) => Ok(Self::on_stream(host.address.clone(), dir, stream)),
@@ -38,7 +38,7 @@ impl ControlClient {
         }
     }
 
-    /// The daemon in `dir` of this machine.
+    /// Connects to the daemon in `dir` on this machine.
     pub async fn local(host: &LocalHost, dir: &str) -> Result<Self, WorldError> {
         match host.control_stream(dir).await {
             Ok(stream) => Ok(Self::on_stream(host.address.clone(), dir, stream)),

@@ -1,5 +1,5 @@
-//! One request and one reply on a daemon's control socket, one line of JSON each. Errors do not name the
-//! daemon; the caller adds it.
+//! Exchanges one request and one reply on a daemon's control socket, each as a line of JSON. The errors do
+//! not name the daemon, so the caller adds that with [`no_daemon`].
 
 use std::io::ErrorKind::{BrokenPipe, ConnectionReset};
 use std::time::Duration;
@@ -45,7 +45,8 @@ async fn send_and_read(stream: &mut BufReader<UnixStream>, line: &str) -> std::i
     Ok(answer)
 }
 
-/// A forwarded socket always opens; if nothing listens at its far end, writing fails.
+/// Describes an I/O error. A forwarded socket always opens, so a missing daemon shows up as a broken or reset
+/// connection.
 fn why_not(error: &std::io::Error) -> String {
     match error.kind() {
         BrokenPipe | ConnectionReset => "nothing listens on its control socket".to_owned(),

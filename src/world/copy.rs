@@ -1,7 +1,8 @@
-//! Files of the operator to a host, and of a host to the operator: of any size, in pieces, so that memory
-//! holds a piece of each.
-//! *Invariant:* a file has its name only when it is whole, synced and has the digest that it had where it
-//! came from.
+//! Copies files between this machine and a host, for `push` and `pull`. Files of any size are streamed in
+//! pieces, so memory use is bounded.
+//!
+//! *Invariant:* a copy gets its final name only after it is complete, synced and matches the digest of the
+//! source.
 
 use std::fs::{DirBuilder, File, OpenOptions, Permissions};
 use std::io::{Read, Write as _};
@@ -14,16 +15,18 @@ use sha2::{Digest as _, Sha256};
 use super::files::with_digest;
 use super::{Host, Input, OnBytes, STEP_LIMIT, Script, WorldError};
 
-/// Read from a host at once.
+/// Number of bytes to read from a host at a time.
 const PIECE_BYTES: u64 = 4 * 1024 * 1024;
-/// A line slower than this is given up.
+/// The slowest supported transfer rate. The timeout of a transfer is derived from it.
 const SLOWEST_BYTES_PER_S: u64 = 25_000;
-/// A host reads a whole file for its digest: half a terabyte in an hour.
+/// Timeout for hashing a file on a host. An hour is enough for half a terabyte.
 const DIGEST_LIMIT: Duration = Duration::from_secs(3600);
 const MODE_BITS: u32 = 0o777;
 
-/// $1 where to, $2 the file's own name, $3 mode, $4 digest; the file comes in, unless $5 is `look`. Prints
-/// the path.
+/// A script that writes its standard input to a file and prints the file's path.
+///
+/// Arguments: $1 destination, $2 file name to use if $1 is a directory, $3 mode, $4 digest. If $5 is `look`,
+/// the script only checks the destination.
 const PUSH: &str = with_digest!(
     r#"set -eu
 umask 077
@@ -52,7 +55,7 @@ settle "$dir"
 printf '%s' "$to""#
 );
 
-/// $1 file: its size and mode, and the digest of so many bytes.
+/// A script that prints the size and mode of file $1, and the digest of its content up to that size.
 const LOOK: &str = with_digest!(
     r#"set -eu
 [ -e "$1" ] || { echo "there is no $1" >&2; exit 65; }
@@ -63,10 +66,11 @@ mode=$(stat -L -c %a "$1" 2>/dev/null || stat -L -f %Lp "$1")
 echo "$bytes $mode $(head -c "$bytes" < "$1" | digest)""#
 );
 
-/// $1 file, $2 how many pieces to leave out, $3 bytes of a piece.
+/// A script that prints one piece of a file. Arguments: $1 file, $2 index of the piece, $3 piece size in
+/// bytes.
 const PIECE: &str = r#"exec dd if="$1" bs="$3" skip="$2" count=1 2>/dev/null"#;
 
-/// A file on this machine that goes to hosts. Its digest is that of the moment when it was opened.
+/// A file on this machine to push to hosts, with the size and digest that it had when it was first read.
 #[derive(Debug, Clone)]
 pub struct LocalFile {
     pub path: PathBuf,
@@ -77,7 +81,7 @@ pub struct LocalFile {
 }
 
 impl LocalFile {
-    /// Reads it once.
+    /// Reads the whole file to compute its size and digest.
     pub fn read(path: &Path) -> std::io::Result<LocalFile> {
         let mut file = File::open(path)?;
         let found = file.metadata()?;
@@ -123,7 +127,7 @@ impl Host {
         self.push_or_look(file, to, "push", input).await
     }
 
-    /// Where `push` would put it. Refused as that would be.
+    /// Returns the path that `push` would write, after the same checks of the destination. It copies nothing.
     pub async fn push_place(&self, file: &LocalFile, to: &str) -> Result<String, WorldError> {
         self.push_or_look(file, to, "look", Input::Nothing).await
     }
@@ -142,8 +146,8 @@ impl Host {
         Ok(self.must(script).await?.text())
     }
 
-    /// Copies a file of the host into a directory of this machine, made if it is missing. Returns its path
-    /// and size.
+    /// Copies a file from the host into a directory on this machine, which is created if necessary. Returns
+    /// the copy's path and size.
     pub async fn pull(
         &self,
         file: &str,
@@ -177,7 +181,7 @@ impl Host {
         Ok((path, far.bytes))
     }
 
-    /// The size of a file that `pull` would copy.
+    /// Returns the size of the file that `pull` would copy.
     pub async fn pull_bytes(&self, file: &str) -> Result<u64, WorldError> {
         Ok(self.look_at(file).await?.bytes)
     }
@@ -223,7 +227,7 @@ struct FarFile {
     digest: String,
 }
 
-/// An unfinished file, which goes away with whoever writes it.
+/// A partly downloaded file. Dropping it removes the file, unless `settle` has renamed it.
 struct Part {
     path: PathBuf,
     file: File,
@@ -274,7 +278,7 @@ mod tests {
         names
     }
 
-    /// Not a multiple of a piece, and different in every piece.
+    /// Writes a file whose size is not a multiple of the piece size, and whose pieces all differ.
     fn large(path: &Path) -> Vec<u8> {
         let bytes: Vec<u8> = (0..PIECE_BYTES as u32 * 2 + 77).map(|n| (n ^ (n >> 9)) as u8).collect();
         std::fs::write(path, &bytes).unwrap();

@@ -1,9 +1,11 @@
-//! SHA-256 as hosts print it, by which files and programs are distinguished.
+//! Computes the SHA-256 digests that identify files and programs.
 
 use ring::digest::{SHA256, digest};
 
-/// Every command that looks at hosts needs the digest of the whole program; ring's is the fastest on
-/// processors without instructions for it.
+/// Returns the SHA-256 digest in hex, as `sha256sum` prints it.
+///
+/// It uses the `ring` crate, which is the fastest on processors without SHA instructions. Speed matters
+/// because every command that inspects hosts hashes the whole program.
 pub fn digest_of(bytes: &[u8]) -> String {
     hex::encode(digest(&SHA256, bytes))
 }

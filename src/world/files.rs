@@ -1,6 +1,7 @@
-//! Files on a host: read, atomic writes, program uploads. *Invariant:* a file appears under its name only
-//! after it is complete, synced and verified by digest on the host; a lost connection leaves
-//! `NAME.part-OPERATION.PID`, which the next attempt removes.
+//! Writes files atomically on a host, and uploads the program.
+//!
+//! *Invariant:* a file gets its final name only after it is complete, synced and verified by digest on the
+//! host. A lost connection leaves `NAME.part-OPERATION.PID`, which the next attempt removes.
 
 use std::time::Duration;
 
@@ -8,12 +9,12 @@ use super::digest::digest_of;
 use super::program::Program;
 use super::{Host, Input, OnBytes, STEP_LIMIT, Script, WorldError};
 
-/// Enough for 15 MB at 25 kB/s.
+/// Timeout of a program upload. It is enough for 15 MB at 25 kB/s.
 const UPLOAD_LIMIT: Duration = Duration::from_secs(600);
 /// Exit status of our scripts if a file changed since the plan was made.
 const STATUS_CHANGED: i32 = 66;
 
-/// Prefix of every script that hashes.
+/// Prefixes a script with the shell functions for hashing, syncing and naming a temporary file.
 macro_rules! with_digest {
     ($script:literal) => {
         concat!(
@@ -37,8 +38,10 @@ own_part() {
 
 pub(crate) use with_digest;
 
-/// Replaces a small file, all or nothing. $1 path, $2 operation, $3 mode, $4 digest of the new text, $5
-/// digest that must be there: `-` nothing, `*` anything.
+/// A script that atomically replaces a small file with its standard input.
+///
+/// Arguments: $1 path, $2 operation id, $3 mode, $4 digest of the new text, $5 expected digest of the current
+/// file (`-` for no file, `*` for any).
 pub(crate) const WRITE: &str = with_digest!(
     r#"set -eu
 umask 077
@@ -58,14 +61,18 @@ mv -f "$part" "$1"
 settle "${1%/*}""#
 );
 
-/// $1 path, $2 digest: prints whether the program is present, otherwise how to unpack it.
+/// A script that prints `present` if the program at path $1 has digest $2. Otherwise it prints the command
+/// with which the host can unpack an upload.
 const HAS_PROGRAM: &str = with_digest!(
     r#"if [ -x "$1" ] && [ "$(digest_of_large "$1")" = "$2" ]; then settle "$1"; settle "${1%/*}"; echo present
 elif command -v gzip >/dev/null 2>&1; then echo gzip -dc
 else echo cat; fi"#
 );
 
-/// $1 directory below bin, $2 program, $3 operation, $4 digest, $5 bytes, $6 what unpacks its input.
+/// A script that installs the program from its standard input.
+///
+/// Arguments: $1 directory below `bin`, $2 file name, $3 operation id, $4 digest, $5 size in bytes, $6
+/// command that unpacks the input.
 const UPLOAD: &str = with_digest!(
     r#"set -eu
 umask 022
@@ -101,7 +108,7 @@ pub enum Replaces<'a> {
 }
 
 pub struct NewFile<'a> {
-    /// Whose owner writes it.
+    /// The node's directory. The file is written as the user that owns this directory.
     pub dir: &'a str,
     pub path: &'a str,
     pub bytes: &'a [u8],
@@ -158,7 +165,7 @@ impl Host {
             .await?;
         let unpack = match present.text().trim() {
             "present" => return Ok(false),
-            // Compression does not pay on this machine.
+            // Compression is not worthwhile for a copy on the same machine.
             "gzip -dc" if !self.is_local() => "gzip -dc",
             _ => "cat",
         };
@@ -201,7 +208,8 @@ mod tests {
         Host::Local(Arc::new(LocalHost::new("127.0.0.1".parse().unwrap())))
     }
 
-    /// The script of a killed shell lives on, and begins while the resumed one is about to rename its file.
+    /// The script of a killed shell is still running. It starts to write just before the script of the
+    /// resumed shell renames its file.
     #[test]
     fn a_script_that_a_killed_shell_left_behind_spoils_no_file() {
         let text = "#!/bin/sh\n";

@@ -1,5 +1,9 @@
-//! Following what a script on a host prints, line by line. *Invariant:* the script ends when its input does,
-//! so that nothing stays on a host whose connection is gone; and a line never takes more than its bound.
+//! Streams the output of a long-running script on a host, line by line.
+//!
+//! *Invariant:* the script ends when its standard input closes, so a lost connection leaves nothing running
+//! on the host.
+//!
+//! *Invariant:* the memory for one line is bounded.
 
 use std::time::Duration;
 
@@ -7,16 +11,17 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::{Host, Script, WorldError};
 
-/// A longer line arrives in pieces.
+/// Length at which an unfinished line is delivered as a piece of its own.
 pub const LINE_MAX_BYTES: usize = 64 * 1024;
-/// Longest time to follow; then the script ends on the host.
+/// Maximum run time of a followed script. After that, the host ends the script.
 pub const FOLLOW_LIMIT: Duration = Duration::from_secs(24 * 3600);
 
-/// Receives each line without its end.
+/// A callback that receives each line without its newline.
 pub type OnLine<'a> = &'a (dyn Fn(&str) + Send + Sync);
 
 impl Host {
-    /// Runs the script until it ends, or until the future is dropped: then its input ends. Its status.
+    /// Runs the script and returns its exit status. Dropping the future closes the script's input, which ends
+    /// it.
     pub async fn follow(&self, script: Script<'_>, on_line: OnLine<'_>) -> Result<i32, WorldError> {
         match self {
             Host::Ssh(host) => host.follow(script, on_line).await,
@@ -25,7 +30,7 @@ impl Host {
     }
 }
 
-/// Reads until the end.
+/// Passes each line of the pipe to `on_line`, until end of file.
 pub(super) async fn read_lines(
     pipe: Option<impl AsyncRead + Unpin>,
     on_line: OnLine<'_>,

@@ -1,7 +1,8 @@
-//! Jump hosts, as configured in the operator's own ssh configuration (`ProxyJump`). dkc opens each of them
-//! itself, chaining `ssh -W`, so that their keys are verified like every other host's.
-//! *Invariant:* no traffic passes a jump host whose key is not the pinned one. A `ProxyCommand` of the
-//! operator is used unchanged.
+//! Connects through the jump hosts in the operator's ssh configuration (`ProxyJump`). dkc chains its own `ssh
+//! -W` processes, so that it can verify the keys of jump hosts like any other host key. If the operator has
+//! configured a `ProxyCommand`, it is used unchanged.
+//!
+//! *Invariant:* no traffic passes through a jump host whose key is not trusted.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -10,15 +11,16 @@ use dkc_inventory::model::{DEFAULT_SSH_PORT, ssh_name};
 
 use super::ssh_options::{MASTER_LIMIT, hop_options};
 
-/// Jump hosts in one chain; more means a cycle in the configuration.
+/// Maximum number of jump hosts in a chain. A longer chain indicates a cycle in the configuration.
 const HOPS_MAX: usize = 8;
-/// First argument when ssh runs the `ProxyCommand`; the number of the last jump host, the next address and
-/// port follow.
+/// The helper's first argument when ssh runs it as `ProxyCommand`. It is followed by the index of the jump
+/// host, and the address and port to connect to.
 pub const WORD: &str = "jump";
-/// First argument when ssh asks about a jump host's key; its number follows, ssh fills in the others.
+/// The helper's first argument when ssh asks about a jump host's key. It is followed by the index of the jump
+/// host and the arguments that ssh fills in.
 pub const KEY_WORD: &str = "jump-key";
 
-/// The operator's configuration of one destination.
+/// The operator's ssh configuration for one destination, as `ssh -G` prints it.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct OwnConfiguration {
     hostname: String,
@@ -26,11 +28,11 @@ pub struct OwnConfiguration {
     proxy_jump: Option<String>,
     /// The operator configured a `ProxyCommand`.
     pub has_proxy_command: bool,
-    /// This ssh supports GSSAPI key exchange (a patch of some distributions), which would bypass the host
-    /// key. Other builds reject the option that disables it.
+    /// Whether this ssh supports GSSAPI key exchange, which some distributions patch in and which bypasses
+    /// the host key. Other builds reject the option that disables it.
     pub knows_gssapi_key_exchange: bool,
     known_hosts_files: Vec<String>,
-    /// Fingerprints that these mark as `@revoked`.
+    /// Fingerprints that the known_hosts files mark as `@revoked`.
     pub revoked: Vec<String>,
     key_algorithms: Vec<String>,
 }
@@ -45,7 +47,7 @@ pub struct Hop {
 }
 
 impl OwnConfiguration {
-    /// Reads the configuration of `HOST`, which may be an alias.
+    /// Reads the configuration for `host`, which may be an alias.
     pub async fn of(host: &str, user: Option<&str>, port: Option<u16>) -> OwnConfiguration {
         let mut command = tokio::process::Command::new("ssh");
         command.arg("-G").args(destination(user, port)).arg("--").arg(host);
@@ -57,8 +59,8 @@ impl OwnConfiguration {
         OwnConfiguration { revoked: own.known_keys(true).await, ..own }
     }
 
-    /// The fingerprints that the operator's known_hosts files have for this host: the revoked ones, or the
-    /// others.
+    /// Returns this host's fingerprints from the operator's known_hosts files. `are_revoked` selects the
+    /// revoked keys or the valid keys.
     async fn known_keys(&self, are_revoked: bool) -> Vec<String> {
         let may_have = |file: &&String| {
             std::fs::read(file)
@@ -83,7 +85,8 @@ impl OwnConfiguration {
         keys
     }
 
-    /// The operator's algorithms without these types of keys, and without certificates: a pin is of a key.
+    /// Returns a `HostKeyAlgorithms` option with the operator's algorithms, except the key types in
+    /// `without`. Certificate algorithms are excluded too, because dkc pins plain keys.
     pub fn key_types_option(&self, without: &BTreeSet<String>) -> Option<String> {
         let is_wanted = |name: &&str| {
             !name.contains("-cert-")
@@ -112,7 +115,7 @@ impl OwnConfiguration {
         own
     }
 
-    /// Whether the connection is not direct.
+    /// Returns whether the connection goes through a jump host or a proxy command.
     pub fn has_jump_host(&self) -> bool {
         self.proxy_jump.is_some() || self.has_proxy_command
     }
@@ -123,8 +126,8 @@ fn destination(user: Option<&str>, port: Option<u16>) -> Vec<String> {
     user.chain(port.into_iter().flat_map(|port| ["-p".to_owned(), port.to_string()])).collect()
 }
 
-/// The jump hosts of this configuration, in the order of connection. Only the first may have jump hosts of
-/// its own, as with ssh itself.
+/// Returns the jump hosts of this configuration, in connection order. As in ssh, only the first jump host may
+/// have jump hosts of its own.
 pub async fn way_to(own: &OwnConfiguration) -> Vec<Hop> {
     let mut hops: Vec<Hop> = Vec::new();
     let mut before = own.proxy_jump.clone();
@@ -143,28 +146,30 @@ pub async fn way_to(own: &OwnConfiguration) -> Vec<Hop> {
 }
 
 impl Hop {
-    /// `[USER@]HOST[:PORT]`, also as `ssh://…`.
+    /// Parses `[USER@]HOST[:PORT]`, optionally prefixed with `ssh://`, and reads that host's configuration.
     async fn parse(word: &str) -> Hop {
         let (user, host, port) = parts(word);
         let own = OwnConfiguration::of(&host, user.as_deref(), port).await;
         Hop { user, host, port, own }
     }
 
-    /// The name under which its key is pinned.
+    /// Returns the name under which the jump host's key is pinned.
     pub fn name(&self) -> String {
         match self.own.hostname.as_str() {
-            // ssh did not report its address.
+            // `ssh -G` did not report a host name.
             "" => ssh_name(&self.host, self.port.unwrap_or(DEFAULT_SSH_PORT)),
             hostname => ssh_name(hostname, self.own.port),
         }
     }
 
-    /// Whether the operator's own known_hosts files contain this key: then they have accepted it before.
+    /// Returns whether the operator's known_hosts files contain this key, which means that the operator has
+    /// accepted it before.
     pub async fn is_known_to_ssh(&self, fingerprint: &str) -> bool {
         self.own.known_keys(false).await.iter().any(|key| key == fingerprint)
     }
 
-    /// The arguments of the ssh that opens this jump host, by its number, and forwards to `HOST:PORT`.
+    /// Returns the arguments of the ssh that connects to this jump host and forwards to `next`. `number` is
+    /// the jump host's index in the chain.
     pub fn arguments(
         &self,
         program: &Path,
@@ -203,14 +208,14 @@ fn parts(word: &str) -> (Option<String>, String, Option<u16>) {
     (user, host.to_owned(), port.and_then(|port| port.parse().ok()))
 }
 
-/// The option that connects through the jump host with this number.
+/// Returns the `ProxyCommand` option that connects through the jump host with this index.
 pub fn proxy_command(program: &Path, number: usize) -> String {
     let program = program.display().to_string();
     let quoted = shlex::try_quote(&program).map_or(program.clone(), |quoted| quoted.into_owned());
     format!("ProxyCommand={} {WORD} {number} %h %p", quoted.replace('%', "%%"))
 }
 
-/// This program as the first word of a `KnownHostsCommand`.
+/// Quotes the program's path for use as the first word of a `KnownHostsCommand`.
 pub fn quoted(program: &Path) -> String {
     format!("\"{}\"", program.display().to_string().replace('%', "%%"))
 }

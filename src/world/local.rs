@@ -1,5 +1,5 @@
-//! This machine as a host: the same scripts and the same sockets without SSH. Used by `--local` hosts, the
-//! playground and slaves without a host.
+//! Treats this machine as a host, with the same scripts and sockets but without SSH. It serves `--local`
+//! hosts, the playground and slaves without a host.
 
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -38,7 +38,7 @@ impl LocalHost {
             command.args(["-c", script.text, "dkc"]).args(script.arguments).process_group(0);
             let mut child =
                 command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
-            // Held until the end: the script ends with it.
+            // Keep the input open, because the script ends when it closes.
             let _input = child.stdin.take();
             read_lines(child.stdout.take(), on_line).await?;
             Ok(child.wait().await?.code().unwrap_or(-1))
@@ -46,13 +46,13 @@ impl LocalHost {
         following.await.map_err(|source| WorldError::Broken { host: self.address.clone(), what, source })
     }
 
-    /// A connection to the control socket of the daemon in `dir`.
+    /// Connects to the control socket of the daemon in `dir`.
     pub async fn control_stream(&self, dir: &str) -> std::io::Result<UnixStream> {
         UnixStream::connect(PathBuf::from(dir).join(dkc_core::config::layout::CONTROL_SOCKET)).await
     }
 }
 
-/// In its own process group, so that Ctrl-C reaches only us and does not interrupt a step.
+/// Runs the script in its own process group, so that Ctrl-C reaches only dkc and does not interrupt a step.
 async fn run_now(script: Script<'_>) -> std::io::Result<Output> {
     let mut command = tokio::process::Command::new("sh");
     command.args(["-c", script.text, "dkc"]).args(script.arguments).kill_on_drop(true).process_group(0);

@@ -1,6 +1,11 @@
-//! Logins and host keys: the state of one login, and the prompts that all logins of a session share.
-//! *Invariant:* one question at a time, one attempt for each password and host, and secrets exist only in
-//! this process's memory and on a private socket to ssh. It does not run ssh itself.
+//! Answers ssh's questions about host keys and passwords. [`Login`] holds the state of one login, and
+//! [`LoginPrompts`] holds the state that all logins of a session share. [`super::master`] runs ssh.
+//!
+//! *Invariant:* the operator is asked one question at a time.
+//!
+//! *Invariant:* each password is tried only once per host.
+//!
+//! *Invariant:* secrets exist only in this process's memory and on a private socket to ssh.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
@@ -38,12 +43,12 @@ impl std::fmt::Debug for Secret {
 /// Asks the operator at the terminal. Calls block, so they are made on a blocking thread.
 pub trait Asker: Send + Sync {
     fn is_terminal(&self) -> bool;
-    /// Reads text without echo; `None` at end of file or Ctrl-C.
+    /// Reads text without echo. Returns `None` on end of file or Ctrl-C.
     fn secret(&self, prompt: &str) -> Option<Secret>;
     fn confirm(&self, question: &str, default: bool) -> bool;
 }
 
-/// For tests: there is no terminal.
+/// An `Asker` for tests that behaves as if there were no terminal.
 #[cfg(test)]
 pub struct NoAsker;
 #[cfg(test)]
@@ -62,34 +67,35 @@ impl Asker for NoAsker {
 /// The login prompts and answers that all logins of a session share.
 pub struct LoginPrompts {
     asker: Arc<dyn Asker>,
-    /// Held from a question until its answer is accepted or refused.
+    /// Held from the time a question is asked until its answer has been accepted or refused.
     asking: Arc<tokio::sync::Mutex<()>>,
     known: Mutex<Known>,
 }
 
 #[derive(Default)]
 struct Known {
-    /// Passwords that worked.
+    /// The login password that each host has accepted.
     by_host: BTreeMap<HostAddress, Secret>,
-    /// Passwords the operator offered for every host with that user.
+    /// Passwords that the operator agreed to reuse on every host with the same user.
     by_user: BTreeMap<String, Secret>,
-    /// The first that sudo accepted of each user.
+    /// The first password that sudo accepted for each user.
     of_sudo: BTreeMap<String, Secret>,
-    /// The last answer for a jump host, by ssh's prompt: many hosts may share one.
+    /// The last password typed for each jump host, keyed by ssh's prompt. Many hosts may share a jump host.
     by_jump_prompt: BTreeMap<String, Secret>,
-    /// Hosts that refused an offered password: ask the operator there.
+    /// Hosts that refused a password. The operator is asked again for these.
     refused: BTreeSet<HostAddress>,
-    /// Hosts not opened yet, with their users.
+    /// Hosts that the command needs but has not opened yet, with their users.
     expected: BTreeMap<HostAddress, String>,
-    /// Keys accepted in this session; they count as pinned.
+    /// Host keys that were accepted in this session. They count as pinned.
     accepted_keys: BTreeMap<HostAddress, String>,
+    /// Newly accepted host keys, which still have to be pinned in the inventory.
     learned_keys: BTreeMap<HostAddress, String>,
-    /// Keys of jump hosts, by name: pinned or accepted in this session, accepted and to be pinned, and
-    /// declined.
+    /// The trusted keys of each jump host, by name. They are either pinned or were accepted in this session.
     jump_pins: BTreeMap<String, Vec<String>>,
+    /// Newly accepted keys of jump hosts, which still have to be pinned in the inventory.
     learned_jump_keys: BTreeMap<String, String>,
     declined_jump_keys: BTreeSet<String>,
-    /// Keys that were declined in the question about all of them.
+    /// Hosts whose keys the operator declined in the combined question.
     declined_keys: BTreeSet<HostAddress>,
 }
 
@@ -106,7 +112,8 @@ impl LoginPrompts {
         std::mem::take(&mut self.known().learned_keys)
     }
 
-    /// What was accepted in this session stays accepted.
+    /// Adds the pinned keys of jump hosts. Jump hosts that are not in `pins` keep the keys accepted in this
+    /// session.
     pub fn know_jump_hosts(&self, pins: BTreeMap<String, Vec<String>>) {
         self.known().jump_pins.extend(pins);
     }
@@ -121,7 +128,7 @@ impl LoginPrompts {
         known.learned_jump_keys.insert(name.to_owned(), fingerprint.to_owned());
     }
 
-    /// The verdict if a key is pinned.
+    /// Compares a jump host's key with its pinned keys. Returns `None` if none is pinned.
     fn jump_verdict_by_pin(&self, name: &str, fingerprint: &str) -> Option<KeyVerdict> {
         let known = self.known();
         let pins = known.jump_pins.get(name).filter(|pins| !pins.is_empty())?;
@@ -133,7 +140,7 @@ impl LoginPrompts {
         self.asker.is_terminal()
     }
 
-    /// From a question until its answer is accepted or refused.
+    /// Returns whether a question is open, or its answer has not been accepted or refused yet.
     pub fn is_somebody_asked(&self) -> bool {
         self.asking.try_lock().is_err()
     }
@@ -142,14 +149,14 @@ impl LoginPrompts {
         self.known().accepted_keys.contains_key(address)
     }
 
-    /// Declined keys may be asked about again.
+    /// Forgets which keys were declined, so that a new command asks about them again.
     pub fn begin_meeting(&self) {
         let mut known = self.known();
         known.declined_keys.clear();
         known.declined_jump_keys.clear();
     }
 
-    /// One question about the keys of several hosts.
+    /// Asks the operator one combined question about the keys of several hosts.
     pub async fn ask_about_keys(&self, shown: &BTreeMap<HostAddress, String>) {
         let _one_at_a_time = self.asking.lock().await;
         let lines: String =
@@ -202,47 +209,50 @@ impl LoginPrompts {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeyVerdict {
     Trusted,
-    /// Unknown, and declined or without a terminal to ask: the fingerprint.
+    /// No key is pinned, and the operator did not accept this one or could not be asked. Holds its
+    /// fingerprint.
     Unknown(String),
-    /// A different key is pinned: the presented fingerprint.
+    /// A different key is pinned. Holds the fingerprint of the presented key.
     Changed(String),
 }
 
-/// One attempt to log in to one host.
+/// The state of one login to one host, across its retries.
 pub struct Login {
     pub address: HostAddress,
     pub user: String,
     pins: Vec<String>,
     accept_new: bool,
-    /// Only the key is needed: stop before logging in.
+    /// Whether to stop after the host has presented its key, without logging in.
     is_look: bool,
     prompts: Arc<LoginPrompts>,
-    /// The jump hosts before it, in order.
+    /// The jump hosts on the route to the host, in order.
     way: OnceLock<Vec<Hop>>,
-    /// The ssh process of this login, 0 before it starts. Any other ssh that asks connects to a jump host.
+    /// The pid of this login's ssh, or 0 before it starts. A question from any other ssh is about a jump
+    /// host.
     ssh: AtomicU32,
-    /// Questions waiting for the operator: no timeout runs meanwhile.
+    /// Number of questions that wait for the operator. The login does not time out while there are any.
     waiting: AtomicUsize,
     has_failed: AtomicBool,
-    /// The single password attempt is used up and ssh asks again.
+    /// Notified when ssh asks for the password a second time, which means that the host refused it.
     pub failed: Notify,
     state: Mutex<State>,
 }
 
-/// How far an attempt came.
+/// How far a login attempt got: no host key was presented (`Nobody`), or one was (`Host`, `OtherKey`).
 #[derive(Default)]
 pub enum Met {
     #[default]
     Nobody,
     Host,
-    /// It presented a key that is not pinned, of a type that it had not presented before.
+    /// The host presented a key that is not pinned, of a type that it had not presented before.
     OtherKey,
 }
 
 #[derive(Default)]
 struct State {
     met: Met,
-    /// The types of such keys, by the number of the jump host.
+    /// The key types for which a presented key did not match the pins, by jump host index. `None` is the
+    /// destination.
     other_keys: BTreeMap<Option<usize>, BTreeSet<String>>,
     /// Fingerprints that the operator's known_hosts revokes for the host.
     revoked: Vec<String>,
@@ -253,13 +263,14 @@ struct State {
     password: Option<Given>,
     is_asked_again: bool,
     prompt_guard: Option<OwnedMutexGuard<()>>,
-    /// Answers given to jump hosts in this login; a repeated question means refusal.
+    /// Passwords sent to jump hosts in this attempt. If the same prompt comes again, the password was
+    /// refused.
     given_to_jump_hosts: BTreeMap<String, Secret>,
 }
 
 struct Given {
     secret: Secret,
-    /// Typed now, not cached.
+    /// Whether the operator typed the password for this login, as opposed to a cached one.
     is_fresh: bool,
 }
 
@@ -268,7 +279,7 @@ impl Login {
         Arc::new(Self::with(address, host, prompts, false))
     }
 
-    /// A login that stops once the host has presented its key.
+    /// Creates a login that stops once the host has presented its key.
     pub fn look(address: HostAddress, host: &model::Host, prompts: Arc<LoginPrompts>) -> Arc<Self> {
         Arc::new(Self::with(address, host, prompts, true))
     }
@@ -301,11 +312,11 @@ impl Login {
         self.ssh.store(ssh, Ordering::Relaxed);
     }
 
-    /// Known before ssh starts.
+    /// Sets the jump hosts and the revoked keys. Must be called before ssh starts.
     pub fn set_way(&self, way: Vec<Hop>, revoked: Vec<String>) {
         self.state().revoked = revoked;
 
-        // Concurrent logins to the same host become one.
+        // `World::host` runs one login per host at a time, so the route is set only once.
         let _ = self.way.set(way);
     }
 
@@ -364,7 +375,8 @@ impl Login {
         self.state().revocation.clone()
     }
 
-    /// True for the first one, which is named if none is pinned.
+    /// Records the type of a key that does not match the pins, so that a retry asks for another type. Returns
+    /// true for the first such type, whose key the error message reports.
     fn note_other_key(&self, jump: Option<usize>, kind: &str) -> bool {
         let state = &mut *self.state();
         let kinds = state.other_keys.entry(jump).or_default();
@@ -374,7 +386,8 @@ impl Login {
         kinds.len() == 1
     }
 
-    /// Comes before any pin.
+    /// Records that a host was reached, and returns whether a key of this login is revoked. Revocation
+    /// overrides any pin.
     fn meets_revoked(&self, hop: Option<&Hop>, fingerprint: &str) -> bool {
         let mut state = self.state();
         if matches!(state.met, Met::Nobody) {
@@ -387,7 +400,8 @@ impl Login {
         state.revocation.is_some()
     }
 
-    /// That of this user's other hosts, or else one that is typed. `refusal` tries one.
+    /// Returns a working sudo password. It first tries the password that worked on the user's other hosts,
+    /// and then asks the operator. `refusal` tests a password and returns the reason if sudo refuses it.
     pub async fn sudo_password<F: Future<Output = Option<String>>>(
         &self,
         refusal: impl Fn(Secret) -> F,
@@ -412,7 +426,8 @@ impl Login {
         Ok(typed)
     }
 
-    /// Verifies the host's key; decided once per login, however often ssh asks.
+    /// Returns whether ssh may accept the host's key. The operator is asked at most once per login, however
+    /// often ssh asks.
     pub async fn judge_key(&self, kind: &str, fingerprint: &str) -> bool {
         if self.meets_revoked(None, fingerprint) {
             return false;
@@ -467,7 +482,8 @@ impl Login {
         is_trusted
     }
 
-    /// Several hosts may share a jump host: a login that waited for another's question may find it answered.
+    /// Asks the operator about a jump host's key. Several hosts may share a jump host, so another login may
+    /// have obtained the answer while this one waited for its turn.
     async fn ask_about_jump_key(&self, name: &str, kind: &str, fingerprint: &str) -> KeyVerdict {
         let unknown = KeyVerdict::Unknown(fingerprint.into());
         if !self.is_interactive() {
@@ -507,7 +523,7 @@ impl Login {
         is_trusted
     }
 
-    /// Answers ssh's question. `None`: no answer, ssh gives up.
+    /// Answers a prompt of ssh. `None` makes ssh give up.
     pub async fn answer(&self, prompt: &str, is_confirmation: bool) -> Option<String> {
         if !self.is_interactive() {
             return None;
@@ -568,13 +584,14 @@ impl Login {
         };
         let text = secret.reveal().to_owned();
         let mut state = self.state();
-        // Only a typed password holds the prompts until it is accepted; it may then answer for other hosts.
+        // Block other prompts until a newly typed password is accepted, because other hosts may then reuse
+        // it.
         state.prompt_guard = is_fresh.then_some(guard);
         state.password = Some(Given { secret, is_fresh });
         Some(text)
     }
 
-    /// A passphrase, a one-time code, a jump host's key: asked with ssh's prompt.
+    /// Passes any other prompt of ssh to the operator, such as one for a passphrase or a one-time code.
     async fn other_question(&self, prompt: &str, is_confirmation: bool) -> Option<String> {
         let _one_at_a_time = self.prompts.asking.lock().await;
         let wants_yes_or_no = is_confirmation || prompt.contains("(yes/no");
@@ -586,7 +603,8 @@ impl Login {
         Some(secret.reveal().to_owned())
     }
 
-    /// The login succeeded: cache the password and offer it for the remaining hosts.
+    /// Handles a successful login. It caches a newly typed password and offers to use it for the remaining
+    /// hosts.
     pub async fn succeeded(&self) {
         let (password, guard) = {
             let mut state = self.state();
@@ -610,16 +628,16 @@ impl Login {
         drop(guard);
     }
 
-    /// Before another attempt, for which the operator is asked.
+    /// Resets the password state, so that the next attempt asks the operator again.
     pub fn forget_refused_password(&self) {
         self.gave_up();
         self.has_failed.store(false, Ordering::Relaxed);
-        // It would end that attempt.
+        // Consume a pending notification, which would abort the next attempt.
         let _ = futures::FutureExt::now_or_never(self.failed.notified());
         self.state().is_asked_again = true;
     }
 
-    /// The login failed: forget its password and release the prompts.
+    /// Handles a failed login. It forgets the password and lets other logins ask their questions.
     pub fn gave_up(&self) {
         let mut state = self.state();
         let mut known = self.prompts.known();
@@ -632,7 +650,8 @@ impl Login {
     }
 }
 
-/// ssh asks `USER@HOST's password: ` (method password) or `(USER@HOST) Password: ` (keyboard-interactive).
+/// Returns whether ssh asks for a login password. The prompt is `USER@HOST's password: ` for the password
+/// method and `(USER@HOST) Password: ` for keyboard-interactive.
 fn is_our_password_prompt(prompt: &str) -> bool {
     let prompt = prompt.trim().to_ascii_lowercase();
     prompt.ends_with("password:")

@@ -1,7 +1,9 @@
-//! Logs in: dkc starts the control master itself, so that it can ask for passwords.
+//! Logs in to a host by starting an SSH control master. dkc starts the master itself, so that it can ask for
+//! passwords.
 //!
-//! *Invariant:* an unpinned key is never accepted silently, and secrets never appear in arguments, the
-//! environment or files.
+//! *Invariant:* an unpinned host key is never accepted silently.
+//!
+//! *Invariant:* secrets never appear in arguments, the environment or files.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio as ProcessStdio;
@@ -20,21 +22,25 @@ use super::login::{KeyVerdict, Login, Met};
 use super::ssh_options::{MASTER_LIMIT, options_of_every_connection};
 use super::{WorldError, askpass};
 
-/// Connect timeout.
+/// Timeout for establishing the TCP connection and receiving the SSH banner.
 pub const CONNECT_LIMIT: Duration = Duration::from_secs(5);
-/// Login timeout: key exchange, slow name lookups and PAM on the host. Time for typing is not counted.
+/// Timeout of a login, which covers key exchange, slow name lookups and PAM on the host. It is extended while
+/// the operator is typing.
 const LOGIN_LIMIT: Duration = Duration::from_secs(20);
-/// An idle master exits by itself, even if dkc was killed.
+/// Seconds after which an idle master exits, even if dkc was killed.
 const MASTER_IDLE_S: u32 = 600;
-/// By default an sshd drops connections at random once ten have not logged in yet.
+/// Limits concurrent logins through jump hosts. By default, sshd drops connections at random once ten are
+/// unauthenticated.
 static JUMPING: Semaphore = Semaphore::const_new(8);
-/// As ssh asks for.
+/// Number of password attempts, the same as ssh's default.
 const PASSWORDS_MAX: u32 = 3;
+/// Backoff before each retry after sshd has dropped the connection.
 const DROPPED_PAUSES_MS: [u64; 4] = [100, 200, 400, 800];
-/// What takes longer to fail is not there.
+/// A connection counts as dropped by a busy sshd only if it fails within this time. A slower failure is not
+/// retried.
 const DROPPED_WITHIN: Duration = Duration::from_secs(2);
 
-/// The files of one connection.
+/// The location of one connection's sockets and log file, which are named after `serial`.
 pub struct ConnectionFiles {
     pub dir: PathBuf,
     pub serial: u64,
@@ -60,8 +66,11 @@ pub async fn look_at_key(
     }
 }
 
-/// Tries again for the host's other types of keys, one of which may be the pinned one, and when a busy sshd
-/// has dropped the connection (`MaxStartups`).
+/// Logs in, and retries in three cases:
+///
+/// - The host presented a key that is not pinned. Its key of another type may be the pinned one.
+/// - The host refused a password.
+/// - A busy sshd dropped the connection (`MaxStartups`).
 pub(super) async fn log_in(place: &ConnectionFiles, login: &Arc<Login>, port: u16) -> Result<(), WorldError> {
     let own = OwnConfiguration::of(login.address.as_str(), Some(&login.user), other_port(port)).await;
     login.set_way(jump::way_to(&own).await, own.revoked.clone());
@@ -124,7 +133,7 @@ async fn attempt(
     }
 }
 
-/// `Some(true)` if the master is up, `Some(false)` if ssh gave up, `None` on timeout.
+/// Returns `Some(true)` if the master is up, `Some(false)` if the login failed, and `None` on timeout.
 async fn wait_for_login(child: &mut tokio::process::Child, login: &Login) -> Option<bool> {
     let mut deadline = Instant::now() + LOGIN_LIMIT;
     loop {
@@ -145,7 +154,7 @@ async fn wait_for_login(child: &mut tokio::process::Child, login: &Login) -> Opt
     }
 }
 
-/// Also ends the ssh that it started for a jump host.
+/// Kills ssh's process group, which includes any ssh that it started for a jump host.
 async fn end_group(child: &mut tokio::process::Child) {
     if let Some(group) = child.id().and_then(|id| i32::try_from(id).ok()) {
         let _ =
@@ -154,13 +163,15 @@ async fn end_group(child: &mut tokio::process::Child) {
     let _ = child.kill().await;
 }
 
-/// A connection is used only if its host key was presented to us and is the pinned one. Our options disable
-/// every known way around that; this check also covers unknown ones.
+/// Returns whether ssh presented the host key to dkc and the key was trusted. Otherwise the connection must
+/// not be used. Our ssh options disable every known way to skip that step, and this check also covers unknown
+/// ways.
 fn key_was_checked(verdict: Option<KeyVerdict>) -> bool {
     verdict == Some(KeyVerdict::Trusted)
 }
 
-/// Mandatory options come first: ssh uses the first value it sees.
+/// Builds the command that starts the master. Options on the command line override the operator's
+/// configuration, because ssh uses the first value that it sees.
 fn master_command(
     master: &Path,
     ask: &Path,
@@ -188,14 +199,14 @@ fn master_command(
     command.args(["-o", &connect_timeout(own.has_jump_host())]);
     command.args(["-o", &format!("KnownHostsCommand={}", askpass::known_hosts_command(&program))]);
     command.env(askpass::SOCKET_VARIABLE, ask).env_remove("DISPLAY");
-    // Even without a terminal: the ssh of a jump host ignores BatchMode and would prompt on the terminal.
+    // Set this even without a terminal. The ssh of a jump host ignores BatchMode and would prompt directly.
     command.env("SSH_ASKPASS", &program).env("SSH_ASKPASS_REQUIRE", "force");
     command.arg("--").arg(login.address.as_str());
     Ok(command)
 }
 
-/// The operator may be asked about a jump host first, while the host behind it seems silent. Then only the
-/// login timeout applies, which excludes time for typing.
+/// Returns the `ConnectTimeout` option. Behind a jump host there is no such timeout, because the destination
+/// seems silent while the operator answers questions about the jump host. The login timeout still applies.
 fn connect_timeout(has_jump_host: bool) -> String {
     if has_jump_host {
         "ConnectTimeout=none".into()
@@ -204,7 +215,8 @@ fn connect_timeout(has_jump_host: bool) -> String {
     }
 }
 
-/// Only where it differs from the default: the operator's configuration may set another one.
+/// Returns the port only if it is not the default, so that the operator's ssh configuration can set another
+/// one.
 fn other_port(port: u16) -> Option<u16> {
     Some(port).filter(|port| *port != DEFAULT_SSH_PORT)
 }
@@ -216,7 +228,8 @@ fn fixed_options(is_interactive: bool) -> Vec<String> {
     options
 }
 
-/// ssh may exit with 0 without a working socket; only `-O check` proves that the master works.
+/// Checks that the host key was verified and that the master works, and closes the master otherwise. ssh may
+/// exit with 0 without leaving a working socket, so this runs `-O check`.
 async fn verify(master: &Path, login: &Login, key_was_checked: bool) -> Result<(), WorldError> {
     if key_was_checked && control_master(master, "check", &login.address).await {
         return Ok(());
@@ -230,7 +243,8 @@ async fn verify(master: &Path, login: &Login, key_was_checked: bool) -> Result<(
     Err(silent(login, Silence::Other, "ssh logged in but left no control master".into()))
 }
 
-/// ssh requires an address but with `-O` it only uses the socket.
+/// Sends a control command (`ssh -O`) to a master and returns whether it succeeded. ssh requires an address,
+/// but uses only the socket.
 pub(super) async fn control_master(master: &Path, word: &str, address: &HostAddress) -> bool {
     let mut command = tokio::process::Command::new("ssh");
     command.arg("-S").arg(master).args(["-O", word, "--", address.as_str()]).kill_on_drop(true);
@@ -239,7 +253,8 @@ pub(super) async fn control_master(master: &Path, word: &str, address: &HostAddr
     status.is_ok_and(|status| status.is_ok_and(|status| status.success()))
 }
 
-/// Ends masters without waiting, for the drop of a [`super::World`] that was not closed.
+/// Ends all masters in the directory with blocking calls. It is used when a [`super::World`] is dropped
+/// without being closed.
 pub fn end_masters_in(dir: &Path) {
     let Ok(entries) = std::fs::read_dir(dir) else { return };
     let is_master = |path: &PathBuf| path.extension().is_none();
@@ -255,15 +270,15 @@ pub(super) fn silent(login: &Login, kind: Silence, message: String) -> WorldErro
     WorldError::Silent { host: login.address.clone(), kind, message }
 }
 
-/// What a host does whose processes are frozen or starved, or whose disk does not answer: its kernel still
-/// takes connections.
+/// The message for a host whose kernel accepts connections while sshd does not answer. This happens when its
+/// processes are frozen or starved, or when its disk hangs.
 pub const HANGS: &str = "its ssh port opens, but sshd is silent: the host hangs";
 
 fn no_answer(limit: Duration) -> String {
     format!("no reply within {} s", limit.as_secs())
 }
 
-/// Classifies ssh's message.
+/// Builds the error for a failed login, from the host key verdicts and ssh's standard error (`said`).
 fn why_refused(login: &Login, said: &str, has_jump_host: bool) -> WorldError {
     if let Some(message) = login.revocation() {
         return silent(login, Silence::Login, message);
@@ -306,7 +321,7 @@ fn why_refused(login: &Login, said: &str, has_jump_host: bool) -> WorldError {
 
 fn classify(said: &str, gave_password: bool) -> (Silence, String) {
     let mut lines = said.lines().map(str::trim).filter(|line| !line.is_empty());
-    // A mere consequence of the closed connection; the line before says more.
+    // This line is only a consequence of the closed connection. The line before it gives the cause.
     let is_consequence = |line: &&str| line.contains("closed by UNKNOWN port");
     let last =
         lines.rfind(|line| !is_consequence(line)).or(said.lines().next()).unwrap_or("ssh gave no reason");
@@ -398,8 +413,8 @@ mod tests {
 
     #[test]
     fn no_secret_is_in_the_arguments_or_the_environment_of_ssh() {
-        // The command is built before any password is known, and nothing is added to it afterwards: what can
-        // be checked is that it only holds paths, options and names.
+        // The command is built before any password is known and is not changed afterwards. So it suffices to
+        // check that it holds only paths, options and names.
         let host = dkc_inventory::model::Host { port: 2222, ..dkc_inventory::model::Host::with_defaults() };
         struct Ready;
         impl super::super::Asker for Ready {

@@ -1,7 +1,7 @@
-//! First contact with several hosts: fetches their keys before any login, and asks the operator once about
-//! all of them.
-//! *Invariant:* a key is accepted only by an operator who has seen its fingerprint. The key of a single new
-//! host is confirmed when the host is opened.
+//! Handles the first contact with several hosts. It fetches their keys before any login, and asks the
+//! operator once about all of them.
+//!
+//! *Invariant:* a key is accepted here only after the operator has seen its fingerprint.
 
 use std::collections::BTreeMap;
 
@@ -12,9 +12,9 @@ use futures::StreamExt;
 use super::World;
 use super::login::KeyVerdict;
 
-/// Hosts whose keys are fetched concurrently.
+/// Number of hosts whose keys are fetched concurrently.
 const WIDTH: usize = 16;
-/// A single key is confirmed when its host is opened.
+/// Minimum number of new keys for a combined question. A single key is confirmed when its host is opened.
 const KEYS_TOGETHER_MIN: usize = 2;
 
 impl World {
@@ -32,7 +32,7 @@ impl World {
         let looks = new.iter().map(|(address, host)| async move {
             match self.shown_key(address, host).await {
                 Ok(KeyVerdict::Unknown(fingerprint)) => Some(((*address).clone(), fingerprint)),
-                // A host that presents no key fails when it is opened, which reports it.
+                // Skip a host that presents no key. Opening it later reports the error.
                 _ => None,
             }
         });

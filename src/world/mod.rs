@@ -1,7 +1,9 @@
-//! The only code that touches other machines. A [`World`] opens hosts (over SSH, or this machine for
-//! `--local` hosts) and keeps them open for the session; callers use [`Host`] regardless of its kind.
-//! *Invariant:* what runs on a host is a fixed script of ours with its values as arguments, never text pasted
-//! together. It never decides what should be done.
+//! Provides all access to hosts. A [`World`] opens hosts and keeps them open for the session. A [`Host`] has
+//! the same interface for an SSH connection and for this machine. This module only executes steps, and its
+//! callers decide which.
+//!
+//! *Invariant:* a host runs only fixed scripts, which receive their values as arguments. Values are never
+//! interpolated into a script.
 
 pub mod askpass;
 pub mod builds;
@@ -45,13 +47,16 @@ pub use login::NoAsker;
 pub use login::{Asker, Secret};
 pub use root_access::RootAccess;
 
-/// Timeout of a short remote step: enough for a loaded host, bearable for an operator.
+/// Timeout of a short remote step. It is long enough for a loaded host and short enough for a waiting
+/// operator.
 pub const STEP_LIMIT: Duration = Duration::from_secs(30);
-/// Output kept of one remote step; our scripts print far less.
+/// Maximum output to keep from one remote step. Our scripts print far less.
 pub const OUTPUT_MAX_BYTES: u64 = 16 * 1024 * 1024;
-/// Longest path of a control master's socket: a Unix socket's path is at most 108 bytes and ssh appends 17.
+/// Maximum path length of a control master's socket. A Unix socket's path has at most 108 bytes, and ssh
+/// appends 17.
 const SOCKET_PATH_MAX_BYTES: usize = 80;
-/// Defines `as_root`: the program and arguments behind it, as root.
+/// Prefixes a script with the shell function `as_root`, which runs its arguments as root, using `sudo -n` if
+/// necessary.
 #[macro_export]
 macro_rules! with_root {
     ($script:literal) => {
@@ -78,7 +83,8 @@ pub enum WorldError {
     Here { what: String, source: std::io::Error },
 }
 
-/// The last output lines of a failed step, joined after a colon; empty if it printed nothing.
+/// Returns a colon and the last three lines of a failed step's output, or an empty string if it printed
+/// nothing.
 fn tail(stderr: &str) -> String {
     let lines: Vec<&str> = stderr.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
     match lines.len() {
@@ -113,10 +119,10 @@ pub enum Input<'a> {
         bytes: &'a [u8],
         on_bytes: OnBytes<'a>,
     },
-    /// A file of this machine, of any size.
+    /// A file on this machine, of any size.
     File {
         path: &'a Path,
-        /// Of which so many are read.
+        /// Number of bytes to read from the file.
         bytes: u64,
         on_bytes: OnBytes<'a>,
     },
@@ -124,7 +130,7 @@ pub enum Input<'a> {
 
 /// A fixed script, its arguments and its limits.
 pub struct Script<'a> {
-    /// Its name in messages: "write file", "start".
+    /// The step's name in messages, such as "write file" or "start".
     pub what: &'static str,
     pub text: &'a str,
     pub arguments: &'a [&'a str],
@@ -132,7 +138,7 @@ pub struct Script<'a> {
     pub limit: Duration,
 }
 
-/// One machine, opened. Cheap to clone.
+/// An open connection to one machine. It is cheap to clone.
 #[derive(Clone)]
 pub enum Host {
     Ssh(Arc<ssh::SshHost>),
@@ -165,14 +171,14 @@ impl Host {
             Host::Ssh(host) => host.run(script).await?,
             Host::Local(host) => host.run(script).await?,
         };
-        // timeout(1) exits with 124: the limit on the host expired.
+        // timeout(1) exits with 124 when the time limit on the host expires.
         match output.status {
             124 => Err(WorldError::TooSlow { host: self.address().clone(), what, limit_s }),
             _ => Ok(output),
         }
     }
 
-    /// Runs the script; a status other than 0 is an error with its output.
+    /// Runs the script. A non-zero exit status becomes an error that includes the script's standard error.
     pub async fn must(&self, script: Script<'_>) -> Result<Output, WorldError> {
         let what = script.what;
         let output = self.run(script).await?;
@@ -196,18 +202,19 @@ impl Host {
     }
 }
 
-/// What a host's ssh port does.
+/// The result of probing a host's SSH port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Door {
-    /// It takes no connection. Always so behind a jump host.
+    /// The port accepts no connection. A host behind a jump host always appears this way.
     Shut,
-    /// It takes one, and nobody says anything.
+    /// The port accepts the connection, but sshd sends nothing.
     Silent,
-    /// sshd greets.
+    /// sshd sends its banner or closes the connection.
     Speaks,
 }
 
-/// Knocks at a host's ssh port. Each of the two answers may take the limit; `Shut` takes all of it.
+/// Probes a host's SSH port. Connecting and waiting for the banner may each take `limit`. The result `Shut`
+/// is always returned only after the full `limit`.
 pub async fn knock(address: &HostAddress, port: u16, limit: Duration) -> Door {
     let until = tokio::time::Instant::now() + limit;
     let connecting = dkcd::names::connect(address.as_str(), port);
@@ -218,12 +225,12 @@ pub async fn knock(address: &HostAddress, port: u16, limit: Duration) -> Door {
     let mut greeting = [0; 1];
     match tokio::time::timeout(limit, taken.read(&mut greeting)).await {
         Err(_) => Door::Silent,
-        // A host that closes the connection is awake, too.
+        // A host that closes the connection is also responsive.
         Ok(_) => Door::Speaks,
     }
 }
 
-/// Opens and caches hosts. One per session; [`World::close`] ends its connections.
+/// Opens and caches the connections to hosts. Each session has one, and calls [`World::close`] at its end.
 pub struct World {
     prompts: Arc<login::LoginPrompts>,
     hosts: Mutex<BTreeMap<HostAddress, Arc<tokio::sync::Mutex<Option<Host>>>>>,
@@ -248,7 +255,7 @@ impl World {
         self.prompts.expect(waiting.map(|(address, host)| (address.clone(), host.user.clone())));
     }
 
-    /// The host, opened now or earlier. Reopens a dead connection.
+    /// Returns the connection to a host. Opens it on first use, and reopens it if it has died.
     pub async fn host(&self, address: &HostAddress, host: &model::Host) -> Result<Host, WorldError> {
         let slot = self.hosts.lock().entry(address.clone()).or_default().clone();
         let mut slot = slot.lock().await;
@@ -273,7 +280,7 @@ impl World {
         Ok(Host::Ssh(Arc::new(ssh::connect(place, login, host.port).await?)))
     }
 
-    /// The key that a host presents, compared with its pins, without logging in.
+    /// Fetches a host's key without logging in, and compares it with the pinned keys.
     pub async fn shown_key(
         &self,
         address: &HostAddress,
@@ -287,23 +294,23 @@ impl World {
             .await
     }
 
-    /// Whether the operator is being asked something: no host may be given up as slow meanwhile.
+    /// Returns whether a login is waiting for the operator's answer. No host may be given up as slow during
+    /// that time.
     pub fn is_somebody_asked(&self) -> bool {
         self.prompts.is_somebody_asked()
     }
 
-    /// Hosts with pinned keys, each of which may be a jump host.
+    /// Registers the pinned keys of all hosts that may serve as jump hosts.
     pub fn know_jump_hosts(&self, pins: BTreeMap<String, Vec<String>>) {
         self.prompts.know_jump_hosts(pins);
     }
 
-    /// Keys of jump hosts that were seen and accepted for the first time: the caller pins them in the
-    /// inventory.
+    /// Takes the keys of jump hosts that were newly accepted. The caller pins them in the inventory.
     pub fn take_learned_jump_keys(&self) -> BTreeMap<String, String> {
         self.prompts.take_learned_jump_keys()
     }
 
-    /// Keys that were seen and accepted for the first time: the caller pins them in the inventory.
+    /// Takes the host keys that were newly accepted. The caller pins them in the inventory.
     pub fn take_learned_keys(&self) -> BTreeMap<HostAddress, String> {
         self.prompts.take_learned_keys()
     }
@@ -321,8 +328,8 @@ impl World {
         }
     }
 
-    /// A fresh directory that only this user can enter: access to a master's socket means access to the
-    /// hosts.
+    /// Returns the directory for the masters' sockets, creating it on first use. Only this user can enter it,
+    /// because access to a master's socket gives access to the host.
     fn private_dir(&self) -> Result<PathBuf, WorldError> {
         let mut present = self.private_dir.lock();
         if let Some(dir) = present.as_ref() {
@@ -341,7 +348,7 @@ impl World {
     }
 }
 
-/// A directory of this user that no other user can write to.
+/// Returns whether this user owns the directory and no other user can write to it.
 fn is_private(dir: &Path) -> bool {
     std::fs::metadata(dir).is_ok_and(|found| {
         found.is_dir() && found.uid() == nix::unistd::geteuid().as_raw() && found.mode() & 0o022 == 0
@@ -358,7 +365,7 @@ impl Host {
 }
 
 impl Drop for World {
-    /// Fallback if `close` was not called; masters also end after their idle time.
+    /// Cleans up if `close` was not called. Masters also exit on their own after their idle time.
     fn drop(&mut self) {
         if let Some(dir) = self.private_dir.get_mut().take() {
             master::end_masters_in(&dir);

@@ -1,10 +1,12 @@
-//! What is done in a node's directory is done as the user that owns it: the login user, or the system user of
-//! its cluster. Root only changes to that user, so that nothing in the directory can lead root anywhere else.
+//! Runs scripts as the user that owns a node's directory, which is the login user or the cluster's system
+//! user. Root is used only to switch to that user, so a symlink in the directory cannot redirect a write by
+//! root.
 
 use super::{Host, Output, Script, WorldError};
 use crate::with_root;
 
-/// $1 directory, $2 limit in seconds, $3 script, then its arguments.
+/// A script that runs another script as the directory's owner. Arguments: $1 directory, $2 timeout in
+/// seconds, $3 the script, then that script's arguments.
 const AS_OWNER: &str = with_root!(
     r#"dir=$1 limit=$2 script=$3; shift 3
 owner=$(ls -ld "$dir" 2>/dev/null | awk '{print $3}')
@@ -17,8 +19,8 @@ $script" dkc "$@""#
 );
 
 impl Host {
-    /// Runs the script as the owner of a node's directory; as the login user where there is no such
-    /// directory.
+    /// Runs the script as the owner of a node's directory, or as the login user if the directory does not
+    /// exist.
     pub async fn run_as_owner(&self, dir: &str, script: Script<'_>) -> Result<Output, WorldError> {
         let limit_s = script.limit.as_secs().max(1).to_string();
         let mut arguments = vec![dir, limit_s.as_str(), script.text];

@@ -1,7 +1,9 @@
-//! The deployed program: this executable without its debug information. A node needs only the loaded
-//! segments; what follows them in the file (symbols, line tables) stays here for `dkc symbolize`.
-//! *Invariant:* the digest is that of the bytes that run on a host, however they were transferred; stripping
-//! is idempotent.
+//! Prepares the program for deployment by stripping this executable. A node needs only the loaded segments.
+//! The symbols and line tables after them stay on this machine, for `dkc symbolize`.
+//!
+//! *Invariant:* the digest covers the bytes that run on a host, regardless of how they were transferred.
+//!
+//! *Invariant:* stripping is idempotent.
 
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
@@ -18,15 +20,15 @@ use parking_lot::Mutex;
 use super::WorldError;
 use super::digest::digest_of;
 
-/// The headers of a program's segments lie in the first bytes of its file.
+/// Number of bytes at the start of an ELF file that are read to find its program headers.
 const HEADERS_BYTES: u64 = 64 * 1024;
 const COMPRESSED: Compression = Compression::new(6);
-/// A debug build is four times as large, and is sent to hosts that are near: compressing it takes longer than
-/// sending it.
+/// Debug builds are not compressed. They are four times as large and go to nearby hosts, so compressing would
+/// take longer than sending.
 const LEVEL: Compression = if cfg!(debug_assertions) { Compression::none() } else { COMPRESSED };
-/// Hex digits of the digest in the name of a program's directory.
+/// Number of hex digits of the digest that form the name of a program's directory.
 pub const SHORT_DIGEST: usize = 16;
-/// With the names that `uname -m` prints.
+/// The supported ELF machine types, with the names that `uname -m` prints.
 pub const ARCHITECTURES: [(Machine, &str); 3] =
     [(EM_X86_64, "x86_64"), (EM_AARCH64, "aarch64"), (EM_RISCV, "riscv64")];
 
@@ -46,7 +48,7 @@ impl Program {
         Ok(Program { digest: digest_of(&bytes), bytes, packed: OnceLock::new() })
     }
 
-    /// This program, which is also the deployed one. Read once.
+    /// Returns the running executable, which is also the program to deploy. It is read only once.
     pub fn own() -> Result<&'static Self, WorldError> {
         static OWN: OnceLock<Program> = OnceLock::new();
         if let Some(program) = OWN.get() {
@@ -56,8 +58,8 @@ impl Program {
         Ok(OWN.get_or_init(|| program))
     }
 
-    /// The program in a file, if it is the one that a plan means. The last one of each architecture is kept,
-    /// since many hosts get the same.
+    /// Returns the cached program with this digest, or else reads the file. The file's digest is not checked
+    /// here. The last program of each architecture is cached, because many hosts receive the same one.
     pub fn in_file(path: &Path, short_digest: &str) -> Result<Arc<Self>, WorldError> {
         static LAST: Mutex<Vec<Arc<Program>>> = Mutex::new(Vec::new());
         let mut last = LAST.lock();
@@ -70,8 +72,8 @@ impl Program {
         Ok(program)
     }
 
-    /// As `uname -m` prints it; `None` for a file that is no program for Linux, or for a machine that dkc is
-    /// not built for.
+    /// Returns the architecture as `uname -m` prints it, or `None` if the file is not an ELF program for a
+    /// supported architecture.
     pub fn architecture(&self) -> Option<&'static str> {
         let header = FileHeader64::<LittleEndian>::parse(self.bytes.as_slice()).ok()?;
         ARCHITECTURES
@@ -80,13 +82,14 @@ impl Program {
             .map(|(_, name)| *name)
     }
 
-    /// The newest version of glibc that its symbols name; `None` if it is linked statically.
+    /// Returns the newest glibc version that the program's symbols require, or `None` if it is statically
+    /// linked.
     pub fn glibc(&self) -> Option<(u32, u32)> {
         let bytes = self.bytes.as_slice();
         let segments =
             FileHeader64::<LittleEndian>::parse(bytes).ok()?.program_headers(LittleEndian, bytes).ok()?;
         segments.iter().find(|segment| segment.p_type(LittleEndian) == PT_INTERP)?;
-        // Linkers put the names into the first segment.
+        // Linkers put the version names into the first loaded segment.
         let first = segments
             .iter()
             .find(|segment| segment.p_type(LittleEndian) == PT_LOAD)?
@@ -99,12 +102,12 @@ impl Program {
         first.split(|byte| *byte == 0).filter_map(version).max()
     }
 
-    /// Its directory name below `bin/`.
+    /// Returns the prefix of the digest that names the program's directory below `bin/`.
     pub fn short_digest(&self) -> &str {
         &self.digest[..SHORT_DIGEST]
     }
 
-    /// Compressed with gzip, which every host can decompress; computed once.
+    /// Returns the program compressed with gzip. The result is cached.
     pub fn packed(&self) -> &[u8] {
         self.packed.get_or_init(|| gzip(&self.bytes, LEVEL))
     }
@@ -117,7 +120,7 @@ fn gzip(bytes: &[u8], level: Compression) -> Vec<u8> {
     encoder.finish().unwrap_or_default()
 }
 
-/// Only the loaded part is read: symbols and line tables are most of a file.
+/// Reads only the loaded part of a program, because symbols and line tables make up most of the file.
 fn read_stripped(path: &Path) -> io::Result<Vec<u8>> {
     let file = File::open(path)?;
     let mut bytes = Vec::new();
@@ -127,8 +130,8 @@ fn read_stripped(path: &Path) -> io::Result<Vec<u8>> {
     Ok(stripped(bytes))
 }
 
-/// The loaded part of an ELF program, with a header that no longer refers to sections. Any other file is left
-/// unchanged.
+/// Truncates an ELF program to its loaded part and clears the header's references to sections. Any other file
+/// is returned unchanged.
 fn stripped(mut file: Vec<u8>) -> Vec<u8> {
     let Some(end) = loaded_bytes(&file).filter(|end| *end < file.len()) else { return file };
     file.truncate(end);

@@ -1,6 +1,8 @@
-//! Whether a login may become root through `sudo`. Trying leaves a line in the host's log when it is refused,
-//! so the verdict is kept with the connection. *Invariant:* it is forgotten with the connection, and after a
-//! while: sudo may have come meanwhile.
+//! Caches whether a login may become root through `sudo`, and passes the password to sudo. Each refused
+//! attempt leaves a line in the host's log, so the result is cached with the connection.
+//!
+//! *Invariant:* the cached result ends with the connection and also expires, because sudo may have been
+//! granted in the meantime.
 
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
@@ -9,10 +11,15 @@ use parking_lot::Mutex;
 
 use super::login::Secret;
 
-/// Stands before a script whose input begins with the password, and takes the place of `sudo -n`. sudo gives
-/// its prompt to `cat`, which so reads a pipe: the password is in no argument, environment or file, is tried
-/// once, and the command keeps its own input. sudo-rs (Ubuntu since 25.10) rewrites the prompt or lacks `-A`:
-/// there one call takes the password, and the next one runs on its timestamp.
+/// A script prefix that reads the sudo password from the first line of input and overrides `sudo -n` to use
+/// it.
+///
+/// It sets `cat` as sudo's askpass program and the path of a pipe as the prompt, so `cat` prints the password
+/// from that pipe. The password is therefore in no argument, environment variable or file. It is tried only
+/// once, and the command keeps its own standard input.
+///
+/// sudo-rs (Ubuntu since 25.10) rewrites the prompt or lacks `-A`. There, a first call validates the password
+/// and a second call runs the command with the cached credentials.
 pub const WITH_PASSWORD: &str = r#"IFS= read -r sudo_password
 sudo() {
   shift
@@ -24,24 +31,26 @@ sudo() {
 }
 "#;
 
-/// After `WITH_PASSWORD`. SUSE's sudoers comes with `Defaults targetpw` (README.SUSE of its sudo).
+/// A script that tests the password. It must follow [`WITH_PASSWORD`]. It prints a hint on SUSE, whose
+/// sudoers has `Defaults targetpw` (see README.SUSE in its sudo package).
 pub const TRY_PASSWORD: &str = r#"sudo -n -k true && exit
 if grep -q -s '^ID.*=.*suse' /etc/os-release; then echo "on SUSE it may want the password of root (targetpw)" >&2; fi
 exit 1"#;
 
-/// As long as an idle connection is kept.
+/// How long the result is cached. This equals the lifetime of an idle connection.
 const VERDICT_MAX: Duration = Duration::from_secs(600);
 
+/// The sudo state of one connection.
 #[derive(Default)]
 pub struct RootAccess {
     verdict: Mutex<Option<(bool, Instant)>>,
     pub(super) takes_password: AtomicBool,
-    /// One that this host has accepted.
+    /// The sudo password, once this host has accepted it.
     pub(super) password: tokio::sync::OnceCell<Secret>,
 }
 
 impl RootAccess {
-    /// `None` when it has to be tried.
+    /// Returns whether sudo is allowed, or `None` if that is unknown or has expired.
     pub fn verdict(&self) -> Option<bool> {
         self.verdict_at(Instant::now())
     }

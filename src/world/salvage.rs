@@ -1,5 +1,5 @@
-//! The process on a host that reads the directory of a stopped server (`dkcd salvage`), begun where it does
-//! not run yet.
+//! Starts and connects to `dkcd salvage`, the process on a host that reads the data directory of a stopped
+//! server.
 
 use std::time::Duration;
 
@@ -8,20 +8,21 @@ use dkc_core::salvage::SalvagedServer;
 
 use super::{ControlClient, Host, Input, Script, WorldError};
 
-/// It applies what a start would replay before it answers.
+/// Timeout for starting the process. Before it answers, it replays the log as a server would on startup.
 const BEGIN_LIMIT: Duration = Duration::from_secs(120);
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
-/// $1 directory. Returns when the process in the background answers.
+/// A script that starts the process in the background for directory $1, and returns once the process answers.
 const BEGIN: &str = r#"exec "$1/dkcd" salvage --dir "$1""#;
 
-/// A stopped server that is being read.
+/// A connection to the salvage process of a stopped server, and the description of the data that it found.
 pub struct Salvager {
     pub client: ControlClient,
     pub found: SalvagedServer,
 }
 
 impl Host {
-    /// One that an interrupted command has begun goes on.
+    /// Connects to the salvage process for `dir`, starting it if necessary. A process that an interrupted
+    /// command left running is reused.
     pub async fn salvager(&self, dir: &str) -> Result<Salvager, WorldError> {
         if let Ok(salvager) = self.salvager_there(dir).await {
             return Ok(salvager);
@@ -58,7 +59,7 @@ impl Host {
 }
 
 impl Salvager {
-    /// It ends automatically, too, when nobody asks any more; so a failure is none of the caller.
+    /// Asks the process to exit. Errors are ignored, because the process also exits when it has been idle.
     pub async fn end(mut self) {
         let _ = self.client.ask(&ControlRequest::EndSalvage, ANSWER_LIMIT).await;
     }

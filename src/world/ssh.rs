@@ -1,4 +1,4 @@
-//! A host over SSH: scripts and sockets through its control master, by the `openssh` crate.
+//! Runs scripts and forwards sockets on a host through its SSH control master, using the `openssh` crate.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,12 +23,13 @@ use super::root_access::{TRY_PASSWORD, WITH_PASSWORD};
 use super::ssh_options::MASTER_LIMIT;
 use super::{Input, OUTPUT_MAX_BYTES, Output, RootAccess, Script, WorldError};
 
-/// sshd's MaxSessions is 10 by default; two are left for the operator's own use of the master.
+/// Maximum number of concurrent SSH channels per host. sshd's `MaxSessions` is 10 by default, which leaves
+/// two for the operator's own use of the master.
 const CHANNELS_MAX: usize = 8;
-/// Upload chunk between two progress reports.
+/// Number of bytes to upload between two progress reports.
 const UPLOAD_PIECE_BYTES: usize = 256 * 1024;
-/// For hosts whose sshd does not forward sockets: runs `dkcd ctl` there. The request goes through standard
-/// input to keep values out of the process list.
+/// A script that runs `dkcd ctl` on a host whose sshd does not forward sockets. It reads the request from
+/// standard input, which keeps values out of the process list.
 const ASK_THERE: &str = r#"exec "$1/dkcd" ctl --dir "$1" -"#;
 
 pub struct SshHost {
@@ -68,7 +69,7 @@ pub async fn connect(place: ConnectionFiles, login: Arc<Login>, port: u16) -> Re
     })
 }
 
-/// Our own limit exceeds the host's by this much, so that its answer arrives.
+/// dkc waits this much longer than the host's own timeout, so that the host's answer can still arrive.
 const LIMIT_MARGIN: Duration = Duration::from_secs(7);
 
 impl SshHost {
@@ -87,11 +88,11 @@ impl SshHost {
                 tokio::join!(feed(stdin, script.input), drain(stdout), drain(stderr));
             let status = match child.wait().await {
                 Ok(status) => status.code().unwrap_or(-1),
-                // The crate turns 127 into an error of its own.
+                // The `openssh` crate reports exit status 127 as an error.
                 Err(openssh::Error::Remote(error)) if error.kind() == std::io::ErrorKind::NotFound => 127,
                 Err(error) => return Err(error),
             };
-            // A script that exits early closes its input; its status, not the broken pipe, is the cause.
+            // A script that exits early closes its input. Report its exit status instead of the broken pipe.
             if status == 0 {
                 sent.map_err(openssh::Error::ChildIo)?;
             }
@@ -111,8 +112,12 @@ impl SshHost {
         })
     }
 
-    /// Waits for a channel. Each one that sshd refuses (`MaxSessions`) is one fewer from then on; the last is
-    /// asked for again, because sshd frees it a moment after its command has ended.
+    /// Waits for a free channel and starts the script. Returns the child, the channel's permit and the
+    /// deadline.
+    ///
+    /// Each time sshd refuses a channel (`MaxSessions`), the number of permits drops by one. The last permit
+    /// is kept and retried with backoff, because sshd frees a channel only shortly after its command has
+    /// ended.
     async fn begin(
         &self,
         script: &Script<'_>,
@@ -130,7 +135,7 @@ impl SshHost {
             match tokio::time::timeout_at(until, spawning).await.map_err(|_| self.too_slow(script))? {
                 Ok(mut child) => {
                     if let (Some(password), Some(input)) = (password, child.stdin()) {
-                        // A script that has ended already tells why.
+                        // If the script has already ended, its output will explain why.
                         let _ = input.write_all(password.line().as_bytes()).await;
                     }
                     return Ok((child, channel, until));
@@ -150,7 +155,7 @@ impl SshHost {
         }
     }
 
-    /// Holds one channel until it ends.
+    /// Streams the script's output. This occupies one channel until the script ends.
     pub async fn follow(&self, script: Script<'_>, on_line: OnLine<'_>) -> Result<i32, WorldError> {
         let (mut child, _channel, _) = self.begin(&script, self.password_for(&script).await?).await?;
         let has_begun = AtomicBool::new(false);
@@ -160,7 +165,7 @@ impl SshHost {
             }
         };
         let following = async {
-            // Held until the end: the script ends with it.
+            // Keep the input open, because the script ends when it closes.
             let _input = child.stdin().take();
             let (read, _) =
                 tokio::join!(read_lines(child.stdout().take(), &on_own_line), drain(child.stderr().take()));
@@ -170,12 +175,13 @@ impl SshHost {
         following.await.map_err(|error| self.broken(script.what, error))
     }
 
-    /// Only a script of `with_root!` gets it.
+    /// Returns the sudo password if the script needs it. Only scripts built with `with_root!` do.
     async fn password_for(&self, script: &Script<'_>) -> Result<Option<Secret>, WorldError> {
         if script.text.contains("as_root()") { self.sudo_password().await } else { Ok(None) }
     }
 
-    /// Asked for and tried when it is first needed; `None` where the inventory says that there is none.
+    /// Returns the sudo password, asking for it and testing it on first use. Returns `None` if the inventory
+    /// says that this host needs no password.
     pub async fn sudo_password(&self) -> Result<Option<Secret>, WorldError> {
         if !self.root_access.takes_password.load(Ordering::Relaxed) {
             return Ok(None);
@@ -212,7 +218,8 @@ impl SshHost {
         WorldError::Broken { host: self.address.clone(), what, source }
     }
 
-    /// A forwarded connection to the control socket of the daemon in `dir`; `None` where sshd forbids that.
+    /// Opens a forwarded connection to the control socket of the daemon in `dir`. Returns `None` if sshd
+    /// forbids forwarding.
     pub async fn control_stream(&self, dir: &str) -> Result<Option<UnixStream>, WorldError> {
         if *self.forwards.get_or_try_init(|| self.finds_out_forwarding(dir)).await? {
             self.forward(dir).await.map(Some)
@@ -221,8 +228,11 @@ impl SshHost {
         }
     }
 
-    /// A forwarded connection that closes at once means that nothing listens there or that sshd forbids
-    /// forwarding. A query on the host distinguishes the two; while nothing listens it stays unknown.
+    /// Tests whether sshd forwards sockets.
+    ///
+    /// A forwarded connection closes at once both if sshd forbids forwarding and if no daemon listens. A
+    /// query that runs on the host distinguishes the two cases. If no daemon listens, the test fails and is
+    /// repeated on the next use.
     async fn finds_out_forwarding(&self, dir: &str) -> Result<bool, WorldError> {
         let broken = |reason: String| no_daemon(&self.address, dir, &reason);
         let line = control_line::encode(&ControlRequest::STATUS).map_err(broken)?;
@@ -234,12 +244,12 @@ impl SshHost {
         self.ask_there(dir, &line, MASTER_LIMIT).await.map(|_| false)
     }
 
-    /// Queries through the daemon's own program on the host.
+    /// Sends a control request by running `dkcd ctl` on the host.
     pub async fn ask_there(&self, dir: &str, line: &str, limit: Duration) -> Result<String, WorldError> {
         let input = Input::Bytes(line.as_bytes());
         let script = Script { what: "ask the daemon", text: ASK_THERE, arguments: &[dir], input, limit };
         let output = self.run(script).await?;
-        // An error reply has its own exit status, but it is a reply.
+        // `dkcd ctl` exits with a non-zero status for an error reply, so check the output instead.
         if !output.stdout.is_empty() {
             Ok(String::from_utf8_lossy(&output.stdout).into_owned())
         } else {
@@ -248,7 +258,7 @@ impl SshHost {
         }
     }
 
-    /// Forwards a fresh private socket to the daemon's and opens one connection through it.
+    /// Forwards a new private socket to the daemon's control socket, and opens one connection through it.
     async fn forward(&self, dir: &str) -> Result<UnixStream, WorldError> {
         let far = PathBuf::from(dir).join(dkc_core::config::layout::CONTROL_SOCKET);
         let name = format!("f{}", self.next_forward.fetch_add(1, Ordering::Relaxed));
@@ -309,7 +319,7 @@ pub async fn feed(pipe: Option<impl AsyncWrite + Unpin>, input: Input<'_>) -> st
     pipe.shutdown().await
 }
 
-/// Reads a step's output; discards what exceeds the limit so that the step does not block.
+/// Reads a step's output. Output beyond the limit is read and discarded, so that the step does not block.
 pub async fn drain(pipe: Option<impl AsyncRead + Unpin>) -> Vec<u8> {
     let mut kept = Vec::new();
     if let Some(mut pipe) = pipe {

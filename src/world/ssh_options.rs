@@ -1,12 +1,12 @@
-//! The options of every ssh that dkc starts; they override the operator's configuration: only dkc verifies
-//! host keys, and nothing is forwarded.
+//! Defines the options of every ssh that dkc starts. They override the operator's configuration, so that only
+//! dkc verifies host keys and nothing is forwarded.
 
 use std::time::Duration;
 
-/// Timeout of a query to an ssh on this machine.
+/// Timeout of a query to an ssh process on this machine, such as a control master.
 pub const MASTER_LIMIT: Duration = Duration::from_secs(5);
 
-/// A jump host forwards one connection to the next host and nothing else.
+/// Returns the options for a jump host, which only forwards one connection to the next host.
 pub fn hop_options(is_interactive: bool) -> Vec<String> {
     let mut options = vec!["ControlMaster=no".into(), "ControlPath=none".into()];
     options.extend(options_of_every_connection(is_interactive));
