@@ -1,6 +1,56 @@
-//! The shell `dkc` as a library, used by the program (`main.rs` only calls `main` here) and by tests.
-//! *Invariant:* modules import downwards only: `repl` and `batch`, `runner`, `dispatch`, `cli`, `commands`,
-//! `web`, `operation`, `session`, then `world`, `store` and `ui`; nothing below imports a command.
+//! The admin shell `dkc`, which deploys and operates clusters of the dkc key-value store over SSH.
+//!
+//! The shell runs one command, a batch or an interactive prompt. It also links the daemon: invoked as `dkcd`
+//! or `dkc daemon`, the same executable runs a node, so the shell can deploy itself. This library holds all
+//! of the shell's code, so that tests can use it. The executable only calls [`main()`].
+//!
+//! A command that changes hosts compares the *inventory* (the wanted state, kept in a local directory) with
+//! facts observed on the hosts. The pure crate `dkc_inventory` turns the difference into a *plan*. The shell
+//! shows the plan, asks for confirmation and carries it out.
+//!
+//! ```text
+//!  arguments      prompt (repl)      batch      web page (web)
+//!      └────────────────┴──────┬───────┴───────────────┘
+//!                            runner      parses (cli), handles Ctrl-C, writes the audit log
+//!                              │
+//!                           dispatch
+//!                              │
+//!                           commands     one module for each verb
+//!                              │
+//!                          operation     observe → plan → confirm → carry out → record
+//!      ┌───────────┬───────────┼───────────┬───────────┐
+//!    store     authority    archive     observe        ui
+//!  inventory  certificates  backups        │        terminal
+//!                                        world       SSH, scripts, control sockets
+//! ```
+//!
+//! # Invariants
+//!
+//! - Modules never import each other in a cycle. A command that needs a layer above it, such as the prompt,
+//!   receives it as a value.
+//! - Only the holder of the inventory's lock writes the inventory. It replaces the file atomically and keeps
+//!   the previous generation. Readers take no lock.
+//! - A plan is carried out only under that lock, and only if the inventory and the ring have not changed
+//!   since the plan was made.
+//! - Every command that can change the inventory or a cluster is recorded in the audit log, even if it fails.
+//!   Stored values and tokens are redacted. Dry runs and the test keys that `bench` writes are not recorded.
+//! - With `--dry-run`, a command either changes nothing or is refused.
+//! - [`world`] runs only fixed scripts on a host and passes values as arguments. It uses an SSH connection
+//!   only after it has verified the host's key.
+//! - Commands print through [`ui`]. Data goes to standard output and messages go to standard error.
+//! - Every error has a stable id and an exit status, which [`error`] defines.
+//!
+//! # Where to start reading
+//!
+//! 1. [`cli::Command`] lists all verbs, and `dispatch` maps each verb to its module in `commands`.
+//! 2. `runner` takes one line from parsing to its exit status.
+//! 3. [`session::Session`] is the context that every command receives.
+//! 4. `commands::stop` is a typical command that changes hosts. Follow it into [`operation`].
+//! 5. [`observe`] collects the facts about hosts, and [`world`] holds the connections to them.
+//! 6. [`store`] manages the inventory directory, and [`archive`] defines exports and backups.
+//!
+//! To add a verb, create its module in `commands` and add a variant to [`cli::Command`]. The compiler then
+//! requires you to decide in `dispatch` whether the verb is audited and whether it supports `--dry-run`.
 
 mod ancestors;
 pub mod archive;
@@ -41,8 +91,11 @@ use session::Session;
 use store::Store;
 use ui::Ui;
 
-/// Chooses the mode (one command, batch, interactive) and returns the exit status. Invoked as `dkcd`, or as
-/// `dkc daemon`, the program is the daemon: dkc deploys its own executable.
+/// Runs the program and returns its exit status.
+///
+/// The shell runs one command, a batch or the interactive prompt. The same executable is the daemon when it
+/// is invoked as `dkcd` or as `dkc daemon`. It also runs as a helper for ssh and for the tab completion of
+/// the OS shell.
 pub fn main() -> ExitCode {
     dkcd::names::keep_to_files();
     let arguments: Vec<OsString> = std::env::args_os().collect();
@@ -61,7 +114,7 @@ pub fn main() -> ExitCode {
     ExitCode::from(run(arguments).number())
 }
 
-/// The arguments for the daemon when this invocation is meant for it.
+/// Returns the daemon's arguments if the program was invoked as `dkcd` or as `dkc daemon`.
 fn daemon_arguments(arguments: &[OsString]) -> Option<Vec<OsString>> {
     let program = arguments.first().and_then(|a| Path::new(a).file_name()).unwrap_or_default();
     if program == "dkcd" {
@@ -70,7 +123,7 @@ fn daemon_arguments(arguments: &[OsString]) -> Option<Vec<OsString>> {
     (arguments.get(1)?.to_str()? == "daemon").then(|| arguments[2..].to_vec())
 }
 
-/// The shell, from its arguments to its exit status.
+/// Parses the arguments, runs the shell and returns its exit status.
 fn run(arguments: Vec<OsString>) -> Exit {
     let interrupt = Interrupt::default();
     let no_color = arguments.iter().any(|argument| argument == "--no-color");
@@ -103,7 +156,7 @@ fn program_arguments(words: &[String]) -> Vec<OsString> {
     std::iter::once("dkc").chain(words.iter().map(String::as_str)).map(OsString::from).collect()
 }
 
-/// What the inventory has that these arguments are about.
+/// Returns the registered names in the inventory that these arguments select, for resolving shorthand.
 fn names(words: &[String]) -> meant::Names {
     if let Some(dir) = cli::asked_inventory(words) {
         complete::use_directory(dir.into());
@@ -139,7 +192,8 @@ fn start(program: CommandLine, line: String, ui: Ui, interrupt: Interrupt) -> Re
     Ok(exit)
 }
 
-/// The prompt for a person, the commands on standard input for a script.
+/// Runs the session's `only_command` if it has one. Otherwise opens the prompt in an interactive session, or
+/// runs standard input as a batch.
 fn command_loop(session: &mut Session) -> Pin<Box<dyn Future<Output = Exit> + '_>> {
     if let Some(words) = session.only_command.take() {
         return Box::pin(async { runner::run_words(session, words).await.unwrap_or(Exit::Done) });
