@@ -1,6 +1,8 @@
-//! What does here what a word of K2HDKC, CHMPX or the PAXOS shell did there.
+//! Suggests the dkc equivalent when an operator types a command or setting of a predecessor system: K2HDKC,
+//! CHMPX or the PAXOS shell.
 
-/// How lines of the ancestors begin, in small letters, and what does it here.
+/// Pairs of a legacy command's first words, in lower case, and the dkc command to suggest. The first match
+/// wins.
 pub const ELSEWHERE: &[(&str, &str)] = &[
     ("automerge", "modify config -c c0 automerge=off     (or on)"),
     ("wait_dependproc_pidfile", "modify config -c c0 before_start_pid_file=/run/app.pid"),
@@ -63,7 +65,7 @@ pub const ELSEWHERE: &[(&str, &str)] = &[
     ("print", "data print -n c0 KEY"),
 ];
 
-/// What to type instead of a line that begins with a word of an ancestor.
+/// Returns the dkc command to suggest for a line that begins with a legacy command or setting.
 pub fn advice(words: &[String]) -> Option<&'static str> {
     let typed: Vec<String> =
         words.iter().skip_while(|word| *word == "sudo").map(|word| word.to_lowercase()).collect();

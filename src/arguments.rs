@@ -1,4 +1,4 @@
-//! Arguments shared by commands: global flags, the target of a command, sizes and times.
+//! Defines the arguments that commands share: global flags, the target of a command, sizes and times.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use dkc_core::units;
 
 use crate::ui::Format;
 
-/// Longest line of commands; it also rejects files that are not command lists early.
+/// Maximum length of a command line. The limit also quickly rejects a file that is not a list of commands.
 pub const LINE_MAX_BYTES: usize = 1024 * 1024;
 /// Help heading of the flags that every command accepts.
 pub const EVERYWHERE: &str = "Global options";
@@ -41,8 +41,8 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// These settings overridden by a line's own flags. `--yes` and `--confirm` apply to one line only,
-    /// unless the program was started with them.
+    /// Returns these settings overridden by a line's own flags. `--yes` and `--confirm` apply to one line
+    /// only, unless the program was started with them.
     pub fn overlaid(&self, line: &Settings) -> Settings {
         Settings {
             output: line.output.or(self.output),
@@ -69,14 +69,14 @@ pub enum Noun {
     Slave,
 }
 
-// `-n`, which cluster a command is about: every verb flattens one of these blocks. Where a verb means
-// something narrower, it says so with `#[command(mut_arg(CLUSTER, |arg| arg.help(...)))]`. No doc comments on
-// the blocks: clap would take them for the text of the command that they are flattened into.
+// The next four structs define `-n`, which names the cluster of a command. A verb flattens one of them into
+// its arguments, and can replace the help text with `#[command(mut_arg(CLUSTER, |arg| arg.help(...)))]`. They
+// have no doc comments, because clap would use those as the description of the verb.
 
 /// Name of the argument `-n`, for `mut_arg`.
 pub const CLUSTER: &str = "name";
 
-// The cluster, or the one in use.
+// An optional cluster name, which defaults to the cluster in use.
 #[derive(Debug, Clone, Args)]
 pub struct OfCluster {
     /// Cluster name (default: the one chosen with use, or the only one)
@@ -85,7 +85,7 @@ pub struct OfCluster {
     pub name: Option<ClusterName>,
 }
 
-// Where a mistake costs data.
+// A required cluster name, for commands where the wrong cluster would lose data.
 #[derive(Debug, Clone, Args)]
 pub struct NamedCluster {
     /// Cluster name; required, the cluster chosen with use does not apply
@@ -94,7 +94,7 @@ pub struct NamedCluster {
     pub name: ClusterName,
 }
 
-// A filter: everything else is left out.
+// An optional cluster name that filters the output.
 #[derive(Debug, Clone, Args)]
 pub struct OnlyCluster {
     /// Only this cluster
@@ -103,7 +103,7 @@ pub struct OnlyCluster {
     pub name: Option<ClusterName>,
 }
 
-// A cluster that does not exist yet: there is nothing to complete.
+// The name of a new cluster. It has no tab completion.
 #[derive(Debug, Clone, Args)]
 pub struct NewCluster {
     /// Cluster name
@@ -111,7 +111,7 @@ pub struct NewCluster {
     pub name: ClusterName,
 }
 
-// The shape and the parameters of a cluster that does not exist yet.
+// The replica count, tablet count and parameters of a new cluster.
 #[derive(Debug, Clone, Args)]
 pub struct NewShape {
     /// Number of replicas (default: 3; with fewer servers, every server holds all data)
@@ -151,10 +151,10 @@ pub struct OfConfig {
     pub cluster: Option<ClusterName>,
 }
 
-/// What a command about parameters is about.
+/// The target of a command that shows or changes parameters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConfigTarget {
-    /// A group, and all clusters that are attached to it.
+    /// A configuration group, and all clusters that are attached to it.
     Config(ConfigName),
     /// One cluster.
     Cluster(ClusterName),
@@ -191,17 +191,18 @@ pub struct SlaveTarget {
     pub id: Vec<SlaveId>,
 }
 
-/// `64MiB`, `1.5GB`, or a plain number of bytes.
+/// Parses a size such as `64MiB` or `1.5GB`, or a plain number of bytes.
 pub fn parse_size(word: &str) -> Result<u64, String> {
     units::parse_size(word).map_err(|error| error.to_string())
 }
 
-/// `5s`, `500ms`, `2m`, `1h 30m`, or a plain number of seconds.
+/// Parses a duration such as `5s`, `500ms`, `2m` or `1h 30m`, or a plain number of seconds.
 pub fn parse_duration(word: &str) -> Result<Duration, String> {
     units::parse_time(word, Duration::from_secs(1)).map_err(|error| error.to_string())
 }
 
-/// A time after which a key expires. Not 0, which is never in memcached and would be at once here.
+/// Parses a key's time to live. Zero is refused: it means "never" in memcached, but here the key would expire
+/// at once.
 pub fn parse_time_to_live(word: &str) -> Result<Duration, String> {
     match parse_duration(word)? {
         time if time.as_millis() == 0 => Err("the key would expire at once; omit the time to keep it".into()),

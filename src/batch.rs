@@ -1,7 +1,9 @@
-//! Commands from a file, standard input or `-c`, checked as a whole, then run in order until one fails.
+//! Runs a batch of commands from a file, standard input or `-c`. The syntax of the whole batch is checked
+//! first. Then the commands run in order until one fails. A batch asks no questions and accepts no
+//! abbreviated verbs.
 //!
-//! *Invariant:* the exit status is that of the first failed command, and its position (`FILE:LINE`) is
-//! printed. No questions are asked, and verbs cannot be abbreviated.
+//! *Invariant:* a batch exits with the status of its first failed command, and prints that command's position
+//! (`FILE:LINE`).
 
 use std::io::Read;
 use std::path::PathBuf;
@@ -11,7 +13,7 @@ use crate::error::{CommandError, Exit, codes};
 use crate::saved_text;
 use crate::session::Session;
 
-/// Longest batch: some hundred thousand commands.
+/// Maximum size of a batch, enough for several hundred thousand commands.
 const BATCH_MAX_BYTES: u64 = 64 * 1024 * 1024;
 
 /// Where the commands of a batch come from.
@@ -87,8 +89,9 @@ pub async fn run(session: &mut Session, source: Source) -> Exit {
     Exit::Done
 }
 
+/// Returns the first statement that has a syntax error, and that error.
 fn first_mistake(all: &[Statement]) -> Option<(&Statement, CommandError)> {
-    // An unreadable line has no words, which is no command either.
+    // An unreadable line is checked as an empty line, which the parser also rejects.
     let (index, error) =
         crate::runner::first_invalid(all.iter().map(|one| one.words.as_deref().unwrap_or_default()))?;
     Some((&all[index], all[index].words.clone().err().unwrap_or(error)))
@@ -97,14 +100,15 @@ fn first_mistake(all: &[Statement]) -> Option<(&Statement, CommandError)> {
 /// One command of a batch.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Statement {
-    /// The line it begins on, counting from 1.
+    /// The number of the line on which the command begins, counting from 1.
     pub line: usize,
     pub words: Result<Vec<String>, CommandError>,
-    /// A word begins with a `>` that is not quoted.
+    /// Whether a word begins with an unquoted `>`, which the prompt treats as a redirection.
     pub has_arrow: bool,
 }
 
-/// The commands in a text. A trailing `\` and an open quote continue on the next line; `#` begins a comment.
+/// Splits a text into commands. A trailing `\` or an open quote continues a command on the next line, and `#`
+/// begins a comment. With `has_semicolons`, `;` also separates commands.
 pub fn statements(bytes: &[u8], has_semicolons: bool) -> Vec<Statement> {
     let mut found = Vec::new();
     let mut pending = String::new();
@@ -135,7 +139,8 @@ pub fn statements(bytes: &[u8], has_semicolons: bool) -> Vec<Statement> {
     found
 }
 
-/// The line as text, or why it is unreadable.
+/// Decodes a line, or fails if it is too long or not UTF-8. `before` is the length of the command's earlier
+/// lines, in bytes.
 pub fn line_text(line: &[u8], before: usize) -> Result<&str, CommandError> {
     if line.len() + before > LINE_MAX_BYTES {
         return Err(CommandError::new(
@@ -164,8 +169,8 @@ fn add(found: &mut Vec<Statement>, line: usize, text: &str, has_semicolons: bool
     }
 }
 
-/// Splits a line into words as a shell does; a comment has none. What only looks like a space is one, too,
-/// but not inside of quotes.
+/// Splits a line into words as a POSIX shell does, dropping comments. Outside quotes, Unicode spaces such as
+/// the no-break space also separate words.
 pub fn split(line: &str) -> Result<Vec<String>, CommandError> {
     let mut scan = Scan::default();
     let spaced = |c: char| {
@@ -186,7 +191,7 @@ pub fn is_quote_open(text: &str) -> bool {
     Scan::over(text).quote.is_some()
 }
 
-/// Where the last word begins; it ends with the text.
+/// Returns the byte offset of the last word, which extends to the end of the text.
 pub fn last_word_begin(text: &str) -> usize {
     let (mut scan, mut begin) = (Scan::default(), 0);
     for (at, c) in text.char_indices() {
@@ -199,7 +204,7 @@ pub fn last_word_begin(text: &str) -> usize {
     begin
 }
 
-/// A word that is still being typed, without its quotes.
+/// Removes the quotes from a word that is still being typed and may lack its closing quote.
 pub fn unquoted(word: &str) -> String {
     let closing = Scan::over(word).quote.map(String::from).unwrap_or_default();
     let whole = shlex::split(&format!("{word}{closing}")).and_then(|words| words.into_iter().next());
@@ -221,7 +226,7 @@ pub fn split_at_semicolons(text: &str) -> Vec<String> {
     parts
 }
 
-/// Position in shell-like text: inside a quote, after a backslash, in a comment.
+/// The state of a scan over shell-like text: inside a quote, after a backslash, or in a comment.
 struct Scan {
     quote: Option<char>,
     is_escaped: bool,

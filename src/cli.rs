@@ -1,8 +1,10 @@
-//! The grammar of `dkc`: the parser for the OS shell (`CommandLine`) and the one for a line of the prompt or
-//! of a batch (`Line`), both around the one `enum Command`.
+//! Defines the grammar of `dkc`. [`CommandLine`] parses the program's arguments, and [`Line`] parses one line
+//! of the prompt or of a batch. Both contain a [`Command`].
 //!
-//! *Invariant:* every verb here is implemented. The words and help of a verb are in its own file
-//! under `commands/`; completions, man pages and `help` are generated from these definitions.
+//! The arguments and the help text of each verb are in its own file under `commands/`. Completions, man pages
+//! and `help` are generated from those definitions.
+//!
+//! *Invariant:* every verb that is listed here is implemented.
 
 use std::path::PathBuf;
 
@@ -139,12 +141,12 @@ pub enum Command {
     Generate(generate::Args),
 }
 
-/// The parser for the OS shell's command line, with the sections that every help page has.
+/// Returns the parser for the program's arguments, including the sections that every help page has.
 pub fn program() -> clap::Command {
     help::with_sections(CommandLine::command())
 }
 
-/// The parser for one line.
+/// Returns the parser for one line of the prompt or of a batch.
 pub fn line() -> clap::Command {
     help::with_sections(Line::command())
 }
@@ -155,13 +157,13 @@ pub fn parse_line(words: &[String]) -> Result<Line, clap::Error> {
     Line::from_arg_matches_mut(&mut matches)
 }
 
-/// Parses the program's arguments; the first is its name.
+/// Parses the program's arguments. The first argument is the program's name.
 pub fn parse_program(arguments: Vec<std::ffi::OsString>) -> Result<CommandLine, clap::Error> {
     let mut matches = program().try_get_matches_from(arguments)?;
     CommandLine::from_arg_matches_mut(&mut matches)
 }
 
-/// The values of an option in words that may otherwise not parse.
+/// Returns the values given for an option, without using the parser. It also works on an invalid line.
 fn asked<'w>(words: &'w [String], long: &str, short: Option<&str>) -> Vec<&'w str> {
     let mut words = words.iter().map(String::as_str).take_while(|word| *word != "--");
     let mut found = Vec::new();
@@ -178,7 +180,7 @@ fn asked<'w>(words: &'w [String], long: &str, short: Option<&str>) -> Vec<&'w st
     found
 }
 
-/// The output format, so that an error of the parser is printed in it, too.
+/// Returns the output format given with `-o`, so that a syntax error can be printed in that format too.
 pub fn asked_output(words: &[String]) -> Option<Format> {
     let names = asked(words, "--output", Some("-o")).into_iter().rev();
     names
@@ -186,11 +188,12 @@ pub fn asked_output(words: &[String]) -> Option<Format> {
         .find_map(|name| Format::from_str(name, false).ok())
 }
 
+/// Returns the directory given with `--inventory`, even if the line is invalid.
 pub fn asked_inventory(words: &[String]) -> Option<&str> {
     asked(words, "--inventory", None).pop()
 }
 
-/// Parses the command in the OS shell's arguments, without the program's name.
+/// Parses the program's arguments, given without the program's name, and returns only the command.
 pub fn parse_command(words: &[String]) -> Option<Command> {
     let arguments = std::iter::once("dkc").chain(words.iter().map(String::as_str));
     parse_program(arguments.map(Into::into).collect()).ok()?.command
@@ -206,7 +209,8 @@ mod tests {
         line().debug_assert();
     }
 
-    /// Two arguments of one id are one value: that of a global argument would be read as the other's.
+    /// clap stores one value per id, so a global argument and another argument with the same id would
+    /// collide.
     #[test]
     fn no_argument_has_the_id_of_a_global_one_above_it() {
         fn walk(command: &clap::Command, above: &[clap::Id]) {
@@ -221,8 +225,8 @@ mod tests {
         walk(&line(), &[]);
     }
 
-    /// A line that is broken by hand is broken again by a terminal that is narrower. Commands stand one on a
-    /// line.
+    /// A narrow terminal would wrap a hand-wrapped paragraph a second time. Example commands are exempt,
+    /// because each has its own line.
     #[test]
     fn paragraphs_of_help_are_wrapped_by_the_terminal() {
         const LONG: usize = 70;
@@ -240,9 +244,8 @@ mod tests {
         assert!(found > 10, "{found} paragraphs");
     }
 
-    /// `-n` names a cluster in every command that has it, under the same long name and aliases; but for
-    /// commands about configuration groups, where it names one of these. `backup create` has `--name` for the
-    /// backup.
+    /// `-n` names a cluster, with the same long name and aliases in every command. There are two exceptions.
+    /// In commands about configuration groups it names a group. `backup create` uses `--name` for the backup.
     #[test]
     fn every_command_spells_the_cluster_alike() {
         fn walk(command: &clap::Command, found: &mut usize) {

@@ -1,9 +1,8 @@
-//! Completion: one engine for the OS shells and for the prompt. Everything that knows `clap_complete` is
-//! here.
+//! Provides tab completion for both the OS shells and the prompt, on top of `clap_complete`.
 //!
-//! *Invariant:* completing only reads the local inventory file; it connects to nothing, takes no lock, and a
-//! file that cannot be read completes nothing rather than disturbing the line that is being typed. Only keys,
-//! and only in a data prompt, are asked of the cluster, for a short time.
+//! *Invariant:* completion reads only the local inventory file. It opens no connection and takes no lock. If
+//! the file is unreadable, it offers no candidates and prints no error. The one exception is the data prompt,
+//! which asks the cluster for keys, with a short timeout.
 
 use std::cell::RefCell;
 use std::ffi::OsString;
@@ -17,7 +16,7 @@ use dkc_inventory::model::Inventory;
 use crate::store::Store;
 use crate::ui::numbers;
 
-/// The variable by which a shell's script asks `dkc` for completions.
+/// The environment variable with which an OS shell's completion script asks `dkc` for candidates.
 pub const COMPLETE_VARIABLE: &str = "DKC_COMPLETE";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -27,37 +26,37 @@ pub enum Shell {
     Fish,
 }
 
-/// The verbs or nouns that may follow a command, and their aliases.
+/// Returns the visible subcommands of a command, and their aliases.
 pub fn words_after(command: &clap::Command) -> impl Iterator<Item = &str> {
     let visible = command.get_subcommands().filter(|next| !next.is_hide_set());
     visible.flat_map(|next| std::iter::once(next.get_name()).chain(next.get_visible_aliases()))
 }
 
-/// Those of them that a mistyped one may stand for.
+/// Returns the subcommands that are most similar to a mistyped word.
 pub fn nearest_after(command: &clap::Command, word: &str) -> Vec<String> {
     dkc_inventory::names::nearest(word, words_after(command).map(str::to_owned))
 }
 
 thread_local! {
-    /// The inventory of the session that completes on this thread; the OS shells' completion has none and
-    /// chooses as a command would.
+    /// The inventory directory to complete from on this thread. It is `None` when an OS shell asks for
+    /// completions, and then `DKC_INVENTORY` or the default directory applies.
     static DIRECTORY: RefCell<Option<PathBuf>> = const { RefCell::new(None) };
 }
 
-/// Finds keys that begin with a text.
+/// A function that returns the keys with a given prefix.
 type KeySource = Box<dyn Fn(&str) -> Vec<String>>;
 
 thread_local! {
-    /// Set while a data prompt asks for a line.
+    /// The source of key completions. Only the line editor's thread has one.
     static KEYS: RefCell<Option<KeySource>> = const { RefCell::new(None) };
 }
 
-/// Completions on this thread find keys so.
+/// Sets the source of key completions for this thread.
 pub fn use_keys(source: impl Fn(&str) -> Vec<String> + 'static) {
     KEYS.with(|slot| *slot.borrow_mut() = Some(Box::new(source)));
 }
 
-/// Keys of the cluster, in a data prompt.
+/// Completes the cluster's keys. It offers candidates only in a data prompt.
 pub fn keys() -> ArgValueCompleter {
     ArgValueCompleter::new(|typed: &std::ffi::OsStr| {
         let typed = typed.to_string_lossy();
@@ -66,19 +65,19 @@ pub fn keys() -> ArgValueCompleter {
     })
 }
 
-/// Completions on this thread read this inventory.
+/// Sets the inventory directory that completions on this thread read.
 pub fn use_directory(dir: PathBuf) {
     DIRECTORY.with(|slot| *slot.borrow_mut() = Some(dir));
 }
 
-/// `None` if it cannot be read.
+/// Loads the inventory to complete from. Returns `None` if it is unreadable.
 pub fn inventory() -> Option<Inventory> {
     let given = DIRECTORY.with(|slot| slot.borrow().clone());
     let given = given.or_else(|| std::env::var_os("DKC_INVENTORY").map(PathBuf::from));
     Store::choose(given).ok()?.load().ok()
 }
 
-/// A completer for an argument: the candidates that `list` finds in the inventory, each with a description.
+/// Builds a completer from `list`, which extracts candidates and their descriptions from the inventory.
 fn from_inventory(list: fn(&Inventory) -> Vec<(String, String)>) -> ArgValueCandidates {
     ArgValueCandidates::new(move || {
         let found = inventory().map(|inventory| list(&inventory)).unwrap_or_default();
@@ -101,7 +100,7 @@ pub fn configs() -> ArgValueCandidates {
     from_inventory(list_configs)
 }
 
-/// What `--config` of a cluster takes: a group, or `KEY=` of a parameter.
+/// Completes the value of a cluster's `--config`: a configuration group, or a parameter's `KEY=`.
 pub fn configs_and_parameters() -> ArgValueCompleter {
     with_values(|| {
         let configs = inventory().map(|inventory| list_configs(&inventory)).unwrap_or_default();
@@ -125,7 +124,7 @@ pub fn groups() -> ArgValueCandidates {
     from_inventory(list_groups)
 }
 
-/// `HOST`, `@GROUP`, `CLUSTER`, `CLUSTER/NO`.
+/// Completes the selectors `HOST`, `@GROUP`, `CLUSTER` and `CLUSTER/NO`.
 pub fn selectors() -> ArgValueCandidates {
     from_inventory(|inventory| {
         let groups = list_groups(inventory).into_iter().map(|(group, help)| (format!("@{group}"), help));
@@ -143,12 +142,13 @@ pub fn selectors() -> ArgValueCandidates {
     })
 }
 
-/// `KEY=` of every parameter of a cluster.
+/// Completes `KEY=VALUE` for the parameters of a cluster.
 pub fn parameters() -> ArgValueCompleter {
     with_values(|| parameter_candidates().collect())
 }
 
-/// After `KEY=` the words that it allows, or its default.
+/// Builds a completer that offers `keys` first. After `KEY=` it offers the parameter's allowed words, or its
+/// default value.
 fn with_values(keys: fn() -> Vec<CompletionCandidate>) -> ArgValueCompleter {
     ArgValueCompleter::new(move |typed: &std::ffi::OsStr| {
         let typed = typed.to_string_lossy();
@@ -156,7 +156,7 @@ fn with_values(keys: fn() -> Vec<CompletionCandidate>) -> ArgValueCompleter {
         let mut found = parameter.map_or_else(keys, |parameter| {
             let values = match parameter.range {
                 Range::Words(words) => words.iter().map(ToString::to_string).collect(),
-                // A filter, of which these are the usual ones.
+                // `log_level` accepts any log filter. Offer the common ones.
                 _ if parameter.name == "log_level" => {
                     ["error", "warn", "info", "debug"].map(String::from).into()
                 }
@@ -172,7 +172,7 @@ fn with_values(keys: fn() -> Vec<CompletionCandidate>) -> ArgValueCompleter {
     })
 }
 
-/// Each number with its server in every cluster.
+/// Completes member numbers. The description lists the server with that number in each cluster.
 pub fn members() -> ArgValueCandidates {
     from_inventory(|inventory| {
         let mut servers = std::collections::BTreeMap::<_, Vec<String>>::new();
@@ -190,7 +190,7 @@ fn parameter_candidates() -> impl Iterator<Item = CompletionCandidate> {
     all.map(|p| CompletionCandidate::new(format!("{}=", p.name)).help(Some(p.explanation.into())))
 }
 
-/// The ids of errors.
+/// Completes error ids.
 pub fn codes() -> ArgValueCandidates {
     ArgValueCandidates::new(|| {
         let all = crate::error::codes::ALL.iter();
@@ -233,7 +233,7 @@ fn list_groups(inventory: &Inventory) -> Vec<(String, String)> {
     count.into_iter().map(|(group, hosts)| (group.clone(), numbers::count(hosts, "host"))).collect()
 }
 
-/// The script that a shell reads to complete `dkc`.
+/// Returns the script that registers the completion of `dkc` with an OS shell.
 pub fn completion_script(shell: Shell) -> std::io::Result<String> {
     let mut script = Vec::new();
     let completer: &dyn EnvCompleter = match shell {
@@ -245,21 +245,21 @@ pub fn completion_script(shell: Shell) -> std::io::Result<String> {
     String::from_utf8(script).map_err(std::io::Error::other)
 }
 
-/// Answers a shell that asks for completions; false when this run is an ordinary one.
+/// Answers an OS shell's request for completions. Returns false if this invocation is not such a request.
 pub fn answer_os_shell(program: fn() -> clap::Command) -> bool {
     let completing = clap_complete::CompleteEnv::with_factory(program).var(COMPLETE_VARIABLE);
     let here = std::env::current_dir().ok();
     completing.try_complete(std::env::args_os(), here.as_deref()).unwrap_or(true)
 }
 
-/// A candidate for the last word of a line, and what it means.
+/// A candidate for the last word of a line, with its description.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Suggestion {
     pub word: String,
     pub help: String,
 }
 
-/// Candidates for the last word of a line. `words` are the ones before it; `last` is the one being typed.
+/// Returns the candidates for `last`, the word being typed. `words` are the words before it.
 pub fn line(mut grammar: clap::Command, words: &[String], last: &str) -> Vec<Suggestion> {
     let mut arguments: Vec<OsString> = words.iter().map(OsString::from).collect();
     arguments.push(last.into());
@@ -274,7 +274,7 @@ pub fn line(mut grammar: clap::Command, words: &[String], last: &str) -> Vec<Sug
             help: candidate.get_help().map(|help| help.to_string()).unwrap_or_default(),
         })
         .collect();
-    // Flags only once a dash is typed: operators usually look for names.
+    // Offer flags only after a dash is typed, because operators usually look for names.
     if !last.starts_with('-') && suggestions.iter().any(|s| !s.word.starts_with('-')) {
         suggestions.retain(|s| !s.word.starts_with('-'));
     }

@@ -1,24 +1,27 @@
-//! Which code a command runs and what it touches: the only place besides `enum Command` that lists all verbs.
+//! Maps each command to the function that runs it, and classifies the commands for auditing, Ctrl-C, paging
+//! and `--dry-run`.
 
 use crate::cli::{self, Command};
 use crate::commands::*;
 use crate::error::CommandError;
 use crate::session::Session;
 
-/// What a command touches. It decides auditing and the effect of Ctrl-C.
+/// The kind of change that a command makes. It decides whether the command is audited and how Ctrl-C acts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
-    /// Reads only: not audited, Ctrl-C ends it at once.
+    /// Changes neither the inventory nor a cluster, apart from the test keys that `bench` writes. It is not
+    /// audited, and Ctrl-C ends it at once.
     Read,
     /// Changes the inventory on this machine.
     Local,
-    /// Changes hosts or data; the first Ctrl-C stops it at the next safe point.
+    /// Changes hosts or data. The first Ctrl-C stops it at the next safe point.
     Remote,
-    /// Opens its own prompt; Ctrl-C goes to the commands there.
+    /// Runs other commands, from its own prompt or from the web page. It handles Ctrl-C itself.
     Nested,
 }
 
 impl Command {
+    /// Returns the kind of change that the command makes.
     pub fn kind(&self) -> Effect {
         match self {
             Command::Register(_)
@@ -67,7 +70,7 @@ impl Command {
         }
     }
 
-    /// Whether its output is one text to read, while nothing waits for it.
+    /// Returns whether the output may go through a pager. These commands print one text and then end.
     pub fn is_paged(&self) -> bool {
         use Command::*;
         matches!(
@@ -76,8 +79,8 @@ impl Command {
         )
     }
 
-    /// Whether the command heeds `--dry-run`: it writes nothing at all, or it says what it would do. All
-    /// others refuse the flag.
+    /// Returns whether the command supports `--dry-run`, because it either writes nothing or shows its plan.
+    /// The runner refuses the flag for all other commands.
     pub fn has_dry_run(&self) -> bool {
         match self {
             Command::Exec(_)
@@ -165,8 +168,8 @@ pub async fn dispatch(session: &mut Session, command: Command) -> Result<(), Com
 mod tests {
     use super::*;
 
-    /// Say what they would do. Before adding a line here, check that the command heeds `dry_run` wherever it
-    /// writes.
+    /// Commands that show their plan with `--dry-run`. Before you add one, check that it honours `dry_run`
+    /// wherever it writes.
     const SHOW: &str = "
         register host h; register cluster -n c0 h; register slave; register pair --id 0; register config -n prod
         unregister host h; unregister cluster -n c0; unregister slave --id 0; unregister pair --id 0; unregister config -n prod
@@ -179,14 +182,14 @@ mod tests {
         tls rotate; tls revoke --slave 0; authority export --to f; authority import --from f; token issue
         token revoke 0b1e7c1c-6f0f-4f0e-9d55-3f2b8d0c7a01; join --token f; adopt slave --id 0; fetch h; resume; playground down
         playground list; repair skip --tablet 0 --entry 1; repair rebuild --tablet 0 --no 1";
-    /// Act at once, and refuse `--dry-run`.
+    /// Commands that act at once and therefore refuse `--dry-run`.
     const REFUSE: &str = "
         data; data set k v; data rm k; data rename k l; data incr k; data decr k; data touch k; data export --to f
         data sub set k l v; data sub add k l; data sub rm k l; data queue push q v; data queue pop q; data queue remove q 1
         data keyqueue push q k v; data keyqueue pop q; data keyqueue remove q 1; data cas init k; data cas set k 1 2
         data cas incr k; data cas decr k; exec h -- true; trust update h; lock break; report; bench; playground; playground up
         generate d; data user set u; data user rm u; web";
-    /// Write nothing, or only what `dry_run` keeps them from.
+    /// Commands that write nothing, or that skip their writes with `--dry-run`.
     const READ: &str = "
         show host; show cluster; show slave; show pair; show instance; show config; list host; list cluster; list slave; list pair
         list instance; list config; history; check; trust show; diff config; status; top; metrics; ring version; plan show
@@ -200,7 +203,7 @@ mod tests {
         text.split([';', '\n']).filter_map(shlex::split).filter(|words| !words.is_empty())
     }
 
-    /// A new command fails here until it stands in one of the lists.
+    /// This test fails for a new command until you add the command to one of the three lists.
     #[test]
     fn every_command_shows_what_it_would_do_or_refuses_a_dry_run() {
         let mut missing = leaves(&cli::line(), "");
@@ -216,7 +219,7 @@ mod tests {
         assert!(missing.is_empty(), "in no list: {missing:?}");
     }
 
-    /// The words of each command that has no further ones, with a blank behind them.
+    /// Returns the full name of each command that has no subcommands, followed by a space.
     fn leaves(command: &clap::Command, above: &str) -> Vec<String> {
         let below = command.get_subcommands().map(|next| (next, format!("{above}{} ", next.get_name())));
         let found: Vec<String> = below.flat_map(|(next, words)| leaves(next, &words)).collect();

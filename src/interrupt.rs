@@ -1,15 +1,17 @@
-//! Ctrl-C as a value: the number of presses since the running command began; and SIGTERM, which is permanent.
+//! Counts Ctrl-C presses and records SIGTERM, so that a command can decide when to stop.
 //!
-//! *Invariant:* Ctrl-C interrupts only the running command; the count goes back to 0 when the next one
-//! begins. The first press asks for a stop at the next safe point, the second one for not waiting any longer.
-//! A SIGTERM counts as both, for this command and all later ones, which ends every prompt and batch.
+//! The first press asks the command to stop at its next safe point. The second press stops waiting for it.
+//! SIGTERM counts as two presses, for the running command and all later ones, so it ends every prompt and
+//! batch.
+//!
+//! *Invariant:* Ctrl-C interrupts only the running command. The count is reset when the next command begins.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::watch;
 
-/// Shared by the signal handler, the running command and the questions it asks.
+/// The interrupt state, shared by the signal handler, the running command and the questions that it asks.
 #[derive(Clone)]
 pub struct Interrupt {
     count: watch::Sender<u32>,
@@ -28,7 +30,7 @@ impl Interrupt {
         self.count.send_modify(|count| *count += 1);
     }
 
-    /// SIGTERM: ends the whole run.
+    /// Records SIGTERM, which ends the whole session.
     pub fn terminate(&self) {
         self.is_terminated.store(true, Ordering::Relaxed);
         self.count.send_modify(|count| *count += 2);
@@ -38,7 +40,7 @@ impl Interrupt {
         self.is_terminated.load(Ordering::Relaxed)
     }
 
-    /// A new command begins.
+    /// Resets the count for a new command, unless SIGTERM was received.
     pub fn reset(&self) {
         if !self.is_terminated() {
             self.count.send_replace(0);
@@ -49,12 +51,12 @@ impl Interrupt {
         *self.count.borrow()
     }
 
-    /// Stop at the next safe point.
+    /// Returns whether the command should stop at its next safe point.
     pub fn is_requested(&self) -> bool {
         self.count() > 0
     }
 
-    /// Returns when Ctrl-C was pressed `times` times.
+    /// Waits until Ctrl-C has been pressed at least `times` times.
     pub async fn pressed(&self, times: u32) {
         let mut receiver = self.count.subscribe();
         // The sender lives in `self`, so waiting cannot fail.

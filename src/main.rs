@@ -1,4 +1,4 @@
-//! `dkc`, and `dkcd`: see the library.
+//! The executable `dkc`, which is also `dkcd`. All of its code is in the library crate.
 
 use std::process::ExitCode;
 

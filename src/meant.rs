@@ -1,7 +1,10 @@
-//! Lines that do not parse as they stand, and mean one thing all the same: a name where a noun or a flag is
-//! expected, and the words of the systems that this one follows (K2HDKC's dashboard, CHMPX, the PAXOS shell).
+//! Rewrites shorthand that the parser rejects into a valid command line.
 //!
-//! *Invariant:* a line that parses is never read otherwise.
+//! It accepts a bare name where a noun or flag is expected, so that `status c0` becomes `status cluster -n
+//! c0`. It also accepts some syntax of the predecessor systems: K2HDKC's dashboard, CHMPX and the PAXOS
+//! shell.
+//!
+//! *Invariant:* a line that parses is never rewritten.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,19 +15,19 @@ use dkc_inventory::model::Inventory;
 use crate::cli::parse_line;
 use crate::commands::ring::Word;
 
-/// Of the memcached behind a pair, where the ancestor's shell did not ask for one.
+/// The default port of a pair's upstream. The legacy `--server-address` flag did not require a port.
 const MEMCACHED_PORT: u16 = 11211;
 
-/// Words before the command in which it is looked for.
+/// The verb must be among this many first arguments of the program.
 const OPTIONS_MAX: usize = 8;
 
-/// What is registered.
+/// The names that are registered in the inventory.
 #[derive(Debug, Default)]
 pub struct Names {
     clusters: BTreeSet<String>,
     hosts: BTreeSet<String>,
     slaves: BTreeSet<String>,
-    /// `-n` and `--no` of each address.
+    /// The flags `-n` and `--no` that select each server, by its address.
     servers: BTreeMap<String, [String; 2]>,
 }
 
@@ -47,12 +50,13 @@ impl Names {
     }
 }
 
-/// The line that these words stand for.
+/// Returns the first rewrite of the line that parses, if there is one.
 pub fn meant(words: &[String], names: &Names) -> Option<Vec<String>> {
     readings(words, names).into_iter().find(|reading| parse_line(reading).is_ok())
 }
 
-/// With names that earlier lines of a batch may register.
+/// Returns whether the line could be shorthand for some inventory. A batch is checked before it runs, so its
+/// earlier lines may still register the names.
 pub fn may_mean_something(words: &[String]) -> bool {
     let registered = |word: &String| {
         let one = || BTreeSet::from([word.clone()]);
@@ -65,7 +69,7 @@ pub fn may_mean_something(words: &[String]) -> bool {
     words.iter().take(3).flat_map(registered).any(|names| meant(words, &names).is_some())
 }
 
-/// The same for the arguments of the program, which may begin with options.
+/// Like [`meant()`], but for the program's arguments, where options may precede the verb.
 pub fn meant_after_options(words: &[String], names: &Names) -> Option<Vec<String>> {
     let begins = (0..words.len().min(OPTIONS_MAX)).filter(|at| !words[*at].starts_with('-'));
     begins.into_iter().find_map(|at| {
@@ -74,6 +78,7 @@ pub fn meant_after_options(words: &[String], names: &Names) -> Option<Vec<String
     })
 }
 
+/// Returns the possible rewrites of a line, in order of preference. They may be invalid.
 fn readings(words: &[String], names: &Names) -> Vec<Vec<String>> {
     let Some((verb, rest)) = words.split_first() else { return Vec::new() };
     let with = |between: &[&str], rest: &[String]| {
@@ -106,7 +111,7 @@ fn readings(words: &[String], names: &Names) -> Vec<Vec<String>> {
     if let [noun, after @ ..] = rest
         && ["cluster", "css"].contains(&noun.as_str())
     {
-        // `grow cluster -n c0 …`: only clusters grow.
+        // `grow cluster -n c0 …`: drop the noun, since `grow` applies only to clusters.
         readings.push(with(&[], after));
     }
     readings.push(with_upstream(words));
@@ -116,7 +121,8 @@ fn readings(words: &[String], names: &Names) -> Vec<Vec<String>> {
     readings
 }
 
-/// CHMPX's control commands are words of `ring`, which has two of its own.
+/// Maps a CHMPX control command to the word that `ring` accepts. `dump` and `split` are excluded, because
+/// they are dkc's own.
 fn control_word(verb: &str) -> Option<String> {
     let word = Word::from_str(verb, true).ok().filter(|word| !matches!(word, Word::Dump | Word::Split))?;
     Some(word.to_possible_value()?.get_name().to_owned())
@@ -130,7 +136,7 @@ fn has_noun(verb: &str, noun: &str) -> bool {
     verb.find_subcommand(noun).is_some() || verb.get_positionals().next().is_some_and(is_value)
 }
 
-/// `register pair --server-address 192.168.1.200`
+/// Rewrites `register pair --server-address 192.168.1.200` to use `--upstream`.
 fn with_upstream(words: &[String]) -> Vec<String> {
     let mut is_address = false;
     let read = |word: &String| match std::mem::replace(&mut is_address, word == "--server-address") {
@@ -141,7 +147,8 @@ fn with_upstream(words: &[String]) -> Vec<String> {
     words.iter().map(read).collect()
 }
 
-/// `replace --address 192.168.1.109:24222 192.168.1.109:24222`: the second one was for UDP.
+/// Drops the second of two addresses on one host, as in `replace --address 192.168.1.109:24222
+/// 192.168.1.109:24222`. The legacy command used it for UDP.
 fn with_each_server_once(words: &[String]) -> Vec<String> {
     let host = |word: &String| {
         let address = word.contains(':').then(|| word.parse::<NodeAddress>().ok()).flatten();
@@ -204,11 +211,11 @@ mod tests {
             Some("register pair --id 0 --upstream 192.168.1.200:11211"),
         );
         check("frobnicate c0", None);
-        // A value that nobody typed so is never stored.
+        // A rewrite must never change the value that is stored.
         check("data set -n c0 k 10.0.0.1:80 10.0.0.1:81", None);
     }
 
-    /// Advice that cannot be typed is none.
+    /// Every suggested command must be valid.
     #[test]
     fn all_advice_parses() {
         for (line, instead) in ELSEWHERE.iter().filter(|(_, instead)| !instead.contains(", ")) {

@@ -1,5 +1,6 @@
-//! Passphrases of operators: typed at a terminal, or in a file. *Invariant:* never in an argument, the
-//! environment, a log or a journal.
+//! Reads an operator's passphrase from the terminal or from a file.
+//!
+//! *Invariant:* a passphrase never appears in an argument, the environment, a log or a journal.
 
 use std::path::Path;
 
@@ -10,12 +11,12 @@ use crate::saved_text;
 use crate::session::Session;
 use crate::world::Secret;
 
-/// Of the first line of a file.
+/// Maximum length of the first line of a passphrase file.
 const PASSPHRASE_MAX_BYTES: usize = 4096;
 
-/// Of a passphrase that protects a file which may be taken away and tried at leisure. What NIST SP 800-63B-4
-/// wants of a password that is the only protection; a guess at a copy of an authority takes about a second of
-/// one processor.
+/// Minimum length, in characters, of a passphrase that must resist offline guessing. NIST SP 800-63B-4
+/// requires this length for a password that is the only factor. One guess at an exported authority takes
+/// about a second of CPU time.
 const LENGTH_MIN: usize = 15;
 
 /// Refuses a new passphrase that is too short to protect a key.
@@ -31,17 +32,18 @@ pub fn check_length(secret: &Secret) -> Result<(), CommandError> {
     }
 }
 
-/// One that nothing is sealed with yet: from a file, or typed twice.
+/// Reads a new passphrase for encryption, from the file or by asking twice.
 pub fn new(session: &Session, file: Option<&Path>) -> Result<Secret, CommandError> {
     file.map_or_else(|| ask(session, true), from_file)
 }
 
-/// One that something was sealed with: what the file may stand for, or what is typed.
+/// Reads a passphrase for decryption, from the file or by asking. Returns all candidates to try, because a
+/// file can have two interpretations (see [`from_file_to_open`]).
 pub fn known(session: &Session, file: Option<&Path>) -> Result<Vec<Secret>, CommandError> {
     file.map_or_else(|| Ok(vec![ask(session, false)?]), from_file_to_open)
 }
 
-/// Asks without echo; twice for a new one.
+/// Asks for a passphrase without echo. A new passphrase must be typed twice.
 fn ask(session: &Session, is_new: bool) -> Result<Secret, CommandError> {
     let missing = || {
         CommandError::new(&codes::CONFIRMATION_NEEDED, "no passphrase was given")
@@ -58,7 +60,7 @@ fn ask(session: &Session, is_new: bool) -> Result<Secret, CommandError> {
     Ok(asked)
 }
 
-/// The first line of a file, as it reads in an editor.
+/// Returns the first line of a file as an editor would show it, without a byte-order mark.
 fn from_file(file: &Path) -> Result<Secret, CommandError> {
     let text = read(file)?;
     let plain = Zeroizing::new(saved_text::plain(text.to_vec()));
@@ -66,8 +68,8 @@ fn from_file(file: &Path) -> Result<Secret, CommandError> {
     first_line(&plain).ok_or_else(|| cannot(file, why))
 }
 
-/// What the file may stand for where something was sealed with it before: earlier releases took a byte-order
-/// mark for a part of the passphrase.
+/// Returns the passphrase in a file, and also the raw first line if that differs. Earlier releases treated a
+/// byte-order mark as part of the passphrase.
 fn from_file_to_open(file: &Path) -> Result<Vec<Secret>, CommandError> {
     let mut secrets = vec![from_file(file)?];
     secrets.extend(first_line(&read(file)?).filter(|earlier| *earlier != secrets[0]));

@@ -1,9 +1,12 @@
-//! Runs one line: parse, apply its flags over the session's, run, handle Ctrl-C, record, return the exit
-//! status.
+//! Runs one command line. It parses the line, applies the line's flags, dispatches the command, handles
+//! Ctrl-C and writes the audit log.
 //!
-//! *Invariant:* whatever a command does, its error is printed once, here; and a command that changes
-//! something leaves a line in the audit log, also when it was refused.
-//! *Invariant:* a command without a dry run never begins with `--dry-run`.
+//! *Invariant:* a command's error is printed exactly once, by this module.
+//!
+//! *Invariant:* a command that can change something is recorded in the audit log, even if it was refused. Dry
+//! runs are not recorded.
+//!
+//! *Invariant:* a command that does not support `--dry-run` never starts when that flag is set.
 
 pub mod redact;
 
@@ -23,7 +26,7 @@ use dkc_inventory::generation::Generation;
 /// After the second Ctrl-C a command has this long to report the state before it is abandoned.
 const LAST_WORDS: Duration = Duration::from_secs(2);
 
-/// Runs the words of one line. `None`: leave the prompt.
+/// Runs one line and returns its exit status, or `None` for `quit`.
 pub async fn run_words(session: &mut Session, mut words: Vec<String>) -> Option<Exit> {
     let mut parsed = crate::cli::parse_line(&words);
     if parsed.is_err()
@@ -49,7 +52,8 @@ pub async fn run_words(session: &mut Session, mut words: Vec<String>) -> Option<
     Some(exit)
 }
 
-/// The first of these lines that no inventory can make a command, by its index. None runs after `quit`.
+/// Returns the index and the error of the first line that is invalid for every possible inventory. Lines
+/// after `quit` are not checked, because they never run.
 pub fn first_invalid<'w>(lines: impl Iterator<Item = &'w [String]>) -> Option<(usize, CommandError)> {
     let mut grammar = crate::cli::line();
     for (index, words) in lines.enumerate() {
@@ -64,7 +68,7 @@ pub fn first_invalid<'w>(lines: impl Iterator<Item = &'w [String]>) -> Option<(u
     None
 }
 
-/// What a line says that does not parse. At a prompt it is shown.
+/// Tries to rewrite a line that does not parse as shorthand. An interactive session shows the rewritten line.
 fn meant(session: &Session, words: &[String]) -> Option<Vec<String>> {
     let names = session.inventory().map(|inventory| Names::of(&inventory)).unwrap_or_default();
     let meant = crate::meant::meant(words, &names)?;
@@ -74,7 +78,7 @@ fn meant(session: &Session, words: &[String]) -> Option<Vec<String>> {
     Some(meant)
 }
 
-/// Runs one command, prints its error, records it.
+/// Runs one command, prints its error and records it in the audit log. `line` must already be redacted.
 pub async fn run_command(session: &mut Session, command: Command, line: String) -> Exit {
     session.interrupt.reset();
     session.line = line.clone();
@@ -107,15 +111,16 @@ fn no_dry_run() -> CommandError {
         .next("omit --dry-run")
 }
 
-/// Runs the command until it ends or Ctrl-C ends it: at once if it only reads, otherwise at the second press.
+/// Runs the command until it finishes or Ctrl-C ends it. A read-only command ends at the first press. Any
+/// other command ends shortly after the second.
 async fn interruptible(session: &mut Session, kind: Effect, command: Command) -> Result<(), CommandError> {
-    // The command stops at its own safe points.
+    // A nested command handles Ctrl-C itself.
     if kind == Effect::Nested {
         return dispatch(session, command).await;
     }
     let interrupt = session.interrupt.clone();
     let presses = if kind == Effect::Read { 1 } else { 2 };
-    // A local change writes its file in one step, so it is not interrupted.
+    // A local change writes its file without yielding, so this future cannot cancel it in the middle.
     let give_up = async {
         interrupt.pressed(presses).await;
         if kind != Effect::Read {
@@ -161,7 +166,7 @@ fn record(session: &Session, line: &str, result: &Result<(), CommandError>, befo
     session.record(line, result, (before, generation(session)));
 }
 
-/// Prints the parser's output: help as data, anything else as a usage error.
+/// Prints a clap result: help and version on standard output, anything else as a usage error.
 pub fn report_parse(ui: &Ui, error: clap::Error, words: &[String], output: Option<Format>) -> Exit {
     if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) {
         ui.data(&error.render().to_string());
@@ -172,7 +177,7 @@ pub fn report_parse(ui: &Ui, error: clap::Error, words: &[String], output: Optio
     error.exit
 }
 
-/// The parser's message in the common error format.
+/// Converts a clap error to the common error format, with a suggestion.
 fn usage_error(error: &clap::Error, words: &[String]) -> CommandError {
     let instead = crate::ancestors::advice(words);
     if error.kind() == ErrorKind::InvalidSubcommand
@@ -211,15 +216,15 @@ fn usage_error(error: &clap::Error, words: &[String]) -> CommandError {
     answer.next(instead.map_or_else(|| usage_of(words), str::to_owned))
 }
 
-/// What the standard library says of numbers.
+/// Replaces the standard library's messages about invalid integers with plainer ones.
 fn in_plain_words(text: &str) -> String {
     text.replace("invalid digit found in string", "expected a whole number")
         .replace("cannot parse integer from empty string", "expected a whole number")
         .replace("number too large to fit in target type", "the number is too large")
 }
 
-/// The innermost command that these words name, and its name. Options and their values may stand between
-/// them.
+/// Returns the innermost subcommand that these words name, and the names on the path to it. Options and their
+/// values are skipped.
 fn named(words: &[String]) -> (clap::Command, Vec<String>) {
     let mut page = crate::cli::line();
     page.build();
@@ -233,7 +238,7 @@ fn named(words: &[String]) -> (clap::Command, Vec<String>) {
     (page, topic)
 }
 
-/// The usage line of the command that starts with these words, and its help topic.
+/// Returns the usage line of the command that these words name, followed by its help topic.
 fn usage_of(words: &[String]) -> String {
     let (mut page, topic) = named(words);
     if topic.is_empty() {
@@ -250,7 +255,7 @@ fn usage_of(words: &[String]) -> String {
     format!("{} {tail}     {help}", topic.join(" "))
 }
 
-/// `word` stands where one of the words of a command is expected.
+/// Builds the error for an unknown verb or noun, and suggests similar ones.
 fn unknown_word(word: &str, words: &[String]) -> CommandError {
     let before = words.iter().position(|typed| typed == word).unwrap_or(0);
     let (page, topic) = named(&words[..before]);
@@ -268,7 +273,7 @@ fn unknown_word(word: &str, words: &[String]) -> CommandError {
     }
 }
 
-/// From now on Ctrl-C is counted instead of ending the process. SIGTERM counts as two.
+/// Installs handlers that report Ctrl-C and SIGTERM to `interrupt` instead of ending the process.
 pub fn listen_to_signals(interrupt: Interrupt) {
     use tokio::signal::unix::{SignalKind, signal};
     let (Ok(mut ctrl_c), Ok(mut terminate)) =

@@ -1,8 +1,7 @@
-//! Text files as people save them: with a byte-order mark, in UTF-16, with the line ends of any system. They
-//! are read as what they say.
+//! Normalises text files that editors saved with a byte-order mark, in UTF-16, or with CR or CRLF line ends.
 
-/// UTF-8 with `\n` at its line ends, where that can be had; other bytes stay as they are, for whoever reads
-/// them to refuse.
+/// Converts a text to UTF-8 with `\n` line ends and no byte-order mark. Invalid encodings are passed through
+/// for the caller to reject.
 pub fn plain(bytes: Vec<u8>) -> Vec<u8> {
     let bytes = match &bytes[..] {
         [0xff, 0xfe, text @ ..] => utf16(text, u16::from_le_bytes).unwrap_or(bytes),
@@ -32,7 +31,8 @@ fn with_line_feeds(bytes: &[u8]) -> Vec<u8> {
     text
 }
 
-/// A blank that looks like a space: web pages and word processors put them in, and so do Japanese keyboards.
+/// Returns whether a character is a Unicode space that looks like an ASCII space. Web pages, word processors
+/// and Japanese keyboards produce these.
 pub fn is_like_space(c: char) -> bool {
     matches!(c, '\u{a0}' | '\u{2000}'..='\u{200a}' | '\u{202f}' | '\u{205f}' | '\u{3000}')
 }

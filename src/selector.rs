@@ -1,5 +1,5 @@
-//! Resolves the selectors HOST, @GROUP, CLUSTER, CLUSTER/NO and CLUSTER/slaveID to hosts and nodes. Selection
-//! is always explicit: no command acts on the node that it happens to be connected to.
+//! Resolves the selectors `HOST`, `@GROUP`, `CLUSTER`, `CLUSTER/NO` and `CLUSTER/slaveID` to hosts and nodes.
+//! Selection is always explicit: no command acts on the node that it happens to be connected to.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use dkc_inventory::names::suggestion;
 
 use crate::error::{CommandError, codes};
 
-/// The hosts and nodes that selectors name. Nodes are only those named through their cluster.
+/// The hosts and nodes that a list of selectors names. `nodes` does not include the nodes of a selected host.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Selected {
     pub hosts: BTreeSet<HostAddress>,
@@ -25,12 +25,12 @@ impl Selected {
         Ok(selected)
     }
 
-    /// Whether the selection includes the node.
+    /// Returns whether the node is selected, either directly or through its host.
     pub fn means(&self, inventory: &Inventory, node: &NodeName) -> bool {
         self.nodes.contains(node) || inventory.host_of(node).is_some_and(|host| self.hosts.contains(&host))
     }
 
-    /// Every named host, and the hosts of named nodes.
+    /// Returns the selected hosts and the hosts of the selected nodes.
     pub fn all_hosts(&self, inventory: &Inventory) -> BTreeSet<HostAddress> {
         let of_nodes = self.nodes.iter().filter_map(|node| inventory.host_of(node));
         self.hosts.iter().cloned().chain(of_nodes).collect()

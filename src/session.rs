@@ -1,4 +1,5 @@
-//! The context of a command: the inventory, the operator, the settings of this line, and the other machines.
+//! Defines [`Session`], the context in which every command runs. It holds the inventory store, the user
+//! interface, the settings and the connections to hosts.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -17,44 +18,46 @@ use crate::store::{Locked, Store};
 use crate::ui::{Answer, Format, Listing, Ui};
 use crate::world::World;
 
-/// Default of `--timeout`: a host that does not reply within this time is `unknown`.
+/// Default of `--timeout`. A host that does not reply within this time is shown as `unknown`.
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 
-/// Reads and runs commands until the operator leaves: the prompt, or the lines of standard input. A function
-/// value, because `playground` opens a prompt of its own, and the prompt is a layer above the commands.
+/// A function that reads and runs commands, from the prompt or standard input, until the operator leaves. It
+/// is passed as a value because commands such as `playground` open their own prompt, but must not import the
+/// `repl` module above them.
 pub type CommandLoop = for<'a> fn(&'a mut Session) -> Pin<Box<dyn Future<Output = Exit> + 'a>>;
 
-/// Whose keys the lines of a data prompt are about.
+/// The cluster and namespace on which the commands of a data prompt operate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DataPrompt {
     pub cluster: ClusterName,
     pub namespace: Namespace,
 }
 
-/// One run of `dkc`, from its first command to its last.
+/// The state of one invocation of `dkc`, from its first command to its last.
 pub struct Session {
     pub store: Store,
     pub ui: Ui,
-    /// Settings of the running line: the session's, overridden by the line's own flags.
+    /// Settings of the running line: `defaults`, overridden by the line's own flags.
     pub settings: Settings,
     /// Session settings, changed with `set`.
     pub defaults: Settings,
-    /// `use cluster NAME`.
+    /// The default cluster, chosen with `use cluster NAME`.
     pub current_cluster: Option<ClusterName>,
-    /// Lines are operations of `data` on this.
+    /// Set inside a data prompt, where each line is a subcommand of `data`.
     pub data_prompt: Option<DataPrompt>,
     pub interrupt: Interrupt,
     pub world: Arc<World>,
-    /// True if questions may be asked; false in a batch and without a terminal.
+    /// Whether questions may be asked. It is false in a batch and without a terminal.
     pub is_interactive: bool,
-    /// True inside a playground, whose prompt says so.
+    /// Whether the session is inside a playground. The prompt shows this.
     pub is_playground: bool,
-    /// False while a playground is created: its plans are always the same and shown only on failure.
+    /// Whether plans are printed. It is false while a playground is created, because those plans are always
+    /// the same and are shown only on failure.
     pub shows_plans: bool,
     pub command_loop: CommandLoop,
-    /// The one command that `command_loop` runs instead of reading any.
+    /// If set, `command_loop` runs this one command instead of reading commands.
     pub only_command: Option<Vec<String>>,
-    /// The running line, redacted: for the lock, the audit log and the plan.
+    /// The running line with its secrets redacted, for the lock file, the audit log and the plan.
     pub line: String,
 }
 
@@ -85,19 +88,19 @@ impl Session {
         }
     }
 
-    /// Ends the connections to hosts.
+    /// Closes the connections to hosts.
     pub async fn close(&mut self) {
         self.world.close().await;
     }
 
-    /// The current inventory. Takes no lock: a read never waits for a writer.
+    /// Loads the current inventory. It takes no lock, so a reader never waits for a writer.
     pub fn inventory(&self) -> Result<Inventory, CommandError> {
         let inventory = self.store.load()?;
         self.world.know_jump_hosts(inventory.jump_pins());
         Ok(inventory)
     }
 
-    /// Locks the inventory for a change; other operators see the holder.
+    /// Locks the inventory for a change. Other operators can see who holds the lock.
     pub fn lock(&self) -> Result<Locked, CommandError> {
         self.store.lock(&self.line)
     }
@@ -126,7 +129,8 @@ impl Session {
         Ok(())
     }
 
-    /// Writes the audit log: what a command was, how it ended, and the generations before and after it.
+    /// Appends a command to the audit log, with its result and the generations before and after it. A failure
+    /// to write the log is only a warning.
     pub fn record(
         &self,
         line: &str,
@@ -151,25 +155,25 @@ impl Session {
         self.ui.error(error, self.settings.output);
     }
 
-    /// Prints data in this line's format, `usual` by default.
+    /// Prints a listing in the requested output format, or in `usual` if none was requested.
     pub fn show(&self, usual: Format, listing: &Listing) {
         self.ui.show(self.settings.output.unwrap_or(usual), listing);
         self.say_nothing_found(listing.rows.is_empty() && listing.documents.is_empty());
     }
 
-    /// Tells a person that the result is empty; scripts count lines.
+    /// Prints a note if the result is empty. Scripts do not get the note, because they may count lines.
     pub fn say_nothing_found(&self, is_empty: bool) {
         if is_empty && self.is_interactive {
             self.ui.say("nothing to show");
         }
     }
 
-    /// Timeout per host reply.
+    /// Returns the timeout per host reply.
     pub fn timeout(&self) -> Duration {
         self.settings.timeout.unwrap_or(TIMEOUT_DEFAULT)
     }
 
-    /// The slaves that are named, else servers of the command's cluster.
+    /// Returns the slaves named with `--id`, or else the selected servers of the command's cluster.
     pub fn target(&self, nodes: &NodeTarget) -> Result<Target, CommandError> {
         if !nodes.id.is_empty() {
             return Ok(Target::Slaves { ids: nodes.id.clone() });
@@ -178,8 +182,8 @@ impl Session {
         Ok(Target::Servers { cluster, numbers: nodes.no.clone() })
     }
 
-    /// The cluster of a command: the one named, else the one in use, else the only one. Commands that lose
-    /// data require a name.
+    /// Returns the cluster of a command: the named cluster, else the cluster in use, else the only registered
+    /// cluster. Commands that lose data require a name instead of using this default.
     pub fn cluster_name(&self, named: Option<&ClusterName>) -> Result<ClusterName, CommandError> {
         if let Some(name) = named.or(self.current_cluster.as_ref()) {
             return Ok(name.clone());
@@ -198,7 +202,7 @@ impl Session {
         }
     }
 
-    /// The configuration group of a command, or its cluster if it names none.
+    /// Returns the configuration group that the command names, or else the command's cluster.
     pub fn config_target(&self, of: &OfConfig) -> Result<ConfigTarget, CommandError> {
         match &of.name {
             Some(name) => self.config_named(name),
@@ -206,8 +210,8 @@ impl Session {
         }
     }
 
-    /// A configuration group, else the cluster of this name: the first release had parameters of clusters
-    /// only, and its scripts say `-n CLUSTER`.
+    /// Resolves a name to a configuration group, or to a cluster if only a cluster has that name. The first
+    /// release had no groups, so scripts written for it pass `-n CLUSTER`.
     pub fn config_named(&self, name: &ConfigName) -> Result<ConfigTarget, CommandError> {
         let inventory = self.inventory()?;
         let cluster = inventory.clusters.keys().find(|cluster| cluster.as_str() == name.as_str());
@@ -217,7 +221,7 @@ impl Session {
         })
     }
 
-    /// The plan's text in this line's level of detail.
+    /// Renders a plan at this line's level of detail.
     pub fn plan_text(&self, plan: &Plan) -> String {
         match self.brief_screen() {
             Some(screen) => plan.text_on(screen),
@@ -226,15 +230,16 @@ impl Session {
         }
     }
 
-    /// The terminal of a person who has asked for no format and not for everything.
+    /// Returns the terminal's size if output should be shortened to fit it. That is the case in an
+    /// interactive session without `--long` or `-o`.
     pub fn brief_screen(&self) -> Option<Screen> {
         self.ui
             .screen()
             .filter(|_| self.is_interactive && !self.settings.long && self.settings.output.is_none())
     }
 
-    /// Asks for confirmation of reversible or disruptive operations. `--yes` confirms; without a terminal
-    /// only `--yes` does.
+    /// Asks the operator to confirm a reversible or disruptive operation. `--yes` confirms without asking,
+    /// and is required when there is no terminal.
     pub fn confirm(&self, question: &str) -> Result<(), CommandError> {
         if self.settings.yes {
             return Ok(());
@@ -243,8 +248,8 @@ impl Session {
         confirmed(answer, "add --yes to apply without asking")
     }
 
-    /// Asks for a word before data is lost. Only the word confirms, typed or given with `--confirm`; `--yes`
-    /// does not.
+    /// Asks the operator to type `word` before an operation that loses data. `--confirm WORD` confirms
+    /// without asking, but `--yes` does not.
     pub fn confirm_word(&self, question: &str, word: &str) -> Result<(), CommandError> {
         match &self.settings.confirm {
             Some(given) if given == word => Ok(()),

@@ -1,10 +1,24 @@
-//! The registry of error ids: number, usual exit status, and what `explain` says in English and Japanese.
+//! Defines every error id, with its number, its usual exit status, and its explanation in English and
+//! Japanese.
 //!
-//! *Invariant:* an id is never reused and never changes its meaning; a row is only ever added. The hundreds
-//! group them: 01 typing and confirming, 02 words of edits, 03 unknown names, 04 edits and plans refused, 05
-//! execution of plans, 06 stale plans, 07 hosts, daemons and data, 08 files of the inventory, 09 our own
-//! mistakes. Some are named by text in the pure crates, which know no exit statuses; a test looks for them
-//! there.
+//! The first two digits of an id give its group:
+//!
+//! | group | subject |
+//! |---|---|
+//! | 01 | syntax and confirmation |
+//! | 02 | arguments of inventory edits |
+//! | 03 | unknown names |
+//! | 04 | refused edits and plans |
+//! | 05 | execution of plans |
+//! | 06 | stale plans |
+//! | 07 | hosts, daemons and data |
+//! | 08 | files of the inventory |
+//! | 09 | bugs in dkc |
+//!
+//! The pure crates do not know exit statuses, so they refer to ids as strings. A test checks that those ids
+//! exist here.
+//!
+//! *Invariant:* an id is never reused and never changes its meaning. Rows are only added.
 
 use std::fmt;
 
@@ -20,7 +34,7 @@ pub struct Code {
 }
 
 impl Code {
-    /// What `explain` says.
+    /// Returns the explanation that `explain` prints.
     pub fn words(&self, language: Language) -> &'static str {
         match language {
             Language::English => self.english,
@@ -43,12 +57,12 @@ pub fn find(word: &str) -> Option<&'static Code> {
     ALL.iter().copied().find(|code| code.number == number)
 }
 
-/// Writes each row as a constant and collects all of them in `ALL`.
+/// Defines a static for each row and collects all of them in `ALL`.
 macro_rules! codes {
     ($($name:ident = $number:literal, $exit:ident, $english:literal, $japanese:literal;)+) => {
         $(pub static $name: Code =
             Code { number: $number, exit: Exit::$exit, english: $english, japanese: $japanese };)+
-        /// Every id there is.
+        /// All error ids.
         pub static ALL: &[&Code] = &[$(&$name),+];
     };
 }
@@ -480,7 +494,7 @@ mod tests {
         }
     }
 
-    /// The pure crates name ids as text; each must be a row here.
+    /// The pure crates refer to ids as strings. Each of those ids must have a row here.
     #[test]
     fn every_id_that_the_sources_name_is_in_the_registry() {
         for dir in ["inventory/src", "src"] {

@@ -1,4 +1,4 @@
-//! The languages that `explain` speaks, and which one an operator's environment asks for.
+//! Defines the languages of `explain`, and picks one from the operator's locale.
 
 /// A language.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -11,19 +11,19 @@ pub enum Language {
     Japanese,
 }
 
-/// The variables that decide, as POSIX orders them: the first that is set and not empty.
+/// The locale variables in POSIX order of precedence. The first one that is set and not empty applies.
 const VARIABLES: [&str; 3] = ["LC_ALL", "LC_MESSAGES", "LANG"];
 
 impl Language {
-    /// Japanese if the locale of messages is; English otherwise.
+    /// Returns Japanese if the locale for messages is Japanese, and English otherwise.
     pub fn of_environment(variable: impl Fn(&str) -> Option<String>) -> Language {
         let locale = VARIABLES.iter().filter_map(|name| variable(name)).find(|value| !value.is_empty());
         if locale.is_some_and(|locale| is_japanese(&locale)) { Language::Japanese } else { Language::English }
     }
 }
 
-/// `ja`, `ja_JP`, `ja_JP.UTF-8`, `ja.utf8`, `ja@…`; but not `jam`, which is another language. An encoding
-/// that is not UTF-8 cannot show what we print.
+/// Accepts `ja`, `ja_JP`, `ja_JP.UTF-8`, `ja.utf8` and `ja@…`, but not `jam`, which is another language. A
+/// locale with an encoding other than UTF-8 is rejected, because it could not display the text.
 fn is_japanese(locale: &str) -> bool {
     let language = locale.split(['_', '.', '@']).next().unwrap_or_default();
     let encoding = locale.split_once('.').map(|(_, rest)| rest.split('@').next().unwrap_or_default());

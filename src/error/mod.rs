@@ -1,7 +1,7 @@
-//! The error that a failed command returns, and the one table of exit statuses.
+//! Defines the error that a failed command returns, and the table of exit statuses. The `ui` module prints
+//! the errors.
 //!
-//! *Invariant:* every error has a stable id from the registry in `codes`, which `explain` knows in two
-//! languages. Nothing here prints; `src/ui` does.
+//! *Invariant:* every error has a stable id from [`codes`], which `explain` describes in two languages.
 
 pub mod codes;
 mod language;
@@ -62,7 +62,7 @@ impl Exit {
         self as u8
     }
 
-    /// The status in words, for help and man pages.
+    /// Describes the status in English, for help and man pages.
     pub fn meaning(self) -> &'static str {
         match self {
             Exit::Done => "done, or nothing to do",
@@ -105,7 +105,7 @@ impl Exit {
         }
     }
 
-    /// The status in words of a language, for `explain` and the book.
+    /// Describes the status in the given language, for `explain` and the book.
     pub fn meaning_in(self, language: Language) -> &'static str {
         match language {
             Language::English => self.meaning(),
@@ -114,7 +114,8 @@ impl Exit {
     }
 }
 
-/// A command's failure: what failed, why, the state now, and what to do next.
+/// A command's failure. It says what failed (`what`), why (`cause`), which state things are in (`now`), and
+/// what to do (`next`).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommandError {
     pub code: &'static Code,
@@ -123,7 +124,8 @@ pub struct CommandError {
     pub now: Option<String>,
     pub next: Option<String>,
     pub exit: Exit,
-    /// Print nothing: the exit status suffices (`status --quiet`), or the output was printed already.
+    /// Whether to print nothing, because the exit status suffices (`status --quiet`) or the output was
+    /// already printed.
     pub is_silent: bool,
 }
 
@@ -140,7 +142,7 @@ impl CommandError {
         }
     }
 
-    /// Only an exit status; the output was printed already.
+    /// Creates an error that only sets the exit status, for a command that has already printed its output.
     pub fn silent(exit: Exit) -> CommandError {
         CommandError {
             exit,
@@ -149,30 +151,30 @@ impl CommandError {
         }
     }
 
-    /// A broken invariant of our own.
+    /// Creates an error for a bug in dkc, such as a broken invariant.
     pub fn bug(what: impl Into<String>) -> CommandError {
         CommandError::new(&codes::BUG, what)
     }
 
-    /// Adds a cause; there can be several, such as one per host.
+    /// Adds a cause. An error can have several, such as one per host.
     pub fn cause(mut self, cause: impl Into<String>) -> CommandError {
         self.cause.push(cause.into());
         self
     }
 
-    /// The state after the failure.
+    /// Sets the description of the state after the failure.
     pub fn now(mut self, now: impl Into<String>) -> CommandError {
         self.now = Some(now.into());
         self
     }
 
-    /// What the operator can do next; printed as `try:`.
+    /// Sets the advice for the operator, which is printed after `try:`.
     pub fn next(mut self, next: impl Into<String>) -> CommandError {
         self.next = Some(next.into());
         self
     }
 
-    /// The same for programs: one line of JSON.
+    /// Renders the error as one line of JSON, for scripts.
     pub fn json(&self) -> String {
         let document = serde_json::json!({
             "id": self.code.to_string(),
@@ -209,7 +211,7 @@ impl fmt::Display for CommandError {
 
 impl std::error::Error for CommandError {}
 
-/// A refusal by pure code: nothing has changed.
+/// Converts a refusal by the pure crates. They have no side effects, so nothing has changed.
 impl From<Problem> for CommandError {
     fn from(problem: Problem) -> CommandError {
         let Some(code) = codes::find(problem.code) else {

@@ -1,9 +1,9 @@
-//! Abbreviations: in the prompt a unique prefix of a verb or noun stands for the whole word, and is shown in
-//! full before it runs. A batch never comes here.
+//! Expands abbreviations. The prompt accepts a unique prefix of a verb or noun, and shows the full line
+//! before it runs. Batches do not accept abbreviations.
 
 use crate::error::{CommandError, codes};
 
-/// Words with shortened verbs and nouns written out.
+/// A line whose abbreviated verbs and nouns have been written out.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Expanded {
     pub words: Vec<String>,
@@ -28,7 +28,7 @@ pub fn expand(mut words: Vec<String>) -> Result<Expanded, CommandError> {
     Ok(Expanded { words, is_changed })
 }
 
-/// The subcommand that this word abbreviates: itself, or the only one with this prefix.
+/// Returns the subcommand that the word names or uniquely abbreviates. An ambiguous prefix is an error.
 fn full_word(command: &clap::Command, word: &str) -> Result<Option<String>, CommandError> {
     if word.starts_with('-') || word.is_empty() {
         return Ok(None);

@@ -1,5 +1,4 @@
-//! Services for the line editor: completions, a grey hint of what may come next, and whether the
-//! line is complete. The hint cannot be accepted.
+//! Provides the line editor with completions, a grey usage hint, and the check for an unfinished line.
 
 use std::borrow::Cow;
 
@@ -12,14 +11,14 @@ use rustyline::{Context, Helper};
 use super::expand::expand;
 use crate::batch::{is_quote_open, last_word_begin, unquoted};
 
-/// Columns of a candidate before its description.
+/// Width of a candidate's name before its description, in columns.
 const CANDIDATE_WIDTH: usize = 24;
-/// Of a terminal that does not tell.
+/// Width to assume if the terminal does not report its size.
 const COLUMNS_ASSUMED: u16 = 80;
 
 pub struct LineHelper {
     pub has_color: bool,
-    /// Words that stand before what is typed: those of a data prompt.
+    /// Implicit words that precede the typed line, such as `data` in a data prompt.
     pub before: Vec<String>,
 }
 
@@ -49,7 +48,7 @@ impl Completer for LineHelper {
     }
 }
 
-/// The words before the one being typed, that one, and where it begins.
+/// Returns the complete words, the word being typed, and that word's byte offset in the line.
 fn typed_words(before: &[String], line: &str) -> (Vec<String>, String, usize) {
     let begin = last_word_begin(line);
     let typed = crate::batch::split_at_semicolons(&line[..begin])
@@ -57,13 +56,13 @@ fn typed_words(before: &[String], line: &str) -> (Vec<String>, String, usize) {
         .and_then(|last| shlex::split(last))
         .unwrap_or_default();
     let words = before.iter().cloned().chain(typed).collect();
-    // The grammar needs full words; after an ambiguous one there are no completions.
+    // The grammar needs unabbreviated words. An ambiguous abbreviation leaves the list empty.
     let words = expand(words).map(|expanded| expanded.words).unwrap_or_default();
     (words, unquoted(&line[begin..]), begin)
 }
 
 fn in_quotes(word: &str) -> Cow<'_, str> {
-    // No assignments here: `=` needs none.
+    // The prompt has no variable assignments, so `=` needs no quotes.
     if word.contains('=') && word.chars().all(|c| c.is_alphanumeric() || "_=.-".contains(c)) {
         return Cow::Borrowed(word);
     }
@@ -80,7 +79,7 @@ fn display(suggestion: &crate::complete::Suggestion) -> String {
     format!("{:<CANDIDATE_WIDTH$} {about}", suggestion.word)
 }
 
-/// A hint that is shown and cannot be accepted.
+/// A usage hint. It is only displayed and cannot be accepted as a completion.
 pub struct Usage(String);
 
 impl Hint for Usage {
@@ -104,7 +103,7 @@ impl Hinter for LineHelper {
     }
 }
 
-/// What may follow the words of a line that ends in a space: nouns, or the words of the command.
+/// Returns the hint for a line that ends in a space: the possible subcommands, or the command's arguments.
 fn usage_after(before: &[String], line: &str) -> Option<String> {
     if !line.ends_with(' ') || line.trim().is_empty() {
         return None;

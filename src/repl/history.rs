@@ -1,7 +1,7 @@
-//! The history file: what was typed, without secrets. They are left out where the audit log leaves them out
-//! ([`redact`]); the lines of this session stay as they were typed, in memory only.
+//! Maintains the prompt's history file. Secrets are redacted as in the audit log (see [`redact`]). The line
+//! editor keeps this session's lines unredacted, but only in memory.
 //!
-//! *Invariant:* it is readable by its owner only and grows by each command as it is typed.
+//! *Invariant:* only its owner can read the file, and each command is appended as soon as it is entered.
 
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ pub struct History {
 }
 
 impl History {
-    /// The file is made private before anything is in it. `None` where there can be none.
+    /// Opens the history file, creating it with private permissions. Returns `None` if that is impossible.
     pub fn open(config: &Config) -> Option<History> {
         let file = crate::store::history_file()?;
         std::fs::DirBuilder::new().recursive(true).mode(0o700).create(file.parent()?).ok()?;
@@ -32,7 +32,7 @@ impl History {
         &self.file
     }
 
-    /// A command must not fail because its history entry does.
+    /// Appends a line. Errors are ignored, because they must not make the command fail.
     pub fn keep(&mut self, line: &str) {
         if self.lines.add(line).unwrap_or(false) {
             let _ = self.lines.append(&self.file);
@@ -40,11 +40,12 @@ impl History {
     }
 }
 
-/// What of a typed text is kept: all of it, or its commands without their secrets. Each command comes as its
-/// whole line, and as it is shown. Nothing is kept of one that does not parse: what is secret in it, nobody
-/// knows.
+/// Returns the text to store in the history file: `typed` itself, or its redacted commands if it contains
+/// secrets. Each element of `commands` holds a command's complete words and its redacted form.
+///
+/// Returns `None` if a command does not parse, because its secrets cannot be identified.
 pub fn kept(typed: &str, commands: &[(Vec<String>, String)]) -> Option<String> {
-    // What begins with a blank is not to be remembered.
+    // As in bash, a leading space keeps a line out of the history.
     if typed.starts_with(char::is_whitespace) {
         return None;
     }

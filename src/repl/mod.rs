@@ -1,7 +1,9 @@
-//! The prompt: reads lines on a separate thread, runs them in order, and exits at Ctrl-D or `quit`.
+//! Implements the interactive prompt. It reads lines on a separate thread, runs them in order, and exits on
+//! Ctrl-D or `quit`.
 //!
-//! *Invariant:* drawing the prompt reads the local inventory file and nothing else. Several pasted commands
-//! run only after they were shown and confirmed together.
+//! *Invariant:* drawing the prompt reads only the local inventory file.
+//!
+//! *Invariant:* several pasted commands run only after the operator has seen and confirmed them together.
 
 mod expand;
 mod helper;
@@ -28,8 +30,8 @@ use crate::ui::numbers;
 /// Consecutive unreadable lines after which the terminal counts as broken.
 const BAD_LINES_MAX: u32 = 20;
 
-/// Reads and runs lines until the operator leaves. Returns the exit status of leaving, not that of the last
-/// command: each command has reported its own result.
+/// Reads and runs lines until the operator leaves. The exit status does not depend on the last command,
+/// because each command has already reported its own result.
 pub async fn interact(session: &mut Session) -> Exit {
     let (reader, mut keys_wanted, mut history) =
         match Reader::start(session.store.dir(), session.ui.has_color()) {
@@ -52,7 +54,8 @@ pub async fn interact(session: &mut Session) -> Exit {
             tokio::select! {
                 typed = &mut reading => break typed,
                 Some(wanted) = keys_wanted.recv() => tell_keys(session, wanted).await,
-                // Ctrl-C at the prompt only clears the line; SIGTERM, which counts as two, ends the prompt.
+                // Ctrl-C at the prompt only clears the line. SIGTERM counts as two presses and ends the
+                // prompt.
                 () = interrupt.pressed(2) => return Exit::Interrupted,
             }
         };
@@ -81,9 +84,10 @@ pub async fn interact(session: &mut Session) -> Exit {
     }
 }
 
-/// Keys that Tab proposes.
+/// Maximum number of keys that tab completion offers.
 const KEYS_MAX: usize = 200;
-/// Shorter than the prompt waits, so that what comes is still wanted.
+/// Timeout for fetching keys. It is shorter than the editor's `KEYS_WAIT`, so the editor still waits when the
+/// result arrives.
 const KEYS_TIMEOUT: Duration = Duration::from_millis(1900);
 
 /// Greets a new user, and reports an unreadable inventory before the first prompt.
@@ -100,8 +104,15 @@ fn greet(session: &Session) {
     }
 }
 
-/// `(dkc) `, `(dkc:c0) ` with a cluster in use, `(dkc*) ` with changes that are not deployed yet,
-/// `(dkc play) ` in a playground, `(dkc data c0) ` or `(dkc data c0/namespace) ` in a data prompt.
+/// Returns the prompt text.
+///
+/// | prompt | meaning |
+/// |---|---|
+/// | `(dkc)` | the default |
+/// | `(dkc:c0)` | cluster `c0` is in use |
+/// | `(dkc*)` | the inventory has changes that are not deployed yet |
+/// | `(dkc play)` | inside a playground |
+/// | `(dkc data c0)`, `(dkc data c0/namespace)` | inside a data prompt |
 pub fn prompt(session: &Session) -> String {
     if let Some(DataPrompt { cluster, namespace }) = &session.data_prompt {
         let namespace =
@@ -115,19 +126,20 @@ pub fn prompt(session: &Session) -> String {
     format!("(dkc{play}{cluster}{mark}) ")
 }
 
-/// What a line of a data prompt begins with, though nobody types it.
+/// Returns the implicit first words of every line: `data` in a data prompt, otherwise none.
 fn words_before(session: &Session) -> Vec<String> {
     if session.data_prompt.is_some() { vec!["data".into()] } else { Vec::new() }
 }
 
-/// Answers a Tab where a key may stand.
+/// Answers tab completion's request for keys.
 async fn tell_keys(session: &Session, wanted: KeysWanted) {
     let found = data::keys_with_prefix(session, &wanted.prefix, KEYS_MAX, KEYS_TIMEOUT).await;
-    // The editor no longer waits if it took too long.
+    // The editor may have timed out already.
     let _ = wanted.answer.send(found);
 }
 
-/// The whole line of a data prompt: the cluster and the namespace are those of the prompt.
+/// Turns a line of a data prompt into a full command by adding `data` and the prompt's cluster and namespace.
+/// Other lines are returned unchanged.
 fn completed(session: &Session, mut words: Vec<String>) -> Vec<String> {
     let Some(DataPrompt { cluster, namespace }) = &session.data_prompt else { return words };
     match words.first().map(String::as_str) {
@@ -143,8 +155,8 @@ fn completed(session: &Session, mut words: Vec<String>) -> Vec<String> {
     }
 }
 
-/// Expanded as the line that it is part of. In a data prompt a leading `data` changes nothing: examples and
-/// advice begin with it.
+/// Expands the abbreviations in a line. In a data prompt a leading `data` is ignored, because examples and
+/// suggestions begin with it.
 fn expanded(session: &Session, mut words: Vec<String>) -> Result<expand::Expanded, CommandError> {
     let before = words_before(session);
     operations::drop_prefix(&mut words, &before);
@@ -162,7 +174,7 @@ fn expanded(session: &Session, mut words: Vec<String>) -> Result<expand::Expande
     Ok(expanded)
 }
 
-/// Runs what was typed or pasted.
+/// Runs the commands that were typed or pasted, until one fails. Returns `Break` for `quit`.
 async fn run_text(session: &mut Session, text: &str) -> std::ops::ControlFlow<()> {
     use std::ops::ControlFlow::{Break, Continue};
     session.ui.allow_questions();
@@ -202,7 +214,8 @@ async fn run_text(session: &mut Session, text: &str) -> std::ops::ControlFlow<()
     Continue(())
 }
 
-/// A mistake is found before another command runs or a file is made: `data set k a;b` stores nothing.
+/// Expands the statements and checks their syntax before any of them runs or creates an output file. For
+/// example, `data set k a;b` stores nothing, because `b` is not a command.
 fn checked(
     session: &Session,
     found: Vec<Statement>,
@@ -222,7 +235,7 @@ fn checked(
     }
 }
 
-/// What the history file keeps of a text that was typed.
+/// Returns the form of a typed text to store in the history file, if any.
 fn kept(session: &Session, text: &str) -> Option<String> {
     let mut commands = Vec::new();
     for (expand::Expanded { words, .. }, _) in checked(session, statements(text.as_bytes(), true)).ok()? {
@@ -232,7 +245,7 @@ fn kept(session: &Session, text: &str) -> Option<String> {
     history::kept(text, &commands)
 }
 
-/// A line as it was typed, without values.
+/// Returns a line for display, with secrets redacted and without the data prompt's implicit words.
 fn shown(session: &Session, words: &[String]) -> String {
     let (before, mut words) = (words_before(session), words.to_vec());
     operations::drop_prefix(&mut words, &before);

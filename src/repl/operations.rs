@@ -1,6 +1,6 @@
-//! The operations of a data prompt, as the parser knows them.
+//! Lists and checks the operations of a data prompt, which are the subcommands of `data`.
 
-/// The operations, a line each: what `help` shows in the prompt.
+/// Returns the text that `help` shows in a data prompt, with one line per operation.
 pub fn all() -> String {
     let line = crate::cli::line();
     let Some(data) = line.find_subcommand("data") else { return String::new() };
@@ -18,14 +18,14 @@ pub fn all() -> String {
     text + "\n`help OPERATION` shows its options and examples, Tab completes keys, `quit` or Ctrl-D goes back.\n"
 }
 
-/// A word with which a line of the prompt may begin.
+/// Returns whether a line of the data prompt may begin with this word, which must be an operation or a flag.
 pub fn is_one(word: &str) -> bool {
     let line = crate::cli::line();
     line.find_subcommand("data")
         .is_some_and(|data| word.starts_with('-') || data.find_subcommand(word).is_some())
 }
 
-/// What to type instead of a word that is no operation.
+/// Returns a suggestion for a word that is not an operation.
 pub fn advice(word: &str) -> String {
     let line = crate::cli::line();
     let near = line.find_subcommand("data").map(|data| crate::complete::nearest_after(data, word));
@@ -33,7 +33,8 @@ pub fn advice(word: &str) -> String {
     format!("{near}     (help lists all, quit leaves the data prompt)")
 }
 
-/// Omits what the prompt says already: `data print k` is `print k`, `help data print` is `help print`.
+/// Removes a redundant prefix that the prompt already implies. `data print k` becomes `print k`, and `help
+/// data print` becomes `help print`.
 pub fn drop_prefix(words: &mut Vec<String>, before: &[String]) {
     let at = usize::from(words.first().is_some_and(|word| word == "help"));
     let is_alone = words.len() == before.len();

@@ -1,4 +1,5 @@
-//! `> FILE` and `>> FILE` after a command. Only the prompt has them: in a batch `>` is a word like any other.
+//! Implements `> FILE` and `>> FILE` after a command. Only the prompt supports redirection. In a batch, `>`
+//! is an ordinary word.
 
 use std::path::PathBuf;
 
@@ -14,7 +15,7 @@ pub struct OutputFile {
 }
 
 impl OutputFile {
-    /// Takes it off the command's words.
+    /// Removes a trailing redirection from the statement's words and returns it.
     pub fn take(statement: &mut Statement) -> Option<OutputFile> {
         let words = statement.words.as_mut().ok().filter(|_| statement.has_arrow)?;
         let [_, .., arrow, name] = words.as_slice() else { return None };
@@ -25,7 +26,7 @@ impl OutputFile {
         Some(OutputFile { path, appends })
     }
 
-    /// As `run_words`.
+    /// Runs a line like [`run_words`], with standard output redirected to this file.
     pub async fn run(&self, session: &mut Session, words: Vec<String>) -> Option<Exit> {
         self.write(session, words).await.unwrap_or_else(|cause| {
             let what = format!("cannot write {}", self.path.display());

@@ -1,7 +1,7 @@
-//! The line editor on its own thread, so that waiting for input blocks nothing else.
+//! Runs the line editor on its own thread, so that waiting for input does not block the async runtime.
 //!
-//! *Invariant:* the thread touches the terminal only while a line is asked for; in between the running
-//! command owns it.
+//! *Invariant:* the thread uses the terminal only while a line is requested. At all other times the running
+//! command owns the terminal.
 
 use std::path::Path;
 use std::sync::mpsc;
@@ -17,11 +17,11 @@ use super::helper::LineHelper;
 use super::history::History;
 use crate::error::CommandError;
 
-/// Lines of history kept.
+/// Maximum number of lines in the history.
 const HISTORY_MAX: usize = 10_000;
 /// More candidates than this are listed only after confirmation.
 const CANDIDATES_MAX: usize = 60;
-/// How long Tab waits for keys.
+/// How long tab completion waits for the cluster's keys.
 const KEYS_WAIT: Duration = Duration::from_secs(2);
 
 /// The result of asking for a line.
@@ -35,7 +35,7 @@ pub enum Typed {
     Unreadable(String),
 }
 
-/// Tab was pressed where a key may stand.
+/// A request from tab completion for the cluster's keys that have a prefix.
 pub struct KeysWanted {
     pub prefix: String,
     pub answer: mpsc::Sender<Vec<String>>,
@@ -43,16 +43,16 @@ pub struct KeysWanted {
 
 struct Request {
     prompt: String,
-    /// Words that stand before what is typed.
+    /// Implicit words that precede the typed line, such as `data` in a data prompt.
     before: Vec<String>,
     answer: oneshot::Sender<Typed>,
 }
 
-/// The handle that asks for lines. The thread ends when it is dropped.
+/// A handle for requesting lines from the editor's thread. Dropping it ends the thread.
 pub struct Reader {
     requests: mpsc::Sender<Request>,
-    /// The terminal's original settings: the editor cannot restore them if the process exits while it waits
-    /// for a key.
+    /// The terminal's original settings. The editor cannot restore them itself if the process exits while it
+    /// waits for a key press.
     before: Option<Termios>,
 }
 
@@ -66,7 +66,8 @@ impl Drop for Reader {
 }
 
 impl Reader {
-    /// The reader, where it asks for keys, and the history file, if there can be one.
+    /// Starts the editor's thread. Returns the reader, the channel on which tab completion requests keys, and
+    /// the history file if one could be opened.
     pub fn start(
         inventory_dir: &Path,
         has_color: bool,
@@ -82,7 +83,7 @@ impl Reader {
         }
         let (requests, inbox) = mpsc::channel::<Request>();
         let dir = inventory_dir.to_owned();
-        // One at a time: the thread waits for the answer.
+        // A capacity of one is enough, because the thread waits for each answer.
         let (ask_keys, keys_wanted) = tokio::sync::mpsc::channel(1);
         std::thread::Builder::new()
             .name("prompt".into())
@@ -90,7 +91,7 @@ impl Reader {
                 crate::complete::use_directory(dir);
                 crate::complete::use_keys(move |prefix| {
                     let (answer, found) = mpsc::channel();
-                    // A question that nobody took yet is of a Tab before this one.
+                    // If the channel is full, the request of an earlier Tab is still pending.
                     let _ = ask_keys.try_send(KeysWanted { prefix: prefix.to_owned(), answer });
                     found.recv_timeout(KEYS_WAIT).unwrap_or_default()
                 });
@@ -131,7 +132,7 @@ fn config() -> rustyline::Result<Config> {
 fn read(editor: &mut Editor<LineHelper, FileHistory>, prompt: &str) -> Typed {
     match editor.readline(prompt) {
         Ok(line) => {
-            // A token is a secret, wherever somebody pastes it.
+            // A token is a secret, so a line that contains one stays out of the history.
             if !line.trim().is_empty() && !line.contains(dkc_core::token::PREFIX) {
                 let _ = editor.add_history_entry(&line);
             }

@@ -1,20 +1,20 @@
-//! Redacts a command line for the audit log, journals, the lock and the history file: removes the values of
-//! keys and the arguments of programs that are run on hosts.
+//! Redacts a command line for the audit log, journals, the lock file and the history file. It removes stored
+//! values, the arguments of programs that `exec` runs, tokens and private keys.
 //!
-//! *Invariant:* the parsed command knows the secret, and the parser finds its word: a word is the secret one
-//! if replacing it changes the parsed value. No spelling is ever guessed.
+//! *Invariant:* the parser decides which word holds a value. A word is redacted if replacing it changes the
+//! parsed value, so this module never has to guess at the syntax.
 
 use dkc_core::token;
 
 use crate::cli::Command;
 
-/// What secrets are known by wherever they stand: tokens, and the private keys of backups.
+/// Prefixes that mark a secret wherever it appears: tokens, and the private keys of backups.
 const SECRET_WORDS: [&str; 2] = [token::PREFIX, "AGE-SECRET-KEY-"];
 /// Replaces a redacted word.
 const LEFT_OUT: &str = "…";
 
-/// The words of a line that was parsed to `command`, quoted where necessary. `parse` parses other words the
-/// same way.
+/// Joins the words of a line, redacting secrets and quoting where necessary. `command` is the parsed line,
+/// and `parse` must be the parser that produced it.
 pub fn redacted(
     mut words: Vec<String>,
     command: Option<&Command>,
@@ -23,7 +23,7 @@ pub fn redacted(
     for place in secret_places(&words, command, parse) {
         words[place] = LEFT_OUT.into();
     }
-    // A token or key that is typed as an argument is stored nowhere.
+    // Also redact any token or private key that was typed as an argument.
     let is_secret = |word: &&mut String| SECRET_WORDS.iter().any(|secret| word.contains(secret));
     words.iter_mut().filter(is_secret).for_each(|word| *word = LEFT_OUT.into());
     joined(&words)
@@ -36,7 +36,7 @@ pub fn line(words: &[String]) -> String {
     redacted(words.to_vec(), parse(words).as_ref(), parse)
 }
 
-/// Whether a line of the prompt has words that are left out; `None` if it does not parse.
+/// Returns whether a line of the prompt contains words to redact, or `None` if it does not parse.
 pub fn leaves_out(words: &[String]) -> Option<bool> {
     crate::cli::parse_line(words).ok()?;
     Some(line(words) != joined(words))
@@ -52,14 +52,15 @@ fn secret_places(
     parse: impl Fn(&[String]) -> Option<Command>,
 ) -> Vec<usize> {
     match command {
-        // Everything after `--`.
+        // Redact the program's arguments, which are the last words, but not its name.
         Some(Command::Exec(args)) => (words.len() + 1 - args.program.len()..words.len()).collect(),
         Some(Command::Data(args)) => places_of_values(words, &args.values(), parse),
         _ => Vec::new(),
     }
 }
 
-/// Words that are equal to a value, and without which the parser finds another value in its place.
+/// Returns the indexes of the words that hold `values`. A word qualifies if it equals a value and if
+/// replacing the word changes exactly that parsed value.
 fn places_of_values(
     words: &[String],
     values: &[&str],
@@ -85,7 +86,7 @@ fn quoted(word: &str) -> String {
     }
 }
 
-/// Characters without a special meaning in any shell.
+/// Returns whether a character needs no quoting in any shell.
 fn is_plain(c: char) -> bool {
     c.is_alphanumeric() || "_-./:@=,+%…".contains(c)
 }
@@ -149,7 +150,7 @@ mod tests {
         assert_eq!(redacted(words, command.as_ref(), parse), "--inventory S data set k … -nS");
     }
 
-    /// Options in any spelling, each with whether it may stand before the noun `set`.
+    /// Generates options in all spellings, each with a flag that says whether it may precede the noun `set`.
     fn options() -> impl Strategy<Value = Vec<(bool, Vec<String>)>> {
         let of = |is_early: bool, words: &str| {
             Just((is_early, words.split(' ').map(str::to_owned).collect::<Vec<_>>()))
@@ -181,12 +182,12 @@ mod tests {
             value in "(|-|--|set|data|c0|[a-z]|-n|60s)S3CRET( |'|=)?",
             dashes in 0..4_usize,
         ) {
-            // Between data, set, the key and the value, and behind it.
+            // Options can go after `data`, after `set`, after the key and after the value.
             let mut gaps: Vec<Vec<String>> = vec![Vec::new(); 4];
             for ((is_early, option), place) in options.into_iter().zip(&places) {
                 gaps[if is_early { *place } else { (*place).max(1) }].extend(option);
             }
-            // Behind another word that is taken for the value, `-nS3CRET` is the name of a cluster.
+            // If an earlier word is taken as the value, `-nS3CRET` is parsed as a cluster name.
             prop_assume!(!value.starts_with("-n") || gaps[2].is_empty());
             let mut words = vec!["data".to_owned()];
             for (at, word) in ["set", &key, &value].into_iter().enumerate() {
@@ -202,7 +203,7 @@ mod tests {
             prop_assert_eq!(args.values(), [value.as_str()]);
             let kept = line(&words);
             prop_assert!(!kept.contains("S3CRET"), "{:?} is kept as {}", words, kept);
-            // Everything else stays, in its place.
+            // All other words stay unchanged.
             let mut want = words.clone();
             let place = words.iter().rposition(|word| *word == value).unwrap();
             want[place] = LEFT_OUT.into();

@@ -1,9 +1,12 @@
-//! The audit log: one line of JSON per change or refusal. Each line holds the digest of the line before it,
-//! which exposes modified and removed lines; a file beside it holds that of the last one.
+//! Writes and verifies the audit log, which has one line of JSON per change or refusal.
 //!
-//! *Invariants:* it is append-only and contains no secrets; failed commands are logged too. A shell that ends
-//! while it writes, or a disk that is full then, leaves the beginning of a line, or a line that the head does
-//! not know yet: the next line mends either. Nothing else is forgiven.
+//! The lines form a hash chain, which exposes modified and removed lines. Each line holds the digest of the
+//! previous line, and a separate head file holds the digest of the last line.
+//!
+//! *Invariant:* the log is append-only and contains no secrets. Failed commands are logged too.
+//!
+//! *Invariant:* verification tolerates only the two states that a crash or a full disk can leave: a partial
+//! last line, and a head that is one line behind. The next append repairs both.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
@@ -17,11 +20,12 @@ use crate::error::{CommandError, codes};
 use dkc_inventory::generation::Generation;
 
 const AUDIT_FILE: &str = "audit.jsonl";
-/// The digest of the last line, which protects that line too. It is there before the first line is.
+/// The file with the digest of the last line, which protects that line too. It is created before the first
+/// line is written.
 const HEAD_FILE: &str = "audit.head";
-/// The `before` of the first line.
+/// The value of `before` in the first line.
 const CHAIN_BEGIN: &str = "begin";
-/// Read from the end of the log to find its last line; more if the line is longer.
+/// Number of bytes to read from the end of the log to find its last line. More is read if the line is longer.
 const END_BYTES: u64 = 64 * 1024;
 
 /// The record of one command.
@@ -36,22 +40,22 @@ pub struct AuditEntry {
     pub exit: u8,
     pub generation_before: Generation,
     pub generation_after: Generation,
-    /// Digest of the line before.
+    /// The digest of the previous line.
     pub before: String,
 }
 
-/// The log, read and verified.
+/// The content of the log, after verification.
 #[derive(Debug)]
 pub struct AuditLog {
-    /// Oldest first.
+    /// The entries, oldest first.
     pub entries: Vec<AuditEntry>,
-    /// Its last line was cut off while it was written; the next one replaces it.
+    /// Whether the last line was only partly written. The next append removes it.
     pub is_torn: bool,
 }
 
 impl Store {
-    /// Appends a line. The command must be redacted already. Whether a line was removed that had been cut off
-    /// while it was written.
+    /// Appends an entry. The command must already be redacted. Returns whether a partly written last line had
+    /// to be removed first.
     pub fn record(
         &self,
         command: &str,
@@ -66,7 +70,8 @@ impl Store {
         let (last, is_mended) = mend_end(&file).map_err(cannot)?;
         let before = match (files::read(&self.head_file())?, last) {
             (Some(head), Some(last)) if is_next(&last, &head) => digest(&last),
-            // As written, not of the current content: a modified last line breaks the chain.
+            // Use the stored head instead of hashing the last line, so that a modified last line breaks the
+            // chain.
             (Some(head), _) => head,
             (None, _) => {
                 self.write_head(CHAIN_BEGIN)?;
@@ -93,7 +98,8 @@ impl Store {
         Ok(is_mended)
     }
 
-    /// In place where no other file can be made: a directory that is not writable, or a full disk.
+    /// Replaces the head file. Overwrites it in place if no new file can be created, because the directory is
+    /// read-only or the disk is full.
     fn write_head(&self, head: &str) -> Result<(), CommandError> {
         let path = self.head_file();
         files::replace(&path, head).or_else(|error| {
@@ -107,7 +113,7 @@ impl Store {
         })
     }
 
-    /// Every entry, after verifying the chain.
+    /// Reads all entries and verifies the hash chain.
     pub fn audit(&self) -> Result<AuditLog, CommandError> {
         let file = self.audit_file();
         let bytes = match std::fs::read(&file) {
@@ -116,7 +122,7 @@ impl Store {
         };
         let whole = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
         let is_torn = whole < bytes.len() && entry_of(&bytes[whole..]).is_none();
-        // What is not text has another digest, too.
+        // Lossy decoding is safe here: a line with invalid UTF-8 gets a different digest and fails the check.
         let text = String::from_utf8_lossy(if is_torn { &bytes[..whole] } else { &bytes });
         let mut before = CHAIN_BEGIN.to_owned();
         let mut entries: Vec<AuditEntry> = Vec::new();
@@ -130,7 +136,7 @@ impl Store {
             entries.push(entry);
         }
         let is_good = match (files::read(&self.head_file())?, entries.last()) {
-            // Of the last line, or of the one before it if the shell ended in between.
+            // The head is one line behind if the shell ended between appending the line and writing the head.
             (Some(head), Some(last)) => head == before || head == last.before,
             (Some(head), None) => head == CHAIN_BEGIN,
             (None, last) => last.is_none(),
@@ -175,7 +181,8 @@ impl AppendLock {
     }
 }
 
-/// Whether the line continues a chain with this head, which its shell did not write any more.
+/// Returns whether the line follows `head` in the chain, which means that its shell ended before updating the
+/// head.
 fn is_next(line: &str, head: &str) -> bool {
     digest(line) != head && entry_of(line.as_bytes()).is_some_and(|entry| entry.before == head)
 }
@@ -184,8 +191,8 @@ fn entry_of(line: &[u8]) -> Option<AuditEntry> {
     serde_json::from_slice(line).ok()
 }
 
-/// The last whole line of a log. What stands behind it was cut off while it was written, and is removed; a
-/// line that lacks nothing but its end gets it.
+/// Repairs the end of the log. A partial entry is removed, and a complete entry gets its missing newline.
+/// Returns the last complete line, and whether a partial entry was removed.
 fn mend_end(path: &Path) -> io::Result<(Option<String>, bool)> {
     let mut file = match OpenOptions::new().read(true).write(true).open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((None, false)),
@@ -205,7 +212,7 @@ fn mend_end(path: &Path) -> io::Result<(Option<String>, bool)> {
     Ok((last, true))
 }
 
-/// How long the whole lines are, the last of them, and what stands behind it.
+/// Returns the total length of the complete lines, the last complete line, and the bytes after it.
 fn end_of(file: &mut File) -> io::Result<(u64, Option<String>, Vec<u8>)> {
     let length = file.metadata()?.len();
     let mut wanted = END_BYTES;
@@ -296,7 +303,7 @@ mod tests {
     fn a_line_that_was_cut_off_while_it_was_written_is_mended_by_the_next() {
         let (_dir, store) = store_with_three();
         let whole = std::fs::read(store.audit_file()).unwrap();
-        // In the middle of a letter.
+        // The line ends in the middle of a UTF-8 character.
         let torn =
             [&whole[..], b"{\"time\":\"2026-12-23T23:00:00Z\",\"command\":\"data set k \xe2\x80"].concat();
         std::fs::write(store.audit_file(), torn).unwrap();
@@ -305,7 +312,7 @@ mod tests {
         assert_eq!(commands(&store), ["register host a", "deploy", "undo", "after it"]);
         assert!(!record(&store, "and on"));
 
-        // Only the end of the line is missing, as some editors leave it.
+        // Only the final newline is missing, as some editors leave a file.
         let text = std::fs::read_to_string(store.audit_file()).unwrap();
         std::fs::write(store.audit_file(), text.trim_end()).unwrap();
         assert!(!record(&store, "last"));
@@ -327,7 +334,7 @@ mod tests {
     #[test]
     fn a_directory_that_takes_no_new_file_does_not_break_the_chain() {
         let (dir, store) = store_with_three();
-        // In the place of the file that would replace the head.
+        // Block the name of the temporary file that would replace the head.
         std::fs::create_dir_all(dir.path().join("audit.head.part/inside")).unwrap();
         record(&store, "one");
         record(&store, "two");

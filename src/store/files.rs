@@ -1,4 +1,5 @@
-//! File access for the store: read as text, replaced atomically and durably, readable by their owner only.
+//! Reads and writes the store's files. Files are replaced atomically and durably, and only their owner can
+//! read them.
 
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{ErrorKind, Read, Write};
@@ -10,13 +11,13 @@ use dkcd::durable_file;
 use crate::error::{Code, CommandError, codes};
 use crate::saved_text;
 
-/// Mode of all files: hosts, users and pins are private.
+/// Permissions of all files. Host names, users and pinned keys are private.
 const FILE_MODE: u32 = 0o600;
 const DIR_MODE: u32 = 0o700;
-/// An inventory of ten thousand hosts has a few megabytes; anything larger is not an inventory.
+/// Maximum size of a file. An inventory of ten thousand hosts has only a few megabytes.
 const FILE_MAX_BYTES: u64 = 64 * 1024 * 1024;
 
-/// The text of a file; `None` when there is no such file.
+/// Reads a text file. Returns `None` if it does not exist.
 pub fn read(path: &Path) -> Result<Option<String>, CommandError> {
     let file = match File::open(path) {
         Ok(file) => file,
@@ -41,8 +42,8 @@ fn broken(path: &Path, cause: String) -> CommandError {
         .cause(cause)
 }
 
-/// Replaces a file atomically. After success the new text survives a power cut; on failure the old text
-/// remains. A link stays one: the file that it names is replaced.
+/// Replaces a file atomically. After success the new text survives a power cut. On failure the old text
+/// remains. If the path is a symlink, its target is replaced.
 pub fn replace(path: &Path, text: &str) -> Result<(), CommandError> {
     let target = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     durable_file::replace(&target, text.as_bytes(), FILE_MODE)

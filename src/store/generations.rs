@@ -1,4 +1,4 @@
-//! Earlier generations of the inventory, one file each, named by their number. The newest ones are kept.
+//! Keeps the most recent earlier generations of the inventory, each in a file named after its number.
 
 use std::path::PathBuf;
 
@@ -8,10 +8,10 @@ use dkc_inventory::model::Inventory;
 use super::{Store, files, parse};
 use crate::error::{CommandError, codes};
 
-/// Generations kept: some weeks of work, a few megabytes at most.
+/// Number of generations to keep. They cover some weeks of work and take a few megabytes at most.
 pub const GENERATIONS_MAX: usize = 50;
 
-/// One kept generation.
+/// An earlier generation and the file that holds it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Kept {
     pub generation: Generation,
@@ -19,7 +19,7 @@ pub struct Kept {
 }
 
 impl Store {
-    /// The kept generations, oldest first.
+    /// Lists the kept generations, oldest first.
     pub fn generations(&self) -> Result<Vec<Kept>, CommandError> {
         let dir = self.generations_dir();
         let entries = match std::fs::read_dir(&dir) {

@@ -1,8 +1,10 @@
-//! The lock of an inventory, and the writing that only its holder may do.
+//! Implements the inventory's lock, and the writes that only its holder may make.
 //!
-//! *Invariant:* the kernel holds the lock (`flock`), so it ends with its process and is never stale. The
-//! file's text names the owner for people only. `lock break` replaces the file; a holder whose file is no
-//! longer the one in the directory has lost the lock and cannot write.
+//! *Invariant:* the lock is an `flock`, so the kernel releases it when its process ends and it is never
+//! stale. The text in the lock file only describes the holder to other operators.
+//!
+//! *Invariant:* `lock break` replaces the lock file. A holder whose file was replaced has lost the lock and
+//! cannot write the inventory.
 
 use std::fs::File;
 use std::io::{Read, Seek, Write};
@@ -20,7 +22,7 @@ use crate::error::{CommandError, codes};
 
 const LOCK_FILE: &str = "lock";
 
-/// Who holds the lock.
+/// The user, process and command that hold the lock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Owner {
     pub who: String,
@@ -40,7 +42,7 @@ impl std::fmt::Display for Owner {
     }
 }
 
-/// The locked inventory, until dropped.
+/// Exclusive access to the inventory. Dropping it releases the lock.
 pub struct Locked {
     store: Store,
     file: Flock<File>,
@@ -70,12 +72,13 @@ impl Locked {
         &self.store
     }
 
-    /// The inventory under the lock.
+    /// Loads the inventory while holding the lock.
     pub fn load(&self) -> Result<Inventory, CommandError> {
         self.store.load()
     }
 
-    /// Saves the inventory and keeps the previous generation. One that could not be read again is refused.
+    /// Saves the inventory and keeps the previous generation. Refuses an inventory that could not be loaded
+    /// again.
     pub fn save(&self, inventory: &Inventory) -> Result<(), CommandError> {
         self.still_held()?;
         check_readable(inventory)?;
@@ -95,7 +98,7 @@ impl Locked {
         self.still_held()?;
         let path = self.store.inventory_file();
         let aside = path.with_extension(format!("broken-{}", inventory.generation));
-        // A copy, so that a link stays one.
+        // Copy instead of renaming, so that a symlink stays in place.
         std::fs::copy(&path, &aside)
             .map_err(|e| files::cannot(&codes::INVENTORY_UNWRITABLE, "copy", &path, &e))?;
         files::replace(&path, &yaml::to_text(inventory))?;
@@ -116,13 +119,13 @@ impl Locked {
 
 impl Drop for Locked {
     fn drop(&mut self) {
-        // The owner's line is for people; an empty file means free. The kernel releases the lock itself.
+        // Clear the description of the holder. The kernel releases the lock itself.
         let _ = self.file.set_len(0);
     }
 }
 
 impl Store {
-    /// The lock's current holder.
+    /// Returns the lock's current holder, or `None` if the lock is free.
     pub fn lock_owner(&self) -> Result<Option<Owner>, CommandError> {
         let path = lock_path(self);
         let file = match File::open(&path) {
@@ -178,7 +181,7 @@ fn write_owner(file: &mut File, what: &str) -> std::io::Result<()> {
     file.write_all(serde_json::to_string(&owner).unwrap_or_default().as_bytes())
 }
 
-/// The owner may still be writing its line; then its name is unknown.
+/// Reads the description of the holder. Returns placeholders if the holder is still writing it.
 fn read_owner(file: &mut File) -> Owner {
     let mut text = String::new();
     let _ = file.read_to_string(&mut text);

@@ -1,7 +1,10 @@
-//! The inventory directory: the inventory, its lock, earlier generations and the audit log.
+//! Manages the inventory directory, which holds the inventory, its lock, earlier generations and the audit
+//! log.
 //!
-//! *Invariant:* `inventory.yaml` is only ever replaced as a whole, by the holder of the lock, after the
-//! generation it replaces was kept. A file that cannot be read is an error; no older copy is used silently.
+//! *Invariant:* only the holder of the lock writes `inventory.yaml`. It saves the previous generation first,
+//! and then replaces the whole file.
+//!
+//! *Invariant:* an unreadable inventory is an error. dkc never silently falls back to an older copy.
 
 pub mod audit;
 mod files;
@@ -22,7 +25,7 @@ pub use lock::{Locked, check_readable};
 pub use staged::Staged;
 pub use state::{history_file, holder, now_text};
 
-/// Marks a playground's inventory, whose nodes do not use systemd.
+/// Name of the file that marks a playground's inventory, whose nodes do not use systemd.
 pub const SUPERVISED_MARKER: &str = ".supervised";
 /// The inventory's file inside its directory.
 pub const INVENTORY_FILE: &str = "inventory.yaml";
@@ -38,7 +41,7 @@ impl Store {
         Store { dir }
     }
 
-    /// The given directory, else `dkc` in the user's configuration directory.
+    /// Uses the given directory, or else `dkc` in the user's configuration directory.
     pub fn choose(given: Option<PathBuf>) -> Result<Store, CommandError> {
         if let Some(dir) = given {
             return Ok(Store::at(dir));
@@ -54,12 +57,13 @@ impl Store {
         &self.dir
     }
 
-    /// Whether its nodes always run under dkcd's own supervisor.
+    /// Returns whether this inventory's nodes always run under dkcd's own supervisor, as in a playground.
     pub fn is_supervised(&self) -> bool {
         self.dir.join(SUPERVISED_MARKER).exists()
     }
 
-    /// An inventory may lie in a repository; what this directory in it holds does not belong there.
+    /// Adds a `.gitignore` that excludes the contents of a subdirectory, because the inventory may be in a
+    /// Git repository.
     pub fn keep_out_of_git(&self, directory: &str) -> Result<(), CommandError> {
         let path = self.dir().join(directory).join(".gitignore");
         if path.exists() { Ok(()) } else { files::replace(&path, "*\n") }
@@ -69,12 +73,12 @@ impl Store {
         self.dir.join(INVENTORY_FILE)
     }
 
-    /// The keys and certificates of the clusters' authorities: `authority/<cluster>/`.
+    /// Returns the directory of the certificate authorities. It has one subdirectory per cluster.
     pub fn authority_dir(&self) -> PathBuf {
         self.dir.join("authority")
     }
 
-    /// Journals of operations, one file each.
+    /// Returns the directory of the journals, which has one file per operation.
     pub fn journal_dir(&self) -> PathBuf {
         self.dir.join("journal")
     }
@@ -87,13 +91,14 @@ impl Store {
         }
     }
 
-    /// Takes the lock for `what` (the line as typed), or reports its holder.
+    /// Takes the lock, or fails with an error that names the current holder. `what` is the redacted command
+    /// line.
     pub fn lock(&self, what: &str) -> Result<Locked, CommandError> {
         files::make_private_dir(&self.dir)?;
         Locked::take(self.clone(), what)
     }
 
-    /// A broken file: names the generation that can be restored.
+    /// Adds advice to the error for a broken inventory, naming the generation that can be restored.
     fn with_offer(&self, error: CommandError) -> CommandError {
         let newest = self.generations().ok().and_then(|kept| kept.last().map(|k| k.generation));
         let file = self.inventory_file();
@@ -109,7 +114,7 @@ impl Store {
     }
 }
 
-/// The inventory that a file's text means.
+/// Parses the text of an inventory file. `file` is used in error messages.
 fn parse(text: &str, file: &Path) -> Result<Inventory, CommandError> {
     Ok(yaml::parse(text, &file.display().to_string())?)
 }

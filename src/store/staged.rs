@@ -1,6 +1,7 @@
-//! Staged membership changes: one file per cluster next to the inventory. *Invariant:* every change of a
-//! stage increments its version and discarding does not reset it, so a version always denotes the same
-//! change.
+//! Stores staged membership changes, in one file per cluster next to the inventory.
+//!
+//! *Invariant:* every addition increments the version, and discarding does not reset it. A version therefore
+//! always denotes the same change.
 
 use dkc_core::ids::{ClusterName, MemberNo, NodeAddress};
 use serde::{Deserialize, Serialize};
@@ -10,7 +11,7 @@ use crate::error::{CommandError, codes};
 
 const STAGED_DIR: &str = "staged";
 
-/// The members to join and to leave.
+/// A staged membership change: the servers to add (`come`) and the members to remove (`leave`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Staged {
@@ -26,7 +27,7 @@ impl Staged {
         self.come.is_empty() && self.leave.is_empty()
     }
 
-    /// The change in the words of the commands.
+    /// Describes the change in terms of `grow` and `shrink`.
     pub fn words(&self) -> String {
         let come: Vec<String> = self.come.iter().map(|address| address.to_string()).collect();
         let leave: Vec<String> = self.leave.iter().map(|number| format!("No.{number}")).collect();
@@ -55,7 +56,7 @@ impl Store {
 }
 
 impl Locked {
-    /// Adds to the staged change; returns its new version.
+    /// Adds to the staged change and returns the result, which has a new version.
     pub fn stage(
         &self,
         cluster: &ClusterName,
@@ -75,7 +76,7 @@ impl Locked {
         Ok(staged)
     }
 
-    /// Discards the staged change but keeps its version; succeeds if nothing is staged.
+    /// Discards the staged change but keeps its version. Succeeds if nothing is staged.
     pub fn discard_staged(&self, cluster: &ClusterName) -> Result<(), CommandError> {
         let path = self.store().staged_file(cluster);
         let version = match self.store().staged(cluster) {

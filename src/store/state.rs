@@ -1,4 +1,5 @@
-//! The state directory (expendable data: the prompt's history), and the user and machine names.
+//! Locates the user's configuration and state directories, and provides the user name, machine name and time
+//! for records. The state directory holds only the prompt's history.
 
 use std::path::{Path, PathBuf};
 
@@ -8,8 +9,8 @@ pub(super) use dkcd::names::user_name;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-/// One of the user's directories for dkc. `below_home`: where it is for somebody whose home only a module of
-/// the name service knows.
+/// Returns one of the user's directories for dkc. `below_home` is the fallback path, relative to the home
+/// directory, for a user whose home only an NSS module can resolve.
 fn user_dir(of: impl Fn(&ProjectDirs) -> Option<&Path>, below_home: &str) -> Option<PathBuf> {
     match ProjectDirs::from("", "", "dkc") {
         Some(directories) => of(&directories).map(Path::to_owned),
@@ -17,12 +18,12 @@ fn user_dir(of: impl Fn(&ProjectDirs) -> Option<&Path>, below_home: &str) -> Opt
     }
 }
 
-/// Where the inventory is unless a directory is given.
+/// Returns the default inventory directory.
 pub(super) fn config_dir() -> Option<PathBuf> {
     user_dir(|directories| Some(directories.config_dir()), ".config")
 }
 
-/// The history of the prompt.
+/// Returns the path of the prompt's history file.
 pub fn history_file() -> Option<PathBuf> {
     Some(user_dir(ProjectDirs::state_dir, ".local/state")?.join("history"))
 }
@@ -33,12 +34,12 @@ pub(super) fn machine_name() -> String {
         .unwrap_or_else(|_| "unknown".into())
 }
 
-/// Who changes something, and from where: `ann@admin1`.
+/// Returns the operator's user and machine, as in `ann@admin1`.
 pub fn holder() -> String {
     format!("{}@{}", user_name(), machine_name())
 }
 
-/// Now, to the second, in universal time.
+/// Returns the current UTC time in RFC 3339 format, to the second.
 pub fn now_text() -> String {
     let now = OffsetDateTime::now_utc();
     now.replace_nanosecond(0).unwrap_or(now).format(&Rfc3339).unwrap_or_default()

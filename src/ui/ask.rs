@@ -1,7 +1,9 @@
-//! Questions: yes or no, a word to type, a secret. End of input and Ctrl-C mean no.
+//! Asks the operator for a yes or no, a confirmation word or a secret. End of input and Ctrl-C mean no.
 //!
-//! *Invariant:* without a terminal nothing is asked; the caller gets `Answer::NoTerminal` and refuses with
-//! exit 5. A secret is never echoed.
+//! *Invariant:* nothing is asked without a terminal or a web page. The caller gets [`Answer::NoTerminal`] and
+//! refuses with exit status 5.
+//!
+//! *Invariant:* a secret is never echoed.
 
 use std::io::{BufRead, Write};
 use std::os::fd::AsFd;
@@ -28,15 +30,16 @@ pub enum Answer {
 
 #[derive(Default)]
 pub(super) struct Questions {
-    /// What the answer `d` shows.
+    /// The text to show when the operator answers `d`.
     details: Mutex<Option<String>>,
-    /// Held while a login asks, which it does on a thread that may outlive its command.
+    /// Held while a login asks a question. Logins ask on a blocking thread, which may outlive its command.
     of_login: Mutex<()>,
     are_dismissed: AtomicBool,
 }
 
 impl Ui {
-    /// Meanwhile `d` at a question shows the details, and it is asked again.
+    /// Runs `ask` with details on offer. If the operator answers `d`, the details are shown and the question
+    /// is repeated.
     pub fn offering<T>(&self, details: String, ask: impl FnOnce() -> T) -> T {
         *self.inner.questions.details.lock() = Some(details);
         let answer = ask();
@@ -44,7 +47,8 @@ impl Ui {
         answer
     }
 
-    /// Returns when the logins of an interrupted command have given the terminal back.
+    /// Cancels the questions of an interrupted command, and waits until its logins have released the
+    /// terminal.
     pub fn dismiss_questions(&self) {
         self.inner.questions.are_dismissed.store(true, Ordering::Relaxed);
         drop(self.inner.questions.of_login.lock());
@@ -148,8 +152,8 @@ impl Ui {
         }
     }
 
-    /// Lines that are typed up to Ctrl-D, or until they are longer than `bytes_max`. `None`: Ctrl-C, or the
-    /// terminal is gone.
+    /// Reads typed lines until Ctrl-D, or until the text exceeds `bytes_max`. Returns `None` on Ctrl-C or if
+    /// the terminal is gone.
     pub fn ask_text(&self, prompt: &str, bytes_max: u64) -> Option<Vec<u8>> {
         self.say(prompt);
         let mut text = Vec::new();
@@ -163,7 +167,7 @@ impl Ui {
         (text.len() as u64 > bytes_max).then_some(text)
     }
 
-    /// Waits without a limit; false if Ctrl-C was pressed first.
+    /// Waits for input without a timeout. Returns false if Ctrl-C was pressed first.
     fn wait_for_input(&self) -> bool {
         let stdin = std::io::stdin();
         let pressed_before = self.inner.interrupt.count();
@@ -180,7 +184,7 @@ impl Ui {
     }
 }
 
-/// Logins use the same questions.
+/// Lets SSH logins ask their questions on the terminal.
 impl Asker for Ui {
     fn is_terminal(&self) -> bool {
         Ui::is_terminal(self)

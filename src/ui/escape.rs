@@ -1,4 +1,4 @@
-//! Escapes text for a terminal. Bytes from others (hosts, their files, stored values) may contain sequences
+//! Escapes text for a terminal. Untrusted bytes from hosts, files and stored values may contain sequences
 //! that move the cursor, answer questions or hide earlier output.
 //!
 //! *Invariant:* the result contains no control characters except line breaks and tabs, and nothing that
@@ -6,7 +6,7 @@
 
 use std::borrow::Cow;
 
-/// The text with control characters written out, such as `\u{1b}`.
+/// Escapes control characters, for example as `\u{1b}`.
 pub fn for_terminal(text: &str) -> Cow<'_, str> {
     if !text.contains(is_disturbing) {
         return Cow::Borrowed(text);
@@ -18,7 +18,7 @@ pub fn for_terminal(text: &str) -> Cow<'_, str> {
     Cow::Owned(out)
 }
 
-/// The same for bytes that need not be text.
+/// Like [`for_terminal`], but also escapes bytes that are not valid UTF-8.
 pub fn bytes_for_terminal(bytes: &[u8]) -> String {
     let mut out = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
@@ -28,7 +28,7 @@ pub fn bytes_for_terminal(bytes: &[u8]) -> String {
     out
 }
 
-/// A value in one line: line breaks, tabs and backslashes are written out as well.
+/// Escapes a value so that it fits on one line. Line breaks, tabs and backslashes are escaped too.
 pub fn in_one_line(bytes: &[u8]) -> String {
     let mut out = String::new();
     for chunk in bytes.utf8_chunks() {
@@ -44,7 +44,8 @@ pub fn in_one_line(bytes: &[u8]) -> String {
     out
 }
 
-/// Control characters (C0, DEL, C1), and Unicode's marks, overrides and isolates of direction.
+/// Returns whether a character must be escaped: a control character (C0, DEL, C1) other than newline and tab,
+/// or a Unicode bidirectional control.
 fn is_disturbing(letter: char) -> bool {
     match letter {
         '\n' | '\t' => false,

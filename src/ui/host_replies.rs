@@ -32,7 +32,7 @@ struct Lines {
 }
 
 impl Ui {
-    /// Begins to wait for these hosts. Must be called inside a runtime.
+    /// Starts showing the replies of these hosts. Must be called inside a Tokio runtime.
     pub fn waiting(&self, hosts: impl Iterator<Item = String>) -> HostReplies {
         let lines = Arc::new(Lines {
             ui: self.clone(),

@@ -1,12 +1,12 @@
-//! A command's result, printable as a table, YAML documents, JSON or JSON lines.
-//! The documents are authoritative; the table is a view of them for people.
+//! Renders a command's result as a table, YAML documents, JSON or JSON lines. The documents hold the complete
+//! result, and the table is a summary for people.
 
 use comfy_table::{ColumnConstraint, ContentArrangement, Table, Width};
 use dkc_inventory::document::Document;
 use dkc_inventory::show::Shown;
 use serde::Serialize;
 
-/// Of a column, on both sides together.
+/// Total padding of a column, left and right together.
 const PADDING: u16 = 2;
 
 /// Output format.
@@ -22,7 +22,7 @@ pub enum Format {
     Jsonl,
 }
 
-/// The same entries as table rows and as documents.
+/// A command's result. Each entry is stored both as a table row and as a document.
 #[derive(Debug, Clone, Default)]
 pub struct Listing {
     pub columns: Vec<String>,
@@ -37,12 +37,12 @@ impl Listing {
 
     /// Adds an entry: its row and its document.
     pub fn push(&mut self, row: Vec<String>, document: impl Serialize) {
-        // None of our types fails to serialise (such as a map with maps as keys).
+        // Serialisation fails only for shapes that our types do not have, such as maps used as map keys.
         self.documents.push(serde_yaml::to_value(document).unwrap_or_default().into());
         self.rows.push(row);
     }
 
-    /// Takes these columns out of the table.
+    /// Hides these columns from the table by emptying their cells.
     pub fn clear(&mut self, columns: &[&str]) {
         for (cell, column) in self.rows.iter_mut().flat_map(|row| row.iter_mut().zip(&self.columns)) {
             if columns.contains(&column.as_str()) {
@@ -51,7 +51,7 @@ impl Listing {
         }
     }
 
-    /// The text to print; it ends in a line break unless it is empty.
+    /// Returns the text to print. It ends in a line break unless it is empty.
     pub fn render(&self, format: Format, is_terminal: bool) -> String {
         match format {
             Format::Table => self.render_table(is_terminal),
@@ -94,8 +94,8 @@ impl Listing {
     }
 }
 
-/// A cell that is too long for the terminal is broken between words, so that an address can be read and
-/// copied. Where not even the words fit, each row is one long line, which the terminal wraps.
+/// Makes cells wrap only between words, so that an address can be read and copied. If even the longest words
+/// do not fit, each row becomes one long line, which the terminal wraps.
 fn keep_words_whole(table: &mut Table, longest_words: &[u16]) {
     if table.width().is_none_or(|width| longest_words.iter().sum::<u16>() > width) {
         table.set_content_arrangement(ContentArrangement::Disabled);
@@ -106,7 +106,7 @@ fn keep_words_whole(table: &mut Table, longest_words: &[u16]) {
     }
 }
 
-/// The result of `show`.
+/// Converts the result of `show`.
 impl From<Shown> for Listing {
     fn from(shown: Shown) -> Listing {
         let columns = shown.header.iter().map(|name| name.to_string()).collect();

@@ -1,9 +1,10 @@
-//! The only module that prints. Data goes to standard output, messages to standard error: pipes carry data
-//! only.
+//! Prints all output of the shell and asks its questions. Data goes to standard output and messages go to
+//! standard error, so a pipe carries only data.
 //!
-//! *Invariant:* output contains colour or cursor codes only on a terminal, and only ours: text
-//! from hosts, files and stored values is escaped (`escape`). A pipe gets it unchanged. A closed
-//! standard output is not an error: the output is dropped and the command continues.
+//! *Invariant:* colour and cursor codes appear only on a terminal, and only dkc generates them. Text from
+//! hosts, files and stored values is escaped for a terminal. A pipe receives it unchanged.
+//!
+//! *Invariant:* a closed standard output is not an error. The output is dropped and the command continues.
 
 mod ask;
 mod escape;
@@ -35,7 +36,7 @@ pub use transfers::Transfers;
 use crate::error::CommandError;
 use crate::interrupt::Interrupt;
 
-/// Prints and asks; cheap to clone, usable from any thread.
+/// A handle for printing and for asking questions. It is cheap to clone and usable from any thread.
 #[derive(Clone)]
 pub struct Ui {
     inner: Arc<Inner>,
@@ -51,7 +52,7 @@ struct Inner {
     stdout_failure: Mutex<Option<std::io::Error>>,
     is_paging: AtomicBool,
     questions: ask::Questions,
-    /// In place of the standard streams.
+    /// If set, output and questions go to the web page instead of the standard streams.
     remote: Option<Arc<remote::Remote>>,
 }
 
@@ -87,27 +88,27 @@ impl Ui {
         self.inner.is_stdout_terminal.load(Ordering::Relaxed)
     }
 
-    /// Whether `data` may wait in a pager.
+    /// Sets whether [`Ui::data`] may show long text in a pager.
     pub fn set_paging(&self, is_paging: bool) {
         self.inner.is_paging.store(is_paging, Ordering::Relaxed);
     }
 
-    /// There is a terminal to ask questions on.
+    /// Returns whether there is a terminal on which to ask questions.
     pub fn is_terminal(&self) -> bool {
         self.inner.is_stdin_terminal && self.inner.is_stderr_terminal
     }
 
-    /// What is read from standard input is typed by a person.
+    /// Returns whether standard input is a terminal.
     pub fn is_typed(&self) -> bool {
         self.inner.is_stdin_terminal
     }
 
-    /// A program may fill the whole terminal and read its keys.
+    /// Returns whether full-screen mode is possible, which needs a terminal on standard input and output.
     pub fn is_full_screen(&self) -> bool {
         self.inner.is_stdin_terminal && self.is_stdout_terminal()
     }
 
-    /// Columns that data may take; `None` without a terminal.
+    /// Returns the width of standard output in columns, or `None` if it is not a terminal.
     pub fn columns(&self) -> Option<u16> {
         terminal_columns().filter(|_| self.is_stdout_terminal())
     }
@@ -137,8 +138,8 @@ impl Ui {
         }
     }
 
-    /// Writes bytes and nothing else; on a terminal also the end of their last line, over which the prompt
-    /// would be drawn.
+    /// Writes bytes without adding anything. On a terminal it adds a missing final newline, because the
+    /// prompt would otherwise overwrite the last line.
     pub fn data_raw(&self, bytes: &[u8]) {
         self.data_bytes(bytes);
         if self.is_stdout_terminal() && !bytes.ends_with(b"\n") {
@@ -201,7 +202,7 @@ impl Ui {
         if self.inner.has_color { format!("\x1b[{code}m{text}\x1b[0m") } else { text.to_owned() }
     }
 
-    /// The text, escaped if standard error is a terminal.
+    /// Escapes the text if standard error is a terminal.
     fn quiet<'a>(&self, text: &'a str) -> Cow<'a, str> {
         if self.inner.is_stderr_terminal { escape::for_terminal(text) } else { Cow::Borrowed(text) }
     }

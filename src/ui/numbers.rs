@@ -1,4 +1,4 @@
-//! Numbers for people: short, with their unit.
+//! Formats numbers for people, in short form and with their unit.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use dkc_core::control::NodeStatus;
 pub use dkc_core::units::format_size as bytes;
 pub use dkc_inventory::status::duration;
 
-/// `850 us`, `1.5 ms`, `2 s`
+/// Formats microseconds as `850 us`, `64 ms` or `2 s`.
 pub fn latency(us: Option<u64>) -> String {
     match us {
         None => "-".into(),
@@ -17,7 +17,7 @@ pub fn latency(us: Option<u64>) -> String {
     }
 }
 
-/// `1,234`, `12.3k`, `1.2M`
+/// Formats a rate as `1234`, `12.3k` or `1.2M`.
 pub fn rate(per_s: Option<u64>) -> String {
     match per_s {
         None => "-".into(),
@@ -27,7 +27,7 @@ pub fn rate(per_s: Option<u64>) -> String {
     }
 }
 
-/// `1 file`, `2 files`, `3 entries`
+/// Formats a count with its noun, as in `1 file`, `2 files` or `3 entries`.
 pub fn count<N: Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
     match noun.strip_suffix("ry") {
         _ if count == N::from(1) => format!("1 {noun}"),
@@ -36,7 +36,7 @@ pub fn count<N: Display + PartialEq + From<u8>>(count: N, noun: &str) -> String 
     }
 }
 
-/// Used, of what may be used if that is bounded.
+/// Formats a node's memory use, followed by its limit if it has one.
 pub fn memory(said: &NodeStatus) -> String {
     match said.memory_max_bytes {
         0 => bytes(said.memory_bytes),

@@ -1,4 +1,4 @@
-//! Text that is taller than the terminal goes through `DKC_PAGER`, `PAGER` or `less`, as with git.
+//! Pages text that is taller than the terminal. Like git, it uses `DKC_PAGER`, `PAGER` or `less`.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
@@ -7,17 +7,17 @@ use dkc_inventory::plan::Screen;
 
 use super::{Ui, escape};
 
-/// Of `sh`, for a program that it cannot start.
+/// Exit statuses with which `sh` reports that it could not start a program.
 const NOT_STARTED: [i32; 2] = [126, 127];
 
 impl Ui {
-    /// The size of the terminal, if a person reads all output there.
+    /// Returns the terminal's size, if all three standard streams are terminals.
     pub fn screen(&self) -> Option<Screen> {
         let (columns, rows) = (self.columns()?.into(), super::terminal_rows()?.into());
         self.is_terminal().then_some(Screen { columns, rows })
     }
 
-    /// False if the text is still to be printed.
+    /// Shows the text in a pager. Returns false if no pager ran and the caller must print the text.
     pub(super) fn page(&self, text: &str) -> bool {
         let named = ["DKC_PAGER", "PAGER"].into_iter().find_map(std::env::var_os);
         let pager = named.unwrap_or_else(|| "less".into());
@@ -25,12 +25,12 @@ impl Ui {
             return false;
         }
         let mut command = Command::new("sh");
-        // The text stays on the screen afterwards.
+        // These flags make `less` leave the text on the screen when it exits.
         command.env("LESS", std::env::var_os("LESS").unwrap_or_else(|| "FRX".into()));
         command.args(["-c", r#"trap : INT; command -v "${0%% *}" >/dev/null || exit 127; eval "$0""#]);
         let Ok(mut child) = command.arg(pager).stdin(Stdio::piped()).spawn() else { return false };
         if let Some(mut input) = child.stdin.take() {
-            // A reader may leave before the end.
+            // The operator may quit the pager before it has read everything.
             let _ = input.write_all(escape::for_terminal(text).as_bytes());
         }
         child.wait().is_ok_and(|status| !NOT_STARTED.contains(&status.code().unwrap_or(0)))

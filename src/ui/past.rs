@@ -1,4 +1,5 @@
-//! The past of a cluster in 80 columns: a line for each figure and node, the heat of the ring, and events.
+//! Renders a cluster's recent history in 80 columns: a graph for each metric and node, a heat map of the
+//! slots, and the events.
 
 use std::collections::BTreeMap;
 
@@ -11,13 +12,14 @@ use time::macros::format_description;
 use super::in_one_line;
 use super::numbers::{self, bytes, duration, latency, rate};
 
-/// What fits beside names and numbers.
+/// Number of time steps in a graph. This many columns fit between the names and the numbers.
 pub const STEPS: u64 = 48;
 const HEAT_ROWS: usize = 8;
 const EVENTS_SHOWN: usize = 30;
 const BARS: [char; 9] = ['.', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 const SHADES: [char; 5] = [' ', '░', '▒', '▓', '█'];
 
+/// A metric to graph: its title, how to read it from a sample, and how to format it.
 type Figure = (&'static str, fn(&Sample) -> u64, fn(u64) -> String);
 
 const FIGURES: [Figure; 9] = [
@@ -69,7 +71,7 @@ pub fn lines(past: &Past) -> Vec<String> {
     lines.iter().map(|line| in_one_line(line.as_bytes()).to_string()).collect()
 }
 
-/// All nodes on one scale; nothing of a figure that was always 0.
+/// Draws one metric for all nodes on the same scale. Returns no lines if the metric was always 0.
 fn curves(past: &Past, (title, value, unit): &Figure) -> Vec<String> {
     let highest = |samples: &[Option<Sample>]| samples.iter().flatten().map(value).max().unwrap_or(0);
     let Some(most @ 1..) = past.nodes.iter().map(|node| highest(&node.samples)).max() else {

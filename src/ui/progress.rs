@@ -1,7 +1,10 @@
-//! Progress on several hosts: bars on a terminal, plain lines without one, JSON events with `-o jsonl`.
+//! Shows the progress on several hosts: as bars on a terminal, as plain lines without one, and as JSON events
+//! with `-o jsonl`.
 //!
-//! *Invariant:* bars leave at least three rows of the terminal free. Without a terminal a host's steps are
-//! printed at most every five seconds (begin and end always), unchanged ones every thirty.
+//! *Invariant:* the bars leave at least three rows of the terminal free.
+//!
+//! *Invariant:* without a terminal, a host prints at most one progress line every five seconds, and repeats
+//! an unchanged line only every thirty. Its first line and its result are always printed.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -14,7 +17,7 @@ use super::{Format, Ui, terminal_rows};
 
 /// Rows kept free around the bars for the plan and the prompt.
 const ROWS_KEPT_FREE: u16 = 3;
-/// Rows if the terminal's size is unknown.
+/// Height to assume if the terminal's size is unknown.
 const ROWS_ASSUMED: u16 = 24;
 /// Minimum time between a host's lines without a terminal.
 const PLAIN_LINE_INTERVAL: Duration = Duration::from_secs(5);
@@ -23,16 +26,16 @@ const PLAIN_REPEAT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Receives progress while a plan is carried out. Called from many tasks concurrently.
 pub trait Progress: Send + Sync {
-    /// A host begins; `total` counts its steps or bytes.
+    /// Reports that work on a host has started. `total` counts its steps or bytes.
     fn begin(&self, host: &str, total: u64);
-    /// A host has done `done` of its total and is now at `text`.
+    /// Reports that a host has completed `done` of its total. `text` describes the current step.
     fn advance(&self, host: &str, done: u64, text: &str);
-    /// A host has finished: its result, and whether it succeeded.
+    /// Reports that a host has finished, with its result and whether it succeeded.
     fn end(&self, host: &str, text: &str, is_good: bool);
 }
 
 impl Ui {
-    /// The progress display for this standard error. `format` is the requested output format, if any.
+    /// Returns the progress display that suits standard error and the requested output format.
     pub fn progress(&self, format: Option<Format>) -> Box<dyn Progress> {
         if let Some(remote) = &self.inner.remote {
             return Box::new((self.clone(), remote.clone()));
@@ -68,8 +71,8 @@ impl Bars {
         self.bars.lock().get(host).cloned()
     }
 
-    /// Prints a permanent line. The bars are hidden meanwhile: a line that they print themselves is cleared
-    /// with them at the end.
+    /// Prints a permanent line while the bars are hidden. A line printed through the bars themselves would be
+    /// cleared with them at the end.
     fn line(&self, text: &str) {
         self.multi.suspend(|| self.ui.write_error(&format!("{text}\n")));
     }
@@ -79,7 +82,7 @@ impl Progress for Bars {
     fn begin(&self, host: &str, total: u64) {
         let mut bars = self.bars.lock();
         let active = bars.values().filter(|bar| !bar.is_finished()).count();
-        // Hosts beyond the terminal's rows get no bar; their results are printed all the same.
+        // Hosts that do not fit on the terminal get no bar. Their results are still printed.
         let bar = if active < self.rows_max {
             self.multi.add(ProgressBar::new(total))
         } else {

@@ -1,4 +1,4 @@
-//! `> FILE` at the prompt: standard output is that file for one command.
+//! Redirects standard output to a file for one command, to implement `> FILE` at the prompt.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Seek};
@@ -9,14 +9,14 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::Ui;
 
-/// Tokens and values are written this way.
+/// Permissions of a new file. It is private, because the output may contain tokens or stored values.
 const MODE: u32 = 0o600;
 
-/// Gives standard output back when it is dropped.
+/// An active redirection. Dropping it restores standard output.
 pub struct Redirection {
     ui: Ui,
     before: OwnedFd,
-    /// A regular file whose old content is to go.
+    /// The regular file that is being overwritten. `end` truncates it to the new output.
     replaced: Option<File>,
     was_terminal: bool,
 }
@@ -34,7 +34,8 @@ impl Ui {
 }
 
 impl Redirection {
-    /// Fails if the file lacks some of the output. A command that failed without output leaves it as it was.
+    /// Ends the redirection, and fails if some output could not be written. If the command failed without
+    /// output, the file keeps its old content.
     pub fn end(mut self, has_succeeded: bool) -> io::Result<()> {
         let failure = self.ui.inner.stdout_failure.lock().take();
         if let Some(mut file) = self.replaced.take() {

@@ -1,6 +1,7 @@
-//! Output, progress and questions of a command whose operator sits at a page instead of the terminal.
+//! Buffers the output, progress and questions of a command that was started from the web page.
 //!
-//! *Invariant:* an answer counts only for the question whose number it names, and only the first one.
+//! *Invariant:* an answer applies only to the question whose number it names, and only the first answer
+//! counts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,28 +12,30 @@ use serde::Serialize;
 
 use crate::interrupt::Interrupt;
 
-/// More than the plan for a thousand hosts; the beginning of a longer text is dropped.
+/// Maximum size of the buffered output, which is more than a plan for a thousand hosts needs. The beginning
+/// of a longer text is dropped.
 const TEXT_MAX_BYTES: usize = 4 << 20;
 const INTERRUPT_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Replaces the terminal for one command of the web page.
 #[derive(Default)]
 pub struct Remote {
     transcript: Mutex<Transcript>,
     answered: Condvar,
 }
 
-/// What a page shows.
+/// The state of a command that the web page polls and displays.
 #[derive(Clone, Default, Serialize)]
 pub struct Transcript {
     pub text: String,
     pub question: Option<Question>,
-    /// Of the hosts that are at work.
+    /// The progress of each host that is still working.
     pub progress: BTreeMap<String, Bar>,
     #[serde(skip)]
     questions: u32,
     #[serde(skip)]
     answer: Option<String>,
-    /// Standard output, where that is a secret.
+    /// The command's standard output if that is a secret, such as a token. It is kept out of `text`.
     #[serde(skip)]
     pub secret: Option<Vec<u8>>,
 }
@@ -41,7 +44,7 @@ pub struct Transcript {
 pub struct Question {
     number: u32,
     text: String,
-    /// To be typed; without one the answer is yes or no.
+    /// The word that the operator must type to confirm. `None` for a yes-or-no question.
     word: Option<String>,
     details: Option<String>,
 }
@@ -64,7 +67,7 @@ impl Remote {
         self.transcript.lock()
     }
 
-    /// False if that question is not open.
+    /// Answers the question with this number. Returns false if that question is not open.
     pub fn answer(&self, number: u32, answer: String) -> bool {
         let mut transcript = self.transcript();
         if transcript.question.take_if(|question| question.number == number).is_none() {
@@ -90,7 +93,8 @@ impl Remote {
         self.say(&String::from_utf8_lossy(bytes));
     }
 
-    /// Whether the operator agrees. Blocks until then, or until the command is interrupted.
+    /// Asks a question and returns whether the operator agreed. Blocks until the answer arrives or the
+    /// command is interrupted.
     pub(super) fn ask(
         &self,
         text: &str,

@@ -1,4 +1,5 @@
-//! Progress of large files on their way to or from hosts; small ones are there before anybody could read it.
+//! Shows the progress of large file transfers to and from hosts. Small transfers finish too quickly to need
+//! it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -7,7 +8,7 @@ use super::{Format, Progress, Ui, numbers};
 /// Smaller files show no progress.
 const LARGE_BYTES: usize = 8 * 1024 * 1024;
 
-/// One line or bar for each host.
+/// A progress display with one line or bar for each host.
 pub struct Transfers {
     progress: Box<dyn Progress>,
 }
@@ -17,7 +18,8 @@ impl Transfers {
         Transfers { progress: ui.progress(format) }
     }
 
-    /// Carries out one transfer, which reports the bytes that are done and all.
+    /// Runs one transfer and shows its progress. The transfer calls its argument with the bytes done and the
+    /// total.
     pub async fn show<T, E>(
         &self,
         host: &str,

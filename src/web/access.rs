@@ -1,7 +1,9 @@
-//! Who gets in. The address ends in a secret, which the page trades once for a cookie. Browsers send the
-//! cookies of 127.0.0.1 to all its ports, so the cookie is for a path that other programs there cannot guess.
+//! Authenticates browsers. The printed URL ends in a one-time secret, which the page exchanges for a cookie.
 //!
-//! *Invariant:* a request with another `Host` or `Origin` gets nothing, whatever cookie it has.
+//! Browsers send the cookies of 127.0.0.1 to all of its ports. The cookie is therefore limited to a random
+//! path, which other local servers cannot guess.
+//!
+//! *Invariant:* a request with a foreign `Host` or `Origin` header is refused, even if it has the cookie.
 
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
@@ -10,18 +12,18 @@ use super::http::{Request, Response};
 
 pub struct Access {
     port: u16,
-    /// With a slash at both ends.
+    /// The random path prefix of all URLs, with a slash at both ends.
     root: String,
     secret: Mutex<String>,
     cookie: String,
 }
 
-/// 122 bits from the operating system.
+/// Returns a string with 122 random bits from the operating system.
 fn random() -> String {
     uuid::Uuid::new_v4().simple().to_string()
 }
 
-/// In a time that says nothing of either.
+/// Compares two strings by their digests, so that the timing reveals nothing about a secret.
 fn is_same(given: &str, wanted: &str) -> bool {
     Sha256::digest(given) == Sha256::digest(wanted)
 }
@@ -40,7 +42,8 @@ impl Access {
         format!("http://127.0.0.1:{}{}#{}", self.port, self.root, self.secret.lock())
     }
 
-    /// The path below the root. Any port will do: a forwarded one may have another number.
+    /// Checks `Host`, `Origin` and the path prefix, and returns the rest of the path. Any port is accepted,
+    /// because a forwarded port may have another number.
     pub fn path<'r>(&self, request: &'r Request) -> Result<&'r str, Response> {
         let host = request.header("host").unwrap_or_default();
         let name = host
@@ -63,7 +66,7 @@ impl Access {
             .ok_or_else(|| Response::text(404, "open the address that dkc web printed"))
     }
 
-    /// Uses the secret up; `address` has a new one then.
+    /// Exchanges the one-time secret for the cookie. Afterwards [`Access::address`] contains a new secret.
     pub fn enter(&self, given: &str) -> Result<Response, Response> {
         let mut secret = self.secret.lock();
         if !is_same(given, &secret) {

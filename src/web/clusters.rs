@@ -1,8 +1,8 @@
-//! A cluster as the page shows it (`page/types.d.ts`). Hosts are asked only while a page asks, and windows
-//! share a look.
+//! Builds the JSON that the page shows for a cluster (see `page/types.d.ts`). Hosts are queried only when a
+//! page asks, and all browser windows share the result.
 //!
-//! *Invariant:* fields are chosen one by one: a node's configuration, which its status has, is not among
-//! them.
+//! *Invariant:* each field is copied explicitly. A node's status includes its configuration, which is never
+//! sent to the page.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,9 +21,10 @@ use serde_json::{Value, json};
 use crate::observe::{DOWN_TIMEOUT, Scope, observe};
 use crate::session::Session;
 
+/// How long a result is reused before the hosts are queried again.
 const FRESH: Duration = Duration::from_millis(300);
-/// Before a host is retried whose login or key was refused: each try asks the operator, and counts at
-/// the host as a failed login.
+/// How long to wait before retrying a host whose login or host key was refused. Each attempt prompts the
+/// operator and counts as a failed login on the host.
 const REFUSED_PAUSE: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
@@ -37,19 +38,20 @@ struct Watch {
     refused: RefusedHosts,
 }
 
-/// Hosts that would not let the operator in, each with its entry in the inventory then.
+/// Hosts whose login or host key was refused, each with the time, its inventory entry at that time, and the
+/// error.
 #[derive(Default)]
 struct RefusedHosts(BTreeMap<HostAddress, (Instant, Host, HostView)>);
 
 impl RefusedHosts {
-    /// Forgets those that are due, or whose entry has changed.
+    /// Forgets the hosts that are due for a retry, or whose inventory entry has changed.
     fn expire(&mut self, inventory: &Inventory) {
         self.0.retain(|address, (at, host, _)| {
             at.elapsed() < REFUSED_PAUSE && inventory.hosts.get(address) == Some(host)
         });
     }
 
-    /// Notes new ones, and adds the known ones to what was seen.
+    /// Records new refusals, and adds the remembered refusals to `observed`.
     fn complete(&mut self, inventory: &Inventory, observed: &mut Observed) {
         use Silence::{HostKeyChanged, HostKeyUnknown, Login};
         for (address, view) in &observed.hosts {
@@ -86,7 +88,7 @@ impl Watch {
             is_supervised: session.store.is_supervised(),
             ..Scope::of(hosts, session.timeout())
         };
-        // Pins no host keys: those that were learned meanwhile belong to a job's plan.
+        // Do not pin host keys here. Keys that were accepted in the meantime belong to a job's plan.
         let mut observed = observe(&session.world, inventory, &scope).await;
         self.refused.complete(inventory, &mut observed);
         let at_ms = self.began.get_or_insert_with(Instant::now).elapsed().as_millis() as u64;

@@ -1,6 +1,7 @@
-//! From a form to the words of its command. `page/forms.json` lists the forms, for the page too.
+//! Converts a submitted form to a command line. The forms are defined in `page/forms.json`, which the page
+//! also reads.
 //!
-//! *Invariant:* what is typed into a field is a value, never an option or another command.
+//! *Invariant:* the text of a field always becomes a value, never an option or another command.
 
 use std::collections::BTreeMap;
 
@@ -12,13 +13,13 @@ pub const FORMS: &str = include_str!("page/forms.json");
 pub struct Form {
     command: String,
     fields: Vec<Field>,
-    /// What it prints is a secret, to be saved under this name.
+    /// Set if the command prints a secret. The browser saves the output under this file name.
     pub file: Option<String>,
 }
 
 #[derive(Deserialize)]
 struct Field {
-    /// Empty for the words behind the options.
+    /// The command-line option that the field sets. Empty for positional arguments.
     option: String,
     #[serde(default)]
     kind: Kind,
@@ -29,9 +30,9 @@ struct Field {
 enum Kind {
     #[default]
     Text,
-    /// Apart by spaces, commas or semicolons.
+    /// Several values, separated by spaces, commas or semicolons.
     List,
-    /// One in a line: they may have commas.
+    /// One value per line, for values that may contain commas.
     Lines,
     Flag,
 }
@@ -45,7 +46,7 @@ impl Form {
         Form::all().into_iter().find(|form| form.command == command)
     }
 
-    /// `typed`: by option.
+    /// Returns the words of the command. `typed` maps each field's option to the text that was entered.
     pub fn words(&self, typed: &BTreeMap<String, String>) -> Vec<String> {
         let (mut words, mut rest): (Vec<String>, Vec<&str>) =
             (self.command.split(' ').map(Into::into).collect(), Vec::new());

@@ -1,6 +1,7 @@
-//! The commands that the page has begun. Each runs as a line of the prompt does, on a thread of its own, so
-//! that it goes on without the page and its question holds up nothing else. The inventory's lock and the
-//! freshness of plans keep them apart, as they do two shells.
+//! Runs the commands that the web page starts. Each job runs like a line of the prompt, on its own thread. It
+//! therefore continues if the page is closed, and its questions block nothing else.
+//!
+//! Concurrent jobs are isolated like two shells: by the inventory's lock and by the check for stale plans.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -16,9 +17,11 @@ use crate::session::Session;
 use crate::ui::Ui;
 use crate::ui::remote::Remote;
 
+/// Maximum number of unfinished jobs.
 const OPEN_MAX: usize = 16;
+/// Number of jobs to remember. Beyond it, the oldest finished job is dropped.
 const KEPT_MAX: usize = 100;
-/// As the main thread, which runs the prompt's commands.
+/// Stack size of a job's thread. It matches the main thread, on which the prompt runs the same commands.
 const STACK_BYTES: usize = 8 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -48,7 +51,7 @@ impl Job {
         json!({ "id": self.id, "line": self.line, "state": state, "file": file })
     }
 
-    /// Once, after its end.
+    /// Returns the job's secret output. It is available only after the job has ended, and only once.
     pub fn take_secret(&self) -> Option<Vec<u8>> {
         self.exit.get()?;
         self.remote.transcript().secret.take()
@@ -91,12 +94,12 @@ impl Jobs {
         self.0.lock().get(&id).cloned()
     }
 
-    /// The newest first.
+    /// Returns a summary of each job, newest first.
     pub fn summaries(&self) -> Vec<Value> {
         self.0.lock().values().rev().map(|job| job.summary()).collect()
     }
 
-    /// Passes Ctrl-C on to those that are open, and prints how they ended.
+    /// Forwards Ctrl-C to the unfinished jobs, waits for them, and prints their output.
     pub async fn stop(&self, outer: &Session) {
         let open: Vec<_> = self.0.lock().values().filter(|job| job.is_open()).cloned().collect();
         for job in &open {
@@ -112,7 +115,7 @@ impl Jobs {
     }
 }
 
-/// With the shell's connections, and without its `--yes`.
+/// Creates a job's session. It shares the shell's connections, but does not inherit flags such as `--yes`.
 fn session_of(job: &Job, outer: &Session) -> Session {
     let ui = Ui::remote(job.interrupt.clone(), job.remote.clone());
     let settings = Settings { timeout: outer.settings.timeout, ..Settings::default() };

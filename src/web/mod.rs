@@ -1,8 +1,9 @@
-//! The page of `dkc web`: its connections, and which request gets what. The files in `page/` are served as
-//! they are.
+//! Implements the HTTP server of `dkc web`, which accepts connections and routes requests. The files in
+//! `page/` are embedded and served unchanged.
 //!
-//! *Invariant:* without the cookie there are only those files. Nothing here changes anything but by a job,
-//! which is a command of the shell.
+//! *Invariant:* a request without the session cookie can only fetch those files or log in.
+//!
+//! *Invariant:* every change is made by a job, which is an ordinary shell command.
 
 mod access;
 mod clusters;
@@ -32,12 +33,12 @@ use http::{Request, Response};
 use jobs::{Job, Jobs};
 pub use launcher::Launcher;
 
-/// A browser opens six.
+/// Maximum number of open connections. A browser opens six.
 const CONNECTIONS_MAX: usize = 128;
-/// For a request to arrive, and for its response to be taken.
+/// Timeout for receiving a request, and for sending its response.
 const TRANSFER_MAX: Duration = Duration::from_secs(30);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// Of a chart.
+/// Number of time steps in a chart.
 const STEPS: u64 = 180;
 
 const SCRIPT: &str = "text/javascript";
@@ -75,7 +76,7 @@ impl<'s> Site<'s> {
         self.access.address()
     }
 
-    /// Until Ctrl-C, and until the jobs have stopped.
+    /// Serves requests until Ctrl-C, then waits for the jobs to stop.
     pub async fn serve(&self, listener: TcpListener) {
         let mut connections = FuturesUnordered::new();
         loop {
@@ -190,7 +191,8 @@ fn of_job(job: &Job, request: &Request, rest: &[&str]) -> Result<Response, Respo
                 .ok_or_else(|| Response::text(409, "That was answered already."))
         }
         ("POST", ["stop"]) => {
-            // A second press would abandon the steps that run: that is left to the terminal.
+            // Press only once. A second press would abandon the running steps, which only the terminal may
+            // do.
             if !job.interrupt.is_requested() {
                 job.interrupt.press();
             }

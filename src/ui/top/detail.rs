@@ -1,4 +1,4 @@
-//! One server, tablet or slave on the whole screen.
+//! Draws the full-screen details of one server, tablet or slave.
 
 use dkc_core::control::{Latency, NodeStatus, RoleStatus, ServerStatus, SlaveStatus};
 use dkc_inventory::live::{Picture, ServerLine, SlaveLine, TabletLine};
@@ -13,7 +13,7 @@ use super::view::{Subject, View};
 use crate::ui::in_one_line;
 use crate::ui::numbers::{self, bytes, duration, latency, rate};
 
-/// A word and its value, in two columns.
+/// Lines that each show a label and its value, in two columns.
 struct Fields(Vec<Line<'static>>);
 impl Fields {
     fn say(&mut self, name: &str, value: impl AsRef<str>) {

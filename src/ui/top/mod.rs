@@ -1,6 +1,6 @@
-//! The full screen of `top`: enters and leaves it, reads keys, draws.
+//! Runs the full-screen terminal of `top`: it enters and leaves the alternate screen, reads keys and draws.
 //!
-//! *Invariant:* the terminal is as it was once a `Screen` is dropped, and nobody reads its input any more.
+//! *Invariant:* dropping a [`Screen`] restores the terminal and stops the thread that reads its input.
 
 mod detail;
 mod overview;
@@ -21,15 +21,15 @@ use tokio::sync::mpsc;
 
 pub use view::{Key, View};
 
-/// How often the reader of keys looks whether it is to end.
+/// How often the key reader checks whether it should stop.
 const KEYS_INTERVAL: Duration = Duration::from_millis(100);
-/// Keys that wait to be taken; more are dropped.
+/// Capacity of the queue of key presses. Further presses are dropped.
 const KEYS_MAX: usize = 32;
 
-/// The terminal in full screen.
+/// The terminal in full-screen mode.
 pub struct Screen {
     terminal: Terminal<CrosstermBackend<Stdout>>,
-    /// What the operator does.
+    /// The operator's key presses.
     pub keys: mpsc::Receiver<Key>,
     is_left: Arc<AtomicBool>,
     reader: Option<JoinHandle<()>>,
@@ -45,9 +45,10 @@ impl Screen {
             let is_left = is_left.clone();
             std::thread::spawn(move || read_keys(&sender, &is_left))
         };
-        // From here on dropping it restores the terminal.
+        // From here on, dropping `screen` restores the terminal.
         let screen = Screen { terminal, keys, is_left, reader: Some(reader) };
-        // Not `Terminal::clear`: it asks the terminal where its cursor is, and a slow line answers too late.
+        // Avoid `Terminal::clear`. It asks the terminal for the cursor position, which times out on a slow
+        // link.
         let all = terminal::Clear(terminal::ClearType::All);
         execute!(io::stdout(), terminal::EnterAlternateScreen, cursor::Hide, all).map(|()| screen)
     }
@@ -94,11 +95,11 @@ fn read_keys(keys: &mpsc::Sender<Key>, is_left: &AtomicBool) {
             Ok(Some(Event::Key(key))) => key_of(key),
             Ok(Some(Event::Resize(..))) => Some(Key::Redraw),
             Ok(_) => None,
-            // The terminal is gone; so are the keys, which ends the screen.
+            // The terminal is gone. Returning closes the channel, which ends `top`.
             Err(_) => return,
         };
         if let Some(key) = key {
-            // Somebody who leans on a key does not need every repetition.
+            // If the operator holds a key down, some repeats may be dropped.
             let _ = keys.try_send(key);
         }
     }

@@ -1,4 +1,5 @@
-//! The whole cluster on one screen: its state, the ring, curves, what moves, and one list.
+//! Draws the overview of a cluster: its state, the ring, load graphs, running merges and splits, and one
+//! list.
 
 use dkc_core::ids::MemberNo;
 use dkc_core::ring::SLOTS;
@@ -14,9 +15,9 @@ use super::view::{PANES, Pane, View};
 use crate::ui::in_one_line;
 use crate::ui::numbers::{bytes, duration, interval, latency, memory, rate};
 
-/// Rows of the curves, with their titles.
+/// Height of the graphs, including their titles.
 const CURVES_ROWS: u16 = 4;
-/// Events below the list, while another list is shown.
+/// Number of recent events shown below the list, unless the list itself shows events.
 const EVENTS_SHOWN: u16 = 4;
 /// Colours of servers in the picture of the ring.
 const SERVER_COLORS: [Color; 6] =
@@ -37,7 +38,7 @@ const HELP: [&str; 12] = [
     "any key ends this help",
 ];
 
-/// Colours, or none where the operator wants none.
+/// Chooses the colours, or plain styles if colour is disabled.
 #[derive(Clone, Copy)]
 pub struct Palette {
     pub has_color: bool,
@@ -118,8 +119,8 @@ fn rates_words(rates: Option<&Rates>) -> String {
     )
 }
 
-/// The slots from left to right: where tablets begin, and the number of the server that leads them; `0>3`
-/// while it sends them to another.
+/// Draws the slots from left to right in two lines. The first marks where each tablet begins. The second
+/// shows the leader's member number, or `0>3` while member 0 sends a replica to member 3.
 fn ring_lines(tablets: &[TabletLine], width: u16, palette: Palette) -> Vec<Line<'static>> {
     let width = u32::from(width);
     let of_column = |column: u32| {
@@ -146,7 +147,7 @@ fn last_digit(number: MemberNo) -> String {
     (number.0 % 10).to_string()
 }
 
-/// `|0      |1      |2     `: ids where there is room for them.
+/// Marks the start of each tablet, as in `|0      |1      |2     `. Ids are shown where they fit.
 fn tablet_marks(columns: &[Option<&TabletLine>]) -> String {
     let mut marks = String::new();
     let mut last = None;
@@ -249,7 +250,7 @@ fn draw_list(
         Pane::Servers => fitting(widths, &SERVER_SPARE, area.width),
         _ => widths.to_vec(),
     };
-    // The last column has what is left.
+    // The last column takes the remaining width.
     let (last, before) = widths.split_last().unwrap_or((&1, &[]));
     let widths = before.iter().map(|width| Constraint::Length(*width)).chain([Constraint::Min(*last)]);
     let table = Table::new(rows, widths).row_highlight_style(Style::new().add_modifier(Modifier::REVERSED));
@@ -264,10 +265,10 @@ fn draw_list(
 const SERVER_HEAD: [&str; 10] =
     ["No.", "state", "address", "reads/s", "writes/s", "p50", "p99", "leads/holds", "memory", "what"];
 const SERVER_WIDTHS: [u16; 10] = [4, 9, 21, 8, 8, 7, 7, 11, 15, 10];
-/// What a narrow terminal does without, in this order: memory, p50, leads/holds.
+/// Indexes of the columns to hide on a narrow terminal, in this order: memory, p50, leads/holds.
 const SERVER_SPARE: [usize; 3] = [8, 5, 7];
 
-/// Takes spare columns away until the others have room, which would be cut short otherwise.
+/// Hides the `spare` columns one by one until the other columns fit without being truncated.
 fn fitting(widths: &[u16], spare: &[usize], room: u16) -> Vec<u16> {
     let mut widths = widths.to_vec();
     for column in spare {
@@ -316,7 +317,7 @@ fn tablet_row(tablet: &TabletLine) -> Row<'static> {
     ])
 }
 
-/// `0 1 2 +3`: the last one catches up.
+/// Lists a tablet's replicas, as in `0 1 2 +3`. A `+` marks a learner.
 pub fn voters(tablet: &TabletLine) -> String {
     let voters = tablet.voters.iter().map(MemberNo::to_string);
     let learners = tablet.learners.iter().map(|number| format!("+{number}"));
@@ -340,7 +341,7 @@ fn slave_row(slave: &dkc_inventory::live::SlaveLine, palette: Palette) -> Row<'s
     ])
 }
 
-/// How long ago, and what.
+/// Formats an event with its age.
 fn event_line(event: &Event, live: &Live, palette: Palette) -> Line<'static> {
     let newest = live.events.back().map_or(event.at_ms, |newest| newest.at_ms);
     let ago = match (live.now_ms().unwrap_or(newest).saturating_sub(event.at_ms)) / 1_000 {

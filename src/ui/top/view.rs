@@ -1,15 +1,15 @@
-//! What the operator looks at: the pane, the chosen row, what is open. Changed by keys; knows nothing of a
-//! terminal.
+//! Holds the navigation state of `top`, such as the current pane and row, and updates it on key presses. It
+//! does not access the terminal.
 
 use std::time::Duration;
 
 use dkc_inventory::live::{Live, Picture, ServerLine, SlaveLine, TabletLine};
 
-/// Shortest and longest time between two looks.
+/// Bounds of the refresh interval.
 pub const INTERVAL_MIN: Duration = Duration::from_millis(500);
 pub const INTERVAL_MAX: Duration = Duration::from_secs(60);
 
-/// What the operator does.
+/// An input event, translated from a key press or a resize.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Key {
     Up,
@@ -29,7 +29,7 @@ pub enum Key {
     Interrupt,
 }
 
-/// What is listed in the middle of the screen.
+/// The list that is shown in the middle of the screen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Pane {
     Servers,
@@ -40,21 +40,21 @@ pub enum Pane {
 
 pub const PANES: [Pane; 4] = [Pane::Servers, Pane::Tablets, Pane::Slaves, Pane::Events];
 
-/// The row that is open.
+/// The server, tablet or slave whose details are shown.
 pub enum Subject<'a> {
     Server(&'a ServerLine),
     Tablet(&'a TabletLine),
     Slave(&'a SlaveLine),
 }
 
-/// What is looked at.
+/// The navigation state of `top`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct View {
     pub pane: Pane,
     pub row: usize,
     is_open: bool,
     pub is_help: bool,
-    /// The last day fills the screen, from `row` on.
+    /// Whether the last day's history fills the screen. `row` is then the first visible line.
     pub is_past: bool,
     pub is_paused: bool,
     pub interval: Duration,
@@ -77,7 +77,7 @@ impl View {
         self.is_open
     }
 
-    /// Takes a key; those that end the screen are the caller's.
+    /// Applies a key press. The caller must handle `Quit` and `Interrupt`.
     pub fn press(&mut self, key: Key, live: &Live) {
         if std::mem::take(&mut self.is_help) {
             return;
@@ -119,7 +119,7 @@ impl View {
         live.picture.as_ref().map_or(0, count)
     }
 
-    /// The row that is chosen. Rows come and go: the last one if there are fewer now.
+    /// Returns the selected row. If the list has become shorter than the selection, returns its last row.
     pub fn subject<'a>(&self, picture: &'a Picture) -> Option<Subject<'a>> {
         fn row<T>(all: &[T], row: usize) -> Option<&T> {
             all.get(row.min(all.len().saturating_sub(1)))
