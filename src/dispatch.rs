@@ -22,6 +22,8 @@ pub enum Effect {
 
 impl Command {
     /// Returns the kind of change that the command makes.
+    ///
+    /// Do not add a wildcard arm. A new verb must be classified here, or its changes would not be audited.
     pub fn kind(&self) -> Effect {
         match self {
             Command::Register(_)
@@ -66,7 +68,36 @@ impl Command {
             Command::Playground(_) | Command::Web(_) | Command::Data(data::Args { command: None, .. }) => {
                 Effect::Nested
             }
-            _ => Effect::Read,
+            Command::Show(_)
+            | Command::List(_)
+            | Command::History(_)
+            | Command::Check(_)
+            | Command::Diff(_)
+            | Command::Plan(plan::Args::Show { .. } | plan::Args::List)
+            | Command::Status(_)
+            | Command::Top(_)
+            | Command::Metrics(_)
+            | Command::Ring(_)
+            | Command::Data(_)
+            | Command::Backup(_)
+            | Command::Bench(_)
+            | Command::Pull(_)
+            | Command::Logs(_)
+            | Command::Report(_)
+            | Command::Trust(trust::Args::Show { .. })
+            | Command::Tls(_)
+            | Command::Token(_)
+            | Command::Userdata(_)
+            | Command::Use(_)
+            | Command::Set(_)
+            | Command::Audit(_)
+            | Command::Lock(lock::Args::Show)
+            | Command::Symbolize(_)
+            | Command::Explain(_)
+            | Command::Completion(_)
+            | Command::Help(_)
+            | Command::Quit(_)
+            | Command::Generate(_) => Effect::Read,
         }
     }
 
@@ -81,6 +112,8 @@ impl Command {
 
     /// Returns whether the command supports `--dry-run`, because it either writes nothing or shows its plan.
     /// The runner refuses the flag for all other commands.
+    ///
+    /// Do not add a wildcard arm. A new verb that ignores the flag would make changes during a dry run.
     pub fn has_dry_run(&self) -> bool {
         match self {
             Command::Exec(_)
@@ -92,7 +125,60 @@ impl Command {
             | Command::Lock(lock::Args::Break) => false,
             Command::Data(args) => args.has_dry_run(),
             Command::Playground(args) => args.has_dry_run(),
-            _ => true,
+            Command::Register(_)
+            | Command::Unregister(_)
+            | Command::Modify(_)
+            | Command::Show(_)
+            | Command::List(_)
+            | Command::History(_)
+            | Command::Undo(_)
+            | Command::Check(_)
+            | Command::Diff(_)
+            | Command::Apply(_)
+            | Command::Deploy(_)
+            | Command::Launch(_)
+            | Command::Start(_)
+            | Command::Stop(_)
+            | Command::Restart(_)
+            | Command::Upgrade(_)
+            | Command::Grow(_)
+            | Command::Shrink(_)
+            | Command::Replace(_)
+            | Command::Rescue(_)
+            | Command::Repair(_)
+            | Command::Detach(_)
+            | Command::Attach(_)
+            | Command::Autoscale(_)
+            | Command::Plan(_)
+            | Command::Destroy(_)
+            | Command::Status(_)
+            | Command::Top(_)
+            | Command::Metrics(_)
+            | Command::Ring(_)
+            | Command::Backup(_)
+            | Command::Restore(_)
+            | Command::Recover(_)
+            | Command::Push(_)
+            | Command::Pull(_)
+            | Command::Logs(_)
+            | Command::Trust(trust::Args::Show { .. })
+            | Command::Tls(_)
+            | Command::Authority(_)
+            | Command::Token(_)
+            | Command::Userdata(_)
+            | Command::Join(_)
+            | Command::Adopt(_)
+            | Command::Fetch(_)
+            | Command::Resume(_)
+            | Command::Use(_)
+            | Command::Set(_)
+            | Command::Audit(_)
+            | Command::Lock(lock::Args::Show)
+            | Command::Symbolize(_)
+            | Command::Explain(_)
+            | Command::Completion(_)
+            | Command::Help(_)
+            | Command::Quit(_) => true,
         }
     }
 }
