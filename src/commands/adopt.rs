@@ -1,5 +1,5 @@
-//! `adopt`: a slave that joined with a token gets its place in the inventory. Its host says what it is; the
-//! cluster confirms it.
+//! `adopt` adds a slave that joined with a token to the inventory. The slave's configuration is read from its
+//! host, and the cluster must confirm its identity.
 
 use std::collections::BTreeSet;
 
@@ -49,7 +49,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let place = host.clone().unwrap_or_else(this_machine);
     hosts.insert(place.clone());
     let node = NodeName::Slave(cluster.clone(), id);
-    // Hosts are asked about nodes of an inventory, so it stands in one that is not kept.
+    // Only nodes of an inventory can be observed, so add the slave to a temporary copy of the inventory.
     let asked = provisional(&inventory, &node, host.clone());
     let scope = Scope::of(hosts, session.timeout());
     let mut observed = observe::observe(&session.world, &asked, &scope).await;
@@ -82,6 +82,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     session.edit(|inventory| edit::adopt_slave(inventory, &request))
 }
 
+/// Returns a copy of the inventory that has a placeholder for the slave, unless the id is already in use.
 fn provisional(inventory: &Inventory, node: &NodeName, host: Option<HostAddress>) -> Inventory {
     let mut asked = inventory.clone();
     if let NodeName::Slave(cluster, id) = node {
@@ -100,7 +101,7 @@ fn refused(what: String) -> CommandError {
     CommandError::new(&codes::NOT_ADOPTED, what).now("nothing changed")
 }
 
-/// The identity that the cluster enrolled under this id.
+/// Returns the UUID that the cluster enrolled under the slave's id.
 fn identity(inventory: &Inventory, observed: &Observed, node: &NodeName) -> Result<NodeUuid, CommandError> {
     let (cluster, NodeName::Slave(_, id)) = (node.cluster(), node) else {
         return Err(CommandError::bug("a server is not adopted"));
@@ -131,7 +132,8 @@ fn view_of<'a>(
     }
 }
 
-/// What the host says must be what the cluster says.
+/// Parses the node's configuration from its host, and checks that its cluster id and UUID are the expected
+/// ones.
 fn config_of(
     view: &NodeView,
     inventory: &Inventory,

@@ -1,5 +1,5 @@
-//! `apply config`: brings changed parameters to the nodes, one by one, behind a health check and a canary
-//! write.
+//! `apply config` rolls out changed parameters, one node at a time. A health check and a canary write follow
+//! each node.
 
 use std::collections::BTreeSet;
 
@@ -54,7 +54,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     operation::carry_out(session, plan, record).await
 }
 
-/// The clusters that the operator means; `None`, which is told, for a group without clusters.
+/// Returns the clusters that `of` selects. If it names a configuration group without clusters, prints a note
+/// and returns `None`.
 pub fn clusters(session: &Session, of: &OfConfig) -> Result<Option<Vec<ClusterName>>, CommandError> {
     let inventory = session.inventory()?;
     match session.config_target(of)? {
@@ -77,7 +78,7 @@ pub fn clusters(session: &Session, of: &OfConfig) -> Result<Option<Vec<ClusterNa
     }
 }
 
-/// The hosts of all nodes of these clusters.
+/// Returns the hosts of all nodes of these clusters.
 pub fn hosts(inventory: &Inventory, clusters: &[ClusterName]) -> BTreeSet<HostAddress> {
     let nodes = clusters.iter().flat_map(|name| inventory.nodes_of(name));
     nodes.filter_map(|node| inventory.host_of(&node)).collect()

@@ -1,4 +1,4 @@
-//! `attach`: brings a detached server back into the ring, or a new one in.
+//! `attach` brings detached or new servers into the ring.
 
 use dkc_core::ids::{ClusterName, MemberNo, NodeAddress};
 use dkc_inventory::plan::Target;
@@ -50,7 +50,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     change_members::run(session, "attach", wanted, &HowArgs { stage: false, allow_no_tolerance }).await
 }
 
-/// Removes the server at this address from another cluster, if it is detached there. False: it is not.
+/// If the server at `address` is a detached member of another cluster, removes it from that cluster and
+/// returns true.
 async fn leave_other_cluster(
     session: &mut Session,
     own: &ClusterName,

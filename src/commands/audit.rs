@@ -1,4 +1,4 @@
-//! `audit`: the log of every change and every refusal.
+//! `audit` lists and verifies the audit log, which records every change and every refused command.
 
 use crate::error::CommandError;
 use crate::session::Session;

@@ -1,4 +1,5 @@
-//! `authority`: a copy of a cluster's certificate authority, which no host carries, and the way back from it.
+//! `authority` exports and imports an encrypted copy of a cluster's certificate authority. No host has the
+//! authority's key, so such a copy is the only way to recover it.
 
 use std::fs;
 use std::io::Read as _;
@@ -20,7 +21,8 @@ use crate::session::Session;
 use crate::world::{Input, STEP_LIMIT, Script, Secret, World, WorldError};
 
 const FILE_MODE: u32 = 0o600;
-/// $1 a node's directory. Its trust anchors; nothing if it is not installed.
+/// Shell script that prints the trust anchors of the node whose directory is `$1`. It prints nothing if the
+/// node is not installed.
 const ANCHORS: &str = r#"if [ -e "$1/tls/ca.pem" ]; then cat "$1/tls/ca.pem"; fi"#;
 
 /// Keep an encrypted copy of a cluster's certificate authority, and bring it back
@@ -147,6 +149,7 @@ async fn import(session: &mut Session, args: &ImportArgs) -> Result<(), CommandE
     Ok(())
 }
 
+/// Reads and decrypts the file named by `--from`.
 fn opened(session: &Session, args: &ImportArgs) -> Result<AuthorityCopy, CommandError> {
     let file = args.from.as_path();
     let mut sealed = Vec::new();
@@ -174,7 +177,8 @@ fn opened(session: &Session, args: &ImportArgs) -> Result<AuthorityCopy, Command
     AuthorityCopy::open(&sealed, &opener).map_err(refused)
 }
 
-/// The first passphrase that opens it, else why the last one does not.
+/// Decrypts `sealed` with the first passphrase that fits. Any error other than a wrong passphrase ends the
+/// search.
 fn with_any(secrets: &[Secret], sealed: &[u8]) -> Result<AuthorityCopy, CopyError> {
     let mut opened = Err(CopyError::WrongPassphrase);
     for secret in secrets {
@@ -190,7 +194,8 @@ fn for_age(secret: &Secret) -> age::secrecy::SecretString {
     Zeroizing::new(secret.reveal().to_owned()).as_str().into()
 }
 
-/// The inventory knows this very cluster: another one may have its name.
+/// Checks that the copy's cluster is in the inventory. The id must match too, because another cluster may
+/// have the same name.
 fn check_cluster(inventory: &Inventory, copy: &AuthorityCopy) -> Result<(), CommandError> {
     let name = &copy.cluster;
     match inventory.clusters.get(name) {
@@ -203,11 +208,11 @@ fn check_cluster(inventory: &Inventory, copy: &AuthorityCopy) -> Result<(), Comm
     }
 }
 
-/// What the servers say of an authority.
+/// The result of asking the servers whether they trust an authority.
 struct Trust {
     asked: usize,
     trusting: usize,
-    /// The certificate of another one that they trust, too.
+    /// The certificate of a second authority that the servers also trust, during a rotation.
     other: Option<String>,
 }
 
@@ -220,8 +225,8 @@ impl Trust {
     }
 }
 
-/// An authority that the servers do not trust would sign certificates that cut off whoever gets them: it is
-/// refused.
+/// Asks the servers for their trust anchors, and fails if an installed server does not trust the copy. A node
+/// with a certificate from an untrusted authority would be cut off from the cluster.
 async fn asked(
     session: &Session,
     inventory: &Inventory,

@@ -1,6 +1,9 @@
-//! `autoscale`: a cluster grows from spare hosts and shrinks back, and a dead server is replaced, by stated
-//! rules. Runs in the foreground, here or as a service (`packaging/autoscale`): no second control plane.
-//! *Invariant:* every step is an ordinary plan, made, carried out and audited as if an operator had typed it.
+//! `autoscale` grows a cluster onto spare hosts, shrinks it again and replaces dead servers, according to the
+//! operator's thresholds. It runs in the foreground, in the shell or as a service (`packaging/autoscale`), so
+//! there is no second control plane.
+//!
+//! *Invariant:* every step is an ordinary plan, which is made, executed and audited as if an operator had
+//! typed the command.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -22,9 +25,10 @@ use crate::selector::Selected;
 use crate::session::Session;
 use crate::ui::{Format, Listing};
 
-/// Behind the command of each of its steps, in the audit log and in journals: what others began is theirs.
+/// Suffix of each step's command in the audit log and in journals. `autoscale` resumes only operations that
+/// have this suffix.
 const MARK: &str = " (autoscale)";
-/// Steps in a row that failed; then it ends, so that somebody looks.
+/// Number of consecutive failed steps after which `autoscale` exits, so that an operator investigates.
 const FAILURES_MAX: usize = 5;
 
 /// Grow and shrink a cluster automatically, using spare hosts
@@ -89,7 +93,7 @@ pub struct Args {
     pub once: bool,
 }
 
-/// One look, for scripts.
+/// The machine-readable result of one check.
 #[derive(Serialize)]
 struct Shown {
     cluster: String,
@@ -113,14 +117,15 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     loops.run(session).await
 }
 
-/// A step of an earlier `autoscale` that was cut off, unless somebody has changed the cluster's members
-/// since.
+/// Returns the id of an operation that an earlier `autoscale` left unfinished, unless the cluster's members
+/// have been changed since.
 fn own_cut_off(session: &Session, name: &ClusterName, inventory: &Inventory) -> Option<String> {
     let dir = session.store.journal_dir();
     let newest = Recorded::newest_if_open(&dir, inventory.generation, |plan| changes_members(plan, name))?;
     newest.command.ends_with(MARK).then_some(newest.operation)
 }
 
+/// Returns whether the plan has a membership step for the cluster `name`.
 fn changes_members(plan: &Plan, name: &ClusterName) -> bool {
     let is_of_cluster = |endpoint: &Endpoint| {
         let node = endpoint.dir.rsplit('/').next().unwrap_or_default();
@@ -156,7 +161,8 @@ fn rules(args: &Args) -> Result<Rules, CommandError> {
     Ok(rules)
 }
 
-/// Without anybody to ask it could decide and never do anything.
+/// Fails if steps can be confirmed neither by `--yes` nor at a terminal, because no decision could then be
+/// carried out.
 fn check_consent(session: &Session) -> Result<(), CommandError> {
     if session.settings.yes || session.settings.dry_run || session.is_interactive {
         Ok(())
@@ -170,15 +176,16 @@ fn check_consent(session: &Session) -> Result<(), CommandError> {
     }
 }
 
+/// The state that `autoscale` keeps between checks.
 struct Loop {
     args: Args,
     rules: Rules,
     name: ClusterName,
     scaler: Scaler,
     began: Instant,
-    /// For rates.
+    /// The previous observation and its time in milliseconds since `began`, used to compute rates.
     last: Option<(Observed, u64)>,
-    /// The operation of a step that failed half-way: it goes on before anything else is begun.
+    /// The id of an operation that failed partway. It is resumed before any new step starts.
     cut_off: Option<String>,
 }
 
@@ -198,13 +205,13 @@ impl Loop {
             match self.carry_out(session, &decision, spares.first()).await {
                 Ok(()) => failures = 0,
                 Err(error) if self.args.once || session.interrupt.is_requested() => return Err(error),
-                // Somebody else works with the inventory or the ring: that speaks against no spare, and the
-                // next look knows more.
+                // Another operator or process holds the inventory or the ring. The spare is not at fault, so
+                // just wait for the next check.
                 Err(error) if error.exit == Exit::Busy => session.report(&error),
                 Err(error) => {
                     session.report(&error);
                     failures += 1;
-                    // Another spare next time, and all of them again when none is left.
+                    // Try another spare next time. When none is left, start over with all of them.
                     let is_about_spare = needs_spare(&decision);
                     match spares.len() {
                         0 | 1 => unfit.clear(),
@@ -229,6 +236,8 @@ impl Loop {
         }
     }
 
+    /// Observes the cluster. Returns its state, if a server reports a ring, and the spares that are not in
+    /// `unfit`.
     async fn look(
         &mut self,
         session: &mut Session,
@@ -246,7 +255,8 @@ impl Loop {
         Ok((look, self.spares(&inventory, unfit)?))
     }
 
-    /// Keeps of the spares those that answer, where one is needed.
+    /// Decides on the next step. If the step needs a spare, removes the unreachable hosts from `spares`, and
+    /// decides again if none remains.
     async fn decide(
         &mut self,
         session: &mut Session,
@@ -275,7 +285,7 @@ impl Loop {
         })
     }
 
-    /// Free hosts, those first whose zone the cluster has least.
+    /// Returns the free spare hosts. Hosts in the zone where the cluster has the fewest servers come first.
     fn spares(
         &self,
         inventory: &Inventory,
@@ -287,7 +297,8 @@ impl Loop {
         Ok(spares.into_iter().map(|host| NodeAddress { host, port: self.args.port }).collect())
     }
 
-    /// Once for each decision that is not the one before with other numbers.
+    /// Prints the decision. Text output skips a decision that differs from the previous one (`said`) only in
+    /// its numbers.
     fn tell(
         &self,
         session: &Session,
@@ -322,7 +333,8 @@ impl Loop {
         session.show(Format::Table, &listing);
     }
 
-    /// As if an operator had typed it, also in the audit log.
+    /// Resumes the unfinished operation if there is one, and otherwise carries out the decision. The step is
+    /// audited as if an operator had typed it.
     async fn carry_out(
         &mut self,
         session: &mut Session,
@@ -354,7 +366,8 @@ fn needs_spare(decision: &Decision) -> bool {
     matches!(decision, Decision::Grow { .. } | Decision::Replace { .. })
 }
 
-/// The verb, the line that an operator would type, and the change; `None` if there is nothing to do.
+/// Returns the verb, the command line that an operator would type, and the membership change. Returns `None`
+/// if there is nothing to do.
 fn change(
     cluster: &ClusterName,
     decision: &Decision,
@@ -371,7 +384,7 @@ fn change(
         (Decision::Shrink { number, .. }, _) => {
             ("shrink", format!("shrink -n {cluster} --no {number}"), None, Some(*number))
         }
-        // What needs a spare is decided only where there is one.
+        // The scaler decides to grow or replace only if a spare exists.
         (Decision::Wait(_) | Decision::Grow { .. } | Decision::Replace { .. }, _) => return None,
     };
     let wanted = MemberChanges {

@@ -1,4 +1,5 @@
-//! `backup`: all records of a cluster at one moment, in a directory or a bucket; and what is there.
+//! `backup` writes a consistent snapshot of a cluster to a directory, an SSH host or a bucket, and manages
+//! existing backups.
 
 pub mod create;
 mod key;
@@ -89,7 +90,7 @@ pub struct VerifyArgs {
     pub key: Unlock,
 }
 
-// For commands that read records of a backup.
+// The option of commands that read the records of an encrypted backup.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Unlock {
     /// File with the age identity that an encrypted backup is encrypted to, as age-keygen or backup key wrote
@@ -120,10 +121,11 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     }
 }
 
-/// Beside the inventory.
+/// Default location of backups, relative to the inventory's directory.
 const DEFAULT_DIRECTORY: &str = "backups";
 
-/// Absolute, because a resumed operation may begin in another directory.
+/// Returns the given backup location or the default one. A local path is made absolute, because an operation
+/// may be resumed from another working directory.
 pub fn location(session: &Session, given: Option<&Place>) -> Result<Place, CommandError> {
     let path = match given {
         Some(far @ (Place::Bucket { .. } | Place::Host { .. })) => return Ok(far.clone()),
@@ -136,7 +138,8 @@ pub fn location(session: &Session, given: Option<&Place>) -> Result<Place, Comma
     }
 }
 
-/// What a command about a backup needs beside its name, if it does not lie where backups usually do.
+/// Returns the ` --from PLACE` option to append to a suggested command, or an empty string for the default
+/// location.
 pub fn from_words(session: &Session, given: Option<&Place>) -> Result<String, CommandError> {
     match given {
         Some(_) => Ok(format!(" --from {}", location(session, given)?)),
@@ -144,13 +147,13 @@ pub fn from_words(session: &Session, given: Option<&Place>) -> Result<String, Co
     }
 }
 
-/// Plans are JSON, which has text only.
+/// Converts a path to a string for a plan. Plans are JSON, so the path must be UTF-8.
 pub fn text_of(path: &Path) -> Result<String, CommandError> {
     let text = path.to_str().map(str::to_owned);
     text.ok_or_else(|| CommandError::new(&codes::USAGE, format!("{} is not UTF-8", path.display())))
 }
 
-/// What a resumed operation, or a timer, begins with in another directory.
+/// Converts a path to an absolute one, for a resumed operation or a timer that has another working directory.
 fn absolute_text(path: &Path) -> Result<String, CommandError> {
     text_of(&std::path::absolute(path).map_err(|error| CommandError::bug(error.to_string()))?)
 }
@@ -159,6 +162,7 @@ pub fn place_text(place: &Place) -> Result<String, CommandError> {
     text_of(&place.shown())
 }
 
+/// Returns a one-line summary of a backup.
 fn words(manifest: &Manifest) -> String {
     let (records, chunks, bytes) = (manifest.records(), manifest.chunks.len(), manifest.bytes());
     let what = if manifest.recovered.is_empty() { "of" } else { "of a recovery, the newest of" };
@@ -270,7 +274,7 @@ fn delete(session: &Session, existing: &Existing) -> Result<(), CommandError> {
     let location = location(session, existing.at.from.as_ref())?;
     let place = location.join(&existing.backup);
     let store = place.open().map_err(archive_error)?;
-    // Also a damaged one, but never a directory that is no backup.
+    // A damaged backup may be deleted, but a directory that is not a backup may not.
     let what = match Manifest::read(&*store) {
         Ok(manifest) => words(&manifest),
         Err(error @ (ArchiveError::NoBackup { .. } | ArchiveError::File { .. })) => {
@@ -292,18 +296,18 @@ fn delete(session: &Session, existing: &Existing) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// The backup of this name; only its manifest was read.
+/// Opens the backup `name`. Only its manifest is read.
 pub fn open(session: &Session, name: &str, from: Option<&Place>) -> Result<Backup, CommandError> {
     Backup::open(&location(session, from)?.join(name)).map_err(archive_error)
 }
 
-/// With the key in this file, if there is one.
+/// Unlocks the backup with the `--identity` file, if one was given.
 pub fn unlock(backup: &mut Backup, key: &Unlock) -> Result<(), CommandError> {
     let unlocked = key.identity.as_ref().map_or(Ok(()), |file| backup.unlock(file));
     unlocked.map_err(archive_error)
 }
 
-/// Reads everything, and counts the records of the selection.
+/// Reads and checks every file of the backup, and counts the records in `selection`.
 pub fn check_whole(
     session: &Session,
     backup: &Backup,

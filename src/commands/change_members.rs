@@ -1,5 +1,6 @@
-//! Shared by `grow`, `shrink`, `replace`, `detach`, `attach` and `plan apply`: which members join and leave,
-//! carried out as one plan. With `--stage` the change is only stored, for `plan show` and `plan apply`.
+//! Plans and carries out a membership change, for `grow`, `shrink`, `replace`, `detach`, `attach` and `plan
+//! apply`. All joins and departures form one plan. With `--stage` the change is only stored, for `plan show`
+//! and `plan apply`.
 
 use dkc_core::ids::{ClusterName, MemberNo, NodeAddress};
 use dkc_core::meta::OperationId;
@@ -17,13 +18,13 @@ use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
 use crate::store::holder;
 
-/// The members to join and to leave.
+/// The servers that join (`come`) and leave a cluster in one operation.
 #[derive(Debug, Clone)]
 pub struct MemberChanges {
     pub cluster: ClusterName,
     pub come: Vec<NodeAddress>,
     pub leave: Vec<MemberNo>,
-    /// Those that leave keep running as members without data.
+    /// If true, the leaving servers keep running as members without data.
     pub is_detached: bool,
     pub allow_no_tolerance: bool,
 }
@@ -31,11 +32,11 @@ pub struct MemberChanges {
 /// A plan and its inputs.
 pub struct Prepared {
     pub plan: Plan,
-    /// The ring before and after it.
+    /// The ring before and after the change.
     pub reshape: Reshape,
     pub inventory: Inventory,
     pub observed: Observed,
-    /// Written before the first step.
+    /// The inventory edit that is saved before the first step.
     edited: Edited,
 }
 
@@ -50,7 +51,7 @@ pub struct HowArgs {
     pub allow_no_tolerance: bool,
 }
 
-/// Carries it out, or stages it.
+/// Carries out the change, or only stages it if `--stage` was given.
 pub async fn run(
     session: &mut Session,
     verb: &str,
@@ -100,8 +101,10 @@ pub async fn prepare(
     Ok(Prepared { plan, reshape, inventory, observed, edited })
 }
 
-/// Observes the hosts of a cluster with its new members. Those that another machine has begun are the same
-/// ones, under whatever number.
+/// Observes the hosts of a cluster, including its new members.
+///
+/// If an operator on another machine has already begun to add a server at one of these addresses, the edit
+/// takes over that server's identity and number, and the hosts are observed again.
 pub async fn observe_with(
     session: &mut Session,
     verb: &str,
@@ -125,19 +128,19 @@ pub async fn observe_with(
     operation::observe_planned(session, verb, begun, scope()).await
 }
 
-/// Of this operator, with a new id.
+/// Returns a membership lock with a new id, held by this operator.
 pub fn new_lock() -> Lock {
     Lock { id: OperationId::of_speaking_holder(Uuid::new_v4()), holder: holder() }
 }
 
-/// Skips members that have already left.
+/// Returns the members in `wanted.leave` that have not been removed yet.
 fn still_there(inventory: &Inventory, wanted: &MemberChanges) -> Vec<MemberNo> {
     let removed = inventory.clusters.get(&wanted.cluster).map(|c| c.removed.as_slice()).unwrap_or_default();
     let has_left = |number: &&MemberNo| removed.iter().any(|server| server.number == **number);
     wanted.leave.iter().filter(|number| !has_left(number)).copied().collect()
 }
 
-/// Shows the plan, asks, carries it out and reports the cluster's state.
+/// Shows the plan, asks for confirmation, carries it out and prints the cluster's state.
 pub async fn carry_out(
     session: &mut Session,
     cluster: &ClusterName,
@@ -157,7 +160,7 @@ pub async fn carry_out(
 fn stage(session: &mut Session, verb: &str, wanted: &MemberChanges) -> Result<(), CommandError> {
     let name = &wanted.cluster;
     let inventory = session.inventory()?;
-    // Names must resolve now; `plan show` and `plan apply` check whether the ring allows the change.
+    // Only names are checked now. `plan show` and `plan apply` check whether the ring allows the change.
     let target = Target::Servers { cluster: name.clone(), numbers: wanted.leave.clone() };
     target.nodes(&inventory).map_err(operation::refused(verb))?;
     if !wanted.come.is_empty() {

@@ -1,4 +1,4 @@
-//! `check`: inspects hosts before anything changes on them. It only reads.
+//! `check` inspects hosts and clusters and reports problems. It changes nothing unless `--fix` is given.
 
 use std::collections::BTreeSet;
 
@@ -93,7 +93,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     }
 }
 
-/// Returns whether all replicas were compared and found equal. The findings then name those that differ.
+/// Compares the replicas of the selected clusters, and returns whether all were compared and are equal. The
+/// findings that are collected afterwards name the replicas that differ.
 async fn compare_data(
     session: &mut Session,
     hosts: &BTreeSet<HostAddress>,
@@ -121,7 +122,8 @@ async fn compare_data(
     Ok(is_equal)
 }
 
-/// Plans what can be mended on these hosts, and carries it out.
+/// Plans and carries out the safe repairs on these hosts, then offers to delete the directories of removed
+/// servers.
 async fn fix(session: &mut Session, hosts: &BTreeSet<HostAddress>) -> Result<(), CommandError> {
     let scope = Scope::of(hosts.clone(), session.timeout());
     let (inventory, observed) = operation::observe_scope(session, scope).await?;
@@ -138,7 +140,7 @@ async fn fix(session: &mut Session, hosts: &BTreeSet<HostAddress>) -> Result<(),
     operation::carry_out(session, plan, changes).await?;
     let plan = plan::remove_leftovers(&session.inventory()?, &observed, &operation::begin(session), hosts);
     let Some(word) = plan.confirm.as_ref().filter(|_| !plan.is_empty()) else { return Ok(()) };
-    // A script that mends with --yes goes on, and deletes no data.
+    // A script that runs `--fix --yes` must continue without deleting data.
     if session.settings.confirm.is_none() && (session.settings.yes || !session.is_interactive) {
         session.ui.say(&format!("directories of removed servers stay; to delete them, add --confirm {word}"));
         return Ok(());
@@ -149,7 +151,8 @@ async fn fix(session: &mut Session, hosts: &BTreeSet<HostAddress>) -> Result<(),
     }
 }
 
-/// The named hosts; without a name every registered host, and the hosts of the noun's nodes.
+/// Returns the hosts to check. Without a selector, these are all hosts, or the hosts of all servers or all
+/// slaves if the noun says so.
 fn hosts(inventory: &Inventory, args: &Args) -> Result<BTreeSet<HostAddress>, CommandError> {
     let mut words = args.selectors.clone();
     words.extend(args.group.iter().map(|group| format!("@{group}")));
@@ -171,7 +174,7 @@ fn hosts(inventory: &Inventory, args: &Args) -> Result<BTreeSet<HostAddress>, Co
     Ok(hosts)
 }
 
-/// Clusters whose hosts were all queried; none when the noun is host or slave.
+/// Returns the clusters whose servers are all on `hosts`. Returns none if the noun is `host` or `slave`.
 fn clusters(inventory: &Inventory, hosts: &BTreeSet<HostAddress>, args: &Args) -> Vec<ClusterName> {
     let is_asked = |name: &&ClusterName| {
         let nodes = inventory.servers_of(name);
@@ -209,7 +212,8 @@ fn show(session: &Session, findings: &[Finding], sides: &[(ClusterName, Vec<Side
     session.show(Format::Table, &listing);
 }
 
-/// A cluster whose certificate authority has expired cannot renew its certificates.
+/// Warns of certificate authorities that are missing, were created by an older release, or expire soon. A
+/// cluster whose authority has expired cannot renew its certificates.
 fn warn_of_authorities(session: &Session) -> Result<(), CommandError> {
     let root = session.store.authority_dir();
     for (name, cluster) in session.inventory()?.clusters.iter().filter(|(_, cluster)| cluster.founded) {

@@ -1,4 +1,4 @@
-//! `completion`: the script that lets an OS shell ask `dkc` for completions.
+//! `completion` prints the script with which bash, zsh or fish asks `dkc` for completions.
 
 use crate::error::CommandError;
 use crate::session::Session;

@@ -1,5 +1,5 @@
-//! `data`: single operations on the keys of a cluster, for an operator who inspects or corrects them.
-//! `-` reads the value from standard input, which keeps it out of the process list.
+//! `data` lets an operator inspect and correct the keys of a cluster. A value of `-` is read from standard
+//! input, which keeps it out of the process list.
 
 mod attributes;
 mod cas;
@@ -38,7 +38,7 @@ pub use sub::TREE_KEYS_MAX;
 use values::{Given, Style};
 
 const DEFAULT_NAMESPACE: &str = "default";
-/// Keys per request.
+/// Maximum number of keys in one request for a key listing.
 const KEYS_PAGE: u32 = 1000;
 
 /// Read and write keys of a cluster
@@ -226,7 +226,7 @@ impl Args {
 
     pub fn has_dry_run(&self) -> bool {
         match &self.command {
-            // The flag would not reach the lines of the prompt.
+            // `--dry-run` would not apply to the lines typed at the prompt.
             None => false,
             Some(DataCommand::Import(_)) => true,
             Some(DataCommand::Export(args)) => !args.is_to_file(),
@@ -234,7 +234,7 @@ impl Args {
         }
     }
 
-    /// Words that are values, which no log may hold.
+    /// Returns the arguments that are values or passwords. They must not appear in any log.
     pub fn values(&self) -> Vec<&str> {
         match &self.command {
             Some(DataCommand::Set { given, .. }) => given.value.as_deref().into_iter().collect(),
@@ -308,12 +308,12 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     }
 }
 
-/// Words of a command of RESP.
+/// Converts strings to the arguments of a RESP command.
 fn words(all: &[&str]) -> Vec<Bytes> {
     all.iter().map(|word| Bytes::from((*word).to_owned())).collect()
 }
 
-/// An answer that is a number.
+/// Extracts the integer from a reply. Any other type is reported as a bug.
 fn answer(key: &str, value: Value) -> Result<i64, CommandError> {
     match value {
         Value::Integer(number) => Ok(number),
@@ -321,7 +321,7 @@ fn answer(key: &str, value: Value) -> Result<i64, CommandError> {
     }
 }
 
-/// An answer that is a text or an array of texts; nil is none.
+/// Flattens a reply into its strings. Nil and other types yield none.
 fn texts(value: Value) -> Vec<Vec<u8>> {
     match value {
         Value::Text(text) => vec![text.to_vec()],
@@ -338,7 +338,7 @@ fn expiry(time: Option<Duration>) -> Expiry {
     time.map_or(Expiry::Never, |time| Expiry::After(u64::try_from(time.as_millis()).unwrap_or(u64::MAX)))
 }
 
-/// The key-value command, and the key to name in messages.
+/// Converts `set`, `incr`, `decr` or `touch` to a key-value command. Also returns the key, for messages.
 fn key_command(
     session: &Session,
     namespace: &Namespace,
@@ -373,7 +373,7 @@ fn key_command(
     })
 }
 
-/// In quotes, with control characters escaped.
+/// Returns the bytes in double quotes, with control characters escaped.
 fn quoted(bytes: &[u8]) -> String {
     format!("\"{}\"", in_one_line(bytes).replace('"', "\\\""))
 }

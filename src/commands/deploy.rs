@@ -1,4 +1,4 @@
-//! `deploy`: installs the program, certificates and configuration on the hosts, as the inventory describes
+//! `deploy` installs the program, certificates and configuration on the hosts, as the inventory describes
 //! them.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +16,7 @@ use crate::selector::Selected;
 use crate::session::Session;
 use crate::world::{builds, program};
 
-/// By then servers have missed one whose address is gone.
+/// Time that the servers need to notice that a peer's address no longer answers.
 const SILENCE_NOTICED: std::time::Duration = std::time::Duration::from_secs(4);
 
 /// Install the program and configuration on the hosts
@@ -49,7 +49,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     run_selection(session, selection, args.config_only).await
 }
 
-/// Deploys the selection; the playground uses it too.
+/// Deploys the selection. The playground also calls this.
 pub async fn run_selection(
     session: &mut Session,
     selection: Selection,
@@ -69,7 +69,8 @@ pub async fn run_selection(
         tokio::time::sleep(SILENCE_NOTICED).await;
         observed = operation::observe_scope(session, scope()).await?.1;
     }
-    // Servers are told what a slave may no longer use, also where only the slave is deployed to.
+    // The servers must learn of namespaces that a slave may no longer use, so observe their hosts even if
+    // only the slave is deployed.
     let of_slaves = nodes.iter().filter(|node| !node.is_server()).map(|node| node.cluster());
     let servers = of_slaves.flat_map(|cluster| inventory.servers_of(cluster));
     let servers: BTreeSet<_> = servers.filter_map(|server| inventory.host_of(&server)).collect();
@@ -105,14 +106,16 @@ fn selection(inventory: &Inventory, args: &Args) -> Result<Selection, CommandErr
     })
 }
 
-/// This program: the shell deploys its own executable.
+/// Describes the program to deploy: the shell's own executable, and the builds for other platforms that are
+/// next to it.
 pub fn own_program() -> Result<Program, CommandError> {
     let own = program::Program::own().map_err(operation::world_error)?;
     let others = std::env::current_exe().map(|path| builds::beside(&path, own)).unwrap_or_default();
     Ok(Program { others, ..builds::planned(own, None) })
 }
 
-/// The existing authorities. Missing ones are created by a step of the plan.
+/// Returns the existing certificate authorities of the selected clusters. A step of the plan creates the
+/// missing ones.
 fn authorities(
     session: &Session,
     inventory: &Inventory,
@@ -123,7 +126,8 @@ fn authorities(
     authorities_of(session, inventory, clusters.into_iter())
 }
 
-/// The same for these clusters.
+/// Returns the existing certificate authorities of these clusters. An authority that an earlier cluster of
+/// the same name left behind is skipped.
 pub fn authorities_of<'a>(
     session: &Session,
     inventory: &Inventory,

@@ -1,5 +1,5 @@
-//! `destroy`: removes nodes and their data from hosts. They stay registered, as before the first deploy: a
-//! destroyed cluster can be deployed and started again, empty, or be unregistered.
+//! `destroy` removes nodes and their data from hosts. The nodes stay registered, as before the first deploy.
+//! A destroyed cluster can be unregistered, or deployed and started again without data.
 
 use dkc_core::ids::SlaveId;
 use dkc_inventory::plan::{self, DestroyRequest, DestroyTarget};

@@ -1,4 +1,4 @@
-//! `detach`: takes servers out of the ring and leaves them running, without data.
+//! `detach` takes servers out of the ring and leaves them running, without data.
 
 use dkc_core::ids::MemberNo;
 

@@ -1,4 +1,4 @@
-//! `diff config`: compares the parameters that the nodes use with the inventory.
+//! `diff config` compares the parameters that the nodes use with the inventory.
 
 use dkc_inventory::config_drift::{self, DiffRow};
 use dkc_inventory::model::NodeName;

@@ -1,4 +1,5 @@
-//! `exec`: one program on several hosts. Arguments are passed verbatim; no remote shell interprets them.
+//! `exec` runs one program on several hosts. Arguments are passed verbatim, so no remote shell interprets
+//! them.
 
 use std::time::Duration;
 
@@ -11,9 +12,10 @@ use crate::session::Session;
 use crate::ui::{Format, Listing};
 use crate::world::{Host, Input, Output, Script};
 
-/// Commands for many hosts are short; anything longer belongs in a session on the host.
+/// Default time limit. `exec` is meant for short commands, and longer ones belong in a login session on the
+/// host.
 const EXEC_TIMEOUT: Duration = Duration::from_secs(60);
-/// Passes the arguments verbatim.
+/// Shell script that executes its arguments verbatim.
 const EXEC: &str = r#"exec "$@""#;
 
 /// Run a program on hosts
@@ -75,7 +77,7 @@ fn ended(host: &HostAddress, output: Output) -> Ended {
     }
 }
 
-/// Prefixes each line with its host, to tell hosts apart and to sort.
+/// Prints the output with the host before each line, so that lines can be attributed and sorted.
 fn print_lines(session: &Session, ended: &Ended) {
     ended.stdout.lines().for_each(|line| session.ui.data_line(&format!("{}: {line}", ended.host)));
     ended.stderr.lines().for_each(|line| session.ui.say(&format!("{}: {line}", ended.host)));

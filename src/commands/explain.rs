@@ -1,4 +1,4 @@
-//! `explain`: what an error id means and what to do, in the operator's language.
+//! `explain` prints what an error id means and what to do about it, in the operator's language.
 
 use crate::error::{Code, CommandError, Language, codes};
 use crate::session::Session;
@@ -38,7 +38,7 @@ fn text(code: &Code, language: Language) -> String {
     format!("{code}: {exit}\n\n{}\n", code.words(language))
 }
 
-/// The table is in one language, the documents are in both.
+/// Lists error codes. The table uses `language`, while JSON and YAML contain both languages.
 fn listing(listed: &[&Code], language: Language) -> Listing {
     let mut listing = Listing::new(&["id", "exit", "meaning"]);
     for code in listed {

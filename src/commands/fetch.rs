@@ -1,4 +1,4 @@
-//! `fetch`: rebuilds a lost inventory from what the hosts carry.
+//! `fetch` rebuilds a lost inventory from the nodes that are installed on the hosts.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::session::Session;
 use crate::ui::numbers;
 use crate::ui::{Format, Listing};
 
-/// Rounds of --follow: each asks the hosts that the one before has named.
+/// Maximum number of rounds of `--follow`. Each round adds the hosts that the previous one discovered.
 const ROUNDS_MAX: usize = 8;
 
 /// Rebuild the inventory from the nodes installed on hosts
@@ -67,18 +67,18 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         found = look(session, &args, &asked).await?;
     }
     show(session, &found.fetch.observed);
-    // Somebody else may have changed it meanwhile: what is registered stays.
+    // Apply the edit to the current inventory, which another process may have changed meanwhile.
     session.edit(|inventory| edit::fetch(inventory, &found.fetch))
 }
 
-/// What the hosts said, and what the inventory becomes of it.
+/// The facts collected in one round, and the inventory that would result from them.
 struct Looked {
     fetch: Fetch,
     edited: Edited,
 }
 
 impl Looked {
-    /// Hosts that the result names and nobody has asked.
+    /// Returns the hosts in the resulting inventory that have not been queried yet.
     fn further_hosts(&self, asked: &BTreeSet<HostAddress>) -> BTreeSet<HostAddress> {
         let nodes = self.edited.inventory.node_names();
         let hosts = nodes.iter().filter_map(|node| self.edited.inventory.host_of(node));
@@ -102,7 +102,8 @@ async fn look(
     Ok(Looked { fetch, edited })
 }
 
-/// Hosts that are registered keep their login.
+/// Returns a copy of the inventory with these hosts registered. Hosts that are already registered keep their
+/// login settings.
 fn with_hosts(
     inventory: &Inventory,
     args: &Args,
@@ -124,7 +125,7 @@ fn with_hosts(
     }
 }
 
-/// An inventory is not rebuilt from a part of the hosts that were named.
+/// Fails if any host did not answer, so that the inventory is not rebuilt from incomplete facts.
 fn silence(observed: &Observed) -> Result<(), CommandError> {
     let silent = observed.hosts.iter().filter_map(|(host, view)| match view {
         HostView::Silent { message, .. } => Some(format!("{host}: {message}")),

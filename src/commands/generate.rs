@@ -1,10 +1,9 @@
-//! Generates the completion scripts, the man pages and the reference of the book from the parser and the
-//! tables of the programs. They are committed; a test fails if they are out of date, and
+//! Generates the completion scripts, the man pages and the book's reference from the command-line parser and
+//! from tables in the code. The generated files are committed. A test fails if they are out of date, and
 //! `UPDATE=1 cargo test` rewrites them.
 //!
-//! The completion scripts are the registration of the dynamic engine: at each Tab the shell asks `dkc`
-//! itself. Static scripts could not know the names in the inventory, and would be a second description of the
-//! grammar.
+//! The completion scripts only register dynamic completion: at each Tab, the shell asks `dkc` itself. Static
+//! scripts could not know the names in the inventory, and would duplicate the grammar.
 
 mod limits;
 mod reference;
@@ -42,13 +41,13 @@ fn write(path: &Path, text: &str) -> std::io::Result<()> {
     dkcd::durable_file::create_new(path, 0o644)?.write_all(text.as_bytes())
 }
 
-/// Every generated file: its path in the project, and its text.
+/// Returns the path (relative to the repository) and the text of every generated file.
 pub fn files(program: &clap::Command) -> std::io::Result<Vec<(String, String)>> {
     let mut files = Vec::new();
     for (shell, name) in [(Shell::Bash, "bash"), (Shell::Zsh, "zsh"), (Shell::Fish, "fish")] {
         files.push((format!("completions/dkc.{name}"), completion_script(shell)?));
     }
-    // Not built, so that global options appear on the page of dkc only.
+    // clap's `build` is not called, so that global options appear only on the page of `dkc` itself.
     files.push(("man/dkc.1".into(), program_page(program)?));
     for verb in program.get_subcommands().filter(|verb| !verb.is_hide_set()) {
         files.push((format!("man/dkc-{}.1", verb.get_name()), verb_page(verb)?));
@@ -57,7 +56,7 @@ pub fn files(program: &clap::Command) -> std::io::Result<Vec<(String, String)>> 
     Ok(files)
 }
 
-/// The beginning of every page, up to its options.
+/// Renders the start of a man page, up to and including its options.
 fn first_sections(man: &clap_mangen::Man) -> std::io::Result<Vec<u8>> {
     let mut page = Vec::new();
     man.render_title(&mut page)?;
@@ -68,7 +67,7 @@ fn first_sections(man: &clap_mangen::Man) -> std::io::Result<Vec<u8>> {
     Ok(page)
 }
 
-/// The page of `dkc` itself: its options and commands.
+/// Renders the page of `dkc` itself, with its options and commands.
 fn program_page(program: &clap::Command) -> std::io::Result<String> {
     let page = first_sections(&man(program.clone(), "dkc"))?;
     let mut text = String::from_utf8(page).map_err(std::io::Error::other)?;
@@ -81,7 +80,7 @@ fn program_page(program: &clap::Command) -> std::io::Result<String> {
     Ok(text)
 }
 
-/// The page of a verb, with a section for each of its nouns.
+/// Renders the page of a verb, with a section for each of its nouns.
 fn verb_page(verb: &clap::Command) -> std::io::Result<String> {
     let full_name = format!("dkc {}", verb.get_name());
     let man = man(verb.clone().bin_name(full_name.clone()), &format!("dkc-{}", verb.get_name()));
@@ -110,7 +109,8 @@ fn noun_section(noun: &clap::Command, verb_name: &str) -> std::io::Result<Vec<u8
     Ok(section)
 }
 
-/// The two lines with which every rendered part begins; a page needs them once.
+/// Returns whether this is one of the two preamble lines that start every rendered part. A page needs them
+/// only once.
 fn is_preamble(line: &str) -> bool {
     line.starts_with(".ie ") || line.starts_with(".el ")
 }
@@ -121,7 +121,7 @@ fn man(command: clap::Command, name: &str) -> clap_mangen::Man {
     clap_mangen::Man::new(command).title(name.to_uppercase()).source("dkc").date("").manual("dkc")
 }
 
-/// The sections that the help page ends with: EXAMPLES and EXIT STATUS.
+/// Renders the sections that end the help text, such as EXAMPLES and EXIT STATUS.
 fn ending(command: &clap::Command) -> String {
     let text = command.get_after_help().map(|text| text.to_string()).unwrap_or_default();
     let sections = text.split("\n\n").filter_map(|section| section.split_once('\n'));

@@ -1,4 +1,4 @@
-//! `grow`: new members join a running cluster; data moves once.
+//! `grow` adds servers to a running cluster. All of them join in one merge, so data moves only once.
 
 use dkc_core::ids::NodeAddress;
 

@@ -1,5 +1,5 @@
-//! `help`: the verbs by task with one example each, and the page of one verb. Also the closing sections of
-//! every page.
+//! `help` lists the verbs by task, or prints the page of one verb or parameter. This module also adds the
+//! EXAMPLES and EXIT STATUS sections to every help page.
 
 use dkc_core::config::Parameter;
 
@@ -17,11 +17,11 @@ pub struct Args {
     pub topic: Vec<String>,
 }
 
-/// Of more topics `help` says more than an error.
+/// Maximum number of topics that an error message lists. With more, it refers to `help`.
 const TOPICS_TOLD_MAX: usize = 20;
 const VERB_COLUMNS: usize = 11;
 
-/// The tasks in the order an operator meets them, each verb with its most telling example.
+/// The tasks in the order in which an operator meets them. Each lists its verbs with a typical example.
 pub(super) const TASKS: &[(&str, &[(&str, &str)])] = &[
     ("Try it", &[("playground", "playground")]),
     (
@@ -137,7 +137,7 @@ pub async fn run(session: &mut Session, args: Args, mut page: clap::Command) -> 
     Ok(())
 }
 
-/// `help log_level`
+/// Returns the help for a parameter, as in `help log_level`.
 fn about_parameter(parameter: &'static Parameter) -> String {
     let Parameter { name, explanation, .. } = parameter;
     let default = parameter.spell(&parameter.default_value());
@@ -149,7 +149,7 @@ fn about_parameter(parameter: &'static Parameter) -> String {
     )
 }
 
-/// `help ring servicein`: one of the words that a command takes.
+/// Returns the help for one possible value of a positional argument, as in `help ring servicein`.
 fn about_value(topic: &[String], page: &clap::Command, word: &str) -> Option<String> {
     let values = page.get_positionals().flat_map(clap::Arg::get_possible_values);
     let value = values.into_iter().find(|value| value.matches(word, true))?;
@@ -169,7 +169,7 @@ fn unknown_topic(word: &str, within: &clap::Command) -> CommandError {
     })
 }
 
-/// The verbs by task, on one screen.
+/// Lists the verbs by task, compactly enough for one screen.
 fn brief(columns: usize) -> String {
     let mut text = String::new();
     for (task, verbs) in TASKS {
@@ -182,7 +182,7 @@ fn brief(columns: usize) -> String {
     text + "\nhelp COMMAND, help PARAMETER: details. help --long: all commands, with examples.\n"
 }
 
-/// Every verb under its task, with an example below it.
+/// Lists the verbs by task, each with its summary and an example.
 pub fn overview(page: &clap::Command) -> String {
     let about = |verb: &str| {
         let about = page.find_subcommand(verb).and_then(|sub| sub.get_about());
@@ -203,7 +203,7 @@ pub fn overview(page: &clap::Command) -> String {
     text
 }
 
-/// A verb's exit statuses besides 0, 1 and 2.
+/// Returns a verb's exit statuses other than 0, 1 and 2.
 fn exits_of(verb: &str) -> &'static [Exit] {
     use Exit::*;
     match verb {
@@ -266,7 +266,7 @@ fn add_sections(command: clap::Command, verb: &str) -> clap::Command {
     command.after_help(format!("{examples}{}", exit_section(verb)))
 }
 
-/// The EXIT STATUS section of a verb's page.
+/// Returns the EXIT STATUS section of a verb's page.
 pub fn exit_section(verb: &str) -> String {
     let always = [Exit::Done, Exit::Failed, Exit::Usage];
     let mut exits: Vec<Exit> = always.iter().chain(exits_of(verb)).copied().collect();
@@ -294,7 +294,7 @@ mod tests {
         assert_eq!(told, there);
     }
 
-    /// An example without its redirection.
+    /// Strips the output redirection from an example.
     fn command_of(line: &str) -> String {
         line.trim().split(" > ").next().unwrap_or_default().to_owned()
     }

@@ -1,4 +1,4 @@
-//! `history`: the inventory generations that `undo` can restore, and the command that made each.
+//! `history` lists the inventory generations that `undo` can restore, and the command that created each.
 
 use dkc_inventory::generation::Generation;
 use dkc_inventory::model::Inventory;

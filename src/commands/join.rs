@@ -1,10 +1,11 @@
-//! `join`: this machine becomes a slave of a cluster, with a token. It is the other end of `userdata`, and
-//! can be run by hand.
+//! `join` uses a token to make this machine a slave of a cluster. The script from `userdata` calls it, and it
+//! can also be run by hand.
 //!
-//! *Invariant:* what can be refused on this machine (a port in use, no space, files of others) is refused
-//! before the token is shown.
-//! *Invariant:* a command that was killed at any moment continues when it is run again with the same token,
-//! as the same slave.
+//! *Invariant:* all local checks (a port in use, no space, foreign files) run before the token is presented
+//! to a server.
+//!
+//! *Invariant:* if the command is killed at any point and run again with the same token, it continues as the
+//! same slave.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -30,9 +31,10 @@ use crate::observe::{self, Scope};
 use crate::operation::{self, InventoryChanges, STAGED_ANCHORS, STAGED_NODE};
 use crate::session::Session;
 
-/// Below the inventory's directory: one directory for each token that this machine joined with.
+/// Subdirectory of the inventory's directory, with one staging directory for each token that this machine
+/// joined with.
 const JOINING_DIR: &str = "joining";
-/// Until the machine is a slave.
+/// The new slave's private key in the staging directory. It is deleted once the join has succeeded.
 const KEY_FILE: &str = "join.key";
 const PRIVATE_MODE: u32 = 0o600;
 
@@ -53,7 +55,7 @@ pub struct Args {
     pub pair: PairArguments,
 }
 
-// Where a slave that joins listens for applications.
+// The options for the pair on which the new slave listens.
 #[derive(Debug, Clone, clap::Args)]
 pub struct PairArguments {
     /// Loopback ADDRESS:PORT, or the path of a Unix socket (default: 127.0.0.1:11211, for redis
@@ -89,7 +91,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
         }
     };
     let plan = plan(session, &config, &staged).await?;
-    // It was asked before the token was shown.
+    // The operator already confirmed before the token was presented.
     let asked = std::mem::replace(&mut session.settings.yes, true);
     let joined = operation::carry_out(session, plan, InventoryChanges::default()).await;
     session.settings.yes = asked;
@@ -105,7 +107,8 @@ fn not_joined(error: JoinError) -> CommandError {
     CommandError::new(&codes::NOT_JOINED, error.to_string())
 }
 
-/// `this machine is slave 1000000 of c0: memcache on 127.0.0.1:11211, namespace default`
+/// Describes the result, such as `this machine is slave 1000000 of c0: memcache on 127.0.0.1:11211, namespace
+/// default`.
 fn words(config: &NodeConfig) -> String {
     let Role::Slave(role) = &config.role else { return String::new() };
     let pairs = role
@@ -135,7 +138,7 @@ async fn plan(session: &Session, config: &NodeConfig, staged: &Path) -> Result<P
     plan::join(&observed, &request).map_err(operation::refused("join"))
 }
 
-/// What the slave will be, as far as this machine can tell before it has asked.
+/// Returns a placeholder configuration, so that the local checks can run before enrolment.
 fn provisional(token: &JoinToken, wanted: &WantedPair) -> NodeConfig {
     let server = |(index, address): (usize, &dkc_core::ids::NodeAddress)| ServerEntry {
         number: MemberNo(index as u32),
@@ -164,7 +167,7 @@ fn file_error(what: &'static str, path: &Path, source: std::io::Error) -> Comman
     not_joined(JoinError::file(what, path)(source))
 }
 
-/// The slave that this token made of this machine before.
+/// Returns the configuration from an earlier enrolment with this token, if there is one.
 fn present(staged: &Path) -> Result<Option<NodeConfig>, CommandError> {
     let path = staged.join(layout::CONFIG);
     match fs::read_to_string(&path) {
@@ -177,7 +180,8 @@ fn present(staged: &Path) -> Result<Option<NodeConfig>, CommandError> {
     }
 }
 
-/// The configuration is written last: whoever finds it finds all.
+/// Enrols with the token and stages the slave's files. The configuration is written last, so its presence
+/// means that all files are complete.
 async fn enrol(token: &JoinToken, wanted: &WantedPair, staged: &Path) -> Result<NodeConfig, CommandError> {
     let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(staged);
     made.map_err(|error| file_error("make", staged, error))?;
@@ -195,7 +199,8 @@ async fn enrol(token: &JoinToken, wanted: &WantedPair, staged: &Path) -> Result<
     Ok(slave.config)
 }
 
-/// The key is in the slave's directory now. What cannot be removed is private all the same.
+/// Deletes the staged copies of the key, which is now in the slave's directory. Errors are ignored, because
+/// only the owner can read these files.
 fn forget_secrets(staged: &Path) {
     for name in [KEY_FILE, STAGED_NODE] {
         let _ = fs::remove_file(staged.join(name));

@@ -1,5 +1,5 @@
-//! Slaves that joined with a token and are in no inventory, on hosts where the operator can log in: their
-//! directories may be anywhere.
+//! Finds, stops and moves slaves that joined with a token and are not in the inventory. The operator must be
+//! able to log in to their hosts. Their directories may be anywhere.
 
 use dkc_core::ids::{HostAddress, NodeUuid, SlaveId};
 use dkc_inventory::model::{NodeName, node_dir};
@@ -12,9 +12,11 @@ use crate::operation::{self, world_error};
 use crate::session::Session;
 use crate::world::{Host, Input, STEP_LIMIT, Script};
 
+/// Shell script that terminates the process `$1` and waits for it to exit.
 const END: &str =
     r#"kill "$1" && while [ -n "$(head -c 1 "/proc/$1/cmdline" 2>/dev/null)" ]; do sleep 1; done"#;
-/// $1 its directory, $2 its identity, $3 the host's root, $4 its directory there.
+/// Shell script that moves a slave's directory into the host's data directory. `$1` is the current directory,
+/// `$2` the slave's UUID, `$3` the host's data directory, and `$4` the new directory.
 const MOVE: &str = r#"set -e
 refuse() { echo "$1" >&2; exit 1; }
 [ "$(cat "$1/.dkc-node")" = "$2" ] || refuse "$1 is not that slave's directory"
@@ -29,7 +31,7 @@ rm -f "$4/dkcd""#;
 
 pub struct Process {
     pid: String,
-    /// `None` if it was started by hand.
+    /// The service manager that runs the process, or `None` if it was started by hand.
     manager: Option<ServiceManager>,
     pub dir: String,
 }
@@ -44,6 +46,7 @@ async fn run(
     Ok(host.must(script).await.map_err(world_error)?.text())
 }
 
+/// Finds the running process of the slave with this UUID on the host.
 pub async fn process(
     host: &Host,
     node: &NodeName,
@@ -63,7 +66,7 @@ pub async fn process(
     Ok(Some(Process { pid: pid.into(), manager, dir: dir.into() }))
 }
 
-/// It must not run.
+/// Moves the slave's directory from `from` into the host's data directory `root`. The slave must be stopped.
 pub async fn move_to_root(
     host: &Host,
     node: &NodeName,
@@ -74,7 +77,8 @@ pub async fn move_to_root(
     run(host, "move slave", MOVE, &[from, &identity.to_string(), root, &node_dir(root, node)]).await.map(drop)
 }
 
-/// `None` if no cluster has enrolled it. Each one counts its own, so the one in use decides.
+/// Looks up a slave that joined with a token and is not in the inventory. Each cluster numbers such slaves
+/// independently, so only the current cluster is searched.
 pub async fn find(
     session: &mut Session,
     id: SlaveId,

@@ -1,4 +1,4 @@
-//! `launch cluster`: a new cluster on free hosts, from registering to serving, as one plan.
+//! `launch cluster` registers, deploys and starts a new cluster on free hosts, as one plan.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -82,7 +82,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let mut edited = edited(session, &args)?;
     let records = source.map(|source| source.check(session, &edited.inventory, &args.of.name)).transpose()?;
     if records.is_some() {
-        // It takes time to read a whole backup: what others saved meanwhile is no reason to refuse.
+        // Reading the whole backup takes time. Redo the edit, so that a concurrent change of the inventory
+        // does not cause a refusal.
         edited = self::edited(session, &args)?;
     }
     carry_out(session, "launch", &args.of.name, edited, records).await
@@ -141,7 +142,7 @@ fn redis_address(word: &str) -> Result<String, String> {
     }
 }
 
-/// Everything between an edited inventory and a cluster that serves, with these records.
+/// Plans and carries out the launch of the cluster in `edited`, and restores the backup if there is one.
 pub async fn carry_out(
     session: &mut Session,
     verb: &str,

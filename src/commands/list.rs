@@ -1,4 +1,4 @@
-//! `list`: registered names, one per line, for people and scripts; with `-o` the same as `show`.
+//! `list` prints registered names, one per line. With `-o`, it prints the same as `show`.
 
 use dkc_core::config::PARAMETERS;
 use dkc_inventory::show;
@@ -35,7 +35,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
             nodes.iter().map(ToString::to_string).collect()
         }
         What::Config(words) => match &words.of.name {
-            // The first release had no groups, and listed what there is to set for a cluster.
+            // For compatibility with the first release, which had no groups, a cluster's name lists the
+            // parameters that can be set.
             Some(name) if matches!(session.config_named(name)?, ConfigTarget::Cluster(_)) => {
                 PARAMETERS.iter().map(|parameter| parameter.name.to_owned()).collect()
             }

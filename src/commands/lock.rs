@@ -1,4 +1,4 @@
-//! `lock`: who holds the inventory lock, and breaking the lock of an operation that hangs.
+//! `lock` shows who holds the inventory lock, or breaks the lock of an operation that hangs.
 
 use crate::error::CommandError;
 use crate::session::Session;

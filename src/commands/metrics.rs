@@ -1,4 +1,4 @@
-//! `metrics`: what nodes count, as Prometheus reads it.
+//! `metrics` prints the nodes' metrics in Prometheus' text format.
 
 use dkc_core::control::{ControlReply, ControlRequest};
 use dkc_inventory::model::{Inventory, NodeName};
@@ -52,7 +52,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     Err(failures.into_iter().fold(CommandError::new(&codes::UNREACHABLE, words), CommandError::cause))
 }
 
-/// As the nodes say it; which node it is only if there are several.
+/// Prints the metrics verbatim. If there are several nodes, a comment line names each.
 fn show(session: &Session, listing: &Listing) {
     for row in &listing.rows {
         if listing.rows.len() > 1 {
@@ -62,7 +62,7 @@ fn show(session: &Session, listing: &Listing) {
     }
 }
 
-/// In Prometheus' text form.
+/// Fetches a node's metrics in Prometheus' text format.
 pub async fn ask(session: &Session, inventory: &Inventory, node: &NodeName) -> Result<String, WorldError> {
     let (host, dir) = observe::home_of(&session.world, inventory, node).await?;
     let mut control = host.control(&dir).await?;

@@ -1,6 +1,8 @@
-//! One file for each verb: its arguments, its help, and a short `run`. A verb with several nouns is a folder.
-//! The few verbs that need something from the layers above (the grammar of all verbs, the prompt) receive it
-//! as a value.
+//! Implements the shell's commands. Each verb has one file with its arguments, its help and a short `run`. A
+//! verb with several nouns has a folder.
+//!
+//! A few verbs need something from the layers above, such as the grammar of all verbs or the command loop.
+//! They receive it as a value.
 
 pub mod adopt;
 pub mod apply;

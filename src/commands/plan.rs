@@ -1,4 +1,4 @@
-//! `plan`: shows, applies or discards the membership change that `--stage` prepared.
+//! `plan` shows, applies or discards the membership change that `--stage` prepared.
 
 use dkc_core::ids::ClusterName;
 use dkc_core::ring::Assignment;
@@ -64,7 +64,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     }
 }
 
-/// The cluster named or chosen with use, else the only one with a staged change.
+/// Returns the cluster named on the command line or chosen with `use`. Otherwise prefers the only cluster
+/// with a staged change.
 fn cluster(session: &Session, target: &TargetArgs) -> Result<ClusterName, CommandError> {
     if target.of.name.is_none() && session.current_cluster.is_none() {
         let mut all = all_staged(session)?;
@@ -181,7 +182,7 @@ struct Share {
     leads_then: usize,
 }
 
-/// Each member before and after.
+/// Lists each member's replicas and leaderships before and after the change.
 fn rings(prepared: &Prepared, cluster: &ClusterName, staged: &Staged) -> Option<Listing> {
     let facts = RingFacts::of(&prepared.inventory, &prepared.observed, cluster)?;
     let servers = &prepared.inventory.clusters.get(cluster)?.servers;

@@ -1,4 +1,4 @@
-//! `pull`: a file of several hosts on this machine, in a directory for each host.
+//! `pull` copies a file from several hosts to this machine, into one directory per host.
 
 use std::path::Path;
 

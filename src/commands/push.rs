@@ -1,4 +1,4 @@
-//! `push`: a file of this machine on several hosts.
+//! `push` copies a local file to several hosts.
 
 use std::path::Path;
 
@@ -46,7 +46,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     report(session, "push", copied)
 }
 
-/// The last two words are paths.
+/// Splits the arguments into host selectors and the two paths at the end.
 pub fn split(words: &[String]) -> Result<(&[String], [&str; 2]), CommandError> {
     match words {
         [selectors @ .., first, second] if !selectors.is_empty() => Ok((selectors, [first, second])),
@@ -69,7 +69,7 @@ struct Copied {
     bytes: u64,
 }
 
-/// Where the file of each host is now, with its size; then what failed.
+/// Prints the destination of each copy, and returns an error if any host failed.
 pub fn report(session: &Session, verb: &str, mut copied: Answers<(String, u64)>) -> Result<(), CommandError> {
     let mut listing = Listing::new(&["host", "path", "bytes"]);
     for (host, (path, bytes)) in std::mem::take(&mut copied.said) {

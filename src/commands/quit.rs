@@ -1,4 +1,4 @@
-//! `quit`, `exit`: leaves the prompt. In a batch it ends the batch without an error.
+//! `quit` (or `exit`) leaves the prompt. In a batch, it ends the batch without an error.
 
 use crate::error::CommandError;
 use crate::session::Session;
@@ -8,7 +8,7 @@ use crate::session::Session;
 #[command(after_help = "EXAMPLES\n  quit")]
 pub struct Args {}
 
-/// The line readers stop at this word themselves; as a single command it does nothing.
+/// Does nothing. The loops that read command lines handle `quit` themselves.
 pub async fn run(_session: &mut Session, _args: Args) -> Result<(), CommandError> {
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! `recover`: what is left of a cluster that lost its quorum for good, in a backup and in a new cluster.
+//! `recover` salvages the remaining data of a cluster that has permanently lost its quorum. It writes the
+//! data to a backup and restores that into a new cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -94,7 +95,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     })
 }
 
-/// Servers that the operator named, or says are lost when asked.
+/// Returns the servers that are declared lost, with `--lost` or in answer to a question at the terminal.
 fn given_up(
     session: &Session,
     args: &Args,
@@ -117,8 +118,8 @@ fn given_up(
     lost
 }
 
-/// Stops what runs and cannot serve. Without a terminal the word that confirms the recovery is needed before
-/// that.
+/// Stops the surviving servers that still run. Without a terminal, the recovery's confirmation word is
+/// required before anything is stopped.
 async fn stop(
     session: &mut Session,
     args: &Args,
@@ -176,7 +177,7 @@ async fn recover(
         .hosts(&edited.inventory)
         .map_err(operation::refused("recover"))?;
     hosts.extend(request.old.servers.iter().map(|server| server.address.host.clone()));
-    // One that was silent a moment ago is not waited for again.
+    // Do not wait again for hosts that did not answer a moment ago.
     let silent = first.hosts.into_iter().filter(|(_, view)| matches!(view, HostView::Silent { .. }));
     let silent: BTreeMap<_, _> = silent.collect();
     hosts.retain(|host| !silent.contains_key(host));
@@ -197,7 +198,7 @@ async fn recover(
     Ok(())
 }
 
-/// Where the data that is read lies.
+/// Returns the servers of the new cluster. By default, these are the old servers whose data is read.
 fn new_servers(args: &Args, request: &RecoverRequest) -> Vec<NodeAddress> {
     if !args.servers.is_empty() {
         return args.servers.clone();
@@ -233,7 +234,8 @@ fn request(
     })
 }
 
-/// Each stopped server says what it has. One whose data is of another cluster or server is damaged, too.
+/// Asks each stopped server which replicas it has. A server counts as damaged if that fails, or if its data
+/// belongs to another cluster or server.
 async fn read(
     session: &Session,
     inventory: &Inventory,

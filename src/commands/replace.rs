@@ -1,4 +1,4 @@
-//! `replace`: a new member replaces an old one, which may be running, stopped or lost.
+//! `replace` swaps a member for a new server. The old member may be running, stopped or lost.
 
 use dkc_core::ids::{MemberNo, NodeAddress};
 use dkc_inventory::plan;

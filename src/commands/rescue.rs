@@ -1,4 +1,5 @@
-//! `rescue`: a server with damaged data comes back on its own host, with the data of the others.
+//! `rescue` replaces a server whose data is damaged with a new server on the same host, which copies its data
+//! from the other replicas.
 
 use dkc_core::ids::MemberNo;
 use dkc_inventory::plan::{self, Refusal, RescueRequest, Target};

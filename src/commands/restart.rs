@@ -1,4 +1,5 @@
-//! `restart`: stops and starts nodes, with --rolling one server at a time while the cluster keeps serving.
+//! `restart` stops and starts nodes. With `--rolling`, it restarts one server at a time while the cluster
+//! keeps serving.
 
 use dkc_inventory::plan::{self, RestartRequest, Target};
 

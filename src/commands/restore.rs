@@ -1,5 +1,5 @@
-//! `restore`: the records of a backup into an empty cluster of any size, or into one that the same plan
-//! makes.
+//! `restore` loads the records of a backup into an empty cluster of any size, or into a new cluster that the
+//! same plan creates.
 
 use dkc_core::ids::{Namespace, NodeAddress};
 use dkc_inventory::edit::{self, RegisterCluster};
@@ -74,8 +74,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
             RegisterCluster { name: cluster.clone(), servers, replicas, tablets, config, parameters };
         let planned = edit::register_cluster(&session.inventory()?, &request, &mut Uuid::new_v4)?;
         let records = source.check(session, &planned.inventory, &cluster)?;
-        // Again, because it takes time to read a whole backup: what others saved meanwhile is no reason to
-        // refuse.
+        // Reading the whole backup takes time. Redo the edit, so that a concurrent change of the inventory
+        // does not cause a refusal.
         let edited = edit::register_cluster(&session.inventory()?, &request, &mut Uuid::new_v4)?;
         return launch::carry_out(session, "restore", &cluster, edited, Some(records)).await;
     }

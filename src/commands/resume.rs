@@ -1,4 +1,4 @@
-//! `resume`: continues an interrupted operation from its journal.
+//! `resume` continues an interrupted operation from its journal.
 
 use crate::error::{CommandError, codes};
 use crate::operation;

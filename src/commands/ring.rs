@@ -1,5 +1,5 @@
-//! `ring`: the CHMPX words. Queries go to every server; changes are a plan of one step, sent to any server
-//! that answers.
+//! `ring` offers the control commands of CHMPX, one of dkc's predecessors. A query goes to every server. A
+//! change is a plan that is sent to any server that answers.
 
 use std::time::Duration;
 
@@ -106,7 +106,7 @@ impl Word {
         }
     }
 
-    /// The change it makes; `None` for a query.
+    /// Returns the change that this word requests, or `None` for a query.
     fn change(self, tablet: Option<TabletId>) -> Option<RingWord> {
         Some(match self {
             Word::Servicein => RingWord::ServiceIn,
@@ -184,8 +184,9 @@ async fn change(session: &mut Session, word: RingWord, args: Args) -> Result<(),
     operation::carry_out(session, plan, record).await
 }
 
-/// The new members of the running operation, if another machine has begun it and this inventory does not know
-/// them: they are taken back, too.
+/// Handles a running operation that was started from another machine. If it adds servers that this inventory
+/// does not know, returns an edit that registers them and a new observation, so that `abortmerge` can roll
+/// them back too.
 async fn begun_elsewhere(
     session: &mut Session,
     cluster: &ClusterName,

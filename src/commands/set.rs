@@ -1,4 +1,4 @@
-//! `set`: settings of this session; nothing is written.
+//! `set` shows or changes the settings of this session. They are not saved.
 
 use crate::error::{CommandError, codes};
 use crate::session::Session;

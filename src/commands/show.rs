@@ -1,4 +1,5 @@
-//! `show`: registered entries as YAML documents in the ancestor's format (or as a table or JSON with `-o`).
+//! `show` prints registered entries as YAML documents, in the format of dkc's predecessor. `-o` selects a
+//! table or JSON instead.
 
 use std::collections::BTreeSet;
 
@@ -61,7 +62,7 @@ pub struct ClusterWords {
     /// Only this one (default: all)
     #[arg(value_name = "NAME", conflicts_with = CLUSTER, add = crate::complete::clusters())]
     pub positional: Option<ClusterName>,
-    // The same, as every other command spells it.
+    // Also accept the name as `-n`, as every other command does.
     #[command(flatten)]
     pub of: OnlyCluster,
     /// Only clusters with a server on this host
@@ -123,7 +124,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
             listing.rows.iter_mut().for_each(|row| row[1] = with_unit(&row[0], &row[1]));
             listing.rows.sort_by_key(|row| row[2] == Origin::Default.to_string());
         }
-        // The name of an instance has both.
+        // An instance's name already shows its role and cluster.
         (Args::Instance(_), Some(_)) => listing.clear(&["role", "cluster"]),
         _ => {}
     }
@@ -131,8 +132,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     Ok(())
 }
 
-/// The value of a parameter with its unit. Only terminals get this, because scripts may read the plain
-/// numbers from a table.
+/// Formats the value of a parameter with its unit. Only terminals get this, because scripts may read the
+/// plain numbers from a table.
 pub fn with_unit(parameter: &str, value: &str) -> String {
     match (Parameter::named(parameter), value.parse()) {
         (Some(parameter), Ok(number)) => parameter.spell(&Setting::Number(number)),
@@ -140,7 +141,7 @@ pub fn with_unit(parameter: &str, value: &str) -> String {
     }
 }
 
-/// The selected entries, as documents and rows.
+/// Returns the selected entries, as documents and as table rows.
 pub async fn listing(session: &mut Session, what: &Args) -> Result<Listing, CommandError> {
     let inventory = &session.inventory()?;
     Ok(match what {
@@ -187,7 +188,7 @@ impl PairWords {
     }
 }
 
-/// The nodes that are meant, servers first within each cluster.
+/// Returns the selected nodes, servers first within each cluster.
 pub fn nodes(inventory: &Inventory, words: &InstanceWords) -> Result<Vec<NodeName>, CommandError> {
     let selected = Selected::parse(inventory, &words.selectors)?;
     let filter = ClusterFilter { name: words.of.name.clone(), host: None };
@@ -223,7 +224,7 @@ async fn instances(session: &mut Session, words: &InstanceWords) -> Result<Listi
     Ok(listing)
 }
 
-/// Every parameter with its value and who set it.
+/// Lists every parameter with its value and where that value was set.
 fn parameters(inventory: &Inventory, target: &ConfigTarget) -> Result<Listing, CommandError> {
     let resolved = match target {
         ConfigTarget::Config(name) => {

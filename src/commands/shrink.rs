@@ -1,4 +1,4 @@
-//! `shrink`: members leave a running cluster after their data has moved to the remaining ones.
+//! `shrink` removes members from a running cluster, after their data has moved to the remaining ones.
 
 use dkc_core::ids::MemberNo;
 

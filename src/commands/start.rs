@@ -1,4 +1,4 @@
-//! `start`: starts deployed nodes and waits until they serve. Running nodes are left alone.
+//! `start` starts deployed nodes and waits until they serve. Running nodes are left alone.
 
 use dkc_inventory::plan::{self, Plan, StartRequest, Target};
 
@@ -30,7 +30,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     run_target(session, target).await
 }
 
-/// Starts the target; the playground uses it too.
+/// Starts the target. The playground also calls this.
 pub async fn run_target(session: &mut Session, target: Target) -> Result<(), CommandError> {
     let hosts = target.hosts(&session.inventory()?).map_err(operation::refused("start"))?;
     let (inventory, observed) = operation::observe(session, hosts).await?;
@@ -40,13 +40,14 @@ pub async fn run_target(session: &mut Session, target: Target) -> Result<(), Com
     operation::carry_out(session, plan, record).await
 }
 
-/// The servers that a cluster command targets.
+/// Returns the servers that a cluster command targets.
 pub fn servers(session: &Session, target: &ClusterTarget) -> Result<Target, CommandError> {
     let cluster = session.cluster_name(target.of.name.as_ref())?;
     Ok(Target::Servers { cluster, numbers: target.no.clone() })
 }
 
-/// Clusters founded by this plan, or found to be founded although the inventory did not record it.
+/// Returns the clusters to mark as bootstrapped (`founded`) in the inventory. Either this plan bootstraps the
+/// cluster, or it found that an earlier bootstrap was not recorded.
 fn founded(target: &Target, plan: &Plan) -> Vec<dkc_core::ids::ClusterName> {
     match target {
         Target::Servers { cluster, .. } if plan.target != plan.base => vec![cluster.clone()],

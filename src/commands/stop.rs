@@ -1,4 +1,4 @@
-//! `stop`: stops running nodes gracefully. Refused for a cluster that a running slave uses.
+//! `stop` stops running nodes gracefully. It refuses to stop a cluster that a running slave uses.
 
 use dkc_inventory::plan::{self, StopRequest, Target};
 

@@ -1,5 +1,5 @@
-//! `symbolize`: resolves the addresses in a node's crash report to functions and lines. The deployed program
-//! is stripped; the dkc that deployed it has the symbols.
+//! `symbolize` resolves the addresses in a node's crash report to functions and lines. The deployed program
+//! is stripped, but the dkc that deployed it has the symbols.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -11,9 +11,9 @@ use crate::error::{CommandError, codes};
 use crate::session::Session;
 use crate::world::program::Program;
 
-/// Bytes read from a log at most: a crash report is a few kilobytes long.
+/// Maximum number of bytes read from a log. A crash report is only a few kilobytes long.
 const LOG_BYTES_MAX: u64 = 64 << 20;
-/// How the daemon prints a frame without a symbol.
+/// The suffix with which the daemon prints a frame that has no symbol.
 const UNKNOWN_FRAME: &str = " - <unknown>";
 
 /// Resolve the addresses in a node's crash report to functions and lines
@@ -62,7 +62,8 @@ fn read(file: Option<&Path>) -> std::io::Result<String> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// The text with resolved addresses; or, as an error, the unknown program that the report names.
+/// Returns the text with its addresses resolved. If the report names a program that `is_known` rejects,
+/// returns that name as the error.
 fn symbolized(
     text: &str,
     is_known: impl Fn(&str) -> bool,
@@ -78,7 +79,7 @@ fn symbolized(
             base = address;
         }
         match frame_address(line).filter(|address| *address > base) {
-            // This is the return address; the call is just before it.
+            // This is the return address, and the call is just before it.
             Some(address) => {
                 let number = line.split(':').next().unwrap_or_default();
                 let found = frames(address - base - 1);
@@ -104,8 +105,8 @@ fn hexadecimal(text: &str) -> Option<u64> {
     u64::from_str_radix(text.trim().strip_prefix("0x")?, 16).ok()
 }
 
-/// Innermost first; inlined calls are frames of their own. Only the symbol table has the outermost function's
-/// full name.
+/// Returns the frames at an address, innermost first. Each inlined call is a frame. The outermost function's
+/// name comes from the symbol table, because only that has the full name.
 fn frames(loader: &Loader, address: u64) -> Vec<String> {
     let Ok(mut found) = loader.find_frames(address) else { return Vec::new() };
     let (mut names, mut places) = (Vec::new(), Vec::new());
@@ -148,7 +149,8 @@ mod tests {
         assert_eq!(refused, Err("/r/bin/abcd/dkc"));
     }
 
-    /// Runs itself as it would be deployed, and reads what that prints of a crash.
+    /// Runs a stripped copy of this test binary, as it would be deployed, and resolves the report that it
+    /// prints.
     #[test]
     fn a_report_of_a_stripped_program_names_functions_and_lines() {
         const CHILD: &str = "DKC_TEST_PRINTS_A_REPORT";

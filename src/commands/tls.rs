@@ -1,5 +1,5 @@
-//! `tls`: certificates of a cluster and its slaves. Nodes renew them automatically; this shows them, replaces
-//! them at once, and revokes a slave's identity.
+//! `tls` shows and rotates the certificates of a cluster and its slaves, and revokes a slave's identity.
+//! Routine renewal is automatic and needs none of these commands.
 
 use dkc_core::ids::{ClusterName, SlaveId};
 use dkc_inventory::certificates::{self, CertificateRow};
@@ -71,10 +71,10 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     }
 }
 
-/// Both while one replaces the other.
+/// Prints the certificate of the cluster's authority. During a rotation, prints both the old and the new one.
 fn show_authority(session: &Session, of: &OfCluster) -> Result<(), CommandError> {
     let (cluster, inventory) = (session.cluster_name(of.name.as_ref())?, session.inventory()?);
-    // An unknown cluster is refused.
+    // Fail if the cluster is not registered.
     let everyone = Target::Servers { cluster: cluster.clone(), numbers: Vec::new() };
     everyone.hosts(&inventory).map_err(operation::refused("tls"))?;
     session.ui.data(&anchors_pem(session, &inventory, &cluster)?);
@@ -155,8 +155,10 @@ async fn revocation(
     plan::revoke(&inventory, &observed, &request).map_err(operation::refused("tls revoke"))
 }
 
-/// Revokes a slave that is about to be unregistered: a copy of its directory would serve whoever has it, and
-/// nobody would know of it. Where the cluster does not answer, the operator is told what is left to do.
+/// Revokes a slave that is about to be unregistered. Otherwise anyone with a copy of its directory could keep
+/// using the cluster unnoticed.
+///
+/// If the revocation fails, this only warns and prints the command to run later.
 pub async fn cut_off(session: &mut Session, slave: SlaveId) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
     let Some(known) = inventory.slaves.get(&slave) else { return Ok(()) };
@@ -168,7 +170,7 @@ pub async fn cut_off(session: &mut Session, slave: SlaveId) -> Result<(), Comman
     let revoked = match revocation(session, cluster.clone(), NamedSlave::Id(slave), false).await {
         Ok(plan) if plan.is_empty() => Ok(()),
         Ok(plan) => {
-            // Who unregisters it wants this, and is not asked for it.
+            // Unregistering implies the revocation, so do not ask for confirmation.
             let asked = std::mem::replace(&mut session.settings.yes, true);
             let revoked = operation::carry_out(session, plan, InventoryChanges::default()).await;
             session.settings.yes = asked;

@@ -1,6 +1,7 @@
-//! `token`: what lets a machine become a slave of a cluster without SSH. The cluster keeps the hash of a
-//! token only; the text is printed once, to standard output, and is in no plan, journal, audit log or
-//! history.
+//! `token` issues, lists and revokes the tokens with which a machine can become a slave without SSH.
+//!
+//! The cluster stores only the hash of a token. The token itself is printed once, to standard output, and
+//! never appears in a plan, journal, audit log or history.
 
 use std::time::Duration;
 
@@ -123,7 +124,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     }
 }
 
-/// A cluster with what its servers say.
+/// Resolves the cluster's name and observes its hosts.
 pub async fn observed(
     session: &mut Session,
     of: &OfCluster,
@@ -170,7 +171,8 @@ async fn issue(session: &mut Session, args: IssueArgs) -> Result<(), CommandErro
     Ok(())
 }
 
-/// A token for the cluster as it is now. Without servers if no ring is known: the plan refuses that.
+/// Generates a token that names the cluster's current servers and authorities. If no server reported a ring,
+/// the token names none, and planning then fails.
 fn new_token(
     session: &Session,
     inventory: &Inventory,
@@ -201,7 +203,7 @@ fn id_of(inventory: &Inventory, cluster: &ClusterName) -> Result<ClusterId, Comm
         .ok_or_else(|| CommandError::bug("a cluster that is not registered was observed"))
 }
 
-/// The trust anchors of the cluster's nodes.
+/// Returns the trust anchors of the cluster's nodes, in PEM.
 pub fn anchors_pem(
     session: &Session,
     inventory: &Inventory,
@@ -211,7 +213,7 @@ pub fn anchors_pem(
     Ok(authority.anchors_pem().to_owned())
 }
 
-/// The only place where the text of a token is written.
+/// Prints a new token. This is the only place where this command outputs the token's text.
 fn print(session: &Session, token: &JoinToken, new: &NewToken) {
     #[derive(Serialize)]
     struct Issued<'a> {
@@ -233,7 +235,7 @@ fn print(session: &Session, token: &JoinToken, new: &NewToken) {
     session.show(Format::Table, &listing);
 }
 
-/// Tokens and slaves, as the servers that answered know them.
+/// Returns the cluster's tokens and enrolled slaves, as reported by the servers that answered.
 pub fn tokens_of(
     inventory: &Inventory,
     observed: &Observed,
@@ -283,8 +285,8 @@ fn now_ms() -> u64 {
     u64::try_from(OffsetDateTime::now_utc().unix_timestamp_nanos() / 1_000_000).unwrap_or(0)
 }
 
-/// How the token ended; `None` while it is alive. The cluster marks an expired token a little later; its time
-/// is over all the same.
+/// Returns why the token is no longer valid, or `None` while it is. The expiry time is also checked here,
+/// because the cluster marks a token as expired only after a delay.
 pub fn end_of(token: &TokenView) -> Option<String> {
     match &token.end {
         Some(TokenEnd::UsedUp) => Some("used up".into()),

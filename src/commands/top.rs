@@ -1,4 +1,4 @@
-//! `top`: a cluster in full screen, refreshed every few seconds; lines without a terminal.
+//! `top` shows a cluster in full screen, refreshed every few seconds. Without a terminal, it prints lines.
 
 use std::time::{Duration, Instant};
 
@@ -39,7 +39,7 @@ pub struct Args {
     pub count: Option<u64>,
 }
 
-/// Where and since when a cluster is looked at.
+/// The cluster being watched, and the time at which watching began.
 struct Place {
     name: ClusterName,
     began: Instant,
@@ -50,7 +50,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     let servers = Target::Servers { cluster: place.name.clone(), numbers: Vec::new() };
     servers.nodes(&session.inventory()?).map_err(operation::refused("top"))?;
     let mut live = Live::default();
-    // Before the screen is taken: it may ask for a password or for trust.
+    // Observe once before taking over the screen, because this may prompt for a password or a host key.
     live.take(place.look(session).await?);
     let count = args.count.unwrap_or(u64::MAX);
     let is_screen = session.ui.is_full_screen() && session.settings.output.is_none();
@@ -85,7 +85,7 @@ impl Place {
     }
 }
 
-/// The full screen, until a key ends it.
+/// Runs the full-screen view until the operator quits or `count` refreshes are done.
 async fn watch(
     session: &mut Session,
     place: &Place,
@@ -97,7 +97,7 @@ async fn watch(
     let has_color = session.ui.has_color();
     let mut screen = Screen::enter().map_err(failed)?;
     for _ in 1..count {
-        // A host that does not answer keeps no key from being answered.
+        // Keep handling keys while observing, because a host may be slow to answer.
         let interval = view.interval;
         let look = async {
             tokio::time::sleep(interval).await;
@@ -123,7 +123,7 @@ async fn watch(
             None => {
                 let inventory = session.inventory()?;
                 let nodes = inventory.nodes_of(&place.name);
-                // A host that does not answer takes its whole timeout: any key gives up.
+                // An unreachable host takes its whole timeout, so any key cancels the wait.
                 tokio::select! {
                     past = operation::recall(session, &inventory, (&place.name, &nodes), DAY, past::STEPS) => {
                         live.past = Some(past);
@@ -141,7 +141,7 @@ async fn watch(
     Ok(())
 }
 
-/// Lines, for a pipe.
+/// Prints one line for each refresh and each event, for use without a terminal.
 async fn list(
     session: &mut Session,
     place: &Place,
@@ -163,7 +163,7 @@ async fn list(
     Ok(())
 }
 
-/// One look, for scripts.
+/// The machine-readable result of one refresh.
 #[derive(Serialize)]
 struct Shown {
     cluster: String,
@@ -179,7 +179,7 @@ struct Shown {
     #[serde(skip_serializing_if = "Option::is_none")]
     write_p99_us: Option<u64>,
     what: String,
-    /// The worst that is wrong.
+    /// The most severe current problem.
     #[serde(skip_serializing_if = "Option::is_none")]
     trouble: Option<String>,
 }

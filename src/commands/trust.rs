@@ -1,5 +1,5 @@
-//! `trust`: pinned host keys, of registered hosts and of jump hosts. A pin changes only here, never
-//! automatically.
+//! `trust` shows and updates the pinned keys of registered hosts and jump hosts. A pinned key is never
+//! replaced automatically.
 
 use dkc_core::ids::HostAddress;
 use dkc_inventory::edit;
@@ -99,7 +99,8 @@ fn entry(inventory: &Inventory, name: &str) -> Result<PinnedHost, CommandError> 
     Ok(PinnedHost { address: host.parse().map_err(|_| unknown())?, host: host_key, is_jump_host: true })
 }
 
-/// Shows the pinned and the presented key; pins the presented one only if it was named or confirmed.
+/// Shows the pinned key and the presented key. Pins the presented key only if it matches `wanted` or the
+/// operator confirms.
 async fn update(session: &mut Session, name: String, wanted: Option<String>) -> Result<(), CommandError> {
     let PinnedHost { address, host, is_jump_host } = entry(&session.inventory()?, &name)?;
     let shown = match session.world.shown_key(&address, &host).await {

@@ -1,5 +1,5 @@
-//! `undo`: restores an earlier inventory generation as a new generation, so it can be undone too. Hosts are
-//! not touched until the next `deploy`.
+//! `undo` restores an earlier inventory generation as a new generation, so that it can be undone too. Hosts
+//! are not touched until the next `deploy`.
 
 use dkc_inventory::edit;
 use dkc_inventory::generation::Generation;
@@ -48,7 +48,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     Ok(())
 }
 
-/// The newest kept generation among the eligible ones.
+/// Returns the newest saved generation for which `is_meant` is true.
 fn newest_kept(session: &Session, is_meant: impl Fn(Generation) -> bool) -> Result<Generation, CommandError> {
     let kept = session.store.generations()?;
     kept.iter().rev().map(|k| k.generation).find(|generation| is_meant(*generation)).ok_or_else(|| {
@@ -86,7 +86,7 @@ fn replace_broken(
     Ok(())
 }
 
-/// The names added and removed.
+/// Summarises the hosts, clusters and slaves that are added and removed.
 fn summary(from: &Inventory, to: &Inventory) -> String {
     let names = |inventory: &Inventory| -> std::collections::BTreeSet<String> {
         let hosts = inventory.hosts.keys().map(|h| format!("host {h}"));

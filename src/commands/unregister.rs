@@ -1,6 +1,8 @@
-//! `unregister`: removes entries from the inventory. It does not touch hosts, so it refuses installed entries
-//! unless the operator chooses to clean up by hand. Only the cluster of a slave is told, so that it serves
-//! nobody who still has its certificate.
+//! `unregister` removes entries from the inventory. It does not touch hosts, so it refuses installed entries
+//! unless the operator chooses to clean up by hand.
+//!
+//! The one exception is a slave, whose identity is revoked in its cluster, so that its certificate can no
+//! longer be used.
 
 use dkc_core::ids::{HostAddress, SlaveId};
 use dkc_inventory::edit::{

@@ -1,4 +1,5 @@
-//! `upgrade`: brings the nodes of a cluster to another program, one by one, or back to the one before.
+//! `upgrade` moves the nodes of a cluster to another version of the program, one at a time, or rolls them
+//! back to the previous one.
 
 use std::path::{Path, PathBuf};
 
@@ -64,7 +65,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     operation::carry_out(session, plan, InventoryChanges::default()).await
 }
 
-/// A file that is there is meant before a digest.
+/// Resolves `--to`, which defaults to this executable. An existing file takes precedence over a digest with
+/// the same name.
 fn program(to: Option<&str>) -> Result<UpgradeTo, CommandError> {
     let Some(word) = to else {
         let own = Program::own().map_err(operation::world_error)?;

@@ -1,4 +1,4 @@
-//! `use`: the default cluster for this session. Commands that lose data ignore it.
+//! `use` sets the default cluster for this session. Commands that lose data ignore it.
 
 use dkc_core::ids::ClusterName;
 

@@ -1,11 +1,14 @@
-//! `userdata`: a script that turns a bare machine into a slave: it fetches the cluster's program from a
-//! server, verifies it, and runs `join` with it. Also as a cloud-init document.
+//! `userdata` prints a script, or a cloud-init document, that turns a bare machine into a slave. The script
+//! downloads the cluster's program from a server, verifies it, and runs `join` with it.
 //!
-//! *Invariant:* the script runs only the program whose SHA-256 it names. The token is in the script and in
-//! one file of the machine, never in arguments or the environment.
+//! *Invariant:* the script runs only the program whose SHA-256 it names.
 //!
-//! Rejected: a mirror, which must be trusted and reached; the program inside the user data, which clouds
-//! limit to 16 to 64 KiB; and SSH, which is what the machine does without.
+//! *Invariant:* the token is in the script and in one file on the machine, never in arguments or the
+//! environment.
+//!
+//! Other ways to deliver the program were rejected. A mirror would have to be trusted and reachable. Clouds
+//! limit user data to between 16 and 64 KiB, so the program cannot be embedded. SSH is not available on such
+//! a machine.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -25,7 +28,7 @@ use crate::observe;
 use crate::session::Session;
 
 const SCRIPT: &str = include_str!("userdata.sh");
-/// Where cloud-init puts the script: a file system in memory.
+/// The path to which cloud-init writes the script. It is on an in-memory file system.
 const CLOUD_PATH: &str = "/run/dkc-join.sh";
 
 /// Print a script or cloud-init document that makes a bare machine a slave
@@ -59,7 +62,7 @@ pub struct Args {
     pub pair: PairArguments,
 }
 
-/// What the script is made of.
+/// The values that are filled into the script.
 struct Script<'a> {
     cluster: &'a ClusterName,
     token: JoinToken,
@@ -86,7 +89,7 @@ fn refused(what: String) -> CommandError {
     CommandError::new(&codes::NOT_JOINED, what).now("nothing changed")
 }
 
-/// Refuses what no machine could join with.
+/// Fails if no machine could join with this token and these pair options.
 fn check_token(
     inventory: &Inventory,
     observed: &Observed,
@@ -117,7 +120,7 @@ fn check_token(
     }
 }
 
-/// The authority of the cluster, which must be one that the token names.
+/// Returns the cluster's trust anchors in PEM. Fails if the token names none of them.
 fn authority_of(
     session: &Session,
     inventory: &Inventory,
@@ -134,7 +137,7 @@ fn authority_of(
     }
 }
 
-/// The program that most servers run, and those servers.
+/// Returns the program that most servers run, and the addresses of those servers.
 async fn program_of(
     session: &Session,
     inventory: &Inventory,
@@ -204,7 +207,7 @@ impl Script<'_> {
     }
 }
 
-/// The arguments of `join`, quoted for a shell.
+/// Returns the arguments of `join`, quoted for a shell.
 fn words(pair: &PairArguments) -> String {
     let protocol = pair.protocol.name().to_owned();
     let options = [
@@ -218,7 +221,7 @@ fn words(pair: &PairArguments) -> String {
     quoted.collect::<Vec<_>>().join(" ")
 }
 
-/// The script as a file, and the command that runs it once.
+/// Wraps the script in a cloud-init document that writes it to a file and runs it once.
 fn cloud_init(script: &str) -> String {
     let indented: String = script
         .lines()
@@ -258,7 +261,7 @@ mod tests {
         assert_eq!(shlex::split(&quoted).unwrap(), want);
     }
 
-    /// As cloud-init runs it, for a cluster without servers.
+    /// Runs the script as cloud-init would, for a cluster without servers.
     #[test]
     fn a_script_that_fails_or_is_stopped_leaves_no_token_behind() {
         let folder = tempfile::tempdir().unwrap();

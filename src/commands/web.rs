@@ -1,4 +1,4 @@
-//! `web`: serves the page until Ctrl-C.
+//! `web` serves the browser interface until Ctrl-C.
 
 use std::net::Ipv4Addr;
 
@@ -45,7 +45,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     operation::pin_learned(session).map(drop)
 }
 
-/// While the operator still looks at the terminal.
+/// Logs in to all hosts now, while the operator is still at the terminal and can answer prompts.
 async fn log_in(session: &mut Session) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
     let hosts = inventory.node_names().into_iter().filter_map(|node| inventory.host_of(&node));

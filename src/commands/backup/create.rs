@@ -1,4 +1,4 @@
-//! `backup create`: a plan of one step.
+//! `backup create` writes a new backup, as a plan with a single step.
 
 mod retry;
 
@@ -17,14 +17,15 @@ use crate::error::{CommandError, codes};
 use crate::operation::{self, InventoryChanges};
 use crate::session::Session;
 
-/// Beside the inventory: who can read backups, unless the command says something else.
+/// File in the inventory's directory that lists the default recipients of encrypted backups.
 const RECIPIENTS_FILE: &str = "backup-recipients.txt";
-/// Beside the inventory, too. Nothing is lost with it: the next backup is a full one.
+/// File in the inventory's directory with the key that incremental backups use to recognise unchanged blocks.
+/// If it is lost, no data is lost, but the next backup is a full one.
 const BLOCKS_KEY_FILE: &str = "backup-blocks.key";
 
 #[derive(Debug, clap::Args)]
 #[command(
-    // Here --name is the backup's.
+    // Here `--name` names the backup, so the cluster's option is `--cluster`.
     mut_arg(CLUSTER, |arg| arg.long("cluster").alias(None::<&str>).alias("css")),
     after_help = "Continue an interrupted backup with resume. Within ten minutes it keeps its snapshot, and \
                   later it starts over.\n\n\
@@ -61,7 +62,7 @@ pub struct CreateArgs {
     pub retry: RetryArgs,
 }
 
-// Where backups go, and who can read them.
+// The options that `backup create` and `backup schedule` share.
 #[derive(Debug, Clone, clap::Args)]
 pub struct HowArgs {
     /// Where the backup goes: a directory, ssh://HOST/DIR or s3://BUCKET/PREFIX (default: backups beside the
@@ -79,7 +80,7 @@ pub struct HowArgs {
     pub incremental: bool,
 }
 
-/// What `--encrypt-to` names.
+/// A value of `--encrypt-to`: an age recipient, or a file that lists recipients.
 #[derive(Debug, Clone)]
 pub enum EncryptTo {
     Recipient(String),
@@ -95,7 +96,7 @@ impl EncryptTo {
         }
     }
 
-    /// Everybody who is named, once.
+    /// Returns all recipients, including the ones listed in files, sorted and without duplicates.
     pub fn all(named: &[EncryptTo]) -> Result<Vec<String>, CommandError> {
         let mut recipients = Vec::new();
         for one in named {
@@ -167,7 +168,8 @@ async fn create(session: &mut Session, args: &CreateArgs) -> Result<(), CommandE
     Ok(())
 }
 
-/// Those that the command names, else those beside the inventory.
+/// Returns the recipients from `--encrypt-to`. Without that option or `--unencrypted`, they come from
+/// [`RECIPIENTS_FILE`], if it exists.
 fn recipients(session: &Session, how: &HowArgs) -> Result<Vec<String>, CommandError> {
     let default = session.store.dir().join(RECIPIENTS_FILE);
     if how.encrypt_to.is_empty() && !how.unencrypted && default.symlink_metadata().is_ok() {
@@ -177,7 +179,7 @@ fn recipients(session: &Session, how: &HowArgs) -> Result<Vec<String>, CommandEr
     }
 }
 
-/// Where a new backup of this name will be, as plans have it; nothing may be there.
+/// Returns the location of a new backup called `name`, as a string for a plan. Fails if the name is taken.
 pub fn new_place(session: &Session, to: Option<&Place>, name: &str) -> Result<String, CommandError> {
     let place = location(session, to)?.join(name);
     if archive::is_taken(&place).map_err(archive_error)? {

@@ -1,4 +1,4 @@
-//! `backup key`: an age identity, for operators without `age-keygen`.
+//! `backup key` generates an age identity, for operators who do not have `age-keygen`.
 
 use std::path::PathBuf;
 

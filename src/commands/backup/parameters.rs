@@ -1,6 +1,7 @@
-//! What the plan of a restore says about parameters. A restore lists the parameters in the backup and never
-//! sets them: a quota that is in force while the records arrive would evict or refuse some of them, and ports
-//! or zones may not suit the new cluster.
+//! Writes the notes about parameters in the plan of a restore.
+//!
+//! A restore lists the parameters in the backup but never sets them. A quota that is in force while the
+//! records arrive would evict or refuse some of them, and ports or zones may not suit the new cluster.
 
 use std::collections::BTreeSet;
 

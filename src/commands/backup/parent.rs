@@ -1,4 +1,4 @@
-//! The backup that an increment builds on.
+//! Chooses the parent of an incremental backup.
 
 use dkc_core::ids::ClusterName;
 
@@ -7,7 +7,8 @@ use crate::archive::{self, Backup, Manifest, Place};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 
-/// The named one, or the newest that fits; `None` if none does.
+/// Returns the name of the parent: `named` if given, otherwise the newest suitable backup, or `None` if there
+/// is none. Fails if `named` is not suitable.
 pub fn choose(
     session: &Session,
     to: Option<&Place>,
@@ -17,7 +18,7 @@ pub fn choose(
 ) -> Result<Option<String>, CommandError> {
     let place = location(session, to)?;
     let id = session.inventory()?.clusters.get(cluster).map(|cluster| cluster.id);
-    // A key of the increment is to open all of it.
+    // The recipients must be the same, so that a key for the increment also decrypts the parent's files.
     let misfit = |manifest: &Manifest| match manifest {
         _ if Some(manifest.cluster_id) != id || manifest.cluster != *cluster => {
             Some("it belongs to another cluster")

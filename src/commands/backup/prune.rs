@@ -1,5 +1,5 @@
-//! `backup prune`: removes backups that no rule keeps. Decided by `archive::retention`; here it is shown,
-//! asked for and done.
+//! `backup prune` deletes the backups that no retention rule keeps. [`crate::archive::retention`] makes the
+//! decisions. This module prints them, asks for confirmation and deletes.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
 use crate::ui::{Format, Listing};
 
-/// What `--confirm` takes, so that a timer can give it.
+/// The word that `--confirm` expects. It is fixed so that a timer can pass it.
 pub const CONFIRM: &str = "prune";
 
 #[derive(Debug, clap::Args)]
@@ -33,7 +33,7 @@ pub struct PruneArgs {
     pub keep: KeepArgs,
 }
 
-// Which backups stay.
+// The retention options that `backup prune` and `backup schedule` share.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct KeepArgs {
     /// Keep the newest COUNT backups
@@ -65,7 +65,7 @@ impl KeepArgs {
     }
 }
 
-/// One line of what is decided.
+/// The decision to keep or remove one backup, as a row of the output.
 #[derive(Serialize)]
 struct Judged {
     backup: String,
@@ -122,10 +122,13 @@ pub fn run(session: &Session, args: &PruneArgs) -> Result<(), CommandError> {
 
 const REMOVE: &str = "remove";
 const KEEP: &str = "keep";
-/// Somebody may go on with an unfinished backup for so long after the next one was taken.
+/// An unfinished backup may still be resumed, so it is kept until a complete backup is newer by this many
+/// milliseconds.
 const UNFINISHED_MAX_MS: u64 = 24 * 3_600_000;
 
-/// Newest first within each cluster; those that cannot be read come last.
+/// Decides on the finished backups. `held` names the backups that unfinished ones depend on.
+///
+/// The result is sorted by cluster, newest first. Unreadable backups are kept and come last.
 fn judge(
     rules: &Rules,
     found: Vec<Found>,
@@ -143,7 +146,7 @@ fn judge(
                 needs: manifest.needs().into_iter().map(str::to_owned).collect(),
             }),
             Ok(_) => {}
-            // What it needs of others, only its release knows.
+            // A later release wrote this backup, so we cannot know which other backups it depends on.
             Err(error @ ArchiveError::Newer { .. }) => return Err(archive_error(error)),
             Err(error) => unread.push(Judged {
                 backup: name,
@@ -170,7 +173,8 @@ fn judge(
     Ok(judged.chain(unread).collect())
 }
 
-/// What was given up goes once there is a whole backup that is a day newer.
+/// Decides on the unfinished backups. One is removed when its cluster has a complete backup that is more than
+/// a day newer, unless it belongs to a recovery.
 fn judge_unfinished(
     begun: Vec<(String, Manifest)>,
     only: Option<&ClusterName>,

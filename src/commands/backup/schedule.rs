@@ -1,6 +1,6 @@
-//! `backup schedule`: a systemd timer on this machine that makes backups and removes old ones. dkc itself has
-//! no clock: the timer runs the same commands that an operator types, with the same inventory and the same
-//! rights.
+//! `backup schedule` installs a systemd timer on this machine that creates backups and deletes old ones. dkc
+//! has no scheduler of its own. The timer runs the same commands that an operator would type, with the same
+//! inventory and permissions.
 
 mod units;
 
@@ -26,8 +26,9 @@ use crate::ui::{Format, Listing};
 const UNIT_MODE: u32 = 0o644;
 /// With the default pause, the retries of an hourly backup end long before the next one is due.
 const RETRIES: u32 = 3;
-/// Of all users' units, and below a user's directory of configuration.
+/// Directory of system units.
 const SYSTEM_UNITS: &str = "/etc/systemd/system";
+/// Directory of user units, relative to the user's configuration directory.
 const USER_UNITS: &str = "systemd/user";
 
 #[derive(Debug, clap::Args)]
@@ -77,7 +78,7 @@ pub enum Command {
     },
 }
 
-// Where the units are.
+// The `--units` option of all schedule commands.
 #[derive(Debug, Clone, clap::Args)]
 pub struct UnitsArg {
     /// Directory of the units, which are only written there, not enabled (default: systemd's own)
@@ -91,7 +92,8 @@ impl ScheduleArgs {
     }
 }
 
-/// One line of a unit; whether it is a time, systemd knows.
+/// Checks only that the value is safe in one line of a unit file. [`check_time`] asks systemd whether it is a
+/// valid time.
 fn parse_every(word: &str) -> Result<String, String> {
     let is_sound = |letter: char| !letter.is_control() && letter != '%';
     if !word.trim().is_empty() && word.chars().all(is_sound) {
@@ -109,11 +111,11 @@ pub fn run(session: &Session, args: ScheduleArgs) -> Result<(), CommandError> {
     }
 }
 
-/// The directory of units, and the systemd that reads it.
+/// The directory of the unit files, and the systemd instance (system or user) that reads it.
 struct Units {
     directory: PathBuf,
     is_of_system: bool,
-    /// Not for a directory that the operator named.
+    /// Whether dkc calls `systemctl`. False if the operator chose the directory with `--units`.
     is_enabled: bool,
 }
 
@@ -141,7 +143,7 @@ impl Units {
         self.directory.join(name)
     }
 
-    /// `None` where there is no schedule of this cluster.
+    /// Reads the cluster's unit files. Returns `None` if the cluster has no schedule.
     fn read(&self, cluster: &ClusterName) -> Result<Option<UnitFiles>, CommandError> {
         let text = |name: String| {
             let path = self.path(&name);
@@ -210,7 +212,7 @@ fn write(session: &Session, args: &ScheduleArgs) -> Result<(), CommandError> {
     }
     session.confirm("Apply?")?;
     fs::create_dir_all(&units.directory).map_err(|error| failed("create", &units.directory, &error))?;
-    // The timer last: it never starts a service that is not there.
+    // Write the timer last, so that it never starts a service that does not exist.
     for (name, text) in [(&service, schedule.service()), (&timer, schedule.timer())] {
         let path = units.path(name);
         let written = durable_file::replace(&path, text.as_bytes(), UNIT_MODE);
@@ -220,7 +222,7 @@ fn write(session: &Session, args: &ScheduleArgs) -> Result<(), CommandError> {
         session.ui.say(&format!("{timer} and {service} are written, but not enabled"));
         return Ok(());
     }
-    // restart: a timer that runs goes by its old time otherwise.
+    // Without the restart, a running timer would keep its old schedule.
     let enabled = units
         .systemctl(&["daemon-reload"])
         .and_then(|()| units.systemctl(&["enable", &timer]))
@@ -232,7 +234,8 @@ fn write(session: &Session, args: &ScheduleArgs) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// What the timer runs: `backup create`, and `backup prune` if something says what stays.
+/// Returns the commands that the timer runs: `backup create`, then `backup prune` if there is a `--keep`
+/// option.
 fn commands(
     session: &Session,
     args: &ScheduleArgs,
@@ -285,7 +288,7 @@ fn commands(
     Ok(vec![create, prune])
 }
 
-/// Asks systemd, where it is installed.
+/// Validates the calendar expression with `systemd-analyze`. Accepts anything if that program cannot be run.
 fn check_time(every: &str) -> Result<(), CommandError> {
     let Ok(output) = Process::new("systemd-analyze").args(["calendar", "--", every]).output() else {
         return Ok(());

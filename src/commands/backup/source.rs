@@ -1,5 +1,5 @@
-//! The backup that `restore` and `launch` take records from, and which of them. It is read as a whole before
-//! anything changes.
+//! Opens and checks the backup from which `restore` and `launch` load records. The whole backup is read
+//! before anything changes.
 
 use dkc_core::ids::{ClusterName, Namespace};
 use dkc_inventory::model::Inventory;
@@ -10,6 +10,7 @@ use crate::archive::{Backup, Place, Selection};
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 
+/// A backup and the selection of its records, as given on the command line.
 pub struct Source<'a> {
     pub backup: &'a str,
     pub from: Option<&'a Place>,
@@ -17,7 +18,7 @@ pub struct Source<'a> {
     pub selection: Selection<'a>,
 }
 
-/// A backup whose manifest fits to what is wanted of it, and whose records can be read.
+/// A backup that has the requested namespace and, if it is encrypted, has been unlocked.
 pub struct Opened<'a> {
     source: Source<'a>,
     backup: Backup,
@@ -31,7 +32,8 @@ pub struct Checked {
 }
 
 impl<'a> Source<'a> {
-    /// Refuses what can be refused without reading the records.
+    /// Opens the backup and runs the checks that need no records: the namespace must exist and the key must
+    /// fit.
     pub fn open(self, session: &Session) -> Result<Opened<'a>, CommandError> {
         let mut backup = open(session, self.backup, self.from)?;
         let namespaces = backup.manifest.namespaces();
@@ -51,7 +53,7 @@ impl<'a> Source<'a> {
 }
 
 impl Opened<'_> {
-    /// Reads everything; the records as a plan has them.
+    /// Reads the whole backup, and checks that the selected records fit into the cluster `into`.
     pub fn check(
         &self,
         session: &Session,

@@ -1,5 +1,5 @@
-//! Slaves without applications, imitated inside the shell for one run of `bench`. Each has a certificate and
-//! connections of its own and follows the ring, so it costs the servers what a real idle one does.
+//! Simulates idle slaves inside the shell's process for one run of `bench`. Each has its own certificate and
+//! connections and follows the ring, so it costs the servers as much as a real idle slave.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,13 +17,14 @@ use crate::authority::Authority;
 use crate::error::CommandError;
 use crate::session::Session;
 
-/// Fewer than the handshakes that a server takes from one address at a time.
+/// Maximum number of slaves that connect at once. It is below a server's limit on concurrent handshakes from
+/// one address.
 const CONNECTING_MAX: usize = 24;
 const READY_MAX: Duration = Duration::from_secs(20);
-/// Open files for everything else.
+/// File descriptors reserved for the rest of the process.
 const FILES_RESERVED: u64 = 100;
 
-/// They end when they are dropped.
+/// Starts `count` simulated slaves. They disconnect when the returned routers are dropped.
 pub(super) async fn start(
     session: &Session,
     name: &ClusterName,
@@ -57,7 +58,7 @@ fn allow_open_files(wanted: u64) -> Result<(), String> {
     setrlimit(Resource::RLIMIT_NOFILE, most, most).map_err(|error| error.to_string())
 }
 
-/// Returns once it has the ring map.
+/// Starts one simulated slave, and returns when it has received the ring map.
 async fn follow(
     authority: &Authority,
     cluster: ClusterId,
@@ -82,7 +83,7 @@ async fn follow(
     Err(refused.unwrap_or_else(|| format!("no server sent the ring map within {} s", READY_MAX.as_secs())))
 }
 
-/// Its key is on the disk only until it is read.
+/// Issues and loads a certificate for a new slave. The key is deleted from disk as soon as it is loaded.
 fn certify(authority: &Authority, cluster: ClusterId) -> Result<Arc<Tls>, String> {
     let node = NodeUuid(uuid::Uuid::new_v4());
     let issued = authority.issue(&subject(cluster, node)).map_err(|error| error.to_string())?;

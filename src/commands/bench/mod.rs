@@ -1,6 +1,6 @@
-//! `bench`: many clients load a slave's memcached listener; prints throughput and latencies. The load runs on
-//! a slave's host, as applications do: this machine, another host, or a slave that is started for this run
-//! only.
+//! `bench` loads a slave's memcached listener with many clients, and prints throughput and latencies. Like an
+//! application, the load generator runs on the slave's host. The slave may be on this machine, on another
+//! host, or started just for this run.
 
 mod idle_slaves;
 mod own_slave;

@@ -1,5 +1,6 @@
-//! A temporary slave on this machine for one run of `bench`: installed like any other, in a private
-//! directory, with a certificate whose key is deleted afterwards. It is never written into the inventory.
+//! Runs a temporary slave on this machine for one run of `bench`. It is installed like any other slave, but
+//! in a private directory that is deleted afterwards, together with its key. It is never added to the
+//! inventory.
 
 use std::fs::{DirBuilder, OpenOptions};
 use std::io::{self, Write};
@@ -25,25 +26,26 @@ use crate::error::CommandError;
 use crate::session::Session;
 use crate::world::{Host, local::LocalHost};
 
-/// It listens at once and then connects to the servers, which takes less than a second each.
+/// Time allowed for the slave to connect to the servers. It listens immediately, and each connection takes
+/// less than a second.
 const READY_MAX: Duration = Duration::from_secs(10);
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const ASK_MAX: Duration = Duration::from_secs(2);
-/// Time for a graceful stop; then it is killed.
+/// Time allowed for a graceful stop before the process is killed.
 const END_MAX: Duration = Duration::from_secs(5);
 
 pub(super) struct OwnSlave {
-    /// Its listen address.
+    /// The address of the slave's memcached listener.
     pub listen: String,
     dir: Directory,
     process: Child,
 }
 
-/// Removed when it is dropped.
+/// A temporary directory that is deleted on drop.
 pub(super) struct Directory(pub PathBuf);
 impl Drop for Directory {
     fn drop(&mut self) {
-        // It holds nothing worth keeping.
+        // Ignore errors: the directory holds nothing of value.
         let _ = std::fs::remove_dir_all(&self.0);
     }
 }
@@ -80,7 +82,8 @@ impl OwnSlave {
         Ok(slave)
     }
 
-    /// Waits until every reachable server is connected, at least one. Otherwise returns the reasons.
+    /// Waits until all servers are connected. After [`READY_MAX`], one connected server is enough. On
+    /// failure, returns the reasons.
     async fn wait_until_ready(&mut self) -> Result<(), Vec<String>> {
         let until = Instant::now() + READY_MAX;
         let mut why = vec!["it did not start".to_owned()];
@@ -101,7 +104,7 @@ impl OwnSlave {
         if servers.iter().any(|server| server.is_connected) { Ok(()) } else { Err(why) }
     }
 
-    /// The error of each server that is not connected; `None` while the slave does not answer.
+    /// Returns the error of each server that is not connected, or `None` while the slave does not answer.
     async fn unconnected(&self) -> Option<Vec<String>> {
         let servers = self.servers().await;
         let error =
@@ -128,7 +131,7 @@ impl OwnSlave {
     /// Stops the process and removes its directory.
     pub async fn end(mut self) {
         if let Some(pid) = self.process.id() {
-            // It may have exited at this moment.
+            // The process may have just exited.
             let _ = kill(Pid::from_raw(pid as i32), Signal::SIGTERM);
         }
         if tokio::time::timeout(END_MAX, self.process.wait()).await.is_err() {
@@ -137,7 +140,7 @@ impl OwnSlave {
     }
 }
 
-/// A slave of the default namespace.
+/// Returns the certificate subject of a slave that may use the default namespace.
 pub(super) fn subject(cluster_id: ClusterId, node: NodeUuid) -> Subject {
     Subject {
         cluster_id,
@@ -152,12 +155,13 @@ fn here() -> HostAddress {
     "127.0.0.1".parse().expect("an address")
 }
 
-/// Free at this moment; if another process takes it, the slave does not start.
+/// Returns a loopback address whose port is free now. If another process takes it first, the slave fails to
+/// start.
 fn free_address() -> io::Result<String> {
     Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.to_string())
 }
 
-/// The configuration that a registered slave of the cluster would have.
+/// Renders the configuration file that a registered slave of the cluster would have.
 fn config_text(inventory: &Inventory, name: &ClusterName, uuid: NodeUuid, listen: &str) -> Option<String> {
     let mut inventory = inventory.clone();
     let id = SlaveId(inventory.slaves.keys().map(|id| id.0).max().map_or(0, |last| last.saturating_add(1)));
@@ -181,7 +185,8 @@ pub(super) fn make_directory(files: &[(&str, String)]) -> io::Result<Directory> 
     Ok(dir)
 }
 
-/// This program as the daemon. It is stopped when this process exits cleanly.
+/// Initialises `dir` and starts this executable as the daemon. The child is killed when its handle is
+/// dropped.
 async fn run(dir: &Path, uuid: NodeUuid) -> io::Result<Child> {
     let dkcd = |words: &[&str]| -> io::Result<Command> {
         let mut command = Command::new(std::env::current_exe()?);

@@ -1,4 +1,5 @@
-//! Decides where a load runs: on the host of one of the cluster's slaves, if there is one.
+//! Decides where the load generator of `bench` runs, and runs it on a remote host if necessary. It prefers
+//! the host of one of the cluster's slaves.
 
 use std::time::Duration;
 
@@ -13,22 +14,24 @@ use crate::session::Session;
 use crate::world::{Input, Script, WorldError};
 use crate::{observe, operation};
 
-/// Time that a load takes in addition to its duration: connecting, and the last replies.
+/// Time allowed beyond the load's duration, for connecting and for the last replies.
 const LOAD_EXTRA: Duration = Duration::from_secs(60);
-/// Limit of writing every key once.
+/// Time limit of a run that writes or removes every key.
 const FILL_LIMIT: Duration = Duration::from_secs(24 * 3600);
-/// `dkcd` of an earlier release does not know the command.
+/// Exit status of a usage error. An older `dkcd` returns it because it does not know the command.
 const STATUS_USAGE: i32 = 2;
 const RUN: &str = r#"exec "$1" "$2" "$3""#;
 
+/// Where the load generator runs.
 pub(super) enum Place {
-    /// On this machine, which reaches the listener.
+    /// On this machine, against an existing listener.
     Here {
         target: String,
         protocol: Protocol,
     },
     /// On the first of these hosts that answers.
     Hosts(Vec<SlaveOnHost>),
+    /// On this machine, against a temporary slave.
     OwnSlave(ClusterName),
 }
 
@@ -68,7 +71,7 @@ pub(super) fn of(inventory: &Inventory, name: &ClusterName, wants_own: bool) -> 
     Ok(if on_hosts.is_empty() { Place::OwnSlave(name.clone()) } else { Place::Hosts(on_hosts) })
 }
 
-/// A listener that the loader can connect to: it has no password.
+/// Returns whether the load generator can use the pair: memcached over TCP, without a password.
 fn is_memcached(pair: &Pair) -> bool {
     pair.protocol == PairProtocol::Memcache && !pair.listen.starts_with('/') && pair.password_sha256.is_none()
 }

@@ -1,7 +1,8 @@
-//! What belongs to a key beside its value: type, times, version, cipher, and earlier values.
+//! Shows a key's attributes (type, times, version and cipher), and maintains the history of its earlier
+//! values.
 //!
-//! *Invariant:* a value and the one before it change in one log entry, so that the history misses no value
-//! that `data set --history` replaced. Other clients do not write to it.
+//! *Invariant:* a value and its history change in one log entry, so the history misses no value that `data
+//! set --history` replaced. Writes by other clients do not update the history.
 
 use std::time::{Duration, SystemTime};
 
@@ -17,9 +18,9 @@ use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
 use crate::ui::{Format, Listing, in_one_line};
 
-/// Earlier values that are kept at most: they cost as much room as they are long.
+/// Maximum number of earlier values per key. Each is stored in full.
 pub const HISTORY_MAX: u64 = 1000;
-/// How often a change that others came before is tried.
+/// Maximum number of attempts when concurrent writes keep changing the key.
 const ATTEMPTS_MAX: u32 = 100;
 
 #[derive(serde::Serialize)]
@@ -44,7 +45,7 @@ struct Attributes<'k> {
     earlier_values: i64,
 }
 
-/// `data attr`
+/// Runs `data attr`.
 pub async fn print(session: &Session, server: &mut Server, key: &str) -> Result<(), CommandError> {
     let asked =
         vec![words(&["TYPE", key]), words(&["PEXPIRETIME", key]), words(&["OBJECT", "ENCODING", key])];
@@ -95,15 +96,16 @@ async fn count(server: &mut Server, verb: &str, name: Option<Bytes>) -> Result<i
     }
 }
 
-/// RFC 3339, in UTC.
+/// Formats Unix milliseconds as RFC 3339, in UTC.
 fn time_of(ms: u64) -> String {
     let time = SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(ms));
-    // Later than the year 9999 nobody can write.
+    // RFC 3339 cannot represent a time after the year 9999.
     let last = SystemTime::UNIX_EPOCH + Duration::from_secs(253_402_300_799);
     humantime::format_rfc3339_millis(time.unwrap_or(last).min(last)).to_string()
 }
 
-/// `data set --history`: the value that is replaced goes to the history, of which the latest `kept` stay.
+/// Runs `data set --history`. Pushes the replaced value onto the history, and trims the history to the latest
+/// `kept` values.
 pub async fn set_with_history(
     server: &mut Server,
     key: &str,
@@ -139,7 +141,7 @@ pub async fn set_with_history(
     Err(CommandError::new(&codes::DATA_REFUSED, what).now("nothing changed"))
 }
 
-/// `data history`
+/// Runs `data history`.
 pub async fn print_history(
     session: &Session,
     server: &mut Server,

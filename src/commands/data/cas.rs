@@ -1,8 +1,8 @@
-//! Numbers of a fixed width, compared and set. They are decimal text, as the counters of every protocol are;
-//! the width bounds them.
+//! `data cas` offers compare-and-set on unsigned numbers of a fixed width. Like the counters of every
+//! protocol, they are stored as decimal text. The width only limits their range.
 //!
-//! *Invariant:* a number is replaced only if its record has not changed since it was read; the time to live
-//! stays.
+//! *Invariant:* a number is replaced only if its record has not changed since it was read. The time to live
+//! is preserved.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
 use crate::ui::{Format, Listing};
 
-/// How often a change that others came before is tried.
+/// Maximum number of attempts when concurrent writes keep changing the key.
 const ATTEMPTS_MAX: u32 = 100;
 
 /// Numbers that are compared and set
@@ -75,7 +75,7 @@ pub enum CasCommand {
     },
 }
 
-/// Bits of a number.
+/// The width of a number in bits: 8, 16, 32 or 64.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Width(u32);
 
@@ -99,7 +99,7 @@ impl Width {
         }
     }
 
-    /// `15 (0x0F)`
+    /// Formats a number in decimal and in hexadecimal padded to the width, such as `15 (0x0F)`.
     fn shown(self, number: u64) -> String {
         format!("{number} (0x{number:0width$X})", width = self.0 as usize / 4)
     }
@@ -173,7 +173,7 @@ pub async fn run(session: &Session, server: &mut Server, args: Args) -> Result<(
     Ok(())
 }
 
-/// The number and the version of its record.
+/// Returns the number and the version of its record, or `None` if the key does not exist.
 async fn read(server: &mut Server, key: &str, width: Width) -> Result<Option<(u64, u64)>, CommandError> {
     let Some(record) = server.record(key).await? else { return Ok(None) };
     let number = std::str::from_utf8(&record.value).ok().and_then(|text| text.parse::<u64>().ok());
@@ -187,7 +187,8 @@ async fn read(server: &mut Server, key: &str, width: Width) -> Result<Option<(u6
     }
 }
 
-/// Replaces the number by what `change` makes of it; begins again when somebody else was faster.
+/// Replaces the number with the result of `change` and returns it. Retries if another client writes the key
+/// in between.
 async fn replace(
     server: &mut Server,
     key: &str,

@@ -1,6 +1,7 @@
-//! The names of keys that belong to another key: its list of sub-keys and the history of its value.
-//! *Invariant:* they lie in the slot of the key they belong to, so that both change in one log entry, and no
-//! two keys share one.
+//! Names a key's companion keys, which hold its set of sub-keys and the history of its value.
+//!
+//! *Invariant:* a companion is in the same slot as its key, so that both can change in one log entry. No two
+//! keys share a companion.
 
 use bytes::Bytes;
 use dkc_core::control::DataRequest;
@@ -10,12 +11,13 @@ use super::server::Server;
 use super::{answer, words};
 use crate::error::{CommandError, codes};
 
-/// A set: the names of the keys below one.
+/// Returns the name of the set that holds the names of the key's sub-keys.
 pub fn sub_keys(key: &str) -> Result<Bytes, CommandError> {
     companion(key, "subkeys")
 }
 
-/// A list: when a value was replaced, and the value, the latest first.
+/// Returns the name of the list that holds the key's earlier values, latest first. Each takes two elements:
+/// the time when it was written, then the value.
 pub fn history(key: &str) -> Result<Bytes, CommandError> {
     companion(key, "history")
 }
@@ -27,12 +29,11 @@ fn companion(key: &str, what: &str) -> Result<Bytes, CommandError> {
     })
 }
 
-/// Removes a key with its list of sub-keys and its earlier values, in one log entry; false if there was
-/// nothing.
+/// Removes a key and its companions in one log entry. Returns false if none of them existed.
 pub async fn remove_key(server: &mut Server, key: &str) -> Result<bool, CommandError> {
     let line = [words(&["DEL"]), whole(key)].concat();
     match server.run(line).await {
-        // Servers of the first release: there, nothing belongs to a key.
+        // Servers of the first release do not support this request, and have no companion keys either.
         Err(error) if error.code.number == codes::PROGRAM_TOO_OLD.number => {
             let delete = Command::Write(Write::Delete { key: server.key(key), version: None });
             Ok(server.ask(DataRequest::Command(delete)).await? == Reply::Deleted)
@@ -41,7 +42,7 @@ pub async fn remove_key(server: &mut Server, key: &str) -> Result<bool, CommandE
     }
 }
 
-/// A key and those that belong to it.
+/// Returns the names of the key and its companions.
 pub fn whole(key: &str) -> Vec<Bytes> {
     let companions = [sub_keys(key), history(key)];
     std::iter::once(Bytes::from(key.to_owned())).chain(companions.into_iter().flatten()).collect()

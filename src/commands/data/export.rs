@@ -1,5 +1,5 @@
-//! `data export`: all keys of a namespace with what they hold, page by page, in bounded memory. Each key is
-//! as of one moment; different keys are of different moments, because applications go on writing.
+//! `data export` writes all keys of a namespace with their values, page by page, in bounded memory. Each key
+//! is read atomically, but the export is not a consistent snapshot, because applications keep writing.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{BufWriter, Write as _};
@@ -19,11 +19,11 @@ use crate::error::{CommandError, codes};
 use crate::session::Session;
 use crate::ui::numbers;
 
-/// For one page, also over a slow line.
+/// Time allowed for one page, long enough for a slow link.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Values are as private as in the cluster.
+/// Only the owner may read the file, because it contains the cluster's values.
 const FILE_MODE: u32 = 0o600;
-/// A progress line after every so many records.
+/// Number of records between progress updates.
 const PROGRESS_RECORDS: u64 = 1000;
 
 #[derive(Debug, clap::Args)]
@@ -71,7 +71,7 @@ pub async fn run(
         sink.write(lines::header_line(cluster, &server.namespace).as_bytes())?;
     }
     let task = format!("export of {cluster}");
-    // On a terminal it would stand between the lines of standard output.
+    // On a terminal, progress lines would be mixed with an export to standard output.
     let progress = args.to.is_some().then(|| session.ui.progress(session.settings.output));
     if let Some(progress) = &progress {
         progress.begin(&task, total(server).await?);
@@ -130,7 +130,7 @@ pub async fn run(
     }
 }
 
-/// Keys of the namespace now; with a prefix fewer are exported.
+/// Returns the current number of keys in the namespace, for the progress display. It ignores `--prefix`.
 async fn total(server: &mut Server) -> Result<u64, CommandError> {
     let namespace = server.namespace.clone();
     match server.ask(DataRequest::Count { namespace }).await? {
@@ -152,7 +152,7 @@ async fn page(
     }
 }
 
-/// `None` for what the format has no words for.
+/// Encodes a record. Returns `None` if the format cannot represent it.
 fn bytes_of(
     record: ExportedRecord,
     format: Form,
@@ -170,7 +170,7 @@ fn invalid_record(error: BadBase64) -> CommandError {
     CommandError::bug(format!("a server sent an invalid record: {error}"))
 }
 
-/// Where records go. A file gets its name when it is whole and synced.
+/// The destination of an export. A file gets its final name only when it is complete and synced.
 enum Sink<'s> {
     Output(&'s Session),
     File { file: BufWriter<File>, part: Part, path: PathBuf },
@@ -208,19 +208,19 @@ impl Sink<'_> {
         let Sink::File { mut file, part, path } = self else { return Ok(()) };
         let synced = file.flush().and_then(|()| file.get_ref().sync_all());
         synced.map_err(|error| cannot("write", &part.0, &error))?;
-        // Unlike a rename, a link refuses a name that somebody took meanwhile.
+        // Unlike a rename, a hard link fails if another process has created the file meanwhile.
         fs::hard_link(&part.0, &path)
             .and_then(|()| durable_file::sync_directory_of(&path))
             .map_err(|error| cannot("create", &path, &error))
     }
 }
 
-/// A file that goes when the export ends, however it ends.
+/// The temporary `.part` file. It is deleted on drop, whether or not the export succeeded.
 struct Part(PathBuf);
 
 impl Drop for Part {
     fn drop(&mut self) {
-        // Nothing else can be done about a file that stays.
+        // There is no way to recover from an error here.
         let _ = fs::remove_file(&self.0);
     }
 }

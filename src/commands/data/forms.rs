@@ -1,18 +1,18 @@
-//! Records as the commands of other programs: what `redis-cli --pipe` and a memcached port load.
+//! Encodes exported records as commands that `redis-cli --pipe` or a memcached port can load.
 
 use dkc_core::control::{BadBase64, Blob, ExportedContent, ExportedRecord};
 use dkc_core::kv::operation::stream::StreamPart;
 use dkc_core::{memcache, resp};
 
-/// Elements of one command: Redis takes more, other programs not always.
+/// Maximum number of elements in one command. Redis accepts more, but other programs may not.
 const ELEMENTS_MAX: usize = 1000;
 
-/// Commands of RESP that make the key what the record says.
+/// Returns the RESP commands that recreate the record's key.
 pub fn redis(record: &ExportedRecord) -> Result<Vec<u8>, BadBase64> {
     let key = record.key.to_bytes()?;
     let expires_at = record.expires_at_ms.map(|at| at.to_string());
     let all = |blobs: &[Blob]| blobs.iter().map(Blob::to_bytes).collect::<Result<Vec<_>, _>>();
-    // The command that adds elements, how many words one takes, and all their words.
+    // The command that adds elements, the number of arguments per element, and the arguments of all elements.
     let (verb, width, words): (&[u8], usize, Vec<Vec<u8>>) = match &record.content {
         ExportedContent::String(value) => {
             let value = value.to_bytes()?;
@@ -90,7 +90,8 @@ fn put_stream_part(key: &[u8], part: StreamPart<Vec<u8>>, out: &mut Vec<u8>) {
             );
         }
         StreamPart::State { last, added, deleted_max } => {
-            // Only a group makes a stream without entries. The stream's own groups come later.
+            // Creating a group is the only way to create an empty stream, so create a dummy group and destroy
+            // it. The stream's own groups follow later.
             put(&[b"XGROUP", b"CREATE", key], "new 0 MKSTREAM");
             put(&[b"XGROUP", b"DESTROY", key], "new");
             put(
@@ -112,8 +113,8 @@ fn put_stream_part(key: &[u8], part: StreamPart<Vec<u8>>, out: &mut Vec<u8>) {
     }
 }
 
-/// A `set` of memcached; `None` for what memcached has no words for: a collection, or a key that is long or
-/// not a word.
+/// Returns the memcached `set` command for a record. Returns `None` if memcached cannot represent it: the
+/// value is a collection, or the key is empty, too long, or has spaces or control characters.
 pub fn memcached(record: &ExportedRecord) -> Result<Option<Vec<u8>>, BadBase64> {
     let key = record.key.to_bytes()?;
     let is_word = !key.is_empty() && key.iter().all(|byte| *byte > b' ' && *byte != 0x7f);
@@ -122,8 +123,8 @@ pub fn memcached(record: &ExportedRecord) -> Result<Option<Vec<u8>>, BadBase64> 
         return Ok(None);
     }
     let value = value.to_bytes()?;
-    // Whole seconds of the Unix epoch; 0 is never. memcached reads 32 signed bits, so that a time after 2038
-    // would lie in the past.
+    // The expiry is in Unix seconds, and 0 means never. memcached parses a signed 32-bit number, so an
+    // unclamped time after 2038 would wrap into the past.
     let expires_at_s = record.expires_at_ms.map_or(0, |ms| ms.div_ceil(1000).clamp(1, i32::MAX as u64));
     let mut out = [b"set ", &key[..]].concat();
     out.extend_from_slice(format!(" {} {expires_at_s} {} noreply\r\n", record.flags, value.len()).as_bytes());

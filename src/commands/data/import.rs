@@ -1,7 +1,9 @@
-//! `data import`: stores the records of an export, of an RDB file, or of append-only files.
+//! `data import` stores the records of an export, of an RDB file or of append-only files.
 //!
-//! *Invariants:* a file is checked to its end before the first record is stored. Data that is not stored is
-//! always reported.
+//! *Invariant:* a file is checked to its end before the first record is stored. A pipe can be read only once,
+//! so it is checked as it is read.
+//!
+//! *Invariant:* data that is not stored is always reported.
 
 mod aof;
 mod database;
@@ -27,9 +29,9 @@ use crate::ui::numbers;
 use saved::ImportLimits;
 use source::{Files, Source};
 
-/// For one batch, also on slow disks and over a slow line.
+/// Time allowed for one batch, long enough for slow disks and a slow link.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(60);
-/// A batch ends with the line that reaches this.
+/// Size at which a batch is sent. The last record may take it over this size.
 const BATCH_BYTES: usize = 2 * 1024 * 1024;
 
 #[derive(Debug, clap::Args)]
@@ -76,7 +78,7 @@ pub async fn run(
     if session.settings.dry_run {
         return show_dry(session, &format!("{cluster}, {target}"), &args, &mut source);
     }
-    // A round trip within the default namespace leaves nothing to explain.
+    // Do not mention the namespace when an export of the default namespace goes back into it.
     let is_usual =
         origin.as_ref() == Some(&server.namespace) && server.namespace.as_str() == DEFAULT_NAMESPACE;
     let place = if is_usual { String::new() } else { format!(" in {target}") };
@@ -92,7 +94,8 @@ pub async fn run(
     Err(left_out.into_iter().fold(error, CommandError::cause))
 }
 
-/// Scripts rely on the default namespace, so only an operator at a terminal is asked.
+/// Warns that the export comes from another namespace, and asks for confirmation. Only an operator at a
+/// terminal is asked, because scripts rely on the default namespace.
 fn confirm_namespace(session: &Session, origin: &Namespace, target: &Namespace) -> Result<(), CommandError> {
     session.ui.warn(&format!(
         "this is an export of namespace {origin}, but its records go into namespace {target}; \
@@ -154,7 +157,8 @@ async fn store(
             Ok(Some(record)) => record,
             end => break end,
         };
-        // What continues a key is sent once it is known whether the key was stored.
+        // A continuation record starts a new batch, because it may be sent only once we know that its key was
+        // stored.
         let is_full = batch.len() >= IMPORT_RECORDS || batch_bytes >= BATCH_BYTES;
         if is_full || record.continues {
             import.store(std::mem::take(&mut batch)).await?;
@@ -164,7 +168,7 @@ async fn store(
         batch_bytes += record.size_bytes();
         batch.push(record);
     };
-    // What was read before a bad line belongs to the import.
+    // The records before an invalid line are still stored.
     import.store(batch).await?;
     let (stored, kept) = (import.stored, import.kept);
     let kept = if kept == 0 { String::new() } else { format!(", {kept} kept as they were") };
@@ -173,10 +177,11 @@ async fn store(
     outcome.map(|_| ()).map_err(|error| error.now(format!("{stored} records are stored")))
 }
 
+/// Sends batches to the server, and counts the records that were stored and the existing keys that were kept.
 struct Import<'s> {
     server: &'s mut Server,
     keeps_existing: bool,
-    /// The key of the last record exists and stays, and so what continues it is left out.
+    /// The last record's key already existed and was kept, so its continuation records are skipped.
     is_kept: bool,
     stored: u64,
     kept: u64,

@@ -1,5 +1,7 @@
-//! Operations on keys, whatever they hold: remove, rename, list. *Invariant:* what belongs to a key goes with
-//! it, in the same log entry.
+//! Removes, renames and lists keys of any type.
+//!
+//! *Invariant:* a key's companions (sub-key set and history) are removed or renamed in the same log entry as
+//! the key.
 
 use bytes::Bytes;
 use dkc_core::control::DataRequest;
@@ -42,17 +44,17 @@ pub async fn rename(
     }
     let verb = if keeps_existing { "RENAMENX" } else { "RENAME" };
     let mut line = vec![words(&[verb, old, new])];
-    // A name without companions takes none along.
+    // Some key names cannot have companions. Then only the key is renamed.
     for companion in [companion::sub_keys, companion::history] {
         if let (Ok(old), Ok(new)) = (companion(old), companion(new)) {
             line.push(vec![Bytes::from(verb.to_owned()), old, new]);
         }
     }
-    // Watched, because what follows a rename that was refused would still be carried out.
+    // Watch the key: if its rename failed, the transaction would still rename the companions.
     let record_version = match server.record(old).await {
         Ok(Some(record)) => vec![(Bytes::from(old.to_owned()), record.version)],
         Ok(None) => return Err(fault(old, Fault::NoSuchKey)),
-        // A list, hash, set or sorted set, whose version nobody tells.
+        // A plain read does not return the version of a collection, so it is not watched.
         Err(_) => Vec::new(),
     };
     let taken = [words(&["EXISTS"]), companion::whole(new)].concat();
@@ -85,7 +87,7 @@ pub async fn list(
     limit: u32,
 ) -> Result<(), CommandError> {
     let mut listing = Listing::new(&["key"]);
-    // One more than is shown tells whether there are more.
+    // Fetch one extra key to find out whether there are more.
     let (mut cursor, mut left) = (None, limit.saturating_add(1));
     while left > 0 {
         let (namespace, prefix) = (server.namespace.clone(), prefix.clone().unwrap_or_default().into());

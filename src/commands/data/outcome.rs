@@ -1,5 +1,5 @@
-//! How outcomes of single operations are printed: in the ancestor's form for people, as a listing where a
-//! format is asked for.
+//! Prints the outcomes of single operations. The default form for people follows dkc's predecessors. With
+//! `--output`, they are printed as a listing.
 
 use dkc_core::kv::{Fault, Record, Reply};
 use serde::Serialize;
@@ -44,7 +44,7 @@ pub fn print_outcome(session: &Session, key: &str, reply: Reply) -> Result<(), C
     }
 }
 
-/// A successful change prints nothing on standard output unless a format was requested.
+/// Reports a successful change. Nothing goes to standard output unless an output format was requested.
 pub fn print_done(
     session: &Session,
     key: &str,
@@ -81,7 +81,7 @@ struct PrintedRecord<'a> {
     modified_at_ms: u64,
 }
 
-/// `"key" => "value"`; a missing key is printed in the same form and exits with 1.
+/// Prints a record as `"key" => "value"`. A missing key is reported in the same form, with exit status 1.
 pub fn print(
     session: &Session,
     key: &str,

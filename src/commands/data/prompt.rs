@@ -1,5 +1,5 @@
-//! The prompt for the keys of one cluster: `data` without an operation. Its lines are read by the same loop
-//! as all others.
+//! Implements the data prompt, which `data` opens when no operation is given. It works on the keys of one
+//! cluster, and uses the shell's ordinary command loop.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use super::server::Server;
 use crate::error::{CommandError, Exit, codes};
 use crate::session::{DataPrompt, Session};
 
-/// A prompt whose commands are those of `data`.
+/// Opens a prompt that accepts the subcommands of `data`, and returns when the operator leaves it.
 pub async fn open(
     session: &mut Session,
     cluster: ClusterName,
@@ -23,7 +23,7 @@ pub async fn open(
         return Err(CommandError::new(&codes::USAGE, "which operation?")
             .next("data set|print|rm|keys|…     (help data lists all)"));
     }
-    // A cluster that does not answer is reported before the prompt, not with every line of it.
+    // Report an unreachable cluster now, rather than for every line typed.
     Server::find(session, cluster.clone(), namespace.clone()).await?;
     session.ui.say("`help` lists the operations, Tab completes keys, `quit` or Ctrl-D goes back.");
     let outer = session.data_prompt.replace(DataPrompt { cluster, namespace });
@@ -32,7 +32,8 @@ pub async fn open(
     if exit == Exit::Done { Ok(()) } else { Err(CommandError::silent(exit)) }
 }
 
-/// Keys of the cluster of a data prompt that begin so; what cannot be had in time is left out.
+/// Returns up to `limit` keys with this prefix, for Tab completion at the data prompt. On an error or after
+/// `time`, returns the keys found so far.
 pub async fn keys_with_prefix(session: &Session, prefix: &str, limit: usize, time: Duration) -> Vec<String> {
     let until = Instant::now() + time;
     let Some(DataPrompt { cluster, namespace }) = session.data_prompt.clone() else { return Vec::new() };

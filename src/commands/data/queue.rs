@@ -1,5 +1,5 @@
-//! Queues and key-queues. A queue is a list; a key-queue is a list of alternating keys and values.
-//! What is pushed goes to the end; FIFO takes the oldest, from the beginning, LIFO the newest, from the end.
+//! Implements `data queue` and `data keyqueue`. A queue is a list, and a key-queue is a list of alternating
+//! keys and values. A push appends to the list. FIFO pops from the start, and LIFO from the end.
 //!
 //! *Invariant:* a push, a pop and a removal are one log entry each.
 
@@ -14,9 +14,9 @@ use crate::error::{CommandError, Exit, codes};
 use crate::session::Session;
 use crate::ui::numbers;
 
-/// Elements of one page of a dump.
+/// Number of elements that `dump` fetches per request.
 const PAGE: u64 = 500;
-/// Elements popped at once.
+/// Maximum number of elements in one `pop`.
 const POP_MAX: u64 = 10_000;
 
 /// Queues
@@ -79,7 +79,7 @@ pub enum KeyQueueCommand {
     Dump(Dump),
 }
 
-// A queue and nothing else.
+// The arguments of a command that takes only a queue's name.
 #[derive(Debug, clap::Args)]
 pub struct OfQueue {
     #[arg(value_name = "NAME", add = crate::complete::keys())]
@@ -153,7 +153,7 @@ impl KeyQueueCommand {
     }
 }
 
-/// How many elements of the list one element of the queue takes.
+/// The number of list elements that make up one queue element.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Width {
     Value = 1,
@@ -216,7 +216,7 @@ async fn pop(session: &Session, server: &mut Server, args: Pop, width: Width) ->
     let count = (args.count * width as u64).to_string();
     let mut taken = texts(server.run(words(&[verb, &args.queue, &count])).await?);
     if width == Width::KeyAndValue && args.lifo {
-        // The newest comes first, and so the value before its key.
+        // `RPOP` returns the newest element first, so each value precedes its key.
         taken.chunks_mut(2).for_each(<[Vec<u8>]>::reverse);
     }
     if taken.is_empty() {
@@ -228,7 +228,7 @@ async fn pop(session: &Session, server: &mut Server, args: Pop, width: Width) ->
     print_elements(session, &args.queue, in_elements(taken, width), args.style, &mut opener)
 }
 
-/// The list taken as elements.
+/// Groups list elements into queue elements: a key (in a key-queue only) and a value.
 fn in_elements(taken: Vec<Vec<u8>>, width: Width) -> Vec<(Option<Vec<u8>>, Vec<u8>)> {
     match width {
         Width::Value => taken.into_iter().map(|value| (None, value)).collect(),
@@ -239,7 +239,7 @@ fn in_elements(taken: Vec<Vec<u8>>, width: Width) -> Vec<(Option<Vec<u8>>, Vec<u
     }
 }
 
-/// Elements of the queue. Refuses a list in which keys and values cannot stand in turn.
+/// Returns the number of queue elements. Fails for a key-queue whose list has an odd length.
 async fn elements_of(server: &mut Server, name: &str, width: Width) -> Result<u64, CommandError> {
     let length = answer(name, server.run(words(&["LLEN", name])).await?)? as u64;
     if !length.is_multiple_of(width as u64) {

@@ -1,17 +1,17 @@
-//! Values that only those who know a passphrase can read. The cluster, its backups and other clients see
-//! ciphertext; the passphrase and the key never leave this process.
+//! Encrypts ("seals") values with a passphrase on the client side. The cluster, its backups and other clients
+//! see only ciphertext. The passphrase and the derived key never leave this process.
 //!
 //! ```text
 //! sealed value  "dkc-enc1", u32 iterations, 16 bytes salt, 12 bytes nonce, ciphertext, 16 bytes tag
 //! ```
 //!
-//! The key is PBKDF2-HMAC-SHA256 of passphrase, salt and iterations; the cipher is AES-256-GCM, with
-//! everything before the nonce as associated data. The name of the key is not part of it, so that a renamed
-//! value can still be read: whoever may write to the cluster can put one sealed value in the place of
-//! another.
+//! The key is derived from the passphrase, salt and iterations with PBKDF2-HMAC-SHA256. The cipher is
+//! AES-256-GCM, with everything before the nonce as associated data. The record's name is not authenticated,
+//! so that a renamed value can still be read. As a result, anyone who may write to the cluster can swap one
+//! sealed value for another.
 //!
-//! *Invariant:* what was changed by a single bit, or sealed with another passphrase, is refused; no byte of
-//! it is given out.
+//! *Invariant:* a sealed value that was modified, or sealed with another passphrase, is rejected, and none of
+//! its plaintext is returned.
 
 use std::collections::HashMap;
 use std::num::NonZeroU32;
@@ -28,14 +28,15 @@ use crate::session::Session;
 use crate::world::Secret;
 
 const MAGIC: &[u8; 8] = b"dkc-enc1";
-/// About a third of a second of one core for a guess.
+/// PBKDF2 iterations. One guess of the passphrase costs about a third of a second on one core.
 const ITERATIONS: u32 = 600_000;
-/// Somebody else may have written the value: more would only keep this machine busy.
+/// Maximum iterations accepted when decrypting. The stored value is untrusted, and could otherwise tie up
+/// this machine.
 const ITERATIONS_MAX: u32 = 10_000_000;
 const SALT_BYTES: usize = 16;
 const HEAD_BYTES: usize = MAGIC.len() + 4 + SALT_BYTES;
 
-// For commands that store a value.
+// The options of commands that store a value.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct Encrypt {
     /// Encrypt the value with a passphrase, which is asked for and never leaves this machine
@@ -46,7 +47,7 @@ pub struct Encrypt {
     pub passphrase_file: Option<PathBuf>,
 }
 
-// For commands that print values.
+// The options of commands that print values.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct Decrypt {
     /// Decrypt values with their passphrase, which is asked for and never leaves this machine
@@ -58,7 +59,7 @@ pub struct Decrypt {
 }
 
 impl Encrypt {
-    /// The value as it is stored.
+    /// Encrypts the values if the options ask for it. Otherwise returns them unchanged.
     pub fn sealed(&self, session: &Session, values: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, CommandError> {
         if self.passphrase_file.is_none() && !self.encrypt {
             return Ok(values);
@@ -79,7 +80,7 @@ impl Decrypt {
     }
 }
 
-/// What `data attr` says of the cipher of a value; `None` if it is not encrypted.
+/// Returns the name of the value's cipher for `data attr`, or `None` if the value is not encrypted.
 pub fn cipher_of(value: &[u8]) -> Option<&'static str> {
     is_sealed(value).then_some("AES-256-GCM, PBKDF2-HMAC-SHA256")
 }
@@ -95,7 +96,7 @@ fn key_of(passphrase: &Secret, iterations: NonZeroU32, salt: &[u8]) -> LessSafeK
     LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &key[..]).expect("a key of this cipher has 32 bytes"))
 }
 
-/// Seals the values of one command: one salt, and a random nonce for each.
+/// Encrypts the values of one command. They share a salt, and each gets a random nonce.
 struct Sealer {
     head: Vec<u8>,
     key: LessSafeKey,
@@ -126,15 +127,17 @@ fn random<const N: usize>() -> Result<[u8; N], CommandError> {
     Ok(bytes)
 }
 
-/// Opens values with one passphrase, or what it may have been taken for.
+/// Decrypts values. It tries each reading of the operator's passphrase that [`crate::passphrase::known`]
+/// returns.
 pub struct Opener {
     passphrases: Vec<Secret>,
-    /// For each passphrase, by what precedes the nonce: values of one command share it.
+    /// Cache of derived keys, by passphrase index and header (the bytes before the nonce). Values that one
+    /// command stored share a header.
     keys: HashMap<(usize, Vec<u8>), LessSafeKey>,
 }
 
 impl Opener {
-    /// A value that is not sealed is what it is.
+    /// Decrypts a sealed value. Any other value is returned unchanged.
     pub fn open(&mut self, value: Vec<u8>) -> Result<Vec<u8>, CommandError> {
         if !is_sealed(&value) {
             return Ok(value);
@@ -166,7 +169,7 @@ fn wrong() -> CommandError {
 mod tests {
     use super::*;
 
-    /// Fewer, so that the test is quick.
+    /// A low iteration count, so that the tests are fast.
     const FEW: u32 = 10;
 
     fn opener(passphrase: &str) -> Opener {
@@ -197,7 +200,7 @@ mod tests {
             changed[at] ^= 1;
             assert!(opener("right").open(changed).is_err(), "{at}");
         }
-        // What is shorter than the least is not taken for a sealed value.
+        // Shorter values are not recognised as sealed, so start at the minimum length.
         for length in HEAD_BYTES + NONCE_LEN + AES_256_GCM.tag_len()..stored.len() {
             assert!(opener("right").open(stored[..length].to_vec()).is_err(), "{length}");
         }
@@ -214,7 +217,8 @@ mod tests {
 
     #[test]
     fn the_format_never_changes() {
-        // Made with another library: PBKDF2 of Python's hashlib, AES of its package cryptography.
+        // Generated independently, with PBKDF2 from Python's `hashlib` and AES from its `cryptography`
+        // package.
         let stored = hex::decode(GOLDEN).unwrap();
         assert_eq!(opener("correct horse").open(stored).unwrap(), b"battery staple");
     }

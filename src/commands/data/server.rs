@@ -1,5 +1,7 @@
-//! A connection to one server of the cluster, and what can be asked of it. *Invariant:* a request that was
-//! sent and not answered is an unknown outcome, never a failure.
+//! Sends data requests to one server of a cluster, through its control socket.
+//!
+//! *Invariant:* a request that was sent but not answered is reported as an unknown outcome, never as a
+//! failure.
 
 use std::time::Duration;
 
@@ -17,13 +19,15 @@ use crate::operation;
 use crate::session::Session;
 use crate::world::{ControlClient, WorldError};
 
-/// Longer than a server's request deadline, so that its answer arrives even when it gave up.
+/// Time to wait for a reply. It exceeds the server's request deadline, so that the server's own timeout error
+/// arrives first.
 const DATA_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// In the words of every release for a request that it does not know, and has not carried out.
+/// Text that every release puts in its error for a request that it does not know, and therefore has not
+/// executed.
 const UNKNOWN_REQUEST: &str = "unknown variant";
 
-/// A server of the cluster that answers; it routes each key to its leader itself.
+/// A connection to a running server. That server routes each request to the key's leader.
 pub struct Server {
     client: ControlClient,
     cluster: ClusterName,
@@ -32,6 +36,7 @@ pub struct Server {
 }
 
 impl Server {
+    /// Connects to the first server of the cluster that answers.
     pub async fn find(
         session: &Session,
         cluster: ClusterName,
@@ -77,7 +82,7 @@ impl Server {
         }
     }
 
-    /// The record of a key that holds a string.
+    /// Reads the record of a string key. Fails if the key holds another type.
     pub async fn record(&mut self, key: &str) -> Result<Option<Record>, CommandError> {
         let get = Command::Read(Read::Get { key: self.key(key) });
         match self.ask(DataRequest::Command(get)).await? {
@@ -88,12 +93,13 @@ impl Server {
         }
     }
 
-    /// Of a key of any type, for `run_together`; 0 if there is none.
+    /// Returns the version of a key of any type, or 0 if it does not exist. [`Server::run_together`] can
+    /// watch this version.
     pub async fn version(&mut self, key: &str) -> Result<u64, CommandError> {
         Ok(super::answer(key, self.run(super::words(&[VERSION_WORD, key])).await?)? as u64)
     }
 
-    /// Carries out one command of RESP; a fault is an error.
+    /// Runs one RESP command. A fault in the reply becomes an error.
     pub async fn run(&mut self, words: Vec<Bytes>) -> Result<Value, CommandError> {
         let key = String::from_utf8_lossy(words.get(1).map_or(&[][..], |key| key)).into_owned();
         let namespace = self.namespace.clone();
@@ -104,8 +110,8 @@ impl Server {
         }
     }
 
-    /// Carries out commands on keys of one slot together. `None`: a watched key has another version, and
-    /// nothing was done.
+    /// Runs commands on keys of one slot as a transaction. Returns `None`, and runs nothing, if a watched key
+    /// has another version.
     pub async fn run_together(
         &mut self,
         commands: Vec<Vec<Bytes>>,
@@ -151,7 +157,7 @@ impl Server {
                 Err(CommandError::new(&codes::DATA_REFUSED, message).now("nothing changed"))
             }
             Ok(reply) => Ok(reply),
-            // The request was sent; there is no telling whether it was carried out.
+            // The request was sent, so it may have been executed.
             Err(error) => Err(CommandError::new(&codes::OUTCOME_UNKNOWN, error.to_string())
                 .now("unknown: the change may have been applied")
                 .next(status)),
@@ -159,8 +165,8 @@ impl Server {
     }
 }
 
-/// The cluster is stopped if every host was reached and none runs a daemon; otherwise the causes are listed
-/// by server.
+/// Builds the error for a cluster in which no server answers. `is_stopped` means that every host was reached
+/// and none runs a daemon. Otherwise the error lists the cause for each server.
 fn no_server(cluster: &ClusterName, failures: Vec<String>, is_stopped: bool) -> CommandError {
     if is_stopped {
         let what = format!("{cluster} is not running: no daemon answers on any of its hosts");
@@ -181,18 +187,18 @@ async fn open(
 ) -> Result<ControlClient, WorldError> {
     let (host, root) = observe::root_of(&session.world, inventory, address).await?;
     let mut client = host.control(&node_dir(&root, node)).await?;
-    // A forwarded socket opens even if no daemon listens behind it; only an answer proves that one does.
+    // A forwarded socket opens even if no daemon listens behind it. Only a reply proves that one does.
     client.ask(&ControlRequest::STATUS, session.timeout()).await?;
     Ok(client)
 }
 
-/// Redis's words without the class in front of them.
+/// Returns the Redis error message without its prefix, such as `ERR`.
 fn words_of(why: Fault) -> String {
     let text = why.to_string();
     text.split_once(' ').map_or(text.clone(), |(_, words)| words.to_owned())
 }
 
-/// Why an operation on a key was not carried out.
+/// Converts the fault of an operation on `key` into an error with advice.
 pub fn fault(key: &str, why: Fault) -> CommandError {
     let shown = quoted(key.as_bytes());
     let refused = |what: String| CommandError::new(&codes::DATA_REFUSED, what).now("nothing changed");

@@ -14,7 +14,7 @@ use dkc_core::resp;
 use super::{forms, quoted};
 use crate::ui::numbers;
 
-/// The largest stream that is held in memory.
+/// Size limit of a stream that is held in memory.
 pub const STREAM_MAX_BYTES: usize = 256 * 1024 * 1024;
 
 /// Converts the records of one export.
@@ -35,7 +35,7 @@ struct Stream {
     bytes: usize,
     /// The ids of its entries, in ascending order.
     entries: Vec<StreamId>,
-    /// The ids that are pending and have no entry.
+    /// The ids of pending entries that are no longer in the stream.
     missing: BTreeSet<StreamId>,
 }
 
@@ -44,7 +44,7 @@ impl RedisCommands {
         RedisCommands { stream_max_bytes, stream: None, lost: Vec::new(), with_flags: 0 }
     }
 
-    /// Returns the commands that are ready to be written.
+    /// Adds the next record, and returns the commands that are ready to be written.
     pub fn add(&mut self, record: ExportedRecord) -> Result<Vec<u8>, BadBase64> {
         let mut out = if record.continues { Vec::new() } else { self.finish()? };
         let ExportedContent::Stream(parts) = &record.content else {

@@ -1,8 +1,10 @@
-//! Sub-keys: a key may have a set of names of other keys, which are keys of their own. Printed and removed
-//! recursively.
+//! Implements sub-keys. A key may have a set of names of other keys, which are ordinary keys. Such a tree can
+//! be printed or removed recursively.
 //!
-//! *Invariant:* whatever cycles the names form, each key is visited once, and at most `TREE_KEYS_MAX`. A
-//! removal goes from the leaves to the root: one that was interrupted can be repeated.
+//! *Invariant:* each key is visited once even if the names form cycles, and at most [`TREE_KEYS_MAX`] keys
+//! are visited.
+//!
+//! *Invariant:* a removal goes from the leaves to the root, so an interrupted removal can be repeated.
 
 use std::collections::HashSet;
 
@@ -19,7 +21,7 @@ use crate::session::Session;
 use crate::ui::numbers;
 use crate::ui::{Format, Listing, in_one_line};
 
-/// Keys of one tree that are printed or removed at once.
+/// Maximum number of keys that one recursive print or removal handles.
 pub const TREE_KEYS_MAX: usize = 10_000;
 
 /// Sub-keys of a key
@@ -144,8 +146,8 @@ pub async fn run(session: &Session, server: &mut Server, command: SubCommand) ->
     }
 }
 
-/// In one log entry if both keys lie in one slot; otherwise the name comes first, so that no value is out of
-/// reach.
+/// Stores a value and adds its key to the parent's set. If both keys are in one slot, this is one log entry.
+/// Otherwise the name is added first, so that a failure leaves no orphaned value.
 async fn set(server: &mut Server, parent: &str, key: &str, value: Vec<u8>) -> Result<(), CommandError> {
     let add = vec![Bytes::from_static(b"SADD"), sub_keys(parent)?, Bytes::from(key.to_owned())];
     let store = vec![Bytes::from_static(b"SET"), Bytes::from(key.to_owned()), value.into()];
@@ -164,12 +166,12 @@ async fn set(server: &mut Server, parent: &str, key: &str, value: Vec<u8>) -> Re
     })
 }
 
-/// Names in byte order.
+/// Returns the names of the parent's sub-keys, in byte order.
 async fn list(server: &mut Server, parent: &str) -> Result<Vec<Vec<u8>>, CommandError> {
     Ok(texts(server.run(vec![Bytes::from_static(b"SMEMBERS"), sub_keys(parent)?]).await?))
 }
 
-/// A sub-key has another name, if it stands in the list.
+/// Replaces `old` with `new` in the parent's set of sub-keys. Fails if `old` is not in the set.
 pub async fn rename_below(
     server: &mut Server,
     parent: &str,
@@ -193,12 +195,12 @@ pub async fn rename_below(
 struct Branch {
     key: String,
     depth: usize,
-    /// Was met before: what is below it is not looked at again.
+    /// True if the key was already visited. Its sub-keys are not visited again.
     is_again: bool,
     value: Value,
 }
 
-/// Keys in the order of a walk from the root.
+/// The keys of one or more trees, in depth-first pre-order.
 #[derive(Default)]
 pub struct Tree {
     branches: Vec<Branch>,
@@ -220,7 +222,7 @@ impl Tree {
                     .next(format!("begin further below: data sub list {root}")));
             }
             let mut asked = vec![words(&["GET", &key])];
-            // What can have no sub-keys has none.
+            // Some key names cannot have a set of sub-keys. Such keys are leaves.
             asked.extend(sub_keys(&key).ok().map(|names| vec![Bytes::from_static(b"SMEMBERS"), names]));
             let mut answers = server.run_together(asked, Vec::new()).await?.unwrap_or_default().into_iter();
             let value = answers.next().unwrap_or(Value::Nil);
@@ -234,7 +236,7 @@ impl Tree {
     }
 }
 
-/// `"k" => "v"`, then what is below it, indented and with a `+`.
+/// Prints the root as `"k" => "v"`, then its descendants, indented and prefixed with `+`.
 pub async fn print_tree(
     session: &Session,
     server: &mut Server,
@@ -285,7 +287,7 @@ fn line(session: &Session, key: &str, depth: usize, told: &str) {
     session.ui.data_line(&format!("{}{plus}{} => {told}", "  ".repeat(depth), quoted(key.as_bytes())));
 }
 
-/// Removes keys with all that is below them, after a question.
+/// Removes keys with all their descendants. Asks for confirmation if that is more than one key.
 pub async fn remove_all(session: &Session, server: &mut Server, keys: &[String]) -> Result<(), CommandError> {
     let mut tree = Tree::default();
     for key in keys {

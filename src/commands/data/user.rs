@@ -1,4 +1,5 @@
-//! `data user`: the users of a namespace's Redis pairs, as `ACL` has them.
+//! `data user` manages the users of a namespace's Redis pairs. They are the same users that Redis's `ACL`
+//! command manages.
 
 use bytes::Bytes;
 use dkc_core::kv::Value;

@@ -1,5 +1,4 @@
-//! Where a command takes values from, and how it prints them: quoted in one line, as they are, or as a hex
-//! dump.
+//! Reads values from arguments, files or standard input, and prints them quoted, raw or as a hex dump.
 
 use std::fmt::Write as _;
 use std::io::Read as _;
@@ -40,7 +39,7 @@ impl Given {
     }
 }
 
-/// A value of the command line; `-` is standard input.
+/// Returns the value that a command-line argument gives. `-` reads standard input.
 pub fn of_word(session: &Session, word: &str) -> Result<Vec<u8>, CommandError> {
     match word {
         "-" if session.ui.is_typed() => {
@@ -71,7 +70,7 @@ fn cannot(cause: String) -> CommandError {
     CommandError::new(&codes::FILE_UNREADABLE, "cannot read the value").cause(cause).now("nothing changed")
 }
 
-// How values are printed.
+// The options that choose how values are printed.
 #[derive(Debug, Clone, Copy, Default, clap::Args)]
 pub struct Style {
     /// Print the raw bytes only (control characters are escaped on a terminal)
@@ -82,7 +81,7 @@ pub struct Style {
     pub hex: bool,
 }
 
-/// What is printed behind `=>`.
+/// Formats a value for the text after `=>`.
 pub fn shown(value: &[u8], style: Style) -> String {
     match style.hex {
         _ if is_sealed(value) && !style.hex => {
@@ -93,7 +92,7 @@ pub fn shown(value: &[u8], style: Style) -> String {
     }
 }
 
-/// As `hexdump -C` prints it.
+/// Formats bytes like `hexdump -C`.
 fn hex_dump(bytes: &[u8]) -> String {
     let mut text = String::new();
     for (line, chunk) in bytes.chunks(HEX_LINE_BYTES).enumerate() {
@@ -106,7 +105,8 @@ fn hex_dump(bytes: &[u8]) -> String {
     text
 }
 
-/// A key or value in JSON and YAML: text as it is, other bytes as `{"base64": "…"}`.
+/// Converts a key or value for JSON and YAML output. Text becomes a string, and other bytes become
+/// `{"base64": "…"}`.
 pub fn document(bytes: &[u8]) -> serde_json::Value {
     match Blob::from_bytes(bytes) {
         Blob::Text(text) => text.into(),
@@ -114,7 +114,7 @@ pub fn document(bytes: &[u8]) -> serde_json::Value {
     }
 }
 
-/// Elements of a queue: a value each, and a key before it in a key-queue.
+/// Prints the elements of a queue. Each has a value, and in a key-queue also a key.
 pub fn print_elements(
     session: &Session,
     name: &str,

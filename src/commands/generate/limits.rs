@@ -1,5 +1,5 @@
-//! The limits that an operator or an application can meet, for the reference of the book. Each is read from
-//! the constant that the programs use.
+//! Lists the limits that an operator or an application can reach, for the book's reference. Each value comes
+//! from the constant that the code uses.
 
 use std::fmt;
 
@@ -9,13 +9,13 @@ use dkc_inventory::{edit, plan};
 
 use crate::commands::{data, logs, report};
 
-/// One row of the page.
+/// One row of the table of limits.
 pub struct Limit {
     pub what: &'static str,
     pub size: Size,
 }
 
-/// A size with its unit, last.
+/// The value of a limit: a number of bytes, or a count with the name of its unit.
 pub enum Size {
     Bytes(u64),
     Count(u64, &'static str),
@@ -25,7 +25,7 @@ impl fmt::Display for Size {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             Size::Count(count, unit) => write!(f, "{count} {unit}"),
-            // A limit is never rounded.
+            // Use a larger unit only if it is exact, so that a limit is never rounded.
             Size::Bytes(bytes) if bytes >= 1024 && parse_size(&format_size(bytes)) == Ok(bytes) => {
                 f.write_str(&format_size(bytes))
             }

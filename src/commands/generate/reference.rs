@@ -1,6 +1,7 @@
-//! The reference of the book: commands from the parser, parameters, exit statuses, states, limits, metrics
-//! and error ids from the tables that the programs themselves use. *Invariant:* no page here says anything
-//! that is not read from there.
+//! Generates the book's reference pages. Commands come from the parser. Parameters, exit statuses, states,
+//! limits, metrics and error ids come from the tables that the programs themselves use.
+//!
+//! *Invariant:* every entry on these pages is read from those sources.
 
 use std::fmt::Write;
 
@@ -15,10 +16,10 @@ use crate::arguments::EVERYWHERE;
 use crate::commands::help;
 use crate::error::{Exit, Language, codes};
 
-/// The first line of every page, for who opens its source.
+/// The first line of every page. It warns editors that the file is generated.
 const ORIGIN: &str = "<!-- Generated: UPDATE=1 cargo test -p dkc generate -->\n\n";
 
-/// Every page: its path in the project, and its text.
+/// Returns the path (relative to the repository) and the text of every page.
 pub fn pages(program: &Command) -> Vec<(String, String)> {
     let english = [
         ("commands", commands(program)),
@@ -56,12 +57,13 @@ fn commands(program: &Command) -> String {
     page
 }
 
-/// The commands without the help that the parser adds to each of them.
+/// Removes clap's automatic help flag and help subcommand, recursively.
 fn without_own_help(command: Command) -> Command {
     command.disable_help_flag(true).disable_help_subcommand(true).mut_subcommands(without_own_help)
 }
 
-/// One command: its own usage, options and examples if it has no nouns, else those of each noun.
+/// Appends the section of one command, followed by the sections of its subcommands. `mark` is the Markdown
+/// heading prefix, and `before` holds the names of the parent commands.
 fn command(page: &mut String, of: &Command, mark: &str, before: &str) {
     let name = format!("{before}{}", of.get_name());
     let about = of.get_about().map(|about| about.to_string()).unwrap_or_default();
@@ -88,12 +90,12 @@ fn examples(page: &mut String, of: &Command) {
     }
 }
 
-/// Lines without the two blanks that they begin with on a help page.
+/// Removes the two spaces by which a help page indents lines.
 fn unindented(text: &str) -> String {
     text.lines().map(|line| line.strip_prefix("  ").unwrap_or(line)).collect::<Vec<_>>().join("\n")
 }
 
-/// One argument as an item of a list.
+/// Appends one argument as a list item.
 fn option(page: &mut String, arg: &Arg) {
     let short = arg.get_short().map(|short| format!("`-{short}`, ")).unwrap_or_default();
     let help = arg.get_help().map(|help| help.to_string()).unwrap_or_default();
@@ -116,7 +118,7 @@ fn option(page: &mut String, arg: &Arg) {
     page.push('\n');
 }
 
-/// Text for a place where Markdown would take some of it for marks.
+/// Escapes the characters that Markdown would interpret.
 fn escaped(text: &str) -> String {
     let text = text.replace('|', "\\|").replace('<', "&lt;");
     text.replace('*', "\\*")
@@ -228,7 +230,7 @@ fn metrics() -> String {
     page
 }
 
-/// What `explain` says of each id, in one language.
+/// Renders the page of error ids in one language, with the texts that `explain` prints.
 fn errors(heading: &str, exit_word: &str, language: Language) -> String {
     let mut all = codes::ALL.to_vec();
     all.sort_by_key(|code| code.number);

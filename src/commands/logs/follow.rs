@@ -1,5 +1,5 @@
-//! `logs --follow`: new lines of several nodes at once, until Ctrl-C. One script for each host, which follows
-//! all of its nodes.
+//! `logs --follow` streams new log lines from several nodes until Ctrl-C. One script runs on each host and
+//! follows all selected nodes there.
 
 use std::collections::BTreeMap;
 
@@ -17,10 +17,11 @@ use crate::ui::{Format, Ui};
 use crate::world::follow::FOLLOW_LIMIT;
 use crate::world::{Input, Script, WorldError};
 
-/// Nodes that are followed at once.
+/// Maximum number of nodes that can be followed at once.
 pub const FOLLOWED_MAX: usize = 64;
 
-/// $1 lines to begin with, then for each node its name and its directory. It ends with its input.
+/// Shell script that follows logs until its standard input is closed. `$1` is the number of old lines to
+/// print first. A name and a directory follow for each node.
 const FOLLOW: &str = crate::with_root!(
     r#"XDG_RUNTIME_DIR=${XDG_RUNTIME_DIR:-/run/user/$(id -u)}; export XDG_RUNTIME_DIR
 lines=$1; shift
@@ -75,7 +76,7 @@ pub async fn run(session: &mut Session, nodes: &[NodeName], lines: u32) -> Resul
         }
         failures
     };
-    // Ctrl-C is the normal end: no error message.
+    // Ctrl-C is the normal way to stop, so print no error.
     let failures = tokio::select! {
         biased;
         () = interrupt.pressed(1) => return Err(CommandError::silent(Exit::Interrupted)),

@@ -1,4 +1,4 @@
-//! `logs`: the last lines of node logs, and where each log is; or new lines as they come.
+//! `logs` prints the last lines of node logs and the location of each log, or follows new lines.
 
 pub mod follow;
 
@@ -72,7 +72,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     Err(failures.into_iter().fold(error, |error, cause| error.cause(cause)))
 }
 
-/// The end of a node's log.
+/// Reads the last `lines` lines of a node's log.
 pub async fn read(
     world: &World,
     inventory: &Inventory,

@@ -1,4 +1,4 @@
-//! `modify cluster`.
+//! `modify cluster` changes a cluster's parameters, configuration group, replicas or tablets.
 
 use dkc_inventory::edit::{self, ModifyCluster};
 

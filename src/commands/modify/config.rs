@@ -1,4 +1,4 @@
-//! `modify config`: what a configuration group sets, or what is set for one cluster alone.
+//! `modify config` changes the parameters of a configuration group, or of a single cluster.
 
 use dkc_inventory::edit::{self, ModifyCluster, ModifyConfig};
 

@@ -1,4 +1,4 @@
-//! `modify host`.
+//! `modify host` changes the login settings, address and other properties of registered hosts.
 
 use dkc_core::ids::HostAddress;
 use dkc_inventory::edit::{self, ModifyHost};

@@ -1,5 +1,5 @@
-//! `modify`: changes registered entries. Fields that are not named keep their value; `--reset FIELD` restores
-//! a default.
+//! `modify` changes registered entries. Fields that are not named keep their value, and `--reset FIELD`
+//! restores a default.
 
 mod cluster;
 mod config;

@@ -1,4 +1,4 @@
-//! `modify pair`.
+//! `modify pair` changes the settings of one of a slave's listeners.
 
 use dkc_core::config::{Protocol, UpstreamWrites};
 use dkc_core::ids::{Namespace, NodeAddress, SlaveId};

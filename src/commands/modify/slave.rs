@@ -1,4 +1,4 @@
-//! `modify slave`.
+//! `modify slave` changes a slave's host or cluster.
 
 use dkc_core::ids::{HostAddress, SlaveId};
 use dkc_inventory::edit::{self, ModifySlave};

@@ -1,7 +1,10 @@
-//! The directory of a playground: `<temporary directory>/dkc-play-<uid>/<4 hex>/`, with its inventory and its
-//! data.
-//! *Invariant:* a playground that is not kept leaves nothing behind, even if its command is dropped half-way.
-//! Nothing is removed unless it carries the playground's marker and belongs to this user.
+//! Manages a playground's directory, `<temporary directory>/dkc-play-<uid>/<4 hex>/`, which holds its
+//! inventory and its data.
+//!
+//! *Invariant:* a playground that is not kept leaves nothing behind, even if its command is cancelled
+//! partway.
+//!
+//! *Invariant:* a directory is removed only if it has the playground's marker and belongs to this user.
 
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io;
@@ -12,7 +15,7 @@ use std::process::{Command, Stdio};
 use dkc_core::config::layout;
 use nix::fcntl::{Flock, FlockArg};
 
-/// Marks the directory as a playground; the shell inside holds a lock on it.
+/// The file that marks a directory as a playground. The shell that uses the playground holds a lock on it.
 const MARKER: &str = ".dkc-playground";
 const INVENTORY_DIR: &str = "inventory";
 const DATA_DIR: &str = "data";
@@ -30,9 +33,9 @@ pub enum PlaygroundDirError {
 
 pub struct PlaygroundDir {
     dir: PathBuf,
-    /// Held while a shell is in it.
+    /// The lock on the marker, held while this shell uses the playground.
     lock: Option<Flock<File>>,
-    /// Remove it when this value is dropped.
+    /// Whether the playground is removed when this value is dropped.
     is_ours_to_remove: bool,
 }
 
@@ -55,7 +58,7 @@ impl PlaygroundDir {
         Ok(place)
     }
 
-    /// Every playground of this user.
+    /// Returns all playgrounds of this user.
     pub fn all() -> Result<Vec<Self>, PlaygroundDirError> {
         let parent = parent();
         if !parent.exists() {
@@ -70,7 +73,7 @@ impl PlaygroundDir {
         Ok(places)
     }
 
-    /// One playground at a time chooses its ports.
+    /// Locks the parent directory, so that only one playground at a time chooses its ports.
     pub fn lock_all(&self) -> Result<Flock<File>, PlaygroundDirError> {
         let lock = |file| Flock::lock(file, FlockArg::LockExclusive).map_err(|(_, errno)| errno.into());
         File::open(parent()).and_then(lock).map_err(failed("lock", &parent()))
@@ -90,7 +93,7 @@ impl PlaygroundDir {
         self.is_ours_to_remove = false;
     }
 
-    /// A shell is in it, this one or another.
+    /// Returns whether this shell or another one is using the playground.
     pub fn is_in_use(&self) -> bool {
         let open = || OpenOptions::new().read(true).write(true).open(self.dir.join(MARKER));
         self.lock.is_some()
@@ -107,12 +110,13 @@ impl PlaygroundDir {
             stop(&node)?;
         }
         std::fs::remove_dir_all(&self.dir).map_err(failed("remove", &self.dir))?;
-        // Removes the common directory if this was the last one; otherwise it fails, as it should.
+        // Remove the parent too. This fails, as intended, if other playgrounds remain.
         let _ = self.dir.parent().map(std::fs::remove_dir);
         Ok(())
     }
 
-    /// The directories of its nodes, slaves first: their names sort after the servers' numbers.
+    /// Returns the directories of the nodes, slaves first. Slaves' names sort after the servers' numbers, so
+    /// the order is reversed.
     fn nodes(&self) -> Vec<PathBuf> {
         let Ok(entries) = std::fs::read_dir(self.data_dir()) else { return Vec::new() };
         let mut nodes: Vec<PathBuf> = entries
@@ -155,7 +159,8 @@ fn parent() -> PathBuf {
     std::env::temp_dir().join(format!("dkc-play-{}", nix::unistd::geteuid()))
 }
 
-/// Retries if the random name is taken, or if another playground ends and removes the empty parent.
+/// Creates a directory with a random name. Retries if the name is taken, or if another playground ends and
+/// removes the empty parent.
 fn make_unique() -> Result<PathBuf, PlaygroundDirError> {
     let make = || {
         let dir = make_parent()?.join(&uuid::Uuid::new_v4().simple().to_string()[..4]);

@@ -1,5 +1,5 @@
-//! `playground`: a complete cluster on this machine, created by the same plans and steps as a real one and
-//! removed on quit.
+//! `playground` runs a complete cluster on this machine. It is created by the same plans and steps as a real
+//! cluster, and removed on `quit`.
 
 mod directory;
 mod redis_pair;
@@ -21,14 +21,14 @@ use crate::session::Session;
 use crate::store::Store;
 use crate::ui::{Format, Listing};
 
-/// First port to try: away from the ports of a real cluster.
+/// First port to try, well away from the default ports of a real cluster.
 const FIRST_PORT: u16 = 18_020;
-/// Ports to try before giving up.
+/// Number of ports to try before giving up.
 const PORTS_TRIED_MAX: u16 = 2_000;
 /// The port that Redis clients use by default.
 const REDIS_PORT: u16 = 6379;
-/// Ports for the Redis pair if that one is taken. They are below `FIRST_PORT`, because scripts expect the
-/// ports after the last slave's to be free.
+/// Fallback ports for the Redis pair. They are below [`FIRST_PORT`], because scripts expect the ports after
+/// the last slave's to be free.
 const OTHER_REDIS_PORTS: std::ops::Range<u16> = 17_020..FIRST_PORT;
 const START_ATTEMPTS_MAX: u32 = 5;
 const CLUSTER: &str = "c0";
@@ -85,7 +85,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     }
 }
 
-/// Creates it, opens its prompt, removes it. Dropping the directory removes it on any early return.
+/// Creates a playground, runs its prompt and removes it. On an early return, dropping the [`PlaygroundDir`]
+/// removes it.
 async fn up(session: &mut Session, args: &Args) -> Result<(), CommandError> {
     if session.is_playground {
         return Err(CommandError::new(&codes::REFUSED, "already inside a playground").now("nothing changed"));
@@ -137,7 +138,8 @@ fn inner_session(outer: &Session, place: &PlaygroundDir) -> Session {
     inner
 }
 
-/// The plan refuses a port that is taken already. A port that is taken later shows in the node's log lines.
+/// Returns whether the start failed because a port was in use. The plan refuses a port that is already taken.
+/// A port that is taken later shows up in the node's log lines.
 fn is_port_conflict(error: &CommandError) -> bool {
     let in_use = std::io::Error::from(nix::errno::Errno::EADDRINUSE).to_string();
     *error.code == codes::PORT_TAKEN
@@ -185,7 +187,8 @@ fn cluster_name() -> ClusterName {
     CLUSTER.parse().expect("the constant is a valid name")
 }
 
-/// The inventory of a playground: one local host, one cluster, and its slaves with a memcached pair each.
+/// Builds the inventory of a playground: one local host, one cluster, and its slaves with a memcached pair
+/// each.
 fn inventory(
     empty: &Inventory,
     data_dir: &Path,
@@ -218,7 +221,8 @@ fn inventory(
     Ok(inventory)
 }
 
-/// Adds the Redis pair on port 6379 or, if that is taken, on the first free port from `offset` on.
+/// Adds the Redis pair on port 6379 or, if that is taken, on the first free fallback port, starting at
+/// `offset`.
 fn with_redis_pair(
     inventory: &Inventory,
     place: &PlaygroundDir,
@@ -236,7 +240,8 @@ fn with_redis_pair(
     Ok(pair.add_to(inventory)?)
 }
 
-/// The addresses of all playgrounds. They count as taken, because a node may be stopped or about to start.
+/// Returns the addresses of all playgrounds. They count as taken, because a node may be stopped or about to
+/// start.
 fn registered_addresses() -> Vec<String> {
     let mut addresses = Vec::new();
     for place in PlaygroundDir::all().unwrap_or_default() {
@@ -249,8 +254,8 @@ fn registered_addresses() -> Vec<String> {
     addresses
 }
 
-/// Keeps all ports bound until enough are found, so none is returned twice. The search starts at `offset` in
-/// the range of ports and wraps around.
+/// Finds `count` free ports. All stay bound until enough are found, so none is returned twice. The search
+/// starts at `offset` in the range of ports and wraps around.
 fn free_ports(count: u16, offset: u16) -> Option<Vec<u16>> {
     let of_others = registered_addresses();
     let candidates = (offset..offset + PORTS_TRIED_MAX)
@@ -262,13 +267,13 @@ fn free_ports(count: u16, offset: u16) -> Option<Vec<u16>> {
     ports.filter(|ports| ports.len() == usize::from(count))
 }
 
-/// The prompt for a person, the commands on standard input for a script.
+/// Runs the playground's command loop, which prompts on a terminal and otherwise reads standard input.
 async fn play(outer: &Session, inner: &mut Session, place: &PlaygroundDir, args: &Args) -> Exit {
     introduce(inner, place, args);
     inner.defaults = outer.defaults.clone();
     inner.settings = outer.defaults.clone();
     inner.shows_plans = true;
-    // `up --keep` only brings it up.
+    // On a terminal, `up --keep` only starts the playground.
     if inner.is_interactive && args.keep && args.action == Some(PlaygroundAction::Up) {
         return Exit::Done;
     }
@@ -317,7 +322,7 @@ fn list(session: &Session) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Removes kept and abandoned playgrounds, but none that a shell is in.
+/// Removes kept and abandoned playgrounds, but none that a shell is using.
 fn down(session: &Session) -> Result<(), CommandError> {
     let places = PlaygroundDir::all().map_err(playground_error)?;
     let (in_use, kept): (Vec<PlaygroundDir>, Vec<PlaygroundDir>) =

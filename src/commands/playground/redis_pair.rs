@@ -1,8 +1,9 @@
-//! The Redis pair that a playground starts with.
+//! Manages the built-in Redis pair that a playground starts with.
 //!
 //! Playgrounds of release 0.1.0 had one memcached pair on each slave and no Redis pair. Scripts for them
 //! register their own pairs on any port, name a slave's only pair without `--listen`, and confirm plans with
-//! generation numbers.
+//! generation numbers. Such scripts must keep working.
+//!
 //! *Invariant:* the built-in pair adds no generation, and never makes an edit of another pair fail.
 
 use std::path::Path;
@@ -49,7 +50,8 @@ impl RedisPair {
         Ok(Inventory { generation: inventory.generation, ..added })
     }
 
-    /// Returns `None` if the operator has changed or removed the pair.
+    /// Returns the inventory without the built-in pair, or `None` if the operator has changed or removed the
+    /// pair.
     fn remove_from(&self, inventory: &Inventory) -> Option<Inventory> {
         let built_in = Pair::new(self.listen.clone(), Protocol::Redis, namespace());
         let mut without = inventory.clone();

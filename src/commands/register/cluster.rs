@@ -1,4 +1,4 @@
-//! `register cluster`.
+//! `register cluster` adds a cluster and its servers to the inventory.
 
 use dkc_core::ids::NodeAddress;
 use dkc_inventory::edit::{self, RegisterCluster};

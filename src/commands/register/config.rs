@@ -1,4 +1,5 @@
-//! `register config`: a configuration group, which any number of clusters can be attached to.
+//! `register config` adds a configuration group, which any number of clusters can share. This module also
+//! parses `KEY=VALUE` parameters for other commands.
 
 use std::collections::BTreeMap;
 
@@ -36,8 +37,10 @@ pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     }
 }
 
-/// What `register config` and `unregister config` are about: a group. With parameters it may be a cluster, or
-/// the only one, as in lines of the first release, which had no groups.
+/// Resolves the target of `register config` and `unregister config`, which is normally a group.
+///
+/// If parameters are given, the target may also be a named cluster or the default cluster. This keeps
+/// commands from the first release working, which had no groups.
 pub fn target(
     session: &Session,
     named: &NamedConfig,
@@ -51,7 +54,7 @@ pub fn target(
     }
 }
 
-/// What `--config` of a cluster says: a group's name, and parameters.
+/// Splits the values of a cluster's `--config` into a group name and parameters.
 pub fn parse_config(
     words: &[String],
 ) -> Result<(Option<ConfigName>, BTreeMap<String, Setting>), CommandError> {

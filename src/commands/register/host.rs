@@ -1,4 +1,4 @@
-//! `register host`.
+//! `register host` adds hosts and their login settings to the inventory.
 
 use dkc_core::ids::HostAddress;
 use dkc_inventory::edit::{self, RegisterHosts};

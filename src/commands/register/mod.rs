@@ -1,4 +1,4 @@
-//! `register`: adds hosts, clusters, slaves, pairs and parameters to the inventory. Registering the same
+//! `register` adds hosts, clusters, slaves, pairs and parameters to the inventory. Registering the same
 //! values again changes nothing and succeeds.
 
 mod cluster;

@@ -1,4 +1,5 @@
-//! `register pair`.
+//! `register pair` adds a listener to a slave. This module also has the options and helpers that other
+//! commands use for pairs.
 
 use std::time::Duration;
 
@@ -131,10 +132,12 @@ pub enum ReadBy {
 }
 
 const STALENESS_DEFAULT: Duration = Duration::from_secs(2);
-/// It counts where a change is not reported, as while a leader fails: that takes about a second anyway.
+/// The TTL matters only when an invalidation is missed, as during a leader failover, which takes about a
+/// second anyway.
 const CACHE_TTL_DEFAULT: Duration = Duration::from_secs(1);
 
-/// Far too much is refused with what is possible.
+/// Converts to milliseconds, saturating. Validation later rejects an excessive value and names the allowed
+/// range.
 fn whole_ms(time: Duration) -> u32 {
     u32::try_from(time.as_millis()).unwrap_or(u32::MAX)
 }
@@ -160,7 +163,8 @@ impl Near {
     }
 }
 
-/// The default port of a node is never that of a memcached or Redis.
+/// Parses an upstream's address. The port is required, because dkc's default node port would be wrong for
+/// memcached or Redis.
 pub fn upstream(word: &str) -> Result<NodeAddress, String> {
     if word.contains(',') {
         return Err("give one address here, and more Sentinels or cluster nodes with --upstream-seed".into());
@@ -173,7 +177,7 @@ pub fn upstream(word: &str) -> Result<NodeAddress, String> {
     }
 }
 
-/// Accepts what `UpstreamWrites` can be.
+/// Returns the parser for `--upstream-writes`.
 pub fn upstream_writes() -> impl TypedValueParser<Value = UpstreamWrites> {
     let value = |writes: UpstreamWrites, help| PossibleValue::new(writes.name()).help(help);
     PossibleValuesParser::new([
@@ -183,7 +187,7 @@ pub fn upstream_writes() -> impl TypedValueParser<Value = UpstreamWrites> {
     .map(|word| if word == "both" { UpstreamWrites::Both } else { UpstreamWrites::Cluster })
 }
 
-/// Accepts the protocols that slaves of this release speak.
+/// Returns the parser for `--protocol`, which accepts the protocols that slaves of this release support.
 pub fn protocol() -> impl TypedValueParser<Value = Protocol> {
     let value = |protocol: &Protocol| {
         PossibleValue::new(protocol.name()).alias(protocol.alias()).help(protocol.explanation())
@@ -225,7 +229,8 @@ pub fn run(session: &mut Session, args: Args) -> Result<(), CommandError> {
     })
 }
 
-/// The one-slot namespace for a name: `app` becomes `{app}`. A name that begins with a tag is unchanged.
+/// Returns the one-slot namespace for a name: `app` becomes `{app}`. A name that begins with a tag is
+/// unchanged.
 pub fn one_slot(namespace: Namespace) -> Result<Namespace, CommandError> {
     if namespace.tag().is_some() {
         return Ok(namespace);
@@ -248,7 +253,7 @@ fn spread_note(id: SlaveId, listen: Option<&str>, namespace: &Namespace) -> Stri
     )
 }
 
-/// A password that was just made. It is printed once and is in no file, journal or log.
+/// A newly generated password. It is printed once and never written to a file, journal or log.
 pub struct NewPassword(pub String);
 
 impl NewPassword {
@@ -283,7 +288,7 @@ pub fn edit_pair(
     Ok(())
 }
 
-/// The only place where a password is written.
+/// Prints a new password. This is the only place where a password is output.
 pub fn print_password(session: &Session, password: &str) {
     #[derive(Serialize)]
     struct Made<'a> {

@@ -1,4 +1,4 @@
-//! `register slave`.
+//! `register slave` adds a slave to the inventory.
 
 use dkc_core::ids::{HostAddress, SlaveId};
 use dkc_inventory::edit::{self, RegisterSlave};

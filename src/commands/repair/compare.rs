@@ -1,4 +1,4 @@
-//! Has the leaders of a cluster compare the replicas of their tablets, for `check --data` and after a
+//! Asks the leaders of a cluster to compare the replicas of their tablets, for `check --data` and after a
 //! rebuild. The servers keep the results, and `status` reports the differences.
 
 use std::collections::BTreeMap;
@@ -12,16 +12,16 @@ use super::servers::Servers;
 use crate::error::CommandError;
 use crate::session::Session;
 
-/// A tablet whose leader changes is retried, up to this many times in all.
+/// Maximum number of attempts per tablet. An attempt can fail because the leader changes.
 const ROUNDS: u32 = 4;
 const ROUND_PAUSE: Duration = Duration::from_secs(1);
 
-/// Numbers of tablets.
+/// The number of tablets with each result of a comparison.
 #[derive(Debug, Default)]
 pub struct Summary {
     pub equal: usize,
     pub differing: usize,
-    /// No difference was found, but not every replica gave a checksum.
+    /// Tablets in which no difference was found, but not every replica returned a checksum.
     pub incomplete: usize,
 }
 
@@ -32,7 +32,7 @@ pub async fn compare(
     only: Option<TabletId>,
 ) -> Result<Summary, CommandError> {
     let mut summary = Summary::default();
-    // The tablets that are left, each with the reason.
+    // The tablets that have not been compared yet, each with the reason.
     let mut left: BTreeMap<TabletId, String> = BTreeMap::new();
     for round in 0..ROUNDS {
         let servers = Servers::observe(session, "compare", cluster).await?;

@@ -1,4 +1,4 @@
-//! `repair`: gets a stopped tablet past a log entry, or rebuilds one replica from another.
+//! `repair` makes a stopped tablet skip a log entry, or rebuilds one replica from another.
 
 pub mod compare;
 mod rebuild;

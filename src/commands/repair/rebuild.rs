@@ -1,4 +1,4 @@
-//! `repair rebuild`: replaces the data of one replica with a copy of another replica's.
+//! `repair rebuild` replaces the data of one replica with a copy from another replica.
 
 use dkc_core::control::ReplicaRequest;
 use dkc_core::ids::{MemberNo, TabletId};
@@ -65,7 +65,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     }
     servers.ask(session, target, tablet, ReplicaRequest::Rebuild { from }).await?;
     session.ui.say(&format!("{cluster}: the replica of tablet {tablet} on No.{target} is rebuilt"));
-    // Another replica may still be stopped or down. That is reported, and is no failure of this rebuild.
+    // Another replica may still be stopped or down. That is reported, but does not make this rebuild fail.
     if compare::compare(session, &cluster, Some(tablet)).await?.differing > 0 {
         session.ui.say(&format!("see the next step with: status cluster -n {cluster}"));
         return Err(CommandError::silent(Exit::Failed));

@@ -1,4 +1,4 @@
-//! The servers of a cluster as `repair` and `check --data` see and ask them.
+//! Observes a cluster's servers and sends them requests about replicas, for `repair` and `check --data`.
 
 use std::time::Duration;
 
@@ -90,7 +90,7 @@ impl Servers {
     }
 }
 
-/// The result of a dry run that found something to do.
+/// Ends a dry run that found work to do. With `--exit-code`, the exit status reports pending changes.
 pub fn end_dry_run(session: &Session) -> Result<(), CommandError> {
     if session.settings.exit_code { Err(CommandError::silent(Exit::Pending)) } else { Ok(()) }
 }

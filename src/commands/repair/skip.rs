@@ -1,4 +1,4 @@
-//! `repair skip`: saves the log entry that stops a tablet, and then has every replica skip it.
+//! `repair skip` saves the log entry that has stopped a tablet, and then makes every replica skip it.
 
 use std::path::{Path, PathBuf};
 
@@ -11,7 +11,7 @@ use crate::arguments::OfCluster;
 use crate::error::{CommandError, codes};
 use crate::session::Session;
 
-/// The entry holds keys and values of applications.
+/// Only the owner may read the file, because the entry holds applications' keys and values.
 const FILE_MODE: u32 = 0o600;
 
 /// Skip the log entry that has stopped a tablet
@@ -93,7 +93,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     Ok(())
 }
 
-/// Never replaces a file with other content. The same entry may be saved again by a repeated command.
+/// Writes the entry to `path`. An existing file is replaced only if it holds the same entry, so that the
+/// command can be repeated.
 fn save(path: &Path, entry: &FailedEntry) -> std::io::Result<()> {
     let is_same =
         |text: Vec<u8>| serde_json::from_slice(&text).is_ok_and(|it: FailedEntry| it.entry == entry.entry);

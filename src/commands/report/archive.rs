@@ -1,5 +1,8 @@
-//! The files of a report, bounded, and the compressed archive that they become. *Invariant:* nothing gets in
-//! unmasked, and the archive has its name only when it is whole and synced.
+//! Collects the files of a report within size limits, and writes them as a compressed tar archive.
+//!
+//! *Invariant:* secrets are masked in every file that is added.
+//!
+//! *Invariant:* the archive gets its final name only when it is complete and synced.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -13,7 +16,7 @@ use super::{FILE_MAX_BYTES, REPORT_MAX_BYTES};
 
 /// The directory that the archive unpacks to.
 const FOLDER: &str = "dkc-report";
-/// Only the operator may read it until it is given away.
+/// Only the owner may read the archive and its files.
 const MODE: u32 = 0o600;
 
 #[derive(Default)]
@@ -42,13 +45,13 @@ impl Archive {
         &self.left_out
     }
 
-    /// Its size.
+    /// Writes the archive to `path`, and returns its size in bytes.
     pub fn write(self, path: &Path) -> io::Result<u64> {
         let mut unfinished = path.as_os_str().to_owned();
         unfinished.push(".part");
         let unfinished = Path::new(&unfinished);
         let written = self.write_new(unfinished).and_then(|bytes| {
-            // Not over a file that came meanwhile.
+            // Unlike a rename, a hard link fails if another process has created the file meanwhile.
             std::fs::hard_link(unfinished, path).map(|()| bytes)
         });
         let _ = std::fs::remove_file(unfinished);
@@ -71,7 +74,7 @@ impl Archive {
     }
 }
 
-/// Its last bytes, from the beginning of a line.
+/// Returns at most the last `bytes` bytes of the text, starting at the beginning of a line.
 fn end_of(text: &str, bytes: usize) -> &str {
     if text.len() <= bytes {
         return text;
@@ -112,7 +115,7 @@ mod tests {
         for file in 0..REPORT_MAX_BYTES / FILE_MAX_BYTES {
             archive.add(&format!("{file}"), &long.repeat(FILE_MAX_BYTES / long.len()));
         }
-        // The small file and the log take the room of two.
+        // The first two files use some of the budget, so the last two do not fit.
         let last = REPORT_MAX_BYTES / FILE_MAX_BYTES - 1;
         assert_eq!(archive.left_out(), [(last - 1).to_string(), last.to_string()]);
         let bytes = archive.write(&path).unwrap();

@@ -1,6 +1,8 @@
-//! `report`: one archive for a bug report: what is registered, what the hosts and nodes say, their logs and
-//! metrics. *Invariant:* every text goes through `secrets::mask` on its way in, and files with keys are never
-//! read.
+//! `report` writes one archive for a bug report, with the inventory, facts about hosts and nodes, logs and
+//! metrics.
+//!
+//! *Invariant:* every text passes through `secrets::mask` on its way into the archive, and files with private
+//! keys are never read.
 
 mod archive;
 
@@ -25,11 +27,11 @@ use crate::operation;
 use crate::session::Session;
 use crate::ui::{Format, Listing, numbers};
 
-/// One file of the archive. Of a longer one the end is kept.
+/// Size limit of one file in the archive. A longer file is cut down to its end.
 pub const FILE_MAX_BYTES: usize = 2 * 1024 * 1024;
-/// All files together, before they are compressed.
+/// Size limit of all files together, before compression.
 pub const REPORT_MAX_BYTES: usize = 32 * 1024 * 1024;
-/// The last entries of the audit log.
+/// Number of recent audit log entries to include.
 const AUDIT_LINES: usize = 500;
 
 /// Collect everything a bug report needs into one archive
@@ -97,7 +99,7 @@ fn default_path() -> PathBuf {
     PathBuf::from(format!("dkc-report-{time}.tar.gz"))
 }
 
-/// What this machine knows.
+/// Adds the local information: version, inventory and audit log.
 fn add_here(session: &Session, archive: &mut Archive) {
     let about = format!(
         "dkc {}\ntime {}\ncommand {}\nsystem {} {}\n",
@@ -117,7 +119,7 @@ fn add_here(session: &Session, archive: &mut Archive) {
     archive.add("audit.jsonl", &format!("{}\n", lines[lines.len().saturating_sub(AUDIT_LINES)..].join("\n")));
 }
 
-/// A line of the audit log, without the arguments of `data`: they name keys.
+/// Masks the arguments of a `data` command in a line of the audit log, because they contain key names.
 fn without_keys(line: &str) -> String {
     let Ok(mut entry) = serde_json::from_str::<serde_json::Value>(line) else { return MASK.to_owned() };
     let command = entry["command"].as_str().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Draws reports: table rows, documents for yaml and json, and the exit status of a state.
+//! Formats status reports as table rows and as YAML or JSON documents, and maps a state to an exit status.
 
 use std::collections::BTreeMap;
 
@@ -20,21 +20,23 @@ use crate::ui::numbers::{self, duration};
 pub const COLUMNS: [&str; 9] =
     ["name", "status", "address", "ring", "leads/replicas", "records", "memory", "uptime", "what"];
 
-/// A terminal that is narrower does without some columns, so that each node keeps its line.
+/// Minimum terminal width for all table columns. A narrower terminal omits some, so that each node fits on
+/// one line.
 const ALL_COLUMNS_MIN: u16 = 120;
 const STATUS: usize = 1;
 const RING: usize = 3;
 const WHAT: usize = 8;
-/// Words of the ring's state that are the rule, or that the column `status` says.
+/// Words in a member's ring state that are normal, or that the `status` column already conveys.
 const USUAL: [&str; 6] = ["SERVICE IN", "UP", "DOWN", "n/a", "Nothing", "NoSuspend"];
 
-/// Leaves out what a terminal of this width does without.
+/// Trims the table for a terminal that is `columns` wide. Drops the [`USUAL`] words, and on a narrow terminal
+/// some columns.
 pub fn spare(listing: &mut Listing, columns: u16) {
     for state in listing.rows.iter_mut().filter_map(|row| row.get_mut(RING)) {
         *state = unusual_of(state);
     }
     if columns < ALL_COLUMNS_MIN {
-        // The answer above the table says what.
+        // The summary above the table already describes the problems.
         listing.clear(&["records", "memory", "what"]);
     }
 }
@@ -44,12 +46,13 @@ fn unusual_of(state: &str) -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
-/// Whether the row of a server or of a slave of the inventory says nothing but that it runs.
+/// Returns whether the row of a server or a registered slave shows a running node with nothing to report.
 pub fn is_usual(row: &[String]) -> bool {
     row[STATUS] == State::Running.to_string() && unusual_of(&row[RING]).is_empty() && row[WHAT].is_empty()
 }
 
-/// Of many rows the unusual ones, and one for each status of the rest: `997 servers  running`.
+/// Shortens a long list of rows. Unusual rows are kept, and the rest are counted by status, as in `997
+/// servers running`.
 pub fn counted(rows: Vec<Vec<String>>, noun: &str, is_usual: fn(&[String]) -> bool) -> Vec<Vec<String>> {
     if rows.len() <= LISTED_MAX {
         return rows;
@@ -65,12 +68,13 @@ pub fn counted(rows: Vec<Vec<String>>, noun: &str, is_usual: fn(&[String]) -> bo
     shown
 }
 
-/// Whether a cluster is served, what is wrong with it and its slaves, and what to type.
+/// Returns the summary of a cluster: whether it is serving, the problems of the cluster and its slaves, and
+/// the commands that fix them.
 pub fn answer(cluster: &ClusterReport, slaves: &[SlaveReport]) -> String {
     let of_slaves = slaves.iter().filter(|slave| slave.cluster == cluster.name);
     let mut troubles = cluster.troubles.clone();
     troubles.extend(of_slaves.flat_map(|slave| slave.troubles.clone()));
-    // What follows from another trouble ends with it.
+    // Skip notices without advice. They result from another problem and end when that is fixed.
     troubles.retain(|trouble| trouble.severity < Severity::Notice || trouble.advice.is_some());
     troubles.sort_by_key(|trouble| trouble.severity);
     let mut text = screen(&cluster.name, &cluster.verdict(), &troubles);
@@ -84,7 +88,7 @@ pub fn answer(cluster: &ClusterReport, slaves: &[SlaveReport]) -> String {
     text
 }
 
-/// The same of a slave that was asked for without its cluster.
+/// Returns the summary of a slave that is shown without its cluster.
 pub fn answer_of_slave(slave: &SlaveReport) -> String {
     let verdict = match slave.status {
         State::Running => format!("slave {} serves its applications", slave.id),
@@ -93,7 +97,7 @@ pub fn answer_of_slave(slave: &SlaveReport) -> String {
     screen(&slave.cluster, &verdict, &slave.troubles)
 }
 
-/// The exit status for scripts.
+/// Maps a state to the exit status for scripts.
 pub fn exit_of(state: State) -> Exit {
     match state {
         State::Running | State::Merging => Exit::Done,
@@ -130,7 +134,7 @@ pub fn server_row(server: &ServerReport) -> Vec<String> {
     ]
 }
 
-/// By the other servers.
+/// Describes when the other servers last heard from a server.
 fn last_seen(silent_s: Option<u64>) -> Option<String> {
     silent_s.map(|silent_s| format!("last seen {} ago", duration(silent_s)))
 }
@@ -154,7 +158,8 @@ pub fn joined_row(slave: &JoinedSlave) -> Vec<String> {
     row
 }
 
-/// The column for a name is too narrow for an identity, which stands with what can be done about it.
+/// Returns the row of a connected slave that is in no inventory. Its UUID is too long for the name column, so
+/// it appears with the advice in the last column.
 pub fn unknown_row(slave: &UnknownSlave) -> Vec<String> {
     let mut row = vec!["slave ?".to_owned(), State::Running.to_string(), slave.address.clone()];
     row.resize(COLUMNS.len() - 1, String::new());
@@ -162,13 +167,14 @@ pub fn unknown_row(slave: &UnknownSlave) -> Vec<String> {
     row
 }
 
-/// Restarts of a node that may be restarted once more. Those of one that works well since are only in its
-/// document.
+/// Returns the restart count to show in the table. It is 0 once the node has run for a while, and the real
+/// count then appears only in the document.
 fn lately(restarts: u64, said: Option<&NodeStatus>) -> u64 {
     if said.is_none_or(|said| said.uptime_s < RESTARTED_LATELY_S) { restarts } else { 0 }
 }
 
-/// The current state, then what is pending, then the past: a healthy node may have crashed often before.
+/// Builds the `what` column from the reason for the current state, any notice, and the restart count.
+/// Restarts are shown because a healthy node may have crashed often before.
 fn what(why: &Option<String>, notice: &Option<String>, restarts: u64) -> String {
     let times = match restarts {
         0 => None,
@@ -186,14 +192,14 @@ fn uptime(said: Option<&NodeStatus>) -> String {
     said.map(|said| duration(said.uptime_s)).unwrap_or_default()
 }
 
-/// The report as a document; without `long` it omits the daemon's raw status.
+/// Converts a report to a document. The daemon's raw status is omitted unless `is_long` is set.
 pub fn document(report: &impl Serialize, is_long: bool) -> serde_yaml::Value {
     let mut value = serde_yaml::to_value(report).unwrap_or_default();
     change_mappings(&mut value, if is_long { spread_configuration } else { drop_long });
     value
 }
 
-/// Changes every mapping of a document, the outer ones first.
+/// Applies `change` to every mapping of a document, outer mappings first.
 fn change_mappings(value: &mut serde_yaml::Value, change: fn(&mut serde_yaml::Mapping)) {
     match value {
         serde_yaml::Value::Mapping(fields) => {
@@ -207,8 +213,7 @@ fn change_mappings(value: &mut serde_yaml::Value, change: fn(&mut serde_yaml::Ma
     }
 }
 
-/// The configuration as fields instead of the text that a node sends, without what passwords are checked
-/// against.
+/// Expands the configuration text that a node sends into fields, and removes password hashes.
 fn spread_configuration(fields: &mut serde_yaml::Mapping) {
     fields.remove("password_sha256");
     if let Some(text) = fields.get_mut("config_in_use")
@@ -235,7 +240,8 @@ impl HostDocument {
         short.nodes.clear();
         let mut fields = serde_yaml::to_value(short).ok();
         if let Some(serde_yaml::Value::Mapping(fields)) = &mut fields {
-            // Scripts of the first release read a list of digests; the sizes stand beside it.
+            // Scripts for the first release expect `programs` to be a list of digests, so the sizes go into a
+            // separate field.
             let digests: Vec<&String> = facts.programs.keys().collect();
             let sizes = fields.insert("programs".into(), serde_yaml::to_value(digests).unwrap_or_default());
             fields.insert("program_bytes".into(), sizes.unwrap_or_default());
@@ -247,12 +253,12 @@ impl HostDocument {
     }
 }
 
-/// `c0-0 running`
+/// Describes a node by name and state, such as `c0-0 running`.
 pub fn node_words((name, view): (&NodeName, &NodeView)) -> String {
     if view.is_removed { format!("{name} removed") } else { format!("{name} {}", state_of(view)) }
 }
 
-/// A host's reply, in one line.
+/// Summarises a host's reply in one line.
 pub fn view_words(view: &HostView) -> String {
     match view {
         HostView::Facts(facts) if facts.nodes.is_empty() => "answered".into(),

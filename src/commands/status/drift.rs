@@ -1,4 +1,4 @@
-//! `status --drift`: the files of nodes beside what the inventory would deploy.
+//! `status --drift` compares the nodes' files with the files that a deploy would write.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use crate::ui::{Format, Listing};
 pub async fn run(session: &mut Session, args: &Args) -> Result<(), CommandError> {
     let inventory = session.inventory()?;
     let mut wanted = wanted(&inventory, args)?;
-    // A slave that joined with a token is not in the inventory, so that nothing of it can differ from there.
+    // A slave that joined with a token is not in the inventory, so it cannot drift from it.
     wanted.joined.clear();
     let nodes: Vec<NodeName> =
         inventory.node_names().into_iter().filter(|node| is_wanted(node, &wanted)).collect();
@@ -73,7 +73,7 @@ fn show(session: &Session, inventory: &Inventory, found: &[FileDrift]) {
     session.show(Format::Table, &listing);
 }
 
-/// What could not be seen is worse than what differs.
+/// Chooses the exit status. A file that could not be checked takes precedence over a file that differs.
 fn ended(session: &Session, args: &Args, found: &[FileDrift]) -> Result<(), CommandError> {
     if found.iter().any(|drift| drift.cause == Cause::Unknown) {
         return Err(CommandError::silent(Exit::Unreachable));

@@ -1,4 +1,5 @@
-//! `status`: queries hosts and daemons concurrently, each with a timeout.
+//! `status` reports the state of clusters, slaves and hosts. It queries hosts and daemons concurrently, each
+//! with a timeout.
 
 mod draw;
 mod drift;
@@ -26,7 +27,7 @@ use crate::selector::Selected;
 use crate::session::Session;
 use crate::ui::{Format, Listing, numbers};
 
-/// Several elections.
+/// How long [`verdict`] waits for every tablet to have a leader. It allows for several elections.
 const LEADERS_SPREAD_MAX: Duration = Duration::from_secs(20);
 
 /// Show the state of clusters, slaves and hosts, what is wrong and what to type
@@ -86,23 +87,23 @@ pub struct Args {
     pub watch: Option<Duration>,
 }
 
-/// The targets, after name lookup.
+/// The clusters, slaves and hosts that the arguments select.
 struct StatusScope {
     clusters: Vec<ClusterName>,
-    /// Servers of those clusters that are shown; empty = all.
+    /// The member numbers of the servers to show. Empty means all.
     numbers: Vec<MemberNo>,
     slaves: Vec<SlaveId>,
-    /// Whose slaves that joined with a token are shown, too.
+    /// The clusters whose slaves that joined with a token are also shown.
     joined: Vec<ClusterName>,
     hosts: BTreeSet<HostAddress>,
 }
 
-/// What is shown.
+/// The reports that one `status` run prints.
 struct Reports {
     clusters: Vec<ClusterReport>,
     slaves: Vec<SlaveReport>,
     joined: Vec<JoinedSlave>,
-    /// Connected, and in no inventory.
+    /// Slaves that are connected but in no inventory.
     unknown: Vec<UnknownSlave>,
 }
 
@@ -128,7 +129,7 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
             tokio::time::sleep(interval).await;
         }
     };
-    // Ctrl-C is the normal end: no error message.
+    // Ctrl-C is the normal way to stop, so print no error.
     tokio::select! {
         biased;
         () = interrupt.pressed(1) => Err(CommandError::silent(Exit::Interrupted)),
@@ -136,7 +137,8 @@ pub async fn run(session: &mut Session, args: Args) -> Result<(), CommandError> 
     }
 }
 
-/// The cluster that `--watch` shows in full screen: one as a whole, at a terminal, in no other form.
+/// Returns the cluster that `--watch` shows in full screen. That requires exactly one whole cluster, a
+/// terminal, and no other output form.
 fn in_full_screen(session: &Session, args: &Args) -> Result<Option<ClusterName>, CommandError> {
     let is_other_form = args.short || args.quiet || args.long || session.settings.output.is_some();
     let is_part = !args.no.is_empty() || !args.id.is_empty() || args.noun.is_some_and(|n| n != Noun::Cluster);
@@ -147,11 +149,12 @@ fn in_full_screen(session: &Session, args: &Args) -> Result<Option<ClusterName>,
     Ok(if clusters.len() == 1 { clusters.pop() } else { None })
 }
 
-/// A cluster's state in one line: `c0: running; every tablet has 3 of 3 replicas; tolerates 1 failure`.
+/// Returns a cluster's state in one line, such as `c0: running, 3 servers; every tablet has 3 of 3 replicas;
+/// tolerates 1 failure`.
 pub async fn verdict(session: &mut Session, name: &ClusterName) -> Result<String, CommandError> {
     let target = Target::Servers { cluster: name.clone(), numbers: Vec::new() };
     let hosts = target.hosts(&session.inventory()?).map_err(operation::refused("status"))?;
-    // Leaders are still being spread over the new members.
+    // After a change, leaderships may still be moving to the new members, so wait for them.
     let until = Instant::now() + LEADERS_SPREAD_MAX;
     let (inventory, observed) = loop {
         let (inventory, observed) = operation::observe_scope(session, scope(session, hosts.clone())).await?;
@@ -166,8 +169,9 @@ pub async fn verdict(session: &mut Session, name: &ClusterName) -> Result<String
     Ok(format!("{name}: {}, {servers}; {}", report.status, report.words()))
 }
 
-/// Gives up early on hosts that are DOWN in the ring, unless the operator set a timeout. Does not ask which
-/// service manager could run a node, so that a refresh does not try sudo.
+/// Returns the scope of an observation for `status`. It gives up early on hosts that are DOWN in the ring,
+/// unless the operator set a timeout. It does not ask which service manager could run a node, so that a
+/// refresh does not try sudo.
 fn scope(session: &Session, hosts: BTreeSet<HostAddress>) -> Scope {
     let down_limit = Some(session.settings.timeout.unwrap_or(DOWN_TIMEOUT));
     Scope { down_limit, may_call_roll: true, ..Scope::of(hosts, session.timeout()) }
@@ -193,7 +197,8 @@ async fn once(session: &mut Session, args: &Args) -> Result<(), CommandError> {
         .map(|report| report.only(&wanted.numbers))
         .collect();
     let slaves = SlaveReport::all(&inventory, &observed, &wanted.slaves);
-    // A machine that comes and goes with its token decides about no exit status, unless it is named.
+    // Slaves that joined with a token come and go, so they affect the exit status only when named with
+    // `--id`.
     let states = clusters.iter().map(|c| c.status).chain(slaves.iter().map(|s| s.status));
     let mut worst = states.max();
     let joined = wanted.joined.iter().flat_map(|name| joined_slaves(&inventory, &observed, name)).collect();
@@ -275,7 +280,7 @@ fn may_have_joined(inventory: &Inventory, id: SlaveId) -> bool {
     id >= dkc_core::meta::ENROLLED_ID_FIRST && !inventory.slaves.contains_key(&id)
 }
 
-/// Unregistered names are an error, not an empty answer.
+/// Fails for names that are not registered, rather than letting the output be empty.
 fn check_names(inventory: &Inventory, args: &Args) -> Result<(), CommandError> {
     let refused = operation::refused("status");
     if let Some(cluster) = &args.of.name {
@@ -297,7 +302,7 @@ fn hosts_of(inventory: &Inventory, wanted: &StatusScope) -> BTreeSet<HostAddress
     of_nodes.chain(wanted.hosts.iter().cloned()).collect()
 }
 
-/// The ancestor's form, for scripts: `c0: running`, `slave 0: stopped`.
+/// Prints the short form for scripts, in the format of dkc's predecessor: `c0: running`, `slave 0: stopped`.
 fn show_short(session: &Session, reports: &Reports, observed: &Observed, wanted: &StatusScope) {
     let format = session.settings.output.filter(|format| *format != Format::Table);
     let mut listing = Listing::default();
@@ -323,7 +328,7 @@ fn show(session: &Session, args: &Args, reports: &Reports, observed: &Observed, 
     if args.noun == Some(Noun::Host) {
         return show_hosts(session, observed, wanted);
     }
-    // For people; a table that was asked for is a table and nothing else.
+    // The summaries are for people. An explicit `-o table` prints only the table.
     if session.settings.output.is_none() && usual == Format::Table {
         let is_alone = |slave: &&SlaveReport| reports.clusters.iter().all(|c| c.name != slave.cluster);
         let of_clusters = reports.clusters.iter().map(|cluster| draw::answer(cluster, &reports.slaves));
@@ -348,7 +353,7 @@ fn show(session: &Session, args: &Args, reports: &Reports, observed: &Observed, 
     if let Some(columns) = columns {
         draw::spare(&mut listing, columns);
     }
-    // These come and go, so one that is not connected is nothing unusual.
+    // These slaves come and go, so a disconnected one does not count as unusual.
     let mut passing = |noun: &str, add: &dyn Fn(&mut Listing)| {
         let above = listing.rows.len();
         add(&mut listing);

@@ -1,4 +1,4 @@
-//! `status --since`: what the nodes remember.
+//! `status --since` prints the recent history that the nodes have recorded.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::operation;
 use crate::session::Session;
 use crate::ui::{Format, Listing, past};
 
-/// Programs get every minute of a day.
+/// Number of time steps in JSON and YAML output, enough for every minute of a day.
 const STEPS_OF_DATA: u64 = 24 * 60;
 
 pub async fn run(session: &Session, args: &Args, since: Duration) -> Result<(), CommandError> {

@@ -1,4 +1,4 @@
-//! `backup create --retries`: starts a failed backup again, for timers and cron jobs. systemd's `Restart=`
+//! `backup create --retries` starts a failed backup again, for timers and cron jobs. systemd's `Restart=`
 //! cannot do this job: its limit also counts successful starts, and older versions refuse it for a service of
 //! `Type=oneshot`.
 

@@ -1,5 +1,5 @@
-//! The systemd units of a schedule, as text. What a schedule is can be read back from them: they are the only
-//! place where it is kept.
+//! Renders and parses the systemd units of a backup schedule. The unit files are the only record of a
+//! schedule.
 
 use std::fmt::Write as _;
 
@@ -20,7 +20,7 @@ pub fn service_name(cluster: &ClusterName) -> String {
     format!("{BEGIN}{cluster}{SERVICE}")
 }
 
-/// Whose schedule a file is, by its name.
+/// Returns the cluster that a timer's file name refers to, or `None` for any other file.
 pub fn cluster_of(timer: &str) -> Option<ClusterName> {
     timer.strip_prefix(BEGIN)?.strip_suffix(TIMER)?.parse().ok()
 }
@@ -30,9 +30,9 @@ pub struct Schedule<'a> {
     /// systemd's `OnCalendar`.
     pub every: &'a str,
     pub inventory: &'a str,
-    /// Each with its program; one runs when the one before has succeeded.
+    /// The commands, each starting with the program's path. Each runs only if the previous one succeeded.
     pub commands: &'a [Vec<String>],
-    /// For all of the machine, not of one user.
+    /// True for system units, false for user units.
     pub is_of_system: bool,
 }
 
@@ -56,7 +56,7 @@ impl Schedule<'_> {
 
     pub fn service(&self) -> String {
         let Schedule { cluster, inventory, commands, .. } = self;
-        // systemd gives a service of the system a home only with a user.
+        // systemd sets `$HOME` for a system service only if the unit names a user.
         let user = if self.is_of_system { "User=root\n" } else { "" };
         let mut text = format!(
             "# Written by dkc, for {}\n\
@@ -91,7 +91,7 @@ fn environment(inventory: &str) -> String {
     word(&format!("DKC_INVENTORY={inventory}"), false)
 }
 
-/// A word as systemd reads it back.
+/// Quotes a word for a unit file. `$` is escaped only in commands, where systemd would expand it.
 fn word(text: &str, is_of_command: bool) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./:@,+=".contains(&byte);
     if !text.is_empty() && text.bytes().all(is_plain) {
@@ -112,7 +112,7 @@ fn word(text: &str, is_of_command: bool) -> String {
     quoted + "\""
 }
 
-/// What a schedule's files say.
+/// The settings read back from a schedule's unit files.
 #[derive(Debug, PartialEq, Eq)]
 pub struct UnitFiles {
     pub every: String,
@@ -132,7 +132,7 @@ pub fn read(timer: &str, service: &str) -> UnitFiles {
     }
 }
 
-/// Whether the service is one of this inventory.
+/// Returns whether the service uses the inventory in the directory `inventory`.
 pub fn is_of(written: &UnitFiles, inventory: &str) -> bool {
     written.environment == environment(inventory)
 }

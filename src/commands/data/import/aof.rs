@@ -1,7 +1,8 @@
 //! Reads the commands of an append-only file.
 //!
-//! *Invariants:* memory grows with the bytes that were read, never with a length that the file claims. The
-//! commands of a transaction are returned only once its `EXEC` has been read.
+//! *Invariant:* memory grows with the bytes that were read, never with a length that the file claims.
+//!
+//! *Invariant:* the commands of a transaction are returned only once its `EXEC` has been read.
 
 use std::collections::VecDeque;
 use std::io::{BufRead, Read as _};
@@ -10,11 +11,11 @@ use bytes::Bytes;
 
 use super::input::read_failure;
 
-/// Longer than any line with a count, a length or an annotation.
+/// Line length limit, longer than any valid line with a count, a length or an annotation.
 const LINE_MAX_BYTES: u64 = 1024;
-/// Twice the default of Redis's `proto-max-bulk-len`.
+/// Argument size limit: twice the default of Redis's `proto-max-bulk-len`.
 const ARGUMENT_MAX_BYTES: u64 = 1024 * 1024 * 1024;
-/// `redis-cli --rdb -` leaves a marker of so many hexadecimal digits behind the snapshot.
+/// Length of the hexadecimal marker that `redis-cli --rdb -` writes after the snapshot.
 const END_MARKER_BYTES: usize = 40;
 
 /// The name of a command, and its arguments.
@@ -24,7 +25,7 @@ pub struct Commands<R> {
     from: R,
     /// The offset of the next unread byte.
     at: u64,
-    /// The offset behind the last complete command or transaction.
+    /// The offset just after the last complete command or transaction.
     complete_at: u64,
     ready: VecDeque<Command>,
 }
@@ -35,7 +36,7 @@ impl<R: BufRead> Commands<R> {
         Commands { from, at, complete_at: at, ready: VecDeque::new() }
     }
 
-    /// `None` at the end of the file.
+    /// Returns the next command, or `None` at the end of the file.
     pub fn next(&mut self) -> Result<Option<Command>, String> {
         let mut transaction: Option<VecDeque<Command>> = None;
         while self.ready.is_empty() {
@@ -57,13 +58,14 @@ impl<R: BufRead> Commands<R> {
         Ok(self.ready.pop_front())
     }
 
-    /// After the last command: describes the unfinished command or transaction that ends the file, if any.
+    /// Describes the unfinished command or transaction that ends the file, if any. Call this after the last
+    /// command.
     pub fn truncation(&self) -> Option<String> {
         let (at, bytes) = (self.complete_at, self.at - self.complete_at);
         (bytes > 0).then(|| format!("it is cut short: the last {bytes} bytes, from byte {at}, are an unfinished command or transaction"))
     }
 
-    /// `None` if the file ends before the command does.
+    /// Reads one command. Returns `None` if the file ends before the command does.
     fn command(&mut self, is_in_transaction: bool) -> Result<Option<Command>, String> {
         let count = loop {
             let line = self.line()?;
@@ -95,7 +97,7 @@ impl<R: BufRead> Commands<R> {
         Ok(Some(command))
     }
 
-    /// Only the last line of the file may lack its line feed.
+    /// Reads one line, including its line feed. Only the last line of the file may lack one.
     fn line(&mut self) -> Result<Vec<u8>, String> {
         let mut line = Vec::new();
         let read = self.from.by_ref().take(LINE_MAX_BYTES).read_until(b'\n', &mut line);
@@ -107,7 +109,8 @@ impl<R: BufRead> Commands<R> {
         Ok(line)
     }
 
-    /// The number in the line that was just read. `None` if the file ends inside the line.
+    /// Parses the number after `mark` in the line that was just read. Returns `None` if the file ends inside
+    /// the line.
     fn number(
         &self,
         mark: u8,

@@ -1,4 +1,4 @@
-//! One Redis database during a replay: a tablet whose rows are in memory.
+//! Emulates one Redis database during a replay, using a tablet whose rows are in memory.
 //!
 //! *Invariant:* nothing expires during the replay, as in a Redis that is loading its files. A later command
 //! may extend or remove an expiry time that has passed since. The tablet's clock shows the present, so every
@@ -25,11 +25,11 @@ use dkc_core::tablet::{Batch, Item, Outcome, Tablet};
 
 /// The tag puts all keys into one slot, so that any keys can be used together.
 const NAMESPACE: &str = "{replay}";
-/// A collection is written and read in pieces of so many elements.
+/// Maximum number of elements in one read or write of a collection.
 const PIECE_ELEMENTS: usize = 1000;
-/// A piece that is written ends with the element that reaches this size.
+/// Size at which a piece is written. The last element may take it over this size.
 const PIECE_BYTES: usize = 1024 * 1024;
-/// Later times are not shifted, so that they cannot overflow.
+/// Expiry times from this one on are not shifted, so that they cannot overflow.
 const DISTANT_MS: u64 = 1 << 62;
 
 pub struct Database {
@@ -48,7 +48,7 @@ impl Database {
         Ok(Database { tablet, rows, namespace, now_ms, value_max_bytes })
     }
 
-    /// Runs a write. The error is the one that a client would get.
+    /// Runs a write. On failure, returns the error message that a client would get.
     pub fn run(&mut self, mut operation: Operation) -> Result<(), String> {
         if let Act::String(
             StringAct::Set { expiry: Some(expiry), .. } | StringAct::GetAndExpire { expiry: Some(expiry) },
@@ -91,7 +91,8 @@ impl Database {
         if at_ms < DISTANT_MS { at_ms.max(1) + self.now_ms } else { at_ms }
     }
 
-    /// The original of a time that the tablet has answered. `None` if there is no expiry.
+    /// Converts an expiry time in a reply of the tablet back to the original time. Returns `None` if there is
+    /// no expiry.
     fn unshifted(&self, time: &Value) -> Option<u64> {
         let Value::Integer(at_ms @ 0..) = *time else { return None };
         let at_ms = at_ms as u64;
@@ -173,7 +174,7 @@ impl Database {
         self.read(key, Act::Key(KeyAct::Exists { others: Vec::new() })) == Ok(Value::Integer(1))
     }
 
-    /// A page of keys behind a cursor, and the next cursor. The first cursor is empty.
+    /// Returns the page of keys after a cursor, and the next cursor. The first cursor is empty.
     pub fn keys(&self, after: Bytes) -> Result<(Vec<Bytes>, Option<Bytes>), String> {
         match self.reply(&Read::Scan {
             namespace: self.namespace.clone(),
@@ -185,7 +186,7 @@ impl Database {
         }
     }
 
-    /// Everything that an existing key holds. `database` is only passed on.
+    /// Reads the value and all expiry times of an existing key. `database` is only copied into the result.
     pub fn load(&self, database: u64, key: &Bytes) -> Result<Saved, String> {
         let get = Read::Get { key: Key { namespace: self.namespace.clone(), bytes: key.clone() } };
         let content = match self.reply(&get)? {

@@ -10,10 +10,12 @@ use dkc_core::kv::rdb::file::{self, Purpose, SaveFile};
 
 use crate::error::{CommandError, codes};
 
-/// Enough to hold the auxiliary fields at the beginning of an RDB file, and the header of a tar archive.
+/// Number of bytes read to detect the format. They cover the auxiliary fields at the start of an RDB file,
+/// and the header of a tar archive.
 const HEAD_BYTES: u64 = 1024;
 
-/// Formats that an import does not read: an offset, the bytes there, and advice.
+/// Unsupported formats. Each entry has an offset, the magic bytes at that offset, and advice for the
+/// operator.
 const FOREIGN_FORMATS: &[(usize, &[u8], &str)] = &[
     (0, b"\xfd7zXZ", "it is compressed with xz; decompress it first"),
     (0, b"BZh", "it is compressed with bzip2; decompress it first"),
@@ -70,7 +72,7 @@ impl Input {
         self.file.is_some()
     }
 
-    /// Starts a pass over the decompressed bytes. The pass before it must have ended.
+    /// Starts a pass over the decompressed bytes. The previous pass must have ended.
     pub fn read(&mut self) -> Result<Box<dyn BufRead>, CommandError> {
         match (self.unread.take(), &self.file) {
             (Some(unread), _) => Ok(unread),
@@ -89,7 +91,7 @@ fn rewound(file: &File, length: u64) -> io::Result<Box<dyn Read>> {
     Ok(Box::new(file.take(length)))
 }
 
-/// The first bytes, and a reader that still begins with them.
+/// Returns the first bytes, and a reader that still starts with them.
 fn with_head(mut from: Box<dyn Read>) -> io::Result<(Vec<u8>, Box<dyn Read>)> {
     let mut head = Vec::new();
     from.by_ref().take(HEAD_BYTES).read_to_end(&mut head)?;
@@ -128,12 +130,12 @@ fn format_of(mut head: &[u8]) -> Result<Format, String> {
     }
 }
 
-/// The cause of a failed read, which may come from a decompressor.
+/// Describes the cause of a failed read, which may come from a decompressor.
 pub fn read_failure(error: &io::Error) -> String {
     if error.kind() == io::ErrorKind::UnexpectedEof { "it is cut short".into() } else { error.to_string() }
 }
 
-/// Distinguishes an error of the system from damaged compressed data.
+/// Converts a read error, distinguishing an OS error from damaged compressed data.
 fn read_error(name: &str, error: &io::Error) -> CommandError {
     if error.raw_os_error().is_some() { cannot_read(name, error) } else { invalid(name, read_failure(error)) }
 }

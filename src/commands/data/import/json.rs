@@ -15,10 +15,10 @@ use super::json_record::{self, Fields};
 use crate::archive::lines::{Header, LINE_MAX_BYTES, Lines};
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
-/// The number of different ignored fields that are named.
+/// Maximum number of distinct ignored fields that warnings name.
 const IGNORED_MAX: usize = 20;
 
-/// Where the reader is between two objects.
+/// Whether the reader is inside a top-level array.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Position {
     OutsideArray,
@@ -33,7 +33,7 @@ pub struct JsonRecords<'r> {
     lines: Lines,
     /// An object that `namespace` has read ahead, with its line.
     ahead: Option<(u64, Fields)>,
-    /// The first line of each ignored field.
+    /// The line on which each ignored field first appears.
     ignored: BTreeMap<String, u64>,
 }
 
@@ -49,7 +49,7 @@ impl<'r> JsonRecords<'r> {
         }
     }
 
-    /// The namespace in the header, if the file begins with one.
+    /// Returns the namespace in the header, if the file begins with one.
     pub fn namespace(&mut self) -> Result<Option<Namespace>, String> {
         self.ahead = self.object()?;
         let header = self.ahead.as_ref().and_then(|(_, fields)| fields.get("dkc_export"));
@@ -63,7 +63,7 @@ impl<'r> JsonRecords<'r> {
             .collect()
     }
 
-    /// A record with its line. `None` at the end of a complete file.
+    /// Returns the next record with its line number, or `None` at the end of a complete file.
     pub fn next(&mut self) -> Result<Option<(u64, ExportedRecord)>, String> {
         while let Some((line, mut fields)) = self.object()? {
             let in_line = |why: String| format!("line {line}: {why}");
@@ -117,7 +117,7 @@ impl<'r> JsonRecords<'r> {
         Ok(Some((line, fields)))
     }
 
-    /// Returns false at the end of the file.
+    /// Skips separators up to the next opening brace. Returns false at the end of the file.
     fn skip_to_object(&mut self) -> Result<bool, String> {
         loop {
             let next = self.from.fill_buf().map_err(|error| read_failure(&error))?.first().copied();
@@ -143,7 +143,7 @@ impl<'r> JsonRecords<'r> {
         }
     }
 
-    /// The bytes up to the brace that closes the object. An invalid object may end earlier.
+    /// Reads the bytes up to the brace that closes the object. For an invalid object, it may stop earlier.
     fn object_text(&mut self) -> Result<Vec<u8>, String> {
         let (line, mut text, mut strings, mut depth) = (self.line, Vec::new(), Strings::default(), 0_u64);
         loop {
@@ -181,7 +181,7 @@ fn header_of(mut header: Value) -> Result<Header, String> {
     serde_json::from_value(header).map_err(|error| format!("invalid header: {error}"))
 }
 
-/// Follows the strings of a JSON text byte by byte.
+/// Tracks, byte by byte, whether a position in a JSON text is inside a string.
 #[derive(Default)]
 struct Strings {
     is_open: bool,
@@ -189,7 +189,7 @@ struct Strings {
 }
 
 impl Strings {
-    /// Whether the next byte belongs to a string, including its quotes.
+    /// Consumes the next byte, and returns whether it belongs to a string, including the quotes.
     fn contains(&mut self, byte: u8) -> bool {
         let was_open = self.is_open;
         self.is_open ^= byte == b'"' && !self.is_escaped;

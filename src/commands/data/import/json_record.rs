@@ -6,16 +6,17 @@ use dkc_core::control::{Blob, ExportedContent, ExportedRecord};
 use dkc_core::kv::operation::stream::{StreamId, StreamPart};
 use serde_json::Value;
 
-/// In milliseconds, smaller times lie before March 1973. They are seconds or a time to live.
+/// The earliest accepted expiry time (March 1973). A smaller number is probably in seconds, or a time to
+/// live.
 const EXPIRY_MIN_MS: u64 = 100_000_000_000;
-/// How much of a wrong value an error repeats.
+/// Maximum length of an invalid value that an error quotes.
 const SHOWN_MAX_CHARS: usize = 40;
 const TYPES: &str = "one of string, list, set, hash, sorted_set, stream and expiring_hash";
 
 pub type Fields = BTreeMap<String, Value>;
 
-/// Removes the fields of a record, and leaves the fields that it ignores. Returns `None` for a record that
-/// continues a collection with no elements.
+/// Builds a record by removing its fields from `fields`. The ignored fields remain there. Returns `None` for
+/// a continuation record without elements.
 pub fn take_record(fields: &mut Fields) -> Result<Option<ExportedRecord>, String> {
     let mut required =
         |name: &str| fields.remove(name).ok_or_else(|| format!("the field \"{name}\" is missing"));
@@ -74,7 +75,7 @@ fn wrong(field: &str, expected: &str, found: &Value) -> String {
 
 /// Reads `12`, `12.0` and `1.2e1`.
 pub fn integer(value: &Value, field: &str) -> Result<u64, String> {
-    /// Up to here, a floating-point number holds every integer.
+    /// A floating-point number represents every integer up to this value exactly.
     const EXACT_MAX: f64 = (1_u64 << 53) as f64;
     let text = value.as_str().unwrap_or_default().trim();
     let float =
@@ -84,7 +85,7 @@ pub fn integer(value: &Value, field: &str) -> Result<u64, String> {
 }
 
 fn expiry(value: &Value, field: &str) -> Result<u64, String> {
-    // A clock's seconds times 1000 often have a fraction.
+    // Drop the fraction, which often results from multiplying a time in seconds by 1000.
     let whole = value
         .as_str()
         .and_then(|text| text.split_once('.'))

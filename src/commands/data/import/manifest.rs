@@ -13,16 +13,16 @@ use super::input::{Input, cannot_read, invalid, read_failure};
 use crate::error::CommandError;
 
 const MANIFEST_MAX_BYTES: u64 = 1024 * 1024;
-/// A directory may have been compressed file by file.
+/// The suffixes to try for each listed file, because a directory may have been compressed file by file.
 const SUFFIXES: [&str; 3] = ["", ".gz", ".zst"];
 
-/// The name of a file without the suffix of a compressor.
+/// Returns the file name without a compression suffix.
 fn plain_name(path: &Path) -> String {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     SUFFIXES.iter().rev().find_map(|suffix| name.strip_suffix(suffix)).unwrap_or(&name).to_owned()
 }
 
-/// Whether the name is that of a base file or an incremental file.
+/// Returns whether the path is named like a base file or an incremental file.
 pub fn is_part(path: &Path) -> bool {
     let name = plain_name(path);
     [".base.rdb", ".base.aof", ".incr.aof"].iter().any(|suffix| name.ends_with(suffix))
@@ -44,7 +44,8 @@ fn directory_of(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// The manifest that the path names, holds, or is listed in. `None` for a file that stands alone.
+/// Finds the manifest for `path`, which may be the manifest itself, its directory, or a file that it lists.
+/// Returns `None` for a standalone file.
 pub fn find(path: &Path) -> Result<Option<PathBuf>, CommandError> {
     let name = path.display().to_string();
     if path.is_dir() {

@@ -30,7 +30,7 @@ pub type Replayed = Result<Saved, (u64, Bytes, String)>;
 /// The keys that are held in memory, in any database.
 enum HeldKeys {
     All,
-    /// Hashes of names. A collision only holds one more key than necessary.
+    /// Only the keys whose names have these hashes. A collision merely holds an extra key.
     Named(RandomState, HashSet<u64>),
 }
 
@@ -55,7 +55,7 @@ struct Keyspace {
     database: Database,
     /// The keys whose values are unknown, with the reason.
     lost: BTreeMap<Bytes, Rc<str>>,
-    /// The database of the snapshot whose keys belong here. `None` after a flush.
+    /// The number of the snapshot's database whose keys belong to this keyspace. `None` after a flush.
     origin: Option<u64>,
 }
 
@@ -65,14 +65,15 @@ pub struct Replay {
     keyspaces: BTreeMap<u64, Keyspace>,
     selected: u64,
     is_snapshot_flushed: bool,
-    /// The new number of each database of the snapshot that has a keyspace.
+    /// Maps a database number in the snapshot to its number after all `SWAPDB` commands. Only databases with
+    /// a keyspace are listed.
     destinations: BTreeMap<u64, u64>,
     pub libraries: u64,
     /// Describes the unfinished end of the last file.
     pub truncation: Option<String>,
 }
 
-/// The contents of append-only files, in their order.
+/// One item read from the append-only files.
 enum Event {
     File,
     Key(Saved),
@@ -109,12 +110,13 @@ impl Replay {
         Ok(replay)
     }
 
-    /// Whether the snapshot may have keys that `keys` does not return.
+    /// Returns whether the snapshot may have keys that [`Replay::keys`] does not return.
     pub fn needs_snapshot(&self) -> bool {
         !matches!(self.held, HeldKeys::All)
     }
 
-    /// The database in which a key of the snapshot ends up. `None` if it was flushed or is held in memory.
+    /// Returns the database in which a key of the snapshot ends up, or `None` if the key was flushed or is
+    /// held in memory.
     pub fn destination(&self, saved: &Saved) -> Option<u64> {
         if self.is_snapshot_flushed || self.held.contains(&saved.key) {
             return None;
@@ -125,7 +127,7 @@ impl Replay {
         self.destinations.get(&saved.database).copied()
     }
 
-    /// The keys that are held in memory.
+    /// Returns the keys that are held in memory, including the lost ones.
     pub fn keys(&self) -> impl Iterator<Item = Replayed> {
         self.keyspaces.iter().flat_map(|(&number, Keyspace { database, lost, .. })| {
             let mut cursor = Some(Bytes::new());
@@ -249,7 +251,7 @@ impl Keyspace {
         self.lost.remove(key)
     }
 
-    /// The first reason is kept.
+    /// Deletes the key and marks it as lost. If it is already lost, the first reason is kept.
     fn lose(&mut self, key: &Bytes, why: Rc<str>) {
         let why = self.delete(key).unwrap_or(why);
         self.lost.insert(key.clone(), why);
@@ -296,7 +298,7 @@ impl Keyspace {
     }
 }
 
-/// The keys that a write may change.
+/// Returns the keys that a write may change.
 fn targets(operation: &Operation) -> Vec<Bytes> {
     match &operation.act {
         Act::String(StringAct::BitOperation { .. })
@@ -310,7 +312,8 @@ fn targets(operation: &Operation) -> Vec<Bytes> {
     }
 }
 
-/// Reads all files once. As in Redis, only the last one may be cut short, which the result describes.
+/// Reads all files once. As in Redis, only the last file may be truncated. Returns a description of that
+/// truncation, if any.
 fn read(
     inputs: &mut [Input],
     visit: &mut dyn FnMut(Event) -> Result<(), String>,

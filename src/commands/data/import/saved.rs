@@ -11,25 +11,26 @@ use dkc_core::kv::rdb::file::Saved;
 
 use crate::commands::data::quoted;
 
-/// The size of one record of a large collection.
+/// Target size of each record when a large collection is split into several.
 const PIECE_BYTES: usize = 1024 * 1024;
-/// The number of reasons that are listed, of keys that are named for each reason, and of bytes of each key.
+/// Limits the report of skipped keys: the number of reasons, the keys named per reason, and the bytes shown
+/// per key.
 const NAMED_MAX: usize = 100;
 
 pub const FOREIGN_TYPE: &str = "of a module's type or of the array type";
 
-/// The circumstances that decide which keys are imported.
+/// The settings that decide which keys are imported.
 #[derive(Debug, Clone, Copy)]
 pub struct ImportLimits {
     /// `None` imports database 0 and reports the keys of all others as left out.
     pub database: Option<u64>,
     pub value_max_bytes: usize,
-    /// When the import began.
+    /// The time at which the import began, in Unix milliseconds.
     pub now_ms: u64,
 }
 
 impl ImportLimits {
-    /// Why a server would refuse the record, as a phrase that follows "keys".
+    /// Returns why a server would refuse the record, as a phrase that can follow the word "keys".
     pub fn refusal(&self, record: &ExportedRecord) -> Option<String> {
         let is_longer = |blob: &Blob, max: usize| {
             let (Blob::Text(text) | Blob::Base64(text)) = blob;
@@ -68,7 +69,7 @@ impl ImportLimits {
 
 pub struct Converter {
     limits: ImportLimits,
-    /// For each reason: the number of keys, and the first of them.
+    /// For each reason, the number of skipped keys and the names of the first ones.
     left_out: BTreeMap<String, (u64, Vec<String>)>,
 }
 
@@ -77,7 +78,7 @@ impl Converter {
         Converter { limits, left_out: BTreeMap::new() }
     }
 
-    /// The records of a key. There are none if it is left out.
+    /// Returns the records of a key, or none if the key is left out.
     pub fn records(&mut self, saved: Saved) -> Vec<ExportedRecord> {
         let (database, key) = (saved.database, saved.key.clone());
         if !self.is_wanted(database, &key) {
@@ -94,7 +95,7 @@ impl Converter {
         Vec::new()
     }
 
-    /// Notes a key whose value is unknown.
+    /// Reports a key as left out because its value is unknown.
     pub fn lose(&mut self, database: u64, key: &[u8], why: String) {
         if self.is_wanted(database, key) {
             self.note(key, why);
@@ -116,7 +117,7 @@ impl Converter {
         named.extend((named.len() < NAMED_MAX).then(|| quoted(&key[..key.len().min(NAMED_MAX)])));
     }
 
-    /// A line for each reason.
+    /// Describes the keys that were left out, with one line for each reason.
     pub fn left_out(&self) -> Vec<String> {
         let line = |(why, (count, named)): (&String, &(u64, Vec<String>))| {
             format!("{count} {why}: {}{}", named.join(" "), if *count > NAMED_MAX as u64 { " …" } else { "" })

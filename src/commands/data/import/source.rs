@@ -1,4 +1,4 @@
-//! The records of an import, whatever the format of its files.
+//! Reads the records of an import through one interface, whatever the format of its files.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -17,7 +17,7 @@ use crate::error::{CommandError, codes};
 
 /// One file or pipe, or the files that a manifest lists.
 pub struct Files {
-    /// There is at least one.
+    /// The opened inputs. Never empty.
     inputs: Vec<Input>,
     limits: ImportLimits,
     replay: Option<Replay>,
@@ -62,7 +62,8 @@ impl Files {
         Ok(Files { inputs, limits, replay, is_incomplete, notes: Vec::new() })
     }
 
-    /// Reads everything that can be read twice, and returns the number of records. It is 0 for a pipe.
+    /// Validates the input and returns the number of records. A pipe cannot be read twice, so it is skipped
+    /// and the result is 0.
     pub fn check(&mut self) -> Result<u64, CommandError> {
         let mut total = 0;
         if self.inputs[0].is_file() {
@@ -86,7 +87,7 @@ impl Files {
         Ok(total)
     }
 
-    /// Starts a pass, for `source`.
+    /// Starts a pass over the first input. Give the reader to [`Files::source`].
     pub fn reader(&mut self) -> Result<Box<dyn BufRead>, CommandError> {
         self.inputs[0].read()
     }
@@ -116,32 +117,32 @@ impl Files {
 pub struct Source<'r> {
     files: &'r Files,
     json: Option<JsonRecords<'r>>,
-    /// `None` after its last key.
+    /// The RDB reader. It is dropped after its last key.
     snapshot: Option<SaveFile<'r>>,
     replayed: Box<dyn Iterator<Item = Replayed> + 'r>,
     converter: Converter,
     /// Records that were read and not returned yet.
     pieces: std::vec::IntoIter<ExportedRecord>,
     libraries: u64,
-    /// Commands that were not replayed follow the snapshot.
+    /// True if the snapshot is followed by commands that were not replayed.
     has_commands: bool,
     /// The number of records so far whose expiry time has passed.
     pub expired: u64,
 }
 
 impl Source<'_> {
-    /// The namespace that an export names in its header. Call this before `next`.
+    /// Returns the namespace that an export names in its header. Call this before [`Source::next`].
     pub fn namespace(&mut self) -> Result<Option<Namespace>, CommandError> {
         let Some(json) = &mut self.json else { return Ok(None) };
         json.namespace().map_err(|why| invalid(&self.files.inputs[0].name, why))
     }
 
-    /// Reads all remaining records.
+    /// Reads and counts all remaining records.
     pub fn count(&mut self) -> Result<u64, CommandError> {
         std::iter::from_fn(|| self.next().transpose()).try_fold(0, |count, record| record.map(|_| count + 1))
     }
 
-    /// `None` at the end of a valid file.
+    /// Returns the next record, or `None` at the end of a valid file.
     pub fn next(&mut self) -> Result<Option<ExportedRecord>, CommandError> {
         let Files { inputs, limits, .. } = self.files;
         let name = &inputs[0].name;

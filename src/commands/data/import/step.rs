@@ -9,9 +9,9 @@ use dkc_core::kv::operation::{Act, Content, KeyAct};
 use dkc_core::kv::{Expiry, Operation, rdb};
 use dkc_core::resp;
 
-/// How much of a command's name a message repeats.
+/// Maximum length of a command name that a message quotes.
 const NAME_MAX_BYTES: usize = 32;
-/// The options that a time follows.
+/// The options that take an expiry time as their argument.
 const EXPIRY_OPTIONS: [&str; 4] = ["ex", "px", "exat", "pxat"];
 
 pub enum Step {
@@ -47,7 +47,7 @@ pub enum Step {
 }
 
 impl Step {
-    /// The keys that the step reads or writes by name.
+    /// Returns the keys that the step reads or writes by name.
     pub fn keys(&self) -> Vec<&Bytes> {
         match self {
             Step::Run(operation) => operation.keys().collect(),
@@ -64,13 +64,14 @@ impl Step {
     }
 }
 
-/// The name of a command in capitals.
+/// Returns the command's name in upper case.
 pub fn name_of(command: &[Bytes]) -> String {
     let name = command.first().map_or(&[][..], |name| &name[..name.len().min(NAME_MAX_BYTES)]);
     String::from_utf8_lossy(name).to_ascii_uppercase()
 }
 
-/// Fails if the effect of the command is not limited to keys that it names.
+/// Returns the steps that replay a command. Fails for a command that cannot be replayed and may affect keys
+/// that it does not name, such as `EVAL`.
 pub fn steps(command: &[Bytes]) -> Result<Vec<Step>, String> {
     let name = name_of(command);
     let arguments = command.get(1..).unwrap_or_default();
@@ -170,7 +171,7 @@ fn restore(key: &Bytes, time: &Bytes, payload: &Bytes, options: &[Bytes]) -> Opt
     Some(vec![Step::Restore { key: key.clone(), content: rdb::decode_any(payload).ok()?, expiry }])
 }
 
-/// `HSETEX`, whose options may come before or after its fields.
+/// Translates `HSETEX`, whose options may come before or after its fields.
 fn set_fields(key: &Bytes, mut rest: &[Bytes]) -> Option<Vec<Step>> {
     let (mut pairs, mut expiry, mut keeps_expiry) = (&[][..], None, false);
     while let Some(option) = rest.split_off_first() {
