@@ -16,7 +16,7 @@ fn main() {
     }
 
     let mut build = lua_src::Build::new();
-    // Lua's API checks fail its own `pcall` of a function with many results.
+    // With Lua's API checks enabled, its own `pcall` of a function with many results fails an assertion.
     build.debug(false);
     if env::var("OPT_LEVEL").is_ok_and(|level| level == "0") {
         build.opt_level("1");

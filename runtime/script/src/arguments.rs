@@ -1,18 +1,18 @@
-//! What the libraries' functions have in common: their arguments, their results, and the size of what they
-//! build.
+//! Provides the arguments, results and size checks for the Lua libraries that are written in Rust.
 
 use dkc_kv::VALUE_MAX_BYTES_LIMIT;
 use mlua::{Error, FromLua, IntoLua, Lua, LuaString, Result, Table, Value};
 
 use crate::watch::check_time;
 
-/// Tables inside of tables that are encoded or decoded. Each is a call of C, of which Lua nests 200.
+/// The maximum nesting of tables that are encoded or decoded. Each level counts as a C call, and Lua nests at
+/// most 200.
 pub const DEPTH_MAX: usize = 128;
 
-/// A function of a library. One whose name begins with `unpack` answers with `Results`.
+/// A library function. If its name begins with `unpack`, it must return [`Results`].
 pub type Native = fn(&Lua, &Arguments) -> Result<Value>;
 
-/// Counted from 1, as in Lua.
+/// The arguments of a library call. They are counted from 1, as in Lua.
 pub struct Arguments {
     pub name: &'static str,
     pub all: Table,
@@ -45,7 +45,7 @@ impl Arguments {
     }
 }
 
-/// Several results, of which some may be nil.
+/// Multiple return values, some of which may be nil.
 pub struct Results {
     pub all: Table,
     pub count: usize,
@@ -67,7 +67,7 @@ impl Results {
     }
 }
 
-/// Lua 5.1 has one type of numbers; mlua makes two of it.
+/// Returns a value as a number. Lua 5.1 has one number type, which mlua splits into integers and floats.
 pub fn number_of(value: &Value) -> Option<f64> {
     match *value {
         Value::Integer(number) => Some(number as f64),
@@ -76,7 +76,7 @@ pub fn number_of(value: &Value) -> Option<f64> {
     }
 }
 
-/// How many keys a table has, and the greatest if all of them are whole numbers from 1 on.
+/// Returns the number of keys in a table, and the greatest key if all keys are positive integers.
 pub fn shape(lua: &Lua, table: &Table) -> Result<(usize, Option<usize>)> {
     // A table that was emptied takes long to walk but adds nothing to the output, so no size limit helps.
     check_time(lua)?;
@@ -90,7 +90,8 @@ pub fn shape(lua: &Lua, table: &Table) -> Result<(usize, Option<usize>)> {
     Ok((count, greatest))
 }
 
-/// What Rust builds does not count for Lua's memory, and a table may hold one large string many times.
+/// Fails if a buffer would be too large. Lua's memory limit does not cover buffers that Rust builds, and a
+/// table may refer to one large string many times.
 pub fn check_size(bytes: usize) -> Result<()> {
     if bytes > VALUE_MAX_BYTES_LIMIT { Err(Error::MemoryError(String::new())) } else { Ok(()) }
 }

@@ -1,4 +1,4 @@
-//! `bit`: operations on signed numbers of 32 bits, as Lua BitOp defines them.
+//! Implements `bit`: operations on signed 32-bit integers, as Lua BitOp defines them.
 
 use mlua::{Lua, Result, Value};
 

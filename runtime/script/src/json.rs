@@ -1,5 +1,5 @@
-//! `cjson` with its default settings. Not serde_json: strings are any bytes here, and applications compare
-//! what is written, byte for byte.
+//! Implements `cjson` with its default settings. serde_json does not fit, because Lua strings may hold any
+//! bytes, and applications compare the output byte for byte.
 
 use dkc_kv::decimal::float_text;
 use mlua::{Lua, Result, Table, Value};
@@ -9,9 +9,9 @@ use crate::arguments::{Arguments, DEPTH_MAX, Native, check_size, fail, number_of
 pub const NATIVES: &[(&str, Native)] = &[("encode", encode), ("decode", decode)];
 
 const DIGITS: i32 = 14;
-/// A longer array is refused if more than half of it are holes.
+/// A longer array is refused if more than half of its elements are missing.
 const SPARSE_SAFE: usize = 10;
-/// Bytes, and the letters that stand for them behind a backslash.
+/// The bytes that have a short escape, each with the letter that follows the backslash.
 const ESCAPES: [(u8, u8); 8] = [
     (b'"', b'"'),
     (b'\\', b'\\'),

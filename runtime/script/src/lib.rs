@@ -1,11 +1,42 @@
-//! Runs scripts as Redis 7.0 does: Lua 5.1 with `redis`, `cjson`, `cmsgpack`, `struct` and `bit`. What a
-//! script's commands do is its `Host`'s matter.
+//! Runs the Lua scripts and functions of Redis clients in a sandbox.
 //!
-//! *Invariant:* a script reaches no file, loads no code, and cannot catch its own end.
-//! *Invariant:* Rust holds a bounded number of Lua's values at once, because mlua panics at 8,000: lists
-//! cross as tables.
-//! *Invariant:* memory that Rust allocates for a script is outside Lua's limit, so its size is checked before
-//! the allocation.
+//! Scripts see the environment of Redis 7.0: Lua 5.1 with `redis`, `cjson`, `cmsgpack`, `struct` and `bit`. A
+//! tablet's leader runs them through `dkc-services`. Slaves use [`check`], [`digest`] and [`library()`] to
+//! validate code when a client loads it. The crate knows nothing about data or replication. It passes each
+//! `redis.call` to a [`Host`], and [`dkc_tablet::evaluation`] executes the command and records its effects.
+//! The caller provides the thread and the timeout.
+//!
+//! ```text
+//!  Script (source, KEYS, ARGV)
+//!     │
+//!     ▼
+//!  Interpreter::run ──▶ compile, or reuse by SHA-1
+//!     │
+//!     ▼
+//!  sandbox.lua ──▶ the client's code ──▶ redis.call ──▶ values.rs ──▶ Host (the tablet)
+//!     │                │          └────▶ cjson, cmsgpack, struct, bit (written in Rust)
+//!     │                └─ every 1,000 instructions ──▶ watch.rs (time limit)
+//!     ▼
+//!  Ok(Value): the result, or the script's own error
+//!  Err(Ended): aborted by a limit or by the host
+//! ```
+//!
+//! # Invariants
+//!
+//! - *Invariant:* a script cannot access files, load code or catch its own abort. The host discards the
+//!   effects of an aborted script (S1).
+//! - *Invariant:* Rust holds a bounded number of Lua values at a time, because mlua panics at 8,000. Lists
+//!   therefore cross the boundary as tables.
+//! - *Invariant:* Lua's memory limit does not cover memory that Rust allocates for a script, so Rust checks
+//!   the size before each such allocation.
+//!
+//! # Where to start reading
+//!
+//! 1. [`Interpreter::run()`] is the entry point, and connects a script to its host.
+//! 2. `sandbox.lua` defines everything that a script can see and call.
+//! 3. `values.rs` converts between Redis replies and Lua values.
+//! 4. `watch.rs` shows how a script is aborted.
+//! 5. `arguments.rs` has the calling convention and size checks of the libraries written in Rust.
 
 mod arguments;
 mod bit;
@@ -32,34 +63,36 @@ use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Vm
 pub use watch::too_slow;
 use watch::{Watch, check_time, end};
 
-/// The stack of a thread that runs scripts: Lua nests 200 calls of C with a buffer each, and patterns and
-/// JSON nest on top.
+/// The stack size for a thread that runs scripts. Lua nests up to 200 C calls with a buffer each, and pattern
+/// matching and JSON recurse on top of that.
 pub const STACK_BYTES: usize = 8 * 1024 * 1024;
-/// Of one interpreter, garbage included.
+/// The memory limit of one interpreter, including uncollected garbage.
 const MEMORY_MAX_BYTES: usize = 128 * 1024 * 1024;
-/// An interpreter that holds more after a script is not worth keeping.
+/// An interpreter that uses more memory than this after a script is discarded.
 const KEPT_MAX_BYTES: usize = 8 * 1024 * 1024;
 const INSTRUCTIONS_PER_CHECK: u32 = 1000;
-/// Frames that are searched for the line of an error.
+/// The number of stack frames that are searched for the line of an error.
 const FRAMES_MAX: usize = 16;
 const CHUNK_NAME: &str = "@user_script";
-/// Lua's own words.
+/// The text of Lua's own out-of-memory error.
 const NO_MEMORY: &str = "not enough memory";
-/// Of the line `#!lua flags=…`. The others are about states that a cluster does not have.
+/// The flags that a line `#!lua flags=…` may have. Only the first two have an effect. The others concern
+/// Redis states that dkc does not have.
 const FLAGS: [&str; 5] = ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
-/// The name of a script.
+/// Returns a script's SHA-1 digest in hexadecimal, which `EVALSHA` uses as its name.
 pub fn digest(source: &[u8]) -> Bytes {
     sha1_smol::Sha1::from(source).digest().to_string().into()
 }
 
-/// Whether it compiles; if not, what its client is told.
+/// Checks that a script compiles. The error is the text for the client.
 pub fn check(source: &[u8]) -> Result<(), String> {
     let lua = limited(StdLib::NONE).map_err(|error| format!("ERR {error}"))?;
     compile(&lua, split_header(source)?.1, lua.globals()).map(drop)
 }
 
-/// Keeps the scripts that it has compiled. Those of different namespaces never share one.
+/// A sandboxed Lua state with a cache of compiled scripts. Different namespaces must never share an
+/// interpreter.
 pub struct Interpreter {
     lua: Lua,
     environment: Table,
@@ -69,6 +102,7 @@ pub struct Interpreter {
 }
 
 impl Interpreter {
+    /// Creates a Lua state and installs the sandbox and the libraries.
     pub fn new() -> Result<Interpreter, Ended> {
         Interpreter::with_sandbox().map_err(failure)
     }
@@ -110,11 +144,13 @@ impl Interpreter {
         Ok(Interpreter { environment, run, register, compiled: lua.create_table()?, lua })
     }
 
+    /// Whether the interpreter uses little enough memory to be kept for the next script.
     pub fn is_worth_keeping(&self) -> bool {
         self.lua.used_memory() <= KEPT_MAX_BYTES
     }
 
-    /// What a script returns; an error of its own is a value, too.
+    /// Runs a script or function, and returns its result. An error that the script raises is returned as an
+    /// error value. `Err` means that the script was aborted, for example by the timeout.
     pub fn run(&self, script: &Script, timeout: Duration, host: &mut dyn Host) -> Result<Value, Ended> {
         self.watched(timeout, || self.run_watched(script, host))
     }
@@ -191,7 +227,7 @@ fn compile(lua: &Lua, code: &[u8], environment: Table) -> Result<Function, Strin
         .map_err(|error| format!("ERR Error compiling script (new function): {}", words_of(&error)))
 }
 
-/// Tells the host about a flag of the script or function that is about to run.
+/// Passes a flag of the script or function that is about to run to the host.
 fn declare(flag: &str, host: &mut dyn Host) {
     match flag {
         "no-writes" => host.forbid_writes(),
@@ -200,7 +236,7 @@ fn declare(flag: &str, host: &mut dyn Host) {
     }
 }
 
-/// The flags in a first line `#!lua`, and the code behind it.
+/// Returns the flags in an optional first line `#!lua`, and the code after that line.
 fn split_header(source: &[u8]) -> Result<(Vec<&'static str>, &[u8]), String> {
     if !source.starts_with(b"#!") {
         return Ok((Vec::new(), source));
@@ -250,6 +286,7 @@ fn failure(error: mlua::Error) -> Ended {
     }
 }
 
+/// Returns an error's message without mlua's wrapping and traceback.
 fn words_of(error: &mlua::Error) -> String {
     match error {
         mlua::Error::CallbackError { cause, .. } => words_of(cause),
@@ -259,7 +296,7 @@ fn words_of(error: &mlua::Error) -> String {
     }
 }
 
-/// Where the script is; unknown behind a tail call.
+/// Returns the script's current line. A tail call can make it unknown.
 fn line(lua: &Lua) -> Option<usize> {
     (1..FRAMES_MAX).find_map(|level| {
         lua.inspect_stack(level, |frame| {

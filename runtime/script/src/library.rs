@@ -1,4 +1,5 @@
-//! Libraries of functions. Their code runs once in each interpreter, without commands, and registers them.
+//! Loads the libraries of `FUNCTION LOAD`. A library's code runs once in each interpreter to register its
+//! functions, and cannot call commands while it does so.
 
 use std::time::Duration;
 
@@ -11,9 +12,9 @@ use mlua::{Function, LuaString, Table};
 use super::arguments::fail;
 use super::{FLAGS, Interpreter, compile, declare, digest};
 
-/// As in Redis.
+/// The time limit for a library's top-level code, which is the same as in Redis.
 const LOAD_TIMEOUT: Duration = Duration::from_millis(500);
-/// The total size of the names, descriptions and flags of one library.
+/// The limit on the total size of the names, descriptions and flags of one library.
 const DESCRIBED_MAX_BYTES: usize = 4 * 1024 * 1024;
 const BAD_NAME: &str = "Library names can only contain letters, numbers, or underscores(_) and must be at least one character long";
 
@@ -21,7 +22,7 @@ fn is_name(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
 
-/// The name in the first line, and the code behind that.
+/// Returns the library's name from the first line, and the code after that line.
 fn split_header(source: &[u8]) -> Result<(&str, &str), String> {
     let source = std::str::from_utf8(source).map_err(|_| "ERR the code of a library is UTF-8")?;
     let source = source.strip_prefix("#!").ok_or("ERR Missing library metadata")?;
@@ -59,7 +60,8 @@ fn described(function: &Table, bytes: &mut usize) -> mlua::Result<settings::Func
     })
 }
 
-/// The name of a library and what it registers, or what its client is told. Runs its code.
+/// Runs a library's code, and returns its name and the functions that it registers. The error is the text for
+/// the client.
 pub fn library(source: &[u8]) -> Result<(String, Library), String> {
     let name = split_header(source)?.0.to_owned();
     let interpreter = Interpreter::new().map_err(|ended| ended.0)?;
@@ -93,7 +95,8 @@ pub fn library(source: &[u8]) -> Result<(String, Library), String> {
 }
 
 impl Interpreter {
-    /// Name, callback, description and flags of each function: in their order, and by their names.
+    /// Runs a library's code, and returns a table of its functions, indexed both by position and by lowercase
+    /// name. Each function is a list of name, callback, description and flags.
     fn registered(&self, source: &[u8]) -> mlua::Result<Result<Table, String>> {
         let code = match split_header(source)
             .and_then(|(_, code)| compile(&self.lua, code.as_bytes(), self.environment.clone()))

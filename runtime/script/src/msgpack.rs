@@ -1,4 +1,5 @@
-//! `cmsgpack`: the part of MessagePack that has a meaning in Lua, each value in its shortest form.
+//! Implements `cmsgpack` for the MessagePack types that Lua can represent. Each value is written in its
+//! shortest form.
 
 use mlua::{Error, Lua, Result, Value};
 
@@ -72,12 +73,13 @@ fn put_number(number: f64, out: &mut Vec<u8>) {
     }
 }
 
-/// The number fits into `2^power` bytes.
+/// Returns the smallest `power` such that the number fits into `2^power` bytes.
 fn power_for(number: u64) -> u8 {
     (0..3).find(|power| number >> (8 << power) == 0).unwrap_or(3)
 }
 
-/// `mark` stands for `2^power_min` bytes, and each mark behind it for twice as many.
+/// Writes a number in its shortest form. `mark` is the type byte for `2^power_min` bytes, and each following
+/// type byte doubles the width.
 fn put_unsigned(mark: u8, power_min: u8, number: u64, out: &mut Vec<u8>) {
     let power = power_for(number).max(power_min);
     put_marked(mark + power - power_min, power, number, out);
@@ -88,7 +90,8 @@ fn put_marked(mark: u8, power: u8, number: u64, out: &mut Vec<u8>) {
     out.extend(&number.to_be_bytes()[8 - (1 << power)..]);
 }
 
-/// With a part, which is a count and an offset, the first result is the offset behind it, or -1 at the end.
+/// Decodes values. `part` is an optional count and offset. With it, the first result is the next offset, or
+/// -1 at the end of the input.
 fn unpack(lua: &Lua, all: &Arguments, part: Option<(f64, f64)>) -> Result<Value> {
     let text = all.text(1)?;
     let text = text.as_bytes();

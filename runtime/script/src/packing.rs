@@ -1,4 +1,4 @@
-//! `struct`: values to and from the bytes of C's structures, with the sizes of 64-bit Linux.
+//! Implements `struct`, which packs and unpacks C structures with the type sizes of 64-bit Linux.
 
 use mlua::{Lua, Result, Value};
 
@@ -12,7 +12,7 @@ const FIELDS_MAX: usize = 8000;
 
 struct Field {
     letter: u8,
-    /// 0: as the text has it.
+    /// The field's size, or 0 if the data determines it.
     bytes: usize,
     alignment: usize,
     is_big_endian: bool,

@@ -1,17 +1,17 @@
--- All that a script sees. Returns its environment, the function that runs one, and that which runs a library.
+-- Builds the sandbox. Returns the scripts' environment and the functions that run a script and load a library.
 local libraries, null, check_time, words_of, line = ...
 
--- Patterns are matched by recursion, for which Lua 5.1 has no limit.
+-- Lua 5.1 matches patterns recursively without a depth limit, so a long pattern could overflow the stack.
 local PATTERN_MAX_BYTES = 4096
--- `unpack` counts in 32 bits.
+-- `unpack` computes with 32-bit integers, which a larger index could overflow.
 local INDEX_MAX = 2 ^ 29
 -- `table.insert` takes one step for each index between a negative position and the end, without any hook.
 local POSITION_MIN = -2 ^ 16
--- A longer error of a library is cut.
+-- A longer error from loading a library is truncated.
 local ERROR_MAX_BYTES = 4096
 local NO_MEMORY = "not enough memory"
 
--- Of the script that runs.
+-- The host callback and the RESP version of the running script.
 local call, is_resp3
 
 local globals = { coroutine = coroutine, math = math, string = string, table = table, _VERSION = _VERSION }
@@ -56,7 +56,7 @@ function globals.unpack(list, first, last)
   if not (math.abs(first or 1) < INDEX_MAX and math.abs(last or #list) < INDEX_MAX) then
     error("too many results to unpack")
   end
-  -- Each argument takes the place of a result.
+  -- Omit unused arguments, because each one occupies a stack slot that a result could use.
   if first == nil and last == nil then return unpack(list) end
   return unpack(list, first, last)
 end
@@ -96,7 +96,7 @@ function redis.acl_check_cmd(...)
   return answer
 end
 
--- While a library is loaded.
+-- The functions registered so far. It is nil unless a library is being loaded.
 local registered
 
 function redis.register_function(name, callback, more)
@@ -116,18 +116,19 @@ function redis.register_function(name, callback, more)
   registered[#registered + 1] = registered[name]
 end
 
--- Every write is replicated, and a server's log is not the applications'.
+-- These do nothing. Every write is replicated, and applications must not write to the server's log.
 function redis.replicate_commands() return true end
 function redis.set_repl() end
 function redis.log() end
 
--- Errors of this file and of Rust are told as the script's own.
+-- Rewrites an error from this file or from Rust, so that it names the line in the client's script.
 local function own(problem)
   local words = words_of(problem) or type(problem) == "string" and problem:match("^sandbox:%d+: (.*)")
   local at = words and words ~= NO_MEMORY and line()
   return at and "user_script:" .. at .. ": " .. words or words or problem
 end
 
+-- Handles the results of a protected call. `check_time` raises an abort again, so a script cannot catch it.
 local function caught(is_ok, ...)
   if is_ok then return true, ... end
   check_time()
@@ -140,7 +141,7 @@ function coroutine.resume(...) return caught(resume(...)) end
 function globals.pcall(...) return caught(pcall(...)) end
 
 function globals.xpcall(body, handler)
-  -- No hook runs inside the handler of a hook's error.
+  -- Lua runs no hook inside the handler of a hook's error, so the handler is skipped after a timeout.
   return caught(xpcall(body, function(problem) return pcall(check_time) and handler(own(problem)) end))
 end
 
@@ -158,8 +159,8 @@ function globals.rawset(target, name, value)
   return rawset(target, name, value)
 end
 
--- Besides `rawset`, only this function adds to a table without asking its metatable. `table.remove` and
--- `table.sort` find a frozen table empty.
+-- Besides `rawset`, only this function adds to a table without using its metatable. `table.remove` and
+-- `table.sort` see a frozen table as empty.
 local insert, select, tonumber = table.insert, select, tonumber
 function table.insert(...)
   local list, position, value = ...

@@ -1,5 +1,5 @@
-//! Limits and the sandbox. That scripts answer as in Redis is shown beside a real one, in
-//! `tests/clients/beside_redis`.
+//! Tests the limits and the sandbox. `tests/clients/beside_redis` compares the results of scripts with a real
+//! Redis.
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;

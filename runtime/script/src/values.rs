@@ -1,4 +1,4 @@
-//! Between answers and Lua's values, by the rules of Redis's "Lua API reference".
+//! Converts between Redis replies and Lua values, following the rules of Redis's "Lua API reference".
 
 use bytes::Bytes;
 use dkc_kv::decimal::score_text;
@@ -25,7 +25,7 @@ fn list(lua: &Lua, all: impl ExactSizeIterator<Item = Result<Value>>) -> Result<
     Ok(table)
 }
 
-/// The words of `redis.call`, or why they are none.
+/// Converts the arguments of `redis.call` into a command. The inner error is the reply for invalid arguments.
 pub fn command(arguments: &Arguments) -> Result<std::result::Result<Vec<Bytes>, &'static str>> {
     let (mut words, mut bytes) = (Vec::with_capacity(arguments.count), 0);
     for place in 1..=arguments.count {
@@ -87,6 +87,7 @@ pub fn from_lua(lua: &Lua, value: Value, is_resp3: bool) -> Result<Answer> {
     Returned { lua, is_resp3, bytes: 0 }.answer(value, SCRIPT_DEPTH_MAX)
 }
 
+/// Converts a script's return value, and limits the size of the reply.
 struct Returned<'a> {
     lua: &'a Lua,
     is_resp3: bool,

@@ -1,4 +1,4 @@
-//! The time limit of the running script, and the reason why it must end.
+//! Enforces the time limit of the running script, and records why the script was aborted.
 
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,8 @@ impl Watch {
     }
 }
 
-/// An error from the moment on at which the script has to end.
+/// Fails if the script has timed out or was aborted. Every later call fails too, so `pcall` cannot hide the
+/// abort.
 pub fn check_time(lua: &Lua) -> mlua::Result<()> {
     let over = lua
         .app_data_ref::<Watch>()
@@ -27,12 +28,12 @@ pub fn check_time(lua: &Lua) -> mlua::Result<()> {
     over.map_or(Ok(()), |timeout| Err(end(lua, too_slow(timeout))))
 }
 
-/// The end of a script that has used its time up.
+/// Returns the error for a script that has exceeded its timeout.
 pub fn too_slow(timeout: Duration) -> Ended {
     Ended::because(format_args!("ran for more than {} ms (script_timeout_ms)", timeout.as_millis()))
 }
 
-/// The first reason counts.
+/// Marks the script as aborted, and returns an error that unwinds it. The first reason is kept.
 pub fn end(lua: &Lua, ended: Ended) -> mlua::Error {
     if let Some(mut watch) = lua.app_data_mut::<Watch>() {
         watch.ended.get_or_insert(ended);

@@ -1,5 +1,7 @@
-//! Carrying out a batch. Reads inside the batch see what the items before them did, because the changes so
-//! far lie over the rows.
+//! Applies the items of a batch, and implements the writes that memcached and Redis share.
+//!
+//! Each item sees the changes of the items before it, because reads go through an overlay. All record writes
+//! pass through `put_row` or `remove_row`, which update the expiry rows and the namespace's counts.
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
@@ -23,7 +25,7 @@ use crate::sessions::{CLOCK_STEP_MAX_MS, KEPT_VALUE_MAX_BYTES, Verdict};
 use crate::view::{KeyRow, View};
 use crate::{Changes, Item, Layout, Outcome, Rows, Tablet};
 
-/// A batch under way.
+/// The state of a batch while it is applied. The files in `operations` add the Redis writes as methods.
 pub struct ApplyContext<'a, R: Rows> {
     pub tablet: &'a mut Tablet,
     pub rows: &'a R,
@@ -52,6 +54,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         !self.tablet.has_budget() && self.answer_bytes > UNBUDGETED_ANSWERS_MAX_BYTES
     }
 
+    /// Advances the replicated clock and the sessions' clock, and forgets idle sessions.
     pub fn move_clock(&mut self, now_ms: u64) {
         let state = &mut self.tablet.state;
         let step_ms = now_ms.saturating_sub(state.clock_ms);
@@ -61,7 +64,8 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         self.tablet.sessions.forget_idle(session_clock_ms);
     }
 
-    /// Every record there is was modified before this batch, so before the time of a flush that is due now.
+    /// Executes the delayed flushes that are now due. Every existing record was written before this batch,
+    /// and therefore before the time of such a flush.
     pub fn begin_due_flushes(&mut self) {
         let Tablet { state, namespaces, sweep_from, recount, .. } = &mut *self.tablet;
         for (name, namespace) in namespaces {
@@ -73,7 +77,8 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         }
     }
 
-    /// Once a write routed by a newer map was applied, those routed by an older one are refused.
+    /// Records the batch's epoch and returns whether it is current. Once a batch with a newer epoch has been
+    /// applied, older ones are refused (M5).
     pub fn is_of_this_epoch(&mut self, epoch: u32) -> bool {
         let state = &mut self.tablet.state;
         state.epoch = state.epoch.max(epoch);
@@ -87,7 +92,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         }
     }
 
-    /// Whether an item is to be applied, by its slot and its session.
+    /// Decides whether to apply an item, based on its slot and its session.
     pub fn admit(&mut self, item: &Item) -> Verdict {
         if !self.is_here(&item.write) {
             return Verdict::Answer(Outcome::NotHere);
@@ -95,6 +100,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         self.tablet.sessions.check(item, self.tablet.state.session_clock_ms)
     }
 
+    /// Applies one item if it is admitted, and stores the outcome in its session.
     pub fn item(&mut self, item: &Item) -> Result<Outcome, R::Error> {
         if let Verdict::Answer(outcome) = self.admit(item) {
             return Ok(outcome);
@@ -127,7 +133,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         Ok(Some(reply).filter(|_| bytes <= KEPT_VALUE_MAX_BYTES || !self.drops_answers()))
     }
 
-    /// A write of one record at most, which cannot exceed a budget.
+    /// Applies a write that affects at most one record and therefore cannot exceed a budget.
     fn plain_write(&mut self, write: &Write) -> Result<Reply, R::Error> {
         let Some(key) = write.key() else { return self.carry_out(write) };
         self.settle(&key.namespace, &key.bytes)?;
@@ -304,15 +310,15 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         Ok(Reply::Record(Record { value, flags, version, expires_at_ms, modified_at_ms, recache }))
     }
 
-    /// Gives the record another expiry. Neither version nor modification time change, as in memcached, so
-    /// that a cas that began before the touch still succeeds.
+    /// Changes a record's expiry time. As in memcached, the version and modification time stay the same, so a
+    /// `cas` that began before the touch still succeeds.
     fn touch(&mut self, key_row: KeyRow, expiry: Expiry) -> Option<Record> {
         let record = Record { expires_at_ms: self.resolve(expiry), ..key_row.live()?.clone() };
         self.put_again(key_row, &RecordHeader::of(&record), &record.value);
         Some(record)
     }
 
-    /// What is there keeps its value, or its elements, and gets another header.
+    /// Rewrites a key with a new header, keeping its value or elements.
     pub(super) fn put_again(&mut self, key_row: KeyRow, header: &RecordHeader, value: &[u8]) {
         match key_row.any_head().cloned() {
             Some(head) => self.put_head(key_row, header, &head),
@@ -346,7 +352,8 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         Ok(Reply::Stored { version })
     }
 
-    /// The version stays, so that the winner stores with a cas of what it has read.
+    /// Grants one client the right to refresh a record (memcached's recache flag `W`). The version stays the
+    /// same, so the winner can store with the `cas` token that it read.
     fn win(&mut self, key: &Key, version: u64) -> Result<Reply, R::Error> {
         let key_row = self.find_row(key)?;
         let Some(record) = key_row.live().cloned() else { return Ok(Reply::NotFound) };
@@ -359,10 +366,12 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         Ok(Reply::Stored { version })
     }
 
+    /// Flushes a namespace now, or schedules the flush if `after_ms` is not 0.
     pub fn flush(&mut self, namespace: &Namespace, after_ms: u64) {
         let Tablet { state, namespaces, sweep_from, recount, .. } = &mut *self.tablet;
         if after_ms > 0 {
-            // Also for a namespace without records: what is stored before that time dies then.
+            // A namespace without records needs the deadline too, because the flush kills records written
+            // until then.
             let namespace = namespaces.entry(namespace.clone()).or_default();
             namespace.flush_at_ms = state.clock_ms.saturating_add(after_ms);
             namespace.is_changed = true;
@@ -373,6 +382,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         }
     }
 
+    /// Converts an expiry to an absolute time, using the replicated clock.
     pub fn resolve(&self, expiry: Expiry) -> Option<u64> {
         match expiry {
             Expiry::Never => None,
@@ -381,7 +391,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         }
     }
 
-    /// What is there now, with what this batch did.
+    /// Returns a view of the rows that includes this batch's changes.
     pub fn view(&self) -> View<'_, R> {
         View {
             tablet: self.tablet,
@@ -396,13 +406,14 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         self.view().find_row(key)
     }
 
-    /// Writes a record into its place; one that has expired already is not written, and what was there goes.
+    /// Writes a record, replacing any value or collection. If the new record has already expired, the key is
+    /// removed instead.
     pub fn put(&mut self, key_row: KeyRow, header: &RecordHeader, encoded: Bytes, value_bytes: usize) {
         self.abandon_elements(&key_row);
         self.put_row(key_row, header, encoded, value_bytes as u64, None);
     }
 
-    /// Writes a head, whose elements stay.
+    /// Writes the head of a collection or paged string. If the key held another one, its rows become garbage.
     pub fn put_head(&mut self, key_row: KeyRow, header: &RecordHeader, head: &Head) {
         let is_other = |present: &Head| present.incarnation != head.incarnation;
         if key_row.present.as_ref().and_then(|present| present.head.as_ref()).is_some_and(is_other) {
@@ -441,7 +452,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         self.set_conversion(has_records.then(|| vec![KIND_DATA]));
     }
 
-    /// Records the data row at which the conversion goes on, or that it is done.
+    /// Records the data row at which the conversion continues. `None` means that it is done.
     pub fn set_conversion(&mut self, from: Option<Vec<u8>>) {
         self.changes.extend([conversion_row(from.as_deref())]);
         self.tablet.convert_from = from;
@@ -479,12 +490,14 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         self.changes.insert(key_row.row, Some(encoded));
     }
 
+    /// Removes a key. The other rows of a collection or paged string become garbage.
     pub fn remove(&mut self, key_row: KeyRow) {
         self.abandon_elements(&key_row);
         self.remove_row(key_row);
     }
 
-    /// Removes a record or a head, whose elements have another head by now or are gone.
+    /// Removes only the data row and its expiry row. The elements of a collection must already be gone or
+    /// belong to another head.
     pub fn remove_row(&mut self, key_row: KeyRow) {
         let Some(present) = &key_row.present else { return };
         if let Some(at_ms) = present.due_ms() {
@@ -494,7 +507,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         self.changes.insert(key_row.row, None);
     }
 
-    /// The elements of what is in a place are to be removed, some with every empty batch.
+    /// Marks the element rows of the key's current value as garbage, which empty batches remove later.
     fn abandon_elements(&mut self, key_row: &KeyRow) {
         if let Some(head) = key_row.present.as_ref().and_then(|present| present.head.as_ref()) {
             self.add_garbage(key_row, head);
@@ -509,7 +522,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         self.tablet.has_garbage = true;
     }
 
-    /// Takes what is in a place out of the counts of its namespace, and a new value in.
+    /// Subtracts the key's current record from its namespace's counts, and adds the new one, if any.
     fn count(&mut self, key_row: &KeyRow, new_value_bytes: Option<u64>) {
         let namespaces = &mut self.tablet.namespaces;
         let namespace = match namespaces.get_mut(&key_row.key.namespace) {
@@ -532,7 +545,7 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
         }
     }
 
-    /// Adds the tablet's own rows, and returns all rows that the batch has changed.
+    /// Adds the system and session rows, and returns all rows that the batch has changed.
     pub fn finish(self) -> Changes {
         let mut changes = self.changes.into_changes();
         let Tablet { state, namespaces, sessions, recount, .. } = self.tablet;
@@ -551,14 +564,14 @@ impl<'a, R: Rows> ApplyContext<'a, R> {
 }
 
 impl Tablet {
-    /// memcached's cas unique: every change gets the next one, the first gets 1.
+    /// Allocates the next version, starting at 1. Versions are also memcached's `cas` tokens.
     pub(super) fn next_version(&mut self) -> u64 {
         self.state.version += 1;
         self.state.version
     }
 }
 
-/// Why a store is not carried out.
+/// Returns the reply for a store whose condition is not met.
 fn refusal(mode: StoreMode, key_row: &KeyRow) -> Option<Reply> {
     use StoreMode::*;
     let is_collection = key_row.head().is_some();
@@ -581,13 +594,14 @@ fn refusal(mode: StoreMode, key_row: &KeyRow) -> Option<Reply> {
     }
 }
 
-/// A record that is counted in its place stays as due as it was. One that has become longer is a new one, as
-/// in memcached.
+/// Returns the recache state after an increment or decrement. As in memcached, a value that keeps its length
+/// keeps the state, and any other value counts as a new record.
 fn after_counting(before: Option<&Record>, value: &[u8]) -> Recache {
     let in_place = before.filter(|before| before.value.len() == value.len());
     in_place.map(|before| before.recache).unwrap_or_default()
 }
 
+/// Marks every record of a namespace up to this version as flushed.
 fn kill_all(namespace: &mut NamespaceState, version: u64) {
     *namespace = NamespaceState {
         records: 0,
@@ -599,7 +613,8 @@ fn kill_all(namespace: &mut NamespaceState, version: u64) {
     };
 }
 
-/// From the beginning, also when a sweep is under way: it may have passed rows that died only now.
+/// Starts the sweep from the first row. A running sweep restarts, because it may have passed rows that this
+/// flush killed.
 fn begin_sweep(sweep_from: &mut Option<Vec<u8>>, changes: &mut Overlay) {
     let start = vec![KIND_DATA];
     changes.insert(SWEEP_ROW.to_vec(), Some(encode_sweep(&start)));

@@ -1,4 +1,4 @@
-//! A batch as it stands in a log entry, and an outcome as it stands in a session row.
+//! Encodes batches for log entries, and outcomes for session rows.
 //!
 //! ```text
 //! batch    u8 format 2, or 4 or 5 if it starts a `Layout` | u64 now_ms | u32 epoch | u32 items | item…
@@ -6,12 +6,14 @@
 //! outcome  u8 0 = unknown, 1 = reply | reply, 2 = not here, 3 = no session
 //! ```
 //!
-//! The last item may name the leader's `value_max_bytes`, so that replicas refuse the same whatever their own
-//! files say (R1). It deletes a key only if that has a version that none ever gets, `LIMIT_MARK` and the
-//! limit: releases that do not know it apply it without effect, so that it hinders neither an upgrade nor its
-//! way back. Its retry mark, which those releases ignore, says that the entry has a budget (`EntryTerms`).
+//! The last item may carry the leader's `value_max_bytes`, so that all replicas refuse the same writes
+//! regardless of their own configuration (R1). That item is a conditional delete whose version is
+//! `LIMIT_MARK` plus the limit. No record ever has such a version, so older releases apply the item without
+//! effect, and it blocks neither an upgrade nor a rollback. The item's retry flag, which those releases
+//! ignore, means that the entry has a budget ([`EntryTerms`]).
 //!
-//! *Invariant:* as in `kv::codec`: bounds-checked, no copy of keys and values, no large allocation for a lie.
+//! *Invariant:* as in [`dkc_kv::codec`], decoding is bounds-checked, copies no keys or values, and makes no
+//! large allocation for a false length.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use dkc_kv::codec::{BadBytes, Reader};
@@ -19,7 +21,7 @@ use dkc_kv::{Feature, Key, Write, codec};
 
 use crate::{Batch, Item, Outcome};
 
-/// Bytes of one entry, unless a single write is larger: a follower's append stays short.
+/// The maximum size of an entry, unless a single write is larger. It keeps a follower's append short.
 pub const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Upper bound of an item's size in an entry besides its key and value.
 pub const ITEM_REST_MAX_BYTES: usize = 192;
@@ -29,9 +31,9 @@ const LIMIT_MARK: u64 = 1 << 63;
 const LIMIT_KEY: &[u8] = b"\0limit";
 const MARK_RETRY: u8 = 1;
 const MARK_SESSION: u8 = 2;
-/// Marks, and the smallest write: tag and a key of nothing.
+/// The size of the smallest item: its marks, a write's tag and an empty key.
 const ITEM_MIN_BYTES: usize = 4;
-/// Room for an item's fields beside its key and value.
+/// The typical size of an item without its key and value, used to reserve capacity.
 const ITEM_TYPICAL_BYTES: usize = 64;
 
 /// A way of storing data that a tablet starts to use at an entry of its log. Each includes the earlier ones.
@@ -42,17 +44,17 @@ const ITEM_TYPICAL_BYTES: usize = 64;
 pub enum Layout {
     /// Collections are trees (state format 7).
     Trees = 4,
-    /// Large strings that are changed in part have pages (state format 8).
+    /// Large strings are divided into pages when a part of them is changed (state format 8).
     PagedStrings = 5,
 }
 
 impl Layout {
-    /// The newest layout that meets a condition.
+    /// Returns the newest layout that meets a condition.
     pub fn newest(is_met: impl Fn(Layout) -> bool) -> Option<Layout> {
         [Layout::PagedStrings, Layout::Trees].into_iter().find(|layout| is_met(*layout))
     }
 
-    /// The feature that a program needs to read the layout.
+    /// Returns the feature that a release must support to read the layout.
     pub fn feature(self) -> Feature {
         match self {
             Layout::Trees => Feature::Trees,
@@ -64,7 +66,7 @@ impl Layout {
 /// The leader's settings that an entry carries, so that all replicas apply it alike (R1).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EntryTerms {
-    /// The largest value that its writes may make.
+    /// The maximum size of a value that the entry's writes may produce.
     pub value_max_bytes: usize,
     /// Whether a command that needs too much memory is rolled back. Releases before wire version 10 carry out
     /// such a command, so a leader sets this only when it knows of no such server.
@@ -75,7 +77,7 @@ pub struct EntryTerms {
 }
 
 impl Batch {
-    /// The bytes of a log entry; see the module.
+    /// Encodes the batch as a log entry without terms.
     pub fn encode(&self) -> Bytes {
         self.encode_as(FORMAT)
     }
@@ -93,20 +95,20 @@ impl Batch {
         out.freeze()
     }
 
-    /// Keys and values of the batch are slices of `bytes`.
+    /// Decodes a log entry and discards its terms. Keys and values are slices of `bytes`.
     pub fn decode(bytes: &Bytes) -> Result<Batch, BadBytes> {
         Ok(Batch::decode_with_limit(bytes)?.0)
     }
 
-    /// With the largest value that its writes may make.
+    /// Encodes the batch with a limit on the size of values, but without a budget or a new layout.
     pub fn encode_with_limit(self, value_max_bytes: usize) -> Bytes {
         self.encode_with_terms(EntryTerms { value_max_bytes, has_budget: false, starts: None })
     }
 
-    /// The bytes of a log entry that is applied under these terms.
+    /// Encodes the batch together with the terms under which it must be applied.
     pub fn encode_with_terms(mut self, terms: EntryTerms) -> Bytes {
         let EntryTerms { value_max_bytes, has_budget, starts } = terms;
-        // One without items has another meaning.
+        // An empty batch must stay empty, because that is the signal for background work.
         if !self.items.is_empty() {
             let key = Key { namespace: Default::default(), bytes: Bytes::from_static(LIMIT_KEY) };
             let write = Write::Delete { key, version: Some(LIMIT_MARK | value_max_bytes as u64) };
@@ -115,18 +117,18 @@ impl Batch {
         self.encode_as(starts.map_or(FORMAT, |layout| layout as u8))
     }
 
-    /// The layout that the entry with these bytes starts. An empty batch has no other terms.
+    /// Returns the layout that an encoded entry starts. This is the only term that an empty batch can carry.
     pub fn starts(bytes: &[u8]) -> Option<Layout> {
         Layout::newest(|layout| bytes.first() == Some(&(layout as u8)))
     }
 
-    /// The batch, and its limit if it names one.
+    /// Decodes a log entry and its limit on the size of values, if it has one.
     pub fn decode_with_limit(bytes: &Bytes) -> Result<(Batch, Option<usize>), BadBytes> {
         let (batch, terms) = Batch::decode_with_terms(bytes)?;
         Ok((batch, terms.map(|terms| terms.value_max_bytes)))
     }
 
-    /// The batch, and its terms if it names them.
+    /// Decodes a log entry and its terms, if it has any.
     pub fn decode_with_terms(bytes: &Bytes) -> Result<(Batch, Option<EntryTerms>), BadBytes> {
         let mut reader = Reader::new(bytes, "batch");
         if reader.u8()? != FORMAT && Batch::starts(bytes).is_none() {
@@ -200,7 +202,7 @@ pub fn encode_outcome(outcome: &Outcome, out: &mut BytesMut) {
     }
 }
 
-/// Takes one outcome from the reader.
+/// Decodes the next outcome from the reader.
 pub fn decode_outcome(reader: &mut Reader<'_>) -> Result<Outcome, BadBytes> {
     match reader.u8()? {
         0 => Ok(Outcome::Unknown),

@@ -15,11 +15,13 @@ use dkc_kv::{Fault, OPERATIONS_ROOM_BYTES, Value};
 
 use crate::stop::Stop;
 
-/// Elements that one operation reads or changes at most, so that no entry holds up its tablet for long.
+/// The maximum number of elements that one operation reads or changes, so that no entry blocks its tablet for
+/// long.
 pub const ELEMENTS_MAX: usize = 1_000_000;
-/// Bytes in the answer to one command or transaction, unless a single value may be larger.
+/// The maximum size of the answer to one command or transaction, unless a single value may be larger.
 pub const ANSWER_MAX_BYTES: usize = 32 * 1024 * 1024;
-/// Bytes that one operation may load. The same limit applies to the rows that one command changes.
+/// The maximum number of bytes that one operation may load. The same limit applies to the rows that one
+/// command changes.
 pub const WORK_MAX_BYTES: usize = 256 * 1024 * 1024;
 /// Counted for each loaded element and each changed row, in addition to its length.
 pub const ROW_COST_BYTES: usize = 64;
@@ -29,7 +31,7 @@ pub const ENTRY_FULL_BYTES: usize = 32 * 1024 * 1024;
 /// replay an entry on which an earlier release ran out of memory.
 pub const UNBUDGETED_ANSWERS_MAX_BYTES: usize = 128 * 1024 * 1024;
 
-/// The limits of one command, and what its current operation has used.
+/// The limits of one command, and the bytes that its current operation has used.
 pub struct Meter {
     /// False for entries that are applied as earlier releases apply them, and for the effects of scripts,
     /// which the leader has already measured.
@@ -77,7 +79,7 @@ impl Meter {
         self.answer_bytes.set(self.answer_bytes.get().saturating_add(bytes));
     }
 
-    /// The same, and fails if the budget is exceeded.
+    /// Counts bytes like `count_answer`, and fails if the budget is exceeded.
     pub fn reserve_answer<E>(&self, bytes: usize) -> Result<(), Stop<E>> {
         self.count_answer(bytes);
         self.check()

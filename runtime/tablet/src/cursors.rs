@@ -1,15 +1,16 @@
-//! The elements behind which scans of collections go on. A cursor is a number and has no room for one.
+//! Caches the element after which each scan of a collection continues. A cursor is only a number, so it
+//! cannot hold the element itself.
 //!
-//! *Invariant (R1):* only reads use it, since each replica remembers something else.
+//! *Invariant (R1):* only reads use the cache, because its content differs between replicas.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-/// Of one of the two generations.
+/// The size of each of the cache's two generations. When the young one is full, it replaces the old one.
 const GENERATION_BYTES: usize = 128 * 1024;
-/// What a cursor takes beside its element, about.
+/// The approximate overhead of a cached cursor, in addition to its element.
 const ENTRY_BYTES: usize = 64;
 
 #[derive(Debug, Default)]

@@ -1,9 +1,12 @@
-//! Which keys go when a namespace has passed its quota. The leader chooses and the log removes, so nothing
-//! here is replicated.
+//! Chooses the keys to evict when a namespace exceeds its quota.
 //!
-//! A hand goes round the tablet's keys. Each round takes a sample of their ranks, and the next one takes the
-//! keys that rank among the lowest of that sample. Neighbours are not compared with each other: in a
-//! namespace with a tag they have like names, and may all be in use.
+//! The leader makes the choice and removes the keys with ordinary writes, so no state in this module is
+//! replicated.
+//!
+//! As in the CLOCK algorithm, a hand moves over the tablet's keys in rounds. A key's rank is its time of last
+//! use or its expiry time, depending on the policy. Each round samples the ranks, and the next round evicts
+//! the keys below a percentile of that sample. Comparing only neighbours would not work: in a one-slot
+//! namespace, neighbours have similar names and may all be in use.
 
 use std::collections::BTreeMap;
 
@@ -20,50 +23,52 @@ use crate::rows::{
 };
 use crate::{Rows, Tablet};
 
+/// The number of ranks that one round samples.
 const SAMPLE: usize = 1024;
-/// A round takes so many percent at least: with fewer it would read too much for each key.
+/// The lowest percentile that a round evicts. A lower one would read too many rows for each evicted key.
 const TAKEN_MIN_PERCENT: u64 = 15;
-/// Of one step, during which no entry is applied.
+/// The maximum number of rows that one step reads. No entry is applied during a step.
 const ROWS_MAX: usize = 1024;
 const READ_MAX_BYTES: usize = 4 << 20;
-/// After so many rows of other namespaces, seeking is faster than reading on.
+/// After this many consecutive rows of other namespaces, a seek is faster than reading on.
 const FOREIGN_MAX: usize = 16;
-/// Ends the marks of a pair with an upstream. Without its mark, an old value would come back from there.
+/// The suffix of the marker keys that a pair with an upstream writes. Markers are never evicted, because the
+/// pair would then fetch an outdated value from the upstream.
 const MARK: &[u8] = b":moved";
 
-/// What a tablet holds of a namespace.
+/// A namespace's use of its quota in one tablet.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// As a quota counts.
+    /// The size that counts against the quota, including the row overhead.
     pub bytes: u64,
-    /// The tablet's part of the quota, by its slots.
+    /// The tablet's share of the quota, in proportion to its slots.
     pub share_bytes: u64,
-    /// Keys, ever.
+    /// The total number of keys evicted so far.
     pub evicted: u64,
 }
 
-/// How far the search for keys to evict has come.
+/// The progress of the search for keys to evict. The caller keeps it between steps.
 #[derive(Debug, Default)]
 pub struct Hand {
-    /// Empty at the beginning of a round.
+    /// The data row at which the next step starts. It is empty at the beginning of a round.
     from: Vec<u8>,
-    /// The ranks of this round's keys with the lowest fingerprints.
+    /// This round's sample of ranks by key fingerprint. Keeping the lowest fingerprints makes it uniform.
     sample: BTreeMap<u64, u64>,
-    /// Those of the round before, from the lowest on.
+    /// The previous round's sample, in ascending order.
     ranks: Option<Vec<u64>>,
 }
 
-/// What a step has found.
+/// The keys that one step has chosen for eviction.
 #[derive(Debug, Default)]
 pub struct Victims {
-    /// Each removes one.
+    /// One operation for each key. It removes the key unless the key has changed in the meantime.
     pub operations: Vec<Operation>,
-    /// As a quota counts.
+    /// The total size of these keys, as it counts against the quota.
     pub bytes: u64,
 }
 
 impl Hand {
-    /// The last round met no key that may go.
+    /// Whether the last round found no key that may be evicted.
     pub fn has_found_none(&self) -> bool {
         self.ranks.as_ref().is_some_and(Vec::is_empty)
     }
@@ -81,7 +86,8 @@ impl Hand {
 }
 
 impl Tablet {
-    /// `None` where it has none of the namespace's slots, and while its counts are estimates.
+    /// Returns the namespace's usage. Returns `None` if the namespace is not in this tablet, and while the
+    /// counts are estimates after a split.
     pub fn usage(&self, namespace: &Namespace, quota: Quota) -> Option<Usage> {
         let state = self.namespaces.get(namespace).filter(|_| self.recount.is_none())?;
         let slots = match namespace.tag() {
@@ -96,7 +102,8 @@ impl Tablet {
         })
     }
 
-    /// Moves the hand by a step, or until enough is found. `read_ms` says when a fingerprint was last read.
+    /// Advances the hand by one bounded step, or until the chosen keys free enough space. `read_ms` returns
+    /// the time at which the key with a given fingerprint was last read.
     pub fn victims<R: Rows>(
         &self,
         rows: &R,
@@ -109,12 +116,12 @@ impl Tablet {
         else {
             return Ok(victims);
         };
-        // A little below the bound, so that not every write needs a step.
+        // Aim 2% below the share, so that not every write triggers another step.
         let excess_bytes = usage.bytes.saturating_sub(usage.share_bytes - usage.share_bytes / 50);
         let percent = (excess_bytes * 100 / usage.bytes.max(1)).clamp(TAKEN_MIN_PERCENT, 99) as usize;
         let rank_max = hand.ranks.as_ref().and_then(|ranks| ranks.get(ranks.len() * percent / 100)).copied();
         let first = data_row(&Key { namespace: namespace.clone(), bytes: Bytes::new() });
-        // A namespace with a tag has no rows elsewhere.
+        // All rows of a one-slot namespace share one prefix.
         let prefix = if namespace.tag().is_some() { &first[..] } else { &[KIND_DATA] };
         let (mut visited, mut read_bytes, mut is_enough) = (0, 0, false);
         while !is_enough {
@@ -163,7 +170,8 @@ impl Tablet {
             })?;
             if hand.is_at_rest() {
                 hand.end_round();
-                // It has taken all that it met, which says nothing of the next round.
+                // The sample is empty because this round evicted every candidate. The next round may still
+                // find keys.
                 hand.ranks.take_if(|ranks| ranks.is_empty() && rank_max.is_some());
                 break;
             }
@@ -172,7 +180,8 @@ impl Tablet {
     }
 }
 
-/// The first place behind a row where the namespace of the row `first` can have one.
+/// Returns the first position after `row` at which a namespace can have a row. `first` is that namespace's
+/// row for the empty key.
 fn next_of_namespace(row: &[u8], first: &[u8]) -> Vec<u8> {
     let slot = crate::head::slot_of_row(row).0 + u16::from(row[3..] > first[3..]);
     [&[KIND_DATA][..], &slot.to_be_bytes(), &first[3..]].concat()

@@ -1,5 +1,5 @@
-//! The rows of lists, hashes, sets, sorted sets and streams. The key's row holds the head. The entries are in
-//! a tree (`tree`) whose root is part of the head; `marks` lists the kinds of entries.
+//! Defines the rows of lists, hashes, sets, sorted sets and streams. The key's data row holds the head. The
+//! entries are in a [`Tree`] whose root is part of the head. [`marks`] lists the kinds of entries.
 //!
 //! ```text
 //! head     in the data row: u8 format 3, the rest of a record's header, u8 type, u64 incarnation, u64 elements,
@@ -68,12 +68,13 @@ pub mod marks {
     }
 }
 
-/// Kind, slot, incarnation.
+/// The length of the prefix that all rows of a collection share: kind, slot and incarnation.
 pub const PREFIX_BYTES: usize = 1 + 2 + 8;
 
-/// Lists begin in the middle, so that they grow both ways.
+/// The position of a new list's first element. It is in the middle of the range, so that the list can grow at
+/// both ends.
 pub const LIST_MIDDLE: u64 = 1 << 63;
-/// As `Head::first` of a hash.
+/// The value of `Head::first` in a hash without expiring fields.
 pub const NO_FIELD_EXPIRES: u64 = LIST_MIDDLE;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,7 +84,7 @@ pub enum CollectionKind {
     Set = 3,
     SortedSet = 4,
     Stream = 5,
-    /// Not a collection to any command, but its rows are managed in the same way.
+    /// Commands treat it as a string, but its rows are managed like a collection's.
     PagedString = 6,
 }
 
@@ -100,6 +101,7 @@ impl CollectionKind {
     }
 }
 
+/// The metadata of a collection or paged string, stored in the key's data row in place of a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Head {
     pub kind: CollectionKind,
@@ -123,7 +125,8 @@ pub struct Contents {
     pub rows_from: Option<Bytes>,
 }
 
-/// The time of a data row's expiry row: when the key expires, or one of its fields may.
+/// Returns the time of a data row's expiry row: the earliest time at which the key or one of its fields may
+/// expire.
 pub fn due_ms(value: &[u8]) -> Result<Option<u64>, BadBytes> {
     let (_, expires_at_ms, _) = peek_record(value)?;
     let head = Head::peek(value)?;
@@ -184,7 +187,7 @@ impl Head {
         out.freeze()
     }
 
-    /// The head in the value of a data row, or `None` if the row holds a whole string.
+    /// Decodes the head in a data row's value. Returns `None` if the row holds a whole string.
     pub fn of_row(value: &Bytes) -> Result<Option<Head>, BadBytes> {
         if !is_head(value) {
             return Ok(None);
@@ -214,13 +217,13 @@ impl Head {
         Ok(Some(Head { kind, incarnation, elements, bytes, first, contents }))
     }
 
-    /// As `of_row`, for a value that a scan lends. A string is not copied.
+    /// Like `of_row`, but for a value borrowed from a scan. A plain string is not copied.
     pub fn peek(value: &[u8]) -> Result<Option<Head>, BadBytes> {
         if is_head(value) { Head::of_row(&Bytes::copy_from_slice(value)) } else { Ok(None) }
     }
 }
 
-/// What all element rows of a collection begin with.
+/// Returns the prefix that all element rows of a collection share.
 pub fn element_prefix(slot: SlotId, incarnation: u64) -> Vec<u8> {
     prefix(KIND_ELEMENT, slot, incarnation)
 }
@@ -237,12 +240,12 @@ fn prefix(kind: u8, slot: SlotId, incarnation: u64) -> Vec<u8> {
     row
 }
 
-/// The slot in a data row.
+/// Returns the slot of a data row.
 pub fn slot_of_row(row: &[u8]) -> SlotId {
     SlotId(row.get(1..).and_then(<[u8]>::first_chunk::<2>).map_or(0, |slot| u16::from_be_bytes(*slot)))
 }
 
-/// A score as eight bytes in whose order the scores are.
+/// Encodes a score as eight bytes that sort in numeric order. -0 and 0 get the same bytes.
 pub fn ordered(score: f64) -> [u8; 8] {
     let bits = (score + 0.0).to_bits();
     let flipped = if bits >> 63 == 1 { !bits } else { bits | 1 << 63 };

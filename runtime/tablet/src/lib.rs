@@ -1,19 +1,51 @@
-//! The state machine of one tablet: what a batch of writes does to its records, its sessions and its clock.
+//! The replicated state machine of one tablet: it turns committed log entries into row changes and replies.
 //!
-//! *Invariant (D5):* data, session table, version counter and replicated clock leave here as ONE list of
-//! changes; the storage writes them in one atomic batch together with the applied log index.
-//! *Invariant (T1):* the clock of a tablet only moves by `Batch::now_ms`, and never backwards; expiry is
-//! decided by it alone.
-//! *Invariant (X1):* a (session, sequence) that was applied is answered again, never applied again.
-//! *Invariant (R1):* the same batches give bit-identical rows on every replica, whenever it was opened.
+//! The crate implements the memcached and Redis commands, expiry, flushes, sessions and splits on top of an
+//! ordered key-value store, which it sees through the [`Rows`] trait. `dkc-raft` keeps one [`Tablet`] for
+//! each replica and calls it for every committed entry and every read. The crate does no I/O, reads no clock
+//! and draws no random numbers. It leaves consensus and leases to `dkc-raft`, writing the rows to
+//! `dkc-storage`, and running Lua to `dkc-script`.
 //!
-//! *Invariant (M5):* a write is applied only to a slot of this tablet, and only if it was admitted under an
-//! epoch of the ring map that is not older than any before it.
+//! ```text
+//!  writes ──▶ evaluation (leader only: scripts, messages, WATCH of an absent key)
+//!     │            │ effects
+//!     ▼            ▼
+//!    Raft log: Batch ──▶ Tablet::apply ──▶ epoch, slot and session checks ──▶ operations
+//!                                                                               │     │
+//!  Read ──▶ Tablet::read ──▶ view of the rows ◀── overlay of changed rows ◀─────┘     ▼
+//!                                  ▲                        │                      Outcome
+//!                                  │                        ▼
+//!                                Rows ◀── the caller ◀── Changes
+//! ```
 //!
-//! A flush costs one row: the namespace remembers the version that was last given out, and records with that
-//! version or a smaller one are dead from then on. A flush with a delay waits in the same row for the first
-//! batch whose clock has reached it. The dead rows are removed later, some with every empty batch
-//! (`removal`).
+//! An empty batch does background work in bounded steps. It removes expired keys, flushed keys and the rows
+//! of deleted collections. A flush itself writes no data row. It stores the latest version in the namespace's
+//! row, and every record up to that version is dead from then on.
+//!
+//! # Invariants
+//!
+//! - *Invariant (D5):* data, sessions, the version counter and the replicated clock are returned as one list
+//!   of [`Changes`]. The caller writes the list atomically, together with the applied log index.
+//! - *Invariant (T1):* only [`Batch::now_ms`] moves the tablet's clock, and never backwards. No other clock
+//!   decides whether a key has expired.
+//! - *Invariant (X1):* a write with a session and sequence number is applied at most once. A retry gets the
+//!   stored reply.
+//! - *Invariant (R1):* the same batches produce bit-identical rows on every replica, no matter when the
+//!   replica was opened.
+//! - *Invariant (M5):* a write is applied only if its slot belongs to this tablet and its epoch is at least
+//!   the epoch of every earlier write.
+//! - *Invariant (S1):* a script's effects are applied to the state on which it ran, or not at all.
+//! - *Invariant (E1):* a command that returns an error has changed nothing, and each entry has a memory
+//!   budget.
+//!
+//! # Where to start reading
+//!
+//! 1. [`Tablet::apply`] shows the steps that every log entry goes through.
+//! 2. [`rows`] lists the kinds of rows, which every other module assumes.
+//! 3. `apply.rs` has the memcached writes, and the functions that keep counts and expiry rows consistent.
+//! 4. `head.rs` and `tree/mod.rs` explain how a collection is stored.
+//! 5. `operations/mod.rs` dispatches the Redis commands, and `operations/transaction.rs` rolls them back.
+//! 6. [`evaluation`] explains how scripts run on the leader alone.
 
 #![warn(missing_docs)]
 
@@ -67,55 +99,58 @@ use sessions::Sessions;
 pub use sessions::{KEEP_MIN_MS, REPLIES_PER_SESSION_MAX, SESSIONS_MAX};
 pub use split::{Birth, Split};
 
-/// One write of one session, as a log entry holds it.
+/// One write in a log entry, with the session data that makes a retry safe.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Item {
-    /// Chosen at random by a slave (one per slave process and tablet); 0 = no session, applied as often as
-    /// sent.
+    /// The session's id. Each slave process picks a random one for each tablet. 0 means no session: the write
+    /// is applied every time it arrives.
     pub session: u64,
-    /// Counts from 1 inside the session, in the order of sending.
+    /// The write's number within the session, counted from 1 in the order of sending.
     pub sequence: u64,
-    /// Every sequence below this has been answered to the application; its reply may be forgotten.
+    /// The application has received the replies to all lower sequence numbers, so the tablet may forget them.
     pub answered_below: u64,
-    /// The sender cannot know whether an earlier sending of the same sequence was applied.
+    /// Whether the sender has sent this write before and does not know if that attempt was applied.
     pub is_retry: bool,
-    /// What is done, once for each sequence of a session.
+    /// The write to apply.
     pub write: Write,
 }
 
-/// A log entry: many writes, one time. `now_ms` is the proposing leader's clock.
+/// The content of a log entry: any number of writes, which are all applied at the same time.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Batch {
-    /// Milliseconds since the Unix epoch. Earlier than the replicated clock: the clock stays.
+    /// The leader's time in milliseconds since the Unix epoch. A time before the replicated clock leaves that
+    /// clock unchanged.
     pub now_ms: u64,
-    /// The epoch of the tablet in the ring map by which these writes were admitted.
+    /// The tablet's epoch in the ring map under which the leader admitted these writes.
     pub epoch: u32,
-    /// Applied in this order. None: the batch moves the clock and removes expired rows.
+    /// The writes, in the order in which they are applied. An empty batch moves the clock and does background
+    /// work.
     pub items: Vec<Item>,
 }
 
 /// The outcome of one item.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// It was applied, now or before, with this result.
+    /// The write was applied, now or by an earlier attempt, with this reply.
     Reply(Reply),
-    /// Whether it was applied before cannot be said any more, and it was not applied now: a retry whose
-    /// session has been forgotten, or a sequence below `answered_below`.
+    /// The write may have been applied, but no reply is available. This happens for a retry whose session was
+    /// forgotten, for a sequence number below `answered_below`, and for a reply that was too large to keep.
     Unknown,
-    /// Not applied, now or before: it would begin a session, and there is no room for one.
+    /// The write was never applied. It would start a session, and the session table is full.
     NoSession,
-    /// Not applied, because the key's slot or the epoch is not this tablet's (M5): the sender's ring map is
-    /// too old. Or the entry was void (S1), or the commands before this one used up its budget.
+    /// This entry did not apply the write. Either the sender's ring map is outdated (M5), or the entry was
+    /// void (S1), or earlier commands used up the entry's budget.
     NotHere,
 }
 
-/// The rows of a tablet as they were before the batch. Implemented by the storage and by test maps.
+/// Read access to a tablet's rows as they were before the batch. The storage implements it, and so does a
+/// `BTreeMap` for tests.
 pub trait Rows {
-    /// A row that cannot be read, or does not hold what this release writes. The daemon ends on it.
+    /// The error for a row that is unreadable or has an unknown format. It is fatal for the daemon.
     type Error: From<BadBytes>;
-    /// The value of a row; `None` if there is none.
+    /// Returns the value of a row, or `None` if the row does not exist.
     fn get(&self, row: &[u8]) -> Result<Option<Bytes>, Self::Error>;
-    /// Rows from `from` on, in order, until `visit` answers false.
+    /// Visits the rows in key order, starting at `from`, until `visit` returns false.
     fn scan(&self, from: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), Self::Error>;
 
     /// Like `scan`, but ends before the row `to`. A store overrides this method so that it does not step over
@@ -130,54 +165,57 @@ pub trait Rows {
     }
 }
 
-/// Rows to write; `None` removes. In order, no row twice.
+/// The rows to write, in key order. `None` deletes the row.
 pub type Changes = BTreeMap<Vec<u8>, Option<Bytes>>;
 
-/// The part of a tablet's state that is kept in memory beside the rows: clock, version counter, sessions,
-/// counts. Rebuilt from the rows by `open`, changed only by `apply`. After an error of `apply` it must be
-/// opened again.
+/// The in-memory part of a tablet's state: clock, version counter, sessions and counts.
+///
+/// [`Tablet::open`] rebuilds it from the rows. If [`Tablet::apply`] fails, the state may be inconsistent and
+/// the tablet must be opened again.
 #[derive(Debug)]
 pub struct Tablet {
     value_max_bytes: usize,
-    /// See `EntryTerms::has_budget`.
+    /// See [`EntryTerms::has_budget`].
     has_budget: bool,
-    /// See `EntryTerms::starts`.
+    /// See [`EntryTerms::starts`].
     starts: Option<Layout>,
-    /// The data row at which the conversion of collections to trees goes on.
+    /// The data row at which the conversion of collections to trees continues.
     convert_from: Option<Vec<u8>>,
-    /// A hint for the leader that there is something to convert. No row depends on it.
+    /// A hint for the leader that some collection still has a row for each entry. No row depends on it.
     has_entry_rows: bool,
     /// A hint for the leader that paged strings would save work. No row depends on it.
     has_edited_large_string: bool,
     slots: RangeInclusive<SlotId>,
-    /// What concerns the whole tablet has to be admitted under this epoch or a later one.
+    /// The minimum epoch of a request that has no key, such as a flush or a scan. A split raises it.
     since_epoch: u32,
-    /// Since a split there may be rows of siblings among the rows.
+    /// Whether the tablet has been through a split, so that its store may also hold the rows of siblings.
     is_split: bool,
     state: State,
     namespaces: BTreeMap<Namespace, NamespaceState>,
     sessions: Sessions,
-    /// Where the search for dead rows goes on; `None` = there are none.
+    /// The data row at which the sweep for flushed records continues. `None` if no sweep is running.
     sweep_from: Option<Vec<u8>>,
-    /// The counts of records are estimates until it has ended.
+    /// The recount after a split. The namespaces' counts are estimates until it ends.
     recount: Option<Recount>,
-    /// No expiry row is earlier than this. It may be too early: the next empty batch sets it right.
+    /// A lower bound on the times of all expiry rows. An empty batch corrects a bound that is too early.
     expiry_not_before_ms: Option<u64>,
-    /// There are elements without a head. It may be said too long: the next empty batch sets it right.
+    /// Whether rows of deleted collections may be left. The next empty batch corrects a stale `true`.
     has_garbage: bool,
     removal: removal::Progress,
-    /// What a program must know to read its rows.
+    /// The feature that a release must support to read this tablet's rows.
     feature: Feature,
     cursors: cursors::Cursors,
     absent_watches: watches::AbsentWatches,
-    /// By the last batch.
+    /// The messages that the last batch published.
     published: Vec<Published>,
 }
 
 impl Tablet {
-    /// Reads clock, version counter, counts and sessions from the rows. `value_max_bytes` must be the same on
-    /// all replicas for a batch, or they would differ in what they refuse; so must `slots`, the range that
-    /// the tablet was founded with: a split leaves a row with another one.
+    /// Loads the clock, version counter, counts and sessions from the rows.
+    ///
+    /// `value_max_bytes` must be the same on all replicas for a given batch, or they would refuse different
+    /// writes. `slots` is the tablet's initial range and must also be the same everywhere. After a split, the
+    /// range stored in the rows overrides it.
     pub fn open<R: Rows>(
         rows: &R,
         value_max_bytes: usize,
@@ -244,7 +282,7 @@ impl Tablet {
             Layout::Trees => self.has_entry_rows || batch.items.iter().any(writes_collection),
             Layout::PagedStrings => self.has_edited_large_string,
         };
-        // A rehearsal must see the state to which its entry is applied.
+        // An entry must be applied with the layout that its evaluation on the leader used.
         self.feature < layout.feature() && has_use() && !batch.items.iter().any(Item::needs_rehearsal)
     }
 
@@ -253,7 +291,7 @@ impl Tablet {
         self.has_budget || self.uses_trees()
     }
 
-    /// For the batches that follow.
+    /// Sets the maximum size of a value for the following batches.
     pub fn set_value_max_bytes(&mut self, bytes: usize) {
         self.value_max_bytes = bytes;
     }
@@ -271,7 +309,7 @@ impl Tablet {
         OwnRows::new(rows, self.slots_among_siblings())
     }
 
-    /// One number over all rows of the tablet: replicas at the same index have the same (R1).
+    /// Returns a hash of all rows of the tablet. Replicas at the same log index have the same hash (R1).
     pub fn state_hash<R: Rows>(&self, rows: &R) -> Result<u64, R::Error> {
         rows::state_hash(&self.own(rows))
     }
@@ -287,7 +325,7 @@ impl Tablet {
         } else if row == FEATURE_ROW {
             self.feature = if value.is_empty() { Feature::Scripts } else { Feature::Settings };
         } else if row == PAGED_STRINGS_ROW {
-            // This row and the conversion row follow the feature row.
+            // This row and the conversion row sort after the feature row, so they override it.
             self.feature = Feature::PagedStrings;
         } else if row == CONVERSION_ROW {
             self.feature = self.feature.max(Feature::Trees);
@@ -302,8 +340,8 @@ impl Tablet {
         Ok(())
     }
 
-    /// Carries out a batch: outcomes in the order of the items, and the rows to write. An empty batch moves
-    /// the clock and removes a bounded number of expired and flushed rows.
+    /// Applies a batch. Returns the outcomes in the order of the items, and the rows to write. An empty batch
+    /// moves the clock and does a bounded amount of background work, such as removing expired rows.
     pub fn apply<R: Rows>(&mut self, rows: &R, batch: &Batch) -> Result<(Vec<Outcome>, Changes), R::Error> {
         let before = self.state;
         self.published.clear();
@@ -340,7 +378,8 @@ impl Tablet {
         if !batch.items.is_empty() && !context.is_of_this_epoch(batch.epoch) {
             return Ok((vec![Outcome::NotHere; batch.items.len()], context.finish()));
         }
-        // The leader has measured a rehearsed entry, and its scripts saw the changes of every item in it.
+        // No item of an entry with effects may be deferred. The leader has already measured that entry, and
+        // its scripts saw the changes of every earlier item.
         let may_defer = context.tablet.has_budget()
             && !batch.items.iter().any(|item| matches!(item.write, Write::Effects(_)));
         let mut outcomes = Vec::with_capacity(batch.items.len());
@@ -354,8 +393,8 @@ impl Tablet {
         Ok((outcomes, context.finish()))
     }
 
-    /// Answers a read from the rows by the replicated clock. The caller has made sure that it may, and by
-    /// which epoch of the ring map it was sent here. `None`: not here (M5).
+    /// Answers a read as of the replicated clock. The caller must check that this replica may serve reads.
+    /// `epoch` comes from the sender's ring map. Returns `None` if that map is outdated (M5).
     pub fn read<R: Rows>(&self, rows: &R, read: &Read, epoch: u32) -> Result<Option<Reply>, R::Error> {
         let is_here = match read.key() {
             Some(key) => self.slots.contains(&slot_of(&key.namespace, &key.bytes)),
@@ -364,8 +403,8 @@ impl Tablet {
         is_here.then(|| read::read(self, &self.own(rows), read)).transpose()
     }
 
-    /// Whether a read of now found what has expired by this clock and not yet by that of the log. The read
-    /// then waits until an entry has moved the latter.
+    /// Whether a read found data that has expired at `now_ms` but not yet by the replicated clock. The caller
+    /// must then wait until a log entry has moved the replicated clock, and read again.
     pub fn is_overdue<R: Rows>(
         &self,
         rows: &R,
@@ -394,9 +433,9 @@ impl Tablet {
         }
     }
 
-    /// The earliest time at which there may be something to remove: when the leader's clock has passed it,
-    /// the leader proposes an empty batch, which moves the clock and removes. Cheap, and in the past while
-    /// more is left to remove than one batch may.
+    /// Returns the earliest time at which there may be background work. Once the leader's clock passes that
+    /// time, the leader proposes an empty batch. The time stays in the past while work is left. The call is
+    /// cheap.
     pub fn next_expiry_ms(&self) -> Option<u64> {
         let is_more = self.sweep_from.is_some()
             || self.has_garbage
@@ -407,37 +446,39 @@ impl Tablet {
         [sweep, flush, self.expiry_not_before_ms].into_iter().flatten().min()
     }
 
-    /// Those that have or had records, in their order.
+    /// Returns the namespaces for which the tablet has a state row, in sorted order.
     pub fn namespaces(&self) -> impl Iterator<Item = &Namespace> {
         self.namespaces.keys()
     }
 
-    /// Records and bytes of all namespaces.
+    /// Returns the number of records and their size in bytes, summed over all namespaces.
     pub fn counted(&self) -> (u64, u64) {
         self.namespaces.values().fold((0, 0), |(records, bytes), n| (records + n.records, bytes + n.bytes))
     }
 
-    /// Grows with every flush that has killed a record. What a flush kills is in no changed row.
+    /// Returns a number that grows with every flush that kills a record. Callers compare it to detect
+    /// flushes, because the flushed keys do not appear in the changed rows.
     pub fn flushed(&self) -> u64 {
         self.namespaces.values().map(|n| n.flushed_version).sum()
     }
 
-    /// About how many bytes the rows of the records have.
+    /// Returns the approximate size of all records in bytes, including their row overhead.
     pub fn size_bytes(&self) -> u64 {
         self.namespaces.values().map(|n| n.bytes + n.records * rows::ROW_OVERHEAD_BYTES).sum()
     }
 
-    /// The messages of the batch that was applied last. Key events may be for the channels of another tablet.
+    /// Takes the messages that the last batch published. Key events may belong to channels of another tablet.
     pub fn take_published(&mut self) -> Vec<Published> {
         std::mem::take(&mut self.published)
     }
 
-    /// No message so far has a later position.
+    /// Returns the version counter, which also numbers published messages. No message so far has a later
+    /// position.
     pub fn position(&self) -> u64 {
         self.state.version
     }
 
-    /// What a program must know to read the rows, as far as they say it.
+    /// Returns the feature that a release must support to read the rows, as far as the rows record it.
     pub fn feature(&self) -> Feature {
         self.feature
     }
@@ -449,12 +490,12 @@ impl Tablet {
         self.namespaces.get(namespace).map(|state| state.events).unwrap_or_default()
     }
 
-    /// The replicated clock.
+    /// Returns the replicated clock in milliseconds since the Unix epoch.
     pub fn clock_ms(&self) -> u64 {
         self.state.clock_ms
     }
 
-    /// Whether a record with this version and expiry exists, by the replicated clock and the flushes.
+    /// Whether a record with this version and expiry time is neither flushed nor expired.
     fn is_live(&self, namespace: &NamespaceState, version: u64, expires_at_ms: Option<u64>) -> bool {
         version > namespace.flushed_version && expires_at_ms.is_none_or(|at| at > self.state.clock_ms)
     }

@@ -1,5 +1,5 @@
-//! The rows that a batch has changed so far. The changes of the running command are kept apart from those of
-//! the commands before it, so that they can be measured and discarded.
+//! Holds the rows that a batch has changed so far. The changes of the running command are kept apart from
+//! earlier changes, so that they can be measured and discarded.
 
 use std::collections::Bound;
 
@@ -48,13 +48,13 @@ impl Overlay {
         rows.into_iter().for_each(|(row, value)| self.insert(row, value));
     }
 
-    /// `None` if the batch has not changed the row.
+    /// Returns the row's new value, or `None` if the batch has not changed the row.
     pub fn get(&self, row: &[u8]) -> Option<&Option<Bytes>> {
         let pending = self.pending.as_ref().and_then(|pending| pending.rows.get(row));
         pending.or_else(|| self.committed.rows.get(row))
     }
 
-    /// The changed rows from this one on, in order.
+    /// Returns the changed rows in key order, starting at `from`.
     pub fn rows_from<'o>(&'o self, from: &[u8]) -> impl Iterator<Item = (&'o Vec<u8>, &'o Option<Bytes>)> {
         let range = |layer: &'o Layer| layer.rows.range::<[u8], _>((Bound::Included(from), Bound::Unbounded));
         let mut older = range(&self.committed).peekable();

@@ -1,7 +1,8 @@
-//! The rows of a tablet among those of its siblings. A split moves no row: the two tablets go on in the same
-//! place, each with the rows of its slots, until compaction or a snapshot parts them. What a replica finds in
-//! its place beside its own rows depends on its history, so nothing may depend on it (R1): all of the
-//! tablet's scans go through here.
+//! Hides the rows of sibling tablets from a tablet's scans.
+//!
+//! A split moves no rows. Parent and child keep sharing one key range of the store, until a compaction or a
+//! snapshot separates them. Which foreign rows a replica sees therefore depends on its history, and no result
+//! may depend on them (R1). All scans of a tablet go through [`OwnRows`].
 
 use std::ops::RangeInclusive;
 
@@ -12,11 +13,11 @@ use dkc_kv::codec::BadBytes;
 use crate::Rows;
 use crate::rows::{KIND_DATA, KIND_EXPIRY, KIND_GARBAGE, prefix_end};
 
-/// Rows by slot follow the expiry rows, which are by time.
+/// The offset of the slot in a row's key. Only expiry rows differ, because they sort by time first.
 const SLOT_AT: usize = 1;
 const SLOT_AT_IN_EXPIRY: usize = 1 + 8;
 
-/// The slot that a row belongs to; `None` for rows of the tablet itself (clock, counters, sessions).
+/// Returns the slot that a row belongs to, or `None` for system and session rows.
 pub fn slot_in(row: &[u8]) -> Option<SlotId> {
     let at = match row.first()? {
         &KIND_EXPIRY => SLOT_AT_IN_EXPIRY,
@@ -31,16 +32,17 @@ pub fn is_own(row: &[u8], slots: &RangeInclusive<SlotId>) -> bool {
     slot_in(row).is_none_or(|slot| slots.contains(&slot))
 }
 
-/// Rows of a tablet that was split; of one that never was, all rows.
+/// A filter that limits scans to the rows of one tablet. It passes all rows if the tablet was never split.
 ///
-/// Any rows are one type here, so that the tablet's operations are compiled once.
+/// It also erases the type of the underlying [`Rows`], so that the operations are not compiled for each
+/// store.
 pub struct OwnRows<'r, E> {
     rows: &'r dyn Rows<Error = E>,
     slots: Option<RangeInclusive<SlotId>>,
 }
 
 impl<'r, E> OwnRows<'r, E> {
-    /// `None`: there are no siblings.
+    /// Wraps `rows`. `slots` is the tablet's range, or `None` if the tablet has no siblings.
     pub fn new(rows: &'r dyn Rows<Error = E>, slots: Option<RangeInclusive<SlotId>>) -> Self {
         OwnRows { rows, slots }
     }

@@ -1,4 +1,4 @@
-//! One page of a collection's tree: an immutable array of keys and values.
+//! Encodes one page of a collection's tree, which is an immutable array of keys and values.
 //!
 //! ```text
 //! page   u8 level (0 = leaf) | u32 items | for each item: u32 end of its key, u32 end of its value | data
@@ -31,7 +31,7 @@ pub struct Child {
     pub number: u64,
     /// The number of entries in all leaves below it.
     pub entries: u64,
-    /// Its size, so that a merge can be ruled out without reading it.
+    /// The child's size, so that a merge can be ruled out without reading the child.
     pub bytes: usize,
 }
 
@@ -120,7 +120,7 @@ impl Page {
         range.map(|index| self.item(index))
     }
 
-    /// A small value is copied, so that it does not keep its page in memory.
+    /// Returns an item's value. A small value is copied, so that it does not keep its page in memory.
     pub fn value(&self, index: usize) -> Bytes {
         let (_, value) = self.item(index);
         if value.len() > self.bytes.len() / 2 {
@@ -140,7 +140,8 @@ impl Page {
         if self.is_leaf() { index as u64 } else { (0..index).map(|index| self.child(index).entries).sum() }
     }
 
-    /// The first index from `low` on whose key fails the test. The keys that pass it must come first.
+    /// Returns the first index, starting at `low`, whose key fails the test. The keys that pass must come
+    /// first.
     pub fn partition_point(&self, mut low: usize, passes: impl Fn(&[u8]) -> bool) -> usize {
         let mut high = self.length;
         while low < high {
@@ -150,7 +151,7 @@ impl Page {
         low
     }
 
-    /// A copy in which `new` replaces a range of items.
+    /// Returns a copy in which `new` replaces a range of items.
     pub fn splice(&self, range: Range<usize>, new: &[Item<'_>]) -> Page {
         let (bytes, from, to) = (&self.bytes[..], self.start(range.start), self.start(range.end));
         let (data, length) = (&bytes[self.data_at()..], self.length - range.len() + new.len());
@@ -184,7 +185,7 @@ impl Page {
         Page { bytes: out.into(), length }
     }
 
-    /// The index that divides the bytes most evenly and leaves `least` items on each side.
+    /// Returns the index that divides the bytes most evenly and leaves at least `least` items on each side.
     pub fn middle(&self, least: usize) -> Option<usize> {
         let half = (self.bytes.len() - HEADER_BYTES) / 2;
         let candidates = least..=self.length.checked_sub(least)?;

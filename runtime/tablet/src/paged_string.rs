@@ -27,7 +27,7 @@ pub const ROW_MAX_BYTES: usize = 32 * 1024;
 /// Up to this many pages are looked up one by one, which uses the row cache. More pages are scanned.
 const LOOK_UPS_MAX: usize = 16;
 
-/// The value of a string, or the place from which it can be loaded.
+/// The value of a string, or the location of its pages.
 pub enum Text {
     Row(Bytes),
     Paged { pages: Pages, length: usize },
@@ -40,7 +40,7 @@ impl Default for Text {
 }
 
 impl Text {
-    /// `None` if the key is absent or holds a collection.
+    /// Returns the key's string, or `None` if the key is absent or holds a collection.
     pub fn of(key_row: &KeyRow) -> Option<Text> {
         let present = key_row.present()?;
         match &present.head {
@@ -60,7 +60,7 @@ impl Text {
     }
 }
 
-/// The names of the page rows of one string.
+/// Builds the keys of one string's page rows.
 pub struct Pages {
     prefix: Vec<u8>,
 }
@@ -77,7 +77,7 @@ impl Pages {
     }
 }
 
-/// The numbers of the pages that hold these bytes.
+/// Returns the numbers of the pages that hold this range of bytes.
 fn page_numbers(range: &Range<usize>) -> Range<usize> {
     if range.is_empty() { 0..0 } else { range.start / PAGE_BYTES..range.end.div_ceil(PAGE_BYTES) }
 }
@@ -90,7 +90,7 @@ fn copy_overlap((from_offset, from): (usize, &[u8]), (to_offset, to): (usize, &m
     }
 }
 
-/// The value of a page's row, if it needs one.
+/// Returns a page without its trailing zeros, or `None` if it needs no row.
 fn stored_page(page: &[u8]) -> Option<Bytes> {
     page.iter().rposition(|byte| *byte != 0).map(|last| Bytes::copy_from_slice(&page[..=last]))
 }
@@ -107,7 +107,7 @@ impl<R: Rows> View<'_, R> {
         Ok(key_row)
     }
 
-    /// The bytes in this range, as far as the string reaches.
+    /// Returns the bytes in this range, cut off at the end of the string.
     pub fn part(&self, text: &Text, range: Range<usize>) -> Result<Bytes, R::Error> {
         let range = range.start.min(text.length())..range.end.min(text.length());
         match text {
@@ -151,7 +151,7 @@ enum Draft {
 
 impl<R: Rows> ApplyContext<'_, R> {
     /// Starts to change a string or an absent key, and pads it with zeros to `length_min`. Flags and expiry
-    /// stay. `None` if the string would be too long, in which case nothing has changed.
+    /// are kept. Returns `None`, and changes nothing, if the string would be too long.
     pub fn begin_edit(&mut self, key_row: KeyRow, length_min: u64) -> Option<Edit> {
         debug_assert!(key_row.head().is_none(), "the caller has checked the type");
         let length = length_min.max(key_row.present().map_or(0, |present| present.value_bytes()));
@@ -190,7 +190,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Some(Edit { key_row, header, draft })
     }
 
-    /// The bytes in this range, with the changes so far. Bytes beyond the end are zeros.
+    /// Returns the bytes in this range, including the changes so far. Bytes beyond the end are zeros.
     pub fn read_part(&self, edit: &Edit, range: Range<usize>) -> Result<Vec<u8>, R::Error> {
         match &edit.draft {
             Draft::Row(value) => {
@@ -237,7 +237,8 @@ impl<R: Rows> ApplyContext<'_, R> {
         header.version
     }
 
-    /// An edit that writes one part. Returns the new version, or `None` if the string would be too long.
+    /// Performs a whole edit that writes one part. Returns the new version, or `None` if the string would be
+    /// too long.
     pub fn overwrite(&mut self, key_row: KeyRow, offset: u64, part: &[u8]) -> Result<Option<u64>, R::Error> {
         let end = offset.saturating_add(part.len() as u64);
         let Some(mut edit) = self.begin_edit(key_row, end) else { return Ok(None) };

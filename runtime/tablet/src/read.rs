@@ -1,4 +1,4 @@
-//! Reads of a tablet, decided by its replicated clock and its flushes.
+//! Answers the reads of a tablet. Expired and flushed records count as absent.
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
@@ -13,11 +13,11 @@ use crate::rows::{
 use crate::view::View;
 use crate::{Rows, Tablet};
 
-/// Rows that one scan looks at, so that a namespace with few records among many does not hold up its tablet.
+/// The maximum number of rows that one scan visits, so that a sparse namespace does not block its tablet.
 const SCAN_VISITED_MAX: usize = 10_000;
-/// Keys in one answer, whatever the caller asks for.
+/// The maximum number of keys in one answer, regardless of the requested limit.
 const SCAN_KEYS_MAX: usize = 10_000;
-/// Bytes of keys after which an answer is full.
+/// An answer ends once its keys have reached this size.
 const SCAN_BYTES_MAX: usize = 1024 * 1024;
 
 pub fn read<R: Rows>(tablet: &Tablet, rows: &R, read: &Read) -> Result<Reply, R::Error> {
@@ -60,7 +60,7 @@ fn get_with_head<R: Rows>(tablet: &Tablet, rows: &R, key: &Key) -> Result<Reply,
     Ok(found.live().filter(|_| found.head().is_none()).cloned().map_or(Reply::WrongType, Reply::Record))
 }
 
-/// Whether a key is there by the clock of the log, and would not be at this time.
+/// Whether a key is live by the replicated clock, while the key or one of its fields is due at `now_ms`.
 pub fn is_key_overdue<R: Rows>(tablet: &Tablet, rows: &R, key: &Key, now_ms: u64) -> Result<bool, R::Error> {
     let Some(state) = tablet.namespaces.get(&key.namespace) else { return Ok(false) };
     let Some(value) = rows.get(&data_row(key))? else { return Ok(false) };
@@ -68,8 +68,8 @@ pub fn is_key_overdue<R: Rows>(tablet: &Tablet, rows: &R, key: &Key, now_ms: u64
     Ok(due_ms(&value)?.is_some_and(|at| at <= now_ms) && tablet.is_live(state, version, expires_at_ms))
 }
 
-/// The cursor is the last data row that was looked at, without its kind byte. An answer may be empty and
-/// still have a cursor to go on from.
+/// Lists the next keys of a namespace. The cursor is the last visited data row without its kind byte. An
+/// answer may be empty and still have a cursor.
 fn scan<R: Rows>(
     tablet: &Tablet,
     rows: &R,
@@ -82,9 +82,9 @@ fn scan<R: Rows>(
     };
     let mut from = [&[KIND_DATA], &after[..]].concat();
     if !after.is_empty() {
-        from.push(0); // the first row that can stand after the cursor
+        from.push(0); // the smallest row after the cursor
     }
-    // All keys of a namespace with a tag are in one slot, next to each other.
+    // All keys of a one-slot namespace are adjacent.
     let prefix = match namespace.tag() {
         Some(_) => data_row(&Key { namespace: namespace.clone(), bytes: Bytes::new() }),
         None => vec![KIND_DATA],

@@ -1,9 +1,10 @@
-//! Counting the records of a tablet anew after a split: the split itself divides the counts by the number of
-//! slots, because it looks at no row, and the empty batches that follow count what is there, some rows with
-//! each.
+//! Recounts the records of a tablet after a split.
 //!
-//! *Invariant:* rows before `at` are counted in `counted`, those from `at` on are not; whatever changes a row
-//! of the first kind changes `counted`, too.
+//! The split reads no rows, so it only divides the counts in proportion to the slots. Each following empty
+//! batch counts some rows, until the exact counts can replace the estimates.
+//!
+//! *Invariant:* `counted` includes exactly the rows before `at`. Every change to such a row also updates
+//! `counted`.
 
 use std::collections::BTreeMap;
 
@@ -17,10 +18,10 @@ use crate::rows::{
 };
 use crate::{Rows, Tablet};
 
-/// Data rows that one empty batch counts, and how many bytes of them it reads at most: no other entry of the
-/// tablet is applied meanwhile. Releases may differ in it, because the invariant holds for each replica by
-/// itself.
+/// The maximum number of data rows that one empty batch counts. No other entry of the tablet is applied
+/// meanwhile. Releases may use different limits, because the invariant holds for each replica separately.
 pub const RECOUNT_PER_BATCH_MAX: usize = 2_048;
+/// The maximum number of bytes that one empty batch reads for the recount.
 const RECOUNT_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -43,10 +44,10 @@ impl Count {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recount {
-    /// The data row at which it goes on.
+    /// The first data row that has not been counted.
     pub at: Vec<u8>,
     pub counted: BTreeMap<Namespace, Count>,
-    /// Changed by the batch that is being applied.
+    /// Whether the current batch has changed the recount, so that its row must be written.
     pub is_changed: bool,
 }
 
@@ -55,7 +56,7 @@ impl Recount {
         Recount { at: vec![KIND_DATA], counted: BTreeMap::new(), is_changed: true }
     }
 
-    /// The counts that hold for a row, if it was counted.
+    /// Returns the counts to update for a changed row, or `None` if the recount has not reached the row.
     pub fn of(&mut self, row: &[u8], namespace: &Namespace) -> Option<&mut Count> {
         if row >= &self.at[..] {
             return None;
@@ -64,7 +65,7 @@ impl Recount {
         Some(self.counted.entry(namespace.clone()).or_default())
     }
 
-    /// A flush killed every record of the namespace.
+    /// Resets a namespace's counts after a flush.
     pub fn forget(&mut self, namespace: &Namespace) {
         self.is_changed |= self.counted.remove(namespace).is_some();
     }
@@ -102,7 +103,7 @@ impl Recount {
     }
 }
 
-/// Counts the rows of one batch. Answers with the row at which it goes on.
+/// Counts one batch's worth of rows. Returns the row at which to continue, or `None` at the end.
 fn count_some<R: Rows>(
     recount: &mut Recount,
     tablet: &Tablet,
@@ -128,15 +129,15 @@ fn count_some<R: Rows>(
     Ok(next)
 }
 
-/// For a read: the exact count, if no more than one batch is left of a recount.
+/// Returns the exact count for a read, if at most one batch of a recount is left. The tablet is not changed.
 pub fn ahead<R: Rows>(tablet: &Tablet, rows: &R, namespace: &Namespace) -> Result<Option<Count>, R::Error> {
     let Some(mut recount) = tablet.recount.clone() else { return Ok(None) };
     let next = count_some(&mut recount, tablet, rows)?;
     Ok(next.is_none().then(|| recount.counted.remove(namespace).unwrap_or_default()))
 }
 
-/// Counts some more rows, before this batch removes any. At the end the counts take the place of the
-/// estimates.
+/// Counts the next rows, and replaces the estimates when it reaches the end. It must run before the batch
+/// removes any row, because it reads the rows without the overlay.
 pub fn go_on<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), R::Error> {
     let Some(mut recount) = context.tablet.recount.take() else { return Ok(()) };
     match count_some(&mut recount, context.tablet, context.rows)? {

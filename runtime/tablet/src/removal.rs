@@ -1,6 +1,8 @@
-//! What an empty batch removes: expired records, found through the expiry rows, and records killed by a
-//! flush, found by a sweep over all data rows. Both are bounded, so that no batch holds up its tablet for
-//! long.
+//! Removes dead rows during an empty batch.
+//!
+//! Expired records are found through the expiry rows, flushed records by a sweep over all data rows, and the
+//! rows of deleted collections through the garbage rows. Each kind of work is bounded, so that no batch
+//! blocks its tablet for long.
 
 use std::collections::BTreeMap;
 
@@ -17,16 +19,16 @@ use crate::rows::{
 };
 use crate::{Changes, Rows};
 
-/// Expired records that one empty batch removes: a few milliseconds of work.
+/// The maximum number of expired records that one empty batch removes, which takes a few milliseconds.
 pub const EXPIRE_PER_BATCH_MAX: usize = 1024;
-/// Data rows that one empty batch looks at for dead ones.
+/// The maximum number of data rows that one empty batch checks for flushed records.
 pub const SWEEP_PER_BATCH_MAX: usize = 2048;
-/// Elements without a head that one empty batch removes.
+/// The maximum number of rows of deleted collections that one empty batch removes.
 pub const GARBAGE_PER_BATCH_MAX: usize = 2048;
-/// Collections that they may be of.
+/// The maximum number of deleted collections that one empty batch works on.
 const COLLECTIONS_PER_BATCH_MAX: usize = 256;
 
-/// How far removal has come. It is kept in memory only and saves work without changing any result.
+/// The progress of the removal. It is kept in memory only and saves work without changing any result.
 #[derive(Debug)]
 pub struct Progress {
     expiry: RowQueue,
@@ -46,7 +48,7 @@ impl Default for Progress {
 }
 
 impl Progress {
-    /// The time of the earliest expiry row.
+    /// Returns the time of the earliest expiry row.
     pub fn first_expiry_ms<R: Rows>(&mut self, rows: &R) -> Result<Option<u64>, R::Error> {
         let first = self.expiry.front(rows, 1, |_| true)?.pop();
         Ok(first.map(|row| split_expiry_row(&row)).transpose()?.map(|(at_ms, _)| at_ms))
@@ -64,7 +66,7 @@ impl Progress {
     }
 }
 
-/// Removes records whose time has come, the earliest first.
+/// Removes expired records and hash fields, the earliest first.
 pub fn remove_expired<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), R::Error> {
     let clock_ms = context.tablet.state.clock_ms;
     if context.tablet.expiry_not_before_ms.is_none_or(|at| at > clock_ms) {
@@ -99,7 +101,7 @@ pub fn remove_expired<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), 
             None => remove_one(context, expiry_row, data_row)?,
         }
     }
-    // A hash has a new row for its next field.
+    // Expiring a hash's fields may have added an expiry row for its next field.
     let mut changed = context.changes.rows_from(&[KIND_EXPIRY]).take_while(|(row, _)| row[0] == KIND_EXPIRY);
     let added = changed.find(|(_, value)| value.is_some());
     let added_ms = added.map(|(row, _)| split_expiry_row(row)).transpose()?.map(|(at_ms, _)| at_ms);
@@ -117,8 +119,7 @@ fn remove_one<R: Rows>(
         abandon_elements(context, &data_row, &value)?;
         let (namespace, key) = split_data_row(&data_row)?;
         let record_bytes = (key.len() + value_bytes) as u64;
-        // A tablet knows a handful of namespaces, and this path is not hot: no allocation of a name to look
-        // it up.
+        // A linear search avoids allocating the name. A tablet has few namespaces, and this path is not hot.
         let recount = &mut context.tablet.recount;
         let found = context.tablet.namespaces.iter_mut().find(|(name, _)| name.as_str() == namespace);
         if let Some((name, state)) = found
@@ -135,7 +136,7 @@ fn remove_one<R: Rows>(
     Ok(())
 }
 
-/// What a head row was the head of becomes garbage.
+/// Marks the other rows of a collection or paged string as garbage, if `value` is its head.
 fn abandon_elements<R: Rows>(
     context: &mut ApplyContext<'_, R>,
     data_row: &[u8],
@@ -149,8 +150,8 @@ fn abandon_elements<R: Rows>(
     Ok(())
 }
 
-/// Removes elements that lost their head before this batch. No command sees them, so releases may differ in
-/// how many.
+/// Removes the rows of collections that were deleted before this batch. No command can see these rows, so
+/// releases may remove different numbers of them.
 pub fn remove_garbage<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), R::Error> {
     let (progress, changes) = (&mut context.tablet.removal, &mut context.changes);
     let all = progress.garbage.front(context.rows, COLLECTIONS_PER_BATCH_MAX, |_| false)?;
@@ -181,7 +182,7 @@ pub fn remove_garbage<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), 
     Ok(())
 }
 
-/// Goes on with the sweep for rows that a flush killed.
+/// Continues the sweep that removes the rows of flushed records.
 pub fn sweep<R: Rows>(context: &mut ApplyContext<'_, R>) -> Result<(), R::Error> {
     let Some(from) = context.tablet.sweep_from.take() else { return Ok(()) };
     let tablet = &*context.tablet;

@@ -1,5 +1,5 @@
-//! The first rows of one kind, kept in memory. Expiry rows and garbage rows are consumed in order, so a scan
-//! from the start of their kind would step over the tombstones of all rows that were consumed before.
+//! Caches the first rows of one kind. Expiry rows and garbage rows are consumed in order, so a scan from the
+//! start of their kind would step over the tombstones of all rows that were consumed before.
 //!
 //! *Invariant (R1):* `front` returns exactly what such a scan would. The queue follows the final changes of
 //! each batch, so a command that was rolled back leaves no trace in it.
@@ -9,7 +9,7 @@ use std::ops::Bound;
 
 use crate::{Changes, Rows};
 
-/// Memory for the rows that are kept between batches.
+/// The memory limit for the rows that are cached between batches.
 const KNOWN_MAX_BYTES: usize = 128 << 10;
 const ROW_OVERHEAD_BYTES: usize = 48;
 
@@ -24,13 +24,13 @@ pub struct RowQueue {
 }
 
 impl RowQueue {
-    /// A queue that knows no rows yet.
+    /// Creates an empty queue, which loads rows on demand.
     pub fn new(kind: u8) -> RowQueue {
         RowQueue { kind, known: BTreeSet::new(), known_bytes: 0, unread_from: Some(vec![kind]) }
     }
 
-    /// The first `count` rows, or fewer if `is_last` holds for one of them. It must then hold for all later
-    /// rows too.
+    /// Returns the first `count` rows, but stops after the first row for which `is_last` holds. `is_last`
+    /// must also hold for all later rows.
     pub fn front<R: Rows>(
         &mut self,
         rows: &R,
@@ -58,7 +58,7 @@ impl RowQueue {
         Ok(front)
     }
 
-    /// Follows the changes of a batch.
+    /// Applies a batch's changes to the cached rows.
     pub fn update(&mut self, changes: &Changes) {
         for (row, value) in changes_of_kind(changes, self.kind) {
             if value.is_none() {

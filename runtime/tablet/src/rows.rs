@@ -1,22 +1,22 @@
-//! What the rows of a tablet look like. The first byte is the kind; all other kinds are left to the storage
-//! for its own rows (applied index, membership), which are no part of the tablet's state.
+//! Defines the keys and values of a tablet's rows. The first byte of a key is its kind. The storage uses all
+//! other kinds for its own rows, such as the applied index, which are not part of the tablet's state.
 //!
 //! ```text
 //! system   1 's'                                       → format, u64 clock_ms, u64 session_clock_ms, u64 version,
 //!                                                        u32 epoch
 //!          1 'n' namespace                             → format, u64 records, u64 bytes, u64 flushed_version, u64 flush_at_ms,
 //!                                                        and where either is used: key events, u64 evicted
-//!          1 'r'                                       → format, u16 first slot, u16 last slot, u32 since epoch (absent: as founded)
-//!          1 'c'                                       → see `recount` (absent: the counts are right)
+//!          1 'r'                                       → format, u16 first slot, u16 last slot, u32 since epoch (absent: never split)
+//!          1 'c'                                       → see `recount` (absent: the counts are exact)
 //!          1 'f'                                       → see `feature_row`
 //!          1 'p'                                       → nothing (absent = the tablet does not use paged strings yet)
-//!          1 'v'                                       → format, data row at which the conversion to trees goes on
+//!          1 'v'                                       → format, data row at which the conversion to trees continues
 //!                                                        (empty = done; absent = the tablet does not use trees yet)
-//!          1 'w'                                       → format, data row at which the sweep goes on (absent = no sweep)
+//!          1 'w'                                       → format, data row at which the sweep continues (absent = no sweep)
 //! session  2 u64 session                               → see `sessions`
 //! expiry   3 u64 expires_at_ms, then as the data row   → nothing
 //! data     4 u16 slot, u8 length, namespace, key       → format, u32 flags, u64 version, u64 expires_at_ms (0 = never),
-//!                                                        u64 modified_at_ms (with `kv::Recache` in its two highest bits), value
+//!                                                        u64 modified_at_ms (with `dkc_kv::Recache` in its two highest bits), value
 //!          of a collection or a paged string           → its head; see `head`, also for the kinds 5 and 6
 //! ```
 //!
@@ -32,58 +32,59 @@ use dkc_kv::{Feature, Key, Recache, Record, fingerprint};
 
 use crate::{Changes, Rows};
 
-/// Clock, counters, namespaces, sweep.
+/// The kind of the rows that describe the tablet itself, such as its clock and namespaces.
 pub const KIND_SYSTEM: u8 = 1;
-/// A session's replies.
+/// The kind of the rows that hold a session's replies.
 pub const KIND_SESSION: u8 = 2;
-/// When a data row expires.
+/// The kind of the rows that index data rows by expiry time.
 pub const KIND_EXPIRY: u8 = 3;
-/// A record, or the head of a collection.
+/// The kind of the rows that hold a record or a head.
 pub const KIND_DATA: u8 = 4;
-/// A page or an entry of a collection, or a page of a string.
+/// The kind of the rows that hold a page or entry of a collection, or a page of a string.
 pub const KIND_ELEMENT: u8 = 5;
-/// Elements of a collection that was deleted, to be removed later.
+/// The kind of the rows that mark a deleted collection whose element rows must still be removed.
 pub const KIND_GARBAGE: u8 = 6;
 
-/// Holds a `State`.
+/// The key of the row that holds the [`State`].
 pub const STATE_ROW: &[u8] = &[KIND_SYSTEM, b's'];
-/// See `feature_row`.
+/// The key of the row that [`feature_row`] builds.
 pub const FEATURE_ROW: &[u8] = &[KIND_SYSTEM, b'f'];
-/// Where the sweep goes on.
+/// The key of the row that records where the sweep for flushed records continues.
 pub const SWEEP_ROW: &[u8] = &[KIND_SYSTEM, b'w'];
 /// Present once the tablet stores collections as trees. Releases that cannot read trees refuse this row.
 pub const CONVERSION_ROW: &[u8] = &[KIND_SYSTEM, b'v'];
 /// Present once the tablet may store strings in pages. Releases that cannot read them refuse this row.
 pub const PAGED_STRINGS_ROW: &[u8] = &[KIND_SYSTEM, b'p'];
-/// The slots, once there was a split.
+/// The key of the row that holds the tablet's slots. It exists only after a split.
 pub const RANGE_ROW: &[u8] = &[KIND_SYSTEM, b'r'];
-/// How far the records are counted anew.
+/// The key of the row that holds the progress of a recount after a split.
 pub const RECOUNT_ROW: &[u8] = &[KIND_SYSTEM, b'c'];
-/// A namespace's name follows; holds a `NamespaceState`.
+/// The prefix of the rows that hold a [`NamespaceState`]. The namespace's name follows it.
 pub const NAMESPACE_PREFIX: &[u8] = &[KIND_SYSTEM, b'n'];
 
-/// First byte of every row's value.
+/// The first byte of the value of a string's data row, a session row and most system rows.
 pub const FORMAT: u8 = 1;
 /// The first byte of a head row whose collection has a row for each entry, or of a paged string.
 pub const FORMAT_HEAD: u8 = 2;
 /// The first byte of a head row whose collection is a tree.
 pub const FORMAT_TREE_HEAD: u8 = 3;
-/// The head behind what a record has, too.
+/// The size of a head's fixed fields, which follow the record header.
 pub const HEAD_BYTES: usize = 1 + 8 + 8 + 8 + 8;
 /// Offset of `bytes` in a head row.
 pub const HEAD_BYTES_AT: usize = 29 + 1 + 8 + 8;
 /// Offset of `auxiliary_bytes` in the head row of a tree.
 const AUXILIARY_BYTES_AT: usize = RECORD_HEADER_BYTES + HEAD_BYTES;
 pub(super) const RECORD_HEADER_BYTES: usize = 1 + 4 + 8 + 8 + 8;
-/// Kind and slot, before the namespace of a data row.
+/// The size of the kind and slot, which precede the namespace in a data row's key.
 const DATA_HEADER_BYTES: usize = 1 + 2;
 const EXPIRY_HEADER_BYTES: usize = 1 + 8;
 const NAMESPACE_MIN_BYTES: usize = 1 + 4 * 8;
 
-/// What a record takes beside its key and value, about.
+/// The approximate size of a record without its key and value. Quotas count it for each key.
 pub const ROW_OVERHEAD_BYTES: u64 = 48;
 
-/// There from the first write of `Feature::Scripts` on, so that a snapshot tells what a program must know.
+/// Returns the row that records a feature, or `None` for the features before `Feature::Scripts`. The row
+/// travels with snapshots, so that a release can detect state that it does not support.
 pub fn feature_row(feature: Feature) -> Option<(Vec<u8>, Option<Bytes>)> {
     let value: &[u8] = match feature {
         Feature::Basic | Feature::Recache => return None,
@@ -93,7 +94,7 @@ pub fn feature_row(feature: Feature) -> Option<(Vec<u8>, Option<Bytes>)> {
     Some((FEATURE_ROW.to_vec(), Some(Bytes::from_static(value))))
 }
 
-/// The row that says how far the conversion to trees has come.
+/// Returns the row that records where the conversion to trees continues. `None` means that it is done.
 pub fn conversion_row(from: Option<&[u8]>) -> (Vec<u8>, Option<Bytes>) {
     (CONVERSION_ROW.to_vec(), Some(encode_sweep(from.unwrap_or_default())))
 }
@@ -103,12 +104,12 @@ pub fn is_head(value: &[u8]) -> bool {
     matches!(value.first(), Some(&(FORMAT_HEAD | FORMAT_TREE_HEAD)))
 }
 
-/// The format byte is the one this release writes.
+/// Reads the format byte, and fails unless it is [`FORMAT`].
 pub fn check_format(reader: &mut Reader<'_>) -> Result<(), BadBytes> {
     if reader.u8()? == FORMAT { Ok(()) } else { Err(reader.bad("unknown format version")) }
 }
 
-/// The row of a key's record or head. Sorts by slot, so that a range of slots is a range of rows.
+/// Returns the row key of a record or head. Rows sort by slot, so a range of slots is a range of rows.
 pub fn data_row(key: &Key) -> Vec<u8> {
     let namespace = key.namespace.as_str().as_bytes();
     let mut row = Vec::with_capacity(DATA_HEADER_BYTES + 1 + namespace.len() + key.bytes.len());
@@ -120,7 +121,7 @@ pub fn data_row(key: &Key) -> Vec<u8> {
     row
 }
 
-/// Namespace and key of a data row.
+/// Returns the namespace and the key of a data row.
 pub fn split_data_row(row: &[u8]) -> Result<(&str, &[u8]), BadBytes> {
     let bad = BadBytes { what: "data row", at: 0, rule: "kind, slot, namespace and key" };
     let (&length, rest) = row.get(DATA_HEADER_BYTES..).and_then(<[u8]>::split_first).ok_or(bad)?;
@@ -128,7 +129,7 @@ pub fn split_data_row(row: &[u8]) -> Result<(&str, &[u8]), BadBytes> {
     Ok((std::str::from_utf8(namespace).map_err(|_| bad)?, key))
 }
 
-/// Sorts by time, so that what expires next comes first.
+/// Returns the key of a data row's expiry row. These rows sort by time, so the next to expire comes first.
 pub fn expiry_row(expires_at_ms: u64, data_row: &[u8]) -> Vec<u8> {
     let mut row = Vec::with_capacity(EXPIRY_HEADER_BYTES + data_row.len());
     row.push(KIND_EXPIRY);
@@ -137,7 +138,7 @@ pub fn expiry_row(expires_at_ms: u64, data_row: &[u8]) -> Vec<u8> {
     row
 }
 
-/// When, and which data row.
+/// Returns the time in an expiry row, and the data row to which it refers.
 pub fn split_expiry_row(row: &[u8]) -> Result<(u64, Vec<u8>), BadBytes> {
     let bad = BadBytes { what: "expiry row", at: 0, rule: "kind, time, and what a data row has" };
     let (at, place) = row.get(1..).and_then(<[u8]>::split_first_chunk::<8>).ok_or(bad)?;
@@ -147,26 +148,26 @@ pub fn split_expiry_row(row: &[u8]) -> Result<(u64, Vec<u8>), BadBytes> {
 /// The header before the value in a data row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordHeader {
-    /// memcached's; kept with the record.
+    /// The opaque flags that a memcached client stored with the record.
     pub flags: u32,
-    /// Greater than that of every record written before it in this tablet.
+    /// The record's version. Versions only grow within a tablet.
     pub version: u64,
-    /// Milliseconds since the Unix epoch; stored as 0 for `None`.
+    /// The expiry time in milliseconds since the Unix epoch. `None` is stored as 0.
     pub expires_at_ms: Option<u64>,
-    /// By the replicated clock.
+    /// The time of the last write, according to the replicated clock.
     pub modified_at_ms: u64,
-    /// Of memcached's meta commands.
+    /// The stale and winner flags of memcached's meta commands.
     pub recache: Recache,
 }
 
 impl RecordHeader {
-    /// As the record has it.
+    /// Copies the header fields of a record.
     pub fn of(record: &Record) -> RecordHeader {
         let Record { flags, version, expires_at_ms, modified_at_ms, recache, .. } = *record;
         RecordHeader { flags, version, expires_at_ms, modified_at_ms, recache }
     }
 
-    /// Appends everything behind the format.
+    /// Appends the header without the format byte, which the caller writes first.
     pub fn encode(&self, out: &mut BytesMut) {
         out.put_u32(self.flags);
         out.put_u64(self.version);
@@ -175,7 +176,7 @@ impl RecordHeader {
     }
 }
 
-/// The value is given in pieces, so that append and prepend copy once.
+/// Encodes a record. The value is passed in two pieces, so that a prepend copies it only once.
 pub fn encode_record(header: &RecordHeader, pieces: [&[u8]; 2]) -> Bytes {
     let length = pieces[0].len() + pieces[1].len();
     let mut out = BytesMut::with_capacity(RECORD_HEADER_BYTES + length);
@@ -186,7 +187,7 @@ pub fn encode_record(header: &RecordHeader, pieces: [&[u8]; 2]) -> Bytes {
     out.freeze()
 }
 
-/// The value of the record is a slice of `bytes`. In a head row the head takes its place.
+/// Decodes a record, whose value is a slice of `bytes`. For a head row, the value is the encoded head.
 pub fn decode_record(bytes: &Bytes) -> Result<Record, BadBytes> {
     let mut reader = Reader::new(bytes, "record");
     if !matches!(reader.u8()?, FORMAT | FORMAT_HEAD | FORMAT_TREE_HEAD) {
@@ -198,8 +199,8 @@ pub fn decode_record(bytes: &Bytes) -> Result<Record, BadBytes> {
     Ok(Record { flags, version, expires_at_ms, modified_at_ms, recache, value: reader.rest() })
 }
 
-/// Version, expiry and length of the value, without touching the value. For a collection, the length is the
-/// size that counts against quotas.
+/// Returns a record's version, expiry time and value length without reading the value. For a collection, the
+/// length is the size that counts against quotas.
 pub fn peek_record(bytes: &[u8]) -> Result<(u64, Option<u64>, usize), BadBytes> {
     let bad = BadBytes { what: "record", at: 0, rule: "a known format and a whole header" };
     let number = |at: usize| {
@@ -218,7 +219,7 @@ pub fn peek_record(bytes: &[u8]) -> Result<(u64, Option<u64>, usize), BadBytes> 
     Ok((number(5)?, expires_at_ms, value_bytes))
 }
 
-/// When a record that `peek_record` has read was written.
+/// Returns the modification time of a record that [`peek_record`] has accepted.
 pub fn peek_modified_ms(bytes: &[u8]) -> u64 {
     let time = bytes.get(..RECORD_HEADER_BYTES).and_then(<[u8]>::last_chunk);
     time.map_or(0, |time| Recache::split(u64::from_be_bytes(*time)).0)
@@ -229,17 +230,17 @@ pub fn peek_modified_ms(bytes: &[u8]) -> u64 {
 pub struct State {
     /// The replicated clock (T1).
     pub clock_ms: u64,
-    /// Moves with the clock, but never by more than a step a batch; see `sessions`.
+    /// The clock by which idle sessions are forgotten. It follows `clock_ms`, but each batch moves it by a
+    /// bounded step (see `sessions.rs`).
     pub session_clock_ms: u64,
-    /// The version that was given out last.
+    /// The most recently allocated version.
     pub version: u64,
-    /// The largest epoch of the ring map under which a write was admitted; writes of older ones are refused
-    /// (M5).
+    /// The highest epoch of any applied write. Writes with a lower epoch are refused (M5).
     pub epoch: u32,
 }
 
 impl State {
-    /// `FORMAT`, then the fields in their order.
+    /// Encodes [`FORMAT`] and then the fields in order.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(29);
         out.put_u8(FORMAT);
@@ -250,7 +251,7 @@ impl State {
         out.freeze()
     }
 
-    /// Refuses another format and bytes that are too few or too many.
+    /// Decodes the row's value. Fails if the format or the length is wrong.
     pub fn decode(bytes: &Bytes) -> Result<State, BadBytes> {
         let mut reader = Reader::new(bytes, "state row");
         check_format(&mut reader)?;
@@ -265,45 +266,46 @@ impl State {
     }
 }
 
-/// What is counted and remembered of a namespace in this tablet.
+/// The counts and settings of one namespace in this tablet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NamespaceState {
-    /// Records that no flush has killed. An expired record counts until a batch has removed it.
+    /// The number of records that were not flushed. An expired record counts until a batch removes it.
     pub records: u64,
-    /// Their keys and values.
+    /// The total size of these records' keys and values.
     pub bytes: u64,
     /// Records with this version or a smaller one are dead, though their rows may still be there.
     pub flushed_version: u64,
-    /// A flush waits for the clock to reach this; 0 = none.
+    /// The time of a pending delayed flush, or 0 if there is none.
     pub flush_at_ms: u64,
-    /// Which changes are published.
+    /// The key events that the namespace publishes (Redis's `notify-keyspace-events`).
     pub events: KeyEvents,
-    /// Keys that went for the sake of a quota.
+    /// The number of keys that were evicted because of a quota.
     pub evicted: u64,
-    /// Changed by the batch that is being applied.
+    /// Whether the current batch has changed the state, so that its row must be written.
     pub is_changed: bool,
 }
 
 impl NamespaceState {
-    /// Its row: `NAMESPACE_PREFIX` and the name.
+    /// Returns the key of a namespace's row: [`NAMESPACE_PREFIX`] followed by the name.
     pub fn row(namespace: &Namespace) -> Vec<u8> {
         [NAMESPACE_PREFIX, namespace.as_str().as_bytes()].concat()
     }
 
-    /// A record goes. After a split the counts are estimates for a while.
+    /// Subtracts one record of this size. The counts saturate at 0, because they are estimates after a split.
     pub fn take(&mut self, bytes: u64) {
         self.records = self.records.saturating_sub(1);
         self.bytes = self.bytes.saturating_sub(bytes);
     }
 
-    /// The namespace that a row is about; `None` if the row is of another kind.
+    /// Returns the namespace that a row describes, or `None` if it is not a namespace row.
     pub fn namespace_of(row: &[u8]) -> Option<Result<Namespace, BadBytes>> {
         let name = row.strip_prefix(NAMESPACE_PREFIX)?;
         let bad = BadBytes { what: "namespace row", at: 2, rule: "not a namespace" };
         Some(std::str::from_utf8(name).ok().and_then(|name| name.parse().ok()).ok_or(bad))
     }
 
-    /// `FORMAT`, then the counters in their order.
+    /// Encodes [`FORMAT`] and then the fields in order. `events` and `evicted` are omitted while both are
+    /// unused.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(NAMESPACE_MIN_BYTES);
         out.put_u8(FORMAT);
@@ -318,7 +320,7 @@ impl NamespaceState {
         out.freeze()
     }
 
-    /// Refuses another format and bytes that are too few or too many.
+    /// Decodes the row's value. Fails if the format or the length is wrong.
     pub fn decode(bytes: &Bytes) -> Result<NamespaceState, BadBytes> {
         let mut reader = Reader::new(bytes, "namespace row");
         check_format(&mut reader)?;
@@ -337,7 +339,7 @@ impl NamespaceState {
     }
 }
 
-/// Visits rows from `from` on; the first error of the visitor ends it and is the result.
+/// Visits the rows starting at `from`, until `visit` returns false or an error. The error is returned.
 pub fn try_scan<R: Rows>(
     rows: &R,
     from: &[u8],
@@ -354,7 +356,7 @@ pub fn try_scan<R: Rows>(
     result.map_err(R::Error::from)
 }
 
-/// Like `try_scan`, but ends before the row `to`.
+/// Like [`try_scan`], but ends before the row `to`.
 pub fn try_scan_range<R: Rows>(
     rows: &R,
     from: &[u8],
@@ -369,7 +371,8 @@ pub fn try_scan_range<R: Rows>(
     result.map(drop).map_err(R::Error::from)
 }
 
-/// The smallest key that is greater than all rows with this prefix. No row of a tablet has the kind 0xFF.
+/// Returns the smallest key that is greater than all rows with this prefix. No row of a tablet has the kind
+/// 0xFF.
 pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     match prefix.iter().rposition(|byte| *byte < u8::MAX) {
         Some(last) => [&prefix[..last], &[prefix[last] + 1]].concat(),
@@ -377,7 +380,7 @@ pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     }
 }
 
-/// One number over all these rows.
+/// Returns a hash of the keys and values of all tablet rows. The storage's own rows are left out.
 pub fn state_hash<R: Rows>(rows: &R) -> Result<u64, R::Error> {
     let mut hash = xxhash_rust::xxh3::Xxh3::new();
     rows.scan(&[KIND_SYSTEM], &mut |row, value| {
@@ -393,7 +396,7 @@ pub fn state_hash<R: Rows>(rows: &R) -> Result<u64, R::Error> {
     Ok(hash.digest())
 }
 
-/// A map as rows, for tests and tools.
+/// An in-memory store for tests and tools.
 impl Rows for std::collections::BTreeMap<Vec<u8>, Bytes> {
     type Error = BadBytes;
 
@@ -421,7 +424,7 @@ pub fn write_changes(rows: &mut std::collections::BTreeMap<Vec<u8>, Bytes>, chan
     }
 }
 
-/// The fingerprints of all keys whose records these rows write or remove.
+/// Returns the fingerprints of all keys whose data rows these changes write or remove.
 pub fn changed_keys(changes: &Changes) -> impl Iterator<Item = u64> {
     let records = changes.range(vec![KIND_DATA]..vec![KIND_DATA + 1]);
     records.map(|(row, _)| {
@@ -430,7 +433,7 @@ pub fn changed_keys(changes: &Changes) -> impl Iterator<Item = u64> {
     })
 }
 
-/// How far a sweep has come.
+/// Encodes the data row at which a sweep or conversion continues.
 pub fn encode_sweep(from: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(1 + from.len());
     out.put_u8(FORMAT);
@@ -438,7 +441,7 @@ pub fn encode_sweep(from: &[u8]) -> Bytes {
     out.freeze()
 }
 
-/// The data row at which the sweep goes on.
+/// Decodes the value that [`encode_sweep`] produces.
 pub fn decode_sweep(bytes: &Bytes) -> Result<Vec<u8>, BadBytes> {
     let mut reader = Reader::new(bytes, "sweep row");
     check_format(&mut reader)?;

@@ -1,19 +1,20 @@
-//! The sessions of a tablet: which (session, sequence) was applied and what it was answered, so that a retry
-//! is answered again instead of applied again (X1).
+//! Remembers which writes each session has applied and their replies, so that a retry gets the same reply and
+//! is not applied twice (X1).
 //!
-//! A session keeps the answers from `answered_below` on; the sender moves that up as the application gets its
-//! answers. Inside this window sequences may arrive in any order, because a sender pipelines and retries. A
-//! session is one row, written at most once a batch:
+//! A session keeps the replies from the sequence number `answered_below` upwards. The sender raises that
+//! bound as the application receives replies. Within this window, writes may arrive in any order, because the
+//! sender pipelines and retries. Each session is one row, written at most once per batch:
 //!
 //! ```text
 //! format | u64 last_used_ms | u64 answered_below | u32 answers | (u64 sequence, outcome)…
 //! ```
 //!
-//! Sessions are forgotten by a clock of their own, which moves at most `CLOCK_STEP_MAX_MS` a batch: were it
-//! the replicated clock, one leader with a wrong clock could make a tablet forget all sessions while retries
-//! are on their way, and a forgotten session that starts over would apply such a retry twice.
-//! *Invariant:* no session is forgotten within `KEEP_MIN_MS` of its last use; every sender gives up long
-//! before.
+//! Idle sessions expire by a separate clock, which each batch moves by at most `CLOCK_STEP_MAX_MS`. With the
+//! replicated clock, one jump in time could make a tablet forget all sessions while retries are in flight. A
+//! forgotten session that started again would then apply such a retry twice.
+//!
+//! *Invariant:* no session is forgotten within `KEEP_MIN_MS` of its last use. Every sender stops retrying
+//! long before that.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -25,36 +26,37 @@ use crate::batch::{decode_outcome, encode_outcome};
 use crate::rows::{FORMAT, KIND_SESSION, check_format};
 use crate::{Changes, Item, Outcome};
 
-/// Sessions of one tablet. One per slave process, about 1 KiB each when busy. Further slaves write without
-/// one, and never send a write again that may have arrived.
+/// The maximum number of sessions in a tablet. Each slave process has one, of about 1 KiB when busy. Further
+/// slaves write without a session, and never resend a write that may have arrived.
 pub const SESSIONS_MAX: usize = 4096;
-/// Answers kept for one session: the most that a sender may have on the way to one tablet.
+/// The maximum number of replies that a session keeps. A sender must not have more writes in flight to one
+/// tablet.
 pub const REPLIES_PER_SESSION_MAX: usize = 4096;
-/// A session that nobody used for so long is forgotten.
+/// The idle time after which a session is forgotten.
 pub const IDLE_MAX_MS: u64 = 60 * 60 * 1000;
-/// When the table is full, the session that was idle longest makes room, if it was idle for so long.
+/// The minimum idle time after which a full table may drop its oldest session to make room.
 pub const KEEP_MIN_MS: u64 = 10 * 60 * 1000;
-/// How far one batch can move the clock of the sessions.
+/// The most by which one batch can advance the sessions' clock.
 pub const CLOCK_STEP_MAX_MS: u64 = 1000;
-/// A record with a larger value is not kept as an answer: a retry of that gat is answered `Unknown`.
+/// The size of the largest reply that a session keeps. A retry of a write with a larger reply gets `Unknown`.
 pub const KEPT_VALUE_MAX_BYTES: usize = 1024;
 
 #[derive(Debug, Clone, Default)]
 struct Session {
     last_used_ms: u64,
     answered_below: u64,
-    /// In the order of sequences.
+    /// The outcomes, sorted by sequence number.
     answers: VecDeque<(u64, Outcome)>,
-    /// Changed by the batch that is being applied.
+    /// Whether the current batch has changed the session.
     is_changed: bool,
 }
 
 #[derive(Debug)]
 pub struct Sessions {
     by_id: BTreeMap<u64, Session>,
-    /// Ids whose row this batch must write, or remove when forgotten.
+    /// The sessions whose rows this batch must write or delete.
     changed: Vec<u64>,
-    /// No session can be forgotten for idleness before this.
+    /// No session reaches `IDLE_MAX_MS` before this time.
     none_idle_before_ms: u64,
 }
 
@@ -68,16 +70,16 @@ fn session_row(id: u64) -> Vec<u8> {
     [&[KIND_SESSION][..], &id.to_be_bytes()].concat()
 }
 
-/// What is to be done with an item.
+/// The decision whether to apply an item.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Verdict {
     Apply,
-    /// Not to be applied: this is the answer.
+    /// The item is not applied, and gets this outcome.
     Answer(Outcome),
 }
 
 impl Sessions {
-    /// Takes in a session row as it was read from the storage.
+    /// Loads a session from its stored row.
     pub fn load(&mut self, row: &[u8], value: &Bytes) -> Result<(), BadBytes> {
         let bad = BadBytes { what: "session row", at: 1, rule: "its key is the kind and a u64" };
         let id = row.get(1..).and_then(|id| id.try_into().ok()).map(u64::from_be_bytes).ok_or(bad)?;
@@ -88,8 +90,8 @@ impl Sessions {
         Ok(())
     }
 
-    /// A copy that judges these items as this one does. Other sessions matter only where the table may be
-    /// full.
+    /// Returns a copy that gives the same verdicts for these items. It includes other sessions only if the
+    /// table may become full.
     pub fn copy_for(&self, items: &[Item]) -> Sessions {
         let ids: BTreeSet<u64> = items.iter().map(|item| item.session).collect();
         let mut by_id: BTreeMap<u64, Session> =
@@ -123,7 +125,8 @@ impl Sessions {
         self.none_idle_before_ms = oldest_ms + IDLE_MAX_MS;
     }
 
-    /// Looks an item up before it is applied, and takes note of what its sender has been answered.
+    /// Decides whether to apply an item. Also starts or refreshes its session, and drops the replies that the
+    /// sender no longer needs.
     pub fn check(&mut self, item: &Item, now_ms: u64) -> Verdict {
         if item.session == 0 {
             return Verdict::Apply;
@@ -161,14 +164,14 @@ impl Sessions {
         }
     }
 
-    /// The rows of all sessions.
+    /// Adds the rows of all sessions, for the child of a split.
     pub fn copy(&self, rows: &mut Changes) {
         for (id, session) in &self.by_id {
             rows.insert(session_row(*id), Some(encode_session(session)));
         }
     }
 
-    /// Makes a new session; false when there is no room.
+    /// Creates a session. Returns false if the table is full.
     fn begin(&mut self, id: u64, now_ms: u64) -> bool {
         if self.by_id.len() >= SESSIONS_MAX && !self.make_room(now_ms) {
             return false;
@@ -234,7 +237,8 @@ impl Session {
     }
 }
 
-/// The outcome as it is kept: small, and holding on to nobody's buffer.
+/// Returns the outcome to store. A large reply becomes `Unknown`. A small one is copied, so that it does not
+/// keep a larger buffer alive.
 fn kept(outcome: &Outcome) -> Outcome {
     match outcome {
         Outcome::Reply(Reply::Record(record)) if record.value.len() > KEPT_VALUE_MAX_BYTES => {

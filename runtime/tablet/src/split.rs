@@ -1,14 +1,17 @@
-//! A tablet becomes two, in one log entry of the first. The parent keeps the lower slots. The child begins
-//! with the parent's clock, version counter and sessions, so that cas tokens, expiry and retries go on as if
-//! nothing had happened; its records are where they were.
+//! Splits a tablet in two with a single entry in the parent's log.
+//!
+//! The parent keeps the lower slots. The child starts with the parent's clock, version counter and sessions,
+//! so `cas` tokens, expiry times and retries stay valid. No record is moved.
 //!
 //! ```text
 //! entry  u8 format 3 | u16 child | u16 first slot | u32 epoch | u8 voters | u64 voter…
 //! ```
 //!
-//! *Invariant (M5):* from the entry on, the parent answers "not here" for the child's slots, and, for what
-//! concerns a whole tablet, to everybody whose ring map is from before the split.
-//! *Invariant (X1):* a write that the parent applied is answered by the child from its copy of the sessions.
+//! *Invariant (M5):* after the entry, the parent answers "not here" for the child's slots. It gives the same
+//! answer to a request without a key, such as a flush, if the sender's ring map predates the split.
+//!
+//! *Invariant (X1):* the child answers a retry of a write that the parent applied from its copy of the
+//! sessions.
 
 use std::ops::RangeInclusive;
 
@@ -28,30 +31,30 @@ use crate::{Changes, Tablet};
 
 const FORMAT_SPLIT: u8 = 3;
 
-/// A log entry of the parent.
+/// The log entry that splits a tablet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Split {
-    /// The tablet that begins.
+    /// The id of the new tablet.
     pub child: TabletId,
-    /// Of the child, which ends where the parent ended.
+    /// The child's first slot. The child takes all of the parent's slots from here upwards.
     pub first_slot: SlotId,
-    /// The parent's epoch in the ring map; both tablets have the next one afterwards.
+    /// The parent's epoch in the ring map. Both tablets have the next epoch after the split.
     pub epoch: u32,
-    /// Of the parent and of the child.
+    /// The voters, which are the same for the parent and the child.
     pub voters: Vec<NodeId>,
 }
 
-/// The child as it begins, on every replica alike.
+/// The initial state of the child, which is identical on every replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Birth {
-    /// The upper ones of the parent's.
+    /// The child's slots: the upper part of the parent's range.
     pub slots: RangeInclusive<SlotId>,
-    /// Of the tablet itself: those of its slots are there already.
+    /// The child's system and session rows. Its records are already in the store.
     pub rows: Changes,
 }
 
 impl Split {
-    /// The bytes of the entry; see the module.
+    /// Encodes the split as a log entry.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(16 + 8 * self.voters.len());
         out.put_u8(FORMAT_SPLIT);
@@ -63,7 +66,7 @@ impl Split {
         out.freeze()
     }
 
-    /// `None`: the entry is of another kind.
+    /// Decodes a log entry. Returns `None` if the entry is not a split.
     pub fn decode(bytes: &Bytes) -> Option<Result<Split, BadBytes>> {
         (bytes.first() == Some(&FORMAT_SPLIT)).then(|| Split::decode_rest(bytes))
     }
@@ -82,11 +85,11 @@ impl Split {
     }
 }
 
-/// The slots of a tablet that was split or came of a split.
+/// The content of the range row, which both tablets have after a split.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Range {
     pub slots: RangeInclusive<SlotId>,
-    /// What concerns the whole tablet has to be admitted under this epoch or a later one.
+    /// The minimum epoch of a request that has no key.
     pub since_epoch: u32,
 }
 
@@ -111,8 +114,8 @@ impl Range {
 }
 
 impl Tablet {
-    /// Carries out a split: the rows of the parent to write, and the child. `None` if the tablet has been
-    /// split there before.
+    /// Applies a split. Returns the parent's changed rows and the child's initial state. Returns `None` if
+    /// `first_slot` does not divide the tablet's range, for example because the split was already applied.
     pub fn split(&mut self, split: &Split) -> Option<(Changes, Birth)> {
         let (first, last) = (*self.slots.start(), *self.slots.end());
         if split.first_slot <= first || split.first_slot > last {
@@ -134,7 +137,7 @@ impl Tablet {
         }
         self.since_epoch = since_epoch;
         self.is_split = true;
-        // It knows rows that now belong to the child.
+        // The removal's cache may hold rows that now belong to the child.
         self.removal = Default::default();
         self.state.epoch = self.state.epoch.max(split.epoch);
         changes.insert(RANGE_ROW.to_vec(), Some(Range { slots: lower, since_epoch }.encode()));
@@ -168,18 +171,18 @@ impl Tablet {
         rows
     }
 
-    /// The slots that are answered for here.
+    /// Returns the slots that this tablet serves.
     pub fn slots(&self) -> &RangeInclusive<SlotId> {
         &self.slots
     }
 
-    /// The slots of a tablet that may have rows of siblings in its place.
+    /// Returns the tablet's slots if its store may also hold the rows of siblings, and otherwise `None`.
     pub fn slots_among_siblings(&self) -> Option<RangeInclusive<SlotId>> {
         self.is_split.then(|| self.slots.clone())
     }
 }
 
-/// The part of the counts that falls on some of the slots, until they are counted anew.
+/// Estimates the counts for a part of the slots. The recount corrects the estimate later.
 fn share(
     state: &NamespaceState,
     part: &RangeInclusive<SlotId>,

@@ -1,4 +1,4 @@
-//! The reasons for which an operation ends early.
+//! Defines the reasons for which an operation ends early.
 
 use dkc_kv::Fault;
 
@@ -19,4 +19,5 @@ impl<E> From<E> for Stop<E> {
     }
 }
 
+/// The result of an operation on the rows `R`.
 pub type Ran<T, R> = Result<T, Stop<<R as Rows>::Error>>;

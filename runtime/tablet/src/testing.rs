@@ -1,4 +1,4 @@
-//! For tests and fuzz targets: a tablet that is carried out twice, as on two replicas.
+//! Runs commands on two replicas of a tablet and compares them, for tests and fuzz targets.
 
 use std::collections::BTreeMap;
 
@@ -9,9 +9,9 @@ use dkc_kv::{Command, Reply, VALUE_MAX_BYTES_DEFAULT, Write};
 use crate::rows::write_changes;
 use crate::{Batch, EntryTerms, Item, Layout, Outcome, Tablet};
 
-/// When it begins: some day in 2025, so that small absolute times lie in the past.
+/// The initial time: a day in 2025, so that small absolute times are in the past.
 pub const BEGAN_MS: u64 = 1_763_000_000_000;
-/// Batches after which a replica starts again.
+/// The number of batches after which the second replica is reopened.
 const REOPEN_EVERY: u64 = 8;
 
 type Rows = BTreeMap<Vec<u8>, Bytes>;
@@ -43,7 +43,7 @@ fn open(rows: &Rows) -> Tablet {
     Tablet::open(rows, VALUE_MAX_BYTES_DEFAULT, ALL_SLOTS).expect("rows that were written here")
 }
 
-/// Two replicas, of which one starts again now and then. Both have the same rows and answers, or it panics.
+/// Two replicas, one of which is regularly reopened from its rows. The methods panic if the replicas differ.
 pub struct Replicas {
     one: Replica,
     other: Replica,
@@ -52,17 +52,18 @@ pub struct Replicas {
 }
 
 impl Replicas {
-    /// Each batch moves the clock so far.
+    /// Creates empty replicas. Each batch advances the clock by `step_ms`.
     pub fn new(step_ms: u64) -> Replicas {
         Replicas { one: Replica::new(), other: Replica::new(), batches: 0, step_ms }
     }
 
-    /// The time of the last batch.
+    /// Returns the time of the last batch.
     pub fn now_ms(&self) -> u64 {
         BEGAN_MS + self.batches * self.step_ms
     }
 
-    /// As a server does: what exceeds a limit does not reach the tablet.
+    /// Runs a command on both replicas. Like a server, it rejects a command that exceeds a limit, and then
+    /// returns `None`.
     pub fn carry_out(&mut self, command: Command) -> Option<Reply> {
         command.check_limits(VALUE_MAX_BYTES_DEFAULT).ok()?;
         match command {
@@ -98,7 +99,7 @@ impl Replicas {
         outcomes
     }
 
-    /// After the last command: what has expired is removed, and both are the same.
+    /// Applies a few empty batches to remove expired data, and asserts that both replicas have the same rows.
     pub fn end(mut self) {
         for _ in 0..3 {
             self.batches += 1;

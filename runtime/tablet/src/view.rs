@@ -1,4 +1,4 @@
-//! The rows of a tablet with the changes of a batch over them: what reads look at, and what writes find.
+//! Reads a tablet's rows with the current batch's changes on top. Both reads and writes look up keys here.
 
 use bytes::Bytes;
 use dkc_kv::{Key, Record};
@@ -11,38 +11,41 @@ use crate::rows::{data_row, decode_record};
 use crate::stop::Ran;
 use crate::{Rows, Tablet};
 
+/// Read access to a tablet. The files in `operations` add the Redis reads as methods.
 pub struct View<'a, R: Rows> {
     pub tablet: &'a Tablet,
     pub rows: &'a R,
     pub changes: &'a Overlay,
     pub meter: &'a Meter,
+    /// The cache of scan cursors. It is `None` while a batch is applied, because replicas cache different
+    /// cursors.
     pub cursors: Option<&'a Cursors>,
 }
 
-/// What is in the place of a key.
+/// The content of a key's data row. The record may be expired or flushed.
 pub struct ExistingRecord {
     /// The value is empty for a collection or a paged string. `View::find_with_value` loads a paged string.
     pub record: Record,
     /// Present if the key holds a collection or a paged string.
     pub head: Option<Head>,
-    /// Counted in the namespace: not flushed, but perhaps expired.
+    /// Whether the namespace's counts include the record. They include expired records, but not flushed ones.
     pub is_counted: bool,
     pub is_live: bool,
 }
 
 impl ExistingRecord {
-    /// The time of its expiry row.
+    /// Returns the time of the record's expiry row.
     pub fn due_ms(&self) -> Option<u64> {
         self.record.expires_at_ms.into_iter().chain(self.head.as_ref().and_then(Head::fields_due_ms)).min()
     }
 
-    /// As they are counted in the namespace.
+    /// Returns the size of the value as the namespace counts it.
     pub fn value_bytes(&self) -> u64 {
         self.head.as_ref().map_or(self.record.value.len() as u64, Head::counted_bytes)
     }
 }
 
-/// The place of a key: its row, and what is there.
+/// The result of looking up a key: the key of its data row, and the row's content if it exists.
 pub struct KeyRow {
     pub key: Key,
     pub row: Vec<u8>,
@@ -50,21 +53,22 @@ pub struct KeyRow {
 }
 
 impl KeyRow {
+    /// Returns the stored record if it is live. The field of the same name also holds dead records.
     pub fn present(&self) -> Option<&ExistingRecord> {
         self.present.as_ref().filter(|present| present.is_live)
     }
 
-    /// The record, or what a collection has of one.
+    /// Returns the live record. For a collection, only its header fields are set.
     pub fn live(&self) -> Option<&Record> {
         self.present().map(|present| &present.record)
     }
 
-    /// A collection that lives.
+    /// Returns the head if the key holds a live collection. A paged string does not count.
     pub fn head(&self) -> Option<&Head> {
         self.any_head().filter(|head| !head.is_string())
     }
 
-    /// The head of a live collection or paged string.
+    /// Returns the head of a live collection or paged string.
     pub fn any_head(&self) -> Option<&Head> {
         self.present().and_then(|present| present.head.as_ref())
     }
@@ -94,8 +98,9 @@ impl<R: Rows> View<'_, R> {
         Ok(KeyRow { key, row, present: Some(ExistingRecord { record, head, is_counted, is_live }) })
     }
 
-    /// Rows with a prefix, from `prefix` and `from` on, without the prefix, until `visit` answers false.
-    /// Fails as soon as `visit` has loaded more than the meter allows.
+    /// Visits the rows that have a prefix, starting at `prefix` followed by `from`, until `visit` returns
+    /// false. `visit` gets the keys without the prefix. Fails as soon as it has loaded more than the meter
+    /// allows.
     pub fn scan(
         &self,
         prefix: &[u8],

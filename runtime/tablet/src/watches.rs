@@ -1,7 +1,7 @@
-//! `WATCH` of a key that does not exist. Such a key has no version, so its rows cannot show that another
-//! client created it and deleted it again. Instead, the replica remembers since when each watched key has not
-//! been written. `WATCH` gets a token with the tablet's position, and the leader checks the token before it
-//! proposes the transaction.
+//! Implements `WATCH` for keys that do not exist. Such a key has no version, so its rows cannot show that
+//! another client created it and deleted it again. Instead, the replica remembers the position since which
+//! each watched key has not been written. `WATCH` returns a token with the tablet's position, and the leader
+//! checks the token before it proposes the transaction.
 //!
 //! A replica that does not remember a key aborts the transaction, for example after an election. Clients
 //! retry aborted transactions, and the replica remembers the key from then on.
@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 const TOKEN: u64 = 1 << 62;
 /// A version that no key has, which aborts the transaction on every replica.
 const NO_VERSION: u64 = TOKEN - 1;
-/// Keys in each of the two generations.
+/// The maximum number of keys in each of the two generations.
 const GENERATION_KEYS: usize = 4096;
 
 /// Whether a watched version is a token for an absent key.
@@ -60,14 +60,15 @@ impl AbsentWatches {
         }
     }
 
-    /// A copy for a rehearsal at this position, with only these keys.
+    /// Returns a copy with only these keys, for an evaluation at this position.
     pub fn copy_for(&self, keys: impl Iterator<Item = Key>, position: u64) -> AbsentWatches {
         let fingerprints = keys.map(|key| key.fingerprint());
         let young = fingerprints.map(|it| (it, self.unwritten_since(it, position))).collect();
         AbsentWatches(Mutex::new(Generations { young, old: BTreeMap::new() }))
     }
 
-    /// The version that replaces a token in the log: 0 if the key has not been written since the `WATCH`.
+    /// Returns the version that replaces a token in the log: 0 if the key has not been written since the
+    /// `WATCH`, and otherwise `NO_VERSION`.
     pub fn resolve(&self, key: &Key, token: u64) -> u64 {
         let since = self.0.lock().young.get(&key.fingerprint()).copied();
         if since.is_some_and(|since| since <= token & !TOKEN) { 0 } else { NO_VERSION }

@@ -1,5 +1,5 @@
-//! The commands of one write that is rehearsed: which of them a script may call, and the record of those that
-//! changed something.
+//! Runs the commands of one write during its evaluation. It checks which commands a script may call, and
+//! records the commands that changed something.
 
 use bytes::Bytes;
 use dkc_cluster::ring::slot_of;
@@ -19,13 +19,15 @@ use crate::Rows;
 use crate::apply::ApplyContext;
 use crate::operations::{Step, abort_text};
 
-/// Bytes of the commands with which one script writes, unless one value may be larger.
+/// The maximum encoded size of one script's write commands, unless a single value may be larger.
 const WRITTEN_MAX_BYTES: usize = 16 * 1024 * 1024;
 /// Consecutive deletions are recorded as one `DEL` of at most this many keys.
 const DELETED_TOGETHER_MAX: usize = 1024;
-/// What they may add to the tablet: a short `SETRANGE` or `COPY` makes much.
+/// The maximum number of bytes that a script may add to the tablet. This needs its own limit, because a short
+/// `SETRANGE` or `COPY` can add a lot.
 const GROWTH_MAX_BYTES: u64 = 2 * VALUE_MAX_BYTES_LIMIT as u64;
-/// The same while the disks are full: enough for the lock and the event that a queue writes with a pop.
+/// The maximum growth while the disks are full. It is enough for the lock and the event that a job queue
+/// writes when it pops a job.
 const FULL_DISK_GROWTH_MAX_BYTES: u64 = 64 * 1024;
 
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
@@ -33,6 +35,7 @@ const UNDECLARED: &str = "ERR on a pair with an upstream a script may use only t
 const OTHER_SLOT: &str = "CROSSSLOT the script uses a key outside the slot of its first key. \
     Use a one-slot pair (dkc register pair --protocol redis --one-slot), or give the keys the same {tag}.";
 
+/// Runs the operations of one command or transaction, and collects its effects.
 pub struct Calls<'c, 'a, R: Rows> {
     context: &'c mut ApplyContext<'a, R>,
     /// The command or transaction. Its key names the namespace and the slot.
@@ -56,6 +59,7 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
         Calls { context, command, leader, written, written_bytes: 0, bytes_before, failure: None, usage }
     }
 
+    /// Returns the operations that changed something, or the storage error that interrupted the evaluation.
     pub fn written(self) -> Result<Vec<Operation>, R::Error> {
         self.failure.map_or(Ok(self.written), Err)
     }
@@ -87,8 +91,8 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
         }
     }
 
-    /// Job queues delete all keys that a job might have. One step for each key keeps the absent ones out of
-    /// the log.
+    /// Deletes keys one at a time, which keeps the absent ones out of the log. Job queues delete every key
+    /// that a job might have, and most of those do not exist.
     fn delete_each(&mut self, keys: impl Iterator<Item = Bytes>) -> Result<Value, Ended> {
         let mut count = 0;
         for key in keys {
@@ -122,7 +126,7 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
         Ok(answer)
     }
 
-    /// Differs after an operation that has written a row or published a message.
+    /// Returns a value that changes whenever an operation writes a row or publishes a message.
     fn change_mark(&self) -> (u64, u64) {
         (self.context.changes.writes(), self.context.tablet.position())
     }
@@ -138,7 +142,8 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
         }
     }
 
-    /// An error of the rows ends the script, and then the rehearsal.
+    /// Stores a storage error and aborts the script. `written` later returns the error, which ends the
+    /// evaluation.
     fn read<T>(&mut self, read: Result<T, R::Error>) -> Result<T, Ended> {
         read.map_err(|error| {
             self.failure = Some(error);
@@ -146,6 +151,7 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
         })
     }
 
+    /// Charges an operation to the script's limits on writes and growth.
     fn count(&mut self, operation: &Operation) -> Result<(), Ended> {
         let tablet = &*self.context.tablet;
         let bytes_max = WRITTEN_MAX_BYTES.max(tablet.value_max_bytes + OPERATIONS_ROOM_BYTES);
@@ -162,7 +168,7 @@ impl<'c, 'a, R: Rows> Calls<'c, 'a, R> {
     }
 }
 
-/// One script among the calls.
+/// The [`Host`] of one running script.
 struct Running<'r, 'c, 'a, R: Rows> {
     calls: &'r mut Calls<'c, 'a, R>,
     script: &'r Script,

@@ -1,12 +1,15 @@
-//! Scripts and messages need what only the leader has: an interpreter, and the number of subscribers. So the
-//! leader rehearses their batch on its applied state, and proposes what each of them wrote and answered
-//! (`Effects`). No replica runs Lua, and replicas of different releases stay the same whatever a script does
-//! with time or chance.
+//! Evaluates scripts and published messages on the leader, which then replicates only their effects.
 //!
-//! *Invariant (S1):* effects are applied to the very state that they were rehearsed on, or not at all: they
-//! name their index in the log.
-//! *Invariant:* a rehearsal changes nothing. A script that is ended leaves no effects, nor does the
-//! transaction around it.
+//! A script needs an interpreter, and `PUBLISH` needs the number of subscribers. Only the leader has these.
+//! It runs the batch on a copy of its applied state, and proposes each item's writes and reply as
+//! [`Effects`]. Applying an entry never runs Lua, so replicas stay identical across releases, even if a
+//! script uses the time or random numbers. Function names call this evaluation a "rehearsal".
+//!
+//! *Invariant (S1):* effects are applied to exactly the state on which they were evaluated, or not at all.
+//! They carry the log index for which they are valid.
+//!
+//! *Invariant:* an evaluation does not change the tablet. An aborted script leaves no effects, and neither
+//! does the transaction that contains it.
 
 mod calls;
 #[cfg(test)]
@@ -34,48 +37,48 @@ use crate::sessions::{KEPT_VALUE_MAX_BYTES, Verdict};
 use crate::watches::is_token;
 use crate::{Batch, Item, Outcome, Rows, Tablet};
 
-/// Why a script was ended, as its client is told. The script cannot catch it.
+/// The error that the client of an aborted script receives. The script cannot catch it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ended(pub String);
 
 impl Ended {
-    /// `why` completes "the script …".
+    /// Builds the error. `why` completes the sentence "the script …".
     pub fn because(why: impl std::fmt::Display) -> Ended {
         Ended(format!("ERR the script {why}; it was ended and has changed nothing"))
     }
 }
 
-/// What a script can ask of its tablet.
+/// The interface through which a running script uses its tablet.
 pub trait Host {
-    /// `redis.call`. An error of the command is a value.
+    /// Runs a command for `redis.call`. A failed command returns an error value. `Err` aborts the script.
     fn call(&mut self, words: &[Bytes]) -> Result<Value, Ended>;
-    /// The script says of itself that it only reads.
+    /// Makes all further writes fail, because the script has the flag `no-writes`.
     fn forbid_writes(&mut self);
-    /// The script has the flag `allow-oom`: it may add data when space has run out.
+    /// Lets the script add data although space has run out, because it has the flag `allow-oom`.
     fn allow_oom(&mut self) {}
-    /// `redis.acl_check_cmd`: true, false or an error.
+    /// Implements `redis.acl_check_cmd`. Returns a boolean, or an error value for an invalid command.
     fn may_call(&self, words: &[Bytes]) -> Value;
 }
 
-/// What the leader brings to a rehearsal.
+/// The services that an evaluation needs from the leader.
 pub trait Leader {
     /// Runs a script to its end.
     fn run(&self, namespace: &Namespace, script: &Script, host: &mut dyn Host) -> Result<Value, Ended>;
-    /// Whether every replica can apply such a write.
+    /// Whether every replica can apply writes that need this feature.
     fn is_known(&self, feature: Feature) -> bool;
-    /// How many clients get a message.
+    /// Returns the number of clients that will receive a message.
     fn receivers(&self, namespace: &Namespace, message: &Message) -> u64;
-    /// Whether the entry takes one more item, behind these that it has.
+    /// Whether the entry has room for another item after `items`.
     fn takes_more(&self, items: &[Item]) -> bool;
     /// Whether the entry will be proposed with a budget (`EntryTerms::has_budget`).
     fn has_budget(&self) -> bool {
         true
     }
-    /// Why the namespace takes no more data, if that is the case.
+    /// Returns the reason why the namespace accepts no more data, if there is one.
     fn shortage(&self, _namespace: &Namespace) -> Option<Shortage> {
         None
     }
-    /// A script has used this key, which counts against its eviction.
+    /// Records that a script has used this key, so that LRU eviction keeps it longer.
     fn note_use(&self, _namespace: &Namespace, _key: &[u8]) {}
 }
 
@@ -88,14 +91,15 @@ pub enum Shortage {
     Disk(String),
 }
 
-/// A batch that can be proposed.
+/// The result of an evaluation: a batch that is ready to be proposed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Rehearsed {
-    /// The place of its first item in the batch that was rehearsed.
+    /// The index of the first item of `batch` in the original batch.
     pub first: usize,
-    /// The items from there on, perhaps not all.
+    /// The items from `first` onwards, with effects in place of scripts. Later items may be left out.
     pub batch: Batch,
-    /// For each of them, an answer that is too large for the log. It counts once the entry is applied.
+    /// For each item, its answer if that is too large for the log. It is valid only once the entry is
+    /// applied.
     pub large_answers: Vec<Option<Value>>,
     /// Present if the items may be answered without a log entry.
     pub unlogged: Option<Unlogged>,
@@ -104,20 +108,20 @@ pub struct Rehearsed {
 /// The result of a batch that changes nothing. It is valid under the same conditions as a read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unlogged {
-    /// The index of the first entry that the rehearsal has not seen.
+    /// The index of the first entry that the evaluation has not seen.
     pub index: u64,
     /// The outcomes that the entry would have had.
     pub outcomes: Vec<Outcome>,
 }
 
-/// A copy of what a tablet has in memory, to rehearse one batch on.
+/// A copy of a tablet's in-memory state, on which the leader evaluates one batch.
 pub struct Rehearsal {
     tablet: Tablet,
     index: u64,
 }
 
 impl Batch {
-    /// Whether the entry with this index changes nothing, because it was rehearsed for another (S1).
+    /// Whether the batch must be skipped at this log index, because it was evaluated for another index (S1).
     pub fn is_void_at(&self, index: u64) -> bool {
         let is_misplaced =
             |item: &Item| matches!(&item.write, Write::Effects(effects) if effects.index != index);
@@ -126,7 +130,8 @@ impl Batch {
 }
 
 impl Item {
-    /// Whether the leader must rehearse the item: it has a script or a message, or watches an absent key.
+    /// Whether the leader must evaluate the item, because it has a script or a message, or watches an absent
+    /// key.
     pub fn needs_rehearsal(&self) -> bool {
         self.write.needs_rehearsal() || self.absent_watches().next().is_some()
     }
@@ -140,7 +145,7 @@ impl Item {
         absent.map(|(key, _)| Key { namespace: self.write.namespace().clone(), bytes: key.clone() })
     }
 
-    /// The same item with plain versions in place of the tokens for absent keys.
+    /// Returns a copy with plain versions in place of the tokens for absent keys.
     fn with_watches_resolved(&self, tablet: &Tablet) -> Item {
         let mut item = self.clone();
         if let Write::Operations(operations) = &mut item.write {
@@ -153,7 +158,7 @@ impl Item {
         item
     }
 
-    /// The same item as what it came to.
+    /// Returns an item with the same session data whose write is replaced by these effects.
     pub fn with_effects(&self, index: u64, key: &Key, all: Vec<Operation>, answer: Option<Value>) -> Item {
         let operations = Operations { key: key.clone(), watched: None, all };
         Item { write: Write::Effects(Box::new(Effects { index, operations, answer })), ..*self }
@@ -161,7 +166,8 @@ impl Item {
 }
 
 impl Rehearsal {
-    /// `index`: that of the entry behind the last one which the tablet has applied.
+    /// Copies the state that `batch` needs. `index` is the log index after the last entry that the tablet has
+    /// applied.
     pub fn new(tablet: &Tablet, batch: &Batch, index: u64) -> Rehearsal {
         let watched = batch.items.iter().flat_map(Item::absent_watches);
         let tablet = Tablet {
@@ -180,7 +186,7 @@ impl Rehearsal {
         Rehearsal { tablet, index }
     }
 
-    /// The rows are those of the tablet when it was copied.
+    /// Evaluates the batch. `rows` must be the tablet's rows at the time of the copy.
     pub fn run<R: Rows>(
         mut self,
         rows: &R,
@@ -192,7 +198,8 @@ impl Rehearsal {
         let mut context = ApplyContext::new(&mut self.tablet, &own);
         context.move_clock(batch.now_ms);
         context.begin_due_flushes();
-        // A flush goes by the epoch. A batch of an old one is refused when it is applied.
+        // Whether a flush is admitted depends on the epoch. A batch with an old epoch is refused when it is
+        // applied.
         let mut needs_entry = !context.is_of_this_epoch(batch.epoch);
         let mut batch_usage = Usage::default();
         let (mut items, mut large_answers) = (Vec::new(), Vec::new());
@@ -233,7 +240,7 @@ impl Rehearsal {
                     items.push(effects(written, None));
                 }
                 Ok((written, answer)) => items.push(effects(written, Some(answer))),
-                // What it has done to the copy must not be seen by the next one.
+                // Stop here, because the next item must not see the aborted script's changes to the copy.
                 Err(Ended(why)) => {
                     items.push(effects(Vec::new(), Some(Value::error(why))));
                     break;
@@ -248,9 +255,10 @@ impl Rehearsal {
     }
 }
 
-/// The operations that changed something, and the answer.
+/// The operations that changed something and the answer, or the reason for an abort.
 type Performed = Result<(Vec<Operation>, Value), Ended>;
 
+/// Evaluates one command or transaction.
 fn rehearse<R: Rows>(
     context: &mut ApplyContext<'_, R>,
     operations: &Operations,
@@ -296,7 +304,7 @@ fn rehearse<R: Rows>(
     let answers: Result<Vec<Value>, Ended> = answers.collect();
     let usage = calls.usage;
     let written = calls.written()?;
-    // After an error the rehearsal ends, so the changes need no rollback.
+    // An error ends the evaluation, so the changes need no rollback.
     context.changes.commit();
     Ok((answers.map(|answers| (written, joined(operations, answers))), usage))
 }

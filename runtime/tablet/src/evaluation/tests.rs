@@ -1,4 +1,4 @@
-//! Rehearsals with a leader whose scripts are lines of commands.
+//! Tests evaluations with a leader whose scripts are lines of commands.
 
 use std::collections::BTreeMap;
 

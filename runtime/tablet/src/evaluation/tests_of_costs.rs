@@ -1,4 +1,4 @@
-//! Which calls of scripts need a log entry, and what that entry holds.
+//! Tests which script calls need a log entry, and the content of that entry.
 
 use std::collections::BTreeMap;
 

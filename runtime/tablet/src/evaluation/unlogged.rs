@@ -5,8 +5,9 @@
 //! client must then get the answer of that run (X1). Two rules ensure this for scripts that may write:
 //!
 //! - A retry always gets an entry, so a delayed earlier attempt finds it in the session.
-//! - A sender that has given up on an attempt ignores a late reply, unless the reply has a large answer. That
-//!   may be the only copy of what a script has removed. So a batch with a large answer always gets an entry.
+//! - A sender that has given up on an attempt ignores a late reply, unless the answer is large. A large
+//!   answer may be the only copy of data that the script removed. So a batch with a large answer always gets
+//!   an entry.
 //!
 //! The first call of a session gets an entry too, because a tablet runs no retry of an unknown session.
 //!
@@ -21,14 +22,14 @@ use crate::apply::ApplyContext;
 use crate::sessions::KEPT_VALUE_MAX_BYTES;
 use crate::{Item, Outcome, Rows};
 
-/// Facts about a rehearsed write or batch, apart from its effects.
+/// The facts about an evaluated write or batch that decide whether it needs a log entry.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Usage {
-    /// False if it consists of reads and of scripts that are declared as read-only.
+    /// False if the write consists only of reads and of scripts that are declared as read-only.
     pub may_write: bool,
-    /// Its answer may depend on an expiry that the log's clock has not reached.
+    /// Whether the answer may depend on an expiry that the replicated clock has not reached.
     pub saw_expiry: bool,
-    /// It is a retry, or its answer is too large for the session.
+    /// Whether the write is a retry, or its answer is too large for the session.
     pub is_retry_or_large: bool,
 }
 
@@ -86,7 +87,7 @@ pub fn sees_expiry<R: Rows>(
     Ok(false)
 }
 
-/// The outcomes that applying these rehearsed items would give.
+/// Returns the outcomes that these evaluated items would have if they were applied.
 pub fn outcomes(items: &[Item]) -> Vec<Outcome> {
     let answer = |item: &Item| match &item.write {
         Write::Effects(effects) => effects.answer.clone(),

@@ -1,5 +1,7 @@
-//! Numbers of any number of bits inside a string, as `BITFIELD` reads and writes them. *Invariant:* a number
-//! that does not fit is wrapped, saturated or left out as was asked; nothing else of the string changes.
+//! Reads and writes integers of arbitrary width inside a string, for `BITFIELD`.
+//!
+//! *Invariant:* a number that does not fit is wrapped, saturated or not written, as the command asks. No bit
+//! outside the field changes.
 
 use std::ops::Range;
 
@@ -8,13 +10,13 @@ use dkc_kv::operation::{BitField, BitFieldAct, Overflow};
 
 use super::bits;
 
-/// Bytes that a string needs for all that is written to it.
+/// Returns the length that a string needs to hold all fields that these actions write.
 pub fn bytes_written(acts: &[BitFieldAct]) -> u64 {
     let written = acts.iter().map(BitFieldAct::field).filter(|(is_write, _)| *is_write);
     written.map(|(_, field)| (field.offset + u64::from(field.bits)).div_ceil(8)).max().unwrap_or(0)
 }
 
-/// The range of bytes that a step uses, and the same step with its offset counted from the first of them.
+/// Returns the range of bytes that an action uses, and the action with its offset relative to that range.
 pub fn localize(act: &BitFieldAct) -> (Range<usize>, BitFieldAct) {
     let mut act = *act;
     let (BitFieldAct::Get(field) | BitFieldAct::Set(field, ..) | BitFieldAct::Increment(field, ..)) =
@@ -24,13 +26,13 @@ pub fn localize(act: &BitFieldAct) -> (Range<usize>, BitFieldAct) {
     (first..first + (field.offset as usize + usize::from(field.bits)).div_ceil(8), act)
 }
 
-/// Carries out one step on a string that has room for it.
+/// Carries out one action on a string. The string must be long enough for a write.
 pub fn carry_out(text: &mut [u8], act: &BitFieldAct) -> Value {
     match *act {
         BitFieldAct::Get(field) => Value::Integer(get(text, field)),
         BitFieldAct::Set(field, number, overflow) => {
             let old = get(text, field);
-            // An unsigned field takes a negative number for a very large one.
+            // An unsigned field interprets a negative number as a very large one.
             let wanted = if field.is_signed { i128::from(number) } else { i128::from(number as u64) };
             let Some(number) = fitted(field, wanted, overflow) else { return Value::Nil };
             put(text, field, number);
@@ -51,7 +53,7 @@ fn get(text: &[u8], field: BitField) -> i64 {
     extended(field, number)
 }
 
-/// The sign of a signed number goes on to the left.
+/// Truncates a number to the field's width, and sign-extends it if the field is signed.
 fn extended(field: BitField, number: u64) -> i64 {
     let unused = 64 - u32::from(field.bits);
     if field.is_signed { (number << unused) as i64 >> unused } else { (number << unused >> unused) as i64 }

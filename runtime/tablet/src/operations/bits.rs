@@ -1,4 +1,4 @@
-//! Bits of a string, numbered from the highest of the first byte, as Redis numbers them.
+//! Implements the bit commands on strings. As in Redis, bit 0 is the most significant bit of the first byte.
 
 use std::ops::Range;
 
@@ -22,7 +22,7 @@ pub fn set(text: &mut [u8], offset: u64, bit: bool) -> bool {
     before
 }
 
-/// The range of the one byte that holds a bit.
+/// Returns the range of the byte that holds a bit.
 pub fn byte_of(offset: u64) -> Range<usize> {
     let at = (offset / 8) as usize;
     at..at + 1
@@ -49,8 +49,9 @@ pub fn count<E>(
     Ok(Value::count(ones - outside.filter(|at| get(&text, *at as u64)).count()))
 }
 
-/// The first bit that is `bit` in a string of this length, or -1. Without an `end`, zeros follow the string.
-/// `load` returns a range of its bytes. The ranges double in size, so an early match loads little.
+/// Returns the offset of the first bit that equals `bit` in a string of this length, or -1. Without an `end`,
+/// the string counts as padded with zeros. `load` returns a range of its bytes. The ranges double in size, so
+/// an early match loads little.
 pub fn position<E>(
     length: usize,
     bit: bool,
@@ -78,7 +79,8 @@ pub fn position<E>(
     Ok(if !bit && end.is_none() { Value::count(bits.end) } else { Value::Integer(-1) })
 }
 
-/// Unlike elsewhere, an end before the start is never put right.
+/// Resolves the range of `BITPOS`. Unlike `Span::of`, it clamps negative indexes to 0 before it compares
+/// them.
 fn span_of_position(span: Span, length: usize) -> Option<Range<usize>> {
     let length = i64::try_from(length).ok()?;
     let from_end = |at: i64| if at < 0 { at.saturating_add(length).max(0) } else { at };
@@ -86,7 +88,7 @@ fn span_of_position(span: Span, length: usize) -> Option<Range<usize>> {
     (start <= end).then(|| start as usize..end as usize + 1)
 }
 
-/// The shorter ones are filled up with zeros.
+/// Combines strings for `BITOP`. Shorter strings are padded with zeros.
 pub fn operate(operator: BitOperator, texts: &[Bytes]) -> Vec<u8> {
     let length = texts.iter().map(Bytes::len).max().unwrap_or(0);
     let byte = |text: &Bytes, at: usize| text.get(at).copied().unwrap_or(0);

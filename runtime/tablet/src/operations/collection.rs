@@ -1,5 +1,5 @@
-//! What all collections have in common: opening a head, working on elements, and writing the head back.
-//! `layout` finds the entries in the rows.
+//! Provides the steps that all collections share: opening a head, working on elements, and writing the head
+//! back. `layout` finds the entries in the rows.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,8 @@ use crate::head::{CollectionKind, Contents, Head, LIST_MIDDLE, element_prefix, s
 use crate::view::{KeyRow, View};
 
 impl<R: Rows> View<'_, R> {
-    /// What is there, if it is of this type.
+    /// Opens the key's collection. Returns `None` if the key is absent, and `WRONGTYPE` if it holds another
+    /// type.
     pub fn open(&self, key: &Key, kind: CollectionKind) -> Ran<Option<Open>, R> {
         let key_row = self.find_row(key)?;
         match (key_row.head().cloned(), key_row.live()) {
@@ -35,7 +36,7 @@ impl<R: Rows> View<'_, R> {
         if self.tablet.uses_trees() { Ok(()) } else { check_count(elements) }
     }
 
-    /// All names and values. The elements of a list have empty names.
+    /// Loads all names and values. The elements of a list have empty names.
     pub fn elements(&self, open: &Open) -> Ran<Vec<(Bytes, Bytes)>, R> {
         check_count(open.head.elements)?;
         let mut all = Vec::with_capacity(open.head.elements as usize);
@@ -55,7 +56,7 @@ impl<R: Rows> View<'_, R> {
         (Bytes::copy_from_slice(name), Bytes::copy_from_slice(value))
     }
 
-    /// All names; none if there is no such collection.
+    /// Loads all names. An absent collection has none.
     pub fn names(&self, open: Option<&Open>) -> Ran<Vec<Bytes>, R> {
         let Some(open) = open else { return Ok(Vec::new()) };
         check_count(open.head.elements)?;
@@ -67,7 +68,7 @@ impl<R: Rows> View<'_, R> {
         Ok(all)
     }
 
-    /// Random names and values, as `Draw::ranks` chooses them. Only the chosen elements are loaded.
+    /// Loads random names and values, as `Draw::ranks` chooses them. No other element is loaded.
     pub fn drawn(&self, open: Option<&Open>, seed: u64, count: i64) -> Ran<Vec<(Bytes, Bytes)>, R> {
         let Some(open) = open else { return Ok(Vec::new()) };
         self.check_count_before_trees(open.head.elements)?;
@@ -84,7 +85,7 @@ impl<R: Rows> View<'_, R> {
         Ok(ranks.iter().filter_map(element).collect())
     }
 
-    /// Every row of a collection except its head, without the prefix that they share.
+    /// Loads every row of a collection except its head. The keys are returned without their common prefix.
     pub fn all_rows(&self, key_row: &KeyRow, head: &Head) -> Ran<Vec<(Vec<u8>, Bytes)>, R> {
         check_count(head.elements)?;
         let mut all = Vec::new();
@@ -101,12 +102,13 @@ impl<R: Rows> View<'_, R> {
     }
 }
 
+/// Fails if an operation would work on more than `ELEMENTS_MAX` elements.
 pub fn check_count<E>(elements: u64) -> Result<(), super::Stop<E>> {
     if elements > ELEMENTS_MAX as u64 { fault(Fault::TooManyElements) } else { Ok(()) }
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    /// What is there if it is of this type, or a new one.
+    /// Opens the key's collection, or creates an empty one if the key is absent.
     pub fn open_or_new(&mut self, key: &Key, kind: CollectionKind) -> Ran<Open, R> {
         if let Some(open) = self.view().open(key, kind)? {
             return Ok(open);
@@ -125,12 +127,12 @@ impl<R: Rows> ApplyContext<'_, R> {
         if value.len() > self.tablet.value_max_bytes { fault(Fault::TooLarge) } else { Ok(()) }
     }
 
-    /// Returns the previous value.
+    /// Adds or replaces an element, and returns its previous value.
     pub fn put_element(&mut self, open: &mut Open, name: &[u8], value: &[u8]) -> Ran<Option<Bytes>, R> {
         self.swap_element(open, name, Some(value))
     }
 
-    /// Returns the previous value.
+    /// Removes an element, and returns its previous value.
     pub fn remove_element(&mut self, open: &mut Open, name: &[u8]) -> Ran<Option<Bytes>, R> {
         self.swap_element(open, name, None)
     }
@@ -142,11 +144,11 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(old)
     }
 
-    /// Writes the head of a collection that has changed. One without elements is none, unless it is a stream.
+    /// Writes the head of a changed collection. An empty collection is deleted, unless it is a stream.
     pub fn close(&mut self, open: Open) {
         let Open { key_row, head, .. } = open;
         if head.elements == 0 && head.kind != CollectionKind::Stream {
-            // A converted hash may keep the order of fields that an early release removed.
+            // A converted hash may still have a field-order entry that an early release left behind.
             if head.contents.is_some() {
                 self.add_garbage(&key_row, &head);
             }
@@ -163,7 +165,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         self.put_head(key_row, &header, &head);
     }
 
-    /// Whatever is there goes, and a new one takes its place.
+    /// Removes the key's current value of any type, and creates an empty collection.
     pub fn open_anew(&mut self, key: &Key, kind: CollectionKind) -> Ran<Open, R> {
         let key_row = self.find_row(key)?;
         self.remove(key_row);
@@ -171,7 +173,7 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 }
 
-/// Numbers that follow from a seed, the same on every replica.
+/// A xorshift generator. The seed is part of the command, so every replica draws the same numbers.
 pub struct Draw(u64);
 
 impl Draw {
@@ -186,13 +188,13 @@ impl Draw {
         self.0 % bound.max(1)
     }
 
-    /// Up to `count` different ranks below `length`. A negative count allows repetitions.
+    /// Returns up to `count` distinct ranks below `length`. A negative count allows repetitions.
     pub fn ranks(&mut self, length: u64, count: i64) -> Vec<u64> {
         let wanted = count.unsigned_abs().min(ELEMENTS_MAX as u64);
         if count < 0 && length > 0 {
             return (0..wanted).map(|_| self.below(length)).collect();
         }
-        // This is a Fisher-Yates shuffle that stores only the places that were swapped.
+        // This is a Fisher-Yates shuffle that stores only the swapped positions.
         let mut swapped = BTreeMap::new();
         let next = |at: u64| {
             let other = at + self.below(length - at);

@@ -1,5 +1,5 @@
-//! Intersections and differences of sets and sorted sets. One input is walked and the others are probed, so
-//! a small input makes the command cheap however large the others are.
+//! Computes intersections and differences of sets and sorted sets. One input is walked and the others are
+//! probed, so a small input makes the command cheap even if the others are large.
 
 use bytes::Bytes;
 
@@ -19,7 +19,7 @@ const PORTION_MAX: usize = 1024;
 pub type Member = (Bytes, Bytes);
 
 impl<R: Rows> View<'_, R> {
-    /// The members that all inputs have, in ascending order.
+    /// Returns the members that all inputs have, in ascending order.
     pub(super) fn intersection(&self, inputs: &[Option<Open>]) -> Ran<Vec<Member>, R> {
         let mut members = Vec::new();
         self.each_common(inputs, &mut |portion| self.keep(&mut members, portion))?;
@@ -36,7 +36,7 @@ impl<R: Rows> View<'_, R> {
         Ok(count.min(limit))
     }
 
-    /// The members of the first input that no other has, in ascending order.
+    /// Returns the members of the first input that no other input has, in ascending order.
     pub(super) fn difference(&self, inputs: &[Option<Open>]) -> Ran<Vec<Member>, R> {
         let mut members = Vec::new();
         if let [Some(first), others @ ..] = inputs {

@@ -1,8 +1,8 @@
-//! The longest common subsequence of two strings, and where it stands in both.
+//! Computes the longest common subsequence of two strings and its positions in both, for `LCS`.
 
 use dkc_kv::Value;
 
-/// Bytes that follow one another in both strings.
+/// A run of bytes that is contiguous in both strings, given as two inclusive ranges.
 struct Match {
     one: (usize, usize),
     other: (usize, usize),
@@ -14,7 +14,7 @@ impl Match {
     }
 }
 
-/// Lengths for all beginnings of both strings, row by row.
+/// The dynamic-programming table: the subsequence's length for every pair of prefixes, in row-major order.
 struct Lengths {
     width: usize,
     all: Vec<u32>,
@@ -38,7 +38,7 @@ impl Lengths {
         self.all[i * self.width + j]
     }
 
-    /// Places of equal bytes, from the end to the beginning.
+    /// Visits the positions of the subsequence's bytes in both strings, from last to first.
     fn walk(&self, one: &[u8], other: &[u8], mut visit: impl FnMut(usize, usize)) {
         let (mut i, mut j) = (one.len(), other.len());
         while i > 0 && j > 0 {
@@ -61,7 +61,7 @@ pub fn longest(one: &[u8], other: &[u8]) -> Vec<u8> {
     common
 }
 
-/// The answer of `LCS IDX`: matches from the end to the beginning, and the whole length.
+/// Builds the answer of `LCS IDX`: the matches from last to first, and the total length.
 pub fn ranges(one: &[u8], other: &[u8], length_min: u64, with_length: bool) -> Value {
     let lengths = Lengths::of(one, other);
     let mut all: Vec<Match> = Vec::new();

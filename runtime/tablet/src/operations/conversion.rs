@@ -19,7 +19,7 @@ use crate::rows::{KIND_DATA, RecordHeader, split_data_row, try_scan_range};
 const KEYS_PER_STEP: usize = 2048;
 /// One step converts this many collections at most.
 const COLLECTIONS_PER_STEP: usize = 256;
-/// One step moves about this much, which takes a few milliseconds.
+/// One step moves about this many bytes, which takes a few milliseconds.
 const BYTES_PER_STEP: usize = 1024 * 1024;
 /// Counted for each entry in addition to its length.
 const ENTRY_COST_BYTES: usize = 512;
@@ -62,7 +62,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(())
     }
 
-    /// Returns whether nothing of this key is left to convert.
+    /// Converts as much of a collection as `room` allows. Returns whether the collection is done.
     fn convert(&mut self, key: &Key, room: &mut usize) -> Ran<bool, R> {
         let key_row = self.find_row(key)?;
         let (Some(head), Some(record)) = (key_row.head().cloned(), key_row.live()) else { return Ok(true) };
@@ -92,7 +92,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(is_done)
     }
 
-    /// Loads the rows of entries from a key on, until the room is used up.
+    /// Loads the entry rows starting at `from`, until the byte allowance in `room` is used up.
     fn portion(&self, open: &Open, from: &[u8], room: &mut usize) -> Ran<Portion, R> {
         let (mut entries, mut next) = (Vec::new(), None);
         self.view().scan(&open.prefix, from, &mut |key, value| {

@@ -1,4 +1,4 @@
-//! All that a key holds, out of and into rows: `DUMP` and `RESTORE`.
+//! Implements `DUMP` and `RESTORE`, which read or write the whole value of a key.
 
 use dkc_kv::operation::{AddHow, Content, End, HashAct, ListAct, SetAct, SortedSetAct};
 use dkc_kv::{Expiry, Fault, Key, Score, Value, rdb};
@@ -94,7 +94,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(Value::OKAY)
     }
 
-    /// Nothing of it is refused once the key was removed.
+    /// Checks all limits in advance, so that the restore cannot fail after it has removed the old value.
     fn check_content(&self, content: &Content) -> Ran<(), R> {
         match content {
             Content::Stream(parts) => self.check_parts(parts),

@@ -1,5 +1,6 @@
-//! `OBJECT ENCODING`: what Redis 7.0 with its defaults would say of a value that was written at once. Ours
-//! are stored otherwise; Redis also remembers what a value was before.
+//! Implements `OBJECT ENCODING`. It reports the encoding that Redis 7.0 with default settings would choose
+//! for a value written in one command. dkc stores values differently, and unlike Redis it does not remember a
+//! value's earlier encoding.
 
 use bytes::Bytes;
 use dkc_kv::Value;
@@ -12,13 +13,13 @@ use crate::view::{KeyRow, View};
 
 /// Up to this length a string is `embstr`.
 const EMBEDDED_MAX_BYTES: usize = 44;
-/// A hash with more fields is no `listpack`.
+/// The maximum number of fields in a `listpack` hash.
 const HASH_LISTPACK_MAX_ELEMENTS: u64 = 512;
-/// Nor is a sorted set with more members.
+/// The maximum number of members in a `listpack` sorted set.
 const SORTED_SET_LISTPACK_MAX_ELEMENTS: u64 = 128;
-/// Nor is either with a longer element.
+/// The maximum length of an element in a `listpack`.
 const LISTPACK_MAX_BYTES: usize = 64;
-/// A set of more integers is no `intset`.
+/// The maximum number of members in an `intset`.
 const INTSET_MAX_ELEMENTS: u64 = 512;
 
 impl<R: Rows> View<'_, R> {

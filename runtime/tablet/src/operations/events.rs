@@ -1,7 +1,8 @@
-//! Key events: what an operation has done to its keys, in Redis's names. They are found by comparing the keys
-//! before and after it, which only a namespace pays for that asks for events.
+//! Publishes Redis's keyspace notifications. The events are derived by comparing each key before and after an
+//! operation. Only namespaces that have enabled events pay for the comparison.
 //!
-//! *Invariant:* the functions that name events list every act, so a new act does not compile without one.
+//! *Invariant:* the functions that name events list every action, so a new action does not compile until it
+//! is listed.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
@@ -19,7 +20,7 @@ use super::key_of;
 use crate::Rows;
 use crate::apply::ApplyContext;
 
-/// Its class and its name.
+/// An event's class, as a letter of `notify-keyspace-events`, and its name.
 type Event = (char, &'static str);
 
 const DELETE: Event = ('g', "del");
@@ -27,7 +28,7 @@ const EXPIRE: Event = ('g', "expire");
 const PERSIST: Event = ('g', "persist");
 const SET: Event = ('$', "set");
 
-/// What tells whether a key has changed.
+/// The properties of a key that are compared to detect a change.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Glance {
     version: u64,
@@ -36,6 +37,7 @@ pub struct Glance {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
+    /// Publishes an event, if the namespace has enabled its class.
     pub fn notify(&mut self, key: &Key, class: char, event: &'static str) {
         for message in self.tablet.events(&key.namespace).messages(class, event, &key.bytes) {
             let position = self.tablet.next_version();
@@ -53,7 +55,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         }))
     }
 
-    /// At the keys of an operation, in the order of their events.
+    /// Records the state of each key of an operation, in the order in which their events are published.
     pub(super) fn glances(
         &self,
         namespace: &Namespace,
@@ -70,7 +72,8 @@ impl<R: Rows> ApplyContext<'_, R> {
             .collect()
     }
 
-    /// Comes before the other events of a command. What `RENAME` and `COPY` replace is new, too.
+    /// Publishes the event `new`, which precedes a command's other events. A key that `RENAME`, `COPY` or
+    /// `RESTORE` overwrites also counts as new.
     pub(super) fn notify_new(
         &mut self,
         key: &Key,
@@ -88,7 +91,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(())
     }
 
-    /// `events` is told what the key is now, if it has changed.
+    /// If the key has changed, publishes the events that `events` returns for its new state.
     fn notify_change(
         &mut self,
         key: &Key,
@@ -137,7 +140,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         })
     }
 
-    /// The same for the writes that both protocols have.
+    /// Publishes the events of a plain write, which both memcached and Redis clients send.
     pub fn notify_write(&mut self, write: &Write, key: &Key, before: Option<Glance>) -> Result<(), R::Error> {
         use StoreMode::*;
         self.notify_new(key, before, None)?;
@@ -156,7 +159,8 @@ impl<R: Rows> ApplyContext<'_, R> {
     }
 }
 
-/// What replaces a key has no event of its own when it leaves none.
+/// Returns an action's event for one of its keys. An action that overwrites a key has no event of its own if
+/// the result is empty.
 fn event_of(act: &Act, is_first: bool, exists: bool) -> Option<Event> {
     match act {
         Act::Key(act) => of_key(act, is_first, exists),

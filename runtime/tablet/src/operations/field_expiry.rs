@@ -1,12 +1,13 @@
-//! Fields of a hash that expire. Beside its elements the hash has these entries:
+//! Implements the expiry of hash fields. In addition to its elements, the hash has these entries:
 //!
 //! ```text
 //! 't' field                → u64 when it expires
 //! 'x' u64 that time, field → nothing
 //! ```
 //!
-//! *Invariant:* no field expires before `Head::first`, and the key's expiry row is no later than that. A
-//! write removes what is due before it looks at the key (`settle`), and a read waits for an entry that does.
+//! *Invariant:* no field expires before `Head::first`, and the key's expiry row is no later than that time. A
+//! write removes expired fields before it uses the key (`settle`). A read waits for a log entry that removes
+//! them.
 
 use bytes::Bytes;
 use dkc_kv::operation::FieldAct;
@@ -40,14 +41,14 @@ impl<R: Rows> View<'_, R> {
         Ok(field.len() <= KEY_MAX_BYTES && self.element(open, field)?.is_some())
     }
 
-    /// Of a hash that was not settled.
+    /// Returns a field's value unless it has expired. This is for hashes on which `settle` was not called.
     pub(super) fn living_field(&self, key: &Key, field: &[u8]) -> Ran<Option<Bytes>, R> {
         let Some(open) = self.open(key, CollectionKind::Hash)? else { return Ok(None) };
         let lives = self.field_expiry(&open, field)?.is_none_or(|at_ms| at_ms > self.tablet.clock_ms());
         Ok(self.element(&open, field)?.filter(|_| lives))
     }
 
-    /// The fields that have expired by then, and when the next one does.
+    /// Returns the fields that have expired at `now_ms`, and the expiry time of the next field.
     pub(super) fn fields_due(&self, open: &Open, now_ms: u64) -> Ran<(Vec<Bytes>, Option<u64>), R> {
         let (mut due, mut next_ms) = (Vec::new(), None);
         self.each(open, &[BY_TIME], &open.head.first.to_be_bytes(), &mut |name, _| {
@@ -72,7 +73,7 @@ impl<R: Rows> View<'_, R> {
             if !self.has_field(&open, field)? {
                 return Ok(NO_FIELD);
             }
-            // Seconds are rounded up here, unlike those of keys.
+            // Seconds are rounded up for fields. For keys they are rounded to the nearest second.
             Ok(match (self.field_expiry(&open, field)?, is_absolute, in_seconds) {
                 (None, ..) => NO_EXPIRY,
                 (Some(at_ms), true, true) => Value::Integer(at_ms.div_ceil(1000) as i64),

@@ -1,8 +1,8 @@
-//! A small hash answers in the order in which its fields came, as in Redis. Its entry `o` has a short digest
-//! of each.
+//! Returns the fields of a small hash in insertion order, as Redis does. The hash's entry `o` lists a short
+//! digest of each field in that order.
 //!
-//! *Invariant:* the entry decides nothing but the order of answers, so programs that do not keep it up do no
-//! harm: fields that it lacks come first.
+//! *Invariant:* the entry affects only the order of answers, so a release that does not maintain it does no
+//! harm. Fields that are missing from it come first.
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
@@ -14,6 +14,7 @@ use crate::apply::ApplyContext;
 use crate::head::marks::FIELD_ORDER;
 use crate::view::View;
 
+/// A hash with more fields does not keep their order.
 const FIELDS_MAX: u64 = 128;
 
 fn digest(field: &[u8]) -> [u8; 4] {
@@ -42,7 +43,7 @@ impl<R: Rows> View<'_, R> {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    /// After these fields were added to a hash that had so many, or removed from it.
+    /// Updates the order after `fields` were added or removed. `before` is the previous number of fields.
     pub(super) fn keep_order(&mut self, open: &mut Open, before: u64, fields: &[&Bytes]) -> Ran<(), R> {
         let now = open.head.elements;
         if now == before || now.min(before) > FIELDS_MAX {

@@ -1,4 +1,5 @@
-//! Places in a sorted set. A search reads the cells around its centre, and the short gaps between them.
+//! Implements the geo commands on a sorted set whose scores are geohashes. A search reads the cells around
+//! its centre, and the short gaps between them.
 
 use bytes::Bytes;
 use dkc_kv::geo::Point;

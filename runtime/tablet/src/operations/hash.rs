@@ -1,4 +1,4 @@
-//! Hashes: each field is an element with its value. See also `field_order` and `field_expiry`.
+//! Implements the hash commands. Each field is an element. See also `field_order` and `field_expiry`.
 
 use bytes::Bytes;
 use dkc_kv::decimal::NoSum;
@@ -70,7 +70,7 @@ impl<R: Rows> View<'_, R> {
     }
 }
 
-/// Names and values in turn.
+/// Flattens pairs into alternating names and values.
 fn pairs(all: Vec<(Bytes, Bytes)>) -> Vec<Value> {
     all.into_iter().flat_map(|(name, value)| [Value::Text(name), Value::Text(value)]).collect()
 }
@@ -161,7 +161,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(removed.len())
     }
 
-    /// Says how many there were.
+    /// Removes the named elements, and returns how many of them existed.
     pub(super) fn remove_all(&mut self, open: &mut Open, names: &[Bytes]) -> Ran<usize, R> {
         let mut removed = 0;
         for name in names {

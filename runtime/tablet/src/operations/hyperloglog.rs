@@ -1,4 +1,4 @@
-//! `PFADD`, `PFCOUNT` and `PFMERGE`.
+//! Implements `PFADD`, `PFCOUNT` and `PFMERGE`. A HyperLogLog is stored as a string.
 
 use bytes::Bytes;
 use dkc_kv::hyperloglog::HyperLogLog;

@@ -1,4 +1,4 @@
-//! What can be done with a key, whatever it holds.
+//! Implements the commands that work on keys of any type, such as `DEL`, `EXPIRE` and `RENAME`.
 
 use bytes::Bytes;
 use dkc_kv::operation::{ExpireCondition, KeyAct};
@@ -69,7 +69,7 @@ impl<R: Rows> View<'_, R> {
         })
     }
 
-    /// 0 if there is none.
+    /// Returns the key's version, or 0 if the key is absent.
     pub(super) fn version(&self, key: &Key) -> Result<u64, R::Error> {
         Ok(self.find_row(key)?.live().map_or(0, |record| record.version))
     }

@@ -1,12 +1,11 @@
 //! Reads and writes the entries of a collection, wherever they are stored.
 //!
-//! An entry has a key, which is a mark and a name, and a value. A collection keeps its entries in a tree
-//! (`tablet::tree`). Up to state format 6 each entry had a row of its own. Such a collection stays usable,
-//! and
-//! `conversion` moves its entries into a tree in the order of their keys. Lists have no keys; see
-//! `list_layout`.
+//! An entry has a key, which is a mark and a name, and a value. A collection keeps its entries in a [`Tree`].
+//! Up to state format 6, each entry had its own row. Such a collection stays usable while `conversion` moves
+//! its entries into a tree in key order. The elements of a list have no keys, so `list_layout` handles them.
 //!
 //! *Invariant:* entries with keys below `Contents::rows_from` are in the tree, and all others are rows.
+//!
 //! *Invariant:* after a change to an entry the collection must be closed, because its head holds the root.
 
 use bytes::Bytes;
@@ -19,18 +18,18 @@ use crate::page::Page;
 use crate::tree::{Target, Tree};
 use crate::view::{KeyRow, View};
 
-/// Receives a name and a value, and returns whether to go on.
+/// A callback that receives a name and a value, and returns whether to continue.
 pub type Visit<'v> = &'v mut dyn FnMut(&[u8], &[u8]) -> bool;
 
-/// A collection that is being worked on.
+/// A collection that a command has opened. `close` writes its changed head back.
 pub struct Open {
     pub key_row: KeyRow,
     pub head: Head,
-    /// All of its rows begin with this.
+    /// The common prefix of the collection's element rows.
     pub(super) prefix: Vec<u8>,
 }
 
-/// The key of an entry.
+/// Builds the key of an entry.
 pub fn entry_key(mark: u8, name: &[u8]) -> Vec<u8> {
     [&[mark], name].concat()
 }
@@ -45,12 +44,12 @@ impl Open {
         Open { key_row, head, prefix }
     }
 
-    /// The row of an entry that is not in the tree.
+    /// Returns the row key of an entry that is not in the tree.
     pub(super) fn row(&self, key: &[u8]) -> Vec<u8> {
         [&self.prefix, key].concat()
     }
 
-    /// The tree, if it holds all entries.
+    /// Returns the tree if it holds all entries.
     pub fn whole_tree(&self) -> Option<&Tree> {
         self.head
             .contents
@@ -59,7 +58,7 @@ impl Open {
             .map(|contents| &contents.tree)
     }
 
-    /// The tree, if an entry with this key belongs there.
+    /// Returns the tree if an entry with this key belongs in it.
     pub fn tree_for(&self, key: &[u8]) -> Option<&Tree> {
         let contents = self.head.contents.as_ref()?;
         contents.rows_from.as_ref().is_none_or(|first_row| key < first_row).then_some(&contents.tree)
@@ -67,7 +66,7 @@ impl Open {
 }
 
 impl<R: Rows> View<'_, R> {
-    /// Reads the pages of the collection whose rows have this prefix.
+    /// Returns a reader for the pages of the collection whose rows have this prefix.
     pub(super) fn pages(&self, prefix: &[u8]) -> impl Fn(u64) -> Result<Option<Bytes>, R::Error> {
         move |number| self.row(&page_row(prefix, number))
     }
@@ -79,7 +78,7 @@ impl<R: Rows> View<'_, R> {
         }
     }
 
-    /// The values of several elements. Names in ascending order are the fastest.
+    /// Returns the values of several elements. It is fastest if the names are in ascending order.
     pub fn elements_named(&self, open: &Open, names: &[&[u8]]) -> Result<Vec<Option<Bytes>>, R::Error> {
         let keys: Vec<Vec<u8>> = names.iter().map(|name| entry_key(marks::ELEMENT, name)).collect();
         let Some(tree) = open.whole_tree() else {
@@ -119,8 +118,8 @@ impl<R: Rows> View<'_, R> {
         self.meter.check()
     }
 
-    /// Visits the entries whose keys have a prefix, from a name on. A name is a key without the prefix.
-    /// Fails as soon as `visit` has loaded more than the meter allows.
+    /// Visits the entries whose keys have a prefix, starting at the name `from`. A name is a key without the
+    /// prefix. Fails as soon as `visit` has loaded more than the meter allows.
     pub fn each(&self, open: &Open, prefix: &[u8], from: &[u8], visit: Visit<'_>) -> Ran<(), R> {
         let start = [prefix, from].concat();
         let mut first_row = &start[..];
@@ -135,7 +134,7 @@ impl<R: Rows> View<'_, R> {
         self.scan(&open.row(prefix), &first_row[prefix.len()..], visit)
     }
 
-    /// As `each`, but skips a number of entries first. A tree skips them without reading them.
+    /// Like `each`, but skips a number of entries first. A tree skips them without reading them.
     pub fn each_after(
         &self,
         open: &Open,
@@ -155,7 +154,7 @@ impl<R: Rows> View<'_, R> {
         self.scan_tree(open, tree, Target::Rank(rank), prefix, visit).map(drop)
     }
 
-    /// The number of entries with a prefix whose names are at least `from` and less than `to`.
+    /// Counts the entries with a prefix whose names are at least `from` and less than `to`.
     pub fn count_between(&self, open: &Open, prefix: &[u8], from: &[u8], to: &[u8]) -> Ran<u64, R> {
         if let Some(tree) = open.whole_tree() {
             let rank = |name| self.rank_in(open, tree, &[prefix, name].concat());
@@ -169,7 +168,8 @@ impl<R: Rows> View<'_, R> {
         Ok(count)
     }
 
-    /// The elements come first, and in a sorted set the index by score follows them.
+    /// Returns a key's rank in the tree. Two cases need no lookup: the elements come first, and in a sorted
+    /// set the index by score follows them.
     fn rank_in(&self, open: &Open, tree: &Tree, key: &[u8]) -> Result<u64, R::Error> {
         match (key, open.head.kind) {
             ([marks::ELEMENT], _) => Ok(0),
@@ -178,7 +178,7 @@ impl<R: Rows> View<'_, R> {
         }
     }
 
-    /// Returns whether it reached the end of the tree.
+    /// Visits the tree's entries while they have the prefix. Returns whether it reached the end of the tree.
     pub(super) fn scan_tree(
         &self,
         open: &Open,
@@ -217,7 +217,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(edited.old)
     }
 
-    /// As `swap_entry`, for callers that do not need the previous value.
+    /// Like `swap_entry`, for callers that do not need the previous value.
     pub fn set_entry(&mut self, open: &mut Open, key: &[u8], value: Option<&[u8]>) -> Ran<(), R> {
         if open.tree_for(key).is_some() {
             return self.swap_entry(open, key, value).map(drop);

@@ -1,4 +1,4 @@
-//! The commands on lists. `list_layout` finds the elements in the rows.
+//! Implements the list commands. `list_layout` finds the elements in the rows.
 
 use bytes::Bytes;
 use dkc_kv::operation::{End, ListAct, Span};
@@ -13,7 +13,7 @@ use crate::apply::ApplyContext;
 use crate::head::CollectionKind;
 use crate::view::View;
 
-/// A search from the tail reads this many elements first, and twice as many each time it goes on.
+/// A search from the tail reads this many elements first, and doubles the number for each further read.
 const FIRST_WINDOW: u64 = 8;
 const WINDOW_MAX: u64 = 64 * 1024;
 
@@ -23,7 +23,7 @@ struct Search<'e> {
     from: End,
     /// The number of elements to compare at most.
     looks: u64,
-    /// The number of matches to pass over.
+    /// The number of matches to skip.
     skipped: u64,
     /// The number of matches to return at most.
     wanted: u64,
@@ -41,7 +41,7 @@ fn no_limit_if_zero(limit: u64) -> u64 {
 }
 
 impl Open {
-    /// Counted from the end if negative.
+    /// Resolves an index, which counts from the end if it is negative. Returns `None` if it is out of range.
     fn index(&self, index: i64) -> Option<u64> {
         let length = i64::try_from(self.head.elements).ok()?;
         let index = if index < 0 { index.checked_add(length)? } else { index };
@@ -97,12 +97,12 @@ impl<R: Rows> View<'_, R> {
         Ok(all)
     }
 
-    /// The elements from this index to the end of the list.
+    /// Loads the elements from this index to the end of the list.
     fn list_tail(&self, open: &Open, start: u64) -> Ran<Vec<Bytes>, R> {
         self.list_elements(open, Span { start: start as i64, end: -1 }, |_| {})
     }
 
-    /// The indexes of the matches, in the order in which the search meets them. No element is loaded.
+    /// Returns the indexes of the matches in search order. No element is kept in memory.
     fn indexes_of(&self, open: &Open, search: &Search<'_>) -> Ran<Vec<u64>, R> {
         let length = open.head.elements;
         self.check_count_before_trees(length)?;
@@ -134,7 +134,7 @@ impl<R: Rows> View<'_, R> {
         Ok(found)
     }
 
-    /// Visits the indexes in a range at which the list has this element, until `visit` answers false.
+    /// Visits the indexes in a range at which the list has this element, until `visit` returns false.
     fn each_match(
         &self,
         open: &Open,
@@ -186,7 +186,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         }
     }
 
-    /// The first of several keys that has a collection of this type.
+    /// Opens the first of several keys that exists. It must hold a collection of this type.
     pub(super) fn first_with_elements(
         &mut self,
         key: &Key,
@@ -311,8 +311,8 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(Value::Integer(length as i64))
     }
 
-    /// Replaces the elements from index `start` on, in a list that still has rows for its elements. Elements
-    /// that stay in their place are not written.
+    /// Replaces the elements starting at index `start`, in a list that still has a row for each element.
+    /// Unchanged elements are not written.
     fn rewrite(&mut self, open: &mut Open, start: u64, old: &[Bytes], new: &[Bytes]) -> Ran<(), R> {
         for (index, element) in new.iter().enumerate() {
             match old.get(index) {
@@ -326,7 +326,7 @@ impl<R: Rows> ApplyContext<'_, R> {
 
     fn move_element(&mut self, from: &Key, to: &Key, from_end: End, to_end: End) -> Ran<Value, R> {
         let Some(mut source) = self.view().open(from, CollectionKind::List)? else { return Ok(Value::Nil) };
-        // Looked at before anything is changed.
+        // Check the target's type before anything is changed.
         self.view().open(to, CollectionKind::List)?;
         let Some(element) = self.take_elements(&mut source, from_end, 1)?.pop() else {
             return Ok(Value::Nil);

@@ -36,7 +36,7 @@ impl Open {
         self.whole_tree().map_or_else(|| self.list_tree().map_or(0, Tree::length), |_| self.head.elements)
     }
 
-    /// The name of an element's row.
+    /// Returns the name of an element's row.
     pub(super) fn position(&self, index: u64) -> [u8; POSITION_BYTES] {
         self.head.first.wrapping_add(index).to_be_bytes()
     }
@@ -54,7 +54,7 @@ impl<R: Rows> View<'_, R> {
         }
     }
 
-    /// Visits the elements from an index on, until `visit` answers false.
+    /// Visits the elements starting at an index, until `visit` returns false.
     pub(super) fn each_from(
         &self,
         open: &Open,
@@ -98,8 +98,8 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(element)
     }
 
-    /// Returns the element that was replaced or removed. Only a list that is wholly a tree can insert or
-    /// remove an element between others.
+    /// Applies a change, and returns the element that was replaced or removed. Inserting or removing in the
+    /// middle requires that the whole list is in the tree.
     pub(super) fn change_at(
         &mut self,
         open: &mut Open,

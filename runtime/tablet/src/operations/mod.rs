@@ -1,7 +1,10 @@
-//! Carrying out operations (`kv::operation`): one file for each type of value.
+//! Executes the Redis commands ([`dkc_kv::operation`]), with one file for each data type.
 //!
-//! *Invariant:* a command that answers an error has changed nothing. Operations check their arguments before
-//! their first change. If one fails later, or exceeds the budget, `transaction` rolls the command back.
+//! Reads are methods of [`View`], and writes are methods of [`ApplyContext`].
+//!
+//! *Invariant (E1):* a command that returns an error has changed nothing. Operations check their arguments
+//! before their first change. If one fails later, or exceeds the budget, `transaction` rolls the command
+//! back.
 
 mod bit_fields;
 mod bits;
@@ -57,7 +60,7 @@ fn refuse<T, E>(words: impl Into<String>) -> Result<T, Stop<E>> {
     Err(Stop::Refused(words.into()))
 }
 
-/// For an act whose `is_write` disagrees with the code that carries it out.
+/// Returns the internal error for an action whose `is_write` disagrees with the code that carries it out.
 fn misrouted<T, E>() -> Result<T, Stop<E>> {
     refuse("ERR internal error: a read was taken for a write, or a write for a read; please report this")
 }
@@ -94,7 +97,7 @@ pub fn read<R: Rows>(tablet: &Tablet, rows: &R, operations: &Operations) -> Resu
     Ok(Reply::Value(joined(operations, answers)))
 }
 
-/// The answers of all operations as one.
+/// Returns an array of the answers for a transaction, or the only answer for a single command.
 pub fn joined(operations: &Operations, mut answers: Vec<Value>) -> Value {
     match operations.watched {
         Some(_) => Value::Array(answers),
@@ -102,7 +105,7 @@ pub fn joined(operations: &Operations, mut answers: Vec<Value>) -> Value {
     }
 }
 
-/// Servers and slaves have checked this before sending; a tablet checks again.
+/// Whether all keys are in one slot. Slaves and servers check this too, but the tablet does not rely on them.
 fn is_in_one_slot(operations: &Operations) -> bool {
     let namespace = &operations.key.namespace;
     let slot = slot_of(namespace, &operations.key.bytes);
@@ -116,7 +119,7 @@ fn key_of(namespace: &Namespace, bytes: &Bytes) -> Key {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    /// Carries out one operation whose keys are settled, and publishes its key events.
+    /// Carries out one operation, and publishes its key events. `settle` must have been called for its keys.
     fn answer_settled(&mut self, namespace: &Namespace, operation: &Operation) -> Result<Value, R::Error> {
         if !operation.act.is_write() {
             return self.meter.answer(self.view().operation(namespace, operation));
@@ -128,7 +131,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         };
         let ran = self.operation(namespace, operation);
         let value = self.meter.answer(ran)?;
-        // Each key of an `MSET` is a command of its own.
+        // The keys of an `MSET` publish their events one key at a time, like separate commands.
         for glances in glances.chunks(if matches!(operation.act, Act::String(_)) { 1 } else { usize::MAX }) {
             glances
                 .iter()
@@ -138,7 +141,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(value)
     }
 
-    /// Removes a key that has expired, or the fields of it that have, with their events.
+    /// Removes a key if it has expired, or else its expired fields, and publishes the events.
     pub fn settle(&mut self, namespace: &Namespace, key: &Bytes) -> Result<(), R::Error> {
         let now_ms = self.tablet.clock_ms();
         if self.tablet.feature < Feature::Settings

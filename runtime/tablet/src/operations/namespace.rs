@@ -1,4 +1,4 @@
-//! All keys of a namespace that lies in one slot, at one moment.
+//! Implements the commands that see all keys of a one-slot namespace atomically, such as `KEYS` and `DBSIZE`.
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
@@ -15,7 +15,7 @@ use crate::view::View;
 impl<R: Rows> View<'_, R> {
     pub(super) fn namespace(&self, namespace: &Namespace, act: &NamespaceAct) -> Ran<Value, R> {
         Ok(match act {
-            // The counts are estimates meanwhile.
+            // The stored counts are only estimates during a recount.
             NamespaceAct::Count if self.tablet.recount.is_some() => {
                 Value::count(self.keys(namespace, b"*", None)?.len())
             }

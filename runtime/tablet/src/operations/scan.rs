@@ -1,9 +1,9 @@
-//! The steps of `HSCAN`, `SSCAN` and `ZSCAN`.
+//! Implements `HSCAN`, `SSCAN` and `ZSCAN`.
 //!
-//! Clients expect a cursor to be a number, so it holds a hash of the element that was returned last. Reads
-//! remember that element (`Cursors`). Scripts, transactions and a new leader have to search for it, and start
-//! over if it was deleted. The cursor of a tree also says roughly where the element was, which keeps that
-//! search short.
+//! Clients expect a cursor to be a number, so it holds a hash of the last returned element. Reads cache that
+//! element in `Cursors`. Scripts, transactions and a new leader have to search for it, and start over if it
+//! was deleted. The cursor of a tree also holds the element's approximate position, which keeps that search
+//! short.
 
 use bytes::Bytes;
 
@@ -13,20 +13,21 @@ use crate::Rows;
 use crate::head::marks::ELEMENT;
 use crate::view::View;
 
-/// The least number of elements in a step, because a step may have to search for its place.
+/// The minimum number of elements in a step, because a step may first have to search for its start.
 const SCAN_MIN: usize = 1000;
 const SCAN_MAX: usize = 10_000;
 /// A step ends with the element that reaches this size.
 const SCAN_BYTES: usize = 8 * 1024 * 1024;
-/// The cursor of a tree is even, and the next bits give the element's place in so many parts of the tree.
+/// The number of parts into which a cursor divides a tree. A tree's cursor is even, and the bits above the
+/// lowest one name the part that held the element.
 const PARTS: u64 = 1 << 14;
-/// The search begins this many elements before that place, because earlier ones may have been deleted.
+/// The search begins this many elements before that part, because earlier elements may have been deleted.
 const SEARCH_MARGIN: u64 = 128;
 
 /// Names and values of elements, and the cursor that follows them.
 pub type ScanStep = (Vec<(Bytes, Bytes)>, Bytes);
 
-/// Odd, and small enough for clients in any language to take it for a number.
+/// Hashes a name. The result is odd, and has 62 bits so that clients can parse it as a signed integer.
 fn hash(name: &[u8]) -> u64 {
     (xxhash_rust::xxh3::xxh3_64(name) >> 2) | 1
 }
@@ -36,7 +37,7 @@ fn is_cursor_of(cursor: u64, name: &[u8]) -> bool {
 }
 
 impl<R: Rows> View<'_, R> {
-    /// The elements after a cursor, and the next cursor, which is 0 at the end.
+    /// Returns the elements after a cursor, and the next cursor, which is 0 at the end.
     pub(super) fn scan_elements(&self, open: &Open, after: u64, count: u32) -> Ran<ScanStep, R> {
         let count = (count as usize).clamp(SCAN_MIN, SCAN_MAX);
         let from = self.element_of(open, after)?.map_or_else(Vec::new, |name| [&name[..], &[0]].concat());
@@ -68,7 +69,7 @@ impl<R: Rows> View<'_, R> {
         Ok(cursor)
     }
 
-    /// The element that a cursor stands for, or `None` if the scan starts from the beginning.
+    /// Returns the element that a cursor refers to, or `None` if the scan starts from the beginning.
     fn element_of(&self, open: &Open, cursor: u64) -> Ran<Option<Bytes>, R> {
         let mut found = self.cursors.and_then(|cursors| cursors.element(cursor));
         let part = if cursor % 2 == 1 { 0 } else { cursor / 2 % PARTS };

@@ -1,4 +1,4 @@
-//! Sets: each member is an element without a value.
+//! Implements the set commands. Each member is an element without a value.
 
 use std::collections::BTreeSet;
 
@@ -16,8 +16,8 @@ use crate::view::View;
 
 impl<R: Rows> View<'_, R> {
     pub(super) fn set(&self, key: &Key, act: &SetAct) -> Ran<Value, R> {
-        // All of them are looked at before anything else: one of another type is an error whatever the others
-        // are.
+        // These commands open all their keys first. A key of another type is an error even if another key is
+        // absent.
         match act {
             SetAct::Combine { combination, others } => {
                 let keys = std::iter::once(&key.bytes).chain(others);
@@ -72,7 +72,7 @@ impl<R: Rows> View<'_, R> {
         Ok(sets)
     }
 
-    /// The resulting members in ascending order.
+    /// Returns the union, intersection or difference of the sets, in ascending order.
     fn combine<'k>(
         &self,
         combination: Combination,

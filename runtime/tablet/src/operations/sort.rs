@@ -1,4 +1,4 @@
-//! `SORT`. The keys that its patterns name lie in the slot of its own.
+//! Implements `SORT`. The keys that its `BY` and `GET` patterns name must be in the slot of the sorted key.
 
 use bytes::Bytes;
 use dkc_cluster::ring::slot_of;

@@ -1,5 +1,5 @@
-//! Sorted sets from several: union, intersection and difference, with weights. A set counts as one whose
-//! scores are all 1.
+//! Computes weighted unions, intersections and differences of sorted sets. A plain set counts as a sorted set
+//! whose scores are all 1.
 
 use std::collections::BTreeMap;
 
@@ -18,13 +18,13 @@ use crate::view::View;
 
 type Elements = Vec<(Bytes, f64)>;
 
-/// The score in an element's value. The members of a set have no value.
+/// Returns the score in an element's value. The members of a plain set have no value and score 1.
 fn score_in(value: &[u8]) -> f64 {
     if value.is_empty() { 1.0 } else { score_of(value) }
 }
 
 impl<R: Rows> View<'_, R> {
-    /// In the order of scores, then of members.
+    /// Returns the combined elements, sorted by score and then by member.
     pub(super) fn merged(&self, beside: &Key, merge: &Merge) -> Ran<Elements, R> {
         let sources = self.sources(beside, merge.sources.iter())?;
         let score = |source: usize, value: &[u8]| {
@@ -110,7 +110,7 @@ fn aggregated(aggregate: Aggregate, one: f64, other: f64) -> f64 {
     match aggregate {
         Aggregate::Sum if (one + other).is_nan() => 0.0,
         Aggregate::Sum => one + other,
-        // Not `f64::min`: which of 0 and -0 that gives depends on the build (R1).
+        // `f64::min` is avoided, because its choice between 0 and -0 depends on the build (R1).
         Aggregate::Min if other < one => other,
         Aggregate::Max if other > one => other,
         Aggregate::Min | Aggregate::Max => one,

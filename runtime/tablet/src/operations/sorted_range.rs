@@ -1,4 +1,4 @@
-//! Which elements of a sorted set are meant by ranks, by scores and by members.
+//! Selects the elements of a sorted set by a range of ranks, scores or members.
 
 use bytes::Bytes;
 use dkc_kv::operation::{LexBound, Part, ScoreBound, Span, Which};
@@ -14,21 +14,21 @@ use crate::view::View;
 
 type Elements = Vec<(Bytes, f64)>;
 
-/// A name in the index that follows every score.
+/// An index name that sorts after every score.
 const END: [u8; 9] = [0xFF; 9];
 
-/// A range as a part of the index by score.
+/// A range translated into positions in the index by score.
 enum Stretch<'w> {
     Ranks(std::ops::Range<u64>),
     /// From the first name up to, but not including, the second.
     Names(Vec<u8>, Vec<u8>),
-    /// Bounds on members that have to be tested one by one. Redis leaves the answer open when the scores
-    /// differ.
+    /// Bounds against which the members have to be tested one by one. Redis leaves the result unspecified if
+    /// the scores differ.
     Members(&'w LexBound, &'w LexBound),
 }
 
 impl<R: Rows> View<'_, R> {
-    /// In the order in which they are answered.
+    /// Loads a part of a range, in the order of the answer.
     pub(super) fn range(&self, open: &Open, which: &Which, is_reverse: bool, part: Part) -> Ran<Elements, R> {
         let which = match which {
             Which::Ranks(span) if is_reverse => Which::Ranks(from_the_end(*span, open.head.elements)),
@@ -44,7 +44,7 @@ impl<R: Rows> View<'_, R> {
         Ok(elements)
     }
 
-    /// The lowest or the highest ones, from there on.
+    /// Loads up to `count` elements from the low or high end, starting with the outermost.
     pub(super) fn ends(&self, open: &Open, is_highest: bool, count: u64) -> Ran<Elements, R> {
         if count == 0 {
             return Ok(Vec::new());
@@ -54,7 +54,7 @@ impl<R: Rows> View<'_, R> {
         self.range(open, &Which::Ranks(Span { start: 0, end }), is_highest, part)
     }
 
-    /// From the lowest to the highest.
+    /// Loads a whole range in ascending order.
     pub(super) fn which(&self, open: &Open, which: &Which) -> Ran<Elements, R> {
         self.window(open, &self.stretch(open, which)?, 0, u64::MAX)
     }
@@ -79,7 +79,7 @@ impl<R: Rows> View<'_, R> {
         })
     }
 
-    /// The score that all members have, if a tree can tell that.
+    /// Returns the score that all members share. Returns `None` if they differ or are not all in the tree.
     fn only_score(&self, open: &Open) -> Ran<Option<[u8; 8]>, R> {
         if open.whole_tree().is_none() {
             return Ok(None);
@@ -135,8 +135,8 @@ impl<R: Rows> View<'_, R> {
         Ok(elements)
     }
 
-    /// Visits the names of a range in the index after skipping some, until `visit` answers false. The
-    /// visitor itself must stop at the end of a range of ranks.
+    /// Visits the index names of a range after skipping some, until `visit` returns false. The visitor itself
+    /// must stop at the end of a range of ranks.
     fn walk(
         &self,
         open: &Open,
@@ -163,23 +163,24 @@ impl<R: Rows> View<'_, R> {
     }
 }
 
+/// Decodes a score that `ordered` has encoded.
 pub fn unordered(bytes: [u8; 8]) -> f64 {
     let bits = u64::from_be_bytes(bytes);
     f64::from_bits(if bits >> 63 == 1 { bits & !(1 << 63) } else { !bits })
 }
 
-/// The same ranks, counted from the lowest.
+/// Converts ranks that count from the highest element into ranks that count from the lowest.
 fn from_the_end(span: Span, length: u64) -> Span {
     let Some(range) = span.of_elements(length) else { return Span { start: 1, end: 0 } };
     Span { start: (length - range.end) as i64, end: (length - 1 - range.start) as i64 }
 }
 
-/// The place in the index before all members with this score, or after them.
+/// Returns the position in the index before all members with this score, or after them.
 fn score_position(bound: &ScoreBound, is_after: bool) -> Vec<u8> {
     u64::from_be_bytes(ordered(bound.score.0)).saturating_add(u64::from(is_after)).to_be_bytes().to_vec()
 }
 
-/// The place in the index at which a range with this bound begins or ends.
+/// Returns the position in the index at which a range with this bound begins or ends.
 fn member_position(bound: &LexBound, score: [u8; 8], is_end: bool) -> Vec<u8> {
     match (bound, is_end) {
         (LexBound::Lowest, _) => Vec::new(),

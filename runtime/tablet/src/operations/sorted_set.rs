@@ -1,5 +1,5 @@
-//! Sorted sets. Each member is an element whose value is its score. An index by score and member answers
-//! ranges and ranks.
+//! Implements the sorted set commands. Each member is an element whose value is its score. An index by score
+//! and member serves ranges and ranks.
 
 use bytes::Bytes;
 use dkc_kv::operation::{AddHow, Condition, SortedSetAct};
@@ -13,7 +13,7 @@ use crate::head::marks::BY_SCORE;
 use crate::head::{CollectionKind, ordered};
 use crate::view::View;
 
-/// The name of a member's entry in the index by score.
+/// Builds the name of a member's entry in the index by score.
 pub fn by_score(score: f64, member: &[u8]) -> Vec<u8> {
     [&ordered(score), member].concat()
 }
@@ -22,7 +22,7 @@ pub fn score_of(value: &[u8]) -> f64 {
     f64::from_be_bytes(value.first_chunk().copied().unwrap_or_default())
 }
 
-/// Members, or members and their scores in turn.
+/// Builds an answer that lists the members, each followed by its score if `with_scores` is set.
 pub fn answer(elements: Vec<(Bytes, f64)>, with_scores: bool) -> Value {
     if !with_scores {
         return Value::texts(elements.into_iter().map(|(member, _)| member));
@@ -182,6 +182,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         }
     }
 
+    /// Replaces the key's value with a sorted set of these elements, and returns their number.
     pub(super) fn write_anew(&mut self, key: &Key, elements: Vec<(Bytes, f64)>) -> Ran<Value, R> {
         let mut open = self.open_anew(key, CollectionKind::SortedSet)?;
         for (member, score) in &elements {
@@ -199,7 +200,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         for (_, member) in elements {
             self.check_element(member, &[])?;
         }
-        // Only a sum can fail, and only one element is counted in.
+        // Only an increment can produce NaN, and an increment has only one element.
         if how.increments
             && let (Some(open), Some((by, member))) = (&present, elements.first())
         {

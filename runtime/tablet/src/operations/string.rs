@@ -1,4 +1,4 @@
-//! Commands on strings. A command that needs only a part of the value uses `paged_string`.
+//! Implements the string commands. A command that needs only a part of the value uses `paged_string`.
 
 use bytes::Bytes;
 use dkc_kv::decimal::NoSum;
@@ -13,7 +13,7 @@ use crate::paged_string::{Edit, Text};
 use crate::rows::{RecordHeader, encode_record};
 use crate::view::{KeyRow, View};
 
-/// Steps of comparing two strings, about 20 ms.
+/// The limit on the product of the two lengths in `LCS`. That many comparisons take about 20 ms.
 const COMPARISONS_MAX: usize = 16 * 1024 * 1024;
 
 impl<R: Rows> View<'_, R> {
@@ -67,7 +67,7 @@ impl<R: Rows> View<'_, R> {
         })
     }
 
-    /// The value of a string.
+    /// Loads the whole value of a string.
     pub(super) fn text(&self, key: &Key) -> Ran<Option<Bytes>, R> {
         text_of(&self.find_with_value(key)?)
     }
@@ -79,7 +79,7 @@ impl<R: Rows> View<'_, R> {
         Ok(Text::of(&key_row))
     }
 
-    /// Two strings that are short enough to be compared.
+    /// Loads two strings for `LCS`, and fails if they are too long to compare.
     fn two_texts(&self, key: &Key, other: &Bytes) -> Ran<(Bytes, Bytes), R> {
         let other = super::key_of(&key.namespace, other);
         let text = |key| match self.text(key) {
@@ -96,7 +96,7 @@ impl<R: Rows> View<'_, R> {
         }
     }
 
-    /// One of the many values that make up an answer.
+    /// Charges one value of a multi-value answer to the budget, and returns it.
     pub(super) fn answer_with(&self, text: Option<Bytes>) -> Ran<Value, R> {
         self.meter.reserve_answer(text.as_ref().map_or(0, Bytes::len))?;
         Ok(Value::of(text))
@@ -114,7 +114,7 @@ fn check_type<E>(key_row: &KeyRow) -> Result<(), Stop<E>> {
     if key_row.head().is_some() { fault(Fault::WrongType) } else { Ok(()) }
 }
 
-/// The row must come from `find_with_value`.
+/// Returns the string in a row, which must come from `find_with_value`.
 fn text_of<E>(key_row: &KeyRow) -> Result<Option<Bytes>, Stop<E>> {
     check_type(key_row)?;
     Ok(key_row.live().map(|record| record.value.clone()))
@@ -280,7 +280,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(Value::count((length as usize).max(offset as usize + value.len())))
     }
 
-    /// The row and the length of a string or of an absent key.
+    /// Returns the row and the length of a string. An absent key has length 0.
     fn find_string(&self, key: &Key) -> Ran<(KeyRow, u64), R> {
         let key_row = self.find_row(key)?;
         check_type(&key_row)?;
@@ -293,7 +293,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         self.begin_edit(key_row, length_min).ok_or(Stop::Fault(Fault::TooLarge))
     }
 
-    /// Another value for a string; flags and expiry stay.
+    /// Replaces a string's value, keeping its flags and expiry.
     pub(super) fn change_string(&mut self, key: &Key, value: Bytes) -> Ran<(), R> {
         let key_row = self.find_row(key)?;
         let (flags, expires_at_ms) =
@@ -316,7 +316,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(())
     }
 
-    /// Of something that changes now.
+    /// Builds the header for a write, with a new version and the current time.
     pub fn new_header(&mut self, flags: u32, expires_at_ms: Option<u64>) -> RecordHeader {
         RecordHeader {
             flags,
@@ -327,7 +327,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         }
     }
 
-    /// Gives what is there another expiry; what is over is gone.
+    /// Changes a key's expiry time. A time in the past removes the key.
     pub(super) fn expire(&mut self, key_row: KeyRow, expires_at_ms: Option<u64>) {
         let Some(Record { flags, recache, value, .. }) = key_row.live().cloned() else { return };
         let header = RecordHeader { recache, ..self.new_header(flags, expires_at_ms) };

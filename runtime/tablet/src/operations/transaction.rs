@@ -18,13 +18,14 @@ use crate::{Rows, Tablet};
 
 /// The result of one operation.
 pub enum Step {
-    /// Its answer, which may be an error that has changed nothing.
+    /// The operation's answer. It may be an error, if the operation changed nothing.
     Answer(Value),
     /// An error after which the whole command must be rolled back.
     Abort(Value),
 }
 
-/// The state that a command can change apart from rows. It writes in one namespace only.
+/// A copy of the in-memory state that a command can change, for a rollback. A command writes to only one
+/// namespace.
 struct Savepoint {
     namespace: Option<NamespaceState>,
     version: u64,
@@ -73,7 +74,7 @@ fn error_text(value: &Value) -> Option<String> {
     }
 }
 
-/// The text of the error with which a command or transaction was rolled back.
+/// Returns the text of the error with which a command or transaction was rolled back.
 pub fn abort_text(operations: &Operations, error: &Value) -> String {
     let text = error_text(error).unwrap_or_default();
     match operations.watched {
@@ -83,7 +84,8 @@ pub fn abort_text(operations: &Operations, error: &Value) -> String {
 }
 
 impl<R: Rows> ApplyContext<'_, R> {
-    /// `None` if they were carried out but their answer was dropped (`drops_answers`).
+    /// Applies a command or transaction. Returns `None` if it was applied but its answer was dropped
+    /// (`drops_answers`).
     pub fn operations(&mut self, operations: &Operations) -> Result<Option<Reply>, R::Error> {
         if let Some(refusal) = self.refusal(operations)? {
             return Ok(Some(refusal));
@@ -119,7 +121,8 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(Some(Reply::Value(joined(operations, answers))))
     }
 
-    /// Changes the same rows as releases without a budget do.
+    /// Applies operations without a budget or a rollback, so that the rows match those written by older
+    /// releases.
     fn operations_without_budget(&mut self, operations: &Operations) -> Result<Option<Reply>, R::Error> {
         self.meter = Meter::unenforced();
         let (mut answers, mut bytes) = (Some(Vec::new()), 0);
@@ -137,7 +140,8 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(answers.map(|answers| Reply::Value(joined(operations, answers))))
     }
 
-    /// Repeats the writes of a rehearsal. The leader has checked their budget and has their answers.
+    /// Replays the writes of an evaluation. The leader has already checked their budget and has their
+    /// answers.
     pub fn apply_effects(&mut self, operations: &Operations) -> Result<(), R::Error> {
         self.meter = Meter::unenforced();
         if self.refusal(operations)?.is_none() {
@@ -155,7 +159,8 @@ impl<R: Rows> ApplyContext<'_, R> {
         self.changes.begin();
     }
 
-    /// The reply if none of the operations may be carried out.
+    /// Returns the reply if no operation may run: the keys span slots, a limit is exceeded, or a watched key
+    /// has changed.
     pub fn refusal(&mut self, operations: &Operations) -> Result<Option<Reply>, R::Error> {
         if !is_in_one_slot(operations) {
             return Ok(Some(Reply::Value(Value::Fault(Fault::CrossSlot))));
@@ -194,7 +199,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         self.meter.is_enforced && self.changes.pending_bytes() > WORK_MAX_BYTES + self.expired_bytes
     }
 
-    /// Called in loops over elements, so that an operation ends as soon as it has exceeded the budget.
+    /// Fails if the command has changed too much. Loops over elements call it, so that they stop early.
     pub(super) fn check_changes(&self) -> Ran<(), R> {
         if self.has_changed_too_much() { Err(Stop::Refused(too_much_work())) } else { Ok(()) }
     }

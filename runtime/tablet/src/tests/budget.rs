@@ -1,4 +1,4 @@
-//! The budget of a whole entry, entries without one, and watches across a change of leader.
+//! Tests the budget of a whole entry, entries without a budget, and watches across a change of leader.
 
 use std::collections::BTreeMap;
 
@@ -57,7 +57,7 @@ impl Replica {
         Replica { tablet: Tablet::open(&rows, VALUE_MAX_BYTES_DEFAULT, ALL_SLOTS).unwrap(), rows }
     }
 
-    /// With the list `l` of this many elements of 1 MB.
+    /// Returns a replica whose list `l` has this many elements of 1 MB.
     fn with_list(elements: usize) -> Replica {
         let (mut replica, push) =
             (Replica::of(BTreeMap::new()), command(&format!("rpush l {}", "v".repeat(MB))));

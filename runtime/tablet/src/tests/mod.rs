@@ -1,4 +1,4 @@
-//! What single commands answer, as tables, and the bounds. `model` holds the tablet against a plain map.
+//! Tests the replies to single commands, and the limits. `model` compares the tablet with a plain map.
 
 pub(super) mod budget;
 mod model;
@@ -81,7 +81,7 @@ impl Replica {
         self.rows.keys().filter(|row| row[0] == kind).count()
     }
 
-    /// Empty batches until nothing is left to remove, as the leader proposes them.
+    /// Applies empty batches, as the leader would, until nothing is left to remove.
     fn remove_all_due(&mut self) {
         for _ in 0..1000 {
             if self.tablet.next_expiry_ms().is_none_or(|at| at > self.tablet.clock_ms()) {
@@ -386,7 +386,7 @@ fn a_retry_is_answered_again_and_not_applied_again() {
     let outcomes =
         replica.apply(&batch(vec![incr(1, 1, true), incr(2, 1, true), incr(3, 1, true), incr(2, 1, true)]));
     assert_eq!(outcomes, [number(1, 2), number(3, 4), number(2, 3), number(3, 4)]);
-    // What has been answered is forgotten, and a stray copy of it is not applied.
+    // Acknowledged replies are forgotten, and a stray copy of such a write is not applied.
     assert_eq!(
         replica.apply(&batch(vec![incr(4, 4, false), incr(2, 1, true)])),
         [number(4, 5), Outcome::Unknown]
@@ -520,7 +520,7 @@ fn a_write_that_was_let_in_under_an_older_epoch_or_for_another_slot_is_not_appli
     replica.reopen();
     let late = Batch { now_ms: 1000, epoch: 3, items: vec![item(0, 0, 0, false, set("f", "v"))] };
     assert_eq!(replica.apply(&late), [Outcome::NotHere]);
-    // Removal of what has expired belongs to no epoch.
+    // An empty batch is applied regardless of its epoch.
     assert_eq!(replica.apply(&Batch::default()), []);
 
     // Key "a" has slot 3647.

@@ -1,6 +1,5 @@
-//! The tablet against a model that is as plain as can be, and two replicas against each other, by random
-//! batches with retries, late and repeated sequences, moving clocks, and one replica reopened from its rows
-//! in between.
+//! Compares the tablet with a simple model, and two replicas with each other. The random batches include
+//! retries, late and repeated sequence numbers, and clock changes. One replica is reopened in between.
 
 use std::collections::BTreeMap;
 
@@ -242,7 +241,7 @@ impl Model {
     }
 }
 
-/// Only a number in the place of the old one leaves what was said of the record.
+/// Stores a counter's new value. The recache state survives only if the length is unchanged.
 fn counted(old: Record, number: String) -> Record {
     let recache = if number.len() == old.value.len() { old.recache } else { Recache::default() };
     Record { value: number.into(), recache, ..old }
@@ -320,7 +319,7 @@ fn any_write() -> impl Strategy<Value = Write> {
     ]
 }
 
-/// Sequences are drawn from a few, so that most come twice, late, or below what was answered.
+/// Sequence numbers come from a small range, so that most are repeated, late or already acknowledged.
 fn any_item() -> impl Strategy<Value = Item> {
     (0..3u64, 1..16u64, 0..6u64, any::<bool>(), any_write()).prop_map(
         |(session, sequence, window, is_retry, write)| {
@@ -368,8 +367,8 @@ fn check_reads(replica: &Replica, model: &Model) {
     }
 }
 
-/// Who keeps a record knows that it is gone or another one: by its own time, by a flush, or because its key
-/// is among the changed ones.
+/// Asserts that a cache could detect every change: through the record's expiry time, a flush, or the list of
+/// changed keys.
 fn check_changed(replica: &Replica, before: &BTreeMap<Key, Record>, model: &Model) {
     let Some(changed) = &replica.changed else { return };
     for (key, record) in before {
@@ -390,7 +389,7 @@ fn check_counts(replica: &Replica, model: &Model) {
     }
 }
 
-/// memcached takes what comes before a space: `0 0` is 0.
+/// memcached parses only up to the first space, so `0 0` is 0.
 fn leading_number(text: &str) -> Option<u64> {
     text.split_whitespace().next()?.parse().ok()
 }
@@ -423,7 +422,7 @@ proptest! {
                     versions.insert(version);
                 }
             }
-            // No version was given twice: as many different ones as were counted.
+            // No version was allocated twice.
             prop_assert_eq!(versions.len() as u64, model.version);
             check_expiry_rows(&steady);
             check_reads(&steady, &model);

@@ -1,4 +1,5 @@
-//! A tablet that is split holds together what it would hold unsplit, and each half answers only for its own.
+//! Tests that the halves of a split tablet together hold the same data, and that each serves only its own
+//! slots.
 
 use dkc_base::ids::{NodeId, TabletId};
 use dkc_kv::operation::{Act, End, ListAct, Operation, Operations};
@@ -18,7 +19,7 @@ fn split_at(first_slot: u16) -> Split {
     decoded
 }
 
-/// Two tablets over rows that lie in one place, but for those of the tablets themselves.
+/// Two tablets that share all rows except their system and session rows.
 struct Halves {
     parent: Replica,
     child: Replica,
@@ -44,7 +45,7 @@ impl Halves {
         Halves { parent, child: Replica { rows, tablet, changed: None } }
     }
 
-    /// What one half did to the place of both.
+    /// Copies one half's changes to the shared rows into the other half's map.
     fn share(from: &Map, to: &mut Map) {
         to.retain(|row, _| is_of_tablet(row));
         to.extend(
@@ -74,7 +75,7 @@ impl Halves {
         }
     }
 
-    /// Removes and counts to the end.
+    /// Finishes the removal and the recount.
     fn settle(&mut self) {
         for slot in [0, 16383] {
             self.half(SlotId(slot)).remove_all_due();
@@ -127,7 +128,7 @@ proptest! {
             }
             let want = whole.at(now_ms, std::slice::from_ref(write)).remove(0);
             let got = halves.apply(now_ms, item(0, 0, 0, false, write.clone()));
-            // Each half counts its versions by itself, from the same beginning.
+            // Each half allocates versions independently, from the same starting point.
             let is_alike = matches!(
                 (&got, &want),
                 (Outcome::Reply(Reply::Stored { .. }), Outcome::Reply(Reply::Stored { .. }))
@@ -151,7 +152,7 @@ proptest! {
         for kind in [KIND_DATA, KIND_EXPIRY, KIND_ELEMENT, KIND_GARBAGE] {
             prop_assert_eq!(halves.parent.rows_of(kind), whole.rows_of(kind), "kind {}", kind);
         }
-        // What a replica finds beside its own rows is no part of its state.
+        // A sibling's rows are not part of a replica's state.
         for half in [&halves.parent, &halves.child] {
             let slots = half.tablet.slots().clone();
             let own: Map = half.rows.iter().filter(|(row, _)| is_own(row, &slots)).map(|(r, v)| (r.clone(), v.clone())).collect();
@@ -162,7 +163,7 @@ proptest! {
     }
 }
 
-/// Key "a" has slot 3647, key "b" another one below, so that a cut at 3647 parts them.
+/// Key "a" has slot 3647 and key "b" a lower one, so a split at 3647 separates them.
 #[test]
 fn each_half_answers_for_its_slots_and_a_retry_is_answered_again() {
     let mut replica = Replica::new();
@@ -182,7 +183,7 @@ fn each_half_answers_for_its_slots_and_a_retry_is_answered_again() {
         replica.tablet.read(&replica.rows, &Read::Get { key: k("a") }, epoch).unwrap().is_some()
     };
     assert_eq!([read(&halves.parent, EPOCH), read(&halves.child, EPOCH)], [false, true]);
-    // What concerns the whole tablet needs the ring map that names both.
+    // A request without a key needs a ring map that knows of the split.
     let count = Read::Count { namespace: Namespace::default() };
     let counts = |epoch| halves.parent.tablet.read(&halves.parent.rows, &count, epoch).unwrap().is_some();
     assert_eq!([counts(EPOCH), counts(EPOCH + 1)], [false, true]);

@@ -1,5 +1,5 @@
-//! Changes to a tree. An edit rewrites one leaf and the counts above it. A page that has grown too large is
-//! split, and a page that has become small is merged with a neighbour.
+//! Inserts, replaces and removes the entries of a tree. An edit rewrites one leaf and the counts above it. A
+//! page that has grown too large is split, and a page that has become small is merged with a neighbour.
 //!
 //! The sizes below are part of the state format, because all replicas must divide their pages alike (R1).
 
@@ -144,7 +144,8 @@ impl Tree {
     }
 }
 
-/// For the changed child at this index: the range of children to replace, and the pages that replace them.
+/// Splits, merges or drops the changed child at `index`. Returns the range of children to replace, and the
+/// pages that replace them.
 fn rebalanced<E: From<BadBytes>>(
     read: ReadPage<'_, E>,
     parent: &Page,
@@ -172,7 +173,8 @@ fn rebalanced<E: From<BadBytes>>(
     Ok((first..first + 2, split((key(first).to_vec(), merged))))
 }
 
-/// Pages above the leaves keep two children, so that the tree stays shallow however long its keys are.
+/// Returns the index at which to split a page. An inner page keeps at least two children, so that the tree
+/// stays shallow even with long keys.
 fn middle(page: &Page) -> Option<usize> {
     page.middle(if page.is_leaf() { 1 } else { 2 })
 }

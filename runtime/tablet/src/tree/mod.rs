@@ -1,15 +1,16 @@
-//! A counted B+-tree whose pages are rows. It holds the entries of one collection.
+//! Stores the entries of one collection in a counted B+-tree whose pages are rows.
 //!
-//! Every page above the leaves records how many entries lie below each child. An entry is therefore found by
-//! its key or by its rank in logarithmic time. A list uses ranks alone and leaves its keys empty.
+//! Every inner page records how many entries each child's subtree has. An entry is therefore found by key or
+//! by rank in logarithmic time. A list uses only ranks and leaves its keys empty.
 //!
-//! Pages are read by point lookups only. Deleted rows, which an LSM tree keeps as tombstones until they are
-//! compacted, therefore cost nothing: a queue is as fast after ten million jobs as on its first day. The root
-//! is stored in the collection's head row, so a small collection is a single row.
+//! Pages are read only by point lookups. Reads therefore never step over the tombstones that an LSM tree
+//! keeps for deleted rows, and a queue does not slow down as jobs pass through it. The root is stored in the
+//! collection's head row, so a small collection is a single row.
 //!
-//! *Invariant:* the key of an item above the leaves is greater than every key of the children before it, and
-//! not greater than any key of its own child. The key of a page's first item is not used.
-//! *Invariant (R1):* the same edits give the same pages on every replica.
+//! *Invariant:* the key of an item in an inner page is greater than every key of the children before it, and
+//! not greater than any key of its own child. The key of the page's first item is not used.
+//!
+//! *Invariant (R1):* the same edits produce the same pages on every replica.
 
 mod edit;
 #[cfg(test)]
@@ -30,16 +31,16 @@ pub struct Tree {
     pub next_page: u64,
 }
 
-/// A place in a tree.
+/// A position in a tree.
 #[derive(Debug, Clone, Copy)]
 pub enum Target<'a> {
     Key(&'a [u8]),
-    /// Counted from 0.
+    /// The entry's index in the tree, counted from 0.
     Rank(u64),
 }
 
 impl Target<'_> {
-    /// The child that holds the target. `base` is the rank of the page's first entry.
+    /// Returns the index of the child that holds the target. `base` is the rank of the page's first entry.
     fn child_in(self, page: &Page, mut base: u64) -> usize {
         match self {
             Target::Key(key) => page.partition_point(1, |separator| separator <= key) - 1,
@@ -53,7 +54,7 @@ impl Target<'_> {
         }
     }
 
-    /// The rank of a child's first entry. A search by key does not need it.
+    /// Returns the rank of a child's first entry, or 0 for a search by key, which does not need it.
     fn base_of(self, page: &Page, base: u64, child: usize) -> u64 {
         match self {
             Target::Key(_) => 0,
@@ -61,7 +62,7 @@ impl Target<'_> {
         }
     }
 
-    /// The index in a leaf at which the target is or would be, and whether it is there.
+    /// Returns the index in a leaf at which the target is or would be, and whether it exists.
     fn index_in(self, leaf: &Page, base: u64) -> (usize, bool) {
         match self {
             Target::Key(key) => {
@@ -76,7 +77,7 @@ impl Target<'_> {
     }
 }
 
-/// The way from the root to a place in a leaf.
+/// The path from the root to a position in a leaf.
 struct Path {
     /// The pages above the leaf, each with the index of the child that was followed.
     parents: Vec<(Page, usize)>,
@@ -124,13 +125,14 @@ impl Tree {
         Ok(is_found.then(|| leaf.value(index)))
     }
 
-    /// The number of entries with a smaller key.
+    /// Returns the number of entries with a smaller key.
     pub fn rank<E: From<BadBytes>>(&self, read: ReadPage<'_, E>, key: &[u8]) -> Result<u64, E> {
         let Path { parents, index, .. } = self.path(read, Target::Key(key))?;
         Ok(parents.iter().map(|(page, child)| page.entries_before(*child)).sum::<u64>() + index as u64)
     }
 
-    /// Visits the entries from a place on, until `visit` answers false. Returns whether it reached the end.
+    /// Visits the entries starting at `from`, until `visit` returns false. Returns whether it reached the
+    /// end.
     pub fn scan<E: From<BadBytes>>(
         &self,
         read: ReadPage<'_, E>,
@@ -140,7 +142,7 @@ impl Tree {
         scan_page(read, &self.root, 0, from, visit)
     }
 
-    /// Looks up several targets in turn, until `visit` answers false. If the targets are in ascending order,
+    /// Looks up several targets in turn, until `visit` returns false. If the targets are in ascending order,
     /// no page is read twice.
     pub fn get_each<E: From<BadBytes>>(
         &self,

@@ -1,4 +1,4 @@
-//! A tree beside a map and beside a vector.
+//! Compares a tree with a map and with a vector.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Adding entries to a stream, and taking them away.
+//! Adds, deletes and trims the entries of a stream.
 
 use bytes::Bytes;
 use dkc_kv::operation::stream::{IdRange, Keep, NewId, StreamId, Trim, entry_value_bytes};
@@ -61,7 +61,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         Ok(Value::count(removed))
     }
 
-    /// `ELEMENTS_MAX` at most; the next call goes on.
+    /// Trims the stream, and returns the number of removed entries. One call removes at most `ELEMENTS_MAX`.
     fn remove_oldest(&mut self, stream: &mut Stream, Trim { keep, limit }: Trim) -> Ran<usize, R> {
         let length = stream.length();
         let rounded =

@@ -1,4 +1,5 @@
-//! Consumer groups: delivering entries, acknowledging them, and giving them to another consumer.
+//! Implements consumer groups: delivering entries, acknowledging them, and claiming them for another
+//! consumer.
 
 use bytes::Bytes;
 use dkc_kv::operation::stream::{Claim, GroupAct, IdRange, Progress, StreamId};
@@ -16,9 +17,10 @@ use crate::operations::{ANSWER_MAX_BYTES, Ran, fault, refuse};
 
 const NO_KEY: &str = "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM \
                       option to create an empty stream automatically.";
-/// Pending entries that `XAUTOCLAIM` looks at for each that it may claim.
+/// `XAUTOCLAIM` examines up to `COUNT` times this many pending entries.
 const ATTEMPTS_PER_CLAIM: u64 = 10;
 
+/// The result of trying to claim one pending entry.
 enum Claimed {
     Taken(Value),
     Deleted,
@@ -124,6 +126,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         }
     }
 
+    /// Records that a consumer was active now, and creates it if necessary.
     fn see(&mut self, stream: &mut Stream, group: &[u8], consumer: &[u8]) -> Ran<(), R> {
         let now_ms = self.tablet.clock_ms();
         self.change_consumer(stream, group, consumer, &|consumer| consumer.seen_ms = now_ms)
@@ -139,7 +142,8 @@ impl<R: Rows> ApplyContext<'_, R> {
     ) -> Ran<Value, R> {
         const REST: &str = " in XREADGROUP with GROUP option";
         check_name(consumer)?;
-        // Nothing counts as delivered whose answer cannot be sent.
+        // Check the size of the answer first, so that no entry is marked as delivered if the answer cannot be
+        // sent.
         let mut bytes = 0;
         for (key, after) in keys.iter().zip(after) {
             let (stream, group) = self.view().existing_group(key, name, REST)?;

@@ -1,4 +1,4 @@
-//! What `XINFO` and `XPENDING` tell.
+//! Builds the answers of `XINFO` and `XPENDING`.
 
 use bytes::Bytes;
 use dkc_kv::operation::stream::IdRange;
@@ -46,7 +46,7 @@ impl<R: Rows> View<'_, R> {
         let stream = self.existing_stream(key)?;
         let mut fields = vec![
             ("length", number(stream.length())),
-            // There is no such tree here, but clients read the answer by its positions.
+            // dkc has no radix tree, but clients read the answer's fields by position.
             ("radix-tree-keys", number(0)),
             ("radix-tree-nodes", number(0)),
             ("last-generated-id", id_value(stream.state.last)),

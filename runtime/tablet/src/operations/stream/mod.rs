@@ -1,5 +1,6 @@
-//! Streams: entries in the order of their ids, and consumer groups that remember what was delivered and not
-//! acknowledged. An operation costs what it touches, however long the stream is.
+//! Implements the stream commands. A stream holds entries in id order, and consumer groups that track
+//! delivered but unacknowledged entries. An operation's cost depends on the entries that it touches, and only
+//! logarithmically on the stream's length.
 
 mod entries;
 mod groups;

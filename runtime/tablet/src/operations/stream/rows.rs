@@ -1,17 +1,18 @@
-//! The entries of a stream's collection (`layout`). Values are postcard.
+//! Stores a stream as the entries of a collection (see `layout`). Values are encoded with postcard.
 //!
 //! ```text
-//! 'e' u128 id                                          → names and values in turn
+//! 'e' u128 id                                          → alternating names and values
 //! 'f'                                                  → `State`
 //! 'g' group                                            → `Group`
 //! 'h' u16 length, group, consumer                      → `Consumer`
 //! 'i' u16 length, group, u16 length, consumer, u128 id → nothing: the pending entries of one consumer
 //! 'p' u16 length, group, u128 id                       → `Pending`
-//! 'r' u128 id with all bits turned                     → nothing: only streams without a tree use it
+//! 'r' u128 id with all bits inverted                   → nothing: only streams without a tree use it
 //! ```
 //!
-//! *Invariant:* a pending entry has its consumer, which counts it; a consumer has its group.
-//! *Invariant:* a pending entry has an entry `i` exactly if it is in the tree.
+//! *Invariant:* the consumer of a pending entry exists and counts that entry. The group of a consumer exists.
+//!
+//! *Invariant:* a pending entry has an index entry `i` if and only if it is in the tree.
 
 use bytes::Bytes;
 use dkc_kv::codec::{pack, unpack};
@@ -30,13 +31,13 @@ use crate::view::View;
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct State {
-    /// Of the oldest entry; 0-0 without any. Reads begin here, and not among the rows that were removed
-    /// before it.
+    /// The id of the oldest entry, or 0-0 if the stream is empty. Reads start here, so that they skip the
+    /// tombstones of trimmed entries.
     pub first: StreamId,
-    /// The greatest that was ever added.
+    /// The greatest id that was ever added.
     pub last: StreamId,
     pub added: u64,
-    /// The greatest that `XDEL` has removed.
+    /// The greatest id that `XDEL` has removed.
     pub deleted_max: StreamId,
 }
 
@@ -74,12 +75,12 @@ impl Stream {
         self.open.head.elements
     }
 
-    /// Whether `XDEL` may have left a hole from this id on.
+    /// Whether `XDEL` may have left a gap at or after this id.
     pub fn has_holes_from(&self, id: StreamId) -> bool {
         self.length() > 0 && self.state.deleted_max >= self.state.first.max(id)
     }
 
-    /// How many entries were ever added up to this id, where that can be known.
+    /// Returns the number of entries that were ever added up to this id, if that can be determined.
     pub fn added_until(&self, id: StreamId) -> Option<u64> {
         let State { first, last, added, deleted_max } = self.state;
         if added == 0 || id == last || (self.length() == 0 && id < last) {
@@ -90,12 +91,12 @@ impl Stream {
     }
 }
 
-/// The key of an entry that belongs to a group.
+/// Builds the key of an entry that belongs to a group.
 pub fn key_in(mark: u8, group: &[u8], name: &[u8]) -> Vec<u8> {
     [&[mark], &(group.len() as u16).to_be_bytes()[..], group, name].concat()
 }
 
-/// The group at the beginning of an entry's name, and the rest.
+/// Splits an entry's name into the group and the rest.
 pub fn split_group(name: &[u8]) -> (&[u8], &[u8]) {
     let split = name.split_first_chunk();
     split
@@ -103,7 +104,7 @@ pub fn split_group(name: &[u8]) -> (&[u8], &[u8]) {
         .unwrap_or_default()
 }
 
-/// The key of a pending entry in the index by consumer.
+/// Builds the key of a pending entry in the index by consumer.
 fn by_consumer(group: &[u8], consumer: &[u8], id: &[u8]) -> Vec<u8> {
     key_in(BY_CONSUMER, group, &[&(consumer.len() as u16).to_be_bytes(), consumer, id].concat())
 }
@@ -132,12 +133,12 @@ pub fn entry_values(entries: Vec<Entry>) -> Value {
     Value::Array(entries.into_iter().map(entry_value).collect())
 }
 
-/// The answer of a read, from keys and their entries in turn.
+/// Builds the answer of `XREAD` or `XREADGROUP` from alternating keys and entry lists.
 pub fn keyed(found: Vec<Value>) -> Value {
     if found.is_empty() { Value::NilArray } else { Value::Keyed(found) }
 }
 
-/// What an entry takes of `ANSWER_MAX_BYTES`, at most.
+/// Returns an upper bound on the bytes that an entry counts against `ANSWER_MAX_BYTES`.
 pub fn answer_bytes(fields: &[Bytes]) -> usize {
     (5 + fields.len()) * size_of::<Value>() + fields.iter().map(Bytes::len).sum::<usize>()
 }
@@ -155,7 +156,7 @@ impl<R: Rows> View<'_, R> {
         self.entry_value(open, key)?.map(|value| self.decoded(&value)).transpose()
     }
 
-    /// As `each_after`, with decoded values.
+    /// Like `each_after`, but decodes the values.
     fn each_typed<T: DeserializeOwned>(
         &self,
         open: &Open,
@@ -175,7 +176,7 @@ impl<R: Rows> View<'_, R> {
         result
     }
 
-    /// All entries with a prefix, by their names.
+    /// Loads the names and values of all entries with a prefix.
     pub(super) fn named<T: DeserializeOwned>(&self, open: &Open, prefix: &[u8]) -> Ran<Vec<(Bytes, T)>, R> {
         let mut all = Vec::new();
         self.each_typed(open, prefix, &[], 0, &mut |name, value| {
@@ -185,7 +186,8 @@ impl<R: Rows> View<'_, R> {
         Ok(all)
     }
 
-    /// The wanted entries that are named by the ids of a range, after skipping some.
+    /// Loads the entries whose ids are in a range and that pass `is_wanted`, after skipping `skipped`
+    /// entries.
     fn by_id<T: DeserializeOwned>(
         &self,
         open: &Open,
@@ -226,7 +228,7 @@ impl<R: Rows> View<'_, R> {
         Ok(self.typed(&stream.open, &entry_key(GROUP, name))?.map(|group| (stream, group)))
     }
 
-    /// `rest` ends the sentence of the error.
+    /// Opens a group, or fails with `NOGROUP`. `rest` is appended to the error's text.
     pub(super) fn existing_group(&self, key: &Key, name: &[u8], rest: &str) -> Ran<(Stream, Group), R> {
         self.open_group(key, name)?.ok_or_else(|| {
             let (key, name) = (String::from_utf8_lossy(&key.bytes), String::from_utf8_lossy(name));
@@ -281,7 +283,7 @@ impl<R: Rows> View<'_, R> {
         Ok(entries)
     }
 
-    /// The wanted pending entries of a group, or of one of its consumers.
+    /// Loads the pending entries that pass `is_wanted`, for a whole group or one of its consumers.
     pub(super) fn pending(
         &self,
         stream: &Stream,
@@ -379,7 +381,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         self.set_reversed(stream, id, Some(&[]))
     }
 
-    /// Answers with those that were there.
+    /// Removes entries, and returns the ids that existed.
     pub(super) fn remove_entries(&mut self, stream: &mut Stream, ids: &[StreamId]) -> Ran<Vec<StreamId>, R> {
         let mut removed = Vec::new();
         for id in ids {
@@ -398,7 +400,7 @@ impl<R: Rows> ApplyContext<'_, R> {
         self.set_entry(&mut stream.open, &entry_key(GROUP, name), Some(&pack(&group)))
     }
 
-    /// Makes the consumer if it is not there.
+    /// Updates a consumer, and creates it first if it does not exist.
     pub(super) fn change_consumer(
         &mut self,
         stream: &mut Stream,
@@ -415,7 +417,8 @@ impl<R: Rows> ApplyContext<'_, R> {
         self.set_entry(&mut stream.open, &key, Some(&pack(&consumer)))
     }
 
-    /// Gives an entry to a consumer, or to none. True if one had it.
+    /// Assigns a pending entry to a consumer, or removes it with `None`. Returns whether it was pending
+    /// before.
     pub(super) fn set_pending(
         &mut self,
         stream: &mut Stream,

@@ -1,4 +1,4 @@
-//! A whole stream with its groups, out of and into rows: for exports and backups.
+//! Exports and imports a whole stream with its groups, for exports, backups, `DUMP` and `RESTORE`.
 
 use bytes::Bytes;
 use dkc_kv::codec::pack;
@@ -13,7 +13,7 @@ use crate::operations::layout::entry_key;
 use crate::operations::{ANSWER_MAX_BYTES, Ran, fault, refuse};
 use crate::view::View;
 
-/// A page ends with the row that reaches this.
+/// An exported page ends once it has reached this size.
 const PAGE_BYTES: usize = 4 * 1024 * 1024;
 
 impl<R: Rows> View<'_, R> {

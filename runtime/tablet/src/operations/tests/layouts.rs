@@ -1,4 +1,4 @@
-//! The same random commands on collections that are rows, trees, and halfway through their conversion.
+//! Runs the same random commands on collections stored as rows, stored as trees, and partly converted.
 
 use super::super::collection::Draw;
 use super::*;
@@ -100,7 +100,7 @@ fn rows_trees_and_conversions_give_the_same_answers() {
             check(&mut replicas, now_ms, &random_command(&mut draw));
         }
         if round == 6 {
-            // This moves a collection behind the place that the conversion has reached.
+            // This copies a collection to a key that the conversion has already passed.
             check(&mut replicas, now_ms, "copy {t}z {t}a");
         }
         for replica in &mut replicas {
@@ -200,7 +200,7 @@ fn a_scan_whose_cursor_nobody_remembers_reads_one_step_and_misses_nothing() {
     let (mut after, mut seen, mut reads) = (0, Vec::new(), Vec::new());
     while after != 0 || seen.is_empty() {
         if reads.len() == 10 {
-            // The element of the cursor moves far from its place.
+            // The cursor's element moves far from its recorded position.
             replica.says(1, &format!("srem s {}", members[..5000].join(" ")));
         }
         replica.reopen();

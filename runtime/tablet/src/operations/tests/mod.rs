@@ -1,5 +1,5 @@
-//! Lists, hashes, sets and sorted sets beside a model of plain collections: the same answers, identical
-//! replicas, and rows that fit together after every batch.
+//! Compares lists, hashes, sets and sorted sets with a model of plain collections. The answers must match,
+//! the replicas must be identical, and the rows must be consistent after every batch.
 
 mod layouts;
 mod strings;
@@ -226,7 +226,7 @@ impl Do {
 #[derive(Default)]
 struct Model(BTreeMap<u8, Holds>);
 
-/// What is there, or a new one; a fault if it is of another type.
+/// Returns the key's collection, creating it if absent. Another type is a fault.
 macro_rules! holds {
     ($model:expr, $n:expr, $kind:ident) => {
         match $model.0.entry($n).or_insert_with(|| Holds::$kind(Default::default())) {
@@ -321,7 +321,7 @@ impl Model {
         }
     }
 
-    /// What reading everything of a key must give.
+    /// Asserts that reading a whole key gives the model's content.
     fn check(&self, n: u8, replica: &Replica) {
         let all = Span { start: 0, end: -1 };
         let texts = |texts: Vec<Bytes>| Value::texts(texts);
@@ -420,7 +420,7 @@ proptest! {
                 model.check(n, &steady);
             }
         }
-        // Empty batches remove what is dead and what has lost its head.
+        // Empty batches remove dead records and garbage rows.
         for now_ms in 1000..1100 {
             if steady.tablet.next_expiry_ms().is_none() {
                 break;

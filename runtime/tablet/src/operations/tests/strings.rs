@@ -1,4 +1,4 @@
-//! Paged strings, compared with a plain `Vec<u8>` and with a tablet that keeps every string in one row.
+//! Compares paged strings with a plain `Vec<u8>` and with a tablet that keeps every string in one row.
 
 use dkc_base::ids::{NodeId, TabletId};
 use dkc_cluster::ring::{SlotId, slot_of};
