@@ -1,6 +1,8 @@
-//! Our own encoding of openraft's data: votes, log ids, memberships, entries and the Raft messages.
-//! The library's serde layout is never written, because it changes between its releases. All numbers are
-//! big endian; every stored or sent body begins with a version byte; golden-bytes tests pin each layout.
+//! Encodes openraft's votes, log ids, memberships, entries and messages in dkc's own format.
+//!
+//! openraft's serde format is never written, because it changes between releases. All numbers are big-endian,
+//! and every stored or sent body begins with a version byte. Golden tests pin the stored formats and the
+//! append request.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,12 +20,13 @@ use crate::types::{
 
 /// The version of every layout in this file.
 const VERSION: u8 = 1;
-/// More members than the meta group can have, with those that have just been removed; bounds what a damaged
-/// count can make us allocate.
+/// The maximum number of members in a decoded membership. It exceeds the size of the largest meta group,
+/// including recently removed servers, and limits the allocation that a damaged count can cause.
 const MEMBERS_MAX: usize = 2 * dkc_cluster::ring::SERVERS_MAX;
-/// The smallest entry in an append request: index, length, version, kind, term.
+/// The size of the smallest entry in an append request: index, length, version, kind and term.
 const ENTRY_MIN_BYTES: usize = 8 + 4 + 1 + 1 + 8;
-/// A membership in transition has two configurations; the rest is reserve.
+/// The maximum number of voter sets in a decoded membership. Joint consensus needs two, and the rest is a
+/// reserve.
 const CONFIGURATIONS_MAX: usize = 8;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -44,14 +47,14 @@ pub enum CodecError {
 
 type Decoded<T> = Result<T, CodecError>;
 
-/// Reads from `bytes`, naming what it reads in errors.
+/// A cursor over `bytes`. Its errors name the value that is being decoded.
 struct Reader {
     what: &'static str,
     bytes: Bytes,
 }
 
 impl Reader {
-    /// Begins a versioned body.
+    /// Checks the version byte and returns a reader for the rest.
     fn versioned(what: &'static str, bytes: Bytes) -> Decoded<Reader> {
         let mut reader = Reader { what, bytes };
         match reader.u8()? {
@@ -204,7 +207,7 @@ pub fn decode_stored_membership(bytes: Bytes) -> Decoded<StoredMembership> {
     Ok(stored)
 }
 
-/// An entry as stored in the log and sent; its index is kept outside.
+/// Encodes an entry for the log or the network. The index is stored separately.
 pub fn encode_entry(entry: &Entry) -> Bytes {
     let mut out = versioned(9 + payload_bytes(entry));
     put_entry(&mut out, entry);
@@ -240,7 +243,7 @@ pub fn decode_entry(index: u64, bytes: Bytes) -> Decoded<Entry> {
     Ok(Entry { log_id: log_id(term, index), payload })
 }
 
-/// About; exactly for a proposal.
+/// Returns the size of an entry's payload. It is exact for a proposal and an estimate otherwise.
 pub fn payload_bytes(entry: &Entry) -> usize {
     if let Payload::Normal(Proposal(body)) = &entry.payload { body.len() } else { 64 }
 }
@@ -312,7 +315,7 @@ pub fn decode_append_answer(bytes: Bytes) -> Decoded<AppendEntriesResponse<Types
     Ok(answer)
 }
 
-/// A vote request; `is_pre_vote` asks without changing anybody's term.
+/// Encodes a vote request. A pre-vote does not change the term of any node.
 pub fn encode_vote_request(request: &VoteRequest<Types>, is_pre_vote: bool) -> Bytes {
     let mut out = versioned(36);
     out.put_u8(u8::from(is_pre_vote));
@@ -391,7 +394,8 @@ pub fn decode_transfer_answer(bytes: Bytes) -> Decoded<Result<(), TransferLeader
     Ok(answer)
 }
 
-/// The head of a snapshot stream: the sender's vote and the last log id that the snapshot covers.
+/// Encodes the head of a snapshot stream, which holds the sender's vote and the snapshot's last log id and
+/// membership.
 pub fn encode_snapshot_head(vote: &Vote, meta: &SnapshotMeta) -> Bytes {
     let mut out = versioned(128);
     put_vote(&mut out, vote);
@@ -425,7 +429,8 @@ mod tests {
         bytes.iter().map(|b| format!("{b:02x}")).collect()
     }
 
-    /// The bytes are what they always were, and read back as what was written.
+    /// Checks that the encoding matches the golden bytes, that it round-trips, and that every truncation is
+    /// refused.
     fn check<T: PartialEq + std::fmt::Debug>(
         value: T,
         bytes: Bytes,

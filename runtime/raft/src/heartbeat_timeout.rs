@@ -1,19 +1,19 @@
-//! The runtime that openraft is given: one that waits longer for the answer to a heartbeat.
+//! Wraps openraft's async runtime so that it waits longer for the reply to a heartbeat.
 //!
-//! openraft gives a heartbeat up after one interval, and then its answer does not count for the leader's
-//! lease: with servers that are farther apart than that, or with a follower whose disk is slow, no read would
-//! ever be answered. Nothing else in it goes by this timeout but a shutdown.
+//! openraft abandons a heartbeat after one heartbeat interval, and a later reply does not renew the leader's
+//! lease. With a longer round trip, or a follower with a slow disk, the leader could never answer a read. The
+//! only other use of this timeout in openraft is its shutdown.
 
 use std::marker::PhantomData;
 use std::time::Duration;
 
 use openraft::{AsyncRuntime, OptionalSend};
 
-/// Timeout of an append, a heartbeat among them, which waits for the follower's disk; the connection itself
-/// detects a silent peer earlier.
+/// The timeout of an append or heartbeat. It is long because the reply waits for the follower's disk. The
+/// connection detects a silent peer sooner.
 pub const APPEND_MAX: Duration = Duration::from_secs(5);
 
-/// `R`, with patience.
+/// The runtime `R`, with every relative timeout raised to at least [`APPEND_MAX`].
 #[derive(Debug)]
 pub struct Patient<R>(PhantomData<R>);
 

@@ -1,12 +1,15 @@
-//! Hibernation of one replica: an idle group stops its timers on every replica, so that an idle tablet
-//! costs nothing (TiKV's hibernate region). The leader's node then sends one beat for all of its hibernating
-//! groups to each of their followers (`daemon::drivers::hibernation`), and a follower that misses those wakes
-//! up.
+//! Stops the timers of an idle replica, like TiKV's hibernate region, so that an idle tablet uses no
+//! processor time.
 //!
-//! *Invariant:* only timers stop. Votes, leases and acknowledgements follow Raft's own rules all the time, so
-//! that a group that wakes up late answers late, never wrongly: after some seconds without heartbeats the
-//! leader's lease for reads has run out, and a majority must confirm it before the first answer.
-//! *Invariant:* a follower hibernates only while it receives beats from the very process that asked it to.
+//! The leader's node then sends each follower node one beat, which replaces the heartbeats of all its
+//! hibernating groups. A follower that misses the beats wakes up. `drivers/hibernation.rs` in `dkc-server`
+//! sends the beats and decides when a group hibernates.
+//!
+//! *Invariant:* only the timers stop. Votes, leases and acknowledgements always follow Raft's rules, so
+//! waking late delays an answer but never makes it wrong. The read lease expires during hibernation, and a
+//! quorum must renew it before the leader answers a read.
+//!
+//! *Invariant:* a follower hibernates only while it receives beats from the same process that asked it to.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -15,21 +18,21 @@ use parking_lot::Mutex;
 
 use crate::machine::Raft;
 
-/// The process whose beats keep the replica hibernating.
+/// The leader process whose beats keep a replica in hibernation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Keeper {
     pub leader: NodeId,
-    /// A random number per process: a restarted leader leads nothing.
+    /// A random number that identifies the process, because a restarted server is no longer the leader.
     pub run: u64,
 }
 
-/// The timers of one replica.
+/// The hibernation state of one replica.
 pub struct Hibernation {
     raft: Raft,
     node: NodeId,
-    /// The group was used since `take_idle`.
+    /// Whether the group was used since the last call of `take_idle`.
     is_used: AtomicBool,
-    /// Whether `keeper` is set, readable without the lock.
+    /// True while `keeper` is `None`. It can be read without the lock.
     is_awake: AtomicBool,
     /// `None` while the timers run.
     keeper: Mutex<Option<Keeper>>,
@@ -46,7 +49,8 @@ impl Hibernation {
         }
     }
 
-    /// Called before every read, write or change; the leader wakes the group up for it.
+    /// Marks the group as used, and wakes it if this node is its leader. Call it before every read, write or
+    /// membership change.
     pub fn touch(&self) {
         if !self.is_used.load(Ordering::Relaxed) {
             self.is_used.store(true, Ordering::SeqCst);
@@ -56,7 +60,7 @@ impl Hibernation {
         }
     }
 
-    /// The timers run again. A leader sends a heartbeat at once, which wakes up the others and renews its
+    /// Restarts the timers. A leader also sends a heartbeat at once, which wakes the followers and renews its
     /// lease.
     pub fn wake(&self) {
         if self.is_awake.load(Ordering::SeqCst) {
@@ -75,11 +79,13 @@ impl Hibernation {
         }
     }
 
-    /// Stops the timers, unless the group has just been used.
+    /// Stops the timers and returns true. On the leader, returns false instead if the group was used since
+    /// the last call of [`Self::take_idle`].
     pub fn rest(&self, under: Keeper) -> bool {
         let mut keeper = self.keeper.lock();
         self.is_awake.store(false, Ordering::SeqCst);
-        // After the store: either this sees the use, or `touch` sees that the group has to be woken up.
+        // This load must follow the store above. Then either this call sees the use, or `touch` sees that it
+        // must wake the group.
         if under.leader == self.node && self.is_used.load(Ordering::SeqCst) {
             self.is_awake.store(keeper.is_none(), Ordering::SeqCst);
             return false;
@@ -89,7 +95,7 @@ impl Hibernation {
         true
     }
 
-    /// The process whose beats keep this replica hibernating, if it is.
+    /// Returns the process whose beats keep this replica in hibernation, or `None` if the replica is awake.
     pub fn keeper(&self) -> Option<Keeper> {
         if self.is_awake.load(Ordering::SeqCst) {
             return None;
@@ -97,7 +103,7 @@ impl Hibernation {
         *self.keeper.lock()
     }
 
-    /// Whether the group was idle since the last call.
+    /// Returns whether the group was idle since the last call.
     pub fn take_idle(&self) -> bool {
         !self.is_used.swap(false, Ordering::SeqCst)
     }

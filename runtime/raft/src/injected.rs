@@ -1,4 +1,4 @@
-//! Faults that whole-program tests inject into a server. Only builds with debug assertions have this module.
+//! Injects faults into a server for whole-program tests. Only builds with debug assertions have this module.
 //!
 //! A test creates the file `injected-faults` in the server's directory before the server starts, and may
 //! rewrite it at any time. Each line names a fault and a word, for example `panic-apply poison`.
@@ -18,7 +18,7 @@ pub fn look_in(directory: &Path) {
     }
 }
 
-/// The word that follows this fault's name.
+/// Returns the word that follows this fault's name in the file.
 pub fn word(fault: &str) -> Option<String> {
     let text = std::fs::read_to_string(FILE.get()?).ok()?;
     text.lines().find_map(|line| Some(line.strip_prefix(fault)?.strip_prefix(' ')?.to_owned()))

@@ -1,4 +1,50 @@
-//! Consensus.
+//! Runs one Raft group by connecting openraft to the shared log, the state store and the network.
+//!
+//! A server opens one [`Group`] for each replica of a tablet that it holds, and one for the meta group.
+//! openraft elects leaders and replicates the log. This crate adds write batching, lease reads, streamed
+//! snapshots, hibernation and the repair of replicas. `dkc-server` decides which groups to open, and when to
+//! split, move, purge or hibernate them. `dkc-tablet` defines the meaning of a tablet's entries, and
+//! `dkc-cluster` defines the commands of the meta group.
+//!
+//! ```text
+//!  writes                      reads                  messages of other servers
+//!    │                           │                                │
+//!    ▼                           ▼                                ▼
+//!  write (queue, proposer)     read ── lease check ──┐         inbound
+//!    │                           │                   ▼            │
+//!    └───────────────────────────┼─────────────► openraft ◄───────┘
+//!                                ▼                │      │
+//!                             machine ◄── apply ──┘      ▼
+//!                                │                  replication, snapshot
+//!                                ▼                     │          │
+//!                           dkc-storage             dkc-log    dkc-net
+//! ```
+//!
+//! # Invariants
+//!
+//! - Every queued write is answered exactly once. If its entry may have been appended but the outcome is not
+//!   known, the answer is `Unknown`.
+//! - (D4) A server that has dropped a replica never helps to elect a leader that lacks entries which the
+//!   dropped replica acknowledged.
+//! - (D5) The rows, the applied log id and the membership of an entry are stored in one commit.
+//! - (D6) A snapshot is installed completely or not at all.
+//! - (L1) The leader checks its lease after it has read the rows. A restarted server keeps the promise on
+//!   which that lease depends.
+//! - (O1) The writes of a run (pipelined commands that depend on each other) share one entry and keep their
+//!   order.
+//! - (R1) All replicas apply the same entries. A replica stops at an entry that it cannot apply, and skips it
+//!   only after the group has committed that decision.
+//! - (S1) The effects of a script are applied to the state on which the leader evaluated it, or not at all.
+//! - Only [`codec`] defines how Raft data is stored and sent. openraft's own serialisation is never used.
+//!
+//! # Where to start reading
+//!
+//! 1. [`group`] defines the handle that the server holds. Other modules add methods to it.
+//! 2. `write/propose.rs` turns queued writes into log entries and answers them.
+//! 3. [`machine`] applies committed entries and gives readers a consistent state.
+//! 4. [`read`](mod@read) explains why reads are linearizable without a log entry.
+//! 5. [`inbound::messages`] has the checks that run before openraft sees a message.
+//! 6. [`repair`] handles replicas that have stopped or that differ from the others.
 
 #![cfg_attr(feature = "simulation", allow(dead_code, reason = "a simulation has no files"))]
 

@@ -1,17 +1,20 @@
-//! Size limits of entries and appends. A request admitted by the node port fits into an entry, and an entry
-//! fits into an append next to whatever else is read with it: a tablet never has an entry that cannot be
+//! Defines the size limits of entries and append requests.
+//!
+//! Every request that the node port admits fits into an entry. Every entry fits into an append request,
+//! together with the entries that are read before it. A tablet therefore never has an entry that cannot be
 //! sent.
 
 use dkc_cluster::wire::FRAME_MAX_BYTES;
 use dkc_kv::{KEY_MAX_BYTES, VALUE_MAX_BYTES_LIMIT};
 pub use dkc_tablet::batch::{BATCH_BYTES_MAX, ITEM_REST_MAX_BYTES};
 
-/// The largest entry: the bound of several writes, or the largest write alone.
+/// An upper bound of an entry's size, which covers both a full batch and the largest single write.
 pub const ENTRY_MAX_BYTES: usize =
     BATCH_BYTES_MAX + KEY_MAX_BYTES + VALUE_MAX_BYTES_LIMIT + ITEM_REST_MAX_BYTES;
-/// Bytes read for one append request, far below the largest frame, so that a lagging
-/// follower costs the leader little memory. The entry that exceeds it is the last one.
+/// The bytes of entries that are read for one append request. The entry that exceeds the limit is still
+/// included. The limit is far below the largest frame, so that a lagging follower costs the leader little
+/// memory.
 pub const READ_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Bytes of an append request besides its entries.
+/// An upper bound of the size of an append request without its entries.
 const APPEND_REST_MAX_BYTES: usize = 64 * 1024;
 const _: () = assert!(READ_BYTES_MAX + ENTRY_MAX_BYTES + APPEND_REST_MAX_BYTES <= FRAME_MAX_BYTES);

@@ -1,4 +1,4 @@
-//! Events inside servers that a simulation observes, in addition to the clients' results.
+//! Records the batches that replicas apply, so that a simulation can check more than its clients see.
 
 use std::cell::RefCell;
 
@@ -11,7 +11,7 @@ pub struct Applied {
     pub group: GroupId,
     pub index: u64,
     pub epoch: u32,
-    /// At least one of its writes was carried out.
+    /// Whether at least one of its writes was executed.
     pub is_carried_out: bool,
 }
 
@@ -26,7 +26,7 @@ pub fn applied(group: GroupId, index: u64, epoch: u32, outcomes: &[Outcome]) {
     }
 }
 
-/// Everything since the last call.
+/// Returns the batches that were applied since the last call.
 pub fn take_applied() -> Vec<Applied> {
     APPLIED.take()
 }

@@ -1,8 +1,9 @@
-//! The destination of a reply to a key-value request: the connection that the request arrived on, or a task
+//! Delivers the answer to a key-value request, either on the connection that carried the request or to a task
 //! of this process.
 //!
-//! *Invariant:* small replies always fit: when a connection is behind, a large one is replaced by "unknown",
-//! and the caller may retry.
+//! *Invariant:* small answers are always sent. If a connection is congested, a large answer is replaced by
+//! `Unknown` (or `Busy`, in a shared frame), and the caller may retry. Only the answers to a run wait for
+//! room.
 
 use std::sync::Arc;
 
@@ -14,12 +15,13 @@ use dkc_platform::activity::refused;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-/// The values in the answers to one run, so that they fit into a frame.
+/// The limit on the value bytes in the answers to one run, so that they fit into one frame.
 const RUN_ANSWERS_MAX_BYTES: usize = FRAME_MAX_BYTES - 8 * 1024 * 1024;
 
 const READ_FAILED: &str = "the read failed because of a bug in the server; its log has the details";
 
-/// Stands in for the reply to a read that panicked. It is sent as a refusal, which every protocol can report.
+/// Returns the placeholder reply for a read that panicked. It is sent as a refusal, which every protocol can
+/// report.
 pub(super) fn failed_read() -> Reply {
     Reply::Value(Value::Error(READ_FAILED.into()))
 }
@@ -38,12 +40,13 @@ enum Destination {
     },
 }
 
-/// The answers to requests that came in one frame. The last one sends them.
+/// Collects the answers to requests that came in one frame. They are sent together when the last one is
+/// ready.
 struct Answers {
     sender: Sender,
     id: u64,
     group: GroupId,
-    /// `Busy` until there is another one.
+    /// The answers, and how many of them have been given. Each starts as `Busy`.
     given: Mutex<(Vec<Answer>, usize)>,
     /// The answers to a run cannot be asked for again, so they wait for room on the connection.
     is_run: bool,
@@ -88,7 +91,7 @@ impl Answers {
         if has_room {
             return send(&sender);
         }
-        // The connection takes no further requests while it is behind, which bounds these tasks.
+        // A congested connection accepts no further requests, which limits the number of these tasks.
         dkc_platform::task::spawn(async move {
             let _turn = sender.turn_of_bulk().await;
             send(&sender);
@@ -106,7 +109,7 @@ fn report(sent: Result<(), NetError>) {
     }
 }
 
-/// Takes exactly one answer.
+/// The destination of exactly one answer. Dropping it without an answer sends `Unknown`.
 pub struct Respond(Option<Destination>);
 
 impl Respond {
@@ -119,7 +122,8 @@ impl Respond {
         (Respond(Some(Destination::Task(sender))), receiver)
     }
 
-    /// For so many requests that came in one frame.
+    /// Creates one responder for each of `count` requests that came in one frame. Their answers share one
+    /// frame.
     pub fn together(sender: Sender, id: u64, group: GroupId, count: usize) -> impl Iterator<Item = Respond> {
         Respond::parts(sender, id, group, count, false)
     }
@@ -141,12 +145,13 @@ impl Respond {
         (0..count).map(move |index| Respond(Some(Destination::Part { all: all.clone(), index })))
     }
 
-    /// For a request without a waiting caller.
+    /// Creates a responder that discards the answer.
     pub fn nobody() -> Respond {
         Respond(None)
     }
 
-    /// Waits for its turn as a bulk sender on its connection, and for room in the queue.
+    /// Waits until the connection has room and it is this sender's turn to send bulk data. Returns `None` if
+    /// the destination is not a connection.
     pub async fn turn_of_bulk(&self) -> Option<TurnOfBulk> {
         match &self.0 {
             Some(Destination::Connection { sender, .. }) => Some(sender.turn_of_bulk().await),
@@ -155,7 +160,7 @@ impl Respond {
         }
     }
 
-    /// Never blocks. If the connection is closed, the reply is dropped.
+    /// Sends the answer without blocking. If the connection is closed, the answer is dropped.
     pub fn send(mut self, answer: Answer) {
         self.deliver(answer);
     }
@@ -201,7 +206,7 @@ impl Drop for Respond {
     }
 }
 
-/// Of a large reply only the size, where the caller wants it so.
+/// Replaces a large reply with its size if `is_bounded` is set.
 pub(super) fn bounded(answer: Answer, is_bounded: bool) -> Answer {
     match &answer {
         Answer::Reply(reply) if is_bounded && reply.value_bytes() > REPLY_BOUNDED_MAX_BYTES => {

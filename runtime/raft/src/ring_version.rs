@@ -1,4 +1,4 @@
-//! The version of this node's ring map, for replies that redirect a client.
+//! Shares the version of this node's ring map with its groups.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -76,7 +76,8 @@ impl ServiceHost for ReplicaHost {
     }
 
     fn entry_time_max(&self) -> Duration {
-        // A test that counts entries raises the limit, so that the count does not depend on the machine's speed.
+        // A test that counts entries raises the limit, so that the count does not depend on the machine's
+        // speed.
         #[cfg(debug_assertions)]
         if let Some(ms) = crate::injected::word("entry-time-max-ms").and_then(|ms| ms.parse().ok()) {
             return Duration::from_millis(ms);

@@ -1,5 +1,4 @@
-//! The parameters that open groups take over while they run. All groups of a node share one `Tuning`, which a
-//! reload sets.
+//! Holds the parameters that can change while groups are open.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -12,18 +11,21 @@ use parking_lot::Mutex;
 
 use crate::write_budget::QueueRoom;
 
-/// Room in the queue of a tablet, whatever `tablet_queue_max` is: its upper bound. An empty queue takes no
-/// memory for it.
+/// The capacity of a tablet's write channel, which is the largest valid value of `tablet_queue_max`. Unused
+/// capacity takes no memory.
 pub const QUEUE_ROOM_MAX: usize = 1_000_000;
 
+/// The reloadable parameters of all groups on a node, with the write budget and the outbox that they share.
 pub struct Tuning {
     asks_majority: AtomicBool,
     queue_max: AtomicUsize,
     script_timeout_ms: AtomicU64,
-    /// In bytes, of all tablets together.
+    /// The memory budget for the pending writes of all tablets.
     pub(super) room: Arc<QueueRoom>,
     pub quotas: Quotas,
+    /// The zone in which leaders should be, if one is configured.
     pub leader_zone: Mutex<Option<String>>,
+    /// Key events that wait to be published through another tablet.
     pub outbox: Arc<Outbox>,
 }
 
@@ -42,6 +44,7 @@ impl Tuning {
         Arc::new(tuning)
     }
 
+    /// Applies reloaded parameters to all groups.
     pub fn set(&self, parameters: &Parameters) {
         self.asks_majority.store(parameters.read == ReadPolicy::Index, Ordering::Relaxed);
         *self.leader_zone.lock() = parameters.zone_of_leaders().map(str::to_owned);
@@ -50,18 +53,18 @@ impl Tuning {
         self.script_timeout_ms.store(parameters.script_timeout_ms, Ordering::Relaxed);
     }
 
-    /// Zero: scripts are refused.
+    /// Returns how long a script may run. Zero means that scripts are refused.
     pub fn script_timeout(&self) -> Duration {
         Duration::from_millis(self.script_timeout_ms.load(Ordering::Relaxed))
     }
 
-    /// How reads are made linearizable. Either way is right by itself, so groups may change at different
-    /// moments.
+    /// Returns how reads are made linearizable. Each policy is correct on its own, so groups may switch at
+    /// different times.
     pub fn read_policy(&self) -> ReadPolicy {
         if self.asks_majority.load(Ordering::Relaxed) { ReadPolicy::Index } else { ReadPolicy::Lease }
     }
 
-    /// Whether one more write may wait behind so many.
+    /// Returns whether a queue that holds `queued` writes may take another.
     pub fn has_room(&self, queued: usize) -> bool {
         queued < self.queue_max.load(Ordering::Relaxed)
     }

@@ -1,5 +1,5 @@
-//! The type configuration of openraft. These types never reach disk or wire: `codec` translates them to our
-//! own layouts.
+//! Defines the type configuration of openraft. These types are never serialised directly. [`crate::codec`]
+//! translates them to dkc's own formats.
 
 use std::fmt;
 
@@ -8,9 +8,9 @@ use dkc_cluster::meta::MetaReply;
 use dkc_tablet::Outcome;
 use openraft::type_config::alias;
 
-/// The payload of a log entry: an encoded `tablet::Batch` or `tablet::Split` in a tablet's group, an encoded
-/// meta command in the meta group. Kept encoded, because most copies of an entry are only forwarded or
-/// stored.
+/// The payload of a log entry. In a tablet's group it is an encoded [`dkc_tablet::Batch`] or `Split`, and in
+/// the meta group an encoded meta command. It stays encoded because most copies of an entry are only
+/// forwarded or stored.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Proposal(pub Bytes);
 
@@ -30,16 +30,17 @@ impl fmt::Display for Proposal {
 pub enum Applied {
     /// A blank or membership entry, or a split that a stopped replica has not applied.
     Nothing,
-    /// A batch: one outcome for each item, in order.
+    /// The outcomes of a batch, one for each item, in order.
     Batch(Vec<Outcome>),
-    /// A split of the tablet.
+    /// A split of the tablet was applied.
     Split,
-    /// A marker (`marker`) was committed at this index.
+    /// A marker (see `machine/marker.rs`) was committed at this index.
     Marker(u64),
-    /// A meta command.
+    /// The reply to a meta command.
     Meta(MetaReply),
 }
 
+/// The types with which dkc instantiates openraft.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Types;
 
@@ -77,7 +78,8 @@ pub type Membership = openraft::Membership<u64, openraft::impls::EmptyNode>;
 pub type StoredMembership = alias::StoredMembershipOf<Types>;
 pub type SnapshotMeta = alias::SnapshotMetaOf<Types>;
 
-/// The position of a tablet that a split begins: where a group that is initialised has its first membership.
+/// Returns the log id at which an initialised group has its first membership entry. A tablet that is created
+/// by a split starts at this position too.
 pub fn first_log_id() -> LogId {
     log_id(0, 0)
 }

@@ -1,17 +1,18 @@
-//! Room for writes that wait until they are on a majority's disks, in all tablets of a server together.
+//! Limits the memory of writes that are not yet applied, across all tablets of a server.
 //!
-//! *Invariant:* however long the disks take, these writes take no more memory than their part of
-//! `memory_bytes`, but for a single one that is larger.
+//! *Invariant:* however slow the disks are, these writes stay within their share of `memory_bytes`. A write
+//! that is larger than the whole budget is admitted only when no other write is pending.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+/// The memory budget for the pending writes of one server.
 pub struct QueueRoom {
     bytes_max: usize,
     taken_bytes: AtomicUsize,
 }
 
-/// What one write takes, until it is dropped.
+/// The part of the budget that one write has reserved. Dropping it releases the bytes.
 pub struct Room {
     of: Arc<QueueRoom>,
     pub bytes: usize,
@@ -22,7 +23,7 @@ impl QueueRoom {
         Arc::new(QueueRoom { bytes_max: bytes_max as usize, taken_bytes: AtomicUsize::new(0) })
     }
 
-    /// `None` if it has to wait elsewhere.
+    /// Reserves `bytes`, or returns `None` if they exceed the remaining budget.
     pub fn take(self: &Arc<Self>, bytes: usize) -> Option<Room> {
         let fits = |taken: usize| (taken == 0 || taken + bytes <= self.bytes_max).then_some(taken + bytes);
         self.taken_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).ok()?;

@@ -1,4 +1,4 @@
-//! The interface through which the services reach the replica that they run on.
+//! Defines the interface through which the services reach the replica that they run on.
 
 use std::time::Duration;
 

@@ -1,6 +1,7 @@
-//! Key events on their way to the tablet that has their namespace's channels.
+//! Buffers key events until the server forwards them to the tablet that holds the channels of their
+//! namespace.
 //!
-//! *Invariant:* a write never waits for its events; those that find no room are lost.
+//! *Invariant:* a write never waits for its events. Events that do not fit into the buffer are dropped.
 
 use dkc_kv::channels::Published;
 use parking_lot::Mutex;
@@ -8,16 +9,18 @@ use tokio::sync::Notify;
 
 const WAITING_MAX_BYTES: usize = 8 * 1024 * 1024;
 
-/// Of one server.
+/// The buffer of key events that all tablets of a server share.
 #[derive(Default)]
 pub struct Outbox {
     waiting: Mutex<Waiting>,
     filled: Notify,
 }
 
+/// The events that have accumulated since the outbox was last emptied.
 #[derive(Default)]
 pub struct Waiting {
     pub events: Vec<Published>,
+    /// The number of events that were dropped because the buffer was full.
     pub lost: u64,
     bytes: usize,
 }
@@ -36,6 +39,7 @@ impl Outbox {
         }
     }
 
+    /// Waits for events and takes all of them.
     pub async fn take(&self) -> Waiting {
         self.filled.notified().await;
         std::mem::take(&mut self.waiting.lock())

@@ -13,11 +13,12 @@ use tokio::time::Instant;
 use crate::host::ServiceHost;
 use crate::wait_queues::{KEPT, LineId};
 
-/// How long a slave's question waits for messages: half of the time after which it would ask another server.
+/// How long a query waits for a message or an element. It is half the time after which the slave would ask
+/// another server.
 pub const WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// Answers a query. The caller has confirmed its leadership, and read the position `now` of the tablet. A query
-/// that waits for a message or an element returns at `until` at the latest.
+/// Answers a query. The caller must have confirmed its leadership and read the tablet's message position
+/// `now`. A query that waits for a message or an element returns at `until` at the latest.
 pub async fn answer(host: &dyn ServiceHost, inquiry: &Inquiry, now: u64, until: Instant) -> Value {
     let (channels, namespace) = (host.channels(), &inquiry.key.namespace);
     match &inquiry.question {
@@ -45,6 +46,7 @@ pub async fn answer(host: &dyn ServiceHost, inquiry: &Inquiry, now: u64, until: 
     }
 }
 
+/// Waits until one of the client's keys has an element and no earlier client waits for it.
 async fn wait_for_element(
     host: &dyn ServiceHost,
     namespace: &Namespace,
@@ -56,7 +58,7 @@ async fn wait_for_element(
     let line = |look: &Operation| {
         let rivals = match &look.act {
             Act::Stream(StreamAct::HasUndelivered { group, .. }) => fingerprint("", group),
-            // A read takes nothing from others.
+            // Reading a stream consumes nothing, so each such client gets a queue of its own.
             Act::Stream(_) => ticket,
             _ => 0,
         };
@@ -82,7 +84,8 @@ async fn wait_for_element(
     Turn { ticket, has_come: false }
 }
 
-/// A hint, which needs no lease. What is wrong with the key or the look, the pop tells.
+/// Returns whether the client should try its pop. This is only a hint, so it needs no lease. An invalid key
+/// or probe yields true, and the pop then reports the error.
 fn has_something(host: &dyn ServiceHost, namespace: &Namespace, look: &Operation) -> bool {
     let look = Operations::one(namespace.clone(), look.clone());
     if look.is_write() || look.check_limits().is_err() {
@@ -113,7 +116,7 @@ async fn next_delivery(
             }
             delivery => return delivery,
         }
-        // Either way there is one more look.
+        // After a message or a timeout, the loop checks for messages once more.
         let _ = tokio::time::timeout_at(until, arrived).await;
     }
 }

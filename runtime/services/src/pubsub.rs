@@ -1,8 +1,9 @@
-//! What a replica has in memory of publish and subscribe (`dkc_kv::channels`): the recent messages, and
-//! the slaves that listen.
+//! Keeps a replica's in-memory state for publish/subscribe, which is the recent messages and the listening
+//! slaves. [`dkc_kv::channels`] defines the protocol.
 //!
-//! *Invariant (P1):* a slave gets every message behind its position once and in order, or is told that there
-//! is a gap.
+//! *Invariant (P1):* a slave receives every message after its position exactly once and in order, or is
+//! notified of a gap.
+//!
 //! *Invariant:* a write never waits for a slave.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -16,18 +17,20 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// Of the messages of one tablet, beside the newest one.
+/// The limit on the size of the messages that one tablet keeps. A single message may exceed it.
 const KEPT_MAX_BYTES: usize = 16 * 1024 * 1024;
-/// Longer than a slave tries to reach a leader.
+/// How long messages are kept. It is longer than a slave keeps trying to reach a leader.
 const KEPT_MAX: Duration = Duration::from_secs(30);
-/// A delivery ends with the message that reaches this.
+/// A delivery ends with the message that brings it to this size.
 const DELIVERY_BYTES: usize = 4 * 1024 * 1024;
-/// The subscribers of a slave that has not asked for so long no longer count.
+/// The subscribers of a slave are forgotten after it has not polled for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
+/// The recent messages and the subscribers of one tablet.
 pub struct Channels {
     recent: Mutex<Recent>,
     listeners: Mutex<BTreeMap<Namespace, BTreeMap<u64, Listener>>>,
+    /// Wakes waiting queries when messages are added.
     pub arrived: Notify,
 }
 
@@ -35,12 +38,13 @@ pub struct Channels {
 struct Recent {
     messages: VecDeque<(Instant, Published)>,
     bytes: usize,
-    /// No message behind this position is missing.
+    /// All messages after this position are still in `messages`.
     whole_behind: u64,
-    /// The tablet's.
+    /// The tablet's current message position.
     position: u64,
 }
 
+/// The subscriptions of one slave in one namespace.
 struct Listener {
     generation: u64,
     heard: Instant,
@@ -54,7 +58,7 @@ impl Recent {
 }
 
 impl Channels {
-    /// Of a tablet that is opened at this position.
+    /// Creates the state for a tablet that is opened at this message position.
     pub fn behind(position: u64) -> Channels {
         Channels {
             recent: Mutex::new(Recent::behind(position)),
@@ -63,12 +67,13 @@ impl Channels {
         }
     }
 
-    /// A snapshot has no messages.
+    /// Discards all messages and continues at this position. Call it after installing a snapshot, which
+    /// contains no messages.
     pub fn skip_to(&self, position: u64) {
         *self.recent.lock() = Recent::behind(position);
     }
 
-    /// An entry was applied.
+    /// Adds the messages of an applied entry, and discards old messages that exceed the limits.
     pub fn add(&self, published: Vec<Published>, position: u64) {
         let recent = &mut *self.recent.lock();
         recent.position = position;
@@ -88,8 +93,8 @@ impl Channels {
         }
     }
 
-    /// Takes the changes of a slave, unless they have come before. False if they build on what is not known
-    /// here.
+    /// Applies a slave's subscription changes, unless they were already applied. Returns false if they are
+    /// based on a generation that this replica does not have.
     pub fn hear(&self, namespace: &Namespace, listen: &Listen) -> bool {
         let mut listeners = self.listeners.lock();
         let listeners = listeners.entry(namespace.clone()).or_default();
@@ -120,7 +125,7 @@ impl Channels {
         true
     }
 
-    /// The messages for a slave behind a position.
+    /// Returns the messages after the position `after` to which the slave subscribes.
     pub fn delivery(&self, namespace: &Namespace, listen: &Listen, after: u64, now: u64) -> Delivery {
         let (listeners, recent) = (self.listeners.lock(), self.recent.lock());
         let Some(listener) = listeners
@@ -155,6 +160,7 @@ impl Channels {
         }
     }
 
+    /// Returns how many subscriptions match the message, across all slaves.
     pub fn receivers(&self, namespace: &Namespace, message: &Message) -> u64 {
         let mut sum = 0;
         self.each(namespace, |topics| {
@@ -169,7 +175,7 @@ impl Channels {
         sum
     }
 
-    /// Of the topics that have subscribers.
+    /// Returns the names of the topics of this kind that have subscribers.
     pub fn names(&self, namespace: &Namespace, kind: TopicKind) -> BTreeSet<Bytes> {
         let mut names = BTreeSet::new();
         self.each(namespace, |topics| {

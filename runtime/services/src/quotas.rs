@@ -1,4 +1,4 @@
-//! The quotas that a server goes by, and when it has last answered a read of their keys.
+//! Holds the quotas of the namespaces on one server, and records when keys were last used for LRU eviction.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -10,27 +10,30 @@ use dkc_kv::{Key, Read, Write, fingerprint};
 use parking_lot::RwLock;
 use tokio::sync::Notify;
 
-/// Keys whose last read is remembered, in 8 MiB. One that is forgotten counts as used when it was written.
+/// The number of slots in the table of last uses, which takes 8 MiB. A key that loses its slot to another key
+/// counts as last used when it was written.
 const READ_PLACES: usize = 1 << 20;
-/// Of a place; the bits above are those of the fingerprint.
+/// The bits of a table slot that hold the time in milliseconds. The higher bits come from the key's
+/// fingerprint.
 const TIME_MASK: u64 = (1 << 42) - 1;
 
+/// The quotas and the table of last uses, shared by all tablets of a server.
 #[derive(Default)]
 pub struct Quotas {
-    /// All that a cluster without any pays for them.
+    /// Whether any quota is set. Without quotas, reading this flag is the only cost per request.
     has_any: AtomicBool,
     all: RwLock<BTreeMap<Namespace, Quota>>,
     reads: OnceLock<Box<[AtomicU64]>>,
-    /// There may be something to evict.
+    /// Wakes the eviction task when a quota is exceeded or the quotas are set.
     pub passed: Notify,
 }
 
-/// How far eviction lets a namespace of a tablet pass its share.
+/// How far a namespace may exceed its share of the quota in one tablet while keys are being evicted.
 #[derive(Debug, Clone, Copy)]
 pub enum Excess {
-    /// Beyond so many bytes in all, writers wait for it.
+    /// Writers must wait for eviction once the namespace uses more than this many bytes.
     UpTo(u64),
-    /// No key may go.
+    /// No key can be evicted, so writes that add data are refused.
     Stuck,
 }
 
@@ -54,6 +57,7 @@ impl Quotas {
             [fingerprint as usize % READ_PLACES]
     }
 
+    /// Records a use of the key, if its namespace has an LRU quota.
     pub fn note_use(&self, namespace: &Namespace, key: &[u8], now_ms: u64) {
         if self.of(namespace).is_some_and(|quota| quota.policy == Policy::Lru) {
             let fingerprint = fingerprint(namespace.as_str(), key);
@@ -71,7 +75,7 @@ impl Quotas {
         }
     }
 
-    /// Notes the keys that a write may use without changing them.
+    /// Records a use of the keys that a write may access without changing them.
     pub fn note_write(&self, write: &Write, now_ms: impl FnOnce() -> u64) {
         if !self.has_any.load(Ordering::Relaxed) {
             return;
@@ -86,7 +90,7 @@ impl Quotas {
         }
     }
 
-    /// 0 if it is not known.
+    /// Returns when the key with this fingerprint was last used, or 0 if that is unknown.
     pub fn read_ms(&self, fingerprint: u64) -> u64 {
         let noted = self.place(fingerprint).load(Ordering::Relaxed);
         if (noted ^ fingerprint) & !TIME_MASK == 0 { noted & TIME_MASK } else { 0 }

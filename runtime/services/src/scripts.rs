@@ -1,7 +1,9 @@
-//! The leader's part of a rehearsal (`dkc_tablet::evaluation`): interpreters, a thread, and the time
-//! that it may take.
+//! Evaluates scripts on the leader, which then replicates their effects (see [`dkc_tablet::evaluation`]).
 //!
-//! *Invariant:* a script holds up the writes of its own tablet, for a bounded time, and nothing else.
+//! This module provides the Lua interpreters, the thread and the time limits. The code calls an evaluation a
+//! "rehearsal".
+//!
+//! *Invariant:* a script blocks only the writes of its own tablet, and only for a limited time.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -22,25 +24,26 @@ use tokio::time::Instant;
 use crate::host::ServiceHost;
 use crate::space::{Space, Verdict};
 
-/// Beyond a script's timeout. Lua cannot be stopped while it matches a pattern: then its thread is left to
-/// itself.
+/// How long the leader waits beyond a script's timeout before it abandons the script's thread. Lua cannot be
+/// interrupted while it matches a pattern.
 const GRACE: Duration = Duration::from_secs(1);
-/// While so many threads of a tablet are left to themselves, it runs no script.
+/// A tablet runs no scripts while this many of its abandoned threads are still running.
 const ABANDONED_MAX: usize = 2;
-/// Namespaces whose interpreter a tablet keeps.
+/// The number of namespaces for which a tablet caches an interpreter.
 const INTERPRETERS_MAX: usize = 8;
 
-/// The one that was used last is at the end. Every rehearsal that runs holds a reference.
+/// The cached interpreters, with the most recently used one last. Every running evaluation holds a reference,
+/// so the reference count reveals abandoned threads.
 type Interpreters = Arc<Mutex<Vec<(Namespace, Interpreter)>>>;
 
-/// Of one tablet.
+/// Evaluates batches on the leader of one tablet.
 pub struct Rehearser {
     host: Arc<dyn ServiceHost>,
     space: Space,
     interpreters: Interpreters,
 }
 
-/// One rehearsal.
+/// The state of one batch's evaluation.
 struct Turn {
     host: Arc<dyn ServiceHost>,
     space: Space,
@@ -51,7 +54,7 @@ struct Turn {
     began: Instant,
     timeout: Duration,
     entry_time_max: Duration,
-    /// Of the item that is being rehearsed.
+    /// The position in the batch of the item that is being evaluated.
     place: AtomicUsize,
     entry_bytes: AtomicUsize,
 }
@@ -61,13 +64,14 @@ impl Rehearser {
         Rehearser { host, space, interpreters: Arc::default() }
     }
 
-    /// The terms for the next entry, which its rehearsal must use too.
+    /// Returns the limits for the next entry. Its evaluation must use the same limits.
     pub fn terms(&self) -> EntryTerms {
         let has_budget = self.host.all_speak(WIRE_VERSION_SAFETY);
         EntryTerms { value_max_bytes: self.host.value_max_bytes(), has_budget, starts: None }
     }
 
-    /// Without items if the state has changed meanwhile.
+    /// Evaluates a batch and returns the entry to propose. The result has no items if the state changed
+    /// during the evaluation. A batch with a script runs on a blocking thread.
     pub async fn rehearse(&self, batch: Batch, terms: EntryTerms) -> Rehearsed {
         let turn = Arc::new(Turn {
             batch,
@@ -101,7 +105,8 @@ impl Turn {
         self.host.evaluate(&self.batch, self).unwrap_or_default()
     }
 
-    /// An entry that answers the script which does not return, so that its retries do not run it again.
+    /// Returns an entry that records a timeout error for the stuck script, so that retries do not run it
+    /// again.
     fn given_up(&self) -> Option<Rehearsed> {
         let first = self.place.load(Ordering::Relaxed);
         let stuck = self.batch.items.get(first).filter(|item| item.write.has_script())?;
@@ -123,7 +128,7 @@ impl Leader for Turn {
                 "BUSY earlier scripts of this tablet cannot be stopped; wait, or restart its leader".into(),
             ));
         }
-        // The scripts of one transaction share their time.
+        // The scripts of one transaction share one time limit.
         if self.began.elapsed() > self.entry_time_max + self.timeout {
             return Err(too_slow(self.timeout));
         }

@@ -1,4 +1,5 @@
-//! Whether a tablet has space for more data: on the disks of a majority, and in the quota of a namespace.
+//! Decides whether a tablet has space for more data, both on the disks of a quorum and in the quota of a
+//! namespace.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,16 +16,19 @@ use crate::quotas::Excess;
 /// The space of one tablet, as the drivers for disks and eviction report it.
 #[derive(Clone, Default)]
 pub struct Space {
-    /// Too many of the tablet's voters have a full disk.
+    /// Whether too many of the tablet's voters have a full disk.
     pub is_full: Arc<AtomicBool>,
     /// The namespaces from which keys are being evicted.
     pub excess: Arc<Mutex<BTreeMap<Namespace, Excess>>>,
 }
 
+/// The result of a space check for one write.
 pub enum Verdict {
+    /// The write may proceed.
     Room,
     /// Eviction has fallen behind, and writers must wait for it.
     Wait,
+    /// The write must be refused for this reason.
     Short(Shortage),
 }
 
@@ -33,7 +37,7 @@ pub fn disks_are_full_text() -> String {
 }
 
 impl Space {
-    /// Judges a write that adds data to the namespace, and wakes the eviction if the quota is exceeded.
+    /// Checks a write that adds data to the namespace, and wakes the eviction task if the quota is exceeded.
     pub fn judge(&self, host: &dyn ServiceHost, namespace: &Namespace) -> Verdict {
         if self.is_full.load(Ordering::Relaxed) {
             return Verdict::Short(Shortage::Disk(disks_are_full_text()));

@@ -1,13 +1,15 @@
-//! Who is told when a record changes: slaves that keep what they have read, as in Redis' client-side caching.
-//! A key is told once; the next read tracks it again.
+//! Sends invalidations to slaves that cache the keys they have read, like client-side caching in Redis.
 //!
-//! *Invariant:* a key is tracked before it is read, and a change is told under the lock that readers of the
-//! state wait for. So whoever has read the old value is told, perhaps before the answer arrives.
-//! *Invariant:* a write never waits for a slave. One that does not take what it is sent is told to forget
-//! everything, in a few bytes.
+//! An invalidation ends the tracking of its key, and the next read starts it again. Tracking is not
+//! replicated. Each replica invalidates the reads that it answered when it applies the change, even if it is
+//! no longer the leader.
 //!
-//! Nothing of this is replicated: each replica tells what it has answered when it applies the change itself,
-//! also one that no longer leads.
+//! *Invariant:* a key is tracked before it is read, and its invalidation is sent under the state lock that
+//! readers wait for. Every slave that has read the old value therefore gets an invalidation, possibly before
+//! the answer to its read.
+//!
+//! *Invariant:* a write never waits for a slave. A slave with a congested connection gets one short message
+//! that invalidates everything.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,26 +19,26 @@ use dkc_cluster::wire::{Kind, encode_invalidate};
 use dkc_net::Sender;
 use parking_lot::Mutex;
 
-/// Keys of one tablet, counted for each slave that keeps them; about 2 MB. Above it, one has to be forgotten
-/// for each new one.
+/// The maximum number of tracked pairs of key and slave in one tablet, which take about 2 MB. At the limit,
+/// each new key invalidates another.
 const TRACKED_MAX: usize = 64 * 1024;
 
-/// Of one tablet.
+/// The keys of one tablet that slaves have cached.
 pub struct Tracking {
     group: GroupId,
-    /// Read for every entry: all that a tablet without such slaves pays.
+    /// Whether any slave tracks keys. Without such slaves, reading this flag is the only cost per entry.
     is_used: AtomicBool,
     readers: Mutex<Readers>,
 }
 
 #[derive(Default)]
 struct Readers {
-    /// By their numbers.
+    /// The connections of the slaves, by connection number.
     connections: BTreeMap<u64, Sender>,
     tracked: Tracked,
 }
 
-/// Fingerprints of keys, each with the connection on which it is to be told.
+/// Pairs of a key's fingerprint and the number of the connection that gets its invalidation.
 #[derive(Default)]
 struct Tracked(BTreeSet<(u64, u64)>);
 
@@ -45,12 +47,13 @@ impl Tracking {
         Tracking { group, is_used: AtomicBool::new(false), readers: Mutex::default() }
     }
 
-    /// Whether anybody wants to be told. Under the lock of the state this knows of all who have read it.
+    /// Returns whether any slave tracks keys. Under the state's write lock, the result covers every slave
+    /// that has read the state.
     pub fn is_used(&self) -> bool {
         self.is_used.load(Ordering::Relaxed)
     }
 
-    /// The keys with these fingerprints are about to be read for a slave that keeps them.
+    /// Tracks the keys with these fingerprints for a slave. Call it before the keys are read.
     pub fn track(&self, reader: &Sender, keys: impl Iterator<Item = u64>) {
         let mut readers = self.readers.lock();
         readers.connections.entry(reader.number()).or_insert_with(|| reader.clone());
@@ -62,7 +65,7 @@ impl Tracking {
         }
     }
 
-    /// The keys with these fingerprints change.
+    /// Invalidates the keys with these fingerprints.
     pub fn changed(&self, keys: impl Iterator<Item = u64>) {
         let mut readers = self.readers.lock();
         for (reader, keys) in readers.tracked.take(keys) {
@@ -70,7 +73,8 @@ impl Tracking {
         }
     }
 
-    /// Anything may have changed, or change from now on without being told.
+    /// Invalidates all keys. Call it when any key may have changed, or when this replica may miss future
+    /// changes.
     pub fn changed_all(&self) {
         let mut readers = self.readers.lock();
         for reader in readers.tracked.take_all() {
@@ -78,7 +82,7 @@ impl Tracking {
         }
     }
 
-    /// The connection has ended.
+    /// Stops tracking keys for a connection that has closed.
     pub fn end(&self, reader: &Sender) {
         if !self.is_used() {
             return;
@@ -90,14 +94,14 @@ impl Tracking {
         self.is_used.store(!readers.connections.is_empty(), Ordering::Relaxed);
     }
 
-    /// No keys: everything that was read on the connection.
+    /// Sends an invalidation. An empty list of keys invalidates everything that was read on the connection.
     fn tell(&self, readers: &mut Readers, reader: u64, keys: &[u64]) {
         let Some(sender) = readers.connections.get(&reader) else { return };
         let is_slow = !sender.has_room_for_large();
         let keys: &[u64] = if is_slow { &[] } else { keys };
         let told = sender.send_with(Kind::Invalidate, 0, self.group, |out| encode_invalidate(keys, out));
         if let Err(error) = told {
-            // With the connection, the slave forgets what it has read there.
+            // When the connection closes, the slave discards everything that it has read on it.
             sender.close(&error.to_string());
         }
         if is_slow {
@@ -107,19 +111,19 @@ impl Tracking {
 }
 
 impl Tracked {
-    /// What had to go instead, if there was no room.
+    /// Tracks a key. If the set is full, removes and returns another pair, which the caller must invalidate.
     fn insert(&mut self, key: u64, reader: u64) -> Option<(u64, u64)> {
         self.0.insert((key, reader));
         if self.0.len() <= TRACKED_MAX {
             return None;
         }
-        // Fingerprints are spread evenly, so the next one is any one.
+        // Fingerprints are evenly distributed, so the next pair is a random choice.
         let next = self.0.range((key, reader + 1)..).next().or_else(|| self.0.first()).copied()?;
         self.0.remove(&next);
         Some(next)
     }
 
-    /// Who keeps which of these keys. They are tracked no more.
+    /// Stops tracking these keys and returns them, grouped by connection.
     fn take(&mut self, keys: impl Iterator<Item = u64>) -> BTreeMap<u64, Vec<u64>> {
         let mut taken: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
         for key in keys {
@@ -131,7 +135,7 @@ impl Tracked {
         taken
     }
 
-    /// Who keeps any key. None is tracked any more.
+    /// Stops tracking all keys and returns the connections that had any.
     fn take_all(&mut self) -> BTreeSet<u64> {
         std::mem::take(&mut self.0).into_iter().map(|(_, reader)| reader).collect()
     }

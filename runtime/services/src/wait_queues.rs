@@ -1,8 +1,10 @@
-//! The clients that wait for an element of a key, in the order in which they came over all slaves. Only the
-//! leader has them; a client brings its ticket along to the next one.
+//! Keeps the wait queues of clients that are blocked on a key, such as by `BLPOP`.
 //!
-//! *Invariant:* a line decides who is woken, and nothing else: the pop is a write like any other. A place
-//! ends by itself, so a client that has vanished holds up the others for a moment only.
+//! Waiters are ordered by arrival, across all slaves. Only the leader has the queues. A client keeps its
+//! position after a failover by presenting its ticket to the new leader.
+//!
+//! *Invariant:* a wait queue only decides which client is woken. The pop is a write like any other. Every
+//! waiter expires, so a client that has vanished delays the others only briefly.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,22 +14,25 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// How long a place is kept for its client's next question, or for its pop.
+/// How long a waiter keeps its position until the client's next query or its pop.
 pub const KEPT: Duration = Duration::from_millis(200);
 
-/// The fingerprint of a key, and a number that those share who compete for its elements.
+/// Identifies a wait queue by the fingerprint of a key and a number. Clients with the same number compete for
+/// the key's elements.
 pub type LineId = (u64, u64);
 
+/// One client's position in a wait queue.
 struct Place {
     until: Instant,
+    /// Whether the client has been notified that it may pop.
     is_told: bool,
     wake: Arc<Notify>,
 }
 
-/// By ticket.
+/// The waiters of one queue, ordered by ticket.
 type Line = BTreeMap<u64, Place>;
 
-/// Of one tablet.
+/// The wait queues of one tablet.
 #[derive(Default)]
 pub struct Lines(Mutex<Waiting>);
 
@@ -35,7 +40,7 @@ pub struct Lines(Mutex<Waiting>);
 struct Waiting {
     lines: BTreeMap<LineId, Line>,
     last_ticket: u64,
-    /// Since places that have ended were last removed.
+    /// The number of waiters that were added since expired waiters were last removed.
     entered: usize,
 }
 
@@ -50,12 +55,15 @@ fn wake_next(line: &mut Line) {
 }
 
 impl Lines {
+    /// Returns a new ticket, which is larger than all earlier ones. Tickets are based on the time, so that
+    /// tickets from different leaders are comparable.
     pub fn ticket(&self, now_ms: u64) -> u64 {
         let mut waiting = self.0.lock();
         waiting.last_ticket = (waiting.last_ticket + 1).max(now_ms.saturating_mul(1000));
         waiting.last_ticket
     }
 
+    /// Adds a client to these queues until `until`, and returns the signal that wakes it.
     pub fn enter(&self, lines: &[LineId], ticket: u64, until: Instant) -> Arc<Notify> {
         let (waiting, wake) = (&mut *self.0.lock(), Arc::new(Notify::new()));
         waiting.entered += lines.len();
@@ -75,7 +83,7 @@ impl Lines {
         wake
     }
 
-    /// Until when the first one has its place, unless that is this one.
+    /// Returns when the first waiter ahead of `ticket` expires, or `None` if no waiter is ahead.
     pub fn ahead(&self, line: LineId, ticket: u64) -> Option<Instant> {
         let now = Instant::now();
         self.0
@@ -87,7 +95,8 @@ impl Lines {
             .find(|until| *until > now)
     }
 
-    /// The client is told that one of its keys has something. It keeps that place until the key changes.
+    /// Records that the client is being notified of an element in the queue `ready`, and removes it from its
+    /// other queues. It keeps its position in `ready` until the key changes, or for [`KEPT`] at most.
     pub fn tell(&self, lines: &[LineId], ticket: u64, ready: LineId) {
         let mut waiting = self.0.lock();
         for id in lines {
@@ -99,7 +108,7 @@ impl Lines {
         }
     }
 
-    /// The keys with these fingerprints have changed.
+    /// Wakes the next waiter of each key whose fingerprint is given, because the key has changed.
     pub fn changed(&self, keys: impl Iterator<Item = u64>) {
         let lines = &mut self.0.lock().lines;
         if lines.is_empty() {

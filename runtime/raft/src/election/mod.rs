@@ -1,4 +1,4 @@
-//! The rules that this crate adds to the elections of openraft.
+//! Adds dkc's own rules to the elections of openraft.
 
 pub(crate) mod promise;
 pub(crate) mod tie_break;

@@ -1,10 +1,12 @@
-//! What a server promised to a leader before it restarted. A follower that confirms a leader votes for nobody
-//! else for a while, and the leader answers reads because of that. The consensus library keeps it in memory
-//! only, and a server may be back before the leader's lease has ended.
+//! Keeps a follower's promise to its leader across a restart.
 //!
-//! *Invariant (L1):* a restarted server gives no vote, itself included, for as long as it may have promised.
-//! Only the leader that it followed gets one at once: who campaigns leads no more. So a cluster that starts
-//! as a whole waits for nothing.
+//! A follower that acknowledges a leader promises not to vote for another node for some time. The leader's
+//! read lease depends on this promise. openraft keeps it only in memory, and a server can restart before the
+//! lease expires.
+//!
+//! *Invariant (L1):* a restarted server grants no vote, not even to itself, until any earlier promise has
+//! expired. The exception is the leader that it followed, because a node that campaigns no longer leads. A
+//! cluster that restarts as a whole therefore does not have to wait.
 
 use std::io;
 use std::time::Duration;
@@ -17,6 +19,7 @@ use tokio::time::Instant;
 
 use crate::codec;
 
+/// A promise not to vote for any node except `to` before `until`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Promise {
     to: NodeId,
@@ -24,8 +27,8 @@ pub struct Promise {
 }
 
 impl Promise {
-    /// The vote on the disk is a leader's once that was followed. A server that has only voted had nothing
-    /// promised to others any more.
+    /// Derives the promise from the stored vote. A committed vote for another node means that this server
+    /// followed that leader. An uncommitted vote means that any earlier promise had already ended.
     pub fn of(log: &GroupLog, node: NodeId, until: Instant) -> io::Result<Option<Promise>> {
         let Some(vote) = log.state().vote else { return Ok(None) };
         let vote = codec::decode_vote(vote).map_err(io::Error::other)?;
@@ -34,14 +37,15 @@ impl Promise {
         Ok(is_bound.then_some(Promise { to, until }))
     }
 
-    /// Returns once this candidate may get a vote.
+    /// Waits until this candidate may get a vote.
     pub async fn allows(self, candidate: NodeId) {
         if candidate != self.to {
             tokio::time::sleep_until(self.until).await;
         }
     }
 
-    /// When this server may campaign itself. Those that wait for the same moment must not do it all at once.
+    /// Returns when this server may campaign. A random delay below `spread` keeps servers whose promises
+    /// expire together from campaigning at once.
     pub fn campaign_at(self, spread: Duration) -> Instant {
         let spread_ms = (spread.as_millis() as u64).max(1);
         self.until + Duration::from_millis(dkc_platform::random::unique_u64() % spread_ms)

@@ -1,7 +1,10 @@
-//! Two nodes whose pre-votes cross would both campaign and split the vote; between regions that happens in
-//! every third election. So the one with the longer log, or else the higher id, withholds its pre-vote.
+//! Breaks the tie when two nodes ask each other for a pre-vote at the same time.
 //!
-//! *Invariant:* it does so once in a term: a node that cannot win holds the other up for one timeout.
+//! Both would otherwise campaign and split the vote. Between regions, that happens in about every third
+//! election. The node with the later log, or else the higher id, therefore withholds its pre-vote.
+//!
+//! *Invariant:* a node withholds its pre-vote only once per term. If it cannot win, it delays the other node
+//! by only one election timeout.
 
 use std::collections::BTreeMap;
 
@@ -11,21 +14,22 @@ use parking_lot::Mutex;
 
 use crate::types::{LogId, Types};
 
-/// The term asked for, the end of the log, the node.
+/// The requested term, the candidate's last log id and its node id. The higher rank wins the tie.
 type Rank = (u64, Option<LogId>, u64);
 
 fn rank(request: &VoteRequest<Types>) -> Rank {
     (request.vote.leader_id.term, request.last_log_id, request.vote.leader_id.voted_for)
 }
 
-/// Of one group.
+/// The pre-vote tie-break of one group.
 #[derive(Default)]
 pub struct Rivals(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// This node's requests for a pre-vote that are on their way.
+    /// This node's unanswered pre-vote requests, by receiver.
     asked: BTreeMap<NodeId, Rank>,
+    /// The last term for which this node withheld a pre-vote.
     withheld_in: u64,
 }
 
@@ -38,7 +42,7 @@ impl Rivals {
         self.0.lock().asked.remove(&node);
     }
 
-    /// Whether this request is to be declined.
+    /// Returns whether to decline this pre-vote request, and records the term if so.
     pub fn withhold(&self, request: &VoteRequest<Types>) -> bool {
         let (mut state, theirs @ (term, _, node)) = (self.0.lock(), rank(request));
         state.asked.get(&NodeId(node)).is_some_and(|own| own.0 == term && *own > theirs)

@@ -1,9 +1,11 @@
-//! The vote and log end that a node keeps when it drops its replica of a tablet: entries were acknowledged
-//! because of that log. If the node gets a replica of the same tablet again, it starts with an empty log.
-//! Until that log is as long as the old one was, the node votes only for candidates with at least the old log
-//! end, and does not campaign.
+//! Defines the vote floor, which is the vote and the last log id that a node keeps when it drops a replica.
 //!
-//! *Invariant (D4):* a log that lost its tail does not help to elect a leader without that tail.
+//! Entries were committed because the dropped log had them. If the node later gets a replica of the same
+//! tablet, it starts with an empty log. Until the new replica reaches the floor, the node does not campaign,
+//! and votes only for candidates that have reached the floor.
+//!
+//! *Invariant (D4):* a node that has lost the tail of its log does not help to elect a leader that lacks that
+//! tail.
 
 use bytes::Bytes;
 use dkc_log::GroupLog;
@@ -12,9 +14,10 @@ use crate::codec;
 use crate::codec::CodecError;
 use crate::types::{LogId, Vote};
 
-/// Bytes of the encoded vote at the beginning.
+/// The size of the prefix that holds the length of the encoded vote.
 const VOTE_LENGTH_BYTES: usize = 2;
 
+/// The Raft state that must outlive a dropped replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VoteFloor {
     pub vote: Option<Vote>,
@@ -23,7 +26,7 @@ pub struct VoteFloor {
 }
 
 impl VoteFloor {
-    /// The log end of a group that is about to be dropped, combined with earlier vote floors.
+    /// Returns the vote floor of a log that is about to be dropped, combined with the earlier floor `before`.
     pub fn of(log: &GroupLog, before: Option<&VoteFloor>) -> Result<VoteFloor, VoteFloorError> {
         let state = log.state();
         let vote = state.vote.map(codec::decode_vote).transpose()?;
@@ -61,7 +64,8 @@ impl VoteFloor {
     }
 }
 
-/// The later vote. Incomparable votes are of the same term; then the first one holds.
+/// Returns the later of two votes. If they are incomparable, they are from the same term and the first is
+/// returned.
 pub fn later(one: Option<Vote>, other: Option<Vote>) -> Option<Vote> {
     match (one, other) {
         (Some(one), Some(other)) => Some(if other > one { other } else { one }),

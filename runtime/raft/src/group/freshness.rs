@@ -1,4 +1,4 @@
-//! How fresh a follower's rows are.
+//! Tracks how stale a follower's state may be, for follower reads.
 
 use std::time::Duration;
 
@@ -6,17 +6,18 @@ use dkc_platform::clock::standstill::Standstill;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// When a follower began to lack something, perhaps.
+/// The last time at which a follower is known to have been up to date.
 #[derive(Default)]
 pub struct Freshness {
-    /// All that was acknowledged before this is applied.
+    /// The follower has applied every write that was acknowledged before this time.
     as_of: Mutex<Option<Instant>>,
-    /// Held by whoever asks the leader.
+    /// Held by the task that asks the leader for its read index, so that concurrent reads share one request.
     pub(crate) asking: tokio::sync::Mutex<()>,
 }
 
 impl Freshness {
-    /// Within the bound at this moment.
+    /// Returns whether the state is at most `staleness_max` old. Returns false if the host may have been
+    /// suspended since then.
     pub fn is_within(&self, staleness_max: Duration, standstill: &Standstill) -> bool {
         let age = self.as_of.lock().map(|as_of| as_of.elapsed());
         age.is_some_and(|age| age <= staleness_max && !standstill.is_possible_within(age))

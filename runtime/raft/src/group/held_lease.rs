@@ -1,46 +1,51 @@
-//! A leader's lease, remembered for a part of what is left of it: asking the group's Raft task costs more
-//! than the read does.
+//! Caches a leader's lease for a short time, because asking the Raft task costs more than the read itself.
 //!
-//! Only two things let another leader begin before a lease has run out, and both pass through this node: it
-//! hands its leadership over, or it gives its vote. A change of voters does not: the new ones confirm its
-//! entry later than the lease was confirmed. For a leader that is no voter then, see `Group::is_leaving`.
+//! Another leader can be elected before the lease expires in only two ways, and this node sees both. Either
+//! it transfers its leadership, or it grants its vote. A change of voters is harmless, because the new voters
+//! acknowledge its entry after the lease was confirmed. `Group::is_leaving` handles a leader that loses its
+//! own vote in such a change.
 //!
-//! *Invariant:* nothing is remembered from before either of them is in the Raft task's queue. A question that
-//! is asked later lies behind it there.
+//! *Invariant:* the cache never keeps a lease that was requested before a transfer or vote request entered
+//! the Raft task's queue. The Raft task handles a later lease request after that message.
 
 use openraft::type_config::alias::InstantOf;
 use parking_lot::Mutex;
 
 use crate::types::Types;
 
-/// By the clock of leases.
+/// A time on the clock with which openraft measures leases.
 type Instant = InstantOf<Types>;
 
+/// The cached lease of one group.
 #[derive(Default)]
 pub struct HeldLease(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// The term, and until when.
+    /// The term of the cached lease, and the time at which the cache entry expires.
     held: Option<(u64, Instant)>,
+    /// The number of [`Ending`] guards that exist now.
     ending: usize,
+    /// The number of [`Ending`] guards that have been dropped.
     ended: u64,
 }
 
-/// Taken before the Raft task is asked.
+/// A token that is taken before the Raft task is asked for the lease. It shows whether the lease was ended
+/// while the request was pending.
 #[derive(Debug, Clone, Copy)]
 pub struct Question(u64);
 
-/// While it exists, no lease is held.
+/// A guard that keeps the cache empty for as long as it exists.
 pub struct Ending<'l>(&'l HeldLease);
 
 impl HeldLease {
-    /// The term in which this node leads, or what `hold` needs.
+    /// Returns the term of the cached lease. On a cache miss, returns the token to pass to [`Self::hold`].
     pub fn term_at(&self, now: Instant) -> Result<u64, Question> {
         let state = self.0.lock();
         state.held.filter(|(_, until)| now < *until).map(|(term, _)| term).ok_or(Question(state.ended))
     }
 
+    /// Caches the lease, unless it was ended after `question` was taken.
     pub fn hold(&self, question: Question, term: u64, until: Instant) {
         let mut state = self.0.lock();
         if state.ending == 0 && state.ended == question.0 {
@@ -48,7 +53,7 @@ impl HeldLease {
         }
     }
 
-    /// To be kept until the Raft task has the message that may end the lease.
+    /// Clears the cache. Keep the guard until the Raft task has received the message that may end the lease.
     #[must_use]
     pub fn end(&self) -> Ending<'_> {
         let mut state = self.0.lock();

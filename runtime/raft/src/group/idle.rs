@@ -1,5 +1,5 @@
-//! Whether a group has nothing left to do and may hibernate: checked on its leader, and on each follower on
-//! the leader's request.
+//! Checks whether a group has no work left and may hibernate. The leader checks first, and then asks each
+//! follower.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -13,9 +13,11 @@ use crate::hibernate::Keeper;
 use crate::types::LogId;
 
 impl Group {
-    /// The end of the log in a term that this node leads, if everything is applied here and replicated to
-    /// every member but the `absent`. Not once it has begun to transfer its leadership: if that fails, only
-    /// the timers of the others bring another leader.
+    /// Returns the term and the last log id if this node leads, has applied its whole log, and has replicated
+    /// it to every member that is not `absent`.
+    ///
+    /// Returns `None` once a leadership transfer has begun in this term. If the transfer fails, only the
+    /// followers' election timers can bring a new leader, so they must keep running.
     pub fn settled(&self, absent: &BTreeSet<NodeId>) -> Option<(u64, LogId)> {
         let progress = self.progress();
         let members = self.membership();
@@ -30,7 +32,8 @@ impl Group {
         self.machine.applied().filter(|_| is_settled).map(|last| (progress.term, last))
     }
 
-    /// A leader asks this follower to hibernate. It does if it follows that leader and lacks nothing.
+    /// Handles a leader's request to hibernate, and returns whether this follower agreed. It agrees if it
+    /// follows that leader in `term` and has applied its whole log, which must end at `last`.
     pub fn rest_under(&self, keeper: Keeper, term: u64, last: LogId) -> bool {
         let progress = self.progress();
         let is_follower = progress.leader == Some(keeper.leader) && keeper.leader != self.node;

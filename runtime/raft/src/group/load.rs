@@ -1,8 +1,9 @@
-//! The operations that one tablet was given on this node since its replica was opened, by the half of its
-//! slots: what its load is counted from.
+//! Counts the operations that a replica has received since it was opened. The server derives the tablet's
+//! load from these counts.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+/// One operation counter for each half of a tablet's slots.
 #[derive(Debug, Default)]
 pub struct Operations {
     lower: AtomicU64,
@@ -15,7 +16,7 @@ impl Operations {
         half.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Of the lower and of the upper half.
+    /// Returns the counts for the lower and the upper half of the slots.
     pub fn by_half(&self) -> (u64, u64) {
         (self.lower.load(Ordering::Relaxed), self.upper.load(Ordering::Relaxed))
     }

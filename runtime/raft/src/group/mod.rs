@@ -1,5 +1,8 @@
-//! One Raft group on this node: its state machine, its Raft task, its queue of writes. Open while the ring
-//! map (or the membership of the meta group) assigns a replica to this node and the node runs.
+//! Opens, closes and describes one Raft group on this node. A group consists of a state machine, openraft's
+//! task and a write queue.
+//!
+//! The server keeps a group open while the ring map, or the membership of the meta group, assigns a replica
+//! to this node.
 
 mod freshness;
 mod held_lease;
@@ -68,47 +71,50 @@ use crate::write::unlogged::ReadCheck;
 
 type MetricsReceiver = openraft::type_config::alias::WatchReceiverOf<Types, RaftMetrics<Types>>;
 
-/// Entries in one append request; its bytes are bounded where the log is read.
+/// The maximum number of entries in one append request. The log reader limits their total size.
 const APPEND_ENTRIES_MAX: u64 = 1024;
-/// Entries that a group's log may grow before it is purged.
+/// The number of entries by which a group's log must grow before it is purged.
 const PURGE_ENTRIES: u64 = if cfg!(feature = "simulation") { 30 } else { 20_000 };
-/// A follower that is behind by less catches up from the log, so that a short absence needs no snapshot.
+/// The number of entries that a purge keeps, so that a follower needs no snapshot after a short absence.
 const KEEP_ENTRIES: u64 = if cfg!(feature = "simulation") { 10 } else { 2_000 };
 
-/// Entries that are kept at most for a follower that catches up; each takes some fifty bytes of memory.
+/// The maximum number of entries that are kept for a lagging follower. Each takes about 50 bytes of memory.
 const WAITED_ENTRIES_MAX: u64 = 250_000;
 
-/// A new replica applies a log of so few entries from its beginning; for a longer one it gets a snapshot.
+/// A new replica replays a log that is shorter than this. Otherwise it receives a snapshot.
 const SHORT_LOG_ENTRIES: u64 = if cfg!(feature = "simulation") { 10 } else { 100 };
-/// Naming an index and purging up to it takes a few rounds of the group's own tasks.
+/// The timeout of each step of [`Group::shorten_log`]. A step takes a few rounds of the group's own tasks.
 const SHORTEN_MAX: Duration = Duration::from_secs(2);
 
-/// The others have another leader long before so many leases have passed.
+/// A leader counts as cut off after this many lease periods without a quorum. The other voters elect a new
+/// leader much sooner.
 const DESERTED_LEASES: u32 = 20;
 
-/// While a change of members waits for the leader's lease.
+/// The interval at which a membership change checks whether the leader has its lease.
 const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Shared by all groups of a node.
+/// The resources and settings that all groups of a node share.
 #[derive(Clone)]
 pub struct GroupContext {
     pub node: NodeId,
     pub transport: Arc<Transport>,
-    /// As they were when the node started, but for those in `tuning`.
+    /// The parameters as they were when the node started. Reloadable parameters are in `tuning`.
     pub parameters: Parameters,
     pub tuning: Arc<Tuning>,
-    /// Of all groups of the node together.
+    /// The write latency of all groups of the node.
     pub write_latency: Arc<Histogram>,
     pub ring_version: RingVersionSource,
-    /// False until this node may vote, campaign and acknowledge (`daemon::rollback_check`).
+    /// Becomes true when this node may participate in Raft, that is vote, campaign and acknowledge. See
+    /// `rollback_check.rs` in `dkc-server`.
     pub takes_part: watch::Receiver<bool>,
-    /// No earlier process of this node ran after it.
+    /// A time by which every earlier process of this node had ended.
     pub began: Instant,
     pub clock: Arc<AgreedClock>,
     pub standstill: Arc<Standstill>,
     pub skipped: Arc<SkippedEntries>,
 }
 
+/// This node's replica in one Raft group, which is either a tablet or the meta group.
 pub struct Group {
     pub id: GroupId,
     pub node: NodeId,
@@ -117,37 +123,40 @@ pub struct Group {
     pub(super) repair: RepairState,
     pub raft: Raft,
     pub tuning: Arc<Tuning>,
+    /// How long a quorum's acknowledgement allows the leader to answer reads.
     pub read_lease: Duration,
     pub(super) held_lease: HeldLease,
     pub(super) read_check: ReadCheck,
     pub ring_version: RingVersionSource,
     pub hibernation: Arc<Hibernation>,
+    /// Pauses writes while a consistent snapshot is taken.
     pub hold: Arc<Hold>,
-    /// A read has found what has expired.
+    /// Wakes the proposer when a read has found expired data.
     pub(super) overdue: Arc<Notify>,
     pub operations: Operations,
-    /// Too many of its voters have a full disk.
+    /// Whether too many of the group's voters have a full disk.
     pub is_full: Arc<AtomicBool>,
-    /// The namespaces that are being evicted from.
+    /// The namespaces from which keys are being evicted.
     pub excess: Arc<Mutex<BTreeMap<Namespace, Excess>>>,
-    /// Shares `is_full` and `excess` with the rehearser.
+    /// Shares `is_full` and `excess` with the script evaluator.
     pub(super) space: Space,
     pub(crate) services: Arc<ReplicaHost>,
-    /// What time it is, for whatever depends on the time of day.
+    /// The time of day on which the servers agree.
     pub clock: Arc<AgreedClock>,
     pub(super) standstill: Arc<Standstill>,
     pub(super) transport: Arc<Transport>,
     pub(super) rivals: Arc<Rivals>,
     pub(super) freshness: Freshness,
-    /// See `elect_later`.
+    /// Whether this replica may campaign. [`elect_later`] sets it if it is false at first.
     pub(super) may_elect: Arc<AtomicBool>,
-    /// To the leader that an earlier process of this node has followed.
+    /// The promise that this node may have made to a leader before the group was opened.
     promise: Option<Promise>,
-    /// The log end that this node had in an earlier replica, if it was longer.
+    /// The last log id of an earlier replica on this node, if the applied state was behind it when the group
+    /// was opened.
     floor: Option<LogId>,
     takes_part: watch::Receiver<bool>,
-    /// The term in which this node has last begun to transfer its leadership: in that term it sends no
-    /// heartbeats any more.
+    /// The last term in which this node began to transfer its leadership. It sends no further heartbeats in
+    /// that term.
     pub(super) transferred_in: AtomicU64,
     pub(super) splitting: Arc<SplitFence>,
     pub(super) metrics: MetricsReceiver,
@@ -155,6 +164,7 @@ pub struct Group {
     tasks: Vec<JoinHandle<()>>,
 }
 
+/// The reason why a group could not be started, initialised, split or reconfigured.
 #[derive(Debug, thiserror::Error)]
 pub enum GroupError {
     #[error("group {group}: cannot start the consensus library: {why}")]
@@ -167,13 +177,13 @@ pub enum GroupError {
     Members { group: GroupId, why: String },
 }
 
-/// See `Group::role_changes`.
+/// A subscription to changes of a group's leader and members. See [`Group::role_changes`].
 pub struct RoleChanges(
     openraft::type_config::alias::WatchReceiverOf<Types, openraft::metrics::RaftServerMetrics<Types>>,
 );
 
 impl RoleChanges {
-    /// Never returns once the group has stopped.
+    /// Waits for the next change. Never returns once the group has stopped.
     pub async fn next(&mut self) {
         if self.0.changed().await.is_err() {
             std::future::pending().await
@@ -184,12 +194,12 @@ impl RoleChanges {
 /// The membership of a group, as one node knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Members {
-    /// The log id of the membership entry: identifies this membership.
+    /// The log id of the membership entry, which identifies this membership.
     since: Option<LogId>,
     pub voters: BTreeSet<NodeId>,
-    /// With and without a vote.
+    /// All members, both voters and learners.
     pub nodes: BTreeSet<NodeId>,
-    /// A change of voters is in progress.
+    /// Whether a change of voters is in progress (joint consensus).
     pub is_joint: bool,
 }
 
@@ -205,22 +215,24 @@ fn settings(
         election_timeout_max: parameters.election_ms().end,
         enable_pre_vote: Some(true),
         enable_elect: may_elect,
-        // The default resumes leadership after a restart without an election, which served stale reads in a
-        // test.
+        // By default, openraft resumes leadership after a restart without an election. That served stale
+        // reads in a test.
         enable_leader_restore: Some(mutant::is_active(Mutant::LeaderRestore)),
         max_payload_entries: APPEND_ENTRIES_MAX,
-        // Purging depends on what the state store has made durable, so the library must not decide on it.
+        // Only entries that the state store has made durable may be purged, so openraft must not decide when
+        // to purge.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
-        // Without `quorum_loss_probe_interval`: a leader that steps down by itself stopped writes for as long
-        // as a partition lasted.
+        // `quorum_loss_probe_interval` stays unset. With it, a leader that stepped down blocked writes for as
+        // long as a partition lasted.
         ..openraft::Config::default()
     };
     settings.validate().map_err(|error| GroupError::Start { group, why: error.to_string() })
 }
 
 impl Group {
-    /// `vote_floor` is this node's vote and log end when it left the group, if it was a member before.
+    /// Starts the group's Raft task and its helper tasks. If this node has dropped an earlier replica of the
+    /// group, `vote_floor` holds that replica's vote and last log id.
     pub async fn open(
         context: &GroupContext,
         machine: Machine,
@@ -232,7 +244,7 @@ impl Group {
         let machine = Arc::new(machine);
         context.clock.note_logged(machine.clock_ms());
         let vote_floor = vote_floor.filter(|_| !mutant::is_active(Mutant::DropWithoutVoteFloor));
-        // A replica that was dropped here may have promised until then.
+        // A dropped replica may have confirmed a leader until just now.
         let since = if vote_floor.is_some() { Instant::now() } else { context.began };
         let floor = vote_floor
             .as_ref()
@@ -372,12 +384,12 @@ impl Group {
         &self.metrics
     }
 
-    /// Tells of changes of this node's role and of the group's members.
+    /// Subscribes to changes of this node's role and of the group's members.
     pub fn role_changes(&self) -> RoleChanges {
         RoleChanges(self.raft.server_metrics())
     }
 
-    /// The leader as this node knows it.
+    /// Returns the leader, as far as this node knows.
     pub fn leader(&self) -> Option<NodeId> {
         let metrics = self.metrics.borrow_watched();
         // A node that lost its vote, and so its leadership, still reports itself as the last leader.
@@ -393,14 +405,14 @@ impl Group {
         self.metrics.borrow_watched().membership_config.voter_ids().map(NodeId).collect()
     }
 
-    /// The same from its first moment on: until the group runs, as they were last applied.
+    /// Like [`Group::voters`], but falls back to the applied membership until the Raft task has reported one.
     pub fn voters_from_start(&self) -> BTreeSet<NodeId> {
         let voters = self.voters();
         if voters.is_empty() { self.machine.membership().voter_ids().map(NodeId).collect() } else { voters }
     }
 
-    /// Initialises the group with these voters, unless it is initialised. Called only with the voters of
-    /// the first epoch, on one node.
+    /// Initialises the group with these voters, unless it is already initialised. Only one node may call
+    /// this, and only with the voters of the first epoch.
     pub async fn initialise(&self, voters: &[NodeId]) -> Result<(), GroupError> {
         if self.takes_part.clone().wait_for(|takes_part| *takes_part).await.is_err() {
             return Err(GroupError::Initialise { group: self.id, why: "this node is stopping".into() });
@@ -416,7 +428,7 @@ impl Group {
         self.raft.is_initialized().await.unwrap_or(false)
     }
 
-    /// The members as this node knows them, whether or not that is committed.
+    /// Returns the latest membership that this node knows, which may be uncommitted.
     pub fn membership(&self) -> Members {
         let metrics = self.metrics.borrow_watched();
         let known = &metrics.membership_config;
@@ -428,21 +440,21 @@ impl Group {
         }
     }
 
-    /// Adds learners, if the membership has not changed since `seen`. They need not
-    /// be reachable yet.
+    /// Adds learners, unless the membership has changed since `seen`. They need not be reachable yet.
     pub async fn add_learners(&self, nodes: &[NodeId], seen: &Members) -> Result<(), GroupError> {
         let nodes = nodes.iter().map(|node| (node.0, EmptyNode {})).collect();
         self.change_members(ChangeMembers::AddNodes(nodes), seen).await
     }
 
-    /// Removes learners from the group.
+    /// Removes learners, unless the membership has changed since `seen`.
     pub async fn remove_learners(&self, nodes: &[NodeId], seen: &Members) -> Result<(), GroupError> {
         let nodes = nodes.iter().map(|node| node.0).collect();
         self.change_members(ChangeMembers::RemoveNodes(nodes), seen).await
     }
 
-    /// Makes exactly these the voters, through joint consensus. A node that loses its vote leaves the group,
-    /// or stays as a learner in the meta group, which every server follows.
+    /// Replaces the voters through joint consensus, unless the membership has changed since `seen`. A node
+    /// that loses its vote leaves a tablet's group. In the meta group, which every server follows, it becomes
+    /// a learner.
     pub async fn change_voters(&self, voters: &[NodeId], seen: &Members) -> Result<(), GroupError> {
         let voters = voters.iter().map(|node| node.0).collect();
         self.change_members(ChangeMembers::ReplaceAllVoters(voters), seen).await
@@ -455,7 +467,8 @@ impl Group {
     ) -> Result<(), GroupError> {
         let keeps_learners = self.id == GroupId::META;
         self.hibernation.touch();
-        // A leader that has hibernated has no lease, and without one the library refuses and logs an error.
+        // A leader has no lease just after hibernation. Without a lease, openraft refuses the change and logs
+        // an error.
         let until = Instant::now() + self.read_lease;
         while self.is_leader() && self.term_if_leader().await.is_none() && Instant::now() < until {
             tokio::time::sleep(LEASE_POLL_INTERVAL).await;
@@ -465,21 +478,21 @@ impl Group {
         changed.map(|_| ()).map_err(|error| GroupError::Members { group: self.id, why: error.to_string() })
     }
 
-    /// Whether this node may vote for a candidate with this log end: not if the candidate lacks entries that
-    /// this node once acknowledged, as long as its own log lacks them too.
+    /// Returns whether the vote floor allows a vote for a candidate with this last log id. Either the
+    /// candidate or this replica must have reached the floor.
     pub fn may_vote_for(&self, candidate_last: Option<LogId>) -> bool {
         let Some(floor) = self.floor else { return true };
         candidate_last >= Some(floor) || self.metrics.borrow_watched().last_applied >= Some(floor)
     }
 
-    /// Returns once a vote for this candidate breaks no promise to a leader.
+    /// Waits until a vote for this candidate breaks no promise to a leader.
     pub async fn is_free_to_vote_for(&self, candidate: NodeId) {
         if let Some(promise) = self.promise {
             promise.allows(candidate).await;
         }
     }
 
-    /// Proposes a command to the meta group; only its leader can.
+    /// Proposes a command to the meta group and returns its reply. Fails unless this node is the leader.
     pub async fn propose_meta(
         &self,
         command: &MetaCommand,
@@ -493,9 +506,10 @@ impl Group {
         }
     }
 
-    /// Purges the log up to the index that the state store has made durable (`persisted`, applied before its
-    /// last persist), if the log has grown enough or is short of space. `may_wait`: there is room to keep
-    /// what followers lack.
+    /// Purges the log, at most up to `persisted`, the last entry that the state store has made durable.
+    ///
+    /// Normally the log must have grown enough first. If `is_pressed`, the log is short of space and is
+    /// purged as far as possible. If `may_wait`, the disk has room to keep entries that followers still need.
     pub async fn purge(&self, persisted: LogId, is_pressed: bool, may_wait: bool) {
         let (purged, snapshot) = {
             let metrics = self.metrics.borrow_watched();
@@ -512,19 +526,21 @@ impl Group {
             return;
         }
         if snapshot < upto {
-            // Only names the index up to which the library may purge.
+            // This copies no data. It only records the index up to which openraft may purge.
             let _ = self.raft.trigger().snapshot().await;
         }
-        // Under load there is always a later index to name. So this round purges what the last one has named:
-        // the library never goes beyond.
+        // openraft never purges beyond the recorded index, and under load that index is always behind `upto`.
+        // Each call therefore purges up to the index that the previous call recorded.
         if snapshot > purged {
             let _ = self.raft.trigger().purge_log(upto).await;
         }
     }
 
-    /// The last entry that every connected member has, by the log or by a snapshot on its way, if some lack
-    /// what follows. Without that entry's successor a follower whose snapshot has just arrived would need
-    /// another one, and so on for as long as writes come in. Known to the leader only.
+    /// Returns the highest index that every connected follower has, counting snapshots that are being sent.
+    /// Only the leader knows it.
+    ///
+    /// The entries after this index must be kept. Otherwise a follower that has just installed a snapshot
+    /// would need another, and would never catch up under load.
     fn lacking_after(&self, purged: u64) -> Option<u64> {
         let metrics = self.metrics.borrow_watched();
         let has = |(node, matched): (&u64, &Option<LogId>)| {
@@ -536,16 +552,16 @@ impl Group {
                 && self.transport.link(NodeId(*node)).is_some_and(|link| link.state().is_connected)
         };
         let members = metrics.replication.iter().flatten().filter(|(node, _)| is_connected(node));
-        // One that lacks what is purged already gets a snapshot, whatever is kept.
+        // A follower that needs purged entries gets a snapshot anyway, so keeping more would not help it.
         let lacking = members.map(has).filter(|has| *has >= purged).min();
         lacking.filter(|_| !mutant::is_active(Mutant::PurgeBehindSnapshot))
     }
 
-    /// Purges a log that still has its beginning, so that a new replica gets the state and not all that has
-    /// led to it: the library sends a snapshot only where the log no longer suffices.
+    /// Purges a log that was never purged, so that a new replica receives a snapshot and does not replay the
+    /// whole history. openraft sends a snapshot only if the log lacks entries that a follower needs.
     pub async fn shorten_log(&self) {
         let is_whole = self.metrics.borrow_watched().purged.is_none();
-        // An error is the persister's to report.
+        // The server's persister makes the same call and reports the error.
         let Ok(Some(persisted)) = self.machine.persisted() else { return };
         if !is_whole || persisted.index < SHORT_LOG_ENTRIES {
             return;
@@ -564,7 +580,8 @@ impl Group {
         }
     }
 
-    /// Voters whose logs match ours, by their last replies. Known to the leader only.
+    /// Returns the members that are at most `lag_max` entries behind this node's log, according to their last
+    /// replies. The set is empty unless this node is the leader.
     pub fn caught_up(&self, lag_max: u64) -> BTreeSet<NodeId> {
         let metrics = self.metrics.borrow_watched();
         let last = metrics.last_log_index.unwrap_or(0);
@@ -573,7 +590,8 @@ impl Group {
         replication.filter(|(_, matched)| is_near(matched)).map(|(id, _)| NodeId(*id)).collect()
     }
 
-    /// Of a leader: it is awake, and no majority has answered it for long.
+    /// Returns whether this leader is awake but has not heard from a quorum for a long time. The result has
+    /// no meaning on a follower.
     pub fn is_deserted(&self) -> bool {
         let answered = self.metrics.borrow_watched().last_quorum_acked;
         self.hibernation.keeper().is_none()
@@ -581,12 +599,13 @@ impl Group {
             && !mutant::is_active(Mutant::DesertedLeaderStays)
     }
 
-    /// A follower has returned: ends the backoff after failed attempts.
+    /// Ends the replication backoff for a follower that is reachable again.
     pub async fn replicate_at_once(&self, to: NodeId) {
         // It fails only when the group has stopped.
         let _ = self.raft.trigger().reset_backoff([to.0]).await;
     }
 
+    /// Starts a leadership transfer and returns without waiting for its result.
     pub async fn transfer_leader(&self, to: NodeId) {
         self.hibernation.touch();
         self.transferred_in.store(self.progress().term, Ordering::Relaxed);
@@ -597,7 +616,8 @@ impl Group {
     }
 }
 
-/// A vote given before the group was left stays valid.
+/// Saves the vote of a dropped replica in the new log, unless the log has a later vote. A vote stays binding
+/// after its replica is dropped.
 async fn restore_vote(log: &GroupLog, promised: Vote) -> Result<(), std::io::Error> {
     let known = log.state().vote.map(codec::decode_vote).transpose().map_err(std::io::Error::other)?;
     if later(known, Some(promised)) == known {
@@ -606,8 +626,8 @@ async fn restore_vote(log: &GroupLog, promised: Vote) -> Result<(), std::io::Err
     LogStore(log.clone(), Arc::default()).save_vote(&promised).await
 }
 
-/// Lets the group campaign once this node takes part, no promise binds it and its log reaches the vote floor,
-/// if it has one.
+/// Enables campaigning once this node may participate in Raft, its promise has expired, and the replica has
+/// reached its vote floor.
 async fn elect_later(
     (mut takes_part, at, floor): (watch::Receiver<bool>, Option<Instant>, Option<LogId>),
     raft: Raft,
@@ -629,11 +649,16 @@ async fn elect_later(
     may_elect.store(true, Ordering::Relaxed);
 }
 
-/// A group whose Raft task has ended by itself can neither be trusted nor repaired in place: the process
-/// exits, and the next start recovers from disk. The task's error is in its metrics. This watches the metrics
-/// of the server role, which rarely change and end with the task, so that it does not wake up with every
-/// entry. A slave that keeps what it has read here has to ask the next leader: this node applies its writes a
-/// moment later.
+/// Reacts to changes of this node's role, and ends the process if the Raft task fails.
+///
+/// Every change invalidates the keys that slaves have cached from this replica. The slaves must read them
+/// from the next leader, because a follower applies writes slightly later.
+///
+/// A group whose Raft task has failed cannot be trusted or repaired in place, so the process exits and the
+/// next start recovers from disk.
+///
+/// The loop watches the server metrics and not the full metrics, which change with every entry. Their channel
+/// closes when the Raft task ends, and the full metrics then hold the error.
 async fn follow_role(group: GroupId, raft: Raft, machine: Arc<Machine>) {
     let mut role = raft.server_metrics();
     let mut led = false;

@@ -1,4 +1,5 @@
-//! What a replica knows about the health of its tablet's other replicas, and the messages that tell it.
+//! Defines a replica's knowledge of the health of the other replicas, and the messages that they exchange for
+//! repairs.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -13,36 +14,42 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-/// Begins the body of a `PeerControl`. A release that does not know it gives an answer that does not parse.
+/// The prefix that marks the body of a `PeerControl` frame as a [`ReplicaMessage`]. A release that does not
+/// know the prefix sends a reply that fails to parse.
 const PREFIX: &[u8] = b"\x01replica";
 
+/// The in-memory state that one replica keeps for repairs.
 #[derive(Default)]
 pub struct RepairState {
-    /// When each other replica last said that it has stopped.
+    /// The time at which each other replica last reported that it has stopped.
     pub stopped_peers: Mutex<BTreeMap<NodeId, Instant>>,
-    /// This replica has stopped, and so have all other voters that answer.
+    /// Whether this replica and all other reachable voters have stopped.
     pub is_tablet_stopped: AtomicBool,
-    /// The latest comparison that this replica has heard of.
+    /// The latest comparison of checksums that this replica knows.
     pub comparison: Mutex<Option<Comparison>>,
     /// Held while this replica is rebuilt.
     pub rebuilding: tokio::sync::Mutex<()>,
-    /// The states that other servers are copying from this replica.
+    /// The storage snapshots that other servers are copying from this replica.
     pub copies: Mutex<BTreeMap<NodeId, OutgoingCopy>>,
 }
 
+/// A storage snapshot that another server reads to rebuild its replica.
 #[derive(Clone)]
 pub struct OutgoingCopy {
+    /// The index of the last entry that the snapshot includes.
     pub index: u64,
     pub snapshot: TabletSnapshot,
+    /// The tablet's slots, if the snapshot may also contain rows of sibling tablets.
     pub slots: Option<RangeInclusive<SlotId>>,
+    /// The time of the last request for this copy.
     pub asked: Instant,
 }
 
-/// A replica's description of itself.
+/// The status that a replica reports to the other replicas.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ReplicaView {
     pub is_stopped: bool,
-    /// The first entry that it has not applied.
+    /// The index of the first entry that the replica has not applied.
     pub next_index: u64,
     pub comparison: Option<Comparison>,
 }
@@ -55,15 +62,17 @@ pub struct ReplicaMessage {
     pub question: Question,
 }
 
+/// The request in a [`ReplicaMessage`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Question {
-    /// Carries the sender's view, and is answered with the receiver's.
+    /// Carries the sender's status. The reply is the receiver's status.
     View(ReplicaView),
-    /// Answered with a `checksum::Progress`.
+    /// Asks for the checksum at a marker. The reply is a `checksum::Progress`.
     Checksum { index: u64, is_background: bool },
-    /// Answered with the position of a state that has applied at least the entries before `next_index`.
+    /// Asks the receiver to keep a state that includes all entries before `next_index`. The reply is the
+    /// position of that state.
     BeginCopy { next_index: u64 },
-    /// Answered with the rows that follow `after` in the state at `index`.
+    /// Asks for the next chunk of rows after `after`, from the state that is kept at `index`.
     CopyRows { index: u64, after: Option<Vec<u8>> },
 }
 

@@ -1,7 +1,7 @@
-//! Refuses writes for which there is no space (`shortage`).
+//! Refuses writes when disks are full or a quota is used up. [`dkc_services::space`] makes the decision.
 //!
-//! *Invariant:* a write that only frees space is never refused here. Nor is a script: the leader judges each
-//! command that it calls.
+//! *Invariant:* a write that only frees space is never refused here. Scripts are not refused here either,
+//! because the leader checks each command that a script calls.
 
 use std::sync::atomic::Ordering;
 
@@ -15,12 +15,13 @@ use dkc_tablet::evaluation::Shortage;
 use super::Group;
 
 impl Group {
-    /// The answer to a write that has no majority because disks are full.
+    /// Returns a refusal if too many voters have a full disk to commit a write.
     pub fn disks_are_full(&self) -> Option<Answer> {
         self.is_full.load(Ordering::Relaxed).then(|| Answer::Refused(disks_are_full_text()))
     }
 
-    /// The answer to a write for which there is no space.
+    /// Returns the answer for a write that lacks space, or `None` if the write may proceed. Also records the
+    /// use of its keys for LRU eviction.
     pub fn lacks_space(&self, write: &Write) -> Option<Answer> {
         let quotas = &self.tuning.quotas;
         quotas.note_write(write, || self.clock.now_ms());

@@ -1,5 +1,7 @@
-//! A leader's part in the split of its tablet: it proposes the entry, and as long as the entry may be
-//! committed without having been applied here, it answers no read of what it gives away (`read`).
+//! Proposes the split of a tablet on its leader.
+//!
+//! Other replicas may apply the split before the leader does. Until the leader has applied it,
+//! [`crate::read`] therefore answers no reads of the slots that move to the new tablet.
 
 use std::time::Duration;
 
@@ -15,7 +17,8 @@ use crate::types::{Applied, Proposal};
 use crate::write::propose::{NotProposed, propose};
 
 impl Group {
-    /// Proposes a split of this tablet, which this node leads, with its members as they are now.
+    /// Proposes a split and waits until it is applied. This node must be the leader, and the group's members
+    /// must be exactly the voters that `split` names.
     pub async fn split(&self, split: &Split, timeout: Duration) -> Result<(), GroupError> {
         let failed = |why: String| GroupError::Split { group: self.id, why };
         if self.machine.is_stopped() {
@@ -30,8 +33,8 @@ impl Group {
         self.hibernation.touch();
         #[cfg(feature = "simulation")]
         dkc_platform::simulation::disk::fill_now_and_then();
-        // Without a result it stays as it is: an earlier attempt may be in the log, and the next one will
-        // tell.
+        // After a failure the fence stays closed, because this or an earlier attempt may be in the log. The
+        // next successful attempt opens it.
         match propose(&self.raft, Proposal(split.encode()), Instant::now() + timeout).await {
             Ok(Applied::Split) => *self.splitting.first_slot.lock() = None,
             Ok(_) => return Err(failed("its leader has stopped".into())),
@@ -41,7 +44,7 @@ impl Group {
         Ok(())
     }
 
-    /// Stands for election, unless there is a leader.
+    /// Starts an election with a pre-vote, unless this node knows a leader.
     pub async fn stand(&self) {
         let is_follower = self.metrics().borrow_watched().state == ServerState::Follower;
         if is_follower && self.leader().is_none() {

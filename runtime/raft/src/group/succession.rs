@@ -1,8 +1,9 @@
-//! An election as soon as the lease of a leader whose connections have ended allows it. Silence alone makes a
-//! follower wait for another election timeout after that.
+//! Speeds up failover when the connections to a leader have closed. A follower then campaigns as soon as the
+//! leader's lease has expired. If the leader were only silent, the follower would wait for another election
+//! timeout.
 //!
-//! *Invariant (L1):* it is a pre-vote like any other, which openraft refuses while this node's promise to the
-//! leader holds; and only by a replica whose own timer may campaign.
+//! *Invariant (L1):* this is an ordinary pre-vote, which openraft refuses while this node's promise to the
+//! leader holds. A replica whose elections are disabled does not start one.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -11,13 +12,14 @@ use dkc_base::ids::NodeId;
 
 use super::Group;
 
-/// The other followers may have heard the leader a little later.
+/// An initial delay, because the other followers may have heard from the leader slightly later.
 const MARGIN: Duration = Duration::from_millis(5);
-/// Between two candidates: more than an election takes in one region.
+/// The delay between two candidates. It is longer than an election takes within one region.
 const TURN: Duration = Duration::from_millis(15);
 
 impl Group {
-    /// To be called when a connection from this server has ended.
+    /// Campaigns after a delay if `leader` led this group and is disconnected. The server calls this when a
+    /// connection from `leader` has closed.
     pub async fn succeed(&self, leader: NodeId) {
         let is_gone = || {
             self.leader() == Some(leader)
@@ -30,11 +32,11 @@ impl Group {
         self.hibernation.wake();
         let voters: Vec<NodeId> = self.voters().into_iter().filter(|voter| *voter != leader).collect();
         let Some(place) = voters.iter().position(|voter| *voter == self.node) else { return };
-        // Groups begin with different voters, so that these share what the leader had.
+        // The order of candidates depends on the group, which spreads the lost leaderships across the voters.
         let turn = (place + usize::from(self.id.0)) % voters.len();
         let promise = Duration::from_millis(self.raft.config().election_timeout_max);
         tokio::time::sleep(promise + TURN * turn as u32).await;
-        // Also if its supervisor has started it again meanwhile: then it leads nothing.
+        // The connection is not checked again. If the old leader has restarted meanwhile, it no longer leads.
         if self.leader() == Some(leader) && self.may_elect.load(Ordering::Relaxed) {
             // It fails only when the group has stopped.
             let _ = self.raft.trigger().elect(true).await;

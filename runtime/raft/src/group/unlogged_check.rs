@@ -1,4 +1,4 @@
-//! The checks that a group makes before a script is answered without a log entry (`unlogged`).
+//! Runs the read checks for a script that is answered without a log entry. See [`crate::write::unlogged`].
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::write::unlogged::Confirm;
 impl Confirm for Group {
     fn is_readable_before(&self, index: u64) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            // The slots are read before the applied index. An unchanged index then proves that the rehearsal
+            // The slots are read before the applied index. An unchanged index then proves that the evaluation
             // saw the same slots.
             let slots = self.machine.slots();
             let applied = self.machine.applied().filter(|applied| applied.index + 1 == index);
@@ -21,7 +21,8 @@ impl Confirm for Group {
 }
 
 impl Group {
-    /// Shares a tablet's group. From now on its scripts can be answered without an entry.
+    /// Moves the group into an `Arc` and connects the proposer to it. From then on, scripts that change
+    /// nothing can be answered without a log entry.
     pub fn into_shared(self) -> Arc<Group> {
         let group = Arc::new(self);
         group.read_check.connect(Arc::<Group>::downgrade(&group));

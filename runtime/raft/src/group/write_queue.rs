@@ -1,6 +1,8 @@
 //! Admits writes to the queue of a tablet's proposer.
 //!
-//! *Invariant:* a write of a run is queued only together with all writes before it.
+//! A run is a sequence of pipelined writes that must take effect in order.
+//!
+//! *Invariant (O1):* a write of a run is queued only together with all writes before it.
 
 use dkc_base::mutant;
 use dkc_base::mutant::Mutant;
@@ -13,8 +15,8 @@ use crate::write::propose::{Queued, QueuedWrite, size_bytes};
 use crate::write_budget::Room;
 
 impl Group {
-    /// Queues a write for the next entry; a full queue refuses it at once. An entry reaches every replica, so
-    /// what one of them may not know is refused.
+    /// Queues a write for the next entry. If the queue is full, the answer is `Busy` at once. Every replica
+    /// must apply the entry, so a write is refused if a server's release is too old for it.
     pub fn write(&self, write: QueuedWrite) {
         match self.admit(&write.item.write, 0) {
             Ok(room) => self.enqueue(Queued { write, room, followers: Vec::new() }),
@@ -22,8 +24,8 @@ impl Group {
         }
     }
 
-    /// Queues writes that go into one entry in this order. The run ends before the first write that is not
-    /// admitted or does not fit into the entry, and the writes behind that one are answered with `Busy`.
+    /// Queues a run, whose writes go into one entry in this order. The run ends before the first write that
+    /// is not admitted or does not fit into the entry. All later writes are answered with `Busy`.
     pub fn write_run(&self, writes: impl Iterator<Item = QueuedWrite>) {
         let (mut run, mut bytes, mut has_ended) = (Vec::new(), 0, false);
         for write in writes {
@@ -48,7 +50,8 @@ impl Group {
         }
     }
 
-    /// Reserves room for a write that follows `before` others in its run, or returns its answer.
+    /// Reserves memory for a write that follows `before` others in its run. Returns the answer to send if the
+    /// write is not admitted.
     fn admit(&self, write: &Write, before: usize) -> Result<Room, Answer> {
         if let Some(answer) = self.answer_while_stopped() {
             return Err(answer);
@@ -56,7 +59,8 @@ impl Group {
         if write.has_script() && self.tuning.script_timeout().is_zero() {
             return Err(Answer::Refused("scripts are switched off: script_timeout_ms is 0".into()));
         }
-        // The log gets the effects of a rehearsed write.
+        // A write that the leader evaluates is logged as its effects, and every replica must understand
+        // those.
         let least = if write.needs_rehearsal() { Feature::Scripts } else { Feature::Basic };
         let feature = write.feature().max(least);
         if feature > Feature::Basic && !self.transport.all_speak(first_version_with(feature)) {

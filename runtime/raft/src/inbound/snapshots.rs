@@ -1,7 +1,7 @@
-//! The receiving side of snapshots: one connection on which another server sends snapshots of the groups that
-//! it leads.
+//! Receives the snapshots that a leader streams on its snapshot connection. [`crate::snapshot`] describes the
+//! format.
 //!
-//! *Invariant (D6):* a snapshot is installed whole or not at all; a broken stream leaves the old state.
+//! *Invariant (D6):* a snapshot is installed completely or not at all. A broken stream leaves the old state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,12 +27,12 @@ struct Incoming {
     chunks: u64,
 }
 
-/// Unfinished snapshots of one connection, by group: the peer may lead several groups and send their
-/// snapshots concurrently. Bounded by the groups that are open here.
+/// The unfinished snapshots of one connection, by group. The peer may lead several groups and send their
+/// snapshots concurrently. The map has at most one entry for each group that is open here.
 type Unfinished = BTreeMap<GroupId, Incoming>;
 
-/// Serves one snapshot connection until it ends. It carries one snapshot per group at a time; a new head
-/// discards an unfinished snapshot of the same group.
+/// Serves one snapshot connection until it closes. The connection carries one snapshot per group at a time.
+/// The head of a new snapshot discards an unfinished snapshot of the same group.
 pub async fn receive(mut connection: Connection, group_of: impl Fn(GroupId) -> Option<Arc<Group>>) {
     let mut unfinished = Unfinished::new();
     while let Ok(batch) = connection.frames.next_batch().await {
@@ -88,7 +88,7 @@ async fn take_step(
     }
 }
 
-/// Writes a chunk; waits for the disk.
+/// Writes a chunk and waits for the disk.
 async fn add_chunk(mut incoming: Incoming, chunk: Bytes) -> Result<Incoming, String> {
     let rows = rows_of(chunk).ok_or("the chunk ends inside a row")?;
     let adding = dkc_platform::task::spawn_blocking(move || {
@@ -107,7 +107,8 @@ async fn install(incoming: Incoming, mut end: Bytes) -> Result<Vote, String> {
     install_durably(&incoming.group, incoming.vote, incoming.meta, incoming.install).await
 }
 
-/// Returns this node's vote. If it equals the leader's, everything that the snapshot covers is on disk.
+/// Installs the snapshot and returns this node's vote. If that equals the leader's vote, everything that the
+/// snapshot covers is on disk.
 async fn install_durably(
     group: &Group,
     vote: Vote,

@@ -1,12 +1,14 @@
 //! Applies the committed entries of a tablet, and stops the replica at an entry that cannot be applied.
 //!
-//! A stopped replica still votes and stores the log, and Raft goes on handing it committed entries. The
-//! replica only looks for skip markers among them. It applies the backlog from its log once a marker lets it
-//! pass the failed entry, or once its state has been replaced with a copy from another replica.
+//! A stopped replica still votes and stores the log, and Raft keeps passing it committed entries. These form
+//! the backlog, which the replica only searches for skip markers. It applies the backlog from its log once a
+//! marker lets it skip the failed entry, or once its state has been replaced with a copy from another
+//! replica.
 //!
 //! *Invariant:* the log is purged only up to the state's durable position, so the backlog is in the log.
-//! *Invariant (R1):* a replica passes a skip marker only if it has skipped the entry that the marker names.
-//! A replica that has applied that entry stops at the marker.
+//!
+//! *Invariant (R1):* a replica continues past a skip marker only if it has skipped the entry that the marker
+//! names. A replica that has applied that entry stops at the marker.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -28,6 +30,7 @@ use crate::replication::log_store::LogStore;
 use crate::snapshot::SnapshotData;
 use crate::types::{Applied, Entry, Payload, SnapshotMeta, Types};
 
+/// Applies committed entries to a tablet's [`Machine`], and keeps the backlog while the replica is stopped.
 pub struct Applier {
     machine: Arc<Machine>,
     outbox: Arc<Outbox>,
@@ -38,9 +41,10 @@ pub struct Applier {
 }
 
 struct Backlog {
-    /// The index after the last entry that Raft has handed over.
+    /// The index after the last committed entry that Raft has delivered.
     end: u64,
-    /// The proposers of entries in the backlog, each with its answer if the entry is never applied here.
+    /// The responders of entries in the backlog. Each has the answer to send if this replica never applies
+    /// the entry.
     waiting: BTreeMap<u64, (ApplyResponder<Types>, Applied)>,
     /// The entries that skip markers in the backlog name.
     to_skip: BTreeSet<u64>,
@@ -103,7 +107,8 @@ impl Applier {
             }
         }
         match (responder, unapplied(entry)) {
-            // While a batch is unanswered the proposer adds no more than one other to the log.
+            // The batch stays unanswered, which keeps the backlog short. The proposer has at most two entries
+            // in flight.
             (Some(responder), batch @ Applied::Batch(_)) => {
                 backlog.waiting.insert(entry.log_id.index, (responder, batch));
             }
@@ -211,7 +216,7 @@ impl Applier {
         self.catch_up(backlog).await.map(|()| true)
     }
 
-    /// Whether Raft has handed over the entry with this index.
+    /// Returns whether Raft has delivered the entry with this index as committed.
     pub(crate) async fn is_committed(&self, index: u64) -> bool {
         self.lock().await.end > index
     }
@@ -234,7 +239,7 @@ impl Applier {
     }
 }
 
-/// The answer to the proposer of an entry that this replica does not apply.
+/// Returns the answer for the proposer of an entry that this replica does not apply.
 fn unapplied(entry: &Entry) -> Applied {
     match &entry.payload {
         Payload::Normal(_) if Marker::of(entry).is_some() => Applied::Marker(entry.log_id.index),

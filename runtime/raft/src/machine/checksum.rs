@@ -1,5 +1,5 @@
-//! The checksum of one replica at a checksum marker. Applying the marker only takes a storage snapshot. The
-//! rows are hashed on a thread of their own once the leader asks for the result, so writes never wait.
+//! Computes the checksum of one replica at a checksum marker. Applying the marker only takes a storage
+//! snapshot. A separate thread hashes the rows once the leader asks for the result, so writes never wait.
 //!
 //! Only the tablet's own rows count. After a split a replica may still store rows of the sibling tablet, and
 //! compaction removes those at different times on different servers.
@@ -45,19 +45,20 @@ struct Job {
     index: u64,
     /// `None` once hashing has begun.
     state: Option<(TabletSnapshot, Option<RangeInclusive<SlotId>>)>,
-    /// Hashing ends early when this is dropped.
+    /// Receives the result. Hashing ends early when this is dropped.
     result: Arc<OnceLock<Progress>>,
     asked: Instant,
 }
 
 impl Checksum {
-    /// `slots` are given if the snapshot may contain rows of siblings.
+    /// Keeps a snapshot for hashing, in place of any earlier one. `slots` must be given if the snapshot may
+    /// contain rows of sibling tablets.
     pub fn keep(&self, index: u64, snapshot: TabletSnapshot, slots: Option<RangeInclusive<SlotId>>) {
         let state = Some((snapshot, slots));
         *self.0.lock() = Some(Job { index, state, result: Arc::default(), asked: Instant::now() });
     }
 
-    /// Begins to hash the state at this index, unless that has begun.
+    /// Returns the progress of the checksum at this index. The first call starts the hashing.
     pub fn poll(&self, index: u64, is_background: bool) -> Progress {
         let mut job = self.0.lock();
         let Some(job) = job.as_mut().filter(|job| job.index == index) else { return Progress::Unavailable };
@@ -80,6 +81,7 @@ impl Checksum {
     }
 }
 
+/// A snapshot whose scans are rate-limited, and end early when the checksum is no longer needed.
 struct PacedRows {
     snapshot: TabletSnapshot,
     pause: Duration,

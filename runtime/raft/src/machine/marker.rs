@@ -1,8 +1,8 @@
-//! Log entries that instruct the replicas of a tablet and change no record.
+//! Defines markers, which are log entries that instruct the replicas of a tablet and change no record.
 //!
-//! A marker is an ordinary batch that deletes a key only if the key has a version that no record ever gets.
-//! Every release applies it to the same bytes, so markers need no new log format and do not hinder a
-//! rollback. Clients cannot send one: the batches of their writes carry the time, and a marker's time is 0.
+//! A marker is an ordinary batch with a conditional delete, for a version that no record ever has. Every
+//! release applies it with the same result, so markers need no new log format and do not prevent a rollback.
+//! Clients cannot forge a marker, because their batches carry a timestamp and a marker's timestamp is 0.
 
 use bytes::Bytes;
 use dkc_kv::{Key, Write};
@@ -12,7 +12,7 @@ use crate::types::{Entry, Payload, Proposal};
 
 const SKIP: &[u8] = b"\0skip";
 const CHECKSUM: &[u8] = b"\0checksum";
-/// The batch's time and epoch follow its format byte.
+/// The position of the timestamp and the epoch in an encoded batch, after its format byte.
 const TIME_AND_EPOCH: std::ops::Range<usize> = 1..13;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,6 +35,7 @@ impl Marker {
         Proposal(Batch { now_ms: 0, epoch: 0, items: vec![item] }.encode())
     }
 
+    /// Returns the marker that this entry holds, if any.
     pub fn of(entry: &Entry) -> Option<Marker> {
         let Payload::Normal(Proposal(bytes)) = &entry.payload else { return None };
         if bytes.get(TIME_AND_EPOCH)?.iter().any(|byte| *byte != 0) {

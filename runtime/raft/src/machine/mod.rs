@@ -1,9 +1,12 @@
-//! The replicated state of one group on this node: a tablet or the meta state, hot state in memory, durable
-//! state in the state store. openraft drives it through `StateMachine`; readers come in beside it.
+//! Implements the state machine of one group, which is either a tablet or the meta state.
 //!
-//! *Invariant (D5):* rows, applied log id and membership of an entry go to the store in one commit.
-//! *Invariant:* readers see the state of one applied index, because applying holds the lock from the first
-//! change in memory until the commit is done.
+//! Frequently used state is in memory, and durable state is in the state store. openraft applies entries
+//! through [`StateMachine`], while readers use [`Machine`] directly.
+//!
+//! *Invariant (D5):* the rows, the applied log id and the membership of an entry are stored in one commit.
+//!
+//! *Invariant:* a reader sees the state at exactly one applied index. Applying an entry holds the write lock
+//! from the first change in memory until the commit is done.
 
 mod applier;
 pub(crate) mod checksum;
@@ -49,7 +52,7 @@ use crate::types::{
     Applied, Entry, LogId, Membership, Payload, SnapshotMeta, StoredMembership, Types, first_log_id,
 };
 
-/// Of those that are committed.
+/// The maximum number of committed meta entries that are applied and stored together.
 const META_ENTRIES_AT_ONCE: usize = 1024;
 
 enum Kind {
@@ -76,8 +79,8 @@ impl State {
     }
 }
 
-/// The rows for as long as the entry with this index is the next one. The lock is taken for each look, so
-/// that a slow script holds up no applying.
+/// A view of the rows that fails once the entry at `index` has been applied. It takes the lock for each
+/// access only, so that a slow script does not block the applying of entries.
 struct RowsBefore<'m> {
     machine: &'m Machine,
     rows: TimedRows<'m>,
@@ -120,29 +123,30 @@ impl Rows for RowsBefore<'_> {
     }
 }
 
-/// The consensus library's handle of a group.
+/// openraft's handle of a group.
 pub type Raft = openraft::Raft<Types, StateMachine>;
 
-/// What a tablet is opened with. Unused by the meta group.
+/// The settings with which a tablet is opened. The meta group ignores them.
 #[derive(Debug, Clone)]
 pub struct TabletBounds {
-    /// For the entries that this node proposes, and those of releases that name none.
+    /// The value size limit for entries that this node proposes, and for entries of older releases that carry
+    /// no limit.
     pub value_max_bytes: usize,
-    /// Those that it was founded with, the same on every replica.
+    /// The slots that the tablet had when it was created. They are the same on every replica.
     pub slots: RangeInclusive<SlotId>,
-    /// This node.
+    /// The server that holds this replica.
     pub node: NodeId,
 }
 
-/// What reads found, in one applied state.
+/// The results of several reads from the same applied state.
 pub struct ReadState {
-    /// `None`: not here.
+    /// One reply for each read that was executed. `None` means that the key belongs to another tablet.
     pub replies: Vec<Option<Reply>>,
     pub applied: Option<LogId>,
-    /// The last slot of the tablet then.
+    /// The tablet's last slot in that state.
     pub last_slot: SlotId,
-    /// One of them has something that has expired by the clock of the servers, and not yet by that of the
-    /// log.
+    /// Whether a reply includes data that has expired according to the servers' clock, but not yet according
+    /// to the log's clock.
     pub is_overdue: bool,
 }
 
@@ -155,26 +159,27 @@ pub(crate) struct Stop {
     pub failure: Option<String>,
 }
 
-/// Shared between the group's Raft task and its readers.
+/// The replicated state of one group, shared by its Raft task and its readers.
 pub struct Machine {
     group: GroupId,
     store: TabletStore,
     bounds: TabletBounds,
     state: LongRwLock<State>,
-    /// Of what slaves keep.
+    /// The keys that slaves have cached from this replica.
     pub tracking: Tracking,
-    /// For the meta group: notified after every change.
+    /// Publishes the meta state after every change. Tablets do not use it.
     meta: watch::Sender<Arc<MetaState>>,
     pub(crate) channels: Channels,
     pub(crate) lines: Lines,
-    /// Key events of the last entry whose channels another tablet has.
+    /// The key events of the last entry that must be published through another tablet.
     events: Mutex<Vec<Published>>,
-    /// The newest kind of write since the store was last told.
+    /// The newest feature that a write has used and that is not yet recorded in the store.
     feature: Mutex<Feature>,
     stop: Mutex<Option<Stop>>,
     pub(crate) checksum: Checksum,
 }
 
+/// The reason why a state could not be loaded or an entry could not be applied.
 #[derive(Debug, thiserror::Error)]
 pub enum MachineError {
     #[error(transparent)]
@@ -185,7 +190,7 @@ pub enum MachineError {
     Voters { group: GroupId, why: String },
     #[error("group {group}: {source}")]
     Meta { group: GroupId, source: dkc_cluster::meta::BadBytes },
-    /// A tablet's entry panicked or met invalid bytes. The state is as it was before the entry.
+    /// Applying a tablet's entry panicked or found invalid bytes. The state is as it was before the entry.
     #[error("{0}")]
     Entry(String),
 }
@@ -232,11 +237,12 @@ impl Machine {
         self.stop.lock().clone()
     }
 
+    /// Returns whether the replica has stopped at a failed entry or is paused for a rebuild.
     pub fn is_stopped(&self) -> bool {
         self.stop.lock().is_some()
     }
 
-    /// Whether this server has given up the replica.
+    /// Returns whether this server has dropped the replica.
     pub(crate) fn is_dropped(&self) -> bool {
         matches!(self.store.snapshot(), Err(StorageError::Dropped(_)))
     }
@@ -245,7 +251,7 @@ impl Machine {
         self.read_state().applied
     }
 
-    /// The meta state, and a signal for each change. Always empty in a tablet's group.
+    /// Subscribes to the meta state. In a tablet's group, that state is always empty.
     pub fn meta(&self) -> watch::Receiver<Arc<MetaState>> {
         self.meta.subscribe()
     }
@@ -254,29 +260,31 @@ impl Machine {
         self.read_state().tablet().and_then(Tablet::next_expiry_ms)
     }
 
-    /// See `Tablet::needs`.
+    /// Returns whether this batch should start the layout. See [`Tablet::needs`].
     pub(crate) fn needs(&self, layout: Layout, batch: &Batch) -> bool {
         self.read_state().tablet().is_some_and(|tablet| tablet.needs(layout, batch))
     }
 
-    /// The server that has this replica.
+    /// Returns the server that holds this replica.
     pub(crate) fn node(&self) -> NodeId {
         self.bounds.node
     }
 
-    /// About how many bytes the records of the tablet have.
+    /// Returns the approximate size of the tablet's records.
     pub fn size_bytes(&self) -> u64 {
         self.read_state().tablet().map_or(0, Tablet::size_bytes)
     }
 
-    /// The slots that the tablet answers for.
+    /// Returns the tablet's current slots, or `None` for the meta group.
     pub fn slots(&self) -> Option<RangeInclusive<SlotId>> {
         self.read_state().tablet().map(|tablet| tablet.slots().clone())
     }
 
-    /// Reads from one applied state, each with the epoch that it was sent by; the caller checks whether the
-    /// replies may be used. Answers at least one read, and stops once the values of the replies exceed
-    /// `bytes_max`. What has expired by `now_ms` is overdue.
+    /// Executes reads on one applied state. Each read comes with the epoch under which it was routed. The
+    /// caller must check afterwards whether the replies may be used.
+    ///
+    /// Executes at least one read, and stops once the values in the replies reach `bytes_max`. Data that has
+    /// expired by `now_ms` sets [`ReadState::is_overdue`].
     pub fn read<'a>(
         &self,
         reads: impl Iterator<Item = (&'a Read, u32)>,
@@ -287,7 +295,8 @@ impl Machine {
             .unwrap_or_else(|error| dkc_platform::fatal::disk(&error))
     }
 
-    /// The same for a task that serves other tablets, too: what takes long is done again on another thread.
+    /// Like [`Machine::read`], for a task that also serves other tablets. If the state is locked or the reads
+    /// take long, they are repeated on a blocking thread.
     pub async fn read_aside<'a>(
         self: &Arc<Self>,
         reads: impl Iterator<Item = (&'a Read, u32)> + Clone,
@@ -314,7 +323,7 @@ impl Machine {
         };
         match found {
             Ok(found) => found,
-            // The replica was given up meanwhile.
+            // The replica was dropped meanwhile.
             Err(StorageError::Dropped(_)) => {
                 ReadState { replies: vec![None], applied: None, last_slot: SlotId(0), is_overdue: false }
             }
@@ -353,12 +362,13 @@ impl Machine {
         Ok(ReadState { replies, applied: state.applied, last_slot: *tablet.slots().end(), is_overdue })
     }
 
-    /// The index of the entry that is applied next.
+    /// Returns the index of the next entry to apply.
     pub(crate) fn next_index(&self) -> u64 {
         self.read_state().next_index()
     }
 
-    /// What a batch comes to as the next entry. `None` if another one was applied meanwhile.
+    /// Evaluates a batch as if it were the next entry, without changing the state. Returns `None` if an entry
+    /// was applied meanwhile.
     pub(crate) fn rehearse(&self, batch: &Batch, leader: &dyn Leader) -> Option<Rehearsed> {
         let state = self.read_state();
         let index = state.next_index();
@@ -374,7 +384,7 @@ impl Machine {
         }
     }
 
-    /// Finds the write that panicked by rehearsing the first one alone. The senders of the others retry.
+    /// Isolates the write that panicked by evaluating the first write alone. The senders of the others retry.
     fn rehearse_after_panic(&self, batch: &Batch, leader: &dyn Leader, index: u64) -> Option<Rehearsed> {
         let first = batch.items.first()?;
         let only = |item| Batch { items: vec![item], ..*batch };
@@ -394,7 +404,7 @@ impl Machine {
         self.read_state().tablet()?.usage(namespace, quota)
     }
 
-    /// See `Tablet::victims`. Blocks.
+    /// Selects keys to evict, see [`Tablet::victims`]. This call blocks.
     pub fn victims(&self, of: (&Namespace, Quota), hand: &mut Hand, read_ms: &dyn Fn(u64) -> u64) -> Victims {
         let victims = |tablet: &Tablet| catch(|| tablet.victims(&self.store, of, hand, read_ms)).ok();
         match self.read_state().tablet().and_then(victims) {
@@ -404,12 +414,12 @@ impl Machine {
         }
     }
 
-    /// Records and bytes of all namespaces of a tablet.
+    /// Returns the number of records and bytes in all namespaces of the tablet.
     pub fn counted(&self) -> (u64, u64) {
         self.read_state().tablet().map_or((0, 0), Tablet::counted)
     }
 
-    /// The time that the writes of a tablet have reached.
+    /// Returns the log's clock, which is the latest timestamp that the tablet has applied.
     pub fn clock_ms(&self) -> u64 {
         self.read_state().tablet().map_or(0, Tablet::clock_ms)
     }
@@ -418,8 +428,8 @@ impl Machine {
         self.read_state().membership.clone()
     }
 
-    /// Applies the next entries of the meta group. Its state is large with many tablets, so it is stored and
-    /// told once for all of them.
+    /// Applies the next entries of the meta group. The meta state is large in a ring with many tablets, so it
+    /// is stored and published once for all these entries.
     fn apply_meta<'a>(&self, entries: impl Iterator<Item = &'a Entry>) -> Result<Vec<Applied>, MachineError> {
         let mut guard = self.write_state();
         let state = &mut *guard;
@@ -482,12 +492,13 @@ impl Machine {
             }
             result => return result,
         };
-        // The store has nothing of the entry, but the tablet's counters and sessions in memory may.
+        // The store has none of the entry's changes, but the counters and sessions in memory may have
+        // changed.
         *state = load(self.group, &self.store, &self.bounds)?;
         Err(MachineError::Entry(failure))
     }
 
-    /// Passes the next entry, a batch or a split, without any other effect.
+    /// Advances the applied index past the next entry, a batch or a split, without applying it.
     pub(crate) fn skip(&self, entry: &Entry) -> Result<(), MachineError> {
         let mut state = self.write_state();
         tracing::warn!(group = %self.group, index = entry.log_id.index, "entry skipped");
@@ -495,8 +506,8 @@ impl Machine {
         Ok(self.store.commit(Changes::new(), codec::encode_log_id(Some(&entry.log_id)), None)?)
     }
 
-    /// Only the tablet's own code may panic here. A panic in the store, which all tablets share, ends the
-    /// process.
+    /// Applies one entry of a tablet. Only panics in the tablet's own code are caught. A panic in the store,
+    /// which all tablets share, ends the process.
     fn apply_to(&self, state: &mut State, entry: &Entry) -> Result<Applied, MachineError> {
         debug_assert_eq!(
             state.next_index(),
@@ -536,6 +547,7 @@ impl Machine {
         Ok(result)
     }
 
+    /// Applies a batch to the tablet in memory, notifies the services, and returns the row changes to commit.
     fn carry_out(
         &self,
         kind: &mut Kind,
@@ -560,7 +572,7 @@ impl Machine {
             tablet.apply(&TimedRows::new(&self.store, WhenLong::LeaveRuntime), &batch)?;
         #[cfg(debug_assertions)]
         let changes = crate::injected::after_apply(&batch, changes);
-        // For rehearsals, whose entries have this node's.
+        // Restores this node's own limit, which its evaluations and the entries that it proposes use.
         tablet.set_value_max_bytes(value_max_bytes);
         match flushed {
             Some(before) if before != tablet.flushed() => self.tracking.changed_all(),
@@ -576,7 +588,7 @@ impl Machine {
         Ok((Applied::Batch(outcomes), changes))
     }
 
-    /// The tablet becomes two; this node gets a replica of the new one if it is among its voters.
+    /// Splits the tablet. This node gets a replica of the child if it is one of the child's voters.
     fn split(&self, state: &mut State, entry: &Entry, split: &Split) -> Result<Applied, MachineError> {
         let Kind::Tablet(tablet) = &mut state.kind else { panic!("group {} is not a tablet", self.group) };
         state.applied = Some(entry.log_id);
@@ -585,7 +597,7 @@ impl Machine {
             self.store.commit(Changes::new(), applied, None)?;
             return Ok(Applied::Split);
         };
-        // The new tablet does not know who keeps what.
+        // The child does not know which keys the slaves have cached.
         self.tracking.changed_all();
         let mut voters: BTreeSet<u64> = split.voters.iter().map(|voter| voter.0).collect();
         if mutant::is_active(Mutant::ChildAlone) {
@@ -616,7 +628,7 @@ impl Machine {
         Ok(())
     }
 
-    /// The applied index, and a checksum of the state at it.
+    /// Returns the applied index and a checksum of the state at that index.
     #[cfg(feature = "simulation")]
     pub fn fingerprint(&self) -> (u64, u64) {
         let state = self.read_state();
@@ -633,8 +645,8 @@ impl Machine {
         (state.applied.map_or(0, |applied| applied.index), hash)
     }
 
-    /// Replaces everything with a snapshot and returns once it is durable: the log before it
-    /// may be purged at once.
+    /// Replaces the state with a snapshot. Returns only when the snapshot is durable, because the log before
+    /// it may be purged at once.
     fn install(&self, meta: &SnapshotMeta, data: SnapshotData) -> Result<(), MachineError> {
         let mut state = self.write_state();
         let applied = codec::encode_log_id(meta.last_log_id.as_ref());
@@ -652,7 +664,7 @@ impl Machine {
         Ok(())
     }
 
-    /// The state at one applied index, to be streamed while applying continues.
+    /// Returns the state at one applied index. It can be streamed while further entries are applied.
     fn snapshot(&self) -> Result<(SnapshotMeta, SnapshotData), MachineError> {
         let state = self.read_state();
         let meta = SnapshotMeta { last_log_id: state.applied, last_membership: state.membership.clone() };
@@ -663,7 +675,8 @@ impl Machine {
         Ok((meta, SnapshotData::outgoing(self.store.snapshot()?, bytes, slots)))
     }
 
-    /// The state at one applied index, with the tablet's slots if rows of siblings may lie beside its own.
+    /// Returns the state at one applied index. The tablet's slots are included if the snapshot may also
+    /// contain rows of sibling tablets.
     pub(crate) fn copy(
         &self,
     ) -> Result<(SnapshotMeta, TabletSnapshot, Option<RangeInclusive<SlotId>>), StorageError> {
@@ -677,7 +690,7 @@ impl Machine {
         Install::begin(self.store.clone())
     }
 
-    /// The applied position that survives a power cut; the log may be purged up to it.
+    /// Returns the last applied entry that survives a power cut. The log may be purged up to it.
     pub fn persisted(&self) -> Result<Option<LogId>, MachineError> {
         let group = self.group;
         let decode =
@@ -685,7 +698,8 @@ impl Machine {
         Ok(self.store.durable_applied().map(decode).transpose()?.flatten())
     }
 
-    /// The state at one applied index, and the bounds of the tablet in it, for a cut.
+    /// Returns the applied log id, with the rows and the tablet's bounds at that entry, for a consistent
+    /// snapshot.
     pub fn cut(&self) -> Result<(Option<LogId>, TabletSnapshot, TabletBounds), StorageError> {
         let state = self.read_state();
         let mut bounds = self.bounds.clone();
@@ -730,7 +744,7 @@ fn load(group: GroupId, store: &TabletStore, bounds: &TabletBounds) -> Result<St
     Ok(State { kind, applied, membership })
 }
 
-/// The handle that openraft owns.
+/// The adapter through which openraft applies entries and takes or installs snapshots.
 pub struct StateMachine(pub Arc<Machine>, pub Arc<Applier>);
 
 fn io_error(error: MachineError) -> io::Error {
@@ -775,15 +789,15 @@ impl RaftStateMachine<Types> for StateMachine {
         self.1.install(meta.clone(), data).await.map(drop)
     }
 
-    /// Any moment's state is as good as a stored snapshot: taking it costs nothing, and it is never older
-    /// than what has been purged.
+    /// Returns the current state, so no snapshot has to be stored. Taking it copies no data, and it always
+    /// includes the purged entries.
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, SnapshotData>>> {
         let (meta, snapshot) = self.0.snapshot().map_err(io_error)?;
         Ok(meta.last_log_id.is_some().then_some(openraft::storage::Snapshot { meta, snapshot }))
     }
 }
 
-/// "Building" a snapshot only names the point up to which the log may be purged; no byte is copied.
+/// A snapshot builder that copies no data. It only reports the position up to which the log may be purged.
 pub struct SnapshotPoint(Arc<Machine>);
 
 impl RaftSnapshotBuilder<Types> for SnapshotPoint {

@@ -1,5 +1,5 @@
-//! The log entries that this server has skipped, one file each. A file holds the entry, and its presence
-//! makes the server skip the entry again when it replays its log, even if applying it no longer fails.
+//! Records the log entries that this server has skipped, in one file each. The file holds the entry. While it
+//! exists, the server skips the entry again when it replays its log, even if applying it would now succeed.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -10,18 +10,19 @@ use dkc_cluster::config::layout;
 use dkc_platform::durable_file;
 use parking_lot::Mutex;
 
-/// In the server's data directory. It is created when the first entry is skipped.
+/// The subdirectory of the server's data directory. It is created when the first entry is skipped.
 const DIRECTORY: &str = "skipped";
-/// An entry holds keys and values of applications.
+/// Only the owner may read the files, because entries contain keys and values of applications.
 const FILE_MODE: u32 = 0o600;
 
+/// The skipped entries of all groups on this server.
 pub struct SkippedEntries {
     directory: PathBuf,
     entries: Mutex<BTreeSet<(GroupId, u64)>>,
 }
 
 impl SkippedEntries {
-    /// Lists the files in a server's directory.
+    /// Loads the list of skipped entries from a server's directory.
     pub fn open(node_directory: &Path) -> io::Result<SkippedEntries> {
         let directory = node_directory.join(layout::DATA_DIR).join(DIRECTORY);
         let mut entries = BTreeSet::new();
@@ -33,12 +34,12 @@ impl SkippedEntries {
         Ok(SkippedEntries { directory, entries: Mutex::new(entries) })
     }
 
-    /// The indexes of the entries that were skipped in one group.
+    /// Returns the indexes of the entries that were skipped in one group.
     pub(crate) fn of(&self, group: GroupId) -> BTreeSet<u64> {
         self.entries.lock().range((group, 0)..=(group, u64::MAX)).map(|(_, index)| *index).collect()
     }
 
-    /// Blocks until the file is durable.
+    /// Records a skipped entry, and blocks until its file is durable.
     pub(crate) fn add(&self, group: GroupId, index: u64, entry: &[u8]) -> io::Result<()> {
         std::fs::create_dir_all(&self.directory)?;
         durable_file::sync_directory_of(&self.directory)?;

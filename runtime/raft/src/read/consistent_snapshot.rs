@@ -1,10 +1,12 @@
-//! The state of a tablet at one moment, read long afterwards while writes go on: the tablet's part of a cut
-//! through all tablets of the cluster (`daemon/cuts.rs`).
+//! Takes one tablet's part of a consistent snapshot of the whole cluster, which can be read while writes
+//! continue.
 //!
-//! *Invariant:* if `is_still` answers true, nothing was committed in the group between the moment of the cut
-//! and that call, by this leader or another one: the lease excludes other leaders, and this one has applied
-//! nothing. Nor has a tablet that is split off it acknowledged anything: only one whose split this leader
-//! proposed could have, and then the answer is false.
+//! `consistent_snapshot/` in `dkc-server` coordinates the tablets. The code calls such a snapshot a "cut".
+//!
+//! *Invariant (B1):* if [`Group::is_still`] returns true, no leader committed anything in the group between
+//! the snapshot and that call. The lease excludes other leaders, and this leader has applied no entry since.
+//! No child tablet has acknowledged a write either. That would need a split that this leader proposed, and
+//! then the result is false.
 
 use std::ops::RangeInclusive;
 
@@ -21,23 +23,23 @@ use crate::machine::{Machine, TabletBounds};
 use crate::types::LogId;
 use crate::write::pause::HOLD_MAX;
 
-/// Costs the memory of rows that were not ingested yet when it was taken, and the disk of rows that were
-/// replaced since.
+/// The state of a tablet at one applied index. While it exists, it retains the memory of rows that had not
+/// been ingested yet, and the disk space of rows that have since been replaced.
 pub struct TabletCut {
     snapshot: TabletSnapshot,
     applied: LogId,
     bounds: TabletBounds,
 }
 
-/// A cut with what a tablet keeps in memory to read its rows.
+/// A readable snapshot, which includes the in-memory state that a tablet needs to read its rows.
 pub struct OpenCut {
     tablet: Tablet,
     snapshot: TabletSnapshot,
 }
 
 impl Group {
-    /// Holds writes back and takes the state as it is then. `None` if this node does not lead. The hold goes
-    /// on until `is_still` is asked, or for `HOLD_MAX`.
+    /// Pauses writes and takes a snapshot. Returns `None` if this node is not the leader. The pause lasts
+    /// until [`Group::is_still`] is called, or for [`HOLD_MAX`] at most.
     pub async fn cut(&self) -> Result<Option<TabletCut>, StorageError> {
         if !self.leads_for_certain().await {
             return Ok(None);
@@ -48,8 +50,8 @@ impl Group {
         Ok(applied.map(|applied| TabletCut { snapshot, applied, bounds }))
     }
 
-    /// Takes the current state without holding writes back. It has every write that this tablet acknowledged
-    /// before the call. `None` if this node does not lead.
+    /// Takes a snapshot without pausing writes. It includes every write that this tablet acknowledged before
+    /// the call. Returns `None` if this node is not the leader or a split is pending.
     pub async fn snapshot_if_leader(&self) -> Result<Option<TabletCut>, StorageError> {
         if !self.leads_for_certain().await {
             return Ok(None);
@@ -57,7 +59,7 @@ impl Group {
         Ok(TabletCut::of(&self.machine)?.filter(|cut| !self.awaits_split(*cut.bounds.slots.end())))
     }
 
-    /// Ends the hold. Whether the state of the cut is the newest one still.
+    /// Returns whether the snapshot is still the tablet's latest state, and ends the write pause.
     pub async fn is_still(&self, cut: &TabletCut) -> bool {
         let is_still = self.leads_for_certain().await
             && self.machine.applied() == Some(cut.applied)
@@ -66,7 +68,8 @@ impl Group {
         is_still
     }
 
-    /// Whether this node leads and nobody else has led since its last entry.
+    /// Returns whether this node is the confirmed leader and has applied an entry of its own term. A new
+    /// leader gets up to [`HOLD_MAX`] to reach that point.
     async fn leads_for_certain(&self) -> bool {
         let until = Instant::now() + HOLD_MAX;
         self.hibernation.touch();
@@ -87,12 +90,13 @@ impl Group {
 }
 
 impl TabletCut {
-    /// Those of the tablet at that moment.
+    /// Returns the slots that the tablet had when the snapshot was taken.
     pub fn slots(&self) -> RangeInclusive<SlotId> {
         self.bounds.slots.clone()
     }
 
-    /// Of a replica that nobody leads: its state as it is. `None` if it has none.
+    /// Takes a snapshot of a replica without any leadership check. Returns `None` if the replica has applied
+    /// no entry.
     pub(crate) fn of(machine: &Machine) -> Result<Option<TabletCut>, StorageError> {
         let (applied, snapshot, bounds) = machine.cut()?;
         Ok(applied.map(|applied| TabletCut { snapshot, applied, bounds }))
@@ -106,12 +110,12 @@ impl TabletCut {
 
 impl OpenCut {
     pub fn read(&self, read: &Read) -> Result<Reply, StorageError> {
-        // No epoch is too old: the slots are those of the cut.
+        // The highest epoch is never too old, so the snapshot's own slots decide.
         let reply = self.tablet.read(&self.snapshot, read, u32::MAX)?;
         Ok(reply.unwrap_or(Reply::NotFound))
     }
 
-    /// In their order.
+    /// Returns the tablet's namespaces in sorted order.
     pub fn namespaces(&self) -> Vec<Namespace> {
         self.tablet.namespaces().cloned().collect()
     }

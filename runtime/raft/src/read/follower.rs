@@ -1,13 +1,15 @@
-//! Reads that any replica may answer, with a bound of staleness. A follower asks its leader for the end of
-//! what is committed; once it has applied that much it knows everything that was acknowledged before it
-//! asked, and may answer from its own rows until that moment is as long ago as the reader allows. Then it
-//! asks again, once for all who wait.
+//! Answers follower reads, which any replica may serve with bounded staleness.
 //!
-//! *Invariant:* what was acknowledged longer before the answer than the bound is in the answer. That holds
-//! however late messages arrive and whatever clocks say: the only time that counts is the follower's own,
-//! from before it asked.
-//! *Invariant:* a replica that does not hear from its leader answers nothing older than the bound; the reader
-//! turns to the leader.
+//! A follower notes the time and asks its leader for the read index. Once it has applied that index, it has
+//! every write that was acknowledged before the noted time. It answers from its own rows until that time is
+//! older than the reader allows. Then it asks again, with one request for all waiting reads.
+//!
+//! *Invariant:* an answer includes every write that was acknowledged more than the staleness bound earlier.
+//! Message delays and clock offsets do not matter, because the follower uses only its own clock, read before
+//! it asked.
+//!
+//! *Invariant:* a replica that cannot reach its leader never exceeds the bound. It redirects the reader to
+//! the leader.
 
 use std::time::Duration;
 
@@ -21,11 +23,13 @@ use crate::group::Group;
 use crate::machine::ReadState;
 use crate::respond::bounded;
 
-/// Timeout of the question to the leader, and of applying what it says: the reader has another way.
+/// The timeout for getting the read index and applying up to it. It is short because the reader can ask the
+/// leader instead.
 const ASK_MAX: Duration = Duration::from_millis(250);
 
 impl Group {
-    /// Answers a read on whatever replica this is, or with `NotLeader`.
+    /// Answers a read on the leader or on a follower. A follower that cannot meet `staleness_max` answers
+    /// `NotLeader`.
     pub async fn read_any(&self, read: QueuedRead, staleness_max: Duration) {
         if self.is_leader() {
             return self.read(vec![read]).await;
@@ -38,7 +42,7 @@ impl Group {
         self.hibernation.touch();
         if !self.is_fresh(staleness_max) {
             let _asking = tokio::time::timeout(ASK_MAX, self.freshness.asking.lock()).await.ok()?;
-            // Who had to wait for another one's question needs none of its own.
+            // The previous holder of the lock may have just refreshed the state.
             if !self.is_fresh(staleness_max) {
                 let before = Instant::now();
                 tokio::time::timeout(ASK_MAX, self.catch_up()).await.ok()??;
@@ -47,7 +51,7 @@ impl Group {
         }
         let ReadState { mut replies, is_overdue, .. } =
             self.machine.read_aside(std::iter::once(read.routed()), usize::MAX, self.clock.now_ms()).await;
-        // After the rows: a process that was paused between must not answer with what they were then.
+        // Freshness is checked again after the read, because the process may have been paused in between.
         if is_overdue || !self.is_fresh(staleness_max) {
             return None;
         }
@@ -58,7 +62,7 @@ impl Group {
         self.freshness.is_within(staleness_max, &self.standstill)
     }
 
-    /// Returns once all is applied that was committed when the leader was asked.
+    /// Asks the leader for its read index and waits until this replica has applied it.
     async fn catch_up(&self) -> Option<()> {
         let leader: NodeId = self.leader()?;
         let index = self.transport.ask_read_index(leader, self.id, ASK_MAX).await?;
@@ -68,8 +72,8 @@ impl Group {
         Some(())
     }
 
-    /// The end of what this leader has committed, after a majority has confirmed that it leads; `None` if it
-    /// does not.
+    /// Returns the index that a follower must apply to have every acknowledged write. A quorum first confirms
+    /// that this node leads. Returns `None` otherwise.
     pub async fn read_index(&self) -> Option<u64> {
         if !self.is_leader() {
             return None;

@@ -1,6 +1,7 @@
-//! Answers what slaves ask about channels, blocked clients and quotas.
-//! It begins as a linearizable read of the tablet's position, so only
-//! the leader answers.
+//! Answers the leader queries that slaves send about channels, blocked clients and quotas.
+//!
+//! Each query starts with a linearizable read of the tablet's message position, so only the leader answers
+//! it.
 
 use dkc_cluster::ring::slot_of;
 use dkc_cluster::wire::Answer;
@@ -12,12 +13,14 @@ use super::QueuedRead;
 use crate::group::Group;
 
 impl Group {
+    /// Answers a leader query. The query may wait up to [`WAIT_MAX`] for a message or an element.
     pub async fn answer_inquiry(&self, read: QueuedRead) {
         let until = read.until.min(Instant::now() + WAIT_MAX);
         let answer = match (self.answers(std::slice::from_ref(&read)).await.pop(), &read.read) {
             (Some(Answer::Reply(Reply::Number { version: now, .. })), Read::Channels(inquiry)) => {
                 let value = leader_query::answer(&*self.services, inquiry, now, until).await;
-                // After a split during the wait this tablet's position says nothing of the channels (P1).
+                // A split during the wait may have moved the channels to the child. This tablet's message
+                // position then no longer applies to them (P1).
                 let slot = slot_of(&inquiry.key.namespace, &inquiry.key.bytes);
                 if self.machine.slots().is_some_and(|slots| slots.contains(&slot)) {
                     Answer::Reply(Reply::Value(value))

@@ -1,23 +1,25 @@
-//! Linearizable reads of one group. The rows are read FIRST and the leadership is checked AFTERWARDS, once
-//! for all reads that came together.
+//! Answers linearizable reads. The leader reads the rows *first* and checks its leadership *afterwards*, once
+//! for all reads that arrived together.
 //!
-//! Why that is enough: if, after reading, this node still holds the lease (or a fresh round of heartbeats
-//! confirms it), no other leader can have acknowledged a write that the read should have seen. And if the
-//! newest entry applied at the time of reading was of this very term, then everything earlier leaders
-//! acknowledged had been applied, and everything this leader had acknowledged too, because it acknowledges
-//! after applying. A process that was paused between reading and answering fails the check; checking only
-//! before reading would not notice it.
+//! Two checks make a read safe:
 //!
-//! The lease is measured with a clock that stands still while the host does. So after any sign of that
-//! (`clock::standstill`) a majority is asked.
+//! - After reading, this node still holds its lease, or a new round of heartbeats confirms it. So no later
+//!   leader can have acknowledged a write that the read missed. A check before reading would not notice a
+//!   process that is paused between the check and the read.
+//! - The last entry applied at the time of reading is from the leader's current term. So the state includes
+//!   all writes that earlier leaders acknowledged. It also includes this leader's, because a leader
+//!   acknowledges a write only after applying it.
 //!
-//! Expiry is decided by the clock that the log carries. A read that finds what has expired by the servers'
-//! clocks has an entry made that moves that one, and waits for it: so nobody reads a record after its time,
-//! and none comes back with a slower clock. The read keeps the time of its first try, because in a hash whose
-//! fields expire all the time, another field would be due at every later time.
+//! The lease is measured with a clock that stops while the host is suspended. After any sign of a suspension
+//! ([`dkc_platform::clock::standstill`]), the leader asks a quorum.
 //!
-//! A split is the one entry whose effect others may show before this leader has applied it: see
-//! `is_splitting`.
+//! Expiry follows the clock in the log. If a read finds data that has expired according to the servers'
+//! clock, it triggers an entry that advances the log's clock, and waits for it. A record is therefore never
+//! read after it expires, and never reappears under a leader with a slower clock. Retries keep the time of
+//! the first attempt. Otherwise a read of a hash whose fields expire continuously would never finish.
+//!
+//! A split is the only entry whose effects clients can see elsewhere before this leader has applied it.
+//! `Group::is_splitting` handles that case.
 
 pub mod consistent_snapshot;
 mod follower;
@@ -44,28 +46,30 @@ use crate::machine::ReadState;
 use crate::respond::{Respond, bounded};
 use crate::types::{LogId, Types};
 
-/// Pause before a check is repeated that a new leader could not pass yet.
+/// The pause before a check is repeated, for example one that a new leader cannot pass yet.
 pub(super) const AGAIN_PAUSE: Duration = Duration::from_millis(5);
 
-/// Longest pause before a slow read is repeated. The entry that it waits for is applied during the pause.
+/// The longest pause before a slow read is repeated. The entry that it waits for is applied during the pause.
 const SLOW_READ_PAUSE_MAX: Duration = Duration::from_millis(100);
-/// A leader confirms its progress until a majority has been silent for this many leases. That is shorter than
-/// the router's first attempt, so the confirmations of a leader that is cut off do not delay a failover.
+/// A leader reports progress on slow requests until it has not heard from a quorum for this many lease
+/// periods. That is shorter than the router's first attempt, so the reports of an isolated leader do not
+/// delay a failover.
 const CONFIRMING_LEASES: u32 = 3;
 
-/// A lease is remembered for such a part of its length, if that much of it is left.
+/// A lease is cached for its length divided by this number, provided that it lasts at least that much longer.
 const HELD_PARTS: u32 = 16;
 
-/// Bytes of values in memory for reads that arrived together; further reads wait until these replies have
-/// been sent, so that a peer that requests more than its connection carries costs no more memory.
+/// The limit on the value bytes that are held in memory for reads that arrived together. Further reads wait
+/// until these replies are sent. A peer that requests more than its connection can carry therefore uses no
+/// extra memory.
 const REPLIES_AT_ONCE_MAX_BYTES: usize = 2 * 1024 * 1024;
 
-/// A read and where its reply goes.
+/// A read, with its deadline and the destination of its answer.
 pub struct QueuedRead {
     pub read: Read,
-    /// The tablet's epoch in the ring map by which it was sent here.
+    /// The tablet's epoch in the ring map with which the read was routed.
     pub epoch: u32,
-    /// Of a value larger than `REPLY_BOUNDED_MAX_BYTES` only the size is returned.
+    /// If true, a reply larger than `REPLY_BOUNDED_MAX_BYTES` is replaced by its size.
     pub reply_is_bounded: bool,
     pub until: Instant,
     pub respond: Respond,
@@ -76,8 +80,9 @@ impl QueuedRead {
         (&self.read, self.epoch)
     }
 
-    /// Whether it may count as a use of its keys. Slaves bound the reply to the first read of a record, so an
-    /// unbounded one comes from an export or from the shell.
+    /// Returns whether the read may count as a use of its keys for LRU eviction. A slave's first `Get` of a
+    /// record is always bounded. An unbounded `Get` is thus a repetition, or comes from an export or the
+    /// shell.
     fn may_be_use(&self) -> bool {
         self.reply_is_bounded || !matches!(self.read, Read::Get { .. })
     }
@@ -87,9 +92,9 @@ impl QueuedRead {
 enum NotReadable {
     /// Another node leads, or the leader is unknown.
     NotLeader(Option<NodeId>),
-    /// This node leads, or is about to: retry.
+    /// This node is the leader or about to become it, but cannot answer yet. The read is retried.
     NotYet,
-    /// This node leads, and an entry must first remove expired data: retry.
+    /// An entry must first remove expired data. The read is retried.
     Overdue,
 }
 
@@ -110,7 +115,7 @@ impl Group {
         }
     }
 
-    /// The answers to the first of these reads, at least to one.
+    /// Returns the answers to a prefix of these reads, which includes at least the first read.
     pub(super) async fn answers(&self, reads: &[QueuedRead]) -> Vec<Answer> {
         let Some(mut until) = reads.iter().map(|read| read.until).max() else { return Vec::new() };
         let mut has_read = false;
@@ -118,8 +123,9 @@ impl Group {
         loop {
             let began = Instant::now();
             now_ms = now_ms.min(self.clock.now_ms());
-            // Large reads are not repeated before this node leads for certain: the lease that they wait for
-            // needs the same processor. Without leases that would only cost another round to the majority.
+            // A retry checks the lease before it reads. Repeating a large read would take the processor time
+            // that is needed to renew the lease. With the `Index` policy, this check would only cost an extra
+            // round trip.
             let awaits_lease = has_read && self.tuning.read_policy() != ReadPolicy::Index;
             let leads = if awaits_lease { self.check_leadership().await.map(drop) } else { Ok(()) };
             let answers = match leads {
@@ -127,7 +133,8 @@ impl Group {
                 Err(why) => Err(why),
             };
             let took = if answers.is_ok() { Duration::ZERO } else { began.elapsed() };
-            // The sender still waits for a slow read, so the read keeps its time for further tries.
+            // The sender keeps waiting for a slow read, so the deadline is extended to leave time for
+            // retries.
             if !std::mem::replace(&mut has_read, true) && matches!(answers, Err(NotReadable::Overdue)) {
                 until += 2 * took;
             }
@@ -171,14 +178,14 @@ impl Group {
                 };
                 Ok(replies.into_iter().zip(reads).map(answer).collect())
             }
-            // Just elected: the first entry of the term has not been applied.
+            // This leader was just elected and has not applied the first entry of its term.
             _ => Err(NotReadable::NotYet),
         }
     }
 
-    /// Whether a split may be committed that had not been applied here when these were read: the new tablet
-    /// may have acknowledged writes already. Only the leader that proposed the split can be in this place; a
-    /// later one applies it before it reads.
+    /// Returns whether these reads may have missed a committed split, after which the child may already have
+    /// acknowledged writes. This only affects the leader that proposed the split. A later leader applies the
+    /// split before it answers reads.
     fn is_splitting(&self, last_slot: SlotId, reads: &[QueuedRead]) -> bool {
         let Some(first_slot) = *self.splitting.first_slot.lock() else { return false };
         let concerns = |read: &QueuedRead| match read.read.key() {
@@ -190,12 +197,13 @@ impl Group {
             && !mutant::is_active(Mutant::ReadWhileSplitting)
     }
 
-    /// The same for a whole tablet that ends with `last_slot`.
+    /// Returns whether a proposed split has yet to be applied to a state whose slots end at `last_slot`.
     pub(super) fn awaits_split(&self, last_slot: SlotId) -> bool {
         self.splitting.first_slot.lock().is_some_and(|first_slot| last_slot >= first_slot)
     }
 
-    /// A cheap check, so that a node that does not lead reads nothing.
+    /// Fails early on a node that is not the leader, so that it reads no rows. This cheap check proves
+    /// nothing about the lease.
     fn check_is_leader(&self) -> Result<(), NotReadable> {
         match self.leader() {
             Some(leader) if leader == self.node => Ok(()),
@@ -203,13 +211,14 @@ impl Group {
         }
     }
 
-    /// The term in which this node certainly leads at this moment.
+    /// Confirms that this node is the leader now, and returns its term.
     async fn check_leadership(&self) -> Result<u64, NotReadable> {
         if self.tuning.read_policy() == ReadPolicy::Index {
             return self.confirm(Policy::ReadIndex.into()).await;
         }
         let term = self.check_lease().await?;
-        // After the lease was looked at: a standstill before that shows by now. A majority knows.
+        // This check follows the lease check, so it detects any suspension before it. If the lease is in
+        // doubt, a quorum must confirm the leadership.
         let is_doubtful = self.standstill.is_possible_within(self.read_lease);
         if (is_doubtful && !mutant::is_active(Mutant::LeaseThroughStandstill)) || self.is_leaving() {
             return self.confirm(Policy::ReadIndex.into()).await;
@@ -235,8 +244,9 @@ impl Group {
         }
     }
 
-    /// Then a lease is worth nothing: a voter that is left alone elects itself at once, whatever it has
-    /// promised. True from the joint configuration on, which is a round before that.
+    /// Returns whether this leader is being removed from the voters. Its lease is then unsafe, because a sole
+    /// remaining voter elects itself at once, regardless of its promise. The result is true from the joint
+    /// configuration on, which is one round earlier.
     fn is_leaving(&self) -> bool {
         let metrics = self.metrics.borrow_watched();
         let next = metrics.membership_config.membership().get_joint_config().last();
@@ -251,13 +261,13 @@ impl Group {
         }
     }
 
-    /// The term in which this node certainly leads at this moment; `None` if that is not certain.
+    /// Returns the term if this node is confirmed to be the leader now.
     pub(super) async fn term_if_leader(&self) -> Option<u64> {
         self.check_leadership().await.ok()
     }
 
-    /// What this node reports to the sender of a slow request. This is only a hint, so it needs no lease. It
-    /// does not lock the tablet's state, which the slow request may hold.
+    /// Returns the progress to report to the sender of a slow request. This is only a hint, so it needs no
+    /// lease. It does not lock the tablet's state, which the slow request may hold.
     pub fn request_progress(&self) -> Progress {
         // A stopped replica finishes no request, so the sender must not keep waiting for it.
         if !self.is_leader() || self.machine.is_stopped() {
@@ -278,12 +288,14 @@ impl Group {
         }
     }
 
+    /// Returns an answer that redirects the client to `leader`.
     pub fn not_leader(&self, leader: Option<NodeId>) -> Answer {
         Answer::NotLeader { leader, ring_version: self.ring_version.get() }
     }
 }
 
-/// The callers of the others have timed out and retry.
+/// Returns the reads whose deadline has not passed. The others are answered with `Busy`, and their callers
+/// retry.
 fn still_waited_for(reads: Vec<QueuedRead>) -> Vec<QueuedRead> {
     let now = Instant::now();
     let (waited_for, late): (Vec<_>, Vec<_>) = reads.into_iter().partition(|read| now < read.until);

@@ -1,8 +1,9 @@
-//! Compares the replicas of a tablet. The leader commits a checksum marker, collects every replica's
-//! checksum of the state at that entry, and tells all replicas the result.
+//! Compares the replicas of a tablet. The leader commits a checksum marker, collects every replica's checksum
+//! of the state at that entry, and sends the result to all replicas.
 //!
-//! Results are kept in memory. A replica that knows of a difference keeps exchanging it with the others, so
-//! the difference survives a rolling restart, and a replica that missed a later result hears of it.
+//! Results are kept only in memory. A replica that knows of a difference keeps exchanging it with the others.
+//! The difference therefore survives a rolling restart, and a replica that missed a later result still
+//! receives it.
 
 use std::time::Duration;
 
@@ -16,17 +17,19 @@ use crate::group::repair_state::Question;
 use crate::machine::checksum::Progress;
 use crate::machine::marker::Marker;
 
-/// The pause between two questions for a checksum doubles from the first value to the second.
+/// The first pause between two requests for a checksum. The pause doubles up to [`POLL_MAX`].
 const POLL_MIN: Duration = Duration::from_millis(10);
 const POLL_MAX: Duration = Duration::from_secs(1);
 /// A replica that has not reached the marker after this time is left out.
 const BEHIND_MAX: Duration = Duration::from_secs(30);
 /// A replica that fails to answer this many times in a row is left out.
 const FAILURES_MAX: u32 = 3;
+/// A replica that has not finished hashing after this time is left out.
 const HASHING_MAX: Duration = Duration::from_secs(12 * 3600);
 
 impl Group {
-    /// Only the leader can begin a comparison. A background comparison reads slowly.
+    /// Compares the checksums of all replicas. This node must be the leader. A background comparison limits
+    /// its read rate.
     pub async fn compare(&self, is_background: bool) -> Result<Comparison, RepairError> {
         let Some(tablet) = self.id.tablet().filter(|_| !self.machine.is_stopped()) else {
             return Err(RepairError::Refused("the leader's replica has stopped".into()));
@@ -73,6 +76,7 @@ impl Group {
         None
     }
 
+    /// Returns the progress of this replica's checksum at a marker, and starts the hashing if necessary.
     pub(crate) fn checksum_at(&self, index: u64, is_background: bool) -> Progress {
         // The snapshot is kept a moment after the marker is applied. Raft's metrics change later than both.
         let is_behind = self.progress().applied_index < index;
@@ -89,7 +93,7 @@ impl Group {
         }
     }
 
-    /// The latest comparison, if it found a difference between servers that still hold the tablet.
+    /// Returns the latest comparison if it found a difference between servers that still hold the tablet.
     pub fn difference(&self) -> Option<Comparison> {
         let mut comparison = self.repair.comparison.lock().clone().filter(Comparison::differs)?;
         let members = self.membership().nodes;

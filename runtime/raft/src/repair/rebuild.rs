@@ -1,9 +1,13 @@
-//! Rebuilds a replica: it pauses, copies the state of another replica, and applies the rest of its own log.
+//! Rebuilds a replica. The replica pauses, copies the state of another replica, and applies the rest of its
+//! own log.
 //!
-//! *Invariant (D4):* the replica keeps its log and its vote throughout, so it forgets nothing that it has
-//! acknowledged and keeps counting towards the quorum.
-//! *Invariant (D6):* the copy replaces the state whole or not at all.
-//! *Invariant:* the copy is at a committed entry of this replica's log, and not behind its own state.
+//! *Invariant (D4):* the replica keeps its log and its vote throughout. It forgets nothing that it has
+//! acknowledged, and keeps counting towards the quorum.
+//!
+//! *Invariant (D6):* the copy replaces the state completely or not at all.
+//!
+//! *Invariant:* the copy is at a committed entry of this replica's log, and is not older than the replica's
+//! own state.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -21,7 +25,7 @@ use crate::group::repair_state::{OutgoingCopy, Question};
 use crate::snapshot::{SnapshotData, chunk_after, rows_of, step};
 use crate::types::{SnapshotMeta, Vote};
 
-/// Timeout of one request to the source, and of waiting for either replica to reach the other's position.
+/// The timeout of one request to the source, and of waiting for either replica to reach the other's position.
 const STEP_MAX: Duration = Duration::from_secs(30);
 /// How long a leader waits for its successor before it pauses anyway.
 const HANDOVER_MAX: Duration = Duration::from_secs(2);
@@ -34,7 +38,8 @@ fn refused(why: impl Display) -> RepairError {
 }
 
 impl Group {
-    /// Replaces this replica's state with that of the replica on `source`. Must be polled to its end.
+    /// Replaces this replica's state with a copy from the replica on `source`. The future must not be
+    /// cancelled, or the replica stays paused.
     pub async fn rebuild(&self, source: NodeId, bytes_per_s: u64) -> Result<(), RepairError> {
         if source == self.node || !self.voters().contains(&source) {
             return Err(refused("the source must be another replica of the tablet"));
@@ -67,7 +72,7 @@ impl Group {
         }
     }
 
-    /// Writes the source's state next to this replica's.
+    /// Downloads the source's state into a new incarnation, without installing it.
     async fn fetch_copy(
         &self,
         source: NodeId,
@@ -110,7 +115,8 @@ impl Group {
         Ok((meta, install))
     }
 
-    /// Uses the connection for relayed requests, so that rows never delay a heartbeat.
+    /// Sends a request to the source. It uses the connection for relayed requests, so that rows never delay a
+    /// heartbeat.
     async fn ask_source(&self, source: NodeId, question: Question) -> Result<Bytes, RepairError> {
         let link = self.transport.relay_link(source).ok_or_else(|| refused("the source is not a member"))?;
         let body = self.message(question);
@@ -135,6 +141,8 @@ impl Group {
         Some(codec::encode_snapshot_head(&Vote::new(0, self.node.0), &meta))
     }
 
+    /// Returns the next chunk of a copy, or the end mark after the last chunk. Returns `None` if the copy is
+    /// no longer kept or cannot be read.
     pub(crate) async fn copy_rows(&self, to: NodeId, index: u64, after: Option<Vec<u8>>) -> Option<Bytes> {
         let OutgoingCopy { snapshot, slots, .. } = {
             let mut copies = self.repair.copies.lock();

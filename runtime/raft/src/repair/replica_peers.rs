@@ -1,5 +1,5 @@
-//! The exchange between the replicas of a tablet about stops, checksums and copies. It does not go through
-//! Raft and does not wake a hibernating group.
+//! Exchanges messages about stops, checksums and copies between the replicas of a tablet. They bypass Raft
+//! and do not wake a hibernating group.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::group::Group;
 use crate::group::repair_state::{Question, ReplicaMessage, ReplicaView, json};
 
 const ANSWER_MAX: Duration = Duration::from_secs(2);
-/// A stopped replica reports itself far more often than this.
+/// How long a report of a stop stays valid. A stopped replica repeats its report far more often.
 const STOP_REMEMBERED: Duration = Duration::from_secs(10);
 
 impl Group {
@@ -36,7 +36,8 @@ impl Group {
         ReplicaMessage { group: self.id.0, from: self.node, question }.encode()
     }
 
-    /// Returns `None` if the server does not answer or has no replica of this tablet.
+    /// Sends a request to another replica. Returns `None` if the server does not answer or has no replica of
+    /// this tablet.
     pub(crate) async fn ask_replica<T: DeserializeOwned>(
         &self,
         node: NodeId,
@@ -47,7 +48,7 @@ impl Group {
         serde_json::from_slice(&tokio::time::timeout(ANSWER_MAX, asking).await.ok()?.ok()?).ok()
     }
 
-    /// Sends this replica's view to all others, and returns the views of those that answer.
+    /// Sends this replica's status to all other replicas, and returns the status of each one that answers.
     pub async fn exchange_views(&self) -> Vec<(NodeId, ReplicaView)> {
         let exchange = async |node: NodeId| {
             let view = self.ask_replica(node, Question::View(self.view())).await?;
@@ -58,7 +59,7 @@ impl Group {
         futures::future::join_all(others.map(exchange)).await.into_iter().flatten().collect()
     }
 
-    /// Whether that server has recently said that its replica has stopped.
+    /// Returns whether `node` has recently reported that its replica has stopped.
     pub fn is_stopped_at(&self, node: NodeId) -> bool {
         self.repair.stopped_peers.lock().get(&node).is_some_and(|at| at.elapsed() < STOP_REMEMBERED)
     }

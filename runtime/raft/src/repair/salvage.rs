@@ -1,6 +1,7 @@
-//! A replica on the disk of a stopped server, with every entry of its log applied, whether it was committed
-//! or not: nobody can tell here what a majority had. All of it happens in memory: nothing is ingested, so
-//! that the disk stays as it is.
+//! Recovers the state of a replica from the disk of a stopped server.
+//!
+//! Every entry of the log is applied, committed or not, because one disk cannot show which entries a quorum
+//! had. The changes stay in memory and are never ingested, so the disk is not modified.
 
 use std::io;
 
@@ -16,6 +17,7 @@ use crate::read::consistent_snapshot::TabletCut;
 use crate::replication::log_store::LogStore;
 use crate::types::{Entry, Payload, first_log_id};
 
+/// The reason why a replica could not be recovered.
 #[derive(Debug, thiserror::Error)]
 pub enum SalvageError {
     #[error(transparent)]
@@ -28,19 +30,20 @@ pub enum SalvageError {
     Gap { group: GroupId, index: u64 },
 }
 
-/// A tablet to be read, and what is said of it.
+/// A recovered tablet, with its description and a snapshot from which to read it.
 pub struct Found {
     pub tablet: SalvagedTablet,
     pub cut: TabletCut,
 }
 
-/// Applies the rest of the meta group's log. `None` if it never had anything.
+/// Applies the rest of the meta group's log. Returns `None` if the replica never had an entry.
 pub fn replay_meta(machine: &Machine, log: GroupLog) -> Result<Option<SalvagedReplica>, SalvageError> {
     replay(machine, log, |_| Ok(()))?;
     Ok(machine.applied().map(|_| replica(machine)))
 }
 
-/// The same for a tablet; also those that a split in its log begins and that have no state here yet.
+/// Applies the rest of a tablet's log and returns the tablet. Also returns each child that a split in the log
+/// creates, unless the child has its own state on this disk.
 pub fn replay_tablet(
     machine: &Machine,
     tablet: TabletId,
@@ -81,7 +84,8 @@ fn replay(
             }
             before(&entry)?;
             match machine.apply(&entry) {
-                // No client was told that it succeeded, and the rest of the tablet is still worth saving.
+                // This replica never acknowledged the entry to a client, and the rest of the tablet is still
+                // worth saving.
                 Err(MachineError::Entry(failure)) => {
                     tracing::error!(%group, index, failure, "an entry cannot be applied");
                     machine.skip(&entry)?;
@@ -99,7 +103,7 @@ fn split_of(entry: &Entry) -> Option<Split> {
     }
 }
 
-/// The upper slots of the parent, as they are right before the split.
+/// Returns the child of a split as a view of the parent's upper slots just before the split.
 fn child(machine: &Machine, parent: TabletId, split: &Split) -> Result<Option<Found>, SalvageError> {
     let Some(slots) = machine.slots().filter(|slots| slots.contains(&split.first_slot)) else {
         return Ok(None);
@@ -186,7 +190,7 @@ mod tests {
         Payload::Normal(Proposal(split.encode()))
     }
 
-    /// Entries of term 3, of which nothing is applied.
+    /// Appends entries of term 3 without applying them.
     fn append(log: &SharedLog, payloads: Vec<Payload>) {
         let entry = |(index, payload)| Entry { log_id: log_id(3, index), payload };
         let entries: Vec<Entry> = (0..).zip(payloads).map(entry).collect();
@@ -204,7 +208,7 @@ mod tests {
         }
     }
 
-    /// Two texts, the first in a slot below the middle.
+    /// Returns two keys, one in a slot below `MIDDLE` and one in the other half.
     fn on_either_side() -> (String, String) {
         let texts = || (0..).map(|n| format!("k{n}"));
         let is_low = |text: &String| slot_of(&Default::default(), text.as_bytes()) < MIDDLE;

@@ -1,5 +1,5 @@
-//! A replica that has stopped applying entries (`machine::applier`): what its clients are told, how it hands
-//! its leadership to a replica that still works, and how the leader makes all replicas skip an entry.
+//! Handles a replica that has stopped applying entries (see `machine/applier.rs`). It answers the clients,
+//! transfers its leadership to a working replica, and lets the leader make all replicas skip an entry.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -17,17 +17,17 @@ use crate::machine::marker::Marker;
 use crate::types::{Applied, Payload};
 use crate::write::propose::propose;
 
-/// Timeout for committing a marker.
+/// The timeout for committing a marker.
 const MARKER_MAX: Duration = Duration::from_secs(30);
 /// A replica whose log is at most this many entries behind can take over the leadership.
 const LAG_MAX_ENTRIES: u64 = 16;
-/// Longest description of one write of a failed entry.
+/// The maximum length of the description of one write in a failed entry.
 const DESCRIPTION_MAX_CHARS: usize = 1_000;
 
 /// Why a repair was not carried out.
 #[derive(Debug, thiserror::Error)]
 pub enum RepairError {
-    /// Nothing was changed.
+    /// The request was refused for this reason, and nothing was changed.
     #[error("{0}")]
     Refused(String),
     #[error("the tablet's replicas did not confirm the request in time")]
@@ -35,13 +35,14 @@ pub enum RepairError {
 }
 
 impl Group {
+    /// Returns where and why this replica has stopped, or `None` if it is running.
     pub fn stopped(&self) -> Option<StoppedReplica> {
         let stop = self.machine.stop()?;
         Some(StoppedReplica { tablet: self.id.tablet()?, index: stop.index, failure: stop.failure })
     }
 
-    /// The answer to every client request while this replica is stopped. Clients retry as long as another
-    /// replica may take over.
+    /// Returns the answer for every client request while this replica is stopped. It is `Busy` while another
+    /// replica may take over, so that clients retry.
     pub fn answer_while_stopped(&self) -> Option<Answer> {
         let StoppedReplica { tablet, index, failure } = self.stopped()?;
         Some(if failure.is_some() && self.repair.is_tablet_stopped.load(Ordering::Relaxed) {
@@ -53,7 +54,8 @@ impl Group {
         })
     }
 
-    /// Tells the other replicas that this one has stopped. A leader hands over to a replica that got further.
+    /// Reports a stop of this replica to the others. A stopped leader also transfers its leadership to a
+    /// replica that has applied more entries or, during a rebuild, to any running replica.
     pub async fn report_stop(&self) {
         let Some(stop) = self.machine.stop() else {
             return self.repair.is_tablet_stopped.store(false, Ordering::Relaxed);
@@ -72,7 +74,7 @@ impl Group {
         }
     }
 
-    /// The entry at which this replica has stopped, if it has this index.
+    /// Describes the entry at which this replica has stopped. Fails if that entry does not have this index.
     pub fn failed_entry(&self, index: u64) -> Result<FailedEntry, RepairError> {
         let Some(StoppedReplica { tablet, failure: Some(failure), .. }) =
             self.stopped().filter(|stopped| stopped.index == index)
@@ -102,7 +104,7 @@ impl Group {
         self.propose_marker(Marker::Skip(index)).await.map(drop)
     }
 
-    /// Returns the marker's index.
+    /// Commits a marker and returns its index.
     pub(crate) async fn propose_marker(&self, marker: Marker) -> Result<u64, RepairError> {
         if !self.transport.all_speak(WIRE_VERSION_SAFETY) {
             return Err(RepairError::Refused("a server runs an older release; finish the upgrade".into()));

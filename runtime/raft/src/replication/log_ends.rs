@@ -1,10 +1,11 @@
-//! How far one group's log reaches on this node, and how far it is committed: what replication is paced by.
+//! Tracks how far one group's log is appended and committed on this node. Replication is paced by these
+//! positions.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::Notify;
 
-/// Both are the index behind the last entry.
+/// The ends of the appended and the committed part of a log. Each is the index after the last entry.
 #[derive(Default)]
 pub struct LogEnds {
     appended: AtomicU64,
@@ -30,6 +31,7 @@ impl LogEnds {
         self.committed.store(end, Ordering::Relaxed);
     }
 
+    /// Waits until the log has been appended up to `end`.
     pub async fn reach(&self, end: u64) {
         loop {
             let grown = self.grown.notified();

@@ -1,5 +1,5 @@
-//! openraft's log on our shared log: entries, votes and positions in our own encoding. The shared log
-//! syncs; this file only translates and waits.
+//! Implements openraft's log storage on the server's shared log ([`dkc_log`]). The shared log does the
+//! syncing. This module only encodes entries, votes and positions, and waits for the results.
 
 use std::fmt::Debug;
 use std::io;
@@ -16,7 +16,7 @@ use crate::codec::CodecError;
 use crate::limits::READ_BYTES_MAX;
 use crate::types::{Entry, LogId, Types, Vote};
 
-/// One group's log, as storage and as reader.
+/// One group's log, which serves openraft as both storage and reader.
 #[derive(Clone)]
 pub struct LogStore(pub GroupLog, pub Arc<LogEnds>);
 

@@ -1,11 +1,18 @@
-//! When the next append goes to one follower. Each costs both servers several wake-ups and the follower a
-//! sync, so two kinds wait up to `DEFER_MAX`: one that only tells of a commit, which the next entry carries
-//! along, and those for a follower that the majority has not needed lately, which gets several entries at
-//! once. openraft makes a request of all that there is when it is asked for one, so waiting is all that it
-//! takes.
+//! Decides when the leader sends the next append to one follower.
 //!
-//! *Invariant (L1):* an answer counts for the lease from the time of its own request. openraft takes that of
-//! the last request which ends at the same entry, and that one may never arrive: such an answer is left out.
+//! Each append costs both servers several wake-ups, and costs the follower a sync. Two kinds of append are
+//! therefore deferred by up to [`DEFER_MAX`]:
+//!
+//! - An append that only announces a commit waits, because the next entry can carry that information.
+//! - An append to a follower that the quorum has not needed recently waits, so that it carries several
+//!   entries.
+//!
+//! openraft puts all available entries into a request when its stream is polled, so polling later is enough
+//! to batch them.
+//!
+//! *Invariant (L1):* a reply renews the lease only from the time of its own request. openraft uses the time
+//! of the last request that ends at the same entry, although that request may never arrive. A reply is
+//! therefore withheld from openraft if such a later request is in flight.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -22,15 +29,19 @@ use super::log_ends::LogEnds;
 use crate::codec::payload_bytes;
 use crate::types::Types;
 
-/// Appends in flight to one follower of one group: openraft's own bound for its receiving side.
+/// The maximum number of appends in flight to one follower. It equals openraft's own limit on the receiving
+/// side.
 const IN_FLIGHT_MAX: usize = 64;
-/// What a write loses at most when the follower that made the majority stalls.
+/// The longest delay of an append. A write is delayed by at most this time if the faster follower stalls.
 const DEFER_MAX: Duration = Duration::from_millis(10);
-/// Half of the lag with which a follower may still be handed the leadership.
+/// A deferred append is sent once this many entries are waiting. It is half the lag that still allows a
+/// leadership transfer to the follower.
 const DEFER_ENTRIES_MAX: u64 = 8;
-/// Beyond this the bytes cost more than the round, and waiting entries would leave the log's cache.
+/// After an append that is larger than this, entries are not deferred. Their bytes cost more than the round
+/// trip, and they would drop out of the log's cache while they wait.
 const DEFER_BYTES_MAX: usize = 256 * 1024;
-/// Answers in a row that came after the commit. With fewer, two followers would often wait at once.
+/// A follower's entries are deferred after this many consecutive replies that came after the commit. With a
+/// lower number, two followers would often be deferred at once.
 const LATE_ANSWERS: u32 = 3;
 
 pub type Append = AppendEntriesRequest<Types>;
@@ -40,12 +51,12 @@ pub type AppendResult = Result<StreamAppendResult<Types>, RPCError<Types>>;
 pub trait Follower: Send + Sync {
     type Answer: Future<Output = AppendResult> + Send + Unpin;
 
-    /// Waits for room on the way there.
+    /// Waits until the connection has room for another request.
     fn ready(&self) -> impl Future<Output = ()> + Send;
 
     fn send(&self, request: &Append) -> Self::Answer;
 
-    /// The least time between two requests, for one that no commit waits for.
+    /// Returns the minimum time between two requests. Only learners, which no commit waits for, have one.
     fn pause(&self) -> Option<Duration> {
         None
     }
@@ -55,10 +66,11 @@ struct Replication<S, F: Follower> {
     requests: stream::Fuse<S>,
     follower: F,
     ends: Arc<LogEnds>,
-    /// Each with the index of its first entry, if it has one.
+    /// The pending replies, each with the index of its request's first entry, if there is one.
     in_flight: VecDeque<(Option<u64>, F::Answer)>,
     sent_end: u64,
-    /// Not behind the first request: heartbeats and probes end there, and openraft waits for that.
+    /// False until the second request is sent. The streams of heartbeats and probes end after their first
+    /// request, and openraft waits for that end, so it must not be delayed.
     is_paced: bool,
     is_bulky: bool,
     late_answers: u32,
@@ -66,7 +78,7 @@ struct Replication<S, F: Follower> {
     due: Pin<Box<Sleep>>,
 }
 
-/// Sends `first` at once and the others in their turn.
+/// Sends `first` at once and paces the remaining requests. Returns the stream of replies.
 pub fn replicate(
     first: Append,
     requests: impl Stream<Item = Append> + Unpin,
@@ -135,7 +147,7 @@ impl<S: Stream<Item = Append> + Unpin, F: Follower> Replication<S, F> {
         }
     }
 
-    /// Takes the answer to the oldest request.
+    /// Records the reply to the oldest request, and returns whether openraft may see it (L1).
     fn counts(&mut self, answer: &AppendResult) -> bool {
         if let Some((Some(first), _)) = self.in_flight.pop_front() {
             let is_late = first < self.ends.committed();
@@ -199,7 +211,7 @@ mod tests {
             Leader { requests, unanswered, ends, answers }
         }
 
-        /// How many requests are in flight then.
+        /// Appends entries and returns the number of requests in flight.
         fn offer(&mut self, entries: u64) -> usize {
             let from = self.ends.appended();
             self.ends.set_appended(from + entries);
@@ -208,7 +220,7 @@ mod tests {
             self.unanswered.lock().len()
         }
 
-        /// Whether openraft learns of it.
+        /// Answers the oldest request and returns whether openraft sees the reply.
         fn answer(&mut self) -> bool {
             self.unanswered.lock().pop_front().unwrap();
             self.answers.next().now_or_never().is_some()

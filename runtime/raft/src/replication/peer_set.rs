@@ -1,6 +1,8 @@
-//! The servers that this one keeps a connection to. In a small ring these are all; in a large one those that
-//! it shares a tablet with and the voters of the meta group, who keep one to everybody and tell the others
-//! what they see (`daemon::state::hearsay`). Anybody else is connected to when there is something to send.
+//! Computes the peer set, which lists the servers to which this server stays connected.
+//!
+//! In a small ring, these are all servers. In a large ring, they are the servers that share a tablet with
+//! this server (its partners) and the voters of the meta group. The voters connect to every server and gossip
+//! their observations (`state/gossip.rs` in `dkc-server`). Other connections are opened on demand.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,37 +10,39 @@ use std::time::Duration;
 use dkc_base::ids::NodeId;
 use dkc_net::{ALL_CONNECTED_MAX, is_large};
 
-/// See `patience`: for each `ALL_CONNECTED_MAX` servers beyond the first.
+/// The time that [`patience`] adds for every `ALL_CONNECTED_MAX` servers beyond the first such group.
 const PATIENCE_STEP: Duration = Duration::from_millis(250);
 const PATIENCE_MAX: Duration = Duration::from_secs(3);
 
-/// How much longer than partners a voter and another server may be silent to each other in a ring of this
-/// size. Pings with everybody are most of what a voter does, and no key waits for what they find.
+/// Returns the extra silence that is tolerated between a voter of the meta group and a server that is not its
+/// partner. It grows with the ring, because pings are most of a voter's work and no client request depends on
+/// these pings.
 pub fn patience(servers: usize) -> Duration {
     (PATIENCE_STEP * (servers / ALL_CONNECTED_MAX).saturating_sub(1) as u32).min(PATIENCE_MAX)
 }
 
-/// None of its sets has this server.
+/// The peer set of a server. None of its sets contains the server itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Circle {
-    /// Those that rely on what this server acknowledges.
+    /// The servers that rely on this server's acknowledgements.
     pub partners: BTreeSet<NodeId>,
-    /// Of the meta group.
+    /// The voters of the meta group.
     pub voters: BTreeSet<NodeId>,
-    /// Both of them, and everybody for a voter.
+    /// The servers to stay connected to. These are the partners and voters, or all servers if this server is
+    /// a voter.
     pub watched: BTreeSet<NodeId>,
-    /// `watched` has all other servers.
+    /// Whether `watched` contains all other servers.
     pub is_whole: bool,
 }
 
 impl Circle {
-    /// Everybody is a partner.
+    /// Returns the peer set of a small ring, in which every other server is a partner.
     pub fn of_all(others: &BTreeSet<NodeId>, voters: &BTreeSet<NodeId>) -> Circle {
         Circle { partners: others.clone(), voters: voters & others, watched: others.clone(), is_whole: true }
     }
 
-    /// `sharing`: who has a replica of one of this server's tablets. Until the voters are known, they are
-    /// looked for among the lowest ids.
+    /// Computes the peer set of the server `own`. `sharing` lists the servers that have a replica of one of
+    /// its tablets. Until the voters are known, the servers with the lowest ids take their place.
     pub fn new(
         own: NodeId,
         others: &BTreeSet<NodeId>,
@@ -58,7 +62,7 @@ impl Circle {
         Circle { is_whole: watched.len() == others.len(), partners, voters, watched }
     }
 
-    /// Partners and voters: a few dozen at most, however large the ring is.
+    /// Returns the partners and voters. They are a few dozen at most, however large the ring is.
     pub fn near(&self) -> impl Iterator<Item = NodeId> {
         self.partners.union(&self.voters).copied()
     }

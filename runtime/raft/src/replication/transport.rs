@@ -1,10 +1,12 @@
-//! Raft's transport to other nodes: one multiplexed connection for all groups of a pair of nodes, and a
-//! separate one for snapshots, so that bulk data never delays a heartbeat.
+//! Carries Raft messages to other servers. All groups share one multiplexed connection to each server.
+//! Snapshots use a separate connection, so that bulk data never delays a heartbeat.
 //!
-//! Two pitfalls are avoided here. openraft pauses after a failure only when the stream of requests is
-//! polled, so the first request is taken BEFORE connecting; otherwise a dead peer costs a whole core. And its
-//! timeout of an append is the heartbeat interval, which a slow disk or a large batch can always exceed, so
-//! appends have their own timeout.
+//! The code works around two properties of openraft:
+//!
+//! - openraft backs off after a failure only when its stream of requests is polled. The first request is
+//!   therefore taken *before* connecting. Otherwise a dead peer would keep a whole core busy.
+//! - openraft uses the heartbeat interval as the timeout of an append. A slow disk or a large batch can
+//!   exceed that, so appends have their own timeout.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -38,41 +40,44 @@ use crate::snapshot::sends::SnapshotSends;
 use crate::types::{LogId, Types, Vote};
 use crate::{codec, snapshot};
 
-/// Slowest link that still carries the largest entry: an append's timeout grows with its size.
+/// The slowest link speed that is supported. An append's timeout grows with its size at this rate.
 const APPEND_BYTES_PER_S_MIN: usize = 2 * 1024 * 1024;
-/// Timeout of votes and transfers, which are answered after one sync of a small record. Much shorter fails on
-/// a slow disk, longer delays an election.
+/// The timeout of vote and transfer requests, which need one sync of a small record. A much shorter timeout
+/// would fail on a slow disk, and a longer one would delay elections.
 const VOTE_MAX: Duration = Duration::from_secs(2);
-/// What servers are told must not delay whoever tells it: a node that stops, for one.
+/// The timeout of a broadcast. It is short so that it does not delay the sender, such as a node that is
+/// stopping.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
-/// A learner of the meta group has no timer to calm. In a large ring it is told the same only so often.
+/// The minimum interval between identical heartbeats to a learner of the meta group in a large ring. Learners
+/// have no election timer, so they need few heartbeats.
 const LEARNER_HEARTBEAT: Duration = Duration::from_secs(1);
-/// And between two appends to it lies so much for each server of the ring: the leader sends 10,000 a second
-/// at most, and learners apply several entries at once.
+/// The pause between two appends to such a learner is this time multiplied by the number of servers. The
+/// leader thus sends at most 10,000 appends a second to its learners, and each append carries several
+/// entries.
 const LEARNER_PAUSE_PER_SERVER: Duration = Duration::from_micros(100);
 
-/// The addresses of the nodes, and the connections to them.
+/// The addresses of the other servers and the connections to them, shared by all groups of a node.
 pub struct Transport {
     messages: Peers,
     snapshots: Peers,
-    /// Requests of slaves that are passed on, so that they never stand before the messages of a group.
+    /// Separate connections for relayed requests of slaves, so that they never delay Raft messages.
     relays: Peers,
     targets: RwLock<BTreeMap<NodeId, Target>>,
     circle: watch::Sender<Arc<Circle>>,
-    /// The oldest wire version in the ring, as a voter of the meta group has told.
+    /// The oldest wire version in the ring, as reported by a voter of the meta group.
     oldest_wire_heard: AtomicU8,
     pub sending: SnapshotSends,
 }
 
 impl Transport {
-    /// `sending` bounds what goes out in snapshots.
+    /// Creates a transport without targets. `sending` limits the rate of outgoing snapshots.
     pub fn new(messages: Peers, snapshots: Peers, relays: Peers, sending: SnapshotSends) -> Transport {
         let (targets, circle) = Default::default();
         let oldest_wire_heard = AtomicU8::new(WIRE_VERSION);
         Transport { messages, snapshots, relays, targets, circle, oldest_wire_heard, sending }
     }
 
-    /// Sets the reachable nodes; closes connections to all others.
+    /// Sets the addresses of the other servers, and closes the connections to all other addresses.
     pub fn set_targets(&self, targets: BTreeMap<NodeId, Target>) {
         if *self.targets.read() == targets {
             return;
@@ -85,12 +90,14 @@ impl Transport {
         *self.targets.write() = targets;
     }
 
+    /// Sets the servers that have moved. Connections to them try both the old and the new address.
     pub fn set_moved(&self, moved: &Moved) {
         for peers in [&self.messages, &self.snapshots, &self.relays] {
             peers.set_moved(moved);
         }
     }
 
+    /// Returns the peer set, which lists the servers to which this server stays connected.
     pub fn circle(&self) -> Arc<Circle> {
         self.circle.borrow().clone()
     }
@@ -105,7 +112,7 @@ impl Transport {
         }
     }
 
-    /// Closes the connections to servers outside the circle that were not used since the last call.
+    /// Closes the connections to servers outside the peer set that were not used since the last call.
     pub fn disconnect_unused(&self) {
         let watched: HashSet<Target> =
             self.circle().watched.iter().filter_map(|node| self.target(*node)).collect();
@@ -113,7 +120,7 @@ impl Transport {
         links.filter(|link| !watched.contains(link.target())).for_each(|link| link.rest_if_unused());
     }
 
-    /// Connections for messages that this server has open.
+    /// Returns the number of open connections for Raft messages.
     pub fn connections(&self) -> usize {
         self.messages.links().iter().filter(|link| link.connected_for().is_some()).count()
     }
@@ -122,30 +129,32 @@ impl Transport {
         self.targets.read().get(&node).cloned()
     }
 
-    /// All other servers.
+    /// Returns all other servers.
     pub fn others(&self) -> BTreeSet<NodeId> {
         self.targets.read().keys().copied().collect()
     }
 
-    /// The size of the ring, if that is large and this is a learner of its meta group.
+    /// Returns the number of servers if the ring is large, `group` is the meta group and `node` is a learner
+    /// in it.
     fn ring_of_learner(&self, group: GroupId, node: NodeId) -> Option<usize> {
         let servers = (group == GroupId::META).then(|| self.targets.read().len() + 1)?;
         (dkc_net::is_large(servers) && !self.circle().voters.contains(&node)).then_some(servers)
     }
 
-    /// The link for messages of every group.
+    /// Returns the link that carries the Raft messages of all groups to `node`.
     pub fn link(&self, node: NodeId) -> Option<Arc<Link>> {
         Some(self.messages.link(&self.target(node)?))
     }
 
-    /// Whether every server speaks at least this version, as far as is known: of one that was not connected
-    /// since this node started it is taken for granted, so that a dead server refuses nothing.
+    /// Returns whether every server supports at least this wire version, as far as is known. A server that
+    /// has not been connected since this node started is assumed to support it, so that a dead server blocks
+    /// no feature.
     pub fn all_speak(&self, version: u8) -> bool {
         self.oldest_wire() >= version
     }
 
-    /// The same of one server, without taking anything for granted. One that was never connected, as a
-    /// newcomer, is tried now.
+    /// Returns whether `node` is known to support at least this wire version. If it was never connected, such
+    /// as a new server, this tries to connect first.
     pub async fn is_known_to_speak(&self, node: NodeId, version: u8, timeout: Duration) -> bool {
         let Some(link) = self.link(node) else { return false };
         if link.wire_version().is_none() {
@@ -154,7 +163,7 @@ impl Transport {
         link.wire_version() >= Some(version)
     }
 
-    /// See `all_speak`.
+    /// Returns the oldest wire version that any server is known to use. See [`Self::all_speak`].
     pub fn oldest_wire(&self) -> u8 {
         let circle = self.circle();
         let heard =
@@ -162,11 +171,12 @@ impl Transport {
         circle.watched.iter().filter_map(|node| self.link(*node)?.wire_version()).fold(heard, u8::min)
     }
 
+    /// Records the oldest wire version in the ring, as reported by a voter of the meta group.
     pub fn hear_oldest_wire(&self, version: u8) {
         self.oldest_wire_heard.store(version, Ordering::Relaxed);
     }
 
-    /// The link for requests that are passed on. It connects on first use.
+    /// Returns the link for relayed requests. It connects on first use.
     pub fn relay_link(&self, node: NodeId) -> Option<Arc<Link>> {
         Some(self.relays.link(&self.target(node)?)).inspect(|link| link.note_use())
     }
@@ -196,7 +206,8 @@ impl Transport {
         Ok(client.request(kind, group, &body, timeout).await?.body)
     }
 
-    /// The index up to which a replica has to have applied; `None` if the leader does not say.
+    /// Asks the leader for the index that a replica must apply before a follower read. Returns `None` if the
+    /// leader does not provide it.
     pub async fn ask_read_index(&self, leader: NodeId, group: GroupId, timeout: Duration) -> Option<u64> {
         let client = self.client(leader).await.ok()?;
         if client.wire_version() < WIRE_VERSION_READ_ANY {
@@ -206,7 +217,8 @@ impl Transport {
         decode_read_index(&answer.body)
     }
 
-    /// Tells every connected server of the circle something of which no answer is awaited for long.
+    /// Broadcasts a control message to the connected servers of the peer set. It waits briefly for the
+    /// replies and ignores them.
     pub async fn tell_connected(&self, body: Bytes) {
         let is_connected = |node: &NodeId| self.link(*node).is_some_and(|link| link.state().is_connected);
         let circle = self.circle();
@@ -218,7 +230,7 @@ impl Transport {
     }
 }
 
-/// Makes the connections of one group.
+/// The factory from which openraft gets one group's connections.
 pub struct NetworkOfGroup {
     pub ends: Arc<LogEnds>,
     pub rivals: Arc<Rivals>,
@@ -247,17 +259,17 @@ pub struct Network {
     transport: Arc<Transport>,
     group: GroupId,
     target: NodeId,
-    /// Of the meta group: when it was sent, and what it said.
+    /// The time and the contents of the last heartbeat. Only the meta group uses it.
     last_heartbeat: Option<(Instant, Heartbeat)>,
 }
 
-/// All that an append without entries says: the leader's vote, the previous entry and the commit.
+/// The contents of an append without entries: the leader's vote, the previous log id and the commit position.
 type Heartbeat = (Vote, Option<LogId>, Option<LogId>);
 
 type Rpc<T> = Result<T, RPCError<Types>>;
 
-/// After a message that was certainly not sent openraft pauses before the next attempt; a lost reply is
-/// retried sooner.
+/// Converts a network error for openraft. If the message was certainly not sent, openraft backs off before
+/// the next attempt. It retries sooner after a lost reply.
 fn rpc_error(error: NetError) -> RPCError<Types> {
     if error.is_never_sent() {
         RPCError::Unreachable(Unreachable::new(&error))
@@ -270,8 +282,9 @@ fn bad_answer(error: codec::CodecError) -> RPCError<Types> {
 }
 
 impl Network {
-    /// Whether this only repeats what a learner of a large meta group was just told. The library has one
-    /// interval of heartbeats for voters and learners, and takes no offence at one that fails.
+    /// Returns whether to omit this heartbeat, because a learner of a large meta group has just received an
+    /// identical one. openraft has one heartbeat interval for voters and learners, and tolerates a failed
+    /// heartbeat.
     fn is_spared(&mut self, request: &Append) -> bool {
         if self.group != GroupId::META || !request.entries.is_empty() {
             return false;
@@ -305,7 +318,7 @@ fn append_timeout(bytes: usize) -> Duration {
     APPEND_MAX + Duration::from_secs_f64(bytes as f64 / APPEND_BYTES_PER_S_MIN as f64)
 }
 
-/// A member of a group, over one connection.
+/// A follower of one group, reached over an established connection.
 struct Connected {
     client: Client,
     transport: Arc<Transport>,

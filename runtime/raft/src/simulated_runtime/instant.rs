@@ -1,5 +1,5 @@
-//! The clock that the consensus library measures leases with. As on a real host it stands still while the
-//! host does.
+//! Provides the simulated clock with which openraft measures leases. Like a real monotonic clock, it stops
+//! while the host is suspended.
 
 use std::ops::{Add, AddAssign, Sub, SubAssign};
 use std::time::Duration;

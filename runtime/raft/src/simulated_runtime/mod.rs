@@ -1,5 +1,5 @@
-//! The runtime that openraft is given: tokio, with our tasks and with random numbers that follow from the
-//! seed.
+//! Provides openraft's async runtime in a simulation. It is tokio with simulated tasks, and with random
+//! numbers that are derived from the seed.
 
 mod instant;
 

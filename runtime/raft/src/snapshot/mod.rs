@@ -1,6 +1,8 @@
-//! Streaming snapshots: the sender streams the rows of one applied state in chunks, a few of them in flight;
-//! the receiver ingests each chunk under a new incarnation, which becomes the state once complete. Neither
-//! side holds more than a few chunks in memory, and applying continues meanwhile.
+//! Streams a snapshot to a follower, and defines the format of the stream.
+//!
+//! The sender sends the rows of one applied state in chunks, while it continues to apply entries. The
+//! receiver ([`crate::inbound::snapshots`]) ingests each chunk into a new incarnation, which replaces its
+//! state once it is complete. Neither server holds more than a few chunks in memory.
 //!
 //! ```text
 //! each request   u8 step | 0 head: vote, log id, membership (`codec`) | 1 chunk: rows | 2 end: u64 chunks
@@ -8,7 +10,7 @@
 //! each answer    u8 0 = go on | u8 1, vote = installed (or refused by a higher vote) | u8 2, text = failed
 //! ```
 //!
-//! *Invariant (D6):* a snapshot is installed whole or not at all; a broken stream leaves the old state.
+//! *Invariant (D6):* a snapshot is installed completely or not at all. A broken stream leaves the old state.
 
 pub mod sends;
 
@@ -33,33 +35,36 @@ use crate::codec;
 use crate::snapshot::sends::{SnapshotSend, SnapshotSends};
 use crate::types::{Types, Vote};
 
-/// Bytes of one chunk, unless a single row is larger.
+/// The maximum size of a chunk, unless a single row is larger.
 const CHUNK_BYTES: usize = if cfg!(feature = "simulation") { 1024 } else { 1024 * 1024 };
-/// Chunks in flight: hides the round trip, bounds the memory of both sides.
+/// The number of unacknowledged chunks. It hides the round trip and limits the memory on both servers.
 const CHUNKS_IN_FLIGHT: usize = 4;
-/// Timeout of a chunk, which waits for the receiver's disk.
+/// The timeout of a chunk, whose reply waits for the receiver's disk.
 const CHUNK_MAX: Duration = Duration::from_secs(30);
-/// Timeout of installing, which waits for a whole tablet to be written and synced.
+/// The timeout of the final request, whose reply waits until the whole tablet is written and synced.
 const INSTALL_MAX: Duration = Duration::from_secs(600);
 
+/// The first byte of each request.
 pub(super) mod step {
     pub const HEAD: u8 = 0;
     pub const CHUNK: u8 = 1;
     pub const END: u8 = 2;
 }
+/// The first byte of each reply.
 pub(super) mod answer {
     pub const GO_ON: u8 = 0;
     pub const VOTE: u8 = 1;
     pub const FAILED: u8 = 2;
 }
 
-/// openraft's snapshot type.
+/// The contents of a snapshot, as openraft passes them between the state machine and the network.
 pub struct SnapshotData(Data);
 
 enum Data {
-    /// Only names a point in the log.
+    /// The snapshot has no data and only marks a position in the log.
     None,
-    /// With the approximate size of its rows, and its slots if others may lie beside them.
+    /// A state to send, with its approximate size. `slots` is set if it may also contain rows of sibling
+    /// tablets.
     Outgoing {
         state: TabletSnapshot,
         bytes: u64,
@@ -80,7 +85,7 @@ impl SnapshotData {
         SnapshotData(Data::Outgoing { state, bytes, slots })
     }
 
-    /// A received snapshot that is not installed yet.
+    /// Wraps a received snapshot that is not installed yet.
     pub fn incoming(install: Box<Install>) -> SnapshotData {
         SnapshotData(Data::Incoming(install))
     }
@@ -92,8 +97,8 @@ impl SnapshotData {
     }
 }
 
-/// The next chunk after the row `after` as a request's body, and the next position. `None` without further
-/// rows.
+/// Reads the chunk that follows the row `after`. Returns the request body and the position from which to
+/// continue, or `None` if no rows are left.
 pub(super) fn chunk_after(
     state: &TabletSnapshot,
     after: Option<&[u8]>,
@@ -116,7 +121,7 @@ pub(super) fn chunk_after(
     Ok(Some((body.freeze(), chunk.next)))
 }
 
-/// The rows of a chunk; `None` if it ends inside one.
+/// Decodes the rows of a chunk. Returns `None` if the chunk is truncated.
 pub(super) fn rows_of(mut chunk: Bytes) -> Option<Vec<(Bytes, Bytes)>> {
     let mut rows = Vec::new();
     while !chunk.is_empty() {
@@ -142,7 +147,7 @@ pub async fn send(
         panic!("only the state of this node can be sent")
     };
     tracing::info!(%group, upto = ?snapshot.meta.last_log_id, "sending snapshot");
-    // From now on the log behind it is kept.
+    // While `under_way` exists, a purge tries to keep the entries that follow the snapshot.
     let upto = snapshot.meta.last_log_id.map_or(0, |last| last.index);
     let under_way = sending.begin(group, to, upto, bytes);
     let mut head = vec![step::HEAD];
@@ -198,7 +203,8 @@ async fn send_chunks(
     Ok(chunks)
 }
 
-/// One request; `Some` is the receiver's final word.
+/// Sends one request of the stream. Returns the receiver's vote if that was its final reply, or `None` if the
+/// stream should continue.
 async fn ask(
     client: &Client,
     group: GroupId,

@@ -1,5 +1,5 @@
-//! Snapshots that this node sends: their common rate limit, and the progress of each. The limit leaves disk
-//! and network bandwidth to the service while replicas move.
+//! Limits the combined rate of the snapshots that this node sends, and tracks their progress. The limit
+//! leaves disk and network bandwidth for clients while replicas move.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,23 +11,23 @@ use dkc_cluster::control::Transfer;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Shared by all groups of a node.
+/// The rate limit and the progress of outgoing snapshots, shared by all groups of a node.
 #[derive(Clone)]
 pub struct SnapshotSends(Arc<Inner>);
 
 struct Inner {
     bytes_per_s: AtomicU64,
-    /// The budget is used up until then.
+    /// The earliest time at which the next chunk may be sent.
     free_at: Mutex<Instant>,
     under_way: Mutex<BTreeMap<(GroupId, NodeId), SendProgress>>,
-    /// The last entry in the last snapshot that each has taken.
+    /// For each follower, the index of the last snapshot that it has installed.
     taken: Mutex<BTreeMap<(GroupId, NodeId), u64>>,
 }
 
 #[derive(Clone, Copy)]
 struct SendProgress {
     began: Instant,
-    /// The last entry in it.
+    /// The index of the last entry that the snapshot includes.
     upto: u64,
     bytes_sent: u64,
     bytes_total: u64,
@@ -43,7 +43,7 @@ impl SnapshotSends {
         }))
     }
 
-    /// Applies to the next chunks; chunks already scheduled keep their time.
+    /// Changes the rate limit. Chunks that are already scheduled keep their time.
     pub fn set_bytes_per_s(&self, bytes_per_s: u64) {
         self.0.bytes_per_s.store(bytes_per_s.max(1), Ordering::Relaxed);
     }
@@ -55,13 +55,14 @@ impl SnapshotSends {
         SnapshotSend { sending: self.clone(), key: (group, to) }
     }
 
-    /// The last entry that this node has, or will have soon, by a snapshot.
+    /// Returns the index of the snapshot that is being sent to this follower, or else of the last snapshot
+    /// that it installed.
     pub fn covered(&self, group: GroupId, to: NodeId) -> Option<u64> {
         let under_way = self.0.under_way.lock().get(&(group, to)).map(|progress| progress.upto);
         under_way.or_else(|| self.0.taken.lock().get(&(group, to)).copied())
     }
 
-    /// When the next chunk of this size may be sent, after all chunks scheduled before.
+    /// Reserves bandwidth for a chunk after all earlier chunks, and returns when it may be sent.
     fn allow(&self, bytes: usize, now: Instant) -> Instant {
         let bytes_per_s = self.0.bytes_per_s.load(Ordering::Relaxed);
         let mut free_at = self.0.free_at.lock();
@@ -70,7 +71,7 @@ impl SnapshotSends {
         from
     }
 
-    /// Replicas being sent, for status.
+    /// Returns the progress of the tablet snapshots that are being sent, for the node's status.
     pub fn transfers(&self) -> Vec<Transfer> {
         let under_way = self.0.under_way.lock();
         let transfer = |(&(group, to), progress): (&(GroupId, NodeId), &SendProgress)| {
@@ -87,14 +88,14 @@ impl SnapshotSends {
     }
 }
 
-/// One snapshot being sent.
+/// A guard that registers one snapshot as being sent.
 pub struct SnapshotSend {
     sending: SnapshotSends,
     key: (GroupId, NodeId),
 }
 
 impl SnapshotSend {
-    /// It was installed.
+    /// Records that the follower has installed the snapshot.
     pub fn taken(&self) {
         let upto = self.sending.0.under_way.lock().get(&self.key).map(|progress| progress.upto);
         if let Some(upto) = upto {

@@ -1,26 +1,29 @@
-//! Decides when a tablet's next entry is proposed. Each entry costs a round on every replica, so it pays to
-//! wait for more writes to share it while more are certain to arrive soon: while an entry is in flight, and
-//! for a moment after it, when clients that were answered send their next write.
+//! Decides when a tablet's next entry is proposed.
 //!
-//! *Invariant:* while no entry is in flight, a write waits at most `HOLD`.
+//! Each entry costs a round trip and a sync on every replica. The proposer therefore waits when more writes
+//! are likely to arrive soon. That is the case while an entry is in flight, and briefly afterwards, when the
+//! clients that were just answered send their next writes.
+//!
+//! *Invariant:* while no entry is in flight, a write waits at most [`HOLD`].
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Entries in flight: one on the disks, one close behind it.
+/// The maximum number of entries in flight. One is being synced, and the other follows close behind.
 const ENTRIES_MAX: usize = 2;
-/// With this many writes the cost of a round is amortised: no reason to wait.
+/// This many writes amortise the cost of an entry, so the proposer does not wait for more.
 const ENOUGH: usize = 256;
-/// With fewer writes than this nothing is held back: the processors are idle, and waiting would only add
-/// latency.
+/// If fewer writes than this are expected, the proposer does not wait. The processors are idle then, and
+/// waiting would only add latency.
 const WORTH_HOLDING: usize = 8;
-/// How long to wait for clients that were just answered: the shortest possible timer.
+/// How long to wait for clients that were just answered. It is the timer's shortest delay.
 const HOLD: Duration = Duration::from_millis(1);
 
+/// The state from which the proposer decides when to start an entry.
 pub struct Pace {
     under_way: usize,
-    /// Writes that wait or are likely to follow at once.
+    /// The number of writes that are waiting or likely to arrive at once.
     expected: usize,
     hold_until: Instant,
 }
@@ -30,7 +33,7 @@ impl Pace {
         Pace { under_way: 0, expected: 0, hold_until: now }
     }
 
-    /// Whether to propose an entry with the waiting writes.
+    /// Returns whether an entry with the waiting writes should be proposed now.
     pub fn may_begin(&self, waiting: usize, now: Instant) -> bool {
         match self.under_way {
             _ if waiting == 0 => false,
@@ -39,12 +42,12 @@ impl Pace {
         }
     }
 
-    /// Whether to propose an entry without writes.
+    /// Returns whether another entry may be in flight. This is the only limit for an entry without writes.
     pub fn has_room(&self) -> bool {
         self.under_way < ENTRIES_MAX
     }
 
-    /// When to check again if nothing happens until then.
+    /// Returns when the proposer should check again if no other event wakes it.
     pub fn look_again_at(&self, waiting: usize) -> Option<Instant> {
         (waiting > 0 && self.under_way == 0).then_some(self.hold_until)
     }
@@ -53,7 +56,7 @@ impl Pace {
         self.under_way += 1;
     }
 
-    /// An entry with this many writes has been answered.
+    /// Records that an entry with `answered` writes has finished.
     pub fn ended(&mut self, answered: usize, waiting: usize, now: Instant) {
         self.under_way -= 1;
         self.expected = answered + waiting;

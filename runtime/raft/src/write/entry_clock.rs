@@ -1,8 +1,8 @@
-//! The time that a leader writes into a tablet's log.
+//! Provides the timestamp that a leader writes into a tablet's log entries.
 //!
-//! *Invariant (T1):* a leader writes none before a majority of the voters has been asked what time it is,
-//! itself included: its own clock may be off by years. They were asked when it started, but for those that
-//! started later.
+//! *Invariant (T1):* a leader writes no timestamp before it has asked a majority of the voters, itself
+//! included, for the time. Its own clock may be off by years. A server asks the others when it starts, so
+//! only voters that started later can be missing.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,15 +18,16 @@ use tokio::time::Instant;
 
 use crate::machine::Raft;
 
-/// Servers that are connected tell their time sooner.
+/// How long a leader waits for the time of a majority. Connected servers answer sooner.
 const ASKED_MAX: Duration = Duration::from_secs(1);
 
+/// The agreed clock, with a check of whether this leader may use it yet.
 pub struct EntryClock {
     node: NodeId,
     raft: Raft,
     clock: Arc<AgreedClock>,
     is_known: AtomicBool,
-    /// It is not waited for any longer.
+    /// The time at which the leader stops waiting for a majority.
     until: Mutex<Option<Instant>>,
 }
 
@@ -39,13 +40,15 @@ impl EntryClock {
         self.clock.now_ms()
     }
 
-    /// Whether writes wait for the time. Those of a follower do not: they are refused.
+    /// Returns whether writes must wait for the agreed time. They never wait on a follower, which refuses
+    /// them.
     pub fn is_awaited(&self) -> bool {
         self.raft.is_leader() && !self.is_known()
     }
 
-    /// Whether an entry may be made. Not by a node that has not led yet, as far as it shows: its Raft task
-    /// may have won an election since, and would take the entry.
+    /// Returns whether an entry may be given a timestamp. Returns false on a node that has not been seen to
+    /// lead yet. Its Raft task may have just won an election, and would then accept an entry with an
+    /// unchecked time.
     pub fn is_known(&self) -> bool {
         if self.is_known.load(Ordering::Relaxed) {
             return true;

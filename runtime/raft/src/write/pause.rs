@@ -1,19 +1,21 @@
-//! Holds the writes of a group back for a moment, so that the states of several groups can be taken while
-//! none of them changes. Nothing depends on a hold for being right: whoever takes a state checks afterwards
-//! that it is still the newest one.
+//! Pauses the writes of a group briefly, so that snapshots of several groups can be taken while none of them
+//! changes.
+//!
+//! Correctness does not depend on the pause. The caller checks afterwards that each snapshot is still
+//! current. The code calls a write pause a "hold".
 
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// A hold that nobody releases ends by itself.
+/// The time after which a write pause ends if it was not released.
 pub const HOLD_MAX: Duration = Duration::from_millis(1000);
 
-/// Between a group's proposer and whoever holds it.
+/// The write pause of one group, shared by its proposer and the task that takes a snapshot.
 pub struct Hold {
     until: watch::Sender<Option<Instant>>,
-    /// No entry of the proposer is in flight.
+    /// Whether the proposer has reported that no entry is in flight.
     is_drained: watch::Sender<bool>,
 }
 
@@ -24,7 +26,8 @@ impl Default for Hold {
 }
 
 impl Hold {
-    /// The proposer begins no entry until then, or until it is released.
+    /// Pauses writes. The proposer starts no entry until [`Self::release`] is called or [`HOLD_MAX`] has
+    /// passed.
     pub fn begin(&self) {
         self.is_drained.send_replace(false);
         self.until.send_replace(Some(Instant::now() + HOLD_MAX));
@@ -34,23 +37,23 @@ impl Hold {
         self.until.send_if_modified(|until| until.take().is_some());
     }
 
-    /// Returns once no entry is in flight, or when the hold has ended.
+    /// Waits until no entry is in flight, or for [`HOLD_MAX`] at most.
     pub async fn drained(&self) {
         let mut is_drained = self.is_drained.subscribe();
         let _ = tokio::time::timeout(HOLD_MAX, is_drained.wait_for(|is| *is)).await;
     }
 
-    /// For the proposer: when the hold ends, if there is one.
+    /// Returns when the pause ends, or `None` if writes are not paused.
     pub fn held_until(&self) -> Option<Instant> {
         (*self.until.borrow()).filter(|until| *until > Instant::now())
     }
 
-    /// For the proposer, while it is held: nothing is in flight.
+    /// Reports that no entry is in flight. The proposer calls this during a pause.
     pub fn say_drained(&self) {
         self.is_drained.send_if_modified(|is| !std::mem::replace(is, true));
     }
 
-    /// For the proposer: a signal for each hold that begins or is released.
+    /// Returns a receiver that wakes the proposer when a pause begins or is released.
     pub fn changes(&self) -> watch::Receiver<Option<Instant>> {
         self.until.subscribe()
     }

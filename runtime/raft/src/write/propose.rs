@@ -1,11 +1,13 @@
-//! The writing side of one tablet: a bounded queue, and one task that turns the writes it finds there into
-//! one log entry. The next one accumulates while the disks sync (see `pace`); that is where the throughput
-//! comes from.
+//! Runs the proposer, the task that combines a tablet's queued writes into log entries and answers them.
 //!
-//! *Invariant:* every queued write is answered exactly once, and with a definite result only if that is
-//! certain: `Unknown` whenever the entry may have been appended.
-//! *Invariant:* a run is never divided among entries. An entry applies a prefix of its items, so a write of a
-//! run is never applied before its predecessor.
+//! While one entry is being synced, the writes for the next entry accumulate. This batching provides the
+//! throughput. [`super::batching`] decides when the next entry starts.
+//!
+//! *Invariant:* every queued write is answered exactly once. If its entry may have been appended but the
+//! outcome is not known, the answer is `Unknown`.
+//!
+//! *Invariant (O1):* a run is never divided among entries. An entry applies a prefix of its items, so a write
+//! of a run is never applied before its predecessor.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,38 +44,40 @@ use crate::ring_version::RingVersionSource;
 use crate::types::{Applied, LogId, Proposal, Types};
 use crate::write_budget::Room;
 
-/// Writes per entry; with more a reader would wait for all of them.
+/// The maximum number of writes in one entry. Readers wait while an entry is applied, so it must stay small.
 const BATCH_ITEMS_MAX: usize = 4096;
-/// Pause before a proposal is retried that a new leader could not accept yet.
+/// The pause before a proposal is retried because a new leader has no lease, or no agreed time, yet.
 const LEASE_PAUSE: Duration = Duration::from_millis(10);
 /// Interval at which the leader checks for expired records.
 const EXPIRY_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The same after an entry that has left some: the disk must not fill faster than it is cleared.
+/// The shorter interval after an expiry entry that left expired records behind. Records must be removed
+/// faster than they fill the disk.
 const REMOVAL_PAUSE: Duration = Duration::from_millis(20);
-/// Timeout of a proposal without a sender's own (an idle tick).
+/// The timeout of an entry without writes, which has no client deadline.
 const TICK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Why a meta command was not carried out.
+/// The reason why a proposal returned no outcome.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NotProposed {
+    /// The entry was not appended because this node cannot act as leader. Holds the leader, if it is known.
     NotLeader(Option<NodeId>),
-    /// It may be applied, now or later. Every meta command can be retried.
+    /// The entry may have been applied, or may be applied later. Every meta command is safe to retry.
     Unknown,
 }
 
-/// A queued write.
+/// A write, with its deadline and the destination of its answer.
 pub struct QueuedWrite {
     pub item: Item,
     /// The tablet's epoch in the ring map under which the write was admitted.
     pub epoch: u32,
     /// The caller's deadline.
     pub until: Instant,
-    /// Of a record larger than `REPLY_BOUNDED_MAX_BYTES` only the size is returned.
+    /// If true, a reply larger than `REPLY_BOUNDED_MAX_BYTES` is replaced by its size.
     pub reply_is_bounded: bool,
     pub respond: Respond,
 }
 
-/// The same with the room that it takes.
+/// An admitted write, with its reservation in the memory budget.
 pub struct Queued {
     pub write: QueuedWrite,
     pub room: Room,
@@ -91,12 +95,12 @@ impl Queued {
         std::iter::once(self).chain(followers)
     }
 
-    /// Gives every write the same answer.
+    /// Sends the same answer to this write and to the rest of its run.
     pub fn answer_all(self, answer: &Answer) {
         self.into_all().for_each(|queued| queued.write.respond.send(answer.clone()));
     }
 
-    /// The lowest and the highest slot of a run on several slots.
+    /// Returns the lowest and the highest slot if this is a run on several slots.
     fn slot_range(&self) -> Option<(SlotId, SlotId)> {
         self.followers.first()?;
         let keys = self.all().filter_map(|queued| queued.write.item.write.key());
@@ -118,7 +122,7 @@ pub struct Proposer {
     pub ring_version: RingVersionSource,
     pub hibernation: Arc<Hibernation>,
     pub hold: Arc<Hold>,
-    /// Does not wait for the next look.
+    /// Signals that a read has found expired data, so the proposer should not wait for its next expiry check.
     pub overdue: Arc<Notify>,
     pub latency: Arc<Histogram>,
     pub rehearser: Rehearser,
@@ -129,12 +133,12 @@ pub struct Proposer {
 
 type PendingReplies = Vec<Waiting>;
 
-/// Who waits for a write of an entry.
+/// The caller that waits for one write of a proposed entry.
 struct Waiting {
     respond: Respond,
     until: Instant,
     reply_is_bounded: bool,
-    /// The entry takes it, until it is applied.
+    /// Keeps the write's memory reserved until it is answered.
     _room: Room,
 }
 
@@ -146,8 +150,8 @@ impl Proposer {
         let mut waiting: Vec<Queued> = Vec::new();
         let mut pace = Pace::new(Instant::now());
         let mut holds = self.hold.changes();
-        // An entry that is rehearsed is in flight alone: any other could come between the state that it saw
-        // and itself.
+        // An entry that the leader evaluates must be the only one in flight. Another entry could change the
+        // state between the evaluation and the application of its effects.
         let mut is_alone = false;
         loop {
             let held_until = self.hold.held_until();
@@ -213,7 +217,8 @@ impl Proposer {
         while in_flight.next().await.is_some() {}
     }
 
-    /// Returns the permit that runs on several slots need, and sends back the runs that it does not cover.
+    /// Returns the permit that runs on several slots need, and answers `Busy` to the runs that it does not
+    /// cover.
     fn fence_runs(&self, waiting: &mut Vec<Queued>) -> Option<Permit<'_>> {
         waiting.iter().find_map(Queued::slot_range)?;
         let permit = self.splitting.permit(&self.machine);
@@ -232,6 +237,8 @@ impl Proposer {
         }
     }
 
+    /// Returns whether this leader should propose an entry without writes, either to remove expired records
+    /// or to start a new layout.
     fn is_something_expired(&self) -> bool {
         let is_due = |at: u64| at <= self.clock.now_ms();
         let has_work = self.machine.next_expiry_ms().is_some_and(is_due)
@@ -239,7 +246,7 @@ impl Proposer {
         has_work && self.raft.is_leader() && self.clock.is_known()
     }
 
-    /// Proposes one entry and replies to every write in it. Returns their number.
+    /// Proposes one entry and answers every write in it. Returns the number of these writes.
     async fn propose(
         &self,
         mut batch: Batch,
@@ -282,8 +289,8 @@ impl Proposer {
         let answers = match applied {
             Ok(Applied::Batch(outcomes)) if outcomes.len() == count => {
                 self.latency.record(began.elapsed(), count as u64);
-                // The writes after the last applied one did not fit into the budget. This leader takes them
-                // again.
+                // The writes after the last applied one exceeded the entry's memory budget. `Busy` makes
+                // their senders retry them.
                 let last = outcomes.iter().rposition(|outcome| *outcome != Outcome::NotHere);
                 outcomes
                     .into_iter()
@@ -315,13 +322,13 @@ impl Proposer {
     }
 }
 
-/// Proposes to the group that this node leads. While a new leader cannot accept it yet, it is retried
+/// Proposes an entry and waits until it is applied. While the leader has no lease, the proposal is retried
 /// until `until`.
 pub async fn propose(raft: &Raft, proposal: Proposal, until: Instant) -> Result<Applied, NotProposed> {
     propose_after(raft, proposal, until, None).await
 }
 
-/// The same. If `after` is given, the entry is appended only in the term of that entry.
+/// Like [`propose`]. If `after` is given, the entry is appended only in the term of that log id.
 async fn propose_after(
     raft: &Raft,
     proposal: Proposal,
@@ -352,7 +359,7 @@ async fn propose_after(
     }
 }
 
-/// The reason, if the entry was certainly not appended.
+/// Returns the reason if the entry was certainly not appended.
 fn not_written(error: &RaftError<Types, ClientWriteError<Types>>) -> Option<&ForwardToLeader<Types>> {
     match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => Some(forward),
@@ -360,8 +367,9 @@ fn not_written(error: &RaftError<Types, ClientWriteError<Types>>) -> Option<&For
     }
 }
 
-/// All queued writes admitted under the same epoch, up to the bounds of one entry, without a time. The others
-/// stay queued; expired requests are dropped.
+/// Takes the writes for the next entry from the front of the queue. They have the same epoch and fit the
+/// limits of one entry. Writes past their deadline are answered with `Busy`. The caller sets the batch's
+/// time.
 fn next_batch(waiting: &mut Vec<Queued>) -> (Batch, PendingReplies) {
     let now = Instant::now();
     let count = fitting(waiting);
@@ -380,7 +388,7 @@ fn next_batch(waiting: &mut Vec<Queued>) -> (Batch, PendingReplies) {
     (batch, taken)
 }
 
-/// The number of single writes and whole runs that fit into one entry, at least one.
+/// Returns how many single writes and whole runs fit into one entry. The first always fits.
 fn fitting(waiting: &[Queued]) -> usize {
     let (mut count, mut items, mut bytes) = (0, 0, 0);
     for queued in waiting {
@@ -401,7 +409,7 @@ async fn until(at: Option<Instant>) {
     }
 }
 
-/// Upper bound of the bytes that a write adds to an entry.
+/// Returns an upper bound of the bytes that a write adds to an entry.
 pub(crate) fn size_bytes(write: &Write) -> usize {
     ITEM_REST_MAX_BYTES + write.payload_bytes()
 }
@@ -482,8 +490,8 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(48))]
 
-        /// What the limits let in makes an entry that fits into an append, next to whatever else is read with
-        /// it; sizes on both sides of every limit.
+        /// Every admitted write makes an entry that fits into an append request, even together with other
+        /// entries. The test tries sizes on both sides of every limit.
         #[test]
         fn what_is_let_in_can_be_sent(
             kind in 0..4_usize,

@@ -1,5 +1,7 @@
-//! Answers a rehearsed batch that changes nothing without a log entry. The rehearsal counts as a read, and
-//! passes the same checks afterwards (see `read`). If a check fails, the batch is proposed like any other.
+//! Answers a batch without a log entry if its evaluation on the leader changed nothing.
+//!
+//! The evaluation counts as a read and must pass the same checks afterwards (see [`crate::read`]). If a check
+//! fails, the batch is proposed like any other.
 
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -9,7 +11,7 @@ use futures::future::BoxFuture;
 
 /// The read checks of a group.
 pub(crate) trait Confirm: Send + Sync {
-    /// Whether a rehearsal that has seen all entries before this index is valid as a read.
+    /// Returns whether an evaluation that saw exactly the entries before `index` is valid as a read.
     fn is_readable_before(&self, index: u64) -> BoxFuture<'_, bool>;
 }
 
@@ -22,7 +24,7 @@ impl ReadCheck {
         self.0.get_or_init(|| group);
     }
 
-    /// Returns the outcomes if they may be sent as they are.
+    /// Returns the outcomes if they may be sent without a log entry.
     pub async fn confirm(&self, unlogged: Option<Unlogged>) -> Option<Vec<Outcome>> {
         let Unlogged { index, outcomes } = unlogged?;
         let group = self.0.get()?.upgrade()?;

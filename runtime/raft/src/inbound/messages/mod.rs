@@ -1,5 +1,5 @@
-//! The receiving side of Raft's messages: passes a frame of another server to its group, and returns the
-//! reply. Messages of one connection are passed to each group in the order in which they arrived.
+//! Passes the Raft messages of other servers to their group and returns the replies. Each group receives the
+//! messages of one connection in the order in which they arrived.
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -14,7 +14,7 @@ use crate::codec;
 use crate::group::Group;
 use crate::types::{Entry, LogId, Types};
 
-/// Why a message got no reply. The sender notices by its own timeout.
+/// The reason why a message gets no reply. The sender notices through its own timeout.
 #[derive(Debug, thiserror::Error)]
 pub enum ReceiveError {
     #[error(transparent)]
@@ -29,10 +29,12 @@ pub enum ReceiveError {
     Stopped(String),
 }
 
-/// What this node accepts now.
+/// The kinds of work that this node currently accepts.
 #[derive(Debug, Clone, Copy)]
 pub struct Accepts {
+    /// Whether it accepts entries with data. False while its disk is short of space.
     pub data: bool,
+    /// Whether it accepts a leadership transfer.
     pub leadership: bool,
 }
 
@@ -40,14 +42,13 @@ fn stopped(error: impl std::fmt::Display) -> ReceiveError {
     ReceiveError::Stopped(error.to_string())
 }
 
-/// True for the kinds that `answer` understands.
+/// Returns whether [`answer()`] handles this kind of frame.
 pub fn is_raft_message(kind: Kind) -> bool {
     matches!(kind, Kind::RaftAppend | Kind::RaftVote | Kind::RaftTransfer)
 }
 
-/// Gives a message to the group and returns the body of its answer. The message is in the group's queue once
-/// the future has been polled for the first time; that is what keeps the order. Only a vote request can be
-/// queued later.
+/// Passes a message to the group and returns the body of the reply. The first poll of the future puts the
+/// message into the group's queue, which preserves the order. Only a vote request may be queued later.
 pub async fn answer(group: &Group, kind: Kind, body: Bytes, accepts: Accepts) -> Result<Bytes, ReceiveError> {
     let has_rested = group.hibernation.keeper().is_some();
     group.hibernation.wake();
@@ -59,9 +60,9 @@ pub async fn answer(group: &Group, kind: Kind, body: Bytes, accepts: Accepts) ->
     }
 }
 
-/// A node that is short of disk space keeps voting and confirming the leader, and accepts the empty entry
-/// that a new leader begins with: so a cluster whose disks are all full can still be read. It accepts no data
-/// and applies nothing.
+/// Handles an append request. A node that is short of disk space accepts no data and applies nothing. It
+/// still acknowledges heartbeats and the blank first entry of a new leader, so a cluster whose disks are all
+/// full can still be read.
 async fn append(group: &Group, body: Bytes, accepts: Accepts) -> Result<Bytes, ReceiveError> {
     let mut request = codec::decode_append(body)?;
     // openraft 0.10.0-alpha.37 checks its leadership before it reads the commit index. A deposed leader can
@@ -69,7 +70,8 @@ async fn append(group: &Group, body: Bytes, accepts: Accepts) -> Result<Bytes, R
     let term = request.vote.leader_id.term;
     request.leader_commit = request.leader_commit.filter(|commit| commit.leader_id.term <= term);
     if !accepts.data {
-        // To find our log end, a new leader starts with entries that we may already have.
+        // To find the end of this node's log, a new leader first sends entries that this node may already
+        // have.
         let last_index = group.progress().last_index;
         let is_data =
             |entry: &Entry| entry.log_id.index > last_index && !matches!(entry.payload, EntryPayload::Blank);
@@ -82,9 +84,11 @@ async fn append(group: &Group, body: Bytes, accepts: Accepts) -> Result<Bytes, R
     Ok(codec::encode_append_answer(&answer))
 }
 
-/// A candidate in a hibernating group has just started, or has lost the leader. The leader receives the
-/// request too: if it is up, its heartbeat is already in flight and no election is needed; if not, this node
-/// campaigns on its own.
+/// Handles a vote or pre-vote request.
+///
+/// A replica that was hibernating does not answer the pre-vote that woke it. The candidate has either just
+/// started or lost the leader. The leader receives the request too, and sends a heartbeat if it is up.
+/// Otherwise this node's own election timer soon fires.
 async fn vote(group: &Group, body: Bytes, has_rested: bool) -> Result<Bytes, ReceiveError> {
     let (mut request, is_pre_vote) = codec::decode_vote_request(body)?;
     if is_pre_vote && has_rested {
@@ -93,7 +97,7 @@ async fn vote(group: &Group, body: Bytes, has_rested: bool) -> Result<Bytes, Rec
     if !group.may_vote_for(request.last_log_id) {
         return Err(ReceiveError::Behind);
     }
-    // A leader that hands over has ended its lease itself.
+    // A leader that transfers its leadership has given up its lease, so no promise to it remains.
     request.leadership_transfer = request.leadership_transfer
         && !is_pre_vote
         && is_next_term(group, request.vote.leader_id.term).await?;
@@ -114,8 +118,9 @@ async fn vote(group: &Group, body: Bytes, has_rested: bool) -> Result<Bytes, Rec
     Ok(codec::encode_vote_answer(&answer.map_err(stopped)?))
 }
 
-/// A leadership transfer starts the term directly after the old leader's, and ends only that leader's lease.
-/// openraft 0.10.0-alpha.37 lets a transfer's vote request override the lease of any leader.
+/// Returns whether `term` directly follows this node's term. A leadership transfer starts the term directly
+/// after the old leader's, and ends only that leader's lease. openraft 0.10.0-alpha.37 lets a transfer's vote
+/// request override the lease of any leader.
 ///
 /// This asks the Raft task, because its metrics can lag and a valid transfer would then be refused. If the
 /// term rises before the vote is handled, openraft refuses the request or has no lease to override.
@@ -124,8 +129,8 @@ async fn is_next_term(group: &Group, term: u64) -> Result<bool, ReceiveError> {
     Ok(term.checked_sub(1) == Some(current.map_err(stopped)?))
 }
 
-/// A node that is about to stop, or short of disk space, accepts no leadership: it would only have to
-/// transfer it again.
+/// Handles a leadership transfer. A node that is about to stop or is short of disk space refuses, because it
+/// would have to transfer the leadership again.
 async fn transfer(group: &Group, body: Bytes, accepts: Accepts) -> Result<Bytes, ReceiveError> {
     let request = codec::decode_transfer(body)?;
     let answer = if !accepts.leadership {

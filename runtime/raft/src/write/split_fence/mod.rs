@@ -1,9 +1,9 @@
-//! Keeps runs on several slots away from a split of their tablet.
+//! Keeps runs on several slots out of the log while their tablet is being split.
 //!
-//! After a split, the parent still applies old entries for its own slots and refuses the child's slots. It
-//! would therefore apply a write of a run whose predecessor it has refused.
+//! After a split, the parent still applies writes of the old epoch to its own slots, but refuses writes to
+//! the child's slots. Without the fence, it could apply one write of a run after refusing its predecessor.
 //!
-//! *Invariant:* such a run enters the log only if no unapplied split precedes it, and only if the tablet
+//! *Invariant (O1):* such a run enters the log only if no unapplied split precedes it, and only if the tablet
 //! still has all of its slots.
 
 #[cfg(test)]
@@ -18,7 +18,7 @@ use tokio::sync::{RwLock, RwLockReadGuard};
 use crate::machine::Machine;
 use crate::types::LogId;
 
-/// Shared by a group and its proposer.
+/// The state of a pending split, shared by a group and its proposer.
 #[derive(Default)]
 pub struct SplitFence {
     /// The first slot of a split that this node has proposed.
@@ -43,7 +43,7 @@ impl SplitFence {
         drop(self.permits.write().await);
     }
 
-    /// `None` while a split is in progress.
+    /// Returns a permit for the tablet's current slots, or `None` while a split is in progress.
     pub fn permit(&self, machine: &Machine) -> Option<Permit<'_>> {
         let lock = self.permits.try_read().ok()?;
         let splitting = *self.first_slot.lock();
