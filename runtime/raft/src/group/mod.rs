@@ -8,6 +8,8 @@ mod freshness;
 mod held_lease;
 mod idle;
 pub(crate) mod load;
+mod members;
+mod purge;
 pub(crate) mod repair_state;
 mod space;
 mod splitting;
@@ -15,7 +17,7 @@ mod succession;
 mod unlogged_check;
 mod write_queue;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -34,17 +36,15 @@ use dkc_services::quotas::Excess;
 use dkc_services::scripts::Rehearser;
 use dkc_services::space::Space;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{InitializeError, RaftError};
-use openraft::impls::EmptyNode;
-use openraft::raft::Precondition;
 use openraft::storage::RaftLogStorage;
 use openraft::type_config::TypeConfigExt;
-use openraft::{ChangeMembers, RaftMetrics, ServerState, SnapshotPolicy};
+use openraft::{RaftMetrics, ServerState, SnapshotPolicy};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+pub use self::members::Members;
 use crate::codec;
 use crate::election::promise::Promise;
 use crate::election::tie_break::Rivals;
@@ -73,25 +73,10 @@ type MetricsReceiver = openraft::type_config::alias::WatchReceiverOf<Types, Raft
 
 /// The maximum number of entries in one append request. The log reader limits their total size.
 const APPEND_ENTRIES_MAX: u64 = 1024;
-/// The number of entries by which a group's log must grow before it is purged.
-const PURGE_ENTRIES: u64 = if cfg!(feature = "simulation") { 30 } else { 20_000 };
-/// The number of entries that a purge keeps, so that a follower needs no snapshot after a short absence.
-const KEEP_ENTRIES: u64 = if cfg!(feature = "simulation") { 10 } else { 2_000 };
-
-/// The maximum number of entries that are kept for a lagging follower. Each takes about 50 bytes of memory.
-const WAITED_ENTRIES_MAX: u64 = 250_000;
-
-/// A new replica replays a log that is shorter than this. Otherwise it receives a snapshot.
-const SHORT_LOG_ENTRIES: u64 = if cfg!(feature = "simulation") { 10 } else { 100 };
-/// The timeout of each step of [`Group::shorten_log`]. A step takes a few rounds of the group's own tasks.
-const SHORTEN_MAX: Duration = Duration::from_secs(2);
 
 /// A leader counts as cut off after this many lease periods without a quorum. The other voters elect a new
 /// leader much sooner.
 const DESERTED_LEASES: u32 = 20;
-
-/// The interval at which a membership change checks whether the leader has its lease.
-const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The resources and settings that all groups of a node share.
 #[derive(Clone)]
@@ -189,18 +174,6 @@ impl RoleChanges {
             std::future::pending().await
         }
     }
-}
-
-/// The membership of a group, as one node knows it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Members {
-    /// The log id of the membership entry, which identifies this membership.
-    since: Option<LogId>,
-    pub voters: BTreeSet<NodeId>,
-    /// All members, both voters and learners.
-    pub nodes: BTreeSet<NodeId>,
-    /// Whether a change of voters is in progress (joint consensus).
-    pub is_joint: bool,
 }
 
 fn settings(
@@ -401,83 +374,6 @@ impl Group {
         self.leader() == Some(self.node)
     }
 
-    pub fn voters(&self) -> BTreeSet<NodeId> {
-        self.metrics.borrow_watched().membership_config.voter_ids().map(NodeId).collect()
-    }
-
-    /// Like [`Group::voters`], but falls back to the applied membership until the Raft task has reported one.
-    pub fn voters_from_start(&self) -> BTreeSet<NodeId> {
-        let voters = self.voters();
-        if voters.is_empty() { self.machine.membership().voter_ids().map(NodeId).collect() } else { voters }
-    }
-
-    /// Initialises the group with these voters, unless it is already initialised. Only one node may call
-    /// this, and only with the voters of the first epoch.
-    pub async fn initialise(&self, voters: &[NodeId]) -> Result<(), GroupError> {
-        if self.takes_part.clone().wait_for(|takes_part| *takes_part).await.is_err() {
-            return Err(GroupError::Initialise { group: self.id, why: "this node is stopping".into() });
-        }
-        let members: BTreeMap<u64, EmptyNode> = voters.iter().map(|node| (node.0, EmptyNode {})).collect();
-        match self.raft.initialize(members).await {
-            Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
-            Err(error) => Err(GroupError::Initialise { group: self.id, why: error.to_string() }),
-        }
-    }
-
-    pub async fn is_initialised(&self) -> bool {
-        self.raft.is_initialized().await.unwrap_or(false)
-    }
-
-    /// Returns the latest membership that this node knows, which may be uncommitted.
-    pub fn membership(&self) -> Members {
-        let metrics = self.metrics.borrow_watched();
-        let known = &metrics.membership_config;
-        Members {
-            since: *known.log_id(),
-            voters: known.voter_ids().map(NodeId).collect(),
-            nodes: known.nodes().map(|(id, _)| NodeId(*id)).collect(),
-            is_joint: known.membership().get_joint_config().len() > 1,
-        }
-    }
-
-    /// Adds learners, unless the membership has changed since `seen`. They need not be reachable yet.
-    pub async fn add_learners(&self, nodes: &[NodeId], seen: &Members) -> Result<(), GroupError> {
-        let nodes = nodes.iter().map(|node| (node.0, EmptyNode {})).collect();
-        self.change_members(ChangeMembers::AddNodes(nodes), seen).await
-    }
-
-    /// Removes learners, unless the membership has changed since `seen`.
-    pub async fn remove_learners(&self, nodes: &[NodeId], seen: &Members) -> Result<(), GroupError> {
-        let nodes = nodes.iter().map(|node| node.0).collect();
-        self.change_members(ChangeMembers::RemoveNodes(nodes), seen).await
-    }
-
-    /// Replaces the voters through joint consensus, unless the membership has changed since `seen`. A node
-    /// that loses its vote leaves a tablet's group. In the meta group, which every server follows, it becomes
-    /// a learner.
-    pub async fn change_voters(&self, voters: &[NodeId], seen: &Members) -> Result<(), GroupError> {
-        let voters = voters.iter().map(|node| node.0).collect();
-        self.change_members(ChangeMembers::ReplaceAllVoters(voters), seen).await
-    }
-
-    async fn change_members(
-        &self,
-        change: ChangeMembers<u64, EmptyNode>,
-        seen: &Members,
-    ) -> Result<(), GroupError> {
-        let keeps_learners = self.id == GroupId::META;
-        self.hibernation.touch();
-        // A leader has no lease just after hibernation. Without a lease, openraft refuses the change and logs
-        // an error.
-        let until = Instant::now() + self.read_lease;
-        while self.is_leader() && self.term_if_leader().await.is_none() && Instant::now() < until {
-            tokio::time::sleep(LEASE_POLL_INTERVAL).await;
-        }
-        let guard = [Precondition::LastMembershipLogId { last_membership_log_id: seen.since }];
-        let changed = self.raft.change_membership_if(change, keeps_learners, guard).await;
-        changed.map(|_| ()).map_err(|error| GroupError::Members { group: self.id, why: error.to_string() })
-    }
-
     /// Returns whether the vote floor allows a vote for a candidate with this last log id. Either the
     /// candidate or this replica must have reached the floor.
     pub fn may_vote_for(&self, candidate_last: Option<LogId>) -> bool {
@@ -504,90 +400,6 @@ impl Group {
             Applied::Meta(reply) => Ok(reply),
             other => panic!("unexpected outcome of a meta command: {other:?}"),
         }
-    }
-
-    /// Purges the log, at most up to `persisted`, the last entry that the state store has made durable.
-    ///
-    /// Normally the log must have grown enough first. If `is_pressed`, the log is short of space and is
-    /// purged as far as possible. If `may_wait`, the disk has room to keep entries that followers still need.
-    pub async fn purge(&self, persisted: LogId, is_pressed: bool, may_wait: bool) {
-        let (purged, snapshot) = {
-            let metrics = self.metrics.borrow_watched();
-            (metrics.purged.map_or(0, |id| id.index), metrics.snapshot.map_or(0, |id| id.index))
-        };
-        let (grown, keep) = if is_pressed { (1, 0) } else { (PURGE_ENTRIES, KEEP_ENTRIES) };
-        if persisted.index < purged + grown + keep {
-            return;
-        }
-        let lacking = self.lacking_after(purged).filter(|_| may_wait).unwrap_or(u64::MAX);
-        let upto =
-            (persisted.index - keep).min(lacking.max(persisted.index.saturating_sub(WAITED_ENTRIES_MAX)));
-        if upto <= purged {
-            return;
-        }
-        if snapshot < upto {
-            // This copies no data. It only records the index up to which openraft may purge.
-            let _ = self.raft.trigger().snapshot().await;
-        }
-        // openraft never purges beyond the recorded index, and under load that index is always behind `upto`.
-        // Each call therefore purges up to the index that the previous call recorded.
-        if snapshot > purged {
-            let _ = self.raft.trigger().purge_log(upto).await;
-        }
-    }
-
-    /// Returns the highest index that every connected follower has, counting snapshots that are being sent.
-    /// Only the leader knows it.
-    ///
-    /// The entries after this index must be kept. Otherwise a follower that has just installed a snapshot
-    /// would need another, and would never catch up under load.
-    fn lacking_after(&self, purged: u64) -> Option<u64> {
-        let metrics = self.metrics.borrow_watched();
-        let has = |(node, matched): (&u64, &Option<LogId>)| {
-            let covered = self.transport.sending.covered(self.id, NodeId(*node)).unwrap_or(0);
-            matched.map_or(0, |matched| matched.index).max(covered)
-        };
-        let is_connected = |node: &u64| {
-            *node != self.node.0
-                && self.transport.link(NodeId(*node)).is_some_and(|link| link.state().is_connected)
-        };
-        let members = metrics.replication.iter().flatten().filter(|(node, _)| is_connected(node));
-        // A follower that needs purged entries gets a snapshot anyway, so keeping more would not help it.
-        let lacking = members.map(has).filter(|has| *has >= purged).min();
-        lacking.filter(|_| !mutant::is_active(Mutant::PurgeBehindSnapshot))
-    }
-
-    /// Purges a log that was never purged, so that a new replica receives a snapshot and does not replay the
-    /// whole history. openraft sends a snapshot only if the log lacks entries that a follower needs.
-    pub async fn shorten_log(&self) {
-        let is_whole = self.metrics.borrow_watched().purged.is_none();
-        // The server's persister makes the same call and reports the error.
-        let Ok(Some(persisted)) = self.machine.persisted() else { return };
-        if !is_whole || persisted.index < SHORT_LOG_ENTRIES {
-            return;
-        }
-        let upto = Some(persisted.index);
-        let shortening = async {
-            self.raft.trigger().snapshot().await.ok()?;
-            let is_named = |metrics: &RaftMetrics<Types>| metrics.snapshot.map(|id| id.index) >= upto;
-            self.raft.wait(Some(SHORTEN_MAX)).metrics(is_named, "an index to purge to").await.ok()?;
-            self.raft.trigger().purge_log(persisted.index).await.ok()?;
-            let is_purged = |metrics: &RaftMetrics<Types>| metrics.purged.is_some();
-            self.raft.wait(Some(SHORTEN_MAX)).metrics(is_purged, "a purged log").await.ok()
-        };
-        if shortening.await.is_none() {
-            tracing::debug!(group = %self.id, "log not purged; a new replica applies all of it");
-        }
-    }
-
-    /// Returns the members that are at most `lag_max` entries behind this node's log, according to their last
-    /// replies. The set is empty unless this node is the leader.
-    pub fn caught_up(&self, lag_max: u64) -> BTreeSet<NodeId> {
-        let metrics = self.metrics.borrow_watched();
-        let last = metrics.last_log_index.unwrap_or(0);
-        let is_near = |matched: &Option<LogId>| matched.is_some_and(|id| id.index + lag_max >= last);
-        let replication = metrics.replication.iter().flatten();
-        replication.filter(|(_, matched)| is_near(matched)).map(|(id, _)| NodeId(*id)).collect()
     }
 
     /// Returns whether this leader is awake but has not heard from a quorum for a long time. The result has

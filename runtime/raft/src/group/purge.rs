@@ -1,0 +1,103 @@
+//! Decides how far a group's log may be purged, and asks openraft to purge it.
+//!
+//! *Invariant (D1):* an entry is purged only after the state store has made its effects durable.
+
+use std::time::Duration;
+
+use dkc_base::ids::NodeId;
+use dkc_base::mutant;
+use dkc_base::mutant::Mutant;
+use openraft::RaftMetrics;
+use openraft::async_runtime::watch::WatchReceiver;
+
+use super::Group;
+use crate::types::{LogId, Types};
+
+/// The number of entries by which a group's log must grow before it is purged.
+const PURGE_ENTRIES: u64 = if cfg!(feature = "simulation") { 30 } else { 20_000 };
+/// The number of entries that a purge keeps, so that a follower needs no snapshot after a short absence.
+const KEEP_ENTRIES: u64 = if cfg!(feature = "simulation") { 10 } else { 2_000 };
+
+/// The maximum number of entries that are kept for a lagging follower. Each takes about 50 bytes of memory.
+const WAITED_ENTRIES_MAX: u64 = 250_000;
+
+/// A new replica replays a log that is shorter than this. Otherwise it receives a snapshot.
+const SHORT_LOG_ENTRIES: u64 = if cfg!(feature = "simulation") { 10 } else { 100 };
+/// The timeout of each step of [`Group::shorten_log`]. A step takes a few rounds of the group's own tasks.
+const SHORTEN_MAX: Duration = Duration::from_secs(2);
+
+impl Group {
+    /// Purges the log, at most up to `persisted`, the last entry that the state store has made durable.
+    ///
+    /// Normally the log must have grown enough first. If `is_pressed`, the log is short of space and is
+    /// purged as far as possible. If `may_wait`, the disk has room to keep entries that followers still need.
+    pub async fn purge(&self, persisted: LogId, is_pressed: bool, may_wait: bool) {
+        let (purged, snapshot) = {
+            let metrics = self.metrics.borrow_watched();
+            (metrics.purged.map_or(0, |id| id.index), metrics.snapshot.map_or(0, |id| id.index))
+        };
+        let (grown, keep) = if is_pressed { (1, 0) } else { (PURGE_ENTRIES, KEEP_ENTRIES) };
+        if persisted.index < purged + grown + keep {
+            return;
+        }
+        let lacking = self.lacking_after(purged).filter(|_| may_wait).unwrap_or(u64::MAX);
+        let upto =
+            (persisted.index - keep).min(lacking.max(persisted.index.saturating_sub(WAITED_ENTRIES_MAX)));
+        if upto <= purged {
+            return;
+        }
+        if snapshot < upto {
+            // This copies no data. It only records the index up to which openraft may purge.
+            let _ = self.raft.trigger().snapshot().await;
+        }
+        // openraft never purges beyond the recorded index, and under load that index is always behind `upto`.
+        // Each call therefore purges up to the index that the previous call recorded.
+        if snapshot > purged {
+            let _ = self.raft.trigger().purge_log(upto).await;
+        }
+    }
+
+    /// Returns the highest index that every connected follower has, counting snapshots that are being sent.
+    /// Only the leader knows it.
+    ///
+    /// The entries after this index must be kept. Otherwise a follower that has just installed a snapshot
+    /// would need another, and would never catch up under load.
+    fn lacking_after(&self, purged: u64) -> Option<u64> {
+        let metrics = self.metrics.borrow_watched();
+        let has = |(node, matched): (&u64, &Option<LogId>)| {
+            let covered = self.transport.sending.covered(self.id, NodeId(*node)).unwrap_or(0);
+            matched.map_or(0, |matched| matched.index).max(covered)
+        };
+        let is_connected = |node: &u64| {
+            *node != self.node.0
+                && self.transport.link(NodeId(*node)).is_some_and(|link| link.state().is_connected)
+        };
+        let members = metrics.replication.iter().flatten().filter(|(node, _)| is_connected(node));
+        // A follower that needs purged entries gets a snapshot anyway, so keeping more would not help it.
+        let lacking = members.map(has).filter(|has| *has >= purged).min();
+        lacking.filter(|_| !mutant::is_active(Mutant::PurgeBehindSnapshot))
+    }
+
+    /// Purges a log that was never purged, so that a new replica receives a snapshot and does not replay the
+    /// whole history. openraft sends a snapshot only if the log lacks entries that a follower needs.
+    pub async fn shorten_log(&self) {
+        let is_whole = self.metrics.borrow_watched().purged.is_none();
+        // The server's persister makes the same call and reports the error.
+        let Ok(Some(persisted)) = self.machine.persisted() else { return };
+        if !is_whole || persisted.index < SHORT_LOG_ENTRIES {
+            return;
+        }
+        let upto = Some(persisted.index);
+        let shortening = async {
+            self.raft.trigger().snapshot().await.ok()?;
+            let is_named = |metrics: &RaftMetrics<Types>| metrics.snapshot.map(|id| id.index) >= upto;
+            self.raft.wait(Some(SHORTEN_MAX)).metrics(is_named, "an index to purge to").await.ok()?;
+            self.raft.trigger().purge_log(persisted.index).await.ok()?;
+            let is_purged = |metrics: &RaftMetrics<Types>| metrics.purged.is_some();
+            self.raft.wait(Some(SHORTEN_MAX)).metrics(is_purged, "a purged log").await.ok()
+        };
+        if shortening.await.is_none() {
+            tracing::debug!(group = %self.id, "log not purged; a new replica applies all of it");
+        }
+    }
+}
