@@ -1,13 +1,14 @@
-//! What an application has to show before it is served: the password of the pair, if there is one. The same
-//! for every protocol.
+//! Checks the password of a pair before a connection is served. All protocols share this logic.
 //!
-//! *Invariant:* without the password a connection is refused everything, gets `LOGIN_MAX` (`timeouts`) for
-//! it, a bounded number of tries, and is one of a bounded number. No client is kept out by that bound: a new
-//! one takes the place of the oldest of the source that has the most.
+//! *Invariant:* an unauthenticated connection can only log in. It has `LOGIN_MAX` (see `timeouts.rs`) and a
+//! limited number of attempts to do so.
 //!
-//! Rejected: certificates for applications. They would have to be renewed, and one of the cluster's authority
-//! could open connections to servers. A password is 32 random bytes that dkc makes, so that its digest needs
-//! neither salt nor a slow hash.
+//! *Invariant:* the number of unauthenticated connections is limited, but the limit locks no client out. A
+//! new connection evicts the oldest one from the IP address that has the most.
+//!
+//! Applications do not use client certificates. Those would have to be renewed, and a certificate from the
+//! cluster's authority could also open connections to servers. A password is 32 random bytes that dkc
+//! generates, so its digest needs neither a salt nor a slow hash.
 
 use std::future::pending;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -19,29 +20,30 @@ use dkc_net::{Eviction, HandshakePlace};
 use crate::databases::Databases;
 use crate::statistics::{Traffic, add};
 
-/// The user of the pair's own password.
+/// The user name that goes with the pair's own password.
 pub(super) const USER: &[u8] = b"default";
-/// Wrong passwords before a connection is closed.
+/// The number of wrong passwords after which a connection is closed.
 const WRONG_MAX: u32 = 10;
-/// Connections that have not shown the password are at most this part of `connections_max`, so that they
-/// cannot keep out the others.
+/// Unauthenticated connections are limited to `connections_max` divided by this, so that they cannot crowd
+/// out the others.
 const PART: u32 = 4;
 
-/// Of one connection.
+/// The authentication state of one connection.
 pub(crate) struct Admission {
     password: Option<PasswordHash>,
     traffic: Arc<Traffic>,
     is_admitted: bool,
-    /// Until the password was right for the first time.
+    /// Counts the connection as unauthenticated until its first successful login.
     _place: Option<HandshakePlace>,
     wrong: u32,
-    /// Passwords of other pairs, which open their namespaces to this connection.
+    /// The passwords of other pairs that the client has presented. They unlock those pairs' namespaces.
     shown: Vec<PasswordHash>,
-    /// For what tells of connections; `None` through a Unix socket.
+    /// The client's address, for `CLIENT LIST` and `MONITOR`. `None` on a Unix socket.
     pub peer: Option<SocketAddr>,
 }
 
-/// Tells a connection that it has to make room for another one. One that has shown the password never has.
+/// Signals that an unauthenticated connection must close to make room for a new one. It never fires after a
+/// successful login.
 pub(super) struct MakeRoom(Option<Eviction>);
 
 impl MakeRoom {
@@ -83,13 +85,14 @@ impl Admission {
         self.is_admitted
     }
 
-    /// Whether both are right, which admits the connection. If not, nothing changes.
+    /// Admits the connection and returns true if the user and password are right. A failed attempt does not
+    /// end an earlier login.
     pub fn log_in(&mut self, user: &[u8], password: &[u8]) -> bool {
         let Some(wanted) = &self.password else { return user == USER };
         self.count_login(wanted.is_of(password) && user == USER)
     }
 
-    /// The same for a password that was checked elsewhere.
+    /// Records the result of a password check, admits the connection on success, and returns `is_right`.
     pub fn count_login(&mut self, is_right: bool) -> bool {
         add(&self.traffic.counters.auth_cmds, 1);
         if is_right {
@@ -101,8 +104,8 @@ impl Admission {
         is_right
     }
 
-    /// Whether it is the password of another pair that can be reached from here. To be shown after the
-    /// connection's own one.
+    /// Unlocks the databases that another pair protects with this password. Returns false if there are none,
+    /// or if the connection has not logged in to its own pair yet.
     pub fn unlock(&mut self, user: &[u8], password: &[u8], databases: &Databases) -> bool {
         let password = PasswordHash::of(password);
         let is_right = self.is_admitted() && user == USER && databases.have(&password);
@@ -115,19 +118,20 @@ impl Admission {
         is_right
     }
 
-    /// Whether the connection may use a namespace that one of these opens, or that needs none.
+    /// Returns whether the connection is admitted and has presented one of these passwords. An empty list
+    /// means that no password is needed.
     pub fn has_shown(&self, passwords: &[PasswordHash]) -> bool {
         let is_shown = |wanted: &PasswordHash| self.shown.contains(wanted) || self.password == Some(*wanted);
         self.is_admitted() && (passwords.is_empty() || passwords.iter().any(is_shown))
     }
 
-    /// Has to show the password again.
+    /// Forgets all presented passwords, so that the client has to log in again.
     pub fn log_out(&mut self) {
         self.shown.clear();
         self.is_admitted = !self.has_password();
     }
 
-    /// There were too many wrong passwords: close the connection.
+    /// Returns whether the connection must be closed because of too many wrong passwords.
     pub fn is_over(&self) -> bool {
         self.wrong >= WRONG_MAX
     }

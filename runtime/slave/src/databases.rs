@@ -1,8 +1,10 @@
-//! The databases of a pair that speaks Redis: number 0 is the namespace of the pair, and the names of the
-//! others are derived from it. Other pairs of the slave may serve them, too.
+//! Maps the databases of a Redis pair to namespaces, and decides which passwords protect them. Database 0 is
+//! the pair's namespace, and database N is `NAMESPACE-N`. Other pairs of the slave may serve those namespaces
+//! too.
 //!
-//! *Invariant:* a database whose own pair has a password is opened only to a connection that has shown it. It
-//! need not be shown on this host where the database has a port without a password as well.
+//! *Invariant:* if the pair that serves a database has a password, a connection must present it to select
+//! that database. The exception is a pair without a password, whose clients are local, when the database also
+//! has a TCP port without a password.
 
 use dkc_base::ids::Namespace;
 use dkc_cluster::config::{Pair, PasswordHash, Protocol};
@@ -10,18 +12,18 @@ use dkc_cluster::config::{Pair, PasswordHash, Protocol};
 /// The number of databases for `SELECT`, as in Redis.
 pub(super) const DATABASES: u32 = 16;
 
-/// What the other pairs of a slave say of the databases of one pair.
+/// The databases of one pair that other pairs of the slave also serve, with their passwords.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Databases(Vec<Database>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Database {
     namespace: Namespace,
-    /// One of them has to be shown; none if there are none.
+    /// Any one of these passwords unlocks the database. Empty if no password is needed.
     passwords: Vec<PasswordHash>,
 }
 
-/// The namespace of a database, or why it has none.
+/// Returns the namespace of a database, or a Redis error if the derived name is invalid.
 pub(super) fn namespace_of(own: &Namespace, number: u32) -> Result<Namespace, String> {
     match number {
         0 => Ok(own.clone()),
@@ -30,7 +32,7 @@ pub(super) fn namespace_of(own: &Namespace, number: u32) -> Result<Namespace, St
 }
 
 impl Databases {
-    /// Of one of these pairs.
+    /// Collects the databases of `pair` from the list of all pairs.
     pub fn of(pair: &Pair, all: &[Pair]) -> Databases {
         if pair.protocol != Protocol::Redis {
             return Databases::default();
@@ -39,8 +41,8 @@ impl Databases {
             let namespace = namespace_of(&pair.namespace, number).ok()?;
             let pairs = || all.iter().filter(|other| other.namespace == namespace);
             pairs().next()?;
-            // A user who reaches a port of this host without a password reaches the others. A socket's
-            // directory may be closed to them.
+            // A user who can reach one local port without a password can reach all such ports. A Unix socket
+            // is different, because its directory may be closed to that user.
             let is_port = |other: &Pair| other.password_sha256.is_none() && !other.listen.starts_with('/');
             let is_open = pair.password_sha256.is_none() && pairs().any(is_port);
             let passwords = pairs().filter(|_| !is_open).filter_map(|other| other.password_sha256);
@@ -49,21 +51,21 @@ impl Databases {
         Databases((1..DATABASES).filter_map(database).collect())
     }
 
-    /// Whether a connection that may use these may use the others as well: nothing was taken away, and no
-    /// password came.
+    /// Returns whether existing connections may stay open when `others` replaces these databases. That holds
+    /// if no database was removed or changed, and no added database has a password.
     pub fn are_all_in(&self, others: &Databases) -> bool {
         let is_new = |database: &&Database| !self.0.iter().any(|it| it.namespace == database.namespace);
         self.0.iter().all(|database| others.0.contains(database))
             && others.0.iter().filter(is_new).all(|database| database.passwords.is_empty())
     }
 
-    /// The passwords of which one opens the namespace. Empty if none is needed.
+    /// Returns the passwords that unlock the namespace. Empty if none is needed.
     pub fn passwords_of(&self, namespace: &Namespace) -> &[PasswordHash] {
         let database = self.0.iter().find(|database| database.namespace == *namespace);
         database.map_or(&[], |database| &database.passwords)
     }
 
-    /// Whether it opens any of them.
+    /// Returns whether the password unlocks any of the databases.
     pub fn have(&self, password: &PasswordHash) -> bool {
         self.0.iter().any(|database| database.passwords.contains(password))
     }
@@ -79,7 +81,7 @@ mod tests {
         pair
     }
 
-    /// How many passwords open `a-1` on the first of these pairs.
+    /// Checks how many passwords unlock `a-1` on the first of these pairs.
     fn check(pairs: &[Pair], want: usize) {
         let databases = Databases::of(&pairs[0], pairs);
         assert_eq!(databases.passwords_of(&"a-1".parse().unwrap()).len(), want, "{pairs:?}");
@@ -92,7 +94,7 @@ mod tests {
         check(&[open.clone(), pair("a-1", None)], 0);
         check(&[open.clone(), pair("a-1", Some("b"))], 1);
         check(&[closed.clone(), pair("a-1", Some("b")), pair("a-1", Some("c"))], 2);
-        // Who is on the host has the open way; who comes from another one has not.
+        // A local client can use a port without a password. A remote client cannot.
         let socket = Pair { listen: "/run/a.sock".into(), ..pair("a-1", None) };
         check(&[open.clone(), pair("a-1", Some("b")), socket], 1);
         check(&[open, pair("a-1", Some("b")), pair("a-1", None)], 0);

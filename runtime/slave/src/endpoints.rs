@@ -1,4 +1,4 @@
-//! The protocol of each pair of a slave. The only place that knows all protocols.
+//! Opens a pair with its configured protocol. This is the only module that knows all protocols.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
@@ -23,7 +23,7 @@ use crate::statistics::{Counters, Reset, Traffic, counts};
 use crate::timeouts::Timeouts;
 use crate::upstream::Upstream;
 
-/// Shared by all pairs of a slave.
+/// The resources that all pairs of a slave share.
 pub(super) struct Shared {
     pub router: Router,
     pub tls: Arc<Tls>,
@@ -42,13 +42,13 @@ pub(super) struct Endpoint {
     pub pair: Pair,
     pub databases: Databases,
     pub socket: Arc<Socket>,
-    /// Once it is true the pair accepts nobody, and its connections end.
+    /// Set to true to make the pair stop accepting and close its connections.
     pub stop: watch::Sender<bool>,
     pub statistics: Arc<dyn Counts>,
     pub upstream: Option<Arc<Upstream>>,
 }
 
-/// The current counters of any protocol.
+/// Object-safe access to the counters of any protocol.
 pub(crate) trait Counts: Send + Sync {
     fn counts(&self) -> Vec<(&'static str, u64)>;
 }
@@ -59,7 +59,7 @@ impl<C: Counters> Counts for C {
     }
 }
 
-/// The future accepts and serves until the pair is to stop.
+/// Opens a pair on a bound socket. The returned future serves connections until the pair is stopped.
 pub(super) fn open(
     pair: &Pair,
     databases: Databases,

@@ -17,7 +17,7 @@ use futures::future::BoxFuture;
 use crate::Slave;
 use crate::timeouts::Limits;
 
-/// The precision of deadlines, and more.
+/// Added to the request deadline to bound how long a write can be in flight. Deadlines are not exact.
 const IN_FLIGHT_MARGIN: Duration = Duration::from_secs(1);
 
 impl Handler for Slave {
@@ -26,12 +26,12 @@ impl Handler for Slave {
             match request {
                 ControlRequest::Status { .. } => ControlReply::Status(Box::new(self.status())),
                 ControlRequest::Ring => ControlReply::Ring(self.ring().map(|ring| (*ring).clone())),
-                // A slave leads nothing; it stops accepting applications at the signal.
+                // A slave has no leadership to hand over. It stops accepting when the signal arrives.
                 ControlRequest::PrepareStop => ControlReply::Ok,
                 ControlRequest::Reload => config::reloaded(self.reload().await),
                 ControlRequest::ReloadCertificates => {
                     let reply = reloaded(self.certificates.reload());
-                    // The certificate before may have been refused.
+                    // Servers may have refused the previous certificate, so reconnect without waiting.
                     self.router.try_again().await;
                     reply
                 }
@@ -78,17 +78,19 @@ impl Slave {
         self.router.ring().borrow().clone()
     }
 
-    /// Takes over dynamic parameters and pairs, and answers once the pairs are those that are wanted.
+    /// Applies the dynamic parameters and the pairs from the configuration file. Returns once the new pairs
+    /// are open and the old ones have released their addresses.
     async fn reload(&self) -> Result<ConfigChange, ReloadError> {
         let reload = self.in_use.read_again().await?;
         let (now, wanted) = (self.in_use.config(), reload.wanted.clone());
-        // One that was left out at the start needs another start, at which systemd opens its directory.
+        // A pair that was skipped at startup needs a restart, because systemd grants access to its directory
+        // only when the unit starts.
         let mut pairs = wanted.pairs().to_vec();
         pairs.retain(|pair| self.pairs.is_open(pair) || !now.pairs().contains(pair));
         let sockets = self.pairs.bind(&pairs).await;
         let sockets = sockets.map_err(|error| ReloadError::Refused(error.to_string()))?;
         if reload.change.reloads_pairs() {
-            // A deploy has brought the one that the new pairs need.
+            // A deploy has installed the certificate that the new pairs need.
             self.certificates.reload().map_err(|error| ReloadError::Refused(error.to_string()))?;
         }
         let namespaces = |config: &NodeConfig| -> BTreeSet<Namespace> {
@@ -97,8 +99,8 @@ impl Slave {
         let has_other_namespaces = namespaces(&now) != namespaces(&wanted);
         let router = self.router.clone();
         let ready = async move {
-            // Servers go by the certificate that they were shown: what it no longer names is taken away with
-            // the connections.
+            // Servers check namespaces against the certificate from the handshake. Reconnecting makes the new
+            // certificate's namespaces take effect.
             if has_other_namespaces {
                 router.reconnect().await;
             }
@@ -115,7 +117,7 @@ impl Slave {
         Ok(reload.change)
     }
 
-    /// Every part that keeps a copy of a dynamic parameter gets it here.
+    /// Passes the dynamic parameters to every component that keeps a copy of them.
     fn apply(&self, parameters: &Parameters) {
         self.router.set_deadline(Duration::from_millis(parameters.request_deadline_ms));
         self.memory.set_bytes(parameters.slave_memory_bytes as usize);
@@ -166,7 +168,7 @@ impl Slave {
         }
     }
 
-    /// For operators: one line for the slave and one for each server.
+    /// Returns the text of `SELFSTATUS`: one line for the slave and one for each server.
     fn self_status(&self) -> String {
         let status = self.slave_status();
         let version = self.ring().map_or("not known yet".to_owned(), |ring| ring.version.to_string());

@@ -1,30 +1,30 @@
-//! Notices that the host of an application is gone. It says nothing any more, and a connection that only
-//! waits would wait forever: it keeps its place, and a blocking pop hands it the next element.
+//! Uses TCP keep-alive to detect that the host of an application has vanished. Otherwise its connection would
+//! stay open and count against the limit, and its blocking pop would consume the next element.
 //!
-//! Redis probes after 300 s and gives up after 600, memcached leaves it to the kernel, which begins after two
-//! hours. Here it takes as long as an application may leave its answers unread (`client_stall_timeout_ms`, 60
-//! s), so that a vanished worker takes nothing that comes later. An idle connection costs four packets a
-//! minute.
+//! Redis probes after 300 s and gives up after 600 s. memcached uses the kernel's default of two hours. A
+//! slave gives up after `client_stall_timeout_ms` (60 s by default), so that a vanished worker cannot consume
+//! later jobs. An idle connection costs four probes a minute.
 
 use std::time::Duration;
 
 use nix::sys::socket::{setsockopt, sockopt};
 use tokio::net::TcpStream;
 
-/// Probes without an answer before the connection ends. The first one is sent after as long as lies between
-/// two.
+/// The number of unanswered probes after which the connection ends. The idle time before the first probe
+/// equals the interval between probes.
 const PROBES: u32 = 3;
 
-/// The connection ends when nothing has come from its host for so long. An option that the kernel lacks is no
-/// reason to refuse an application.
+/// Makes the kernel close the connection after `silence_max` without a packet from the peer. Errors are
+/// ignored, because an unsupported socket option is no reason to refuse a client.
 pub(super) fn keep(stream: &TcpStream, silence_max: Duration) {
     let pause_s = (silence_max / (PROBES + 1)).as_secs().clamp(1, i16::MAX as u64) as u32;
     let _ = setsockopt(stream, sockopt::TcpKeepIdle, &pause_s);
     let _ = setsockopt(stream, sockopt::TcpKeepInterval, &pause_s);
     let _ = setsockopt(stream, sockopt::TcpKeepCount, &PROBES);
     let _ = setsockopt(stream, sockopt::KeepAlive, &true);
-    // While an answer is on its way there are no probes, and the kernel repeats it for a quarter of an hour.
-    // On this host nobody vanishes, and who is only slow to read keeps the connection.
+    // The kernel sends no probes while a reply is unacknowledged, and retransmits for about 15 minutes.
+    // `TCP_USER_TIMEOUT` shortens that. A loopback peer cannot vanish, so it is exempt, and a slow local
+    // reader keeps its connection.
     if stream.peer_addr().is_ok_and(|peer| !peer.ip().is_loopback()) {
         let silence_max_ms = u32::try_from(silence_max.as_millis()).unwrap_or(u32::MAX);
         let _ = setsockopt(stream, sockopt::TcpUserTimeout, &silence_max_ms);

@@ -1,4 +1,4 @@
-//! Which keys a command reads and writes.
+//! Determines which keys a command reads and writes.
 
 use std::collections::HashMap;
 
@@ -6,15 +6,15 @@ use bytes::Bytes;
 use dkc_kv::operation::{Act, KeyAct, SetAnswer, StringAct};
 use dkc_kv::{Command, Key, Operation, Read, StoreMode, Write};
 
-/// What a command does with a key.
+/// How a command accesses a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Use {
-    /// It matters what the key holds.
+    /// The result depends on the key's previous value.
     pub reads: bool,
     pub writes: bool,
 }
 
-/// Every key of a command, and what it does with it. A key may come more than once.
+/// Returns every key of a command with its kind of access. A key may appear more than once.
 pub(crate) fn uses_of(command: &Command) -> Vec<(Key, Use)> {
     let of = |reads, writes| Use { reads, writes };
     match command {
@@ -36,8 +36,8 @@ pub(crate) fn uses_of(command: &Command) -> Vec<(Key, Use)> {
     }
 }
 
-/// The same, each key once. What is overwritten first is not read by what follows: `SET` and `EXPIRE` in one
-/// transaction.
+/// Merges the accesses of several commands by key. A read after an overwrite does not count, because it does
+/// not need the previous value. An example is `SET` and `EXPIRE` in one transaction.
 pub(crate) fn all_uses_of<'c>(commands: impl Iterator<Item = &'c Command>) -> HashMap<Key, Use> {
     let mut uses: HashMap<Key, Use> = HashMap::new();
     for (key, of) in commands.flat_map(uses_of) {
@@ -48,7 +48,7 @@ pub(crate) fn all_uses_of<'c>(commands: impl Iterator<Item = &'c Command>) -> Ha
     uses
 }
 
-/// The others have a key only to be routed by.
+/// Returns false for actions whose key is used only for routing.
 fn has_keys(act: &Act) -> bool {
     match act {
         Act::Publish(_) | Act::Namespace(_) => false,
@@ -57,7 +57,7 @@ fn has_keys(act: &Act) -> bool {
     }
 }
 
-/// All keys hold something new afterwards, whatever they held, and the answer does not tell what that was.
+/// Returns whether the action replaces all its keys unconditionally, without returning their old values.
 fn overwrites(act: &Act) -> bool {
     match act {
         Act::String(StringAct::Set { condition, expiry, answer, .. }) => {
@@ -69,7 +69,8 @@ fn overwrites(act: &Act) -> bool {
     }
 }
 
-/// Nothing but plain reads, which miss what cannot be had.
+/// Returns whether the command consists only of plain gets. These report a miss instead of an error when the
+/// upstream is unavailable.
 pub(crate) fn may_miss(command: &Command) -> bool {
     let is_get = |operation: &Operation| {
         matches!(operation.act, Act::String(StringAct::Get | StringAct::GetMany { .. }))

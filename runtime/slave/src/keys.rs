@@ -1,4 +1,4 @@
-//! The keys of a namespace, tablet by tablet, for the commands of both protocols that list or count them.
+//! Lists and counts the keys of a namespace, tablet by tablet, for the commands of both protocols.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,23 +16,23 @@ use dkc_router::RouteError;
 use crate::protocol::{Protocol, Service};
 use crate::upstream::Upstream;
 
-/// Clients ask for statistics when they connect, and do nothing before the answer. A tablet without a leader
-/// must not keep them.
+/// The timeout of cluster queries for statistics. Many clients request statistics when they connect and wait
+/// for the reply, so a tablet without a leader must not block them.
 const SOON: Duration = Duration::from_millis(500);
 
-/// What the cluster says soon.
+/// Awaits a query for at most [`SOON`]. Returns `None` on timeout.
 pub(super) async fn soon<T>(answer: impl Future<Output = T>) -> Option<T> {
     tokio::time::timeout(SOON, answer).await.ok()
 }
 
-/// The slot that a row of a tablet's scan begins with.
+/// Returns the slot of a scan position, which is stored in its first two bytes.
 pub(super) fn slot_of_row(row: &[u8]) -> SlotId {
     SlotId(row.first_chunk().map_or(0, |slot| u16::from_be_bytes(*slot)))
 }
 
 impl<P: Protocol> Service<P> {
-    /// Keys of a namespace behind a row, which begins with its slot, and the row behind which there may be
-    /// more; `None` at the end.
+    /// Returns up to `limit` keys after the scan position `after`, all from one tablet, and the position at
+    /// which to continue. That position is `None` at the end of the last tablet.
     pub async fn keys_behind(
         &self,
         namespace: &Namespace,
@@ -48,12 +48,13 @@ impl<P: Protocol> Service<P> {
         Ok((keys, (slot < SLOTS).then(|| Cursor { slot, hash: 0 }.row())))
     }
 
-    /// Live records and bytes of a namespace, over all tablets.
+    /// Returns the number of live records in a namespace and their size in bytes, summed over all tablets.
     pub async fn count(&self, namespace: &Namespace) -> Result<(u64, u64), RouteError> {
         self.sum(Read::Count { namespace: namespace.clone() }).await
     }
 
-    /// For statistics: the quota of a namespace if it has one, and the keys that were evicted.
+    /// Returns the quota of a namespace and the number of evicted keys, for statistics. `None` if there is no
+    /// quota or the cluster does not answer in time.
     pub async fn quota_soon(&self, namespace: &Namespace) -> Option<(Quota, u64)> {
         let question = Read::Channels(Box::new(Inquiry::new(namespace.clone(), Question::Quota)));
         let Reply::Value(Value::Text(packed)) =
@@ -77,19 +78,19 @@ impl<P: Protocol> Service<P> {
         Ok((all_records, all_bytes))
     }
 
-    /// The same for statistics, which do without where a tablet does not answer.
+    /// Like [`Self::count`], but returns `None` if a tablet fails or does not answer in time.
     pub async fn count_soon(&self, namespace: &Namespace) -> Option<(u64, u64)> {
         soon(self.count(namespace)).await?.ok()
     }
 
-    /// Waits until there is a ring map.
+    /// Returns the tablet that holds the slot, after waiting for the first ring map.
     async fn tablet_of(&self, slot: SlotId) -> Result<TabletId, RouteError> {
         self.router.tablets().await?;
         Ok(self.ring()?.tablet_of_slot(slot))
     }
 
-    /// Asked for after the tablet has answered: one that was split before has not answered for more than
-    /// this.
+    /// Returns the last slot of a tablet. Call this after the tablet has answered: if it was split in the
+    /// meantime, its reply did not cover the slots beyond this one.
     fn last_slot_of(&self, tablet: TabletId) -> Result<u32, RouteError> {
         let ring = self.ring()?;
         let place = ring.place_of(tablet).ok_or_else(|| RouteError::Refused("no such tablet".into()))?;
@@ -101,7 +102,7 @@ impl<P: Protocol> Service<P> {
         ring.ok_or_else(|| RouteError::Refused("no ring map yet".into()))
     }
 
-    /// Keys of a tablet after a row, and the row after which there are more.
+    /// Returns a tablet's keys after a scan position, and the next position if the tablet has more.
     async fn keys_after(
         &self,
         namespace: &Namespace,
@@ -116,7 +117,7 @@ impl<P: Protocol> Service<P> {
         }
     }
 
-    /// Marks of keys that came from an upstream are no keys of the application.
+    /// Returns whether the key is an internal key of the upstream migration, which applications must not see.
     pub fn is_hidden(&self, key: &[u8]) -> bool {
         self.upstream.is_some() && Upstream::is_own(key)
     }

@@ -1,9 +1,54 @@
-//! The slave role: runs next to applications, speaks their protocol and routes their requests to the servers
-//! of the ring. It holds no data; the ring map that it saves on disk lets it start when the configured
-//! servers are gone.
+//! The slave role of dkc: a proxy that speaks the Redis and memcached protocols to applications.
 //!
-//! *Invariant:* a failure is reported to the application as a definite error (nothing happened) or as
-//! `outcome unknown`, never as a wrong reply.
+//! A slave runs next to the applications and holds no data. It listens on one address for each *pair* (an
+//! address with a protocol and a namespace), turns requests into `dkc_kv` commands, and writes the replies in
+//! request order. It also owns all per-connection state, such as logins, transactions and subscriptions. The
+//! daemon calls [`run`] when a node has the slave role. Other crates do the rest: [`dkc_resp`] and
+//! [`dkc_memcache`] parse the protocols, [`dkc_router`] finds leaders and retries, and the servers execute
+//! the commands.
+//!
+//! ```text
+//! application
+//!     | TCP, TLS or Unix socket
+//!     v
+//! listener ------ limits: admission (password), memory, timeouts, sources
+//!     | one task per connection
+//!     v
+//! connection <--> resp | memcache     bytes to commands, outcomes to bytes
+//!     |
+//!     v
+//! batch                               groups a pipeline and orders dependent commands
+//!     |
+//!     +---------> upstream            optional: the old Redis or memcached during a migration
+//!     +---------> read_cache          optional: cached reads and follower reads
+//!     v
+//! dkc_router ---> the leader of each key's tablet
+//! ```
+//!
+//! The slave saves the latest ring map on disk, so it can start even if all servers in its configuration have
+//! been replaced. A reload changes the pairs and the dynamic parameters without a restart.
+//!
+//! # Invariants
+//!
+//! - A failure is reported to the application as a definite error (nothing happened) or as `outcome unknown`,
+//!   never as a wrong reply.
+//! - Pipelined commands on the same key take effect in order, unless both only read it. Dependent commands
+//!   for one tablet are sent as a *run*, whose order the router and the leader keep (O1).
+//! - A subscriber receives every message exactly once and in order. If the slave cannot guarantee that, it
+//!   closes the connection (P1).
+//! - Every read reflects the earlier writes through the same slave, even with a cache or follower reads.
+//! - A value from an upstream never replaces a later write or revives a deleted key, as long as the
+//!   migration ends within the 90 days for which the cluster remembers such keys.
+//! - All connections share one memory budget, and every wait for memory has a timeout.
+//!
+//! # Where to start reading
+//!
+//! 1. `protocol.rs` defines the trait that separates a protocol from the shared connection code.
+//! 2. `connection/mod.rs` has the loop that reads, batches, executes and answers requests.
+//! 3. `batch/order.rs` has the rules that decide which pipelined commands keep their order.
+//! 4. `memcache/mod.rs` is the smaller of the two protocols. `resp/mod.rs` has the same structure.
+//! 5. `pairs.rs` shows how listeners are opened, and how a reload replaces them.
+//! 6. `upstream/mod.rs` explains how keys migrate from an existing store.
 
 mod admission;
 mod batch;
@@ -63,10 +108,10 @@ use timeouts::{Limits, Timeouts};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// Shared by the parts of a slave.
+/// The state that all parts of a slave share.
 pub(crate) struct Slave {
     pub directory: PathBuf,
-    /// The configuration at start; all but the dynamic parameters and the pairs still apply.
+    /// The configuration at startup. A reload may have changed the dynamic parameters and the pairs since.
     pub config: NodeConfig,
     pub in_use: InUse,
     pub id: SlaveId,
@@ -81,8 +126,9 @@ pub(crate) struct Slave {
 }
 
 impl Slave {
-    /// The servers that may sign: in the ring map, those in service that are not leaving; until there is a
-    /// map, the configured ones. Certificates signed by a leaving server would be refused once it is removed.
+    /// Returns the servers that may sign this slave's certificate: those that are in service and not leaving,
+    /// or the configured servers until there is a ring map. A certificate from a leaving server would be
+    /// refused after that server's removal.
     fn servers(&self) -> Vec<Target> {
         match &*self.router.ring().borrow() {
             Some(ring) => {
@@ -102,7 +148,7 @@ impl Slave {
         }
     }
 
-    /// Prometheus text.
+    /// Returns the slave's metrics in the Prometheus text format.
     fn metrics(&self) -> String {
         let mut all = counts(&self.traffic.counters);
         all.extend(self.pairs.counts());
@@ -127,8 +173,8 @@ impl Slave {
     }
 }
 
-/// Runs a slave until `stop` is true. `started` is called once, when every listener is open. The caller
-/// guarantees that the directory is this node's and no other process uses it.
+/// Runs a slave until `stop` is true. `started` is called once, when every listener is open. The caller must
+/// ensure that `directory` belongs to this node and that no other process uses it.
 pub async fn run(
     directory: &Path,
     config: NodeConfig,
@@ -160,7 +206,7 @@ impl RunningSlave {
         Box::pin(async move {
             self.slave.pairs.close().await;
             self.history.close().await;
-            // A stopped node must not look like a crashed one. The file may not exist.
+            // Remove the socket file, so that the node does not look crashed. It may already be gone.
             let _ = unix_socket::remove(&self.slave.directory.join(layout::CONTROL_SOCKET));
             tracing::info!("stopped");
             drop(self.tasks);
@@ -224,7 +270,7 @@ async fn start(directory: &Path, config: NodeConfig) -> Result<RunningSlave, Sla
         connections_max,
         started: started_at,
     });
-    // Nothing is in flight yet, and nothing has to be ready first.
+    // At startup no write is in flight, and the pairs have nothing to wait for.
     slave.pairs.replace(&possible, sockets, Duration::ZERO, &async {}.boxed().shared());
     let mut tasks = serve(&slave);
     let history = History::new(&slave.directory, slave.clone());
@@ -235,7 +281,7 @@ async fn start(directory: &Path, config: NodeConfig) -> Result<RunningSlave, Sla
     Ok(RunningSlave { slave, history, tasks })
 }
 
-/// Starts the slave's loops; they end when the result is dropped.
+/// Starts the slave's background loops. They end when the result is dropped.
 fn serve(slave: &Arc<Slave>) -> tokio::task::JoinSet<()> {
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(slave.certificates.clone().keep(signer(slave.clone())));
@@ -246,7 +292,7 @@ fn serve(slave: &Arc<Slave>) -> tokio::task::JoinSet<()> {
     tasks
 }
 
-/// Any server signs for a slave.
+/// Returns the signer that renews the slave's certificate. Any server in service can do that.
 fn signer(slave: Arc<Slave>) -> Signer {
     Signer::Servers(Box::new(move || slave.servers()))
 }

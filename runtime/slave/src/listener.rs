@@ -1,5 +1,5 @@
-//! The listener for applications: a port or a Unix socket. A pair with a password speaks TLS, with the
-//! certificate of the slave.
+//! Accepts the connections of applications on a TCP port or a Unix socket. A TCP pair with a password uses
+//! TLS with the slave's certificate.
 
 use std::io;
 use std::net::SocketAddr;
@@ -24,16 +24,16 @@ use crate::sources::{Source, Sources};
 use crate::statistics::add;
 use crate::timeouts::{WaitState, WaitsFor};
 
-/// The pause after `accept` failed (out of file descriptors, say), so that it does not spin.
+/// The pause after a failed `accept`, so that the loop does not spin when file descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// What TLS keeps of an answer that is not read: one record.
+/// The most unsent output that the TLS layer buffers, which is one TLS record.
 const TLS_OUTPUT_MAX_BYTES: usize = 16 * 1024;
-/// How long connections may go on with what they are doing when their pair stops.
+/// How long connections may take to finish their current requests when their pair stops.
 const STOP_MAX: Duration = Duration::from_secs(5);
-/// Interval of checks whether they are done.
+/// How often a stopping pair checks whether its connections have finished.
 const STOP_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Where a pair listens, until the last one who has it drops it.
+/// The listening socket of a pair. It is shared through an `Arc`, so it can outlive a change of the pair.
 pub(super) enum Socket {
     Tcp(TcpListener),
     Unix(UnixListener, PathBuf),
@@ -54,9 +54,10 @@ impl Accepted {
     }
 }
 
+/// The accept loop of one pair.
 pub(super) struct Listener<P: Protocol> {
     pub socket: Arc<Socket>,
-    /// Of a pair with a password.
+    /// Present if the pair has a password.
     pub tls: Option<Arc<Tls>>,
     pub service: Arc<Service<P>>,
     pub connections_max: Arc<AtomicU32>,
@@ -64,7 +65,8 @@ pub(super) struct Listener<P: Protocol> {
 }
 
 impl<P: Protocol> Listener<P> {
-    /// Accepts until asked to stop. Then it gives its socket back, drops `stop`, and ends the connections.
+    /// Accepts connections until `stop` is true. Then it drops the socket and `stop`, which signals that the
+    /// address is released, and closes the connections.
     pub async fn run(self, mut stop: watch::Receiver<bool>) {
         let (mut connections, is_ending) = (JoinSet::new(), Arc::new(AtomicBool::new(false)));
         loop {
@@ -91,13 +93,13 @@ impl<P: Protocol> Listener<P> {
         let timeouts = &self.service.timeouts;
         let ended = async {
             while !connections.is_empty() {
-                // What was begun just before has said so by then.
+                // The pause lets a connection that has just begun a request record that it is busy.
                 tokio::time::sleep(STOP_INTERVAL).await;
                 timeouts.end_waiting();
                 while connections.try_join_next().is_some() {}
             }
         };
-        // A client that goes on after that is cut off.
+        // Connections that are still busy after the timeout are aborted.
         let _ = tokio::time::timeout(STOP_MAX, ended).await;
     }
 
@@ -132,7 +134,7 @@ impl<P: Protocol> Listener<P> {
                     Ok(()) => enter(stream, &service, place, noted).await,
                     Err(error) => Err(error),
                 },
-                // In a box, so that other connections do not cost as much memory.
+                // Boxed, so that the TLS state does not enlarge the futures of plain connections.
                 (Accepted::Tcp(stream), Some(tls)) => {
                     Box::pin(async {
                         let entered = enter_over_tls(stream, &tls, &service, place, noted);
@@ -156,15 +158,15 @@ impl<P: Protocol> Listener<P> {
     }
 }
 
-/// An error means that the sender was dropped: stop.
+/// Waits until `stop` is true or its sender is dropped.
 async fn told_to_stop(stop: &mut watch::Receiver<bool>) {
     let _ = stop.wait_for(|stop| *stop).await;
 }
 
-/// What a connection needs before it is served.
+/// The memory share and authentication state that a connection needs before it is served.
 type Place = (Arc<Share>, Admission);
 
-/// `None` if there is no memory for it.
+/// Allocates the resources of a new connection. Returns `None` if there is no memory for it.
 fn place_for<P: Protocol>(
     service: &Service<P>,
     source: Source,
@@ -192,7 +194,8 @@ async fn enter<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
     serve(stream, service, share, noted, admission).await
 }
 
-/// Who is one too many is not told so: a handshake would cost more than the answer.
+/// Performs the TLS handshake and serves the connection. A connection over the limit is closed without an
+/// error message, because sending one would cost a handshake.
 async fn enter_over_tls<P: Protocol>(
     stream: TcpStream,
     tls: &Tls,
@@ -200,7 +203,7 @@ async fn enter_over_tls<P: Protocol>(
     place: Option<Place>,
     noted: Arc<WaitState>,
 ) -> io::Result<()> {
-    // TLS keeps records of 16 KiB: as much again as the rest of a connection.
+    // TLS buffers records of 16 KiB, so it reserves as much memory as a second connection.
     let (Some(place), Some(_for_tls)) = (place, service.memory.connection()) else { return Ok(()) };
     service.timeouts.note(&noted, WaitsFor::Login);
     stream.set_nodelay(true)?;
@@ -218,7 +221,7 @@ impl Socket {
         }
     }
 
-    /// `None` for a Unix socket.
+    /// Returns the local TCP address, or `None` for a Unix socket.
     pub fn address(&self) -> Option<SocketAddr> {
         match self {
             Socket::Tcp(listener) => listener.local_addr().ok(),
@@ -243,7 +246,7 @@ impl Drop for Socket {
     }
 }
 
-/// Open to every user of the host, like a port on loopback; the directory's mode restricts it.
+/// Every local user may connect, as with a loopback port. Use the directory's mode to restrict access.
 const SOCKET_MODE: u32 = 0o666;
 
 fn open_unix(path: &Path) -> io::Result<Socket> {

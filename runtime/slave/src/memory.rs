@@ -1,7 +1,7 @@
-//! The memory budget of all connections of a slave, and each connection's share of it.
+//! Manages the memory budget of a slave's connections, and each connection's share of it.
 //!
-//! Three quarters are shared by all. The last quarter is reserved for connections that hold little, so that a
-//! new connection or a small request is served while others hold as much as they can.
+//! All connections compete for three quarters of the budget. The last quarter is a reserve for connections
+//! that use little memory, so that new connections and small requests are served even under memory pressure.
 //!
 //! *Invariant:* every wait for memory has a timeout, so that two connections that wait for each other do not
 //! deadlock.
@@ -14,9 +14,9 @@ use dkc_router::AdmitValue;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// The unit of reservations.
+/// The granularity of reservations.
 const UNIT_BYTES: usize = 1024;
-/// Reserved for every connection: its task, the buffer for one read, and `FREE_BYTES`.
+/// The base reservation of every connection. It covers the task, one read buffer and [`FREE_BYTES`].
 const CONNECTION_UNITS: usize = 16;
 /// Bytes that a connection may use without reserving them.
 const FREE_BYTES: usize = 8 * 1024;
@@ -24,22 +24,22 @@ const FREE_BYTES: usize = 8 * 1024;
 pub(super) const UNCOUNTED_MAX_BYTES: usize = 64;
 /// A connection that uses no more than this may use the reserve.
 const SMALL_MAX_BYTES: usize = 64 * 1024;
-/// Bytes of large values in flight from servers to all connections together. All replies of a server share
-/// one connection: a small one may have to wait behind this much.
+/// The limit on large values in flight from the servers to all connections together. All replies from a
+/// server share one connection, so a small reply may have to wait behind this many bytes.
 const LARGE_IN_FLIGHT_MAX_BYTES: usize = 16 * 1024 * 1024;
 
-/// Of one slave.
+/// The memory budget of one slave.
 pub(crate) struct Memory {
-    /// Usable by every connection.
+    /// The pool that every connection may use.
     common: Pool,
     reserve: Pool,
-    /// Of `LARGE_IN_FLIGHT_MAX_BYTES`.
+    /// Enforces [`LARGE_IN_FLIGHT_MAX_BYTES`], with one permit per unit.
     in_flight: Semaphore,
     waiting: AtomicUsize,
 }
 
-/// The memory of one connection. It is released when the last part of the connection is dropped, with the
-/// replies still in flight to it.
+/// One connection's share of the budget. It is released when the connection and all requests in flight for it
+/// have been dropped.
 pub(crate) struct Share {
     memory: Arc<Memory>,
     held: Mutex<Holding>,
@@ -52,8 +52,8 @@ struct Holding {
     reserve_units: usize,
 }
 
-/// Units that connections take and give back. There may become more or fewer of them at any time; what is
-/// taken beyond the new number is owed, and is missing when it comes back.
+/// A resizable pool of memory units. If the pool shrinks below the amount in use, it records the difference
+/// as a debt, which later releases pay off.
 struct Pool {
     free: Semaphore,
     size: Mutex<PoolSize>,
@@ -94,7 +94,7 @@ impl Pool {
     }
 }
 
-/// Common units and those of the reserve.
+/// Splits a budget into the units of the common pool and the units of the reserve.
 fn parts(bytes: usize) -> (usize, usize) {
     let units = (bytes / UNIT_BYTES).min(Semaphore::MAX_PERMITS);
     (units - units / 4, units / 4)
@@ -111,43 +111,42 @@ impl Memory {
         })
     }
 
-    /// Connections that hold more than there is now keep it until they are done with it.
+    /// Changes the budget. Connections keep their current reservations even if those exceed the new budget.
     pub fn set_bytes(&self, bytes: usize) {
         let (common, reserve) = parts(bytes);
         self.common.resize(common);
         self.reserve.resize(reserve);
     }
 
-    /// Whether a connection waits for memory.
+    /// Returns whether any connection is waiting for memory.
     pub fn is_short(&self) -> bool {
         self.waiting.load(Ordering::Relaxed) > 0
     }
 
-    /// The whole budget, which is `slave_memory_bytes`.
+    /// Returns the whole budget, which is `slave_memory_bytes`.
     pub fn total_bytes(&self) -> usize {
         (self.common.units() + self.reserve.units()) * UNIT_BYTES
     }
 
-    /// Free bytes.
     pub fn free_bytes(&self) -> usize {
         (self.common.free.available_permits() + self.reserve.free.available_permits()) * UNIT_BYTES
     }
 
-    /// `None` if there is no memory for another connection.
+    /// Makes the base reservation for a new connection. Returns `None` if there is not enough free memory.
     pub fn connection(self: &Arc<Memory>) -> Option<Arc<Share>> {
         let mut held = Holding::default();
         self.take(&mut held, CONNECTION_UNITS, true)
             .then(|| Arc::new(Share { memory: self.clone(), held: Mutex::new(held) }))
     }
 
-    /// Waits for a turn to request values of this size from servers; small ones need none. `None` on
-    /// timeout.
+    /// Waits for permission to request values of this total size from the servers. Small values are permitted
+    /// at once. Returns `None` on timeout.
     pub async fn turn(&self, bytes: usize, timeout: Duration) -> Option<Turn<'_>> {
         let waiting = tokio::time::timeout(timeout, self.in_flight.acquire_many(turn_units(bytes)));
         Some(Turn { _permits: waiting.await.ok()?.ok()? })
     }
 
-    /// The same without waiting.
+    /// Like [`Self::turn`], but does not wait.
     pub fn try_turn(&self, bytes: usize) -> Option<Turn<'_>> {
         Some(Turn { _permits: self.in_flight.try_acquire_many(turn_units(bytes)).ok()? })
     }
@@ -170,7 +169,7 @@ impl Memory {
     }
 }
 
-/// A turn to receive large values, which ends on drop.
+/// Permission to have large values in flight. It is released on drop.
 pub(crate) struct Turn<'a> {
     _permits: SemaphorePermit<'a>,
 }
@@ -178,13 +177,13 @@ pub(crate) struct Turn<'a> {
 fn turn_units(bytes: usize) -> u32 {
     match bytes {
         ..=SMALL_MAX_BYTES => 0,
-        // A value larger than the limit gets a turn alone.
+        // A value above the limit takes all permits, so it is transferred alone.
         _ => (bytes.min(LARGE_IN_FLIGHT_MAX_BYTES) / UNIT_BYTES) as u32,
     }
 }
 
 impl Holding {
-    /// Units missing if this many bytes are used.
+    /// Returns how many more units must be reserved to cover `used_bytes`.
     fn missing_units(&self, used_bytes: usize) -> usize {
         units_of(used_bytes).saturating_sub(self.common_units + self.reserve_units)
     }
@@ -203,7 +202,7 @@ impl Share {
         self.held().used_bytes
     }
 
-    /// Reserves this many more bytes, if they are free now.
+    /// Reserves this many additional bytes if they are free now, and returns whether it did.
     pub fn try_take(&self, bytes: usize) -> bool {
         let mut held = self.held();
         let used_bytes = held.used_bytes.saturating_add(bytes);
@@ -216,7 +215,8 @@ impl Share {
         has_room
     }
 
-    /// The same, waiting for memory. False on timeout, or if it can never be free.
+    /// Like [`Self::try_take`], but waits for memory. Returns false on timeout, or at once if the request
+    /// exceeds the common pool.
     pub async fn take(&self, bytes: usize, timeout: Duration) -> bool {
         if self.try_take(bytes) {
             return true;
@@ -240,13 +240,13 @@ impl Share {
         true
     }
 
-    /// Releases all but this many bytes of the reservation.
+    /// Shrinks the reservation to `used_bytes`.
     pub fn settle(&self, used_bytes: usize) {
         let mut held = self.held();
         held.used_bytes = used_bytes;
         let surplus = (held.common_units + held.reserve_units).saturating_sub(units_of(used_bytes));
         if surplus > 0 {
-            // The reserve first: others need it.
+            // Release the reserve first, because small connections depend on it.
             let from_reserve = surplus.min(held.reserve_units);
             held.reserve_units -= from_reserve;
             held.common_units -= surplus - from_reserve;
@@ -270,6 +270,7 @@ impl Drop for Share {
     }
 }
 
+/// Decrements the count of connections that wait for memory when it is dropped.
 struct Waiting<'a>(&'a AtomicUsize);
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {

@@ -1,5 +1,5 @@
-//! The output to an application. Small pieces are collected in one buffer; a large value is sent without
-//! copying it, so that it is in memory once.
+//! Buffers the output to an application. Small pieces are collected in one buffer. Large values are sent
+//! without copying, so that they are in memory only once.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -9,21 +9,21 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::AsyncWrite;
 
-/// Values from this size on are not copied.
+/// Values of at least this size are not copied.
 const SHARED_MIN_BYTES: usize = 16 * 1024;
-/// A larger buffer is released once it is empty.
+/// A buffer with a larger capacity is freed once it is empty.
 const KEEP_MAX_BYTES: usize = 16 * 1024;
-/// Most pieces in one system call.
+/// The most pieces that one vectored write sends.
 const SLICES_MAX: usize = 64;
 
 #[derive(Default)]
 pub(crate) struct Output {
-    /// Goes out before `buffer`.
+    /// Finished pieces, which are sent before `buffer`.
     pieces: Pieces,
     buffer: BytesMut,
 }
 
-/// Bytes in several buffers; each is released when it has been written.
+/// A sequence of buffers. Each one is freed as soon as it has been written.
 #[derive(Default)]
 struct Pieces(VecDeque<Bytes>);
 
@@ -53,7 +53,7 @@ impl Buf for Pieces {
 }
 
 impl Output {
-    /// The buffer for small pieces.
+    /// Returns the buffer to which small pieces are appended.
     pub fn buffer(&mut self) -> &mut BytesMut {
         &mut self.buffer
     }
@@ -144,7 +144,7 @@ mod tests {
         output.put_value(large.clone());
         output.put(b"c");
         assert!(output.pieces.0.iter().any(|piece| piece.as_ptr() == large.as_ptr()));
-        // Takes a few bytes at a time, so that writes end inside of pieces.
+        // The pipe accepts few bytes at a time, so that writes end in the middle of pieces.
         let (mut stream, mut other) = tokio::io::duplex(1000);
         let reading = tokio::spawn(async move {
             let mut read = Vec::new();

@@ -1,10 +1,12 @@
-//! The pairs that a slave has open, and how others take their place while it runs.
+//! Keeps the open pairs of a slave, and replaces them when the configuration is reloaded.
 //!
-//! *Invariant:* all pairs change or none: every new address is bound before anything else happens.
-//! *Invariant:* a pair that stays as it is keeps its listener and its connections. A pair that changes keeps
-//! its socket, so that nobody finds the address closed, but none of its connections: they may have shown a
-//! password that is no longer right. The same holds for a pair that stays, when one of its databases is taken
-//! away or gets a password.
+//! *Invariant:* either all pairs change or none does. Every new address is bound before anything else
+//! happens.
+//!
+//! *Invariant:* an unchanged pair keeps its listener and its connections. A changed pair keeps its socket, so
+//! that clients never find the address closed. It loses its connections, because they may have logged in with
+//! a password that is no longer valid. A pair also counts as changed when one of its databases is removed or
+//! gets a password.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,10 +25,10 @@ use crate::listener::Socket;
 use crate::statistics::{counts, sum_up};
 use crate::{SlaveError, endpoints};
 
-/// New pairs accept nobody before it has ended.
+/// New pairs start accepting connections only after this future has completed.
 pub(super) type Ready = SharedFuture<BoxFuture<'static, ()>>;
 
-/// Of one slave.
+/// All pairs of one slave.
 pub(super) struct Pairs {
     shared: Shared,
     state: Mutex<State>,
@@ -34,19 +36,19 @@ pub(super) struct Pairs {
 
 #[derive(Default)]
 struct State {
-    /// In the order of the configuration.
+    /// The open pairs, in the order of the configuration.
     open: Vec<Endpoint>,
-    /// What was counted by pairs that are closed, so that no metric goes back.
+    /// The final counters of closed pairs. They are kept so that metrics never decrease.
     closed: Vec<(&'static str, u64)>,
-    /// One for each pair, also while the connections of a closed one end.
+    /// One task for each pair, including closed pairs whose connections are still finishing.
     tasks: JoinSet<()>,
 }
 
-/// Pairs that no longer accept.
+/// Pairs that have been asked to stop.
 pub(super) struct Closing(Vec<watch::Sender<bool>>);
 
 impl Closing {
-    /// Waits until their addresses are free, unless other pairs have them now.
+    /// Waits until these pairs have released their sockets. A socket that a new pair reuses stays open.
     pub async fn addresses_are_free(self) {
         for stop in self.0 {
             stop.closed().await;
@@ -59,7 +61,7 @@ impl Pairs {
         Pairs { shared, state: Mutex::default() }
     }
 
-    /// The sockets of these pairs, in their order: those that are open, and new ones.
+    /// Returns a socket for each pair, in order. It reuses open sockets and binds the missing ones.
     pub async fn bind(&self, wanted: &[Pair]) -> Result<Vec<Arc<Socket>>, SlaveError> {
         let mut sockets = Vec::new();
         for Pair { listen, .. } in wanted {
@@ -83,8 +85,9 @@ impl Pairs {
         state.open.iter().find(|endpoint| endpoint.pair.listen == listen).map(|it| it.socket.clone())
     }
 
-    /// Closes every pair that is not wanted as it is, and opens those that are missing on the sockets of
-    /// `bind`. Writes in flight last `in_flight_max` at most. Must be called inside a runtime.
+    /// Closes the pairs that were removed or changed, and opens the new ones on the sockets from
+    /// [`Self::bind`]. `in_flight_max` is the longest time that a write in flight can still take. Must be
+    /// called inside a Tokio runtime.
     pub fn replace(
         &self,
         wanted: &[Pair],
@@ -126,7 +129,7 @@ impl Pairs {
         Closing(closed.into_iter().map(|endpoint| endpoint.stop).collect())
     }
 
-    /// Closes all, and waits until their connections have ended.
+    /// Closes all pairs, and waits until their connections have ended.
     pub async fn close(&self) {
         let mut tasks = {
             let mut state = self.state.lock();
@@ -138,13 +141,13 @@ impl Pairs {
         while tasks.join_next().await.is_some() {}
     }
 
-    /// `ADDRESS (protocol)` of each.
+    /// Returns `ADDRESS (protocol)` for each open pair.
     pub fn listeners(&self) -> Vec<String> {
         let listener = |Endpoint { pair, .. }: &Endpoint| format!("{} ({})", pair.listen, pair.protocol);
         self.state.lock().open.iter().map(listener).collect()
     }
 
-    /// Where those listen that have refused a command with `CROSSSLOT`.
+    /// Returns the addresses of the pairs that have refused a command with `CROSSSLOT`.
     pub fn cross_slot(&self) -> Vec<String> {
         let has_refused = |endpoint: &&Endpoint| {
             endpoint.statistics.counts().iter().any(|counted| matches!(counted, ("errors_cross_slot", 1..)))
@@ -163,7 +166,7 @@ impl Pairs {
         state.open.iter().filter_map(|endpoint| endpoint.upstream.as_ref()).map(|it| it.status()).collect()
     }
 
-    /// What all of them have counted since the slave started.
+    /// Returns the counters of all pairs, open or closed, since the slave started. Names may repeat.
     pub fn counts(&self) -> Vec<(&'static str, u64)> {
         let own = &self.shared.own;
         let of_cache = if own.is_needed() { counts(&own.counters) } else { Vec::new() };
@@ -173,8 +176,9 @@ impl Pairs {
     }
 }
 
-/// Without Unix sockets whose directory is missing, as those below `/run` are after a reboot. If that leaves
-/// none, all: the start fails then, and is retried.
+/// Returns the pairs that can be opened. It skips Unix sockets whose directory is missing, as happens below
+/// `/run` after a reboot. If no pair would remain, it returns all of them, so that the start fails and is
+/// retried.
 pub(super) fn possible(wanted: &[Pair]) -> Vec<Pair> {
     let (missing, possible): (Vec<Pair>, Vec<Pair>) = wanted.iter().cloned().partition(lacks_directory);
     if possible.is_empty() {

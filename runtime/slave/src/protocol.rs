@@ -1,9 +1,9 @@
-//! The interface between an application protocol and the rest of a slave. A protocol parses bytes into
-//! requests, writes outcomes as bytes, and keeps per-connection state. Reading, writing, routing, and what
-//! may run concurrently are common to all protocols.
+//! Defines the interface between an application protocol and the rest of a slave. A protocol parses bytes
+//! into requests, writes outcomes as bytes, and keeps per-connection state. Socket I/O, routing and the
+//! ordering of commands are common to all protocols.
 //!
-//! To add a protocol: a folder next to this file with an implementation of `Protocol`, its line in
-//! `endpoints`, and its row (name, default address) in `dkc_cluster::config`.
+//! To add a protocol, implement [`Protocol`] in a folder next to this file, add a match arm in
+//! `endpoints.rs`, and add its name and default address in `dkc_cluster::config`.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
@@ -26,81 +26,84 @@ use crate::statistics::{Counters, Reset, Traffic};
 use crate::timeouts::Timeouts;
 use crate::upstream::{Dialect, Upstream};
 
-/// A protocol's state of one connection.
+/// An application protocol. A value of the implementing type is the state of one connection.
 pub(crate) trait Protocol: Sized + Send + Sync + 'static {
     /// Counters for `stats` and metrics, over all connections of a pair.
     type Statistics: Counters;
-    /// What else the connections of a pair have in common.
+    /// Other state that the connections of a pair share.
     type Common: Default + Send + Sync;
-    /// The commands of a request with several.
+    /// An iterator over the commands of a request that has several, such as a multi-get.
     type Many: Iterator<Item = Command> + Clone + Send + Sync;
-    /// The part of a request needed to answer it: its form, and its flags (quiet, opaque, ...). Cloned for a
-    /// request whose commands do not fit into one batch.
+    /// The information needed to write a request's reply, such as its form and flags (quiet, opaque). It is
+    /// cloned for a request whose commands do not fit into one batch.
     type Answer: Clone + Send + Sync;
-    /// A request that runs alone, after everything before it and before everything after it.
+    /// A request that runs outside any batch, after all earlier requests and before all later ones.
     type Alone: Send;
 
     /// The reply to a connection above the limit.
     const TOO_MANY_CONNECTIONS: &'static [u8];
 
-    /// How an upstream of the pair is spoken to.
+    /// The client side of this protocol, which the pair uses to talk to its upstream.
     const UPSTREAM: &'static dyn Dialect;
 
-    /// The state of a new connection.
+    /// Creates the state of a new connection.
     fn new(service: Arc<Service<Self>>, admission: Admission) -> Self;
 
     fn admission(&self) -> &Admission;
 
-    /// Parses the next request of the input. Before the connection is admitted only a password is one, and
-    /// little is waited for.
+    /// Parses the next request from the input. Until the connection is admitted, an implementation must
+    /// accept only logins and must not wait for a large input.
     fn parse(&mut self, input: &mut BytesMut) -> Parsed<Self>;
 
-    /// A request that `parse` has held back in the hope of more input. Called when no more input has arrived.
+    /// Returns a request that [`Self::parse`] has deferred while waiting for more input. Called when no more
+    /// input has arrived.
     fn take_deferred(&mut self) -> Option<Self::Alone> {
         None
     }
 
-    /// What `next` brings may change what other requests see of the same keys: none of those runs at the same
-    /// time.
+    /// Returns whether [`Self::next`] may issue a write that other requests for the same keys could see.
+    /// Those requests then do not run concurrently with this one.
     fn may_write(_answer: &Self::Answer) -> bool {
         false
     }
 
-    /// Whether `next` brings a write if the request finds a stale record.
+    /// Returns whether [`Self::next`] issues a write if the request finds a stale record.
     fn may_recache(_answer: &Self::Answer) -> bool {
         false
     }
 
-    /// Whether the request takes effect after all earlier commands and before all later ones, on any key.
+    /// Returns whether the request is a *barrier*, which takes effect after all earlier commands and before
+    /// all later ones, regardless of their keys.
     fn is_barrier(_answer: &Self::Answer) -> bool {
         false
     }
 
-    /// The commands that a barrier's reply leaves for the slave to run before the batch is answered, each
-    /// with the part of the reply that it belongs to.
+    /// Returns the commands that the slave must run after a barrier and before it answers the batch, such as
+    /// the publication of a script's messages. Each comes with the index of its part of the reply.
     fn afterwards(_answer: &Self::Answer, _touched: &Touched, _reply: &Reply) -> Vec<(usize, Command)> {
         Vec::new()
     }
 
-    /// Whether `afterwards` may bring a message, whatever the arguments of the request are.
+    /// Returns whether [`Self::afterwards`] may publish a message, regardless of the request's arguments.
     fn leaves_messages(_answer: &Self::Answer) -> bool {
         false
     }
 
-    /// Records the outcome of a command of `afterwards` in its part of the reply. Called in their order.
+    /// Records the outcome of a command from [`Self::afterwards`] in its part of the reply. Called in the
+    /// order of the commands.
     fn note_afterwards(_answer: &Self::Answer, _reply: &mut Reply, _part: usize, _outcome: Outcome) {}
 
-    /// A command that has to follow one of a request, now that this is its reply. It goes by the same key.
+    /// Returns the follow-up command that this reply requires, if any. It must use the same key.
     fn next(_answer: &Self::Answer, _touched: &Touched, _reply: &Reply) -> Option<Command> {
         None
     }
 
-    /// Takes the outcome of the command of `next` into the one before it.
+    /// Merges the outcome of a follow-up command from [`Self::next`] into the previous outcome.
     fn follow(_answer: &Self::Answer, outcome: &mut Outcome, next: Outcome) {
         *outcome = next;
     }
 
-    /// The command to run when a command of this request has failed with `error`.
+    /// Returns the command to run, if any, after a command of this request has failed with `error`.
     fn fallback(_answer: &Self::Answer, _touched: &Touched, _error: &RouteError) -> Option<Fallback> {
         None
     }
@@ -108,8 +111,8 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
     /// Appends the reply to a request, or to a part of it. Called in request order.
     fn answer(&mut self, answer: &Self::Answer, part: Part<'_>, output: &mut Output) -> Flow;
 
-    /// Executes a request alone and appends its reply. May wait for as long as the protocol allows. Large
-    /// replies are reserved in the connection's share, which is released once the reply is sent.
+    /// Executes a request outside any batch and appends its reply. It may wait as long as the protocol
+    /// allows. Memory for a large reply is reserved in `share` and released once the reply is sent.
     fn alone(
         &mut self,
         request: Self::Alone,
@@ -117,38 +120,39 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
         output: &mut Output,
     ) -> impl Future<Output = ()> + Send;
 
-    /// There is no memory for the rest of the request at the beginning of the input: refuses it, and discards
-    /// its remaining bytes. `Stop` ends the connection.
+    /// Refuses the incomplete request at the start of the input, because there is no memory for the rest of
+    /// it, and discards its remaining bytes. [`Flow::Stop`] ends the connection.
     fn refuse_unfinished(&mut self, input: &mut BytesMut, output: &mut Output) -> Flow;
 
     /// Removes requests from the input without executing them, because the pipeline is too long. Returns how
-    /// many more errors the client has to get. `parse` is never called after this.
+    /// many additional errors the client must receive. [`Self::parse`] is never called after this.
     fn skip(&mut self, input: &mut BytesMut) -> usize;
 
-    /// Appends one of the errors that `skip` has counted.
+    /// Appends one of the errors that [`Self::skip`] has counted.
     fn write_skipped(&self, output: &mut Output);
 
-    /// Whether the request changes nothing, so that it can be dropped when the client has disconnected.
+    /// Returns whether the request changes nothing, so that it can be dropped if the client has disconnected.
     fn only_reads(request: &Self::Alone) -> bool;
 
-    /// Whether the client gets more than answers: then its silence is not idleness, and `pushed` is waited
-    /// for beside its requests.
+    /// Returns whether the client receives pushed messages. If so, the idle timeout does not apply, and the
+    /// connection awaits [`Self::pushed`] as well as requests.
     fn is_subscribed(&self) -> bool {
         false
     }
 
-    /// Waits until there is such output, and appends it. May be dropped meanwhile. `Stop` ends the
+    /// Waits for pushed messages and appends them. The future must be cancel-safe. [`Flow::Stop`] ends the
     /// connection.
     fn pushed(&mut self, _output: &mut Output) -> impl Future<Output = Flow> + Send {
         std::future::pending()
     }
 
-    /// Ends when another client has this connection closed.
+    /// Completes when another client kills this connection.
     fn killed(&self) -> impl Future<Output = ()> + Send + use<Self> {
         std::future::pending()
     }
 
-    /// Whether the request waits for other applications. It then ends when the client closes the connection.
+    /// Returns whether the request blocks until another client acts, as `BLPOP` does. Such a request is
+    /// cancelled when its client disconnects.
     fn waits_for_others(_request: &Self::Alone) -> bool {
         false
     }
@@ -156,7 +160,7 @@ pub(crate) trait Protocol: Sized + Send + Sync + 'static {
 
 /// A command that runs after another command on the same key has failed.
 pub(crate) enum Fallback {
-    /// The client still gets the error.
+    /// The client still receives the original error, unless the clean-up fails too.
     CleanUp(Command),
     /// The client gets this command's reply, unless the key does not exist.
     Retry(Command),
@@ -164,17 +168,17 @@ pub(crate) enum Fallback {
 
 /// The result of parsing the beginning of the input.
 pub(crate) enum Parsed<P: Protocol> {
-    /// No complete request yet; at least this many bytes are missing.
+    /// The input has no complete request yet. At least `bytes_min` bytes are missing.
     NeedMore {
         bytes_min: usize,
     },
     Request(Request<P>),
     Alone(P::Alone),
-    /// Close the connection once everything before it is answered.
+    /// Close the connection once all earlier requests are answered.
     Close,
 }
 
-/// A request whose commands may run concurrently with those of others.
+/// A request that can join a batch with other requests.
 pub(crate) struct Request<P: Protocol> {
     pub commands: Commands<P::Many>,
     pub answer: P::Answer,
@@ -182,7 +186,7 @@ pub(crate) struct Request<P: Protocol> {
 
 /// The commands of a request. All of them may run concurrently.
 pub(crate) enum Commands<M> {
-    /// None: the reply is known.
+    /// The request needs no command, because its reply is already known.
     None,
     One(Command),
     Many(M),
@@ -212,12 +216,12 @@ impl<M: Iterator<Item = Command>> Iterator for Commands<M> {
     }
 }
 
-/// The key of a command, and its effect on it.
+/// The facts about a command that the batch keeps after the command has been sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Touched {
     pub key: Option<Key>,
     pub is_write: bool,
-    /// How to get a reply that was too large for the batch; `None` if the reply is always sent.
+    /// How to fetch a reply that was too large for the batch. `None` if the reply is always sent.
     pub fetch: Option<Fetch>,
     /// For an increment that creates a missing counter: the same increment without the initial value.
     pub update_only: Option<Box<Command>>,
@@ -235,18 +239,18 @@ pub(crate) enum Fetch {
 }
 
 impl Touched {
-    /// Whether the reply may be dropped and read again.
+    /// Returns whether the reply may be dropped and read again.
     pub fn is_repeatable(&self) -> bool {
         matches!(self.fetch, Some(Fetch::Record | Fetch::Operations(_)))
     }
 
-    /// Empty for a command without a key.
+    /// Returns the bytes of the key, or an empty slice for a command without a key.
     pub fn name(&self) -> &[u8] {
         self.key.as_ref().map_or(&[], |key| &key.bytes)
     }
 }
 
-/// Outcomes of one request's commands, in their order.
+/// The outcomes of some or all commands of one request, in order.
 pub(crate) struct Part<'a> {
     pub touched: &'a [Touched],
     pub outcomes: &'a mut [Outcome],
@@ -254,26 +258,26 @@ pub(crate) struct Part<'a> {
     pub is_last: bool,
 }
 
-/// Whether the rest of a request is still to be executed.
+/// Whether to continue with the rest of a request, or with the connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Flow {
     GoOn,
-    /// The reply is complete, for example an error.
+    /// Do not continue, for example because an error has completed the reply.
     Stop,
 }
 
-/// Shared by the connections of one pair.
+/// The state that the connections of one pair share.
 pub(crate) struct Service<P: Protocol> {
     pub router: Router,
     pub listen: String,
     pub namespace: Namespace,
-    /// What applications have to show.
+    /// The digest of the password that applications must present, if the pair has one.
     pub password: Option<PasswordHash>,
-    /// What other pairs say of the namespaces that can be reached from this one.
+    /// The passwords that protect the other databases of this pair.
     pub databases: Databases,
-    /// The store that applications move away from.
+    /// The store from which applications are migrating, if any.
     pub upstream: Option<Arc<Upstream>>,
-    /// Reads that need not go to the leader.
+    /// The pair's settings for cached reads and follower reads.
     pub near: ReadCache,
     pub value_max_bytes: usize,
     pub traffic: Arc<Traffic>,
@@ -283,17 +287,17 @@ pub(crate) struct Service<P: Protocol> {
     pub common: P::Common,
     pub reset: Reset,
     pub connections_max: Arc<AtomicU32>,
-    /// The start of `uptime`.
+    /// When the slave started, for `uptime`.
     pub started: Instant,
 }
 
 impl<P: Protocol> Service<P> {
-    /// `None` while all reads of the slave go to the leaders.
+    /// Returns the read cache, or `None` if no pair of the slave has used a cache or follower reads yet.
     pub fn near(&self) -> Option<&ReadCache> {
         self.near.own.is_needed().then_some(&self.near)
     }
 
-    /// Called when a write has ended that was not part of a batch.
+    /// Records a write for the read cache. Needed for writes that bypass the ordinary batch path.
     pub fn note_write(&self, command: &Command) {
         self.near().into_iter().for_each(|near| near.own.note(command));
     }

@@ -1,13 +1,15 @@
-//! Reads that need not go to the leader: from any replica, or from a cache of this slave. Both are off unless
-//! a pair asks for them.
+//! Serves reads without the leader, from any replica (follower reads) or from a cache in this slave. Both are
+//! off unless a pair enables them.
 //!
-//! *Invariant:* what was written through this slave, by any of its pairs, is in every later answer of this
-//! slave.
-//! *Invariant:* what others wrote is in an answer once it was acknowledged longer ago than the pair allows:
-//! `staleness_max_ms` for a replica, `cache.ttl_ms` for the cache, and both together where both are on.
+//! *Invariant:* a write through any pair of this slave is visible to every later read through this slave.
 //!
-//! The cache hears of others' writes from the servers (`raft/tracking.rs`) and seldom needs that bound: it is
-//! for what is lost, as where a leader is cut off from the other servers and not from this slave.
+//! *Invariant:* a write through another slave is visible at most `staleness_max_ms` after its acknowledgement
+//! with follower reads, and at most `cache.ttl_ms` after it with the cache. If both are on, the bounds add
+//! up.
+//!
+//! Servers send invalidations to the cache (`runtime/services/src/tracking.rs`), so the TTL rarely matters.
+//! It covers lost invalidations, for example when a leader is cut off from the other servers but not from
+//! this slave.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -26,45 +28,47 @@ use crate::key_access::uses_of;
 use crate::statistics::{add, counters};
 use crate::tracked::Tracked;
 
-/// Keys that share a place in a table of late writes are taken for each other, which costs a read of the
-/// leader.
+/// The number of buckets in a table of write times. Keys in the same bucket are indistinguishable, so a
+/// collision costs an unnecessary read from the leader.
 const WRITTEN_PLACES: usize = 4096;
-/// What no server tracks is answered from memory for so long at most: it was read by way of another server,
-/// or from one of an earlier release.
+/// The TTL limit for entries that no server tracks, because the read was relayed by another server or
+/// answered by an older release.
 const UNTRACKED_TTL_MAX: Duration = Duration::from_millis(100);
-/// Larger values are not cached: one would take the place of many.
+/// Larger values are not cached, because each would evict many small ones.
 const CACHED_MAX_BYTES: usize = 64 * 1024;
-/// What an entry takes beside its key and its value.
+/// The estimated overhead of an entry, in addition to its key and value.
 const ENTRY_BYTES: u64 = 200;
-/// A guess at the size of an entry, for the table.
+/// The assumed average size of an entry, used to size the cache's table.
 const USUAL_BYTES: u64 = 512;
 
 counters!(
-    /// Of a slave: gets that its cache answered, and those that it could not answer.
+    /// The hits and misses of a slave's cache.
     CacheCounters:
     cache_hits,
     cache_misses,
 );
 
-/// When keys were last written: milliseconds from the start of the slave, and 1; 0 if there was no write.
+/// The time of the last write to each bucket of keys, and of the last write that may have affected all keys.
+/// Times are milliseconds since the slave's start plus 1, so that 0 means no write.
 struct WriteTimes {
     places: Box<[AtomicU64]>,
     all: AtomicU64,
 }
 
-/// What all pairs of a slave know of its own writes, and their cache.
+/// The recent writes and the read cache, shared by all pairs of a slave.
 pub(crate) struct RecentWrites {
     started: Instant,
-    /// From the first pair on that needs it. Before, nothing is noted.
+    /// Set once any pair has used a cache or follower reads. Until then, writes are not recorded.
     is_needed: AtomicBool,
     written: WriteTimes,
-    /// By others, as servers tell. Only the cache goes by it: a replica may still lack such a write.
+    /// The times of invalidations from servers. Only the cache uses them, because follower reads are allowed
+    /// to miss the writes of other slaves.
     told: WriteTimes,
-    /// When a reply came last that no server tracks.
+    /// When the last reply arrived that no server tracks.
     untracked: AtomicU64,
-    /// By the fingerprints of their keys. There from the first pair on that has a cache.
+    /// The cached records by key fingerprint. Created when the first pair with a cache opens.
     cache: OnceLock<Cache<u64, Cached, Weight>>,
-    /// An age is measured with a clock that stands still while the host does.
+    /// Detects that the host was suspended. The monotonic clock stops then, so entries would look too young.
     standstill: Standstill,
     pub counters: CacheCounters,
     pub tracked: Tracked,
@@ -74,7 +78,7 @@ pub(crate) struct RecentWrites {
 struct Cached {
     key: Key,
     record: Record,
-    /// When it was asked for.
+    /// When the read was sent. The entry's age counts from here.
     asked: Instant,
     is_tracked: bool,
 }
@@ -106,7 +110,7 @@ impl WriteTimes {
         &self.places[fingerprint as usize % WRITTEN_PLACES]
     }
 
-    /// Time never goes back here, whoever notes it last.
+    /// Records a write. The stored time never decreases, even if concurrent calls arrive out of order.
     fn note(&self, fingerprint: u64, now_ms: u64) {
         self.place(fingerprint).fetch_max(now_ms, Ordering::SeqCst);
     }
@@ -115,7 +119,7 @@ impl WriteTimes {
         self.all.fetch_max(now_ms, Ordering::SeqCst);
     }
 
-    /// Whether the key may have been written at this time or later.
+    /// Returns whether the key may have been written at `since_ms` or later.
     fn is_since(&self, fingerprint: u64, since_ms: u64) -> bool {
         self.place(fingerprint).load(Ordering::SeqCst).max(self.all.load(Ordering::SeqCst)) >= since_ms
     }
@@ -136,8 +140,9 @@ impl RecentWrites {
         }
     }
 
-    /// To be called before these pairs are opened. Writes that begin before the first one needs this are not
-    /// noted: they end within `unnoted_max`, and until then any key may have been written.
+    /// Sizes the cache for these pairs, and starts recording writes if one of them needs it. Call this before
+    /// opening the pairs. Writes that are already in flight are not recorded. They end within `unnoted_max`,
+    /// so every key counts as written until then.
     pub fn serve(&self, pairs: &[Pair], unnoted_max: Duration) {
         let bytes: u64 = pairs.iter().filter_map(|pair| pair.cache.as_ref()).map(|cache| cache.bytes).sum();
         match bytes {
@@ -161,7 +166,8 @@ impl RecentWrites {
         self.started.elapsed().as_millis() as u64 + 1
     }
 
-    /// Called when a write begins, and when it has ended, however it did.
+    /// Records a write and evicts its keys from the cache. Called when the write begins and again when it
+    /// ends, whatever its outcome.
     pub fn note(&self, command: &Command) {
         let Command::Write(write) = command else { return };
         if write.has_unnamed_keys() {
@@ -174,7 +180,7 @@ impl RecentWrites {
 
     fn drop_one(&self, written: &WriteTimes, fingerprint: u64) {
         written.note(fingerprint, self.now_ms());
-        // After the note: who is about to keep what was read before looks for it afterwards.
+        // Evict after recording the time. A concurrent `keep` checks that time again after its insert.
         self.cache.get().into_iter().for_each(|cache| drop(cache.remove(&fingerprint)));
     }
 
@@ -190,7 +196,7 @@ impl RecentWrites {
         if record.value.len() > CACHED_MAX_BYTES || has_changed() {
             return;
         }
-        // A value is a slice of all that came with it.
+        // Copy the bytes, because a slice would keep the whole received frame alive.
         let record = Record { value: Bytes::copy_from_slice(&record.value), ..record.clone() };
         let key = Key { bytes: Bytes::copy_from_slice(&key.bytes), ..key.clone() };
         let is_tracked = self.untracked.load(Ordering::SeqCst) < asked_ms;
@@ -218,14 +224,14 @@ impl CachedReads for RecentWrites {
     }
 }
 
-/// Of one pair.
+/// One pair's access to the cache and to follower reads.
 pub(crate) struct ReadCache {
     pub own: Arc<RecentWrites>,
     staleness_max_ms: Option<u32>,
     cache_ttl: Option<Duration>,
 }
 
-/// What is to be remembered of calls on their way.
+/// The commands in flight and their start time, which [`ReadCache::learn`] needs when the replies arrive.
 pub(crate) struct PendingCalls {
     commands: Vec<Command>,
     at: Instant,
@@ -233,7 +239,7 @@ pub(crate) struct PendingCalls {
 }
 
 impl ReadCache {
-    /// Whether the pair may answer with what is not the latest.
+    /// Returns whether the pair may answer with outdated values.
     pub fn may_be_stale(&self) -> bool {
         self.staleness_max_ms.is_some() || self.cache_ttl.is_some()
     }
@@ -246,7 +252,7 @@ impl ReadCache {
         }
     }
 
-    /// The record of a plain read, if it is cached and young enough.
+    /// Returns the cached record for a plain get, if it is within the TTL and has not expired.
     pub fn cached(&self, command: &Command) -> Option<Record> {
         let (Command::Read(Read::Get { key }), Some(ttl)) = (command, self.cache_ttl) else { return None };
         let cached = self.own.cache.get()?.get(&key.fingerprint());
@@ -261,8 +267,8 @@ impl ReadCache {
         record
     }
 
-    /// Lets any replica answer the reads among these calls, but for keys that this slave wrote lately. What
-    /// the cache is to keep, servers track.
+    /// Allows follower reads for these calls, except for keys that this slave wrote recently. If the pair has
+    /// a cache, it also asks the servers to track the keys of plain gets.
     pub fn prepare(&self, calls: &mut [Call]) -> PendingCalls {
         let asked = PendingCalls {
             commands: calls.iter().map(|call| call.command.clone()).collect(),
@@ -286,7 +292,7 @@ impl ReadCache {
         asked
     }
 
-    /// Notes the writes that have ended, and keeps what was read.
+    /// Records the finished writes, and caches the records that were read.
     pub fn learn(&self, asked: &PendingCalls, outcomes: &[Result<Reply, RouteError>]) {
         for (command, outcome) in asked.commands.iter().zip(outcomes) {
             match (command, outcome) {
@@ -355,7 +361,7 @@ mod tests {
         assert_eq!(near.cached(&get("over")), None, "it has expired");
         near.own.note(&set("k"));
         assert_eq!(near.cached(&get("k")), None);
-        // A read that was on its way while the key was written.
+        // This read was in flight while the key was written.
         near.learn(&asked, &[record(None), record(None)]);
         assert_eq!(near.cached(&get("k")), None);
         let flush = Command::Write(Write::Flush { namespace: Default::default(), after_ms: 0 });
@@ -373,7 +379,7 @@ mod tests {
         read(&near, "k");
     }
 
-    /// Reads it until it is kept: not in the millisecond of a change.
+    /// Reads a key until it is cached. A read in the same millisecond as a change is not cached.
     fn read(near: &ReadCache, name: &'static str) {
         let until = Instant::now() + Duration::from_secs(20);
         while near.cached(&get(name)).is_none() {
@@ -415,7 +421,7 @@ mod tests {
         assert_eq!((is_young_later("tracked"), is_young_later("k")), (true, false));
     }
 
-    /// A slave that has served pairs without it before.
+    /// The slave has served pairs without a cache or follower reads before.
     #[test]
     fn while_writes_may_be_on_their_way_that_nobody_noted_only_the_leader_answers() {
         let near = near_after(Duration::from_secs(3600));

@@ -1,7 +1,7 @@
-//! The last ring map and its servers, saved across restarts. Written whenever they change (auto
-//! configuration), so that a slave starts even if every server in its configuration has been replaced.
+//! Saves the latest ring map and its servers whenever they change. With these files a slave starts even if
+//! every server in its configuration has been replaced.
 //!
-//! *Invariant:* these files are optional: when they are missing or damaged, the configuration is enough.
+//! *Invariant:* the files are optional. If they are missing or damaged, the slave uses its configuration.
 
 use std::io;
 use std::path::Path;
@@ -16,9 +16,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::Slave;
 
-/// In the data directory: the last ring map, as it came over the wire.
+/// The file in the data directory that holds the latest ring map in its wire encoding.
 const RING_FILE: &str = "ring";
-/// In the data directory: the servers of that map, readable for operators too.
+/// The file in the data directory that lists the servers of that map, in a form that operators can read.
 const SERVERS_FILE: &str = "servers.yaml";
 /// The mode of both files, which contain no secrets.
 const FILE_MODE: u32 = 0o644;
@@ -37,7 +37,8 @@ pub(super) struct SavedRing {
 }
 
 impl SavedRing {
-    /// The saved servers, then those of the configuration that are not among them.
+    /// Loads the saved ring map and servers, and appends the configured servers that are not among them.
+    /// Files of another cluster are ignored.
     pub fn load(directory: &Path, config: &NodeConfig) -> SavedRing {
         let data = directory.join(layout::DATA_DIR);
         let ring = read(&data.join(RING_FILE), |bytes| decode_ring(bytes).map_err(|error| error.to_string()));

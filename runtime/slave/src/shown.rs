@@ -1,11 +1,11 @@
-//! What a pair shows of the counters, to whoever asks it: since the start of the slave, or since one of its
-//! clients has reset them.
+//! Provides the counters that a pair reports in `stats` and `INFO`. They count from the start of the slave,
+//! or from the last reset by one of the pair's clients.
 
 use crate::protocol::{Protocol, Service};
 use crate::statistics::counts;
 
 impl<P: Protocol> Service<P> {
-    /// Of the slave's connections, then of the pair's commands.
+    /// Returns the slave's traffic counters, followed by the pair's command counters.
     fn counted(&self) -> Vec<(&'static str, u64)> {
         counts(&self.traffic.counters).into_iter().chain(counts(&*self.statistics)).collect()
     }

@@ -1,11 +1,11 @@
-//! Who the connections of a slave belong to, so that one user of the host cannot lock out the others. No
-//! source is counted until `connections_max` is reached; beyond it there is a reserve, which admits only
-//! users with few connections.
+//! Attributes connections to local users, so that one user of the host cannot lock out the others. Below
+//! `connections_max` every connection is accepted. Above it there is a reserve, which admits only users with
+//! few connections.
 //!
-//! A connection over TCP does not say whose it is. The kernel's table does, for all at once; it is read only
-//! in the reserve, and once for everybody who waits for it.
+//! A TCP connection does not identify its user, but the kernel's socket tables in `/proc` do. The slave reads
+//! them only for connections that need the reserve, and one read serves all waiting connections.
 //!
-//! *Invariant:* a user with `connections_max` connections gets no further one.
+//! *Invariant:* a user with `connections_max` connections gets no further connection.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -16,25 +16,26 @@ use dkc_platform::socket_table::{ESTABLISHED, TABLES, address};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The tables are not read more often: with many connections that takes milliseconds.
+/// The minimum interval between reads of the kernel's tables. With many connections a read takes
+/// milliseconds.
 const READ_PAUSE: Duration = Duration::from_millis(200);
-/// The reserve is this part of `connections_max`, and a user may have this part of the reserve.
+/// The reserve is `connections_max` divided by this. One user may have the reserve divided by this.
 const RESERVE_PART: u32 = 4;
 
 /// Where an accepted connection comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Source {
-    /// A user, as a Unix socket tells it.
+    /// The user id from the peer credentials of a Unix socket.
     User(u32),
-    /// The other end of a connection. One from another host has no known user.
+    /// The peer address of a TCP connection. A connection from another host has no known user.
     Port(SocketAddr),
     Unknown,
 }
 
-/// Of one slave.
+/// The connections of one slave, counted by user.
 #[derive(Default)]
 pub(super) struct Sources {
-    /// Connections over Unix sockets.
+    /// The number of Unix socket connections by user id.
     unix: Mutex<HashMap<u32, u32>>,
     listeners: Mutex<Vec<SocketAddr>>,
     census: tokio::sync::Mutex<Option<Census>>,
@@ -58,7 +59,7 @@ impl Drop for Counted {
     }
 }
 
-/// The owners of the connections over TCP.
+/// A snapshot of the users that own the TCP connections.
 struct Census {
     begun: Instant,
     users: HashMap<SocketAddr, u32>,
@@ -66,7 +67,7 @@ struct Census {
 }
 
 impl Sources {
-    /// Where the pairs listen from now on.
+    /// Sets the TCP addresses on which the pairs listen.
     pub fn listen_on(&self, addresses: Vec<SocketAddr>) {
         *self.listeners.lock() = addresses;
     }
@@ -77,7 +78,7 @@ impl Sources {
         Some(Counted { sources: self.clone(), user })
     }
 
-    /// Whether a connection may use the reserve, when so many are open.
+    /// Returns whether a new connection may use the reserve while `open` connections exist.
     pub async fn may_enter(&self, source: Source, open: u32, connections_max: u32) -> bool {
         let reserve = connections_max / RESERVE_PART;
         if open >= connections_max.saturating_add(reserve) {
@@ -105,7 +106,7 @@ impl Sources {
             Source::Port(port) => census.users.get(&port).copied(),
             Source::Unknown => None,
         };
-        // Itself is counted already.
+        // The count already includes the new connection.
         let count = |user| {
             census.counts.get(&user).copied().unwrap_or(0) + self.unix.lock().get(&user).copied().unwrap_or(0)
         };
@@ -113,7 +114,7 @@ impl Sources {
     }
 }
 
-/// The other end of each open connection to these listeners, and whose it is.
+/// Returns the client address and the user id of each local connection to these listeners.
 fn owners(listeners: &[SocketAddr]) -> HashMap<SocketAddr, u32> {
     let mut owners = HashMap::new();
     for table in TABLES {
@@ -124,8 +125,8 @@ fn owners(listeners: &[SocketAddr]) -> HashMap<SocketAddr, u32> {
     owners
 }
 
-/// `sl local_address rem_address st tx:rx tr:when retrnsmt uid …`: a socket of a client has the listener as
-/// its remote address.
+/// Parses a line of the kernel's table, `sl local_address rem_address st tx:rx tr:when retrnsmt uid …`.
+/// Returns the address and user id if the socket is a client, that is, if its remote address is a listener.
 fn client_of(line: &str, listeners: &[SocketAddr]) -> Option<(SocketAddr, u32)> {
     let mut columns = line.split_ascii_whitespace().skip(1);
     let (local, remote, state) = (columns.next()?, columns.next()?, columns.next()?);

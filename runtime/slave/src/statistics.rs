@@ -1,5 +1,5 @@
-//! A slave's counters, independent of the protocol: for `stats`, for metrics and for status. Counted since
-//! the start; what a pair shows of them is in `shown`.
+//! Defines the protocol-independent counters of a slave, for `stats`, `INFO`, metrics and status. They count
+//! from the slave's start. `shown.rs` applies the resets of clients.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
@@ -10,11 +10,11 @@ use parking_lot::Mutex;
 
 /// A set of counters with names.
 pub(crate) trait Counters: Default + Send + Sync + 'static {
-    /// Every counter with its name, in the order in which they are shown.
+    /// Returns every counter with its name, in display order.
     fn counters(&self) -> Vec<(&'static str, &AtomicU64)>;
 }
 
-/// A struct of counters and its `Counters`.
+/// Defines a struct of atomic counters and implements [`Counters`] for it.
 macro_rules! counters {
     ($(#[$about:meta])* $struct:ident: $($name:ident),* $(,)?) => {
         $(#[$about])*
@@ -32,9 +32,9 @@ macro_rules! counters {
 pub(crate) use counters;
 
 counters!(
-    /// Over all connections of any protocol. `auth_cmds` are passwords that were shown, `auth_errors` wrong
-    /// ones. `errors` are commands that ended with a definite error, `outcomes_unknown` those with an unknown
-    /// outcome.
+    /// Counters over all connections of all protocols. `auth_cmds` counts login attempts, and `auth_errors`
+    /// the failed ones. `errors` counts commands that ended with a definite error, and `outcomes_unknown`
+    /// commands with an unknown outcome.
     TrafficCounters:
     total_connections,
     rejected_connections,
@@ -47,17 +47,17 @@ counters!(
     outcomes_unknown,
 );
 
-/// Of one slave.
+/// The client traffic of one slave.
 #[derive(Default)]
 pub(crate) struct Traffic {
-    /// Open connections of applications.
+    /// The number of open client connections.
     connections: AtomicU32,
-    /// Connections that wait for an element of a list or sorted set.
+    /// The number of connections that wait in a blocking command.
     blocked: AtomicU32,
-    /// Connections that have not shown the password of their pair yet.
+    /// The connections that have not authenticated yet.
     pub logins: Handshakes,
     pub counters: TrafficCounters,
-    /// Of batches: from the last byte of what an application has sent together to the last answer.
+    /// The time from sending a batch's commands to receiving their last outcome.
     pub latency: Histogram,
 }
 
@@ -117,7 +117,7 @@ pub(crate) fn sum_up(counters: impl IntoIterator<Item = (&'static str, u64)>) ->
     sums
 }
 
-/// Writes the counters; those of the same name are added up.
+/// Writes the counters as Prometheus metrics, after adding up counters of the same name.
 pub(crate) fn write_metrics(text: &mut Text, counters: Vec<(&'static str, u64)>) {
     for (name, sum) in sum_up(counters) {
         let full = match name {
@@ -129,10 +129,10 @@ pub(crate) fn write_metrics(text: &mut Text, counters: Vec<(&'static str, u64)>)
     }
 }
 
-/// What the counters were when a client reset them, in their order. Empty before.
+/// The values of the counters at the last reset by a client, in display order. Empty before the first reset.
 ///
-/// *Invariant:* no counter ever goes back. A client resets what its own pair shows; metrics, `status` and
-/// other pairs are the operator's.
+/// *Invariant:* the counters themselves never decrease. A reset affects only the numbers that the client's
+/// own pair reports, and not the metrics, `status` or other pairs.
 #[derive(Default)]
 pub(crate) struct Reset(Mutex<Vec<u64>>);
 
@@ -141,7 +141,7 @@ impl Reset {
         *self.0.lock() = counted.iter().map(|(_, count)| *count).collect();
     }
 
-    /// What was counted since then.
+    /// Subtracts the values at the last reset from `counted`.
     pub fn since(&self, mut counted: Vec<(&'static str, u64)>) -> Vec<(&'static str, u64)> {
         let before = self.0.lock();
         counted
@@ -152,7 +152,7 @@ impl Reset {
     }
 }
 
-/// The current counters.
+/// Returns the current value of every counter.
 pub(crate) fn counts(counters: &impl Counters) -> Vec<(&'static str, u64)> {
     let load = |(name, counter): (&'static str, &AtomicU64)| (name, counter.load(Ordering::Relaxed));
     counters.counters().into_iter().map(load).collect()

@@ -1,7 +1,8 @@
 //! Closes client connections that are idle for too long, do not finish a request, or do not read their
-//! replies. One task checks all connections once a second; a connection only records what it waits for, so
-//! that a request needs no timer. When a pair stops, the same records tell which of its connections are doing
-//! nothing.
+//! replies.
+//!
+//! One task checks all connections once a second. A connection only records what it is waiting for, so a
+//! request needs no timer. When a pair stops, the same records identify its idle connections.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -16,40 +17,40 @@ use crate::statistics::{Traffic, add};
 
 /// How often connections are checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Timeout of unfinished requests and unread replies while another connection waits for memory.
+/// The timeout, in ticks, for unfinished requests and unread replies while a connection waits for memory.
 const SHORT_MAX_POLLS: u32 = 3;
 
-/// For TLS and the password of a connection that needs them.
+/// The time that a connection has for its TLS handshake and login.
 const LOGIN_MAX: Duration = Duration::from_secs(10);
 
-/// What a connection waits for.
+/// The event that a connection is waiting for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WaitsFor {
-    /// For something other than its application.
+    /// The connection is not waiting for its client. No timeout applies.
     Nothing = 0,
-    /// For a request to begin.
+    /// The first byte of the next request.
     Request = 1,
-    /// For the rest of a request.
+    /// The rest of an incomplete request.
     Rest = 2,
-    /// For its replies to be read.
+    /// The client must read its replies.
     Taking = 3,
-    /// For a TLS handshake, or a password.
+    /// A TLS handshake or a password.
     Login = 4,
-    /// For what other applications do, as a blocking pop does.
+    /// An action of another client, as in a blocking pop or a subscription. No timeout applies.
     Others = 5,
 }
 
 impl WaitsFor {
-    /// Nothing is carried out meanwhile, and no reply is on its way.
+    /// The states in which no request is executing and no reply is being sent.
     const IDLE: [WaitsFor; 4] = [WaitsFor::Request, WaitsFor::Rest, WaitsFor::Login, WaitsFor::Others];
 }
 
-/// The timeouts.
+/// The configured timeouts of client connections.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {
-    /// For a request to begin.
+    /// How long a connection may wait for the next request.
     pub idle: Duration,
-    /// For the rest of a request, and for replies to be read.
+    /// How long a client may take to finish a request or to read its replies.
     pub stall: Duration,
 }
 
@@ -75,11 +76,11 @@ impl Limits {
     }
 }
 
-/// What one connection waits for, and since which tick.
+/// The event that one connection is waiting for, and the tick at which the wait began.
 #[derive(Debug, Default)]
 pub(crate) struct WaitState {
     waiting: AtomicU64,
-    /// Of its pair.
+    /// Set when the connection's pair stops.
     is_ending: Arc<AtomicBool>,
 }
 
@@ -88,7 +89,7 @@ impl WaitState {
         WaitState { waiting: AtomicU64::new(0), is_ending }
     }
 
-    /// The pair has stopped: nothing new is begun.
+    /// Returns whether the pair has stopped, in which case the connection must not begin a new request.
     pub fn is_ending(&self) -> bool {
         self.is_ending.load(Ordering::Relaxed)
     }
@@ -104,7 +105,7 @@ impl WaitState {
     }
 }
 
-/// Of one slave.
+/// Enforces the timeouts of all connections of one slave.
 pub(crate) struct Timeouts {
     limits: Mutex<Limits>,
     memory: Arc<Memory>,
@@ -124,17 +125,18 @@ impl Timeouts {
         }
     }
 
-    /// Applies to all connections from the next tick on.
+    /// Changes the timeouts for all connections, starting with the next tick.
     pub fn set_limits(&self, limits: Limits) {
         *self.limits.lock() = limits;
     }
 
-    /// How long an application may leave its answers unread.
+    /// Returns how long an application may leave its replies unread.
     pub fn stall(&self) -> Duration {
         self.limits.lock().stall
     }
 
-    /// The connection begins to wait; if it waited for the same thing already, that timer keeps running.
+    /// Records the start of a wait. If the connection was already waiting for the same event, its timer keeps
+    /// running.
     pub fn note(&self, noted: &WaitState, waiting: WaitsFor) {
         if noted.get().0 != waiting as u8 {
             let since = u64::from(self.looks.load(Ordering::Relaxed));
@@ -147,7 +149,7 @@ impl Timeouts {
         self.connections.lock().push((noted, task));
     }
 
-    /// Closes the connections of pairs that have stopped, but for those that are answered just now.
+    /// Closes the idle connections of stopped pairs. Connections with a request in progress stay open.
     pub fn end_waiting(&self) {
         let connections = self.connections.lock();
         let ending = connections.iter().filter(|(noted, _)| noted.is_ending() && noted.is_idle());

@@ -1,7 +1,9 @@
-//! The keys that clients keep copies of (`CLIENT TRACKING`). Servers tell the slave when one changes, as they
-//! do for its own cache, and the slave tells those clients, once.
+//! Tracks the keys that clients cache (`CLIENT TRACKING`). Servers send the slave an invalidation when such a
+//! key changes, as they do for the slave's own cache. The slave forwards it to the clients and forgets the
+//! key.
 //!
-//! *Invariant:* a key is noted here before it is read, and is not forgotten without its clients being told.
+//! *Invariant:* a key is registered here before it is read, and is never forgotten without an invalidation to
+//! its clients.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -11,24 +13,26 @@ use bytes::Bytes;
 use dkc_kv::Key;
 use parking_lot::Mutex;
 
-/// A leader that is cut off from the other servers tells nothing, so all copies are given up this often.
+/// The interval at which all keys are invalidated. This bounds staleness, because a leader that is cut off
+/// from the other servers sends no invalidations.
 const TRUSTED_MAX: Duration = Duration::from_secs(60);
 const TRACKED_MAX_BYTES: usize = 16 * 1024 * 1024;
-/// What a key takes beside its bytes, about.
+/// The estimated overhead of a tracked key, in addition to its bytes.
 const ENTRY_BYTES: usize = 128;
 
-/// A client with copies.
+/// A client that caches keys and receives their invalidations.
 pub(crate) trait Keeper: Send + Sync {
-    /// `None`: all keys. Does not block.
+    /// Invalidates one key, or all keys for `None`. Must not block.
     fn invalidate(&self, key: Option<Bytes>);
 }
 
+/// The tracked keys of all clients of a slave.
 #[derive(Default)]
 pub(crate) struct Tracked(Mutex<Copies>);
 
 #[derive(Default)]
 struct Copies {
-    /// By fingerprint and the keeper's address.
+    /// The tracked keys, indexed by key fingerprint and the address of the client's `Keeper`.
     all: BTreeMap<(u64, usize), (Bytes, Weak<dyn Keeper>)>,
     bytes: usize,
 }
@@ -49,7 +53,7 @@ impl Copies {
 impl Tracked {
     pub fn note(&self, key: &Key, keeper: &Arc<dyn Keeper>) {
         let (copies, id) = (&mut *self.0.lock(), (key.fingerprint(), Arc::as_ptr(keeper).addr()));
-        // Fingerprints are spread evenly, so the next one is any one.
+        // Fingerprints are evenly distributed, so evicting the next entry amounts to random eviction.
         while copies.bytes > TRACKED_MAX_BYTES
             && let Some(((next, _), _)) = copies.all.range(id..).chain(&copies.all).next()
         {
@@ -72,6 +76,7 @@ impl Tracked {
         keepers.values().filter_map(Weak::upgrade).for_each(|keeper| keeper.invalidate(None));
     }
 
+    /// Invalidates all keys every [`TRUSTED_MAX`]. Never returns.
     pub async fn keep_young(&self) {
         loop {
             tokio::time::sleep(TRUSTED_MAX).await;

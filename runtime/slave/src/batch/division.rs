@@ -1,4 +1,4 @@
-//! Divides a batch in which a command needs more than its place in a run.
+//! Splits a batch when one of its commands cannot be completed within a run.
 //!
 //! A write joins a batch behind an `mg` or `gat` on the assumption that the record is small and fresh. On a
 //! pair with an upstream, it also assumes that its key can be fetched. The connection checks both before it
@@ -15,12 +15,12 @@ impl<P: Protocol> PipelineBatch<P> {
         self.roles[later].depends_on(key(later), self.roles[earlier], key(earlier))
     }
 
-    /// Whether a later command must take effect after the command at this position.
+    /// Returns whether a later command must take effect after the command at this position.
     pub fn has_dependent(&self, place: usize) -> bool {
         (place + 1..self.calls.len()).any(|later| self.depends(later, place))
     }
 
-    /// The positions and keys of the commands whose records have to be probed before the batch runs.
+    /// Returns the positions and keys of the commands whose records must be probed before the batch runs.
     pub fn probes(&self) -> Vec<(usize, Key)> {
         let open = (0..self.calls.len()).filter(|place| self.roles[*place].probe_max_bytes.is_some());
         if !open.clone().any(|place| self.has_dependent(place)) {
@@ -41,7 +41,7 @@ impl<P: Protocol> PipelineBatch<P> {
         }
     }
 
-    /// Makes `divide` separate all commands that depend on each other.
+    /// Removes the lanes, so that [`Self::divide`] separates all commands that depend on each other.
     pub fn close_lanes(&mut self) {
         self.lanes = None;
     }

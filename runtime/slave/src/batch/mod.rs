@@ -1,9 +1,11 @@
-//! Pipelined requests of one application that are executed together and answered in order. It knows which
-//! keys are read and written and how much, and nothing of the protocol.
+//! Collects the pipelined requests of one connection into a batch, which is executed together and answered in
+//! order. A batch knows the keys and sizes of its commands, but nothing about the protocol.
 //!
-//! *Invariant:* if a command depends on another command of the batch (`order`), both are in the same lane. A
-//! lane consists of the commands for one tablet, and they take effect in order. All other commands run
-//! concurrently.
+//! A *lane* consists of the batch's commands for one tablet, and exists only if some of them depend on each
+//! other. The writes of a lane are sent as a *run*, which the leader executes in order in one log entry.
+//!
+//! *Invariant:* if a command depends on another command of the batch (see `order.rs`), both are in the same
+//! lane and take effect in order. All other commands run concurrently.
 
 mod division;
 mod order;
@@ -19,26 +21,28 @@ pub(super) use order::{SMALL_MAX_BYTES, names_publish};
 
 use crate::protocol::{Commands, Fetch, Outcome, Part, Protocol, Request, Touched};
 
-/// Most commands of a batch; a longer pipeline is executed in several.
+/// The most commands in a batch. A longer pipeline is executed in several batches.
 pub(super) const BATCH_MAX: usize = 128;
-/// Most requests of a batch. Many have no command, such as the requests that a transaction queues.
+/// The most requests in a batch. Many requests have no command, for example those that a transaction queues.
 const REQUESTS_MAX: usize = 8 * BATCH_MAX;
-/// Most bytes of values in all writes of a batch.
+/// A batch is full once the values of its writes reach this size.
 const WRITES_MAX_BYTES: usize = 8 * 1024 * 1024;
 
+/// The requests that a connection executes together. `calls`, `touched` and `roles` have one element for each
+/// command, and `answers` has one for each request.
 pub(super) struct PipelineBatch<P: Protocol> {
     calls: Vec<Call>,
     reads_max: usize,
     calls_max: usize,
-    /// The key of each call.
+    /// The key of each call, and how to fetch its reply again.
     touched: Vec<Touched>,
     roles: Vec<Role>,
     answers: Vec<Pending<P::Answer>>,
     has_writes: bool,
-    /// No command is a barrier or may change anything.
+    /// True while all commands are plain reads and none is a barrier.
     has_reads_only: bool,
     written_bytes: usize,
-    /// Set when the first command depends on another one.
+    /// Created when a command first depends on another one.
     lanes: Option<Lanes>,
     /// A command may leave messages that the slave publishes after the batch. A later message must not
     /// overtake them.
@@ -52,7 +56,7 @@ pub(super) struct PipelineBatch<P: Protocol> {
 #[derive(Clone)]
 struct Lanes {
     placement: Placement,
-    /// The tablet of each call, as far as `locate` has got.
+    /// The tablet of each call that [`Self::locate`] has processed so far.
     tablets: Vec<Option<TabletId>>,
     /// The tablets whose commands must take effect in order.
     open: BTreeSet<TabletId>,
@@ -65,7 +69,7 @@ impl Lanes {
     }
 }
 
-/// How a batch with lanes or a barrier is executed. All lists hold positions of commands.
+/// The execution plan of a batch with lanes or a barrier. All lists hold positions of commands.
 #[derive(Default)]
 pub(super) struct Plan {
     /// For each lane, its writes and the reads that must come before one of them.
@@ -86,7 +90,8 @@ pub(super) struct Pending<A> {
 }
 
 impl<P: Protocol> PipelineBatch<P> {
-    /// A batch of at most `reads_max` commands, or `calls_max` once it has a write. Both are one or more.
+    /// Creates a batch for at most `reads_max` commands, or `calls_max` once it has a write. Both limits must
+    /// be at least 1.
     pub fn new(reads_max: usize, calls_max: usize) -> PipelineBatch<P> {
         PipelineBatch {
             calls: Vec::new(),
@@ -167,8 +172,9 @@ impl<P: Protocol> PipelineBatch<P> {
         self.calls.push(Call { reply_is_bounded, ..Call::from(command) });
     }
 
-    /// Whether the commands can join the batch: all of them fit or would not even fit into an empty batch,
-    /// and a lane can keep each one behind the commands that it depends on. Opens those lanes.
+    /// Returns whether the request can join the batch, and opens the lanes that it needs. An empty batch
+    /// accepts any request. Otherwise all commands must fit, and a lane must be able to keep each one behind
+    /// the commands that it depends on.
     fn makes_room_for(&mut self, request: &Request<P>, router: Option<&Router>) -> bool {
         if self.calls.is_empty() {
             return true;
@@ -189,7 +195,7 @@ impl<P: Protocol> PipelineBatch<P> {
         has_room
     }
 
-    /// Adds the lane that the command needs to `needed`.
+    /// Returns whether one command can join the batch, and adds the lane that it needs to `needed`.
     fn can_join(
         &mut self,
         command: &Command,
@@ -210,7 +216,8 @@ impl<P: Protocol> PipelineBatch<P> {
         if before.peek().is_none() {
             return true;
         }
-        // Waiting for reads costs no log entry, and keeps them out of the log.
+        // If the batch has only reads, start a new batch. That costs no extra log entry, and it keeps the
+        // reads out of the log.
         let Some(key) = key.filter(|_| self.has_writes) else { return false };
         if self.lanes.is_none() {
             let placement = router.and_then(Router::placement);
@@ -228,7 +235,8 @@ impl<P: Protocol> PipelineBatch<P> {
         can_follow && (lanes.open.contains(&tablet) || lanes.placement.takes_runs(key))
     }
 
-    /// Searches the arguments of each script at most once, and only if a message follows it.
+    /// Returns whether a command of the batch may leave messages for the slave to publish. It searches the
+    /// arguments of each script at most once, and only if a message follows the script.
     fn may_leave_messages(&mut self) -> bool {
         let searched = std::mem::replace(&mut self.searched_calls, self.calls.len());
         self.leaves_messages = self.leaves_messages
@@ -236,7 +244,7 @@ impl<P: Protocol> PipelineBatch<P> {
         self.leaves_messages
     }
 
-    /// Whether a command of the batch may depend on another one.
+    /// Returns whether a command of the batch may depend on another one.
     pub fn has_lanes(&self) -> bool {
         self.lanes.as_ref().is_some_and(|lanes| !lanes.open.is_empty())
     }
@@ -245,12 +253,13 @@ impl<P: Protocol> PipelineBatch<P> {
         &self.calls
     }
 
-    /// The positions of each request's commands.
+    /// Returns the positions of each request's commands.
     pub fn requests(&self) -> impl Iterator<Item = Range<usize>> {
         self.answers.iter().map(|pending| pending.places.clone())
     }
 
-    /// Arranges the commands for their execution. `None` if all commands are ordinary and run concurrently.
+    /// Arranges the commands for execution. Returns `None` if the batch has no lanes and no barrier, so that
+    /// all commands run concurrently.
     pub fn take_plan(&mut self) -> Option<Plan> {
         let lanes = self.lanes.take().filter(|lanes| !lanes.open.is_empty());
         let has_barrier = self.roles.iter().any(|role| role.is_barrier);
@@ -273,7 +282,7 @@ impl<P: Protocol> PipelineBatch<P> {
             let is_write = matches!(self.calls[place].command, Command::Write(_));
             if (is_write && !self.roles[place].has_sequel) || run.iter().any(is_needed_by) {
                 run.push(place);
-                // Its reply cannot be fetched again: that would see the later writes.
+                // The reply cannot be fetched again, because a second read would see the later writes.
                 self.touched[place].fetch = None;
             } else {
                 plan.reads.push(place);
@@ -299,7 +308,7 @@ impl<P: Protocol> PipelineBatch<P> {
         &self.touched[place]
     }
 
-    /// The command that gets the large reply of the command at this position, if there is one.
+    /// Returns the command that fetches the large reply of the command at this position, if there is one.
     pub fn fetch(&self, place: usize) -> Option<Command> {
         let touched = &self.touched[place];
         Some(match touched.fetch.as_ref()? {
@@ -311,7 +320,7 @@ impl<P: Protocol> PipelineBatch<P> {
         })
     }
 
-    /// The outcomes of a request's commands at these positions.
+    /// Returns the outcomes of a request's commands at these positions.
     pub fn part<'a>(
         &'a self,
         pending: &Pending<P::Answer>,

@@ -1,10 +1,12 @@
-//! Which commands of a pipeline depend on earlier ones, and must therefore take effect after them.
+//! Decides which commands of a pipeline depend on earlier ones, and must therefore take effect after them.
 //!
 //! *Invariant:* two commands on the same key keep their order unless both only read it, so that an
 //! application sees its own writes.
+//!
 //! *Invariant:* a push or a delete follows the earlier writes of other kinds. Applications use both as
 //! signals: a job must not appear before its data, and a lock must not disappear before the writes that it
 //! protects.
+//!
 //! *Invariant:* a barrier, such as a script or a transaction, keeps its order with every other command.
 
 use dkc_cluster::ring::slot_of;
@@ -17,11 +19,11 @@ pub(crate) const SMALL_MAX_BYTES: usize = 8 * 1024;
 /// The properties of a command that decide its order.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Role {
-    /// `None` for a read.
+    /// The kind of write, or `None` for a read.
     kind: Option<WriteKind>,
     pub is_barrier: bool,
-    /// Its reply may lead to a write after the batch, so no command that is executed with it may depend on
-    /// it.
+    /// The reply may require a follow-up write (a *sequel*) after the batch. No command that is executed
+    /// together with this one may then depend on it.
     pub has_sequel: bool,
     /// Present if a probe can rule out the sequel. The record must be fresh before the batch, and its value
     /// must have at most this many bytes.
@@ -87,15 +89,15 @@ pub(super) fn forecast<'c>(
     Forecast::IfAtMost(SMALL_MAX_BYTES - bytes)
 }
 
-/// Whether the command may publish a message in its own log entry.
+/// Returns whether the command may publish a message in its own log entry.
 pub(super) fn may_publish_at_once(command: &Command) -> bool {
     operations_of(command).is_some_and(|all| {
         all.has(|act| matches!(act, Act::Publish(_) | Act::Script(_))) && is_beside_channels(all)
     })
 }
 
-/// Whether the command has a script that may get the name of `PUBLISH` from an argument, and leave the
-/// message to the slave because the channels are in another slot.
+/// Returns whether a script of the command may get the name `PUBLISH` from an argument while the channels are
+/// in another slot. The slave would then have to publish the message.
 pub(super) fn may_publish_by_argument(command: &Command) -> bool {
     let may_publish = |act: &Act| {
         let Act::Script(script) = act else { return false };
@@ -104,7 +106,7 @@ pub(super) fn may_publish_by_argument(command: &Command) -> bool {
     operations_of(command).is_some_and(|all| !is_beside_channels(all) && all.has(may_publish))
 }
 
-/// Whether the text contains the name of the `PUBLISH` command, in any case.
+/// Returns whether the text contains `PUBLISH`, ignoring case.
 pub(crate) fn names_publish(text: &[u8]) -> bool {
     const NAME: &[u8] = b"publish";
     text.windows(NAME.len()).any(|word| word.eq_ignore_ascii_case(NAME))
@@ -130,7 +132,7 @@ enum WriteKind {
 }
 
 impl WriteKind {
-    /// A read counts as `Data`: it waits for no write to another key.
+    /// Classifies a command. A read counts as `Data`, because it waits for no write to another key.
     fn of(command: &Command) -> WriteKind {
         let Command::Write(write) = command else { return WriteKind::Data };
         match write {

@@ -1,4 +1,4 @@
-//! Requests and replies that wait in memory because the client is not reading yet.
+//! Buffers the requests and replies of a client that is not reading yet.
 //!
 //! *Invariant:* a backlog grows only after `reserve` has succeeded, and an empty backlog holds no memory.
 
@@ -51,12 +51,12 @@ impl Queue {
         }
     }
 
-    /// The oldest bytes. Empty only if the queue is empty.
+    /// Returns the oldest chunk of bytes, which is empty only if the queue is empty.
     pub fn front(&self) -> &[u8] {
         self.chunks.front().map_or(&[], |chunk| chunk)
     }
 
-    /// Removes this many bytes of `front`.
+    /// Removes `count` bytes, which must not exceed the length of [`Self::front`].
     pub fn advance(&mut self, count: usize) {
         let Some(chunk) = self.chunks.front_mut() else { return };
         chunk.advance(count);
@@ -71,11 +71,11 @@ impl Queue {
 
 #[derive(Default)]
 pub(super) struct Backlog {
-    /// Received, and not parsed yet.
+    /// Input that was received but not yet parsed.
     pub requests: Queue,
-    /// These are sent before the connection's current output.
+    /// Replies that are sent before the connection's current output.
     pub replies: Queue,
-    /// Separate from the connection's own share, which is released after every batch.
+    /// The backlog's memory. It is separate from the connection's share, which is released after every batch.
     share: Option<Arc<Share>>,
 }
 
@@ -84,7 +84,8 @@ impl Backlog {
         self.requests.len() + self.replies.len()
     }
 
-    /// Reserves memory for this many more bytes. False at the limit, or if the slave has no free memory.
+    /// Reserves memory for this many more bytes. Returns false at the backlog's limit, or if the slave has no
+    /// free memory.
     pub fn reserve(&mut self, memory: &Arc<Memory>, bytes: usize) -> bool {
         if self.len() + bytes <= UNCOUNTED_BYTES {
             return true;

@@ -1,5 +1,5 @@
-//! Runs the commands that a protocol wants after failed commands of a batch. They finish before the batch is
-//! answered, and before the next batch starts.
+//! Runs the fallback commands that a protocol requests after commands of a batch have failed. They finish
+//! before the batch is answered, and before the next batch starts.
 
 use dkc_kv::Reply;
 use dkc_router::Call;

@@ -1,7 +1,7 @@
-//! Executes a batch in which some commands depend on others (`batch::Plan`).
+//! Executes a batch in which some commands depend on others, according to its [`Plan`].
 //!
-//! The runs and the independent commands go first, all at the same time. The remaining reads follow, and at
-//! last the commands that barriers have left for afterwards.
+//! The runs and the independent commands go first, all at the same time. The remaining reads follow. Last
+//! come the commands that barriers have left to the slave, such as the messages of scripts.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ struct Execution<'e, 'a, P: Protocol, S> {
     has_barrier: bool,
 }
 
-/// Returns the outcomes of the calls, after their fallbacks.
+/// Executes the plan and returns the outcomes of the calls, after any fallbacks.
 pub(super) async fn execute<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
     connection: &Connection<'_, P, S>,
     batch: &PipelineBatch<P>,
@@ -68,7 +68,8 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Execution<'_, '_, P, S> {
         places.iter().for_each(|place| self.connection.service.note_write(&self.calls[*place].command));
     }
 
-    /// The router ends a run at a refused command. The rest continues when that command is settled.
+    /// Executes the commands at these positions in order. The router ends a run at a refused command, so this
+    /// handles the refusal and then continues with the rest.
     async fn run(&self, places: &[usize]) -> Vec<Outcome> {
         let mut outcomes = Vec::with_capacity(places.len());
         self.note_writes(places);
@@ -94,7 +95,8 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Execution<'_, '_, P, S> {
 
     async fn settle_refusal(&self, place: usize, refusal: Outcome) -> Outcome {
         if let read @ Command::Read(_) = &self.calls[place].command {
-            // Only the log has refused it, and no later write has started.
+            // The read was refused only as part of a log entry. No later write has started, so it can be
+            // repeated as an ordinary read.
             let calls = vec![Call::from(read.clone())];
             return self.connection.service.router.execute_admitted(calls, self.admit()).await.remove(0);
         }

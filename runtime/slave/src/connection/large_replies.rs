@@ -1,9 +1,11 @@
-//! Answers a batch with missing values: ones too large to be sent unrequested, or without memory for them.
-//! Everything received after the first of them is released, and the values are read again in order, as many
-//! at a time as may be in flight, once there is memory for them and the replies before have been sent.
+//! Answers a batch in which some values are missing, because they exceeded the size bound of their request or
+//! there was no memory for them.
+//!
+//! The connection drops the repeatable replies after the first missing value and sends the replies before it.
+//! It then reserves memory and reads the values again in order, in groups that fit the in-flight limit.
 //!
 //! *Invariant:* only the reply of a pure read is dropped and read again. A get-and-touch whose value is
-//! missing has not run yet (`touches`), and runs here once.
+//! missing has not run yet (see `touches.rs`), and runs here exactly once.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -19,7 +21,7 @@ use crate::batch::PipelineBatch;
 use crate::memory::{Share, UNCOUNTED_MAX_BYTES};
 use crate::protocol::{Flow, Outcome, Protocol, Service};
 
-/// Attempts for a value that has grown each time it is read.
+/// The most attempts to read a value that keeps outgrowing its reservation.
 const READS_MAX: usize = 3;
 
 /// Memory reserved for values before they are requested.
@@ -42,7 +44,8 @@ impl AdmitValue for ValueReservation {
     }
 }
 
-/// Sends the replies. `Stop` if the request that continues in the next batch is answered already.
+/// Fetches the missing values and appends all replies. Returns `Stop` if the request that continues in the
+/// next batch already has its complete reply.
 pub(super) async fn answer<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
     connection: &mut Connection<'_, P, S>,
     batch: &PipelineBatch<P>,
@@ -60,13 +63,13 @@ pub(super) async fn answer<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
                 if connection.socket.is_broken() && batch.touched(place).is_repeatable() {
                     continue;
                 }
-                // Nothing may be held while waiting for memory.
+                // Hold no memory while waiting for memory, so that connections do not block each other.
                 let_go(batch, &mut outcomes, place);
                 connection.write().await;
                 read_again(connection, batch, &mut outcomes, place).await;
             }
-            // Only now: whatever is let go above is read once more, and would no longer say what has followed
-            // from it.
+            // Run the follow-up commands only now. A reply that is dropped above is read again, and would
+            // lose the result of an earlier follow-up.
             recache::carry_out(connection, batch, place..place + 1, &mut outcomes).await;
             let part = batch.part(pending, place..place + 1, &mut outcomes);
             of_this = connection.protocol.answer(&pending.answer, part, &mut connection.output);
@@ -85,7 +88,8 @@ pub(super) fn is_missing(outcome: &Outcome) -> bool {
     matches!(outcome, Err(RouteError::NoRoom { .. }))
 }
 
-/// What has come from `place` on and can be had once more. Small answers cost nothing while they wait.
+/// Drops the repeatable replies from `place` on, to free their memory. Tiny replies are kept, because they
+/// need no reservation.
 fn let_go<P: Protocol>(batch: &PipelineBatch<P>, outcomes: &mut [Outcome], place: usize) {
     for (at, outcome) in outcomes.iter_mut().enumerate().skip(place) {
         let bytes = outcome.as_ref().map_or(0, Reply::value_bytes);
@@ -95,7 +99,7 @@ fn let_go<P: Protocol>(batch: &PipelineBatch<P>, outcomes: &mut [Outcome], place
     }
 }
 
-/// Executes a single read; memory is reserved before a large reply is sent.
+/// Executes a single read. If the reply is large, it reserves memory and repeats the read.
 pub(crate) async fn read_bounded<P: Protocol>(
     service: &Service<P>,
     share: &Arc<Share>,
@@ -122,7 +126,7 @@ async fn one<P: Protocol>(service: &Service<P>, call: Call, admit: Arc<dyn Admit
     outcomes.pop().expect("one for each call")
 }
 
-/// Waits until the value at `place` has arrived or was abandoned.
+/// Reads the value at `place` again until it arrives, memory runs out, or the attempts are used up.
 async fn read_again<P: Protocol, S>(
     connection: &Connection<'_, P, S>,
     batch: &PipelineBatch<P>,
@@ -139,8 +143,7 @@ async fn read_again<P: Protocol, S>(
     }
 }
 
-/// Reads the missing values from `place` on that may be in flight together. `Break` if another attempt is
-/// pointless.
+/// Reads one group of missing values, starting at `place`. Returns `Break` if another attempt is pointless.
 async fn read_from<P: Protocol, S>(
     connection: &Connection<'_, P, S>,
     batch: &PipelineBatch<P>,
@@ -175,8 +178,8 @@ async fn read_from<P: Protocol, S>(
     ControlFlow::Continue(())
 }
 
-/// Missing values from `place` on and their size: as many as may be in flight together, at least one. None if
-/// the one at `place` cannot be read again.
+/// Returns the positions and total size of the next missing values that fit the in-flight limit. A single
+/// value may exceed the limit. The group is empty if the value at `place` cannot be fetched.
 fn group<P: Protocol>(batch: &PipelineBatch<P>, outcomes: &[Outcome], place: usize) -> (Vec<usize>, usize) {
     let (mut places, mut sum_bytes) = (Vec::new(), 0);
     for at in (place..outcomes.len()).filter(|at| is_missing(&outcomes[*at])) {

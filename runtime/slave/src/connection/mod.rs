@@ -1,7 +1,7 @@
-//! One connection of an application: everything received so far is parsed, sent together, and
-//! answered in order with one write. One task per connection, none per command.
+//! Serves one client connection. It parses all input received so far into a batch, executes the batch, and
+//! sends the replies in order with one write. There is one task per connection and none per command.
 //!
-//! *Invariant:* a write that was received whole is executed even if the client has disconnected.
+//! *Invariant:* a write that was received completely is executed even if the client has disconnected.
 
 mod backlog;
 mod fallback;
@@ -39,18 +39,19 @@ use crate::read_cache::ReadCache;
 use crate::statistics::add;
 use crate::timeouts::{WaitState, WaitsFor};
 
-/// Buffer for one read of small requests; an idle connection keeps no more.
+/// The size of the read buffer for small requests.
 const READ_BYTES: usize = 4 * 1024;
-/// Most bytes allocated at once for an incoming value, so that an announced length alone costs no memory.
+/// The most bytes allocated at once for an incoming value, so that a client cannot claim much memory merely
+/// by announcing a length.
 const READ_AHEAD_MAX_BYTES: usize = 256 * 1024;
-/// A larger buffer is released once it is empty.
+/// An input buffer with a larger capacity is freed once it is empty.
 const BUFFER_KEEP_BYTES: usize = 16 * 1024;
-/// How long a connection waits for memory before it replies that there is none.
+/// How long a connection waits for memory before it replies with an out-of-memory error.
 const ROOM_TIMEOUT: Duration = Duration::from_secs(5);
-/// Input is in memory twice while it is executed: here and in the queue to the server.
+/// Input is in memory twice during execution: in the input buffer and in the queue to the server.
 const COPIES: usize = 2;
 
-/// Serves one application until it closes, quits, or breaks the protocol.
+/// Serves one client until it disconnects, quits, or violates the protocol.
 pub(super) async fn serve<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     service: &Arc<Service<P>>,
@@ -84,7 +85,7 @@ pub(super) async fn serve<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
-/// Whether the request changes nothing.
+/// Returns whether the request changes nothing.
 fn only_reads<P: Protocol>(request: &Request<P>) -> bool {
     let is_read = |command: &Command| matches!(command, Command::Read(_));
     !P::may_write(&request.answer)
@@ -108,27 +109,28 @@ pub(super) struct Connection<'a, P: Protocol, S> {
     /// A parsed request, or the rest of one, that waits for the batch before it.
     held: Option<Request<P>>,
     window: Window,
-    /// Set once the pipeline was too long: the number of errors that the client still has to get.
+    /// The number of errors that the client must still receive. Set once the pipeline was too long.
     skipped: Option<usize>,
 }
 
 /// The next action after a batch.
 enum Next<P: Protocol> {
-    /// The input has no further complete request; at least this many bytes are missing.
+    /// Read more input. At least this many bytes are missing from the next request.
     Read(usize),
-    /// Continue at once.
+    /// Start the next batch without reading.
     GoOn,
     Alone(P::Alone),
     Close,
 }
 
 impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
-    /// The pair has stopped, and no request is half answered.
+    /// Returns whether the pair has stopped and no request is partly answered.
     fn is_over(&self) -> bool {
         self.noted.is_ending() && self.held.is_none()
     }
 
-    /// Executes the input, or reads more. False at the end.
+    /// Executes and answers one batch, then reads more input if needed. Returns false when the connection
+    /// must end.
     async fn step(&mut self) -> io::Result<bool> {
         let mut batch = PipelineBatch::new(self.window.calls_max(), self.window.calls_with_writes_max());
         let (mut next, mut ahead) = (self.fill(&mut batch), ReadAhead::default());
@@ -148,7 +150,7 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
         } else {
             self.carry_out(batch).await;
         }
-        // Also before a request that runs alone: it may wait for a long time.
+        // Send the replies even if a request runs alone next, because it may block for a long time.
         self.write().await;
         match next {
             Next::Read(_) if self.skipped.is_some() => Ok(false),
@@ -159,10 +161,10 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
         }
     }
 
-    /// False if the connection has to end.
+    /// Executes a request outside any batch. Returns false if the connection must end.
     async fn run_alone(&mut self, request: P::Alone) -> bool {
         if P::waits_for_others(&request) {
-            // No reply may stay behind while the request waits.
+            // The client must have all earlier replies before the request blocks.
             self.flush().await;
             if let Some(skipped) = &mut self.skipped {
                 *skipped += 1;
@@ -213,7 +215,7 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
         }
     }
 
-    /// Executes a batch with lanes, in several parts if a command turns out to need that.
+    /// Executes a batch with lanes. It splits the batch if a probe or the upstream makes that necessary.
     async fn check_and_carry_out(&mut self, mut batch: PipelineBatch<P>) {
         self.note(WaitsFor::Nothing);
         if let Some(upstream) = &self.service.upstream {
@@ -251,7 +253,7 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
         };
         self.window.learn(&outcomes);
         if !has_plan && outcomes.iter().any(Result::is_err) {
-            // In a box, so that connections do not pay for a rare case.
+            // Boxed, so that this rare case does not enlarge the future of every connection.
             Box::pin(fallback::carry_out(self, &batch, |_| true, &mut outcomes)).await;
         }
         let flow = if !outcomes.iter().any(is_missing) {
@@ -265,7 +267,8 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
         }
     }
 
-    /// With the upstream, if the pair has one. `requests`: the places of their calls.
+    /// Executes calls, involving the upstream if the pair has one. `requests` yields the positions of each
+    /// request's calls.
     async fn execute_through(
         &self,
         calls: Vec<Call>,
@@ -287,9 +290,9 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
         }
     }
 
-    /// What the cache has is not asked for.
+    /// Answers calls from the read cache where possible, and sends the others to the servers.
     async fn ask_near(&self, near: &ReadCache, calls: Vec<Call>) -> Vec<Outcome> {
-        // A read may stand behind a write of the same batch.
+        // Record the writes first, because a read may follow a write of its key in the same batch.
         calls.iter().for_each(|call| near.own.note(&call.command));
         let cached: Vec<Option<Record>> = calls.iter().map(|call| near.cached(&call.command)).collect();
         let left = calls.into_iter().zip(&cached).filter(|(_, cached)| cached.is_none());
@@ -315,7 +318,8 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
         self.route(calls).await
     }
 
-    /// Values are requested without a size bound only if memory is free now for their expected size.
+    /// Passes the calls to the router. Their replies lose the size bound only if memory for the expected size
+    /// can be reserved without waiting.
     async fn route(&self, mut calls: Vec<Call>) -> Vec<Outcome> {
         let (router, share) = (&self.service.router, &self.share);
         if let Some(bytes) = self.window.expected_bytes(&calls)
@@ -329,7 +333,8 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
         router.execute_admitted(calls, Some(admit)).await
     }
 
-    /// Appends the replies. `Stop` if the request that continues in the next batch is answered already.
+    /// Appends the replies. Returns `Stop` if the request that continues in the next batch already has its
+    /// complete reply.
     fn answer(&mut self, batch: &PipelineBatch<P>, mut outcomes: Vec<Outcome>) -> Flow {
         let mut flow = Flow::GoOn;
         for pending in batch.answers() {
@@ -342,7 +347,8 @@ impl<P: Protocol, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, P, S> {
         flow
     }
 
-    /// Reads until there may be a further complete request. False at the end of the stream.
+    /// Reads more input, or appends pushed messages for a subscriber. Returns false when the connection must
+    /// end.
     async fn read(&mut self, bytes_min: usize) -> io::Result<bool> {
         if self.input.is_empty() && self.input.capacity() > BUFFER_KEEP_BYTES {
             self.input = BytesMut::new();

@@ -22,7 +22,7 @@ impl AdmitValue for SmallValues {
     }
 }
 
-/// Tells the batch which of its records are small and fresh, with at most `reads_max` reads in flight.
+/// Probes the batch's records and notes which are small and fresh, with at most `reads_max` reads in flight.
 /// Returns false if the batch needed no probe.
 pub(super) async fn probe<P: Protocol>(
     router: &Router,
@@ -57,7 +57,8 @@ pub(super) async fn probe<P: Protocol>(
     !probes.is_empty()
 }
 
-/// A stale record counts as fresh once a reader has claimed it.
+/// Returns the size of the value unless the record is stale. A stale record counts as fresh once a reader has
+/// claimed it.
 fn size_if_fresh(reply: &Reply) -> Option<usize> {
     match reply {
         Reply::Record(record) if record.recache.is_stale && record.recache.winner == Winner::Nobody => None,

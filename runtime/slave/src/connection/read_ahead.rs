@@ -11,12 +11,12 @@ use super::{BUFFER_KEEP_BYTES, COPIES, Connection, READ_AHEAD_MAX_BYTES};
 use crate::protocol::Protocol;
 use crate::statistics::add;
 
-/// The bytes that one batch reads ahead.
+/// The most bytes that one batch reads ahead.
 const TOTAL_MAX_BYTES: usize = 1024 * 1024;
-/// How long a batch waits in all for the rest of a long pipeline that arrives in pieces.
+/// The total time that a batch waits for the rest of a long pipeline that arrives in pieces.
 const WAIT_MAX: Duration = Duration::from_millis(10);
 
-/// The progress of one batch.
+/// How much one batch has read ahead, and until when it may wait.
 #[derive(Default)]
 pub(super) struct ReadAhead {
     bytes: usize,

@@ -1,5 +1,5 @@
-//! Commands that follow from what the first ones of a batch were answered: a reader of memcached's `mg` may
-//! have to make a record that is missing or stale. Those of a batch go together.
+//! Runs the follow-up commands that the replies of a batch require. For example, memcached's `mg` may have to
+//! create a missing record or claim a stale one. The follow-ups of a batch are sent together.
 
 use std::ops::Range;
 
@@ -10,10 +10,11 @@ use super::Connection;
 use crate::batch::PipelineBatch;
 use crate::protocol::{Outcome, Protocol};
 
-/// A record may be made and deleted by others between two commands. What is known then is answered.
+/// The most rounds of follow-ups. Other clients may keep creating and deleting the record between two
+/// commands. After the last round, the client receives the latest reply.
 const ROUNDS_MAX: usize = 6;
 
-/// For the commands at these places.
+/// Runs the follow-ups of the commands at the positions `among`, and merges their results into `outcomes`.
 pub(super) async fn carry_out<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
     connection: &Connection<'_, P, S>,
     batch: &PipelineBatch<P>,

@@ -29,7 +29,7 @@ const STALL_DELAY: Duration = Duration::from_millis(20);
 const FULL_TIMEOUT: Duration = Duration::from_secs(3);
 /// `client_stall_timeout_ms` starts over whenever this many bytes have been sent or queued.
 const PROGRESS_BYTES: usize = 1024 * 1024;
-/// Errors for skipped requests that are written at once.
+/// The number of errors for skipped requests that one write sends.
 const ERRORS_PER_WRITE: usize = 32;
 
 enum Event {

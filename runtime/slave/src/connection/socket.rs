@@ -1,4 +1,4 @@
-//! The stream to a client together with its backlog. Bytes in the backlog always come first, in both
+//! Combines the stream to a client with its backlog. Bytes in the backlog always come first, in both
 //! directions.
 
 use std::io;
@@ -20,7 +20,7 @@ pub(super) struct Socket<S> {
     needs_flush: bool,
     /// The stream has no more input, but the backlog may.
     has_ended: bool,
-    /// Why a write has failed. Replies are discarded from then on.
+    /// The error of the first failed write. All later replies are discarded.
     failure: Option<io::Error>,
 }
 
@@ -30,7 +30,7 @@ impl<S> Socket<S> {
         Socket { stream, backlog, is_stalled: false, needs_flush: false, has_ended: false, failure: None }
     }
 
-    /// Whether replies can no longer reach the client.
+    /// Returns whether replies can no longer reach the client.
     pub fn is_broken(&self) -> bool {
         self.failure.is_some()
     }
@@ -39,12 +39,12 @@ impl<S> Socket<S> {
         self.has_ended
     }
 
-    /// A read has failed, so nothing more is read from the stream.
+    /// Stops all further reads from the stream. Called after a read has failed.
     pub fn end_input(&mut self) {
         self.has_ended = true;
     }
 
-    /// Whether `poll_send` has work to do.
+    /// Returns whether [`Self::poll_send`] has work to do.
     pub fn has_unsent(&self, output: &Output) -> bool {
         self.needs_flush || !output.is_empty() || !self.backlog.replies.is_empty()
     }
@@ -61,12 +61,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         input.extend_from_slice(&queued[..count]);
         self.backlog.requests.advance(count);
         self.backlog.release();
-        // Reading the backlog never waits, so other tasks need an explicit turn.
+        // Reading the backlog never blocks, so yield explicitly to other tasks.
         tokio::task::coop::consume_budget().await;
         Ok(count)
     }
 
-    /// Waits until the client disconnects. Input is kept, and at `input_max_bytes` the watch stops.
+    /// Waits until the client disconnects, and appends any input to `input`. Once that holds
+    /// `input_max_bytes`, it stops reading and never completes.
     pub async fn closed(&mut self, input: &mut BytesMut, input_max_bytes: usize) {
         while input.len() < input_max_bytes {
             input.reserve(1);

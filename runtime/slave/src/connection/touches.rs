@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use super::Connection;
 use crate::protocol::{Outcome, Protocol};
 
-/// Whether the call is a get-and-touch that may be postponed.
+/// Returns whether the call is a get-and-touch that may be postponed.
 pub(super) fn needs_size(call: &Call) -> bool {
     key_of(call).is_some()
 }

@@ -1,6 +1,6 @@
-//! A batch of a pair with an upstream. Plain reads go to the cluster first, and to the upstream only for what
-//! is missing there; for everything else the upstream is looked at before. What needs a value that cannot be
-//! had is refused, and the rest is carried out.
+//! Executes a batch on a pair with an upstream. Plain gets go to the cluster first, and to the upstream only
+//! after a miss. For all other commands the slave first copies the keys that they need from the upstream. If
+//! a key cannot be fetched, the requests that need it are refused and the others are executed.
 //!
 //! The upstream cannot be asked in the middle of a run, so a batch with lanes fetches its keys beforehand.
 
@@ -15,7 +15,7 @@ use crate::batch::{PipelineBatch, Plan};
 use crate::protocol::{Outcome, Protocol};
 use crate::upstream::Upstream;
 
-/// `requests`: the places of their calls.
+/// Executes a batch without lanes. `requests` holds the positions of each request's calls.
 pub(super) async fn execute<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
     connection: &Connection<'_, P, S>,
     upstream: &Upstream,
@@ -32,8 +32,8 @@ pub(super) async fn execute<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
     outcomes
 }
 
-/// Fetches the keys of a batch with lanes. If that fails for any key, the batch loses its lanes. Each command
-/// then asks for itself, because an earlier one may have overwritten the key by then.
+/// Fetches the keys of a batch with lanes. If that fails for any key, the batch loses its lanes. Each part
+/// then fetches its own keys, because an earlier command may have overwritten the key by then.
 pub(super) async fn prepare<P: Protocol>(upstream: &Upstream, batch: &mut PipelineBatch<P>) {
     let calls = batch.calls();
     let is_written_before = |place: usize, key: &Key| {
@@ -72,8 +72,8 @@ pub(super) async fn execute_plan<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>
     outcomes
 }
 
-/// Repeats the plain reads whose keys only the upstream had, settles overwritten keys, and passes the writes
-/// on. `is_repeatable` selects the reads by their position.
+/// Repeats the plain gets whose keys only the upstream had, settles overwritten keys, and mirrors the writes
+/// to the upstream. `is_repeatable` selects the reads by their position.
 async fn finish<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
     connection: &Connection<'_, P, S>,
     upstream: &Upstream,
@@ -95,7 +95,8 @@ async fn finish<P: Protocol, S: AsyncRead + AsyncWrite + Unpin>(
     upstream.tell_written(calls.iter().map(|call| &call.command).zip(&*outcomes)).await;
 }
 
-/// Why a call may not be carried out. One of them refuses its request as a whole: nothing of it has begun.
+/// Fetches the keys that the calls need, and returns an error for each call that must not run. One such error
+/// refuses all calls of the same request, none of which has begun.
 async fn refused(upstream: &Upstream, calls: &[Call], requests: &[Range<usize>]) -> Vec<Option<RouteError>> {
     let others: Vec<usize> =
         (0..calls.len()).filter(|at| plain_read(&calls[*at].command).is_none()).collect();

@@ -1,8 +1,8 @@
-//! The number of commands of one connection in flight: fewer if their replies are large.
+//! Limits the number of commands that one connection has in flight. The limit shrinks when replies are large.
 //!
-//! *Invariant:* the bytes that servers send for one connection before it has reserved memory are bounded by
-//! `IN_FLIGHT_MAX_BYTES`: for a large value only the size is returned. The replies of a run are the
-//! exception, because they cannot be fetched again.
+//! *Invariant:* servers send at most [`IN_FLIGHT_MAX_BYTES`] for a connection that has not reserved memory.
+//! For a large value they return only its size. The replies of a run are the exception, because they cannot
+//! be fetched again.
 
 use dkc_cluster::wire::REPLY_BOUNDED_MAX_BYTES;
 use dkc_router::{Call, RouteError};
@@ -10,51 +10,51 @@ use dkc_router::{Call, RouteError};
 use crate::batch::BATCH_MAX;
 use crate::protocol::Outcome;
 
-/// Bytes of values in flight to one connection, unless one value is larger.
+/// The most bytes of values in flight to one connection, unless a single value is larger.
 pub(super) const IN_FLIGHT_MAX_BYTES: usize = 1024 * 1024;
 
-/// Of one connection.
+/// One connection's estimate of its reply sizes, from which the batch size follows.
 pub(super) struct Window {
-    /// The size of recent values.
+    /// The size of the largest recent value. It halves with every batch of smaller values.
     value_bytes: usize,
-    /// The same without the initial guess.
+    /// Like `value_bytes`, but it starts at 0 instead of at a pessimistic guess.
     seen_bytes: usize,
 }
 
 impl Default for Window {
-    /// Initially values may be as large as servers send unrequested.
+    /// Initially assumes the largest value that a server sends in a size-bounded reply.
     fn default() -> Window {
         Window { value_bytes: REPLY_BOUNDED_MAX_BYTES, seen_bytes: 0 }
     }
 }
 
 impl Window {
-    /// The number of commands in the next batch.
+    /// Returns the most commands that the next batch may have.
     pub fn calls_max(&self) -> usize {
         (IN_FLIGHT_MAX_BYTES / self.value_bytes.max(1)).clamp(1, BATCH_MAX)
     }
 
-    /// The same for a batch with writes. Every further batch would cost a log entry, so only values that were
-    /// really seen narrow this window.
+    /// Returns the limit for a batch with writes. Every additional batch would cost a log entry, so only
+    /// observed values narrow this window.
     pub fn calls_with_writes_max(&self) -> usize {
         (IN_FLIGHT_MAX_BYTES / self.seen_bytes.max(1)).clamp(1, BATCH_MAX)
     }
 
-    /// A large value counts at once, and is forgotten over later batches without one.
+    /// Updates the estimate. A large value raises it at once, and later batches without one let it decay.
     pub fn learn(&mut self, outcomes: &[Outcome]) {
         let largest = outcomes.iter().map(value_bytes).max().unwrap_or(0);
         self.value_bytes = largest.max(self.value_bytes / 2);
         self.seen_bytes = largest.max(self.seen_bytes / 2);
     }
 
-    /// The expected size of these calls' values; `None` if recent values were small.
+    /// Returns the expected total size of these calls' values, or `None` if recent values were small.
     pub fn expected_bytes(&self, calls: &[Call]) -> Option<usize> {
         let reads = calls.iter().filter(|call| call.reply_is_bounded).count();
         (self.value_bytes > REPLY_BOUNDED_MAX_BYTES && reads > 0).then(|| reads * self.value_bytes)
     }
 }
 
-/// The size of an outcome's value, received or not.
+/// Returns the size of an outcome's value, even if the value itself was not received.
 pub(super) fn value_bytes(outcome: &Outcome) -> usize {
     match outcome {
         Ok(reply) => reply.value_bytes(),

@@ -1,4 +1,4 @@
-//! Requests that run alone: `flush_all`, statistics and lists of keys.
+//! Executes the memcached requests that run outside a batch: `flush_all`, statistics and key listings.
 
 use dkc_kv::Reply;
 use dkc_memcache::{Detail, write_end, write_reply};
@@ -11,7 +11,7 @@ use super::{Alone, Memcache, binary};
 use crate::output::Output;
 use crate::protocol::Service;
 
-/// Returns what is left of a list of keys.
+/// Executes the request. Returns the state of a key listing that has further pages.
 pub(super) async fn carry_out(
     service: &Service<Memcache>,
     request: Alone,

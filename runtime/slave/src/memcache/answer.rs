@@ -61,7 +61,7 @@ fn answer_write(
     }
 }
 
-/// Quiet requests get errors too.
+/// Writes the reply to a meta command. Errors are sent even in quiet mode.
 fn answer_meta(
     service: &Service<Memcache>,
     meta: &Meta,
@@ -91,7 +91,7 @@ fn answer_meta(
     }
 }
 
-/// The `VALUE` blocks of a get, or one error and nothing else.
+/// Writes the `VALUE` blocks of a get. If any key of this part has failed, it writes only one error.
 fn answer_get(
     service: &Service<Memcache>,
     part: Part<'_>,
@@ -129,7 +129,8 @@ fn answer_get(
     Flow::GoOn
 }
 
-/// Clients recognize a full cache by memcached's exact words.
+/// Writes the error of a write. A quota error uses memcached's exact text, by which clients recognize a full
+/// cache.
 fn answer_write_error(error: &RouteError, kind: Option<WriteKind>, traffic: &Traffic, output: &mut Output) {
     let text = match kind.filter(|_| is_over_quota(error)) {
         Some(WriteKind::Store | WriteKind::Cas) => "out of memory storing object",

@@ -1,4 +1,4 @@
-//! memcached's binary protocol: the same commands, statistics and logins in packets.
+//! Implements memcached's binary protocol, which carries the same commands, statistics and logins in packets.
 
 use bytes::{Bytes, BytesMut};
 use dkc_kv::{Command, Expiry, Reply, Write};
@@ -21,19 +21,20 @@ use crate::protocol::{Commands, Parsed, Part, Request, Service};
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Form {
     Command(Option<WriteKind>),
-    /// Known from the beginning, or of a value that was not stored.
+    /// A fixed status that was known after parsing, for example for a value that could not be stored.
     Status(Status),
     Version,
     Mechanisms,
     LoggedIn,
 }
 
-/// Packets that run alone.
+/// A binary request that runs outside a batch.
 pub(crate) enum AlonePacket {
     Flush(Expiry),
     Stats(Bytes),
 }
 
+/// Converts a parsed packet into a request. Logins are checked here.
 pub(super) fn understood(packet: Packet, admission: &mut Admission) -> Parsed<Memcache> {
     let (head, request) = match packet {
         Packet::NeedMore { bytes_min } => return Parsed::NeedMore { bytes_min },
@@ -60,7 +61,7 @@ pub(super) fn understood(packet: Packet, admission: &mut Admission) -> Parsed<Me
         }
         BinaryRequest::Answer(status) => (Commands::None, Form::Status(status)),
         BinaryRequest::Version => (Commands::None, Form::Version),
-        // As a memcached without SASL: clients go on without a login.
+        // Behave like a memcached without SASL, so that clients continue without a login.
         BinaryRequest::Mechanisms | BinaryRequest::Login { .. } if !admission.has_password() => {
             (Commands::None, Form::Status(Status::Unknown))
         }

@@ -1,5 +1,5 @@
-//! `stats detail`: how often keys of each prefix are used, counted while it is switched on. A prefix ends
-//! before the first colon.
+//! Implements `stats detail`, which counts the accesses to each key prefix while it is switched on. The
+//! prefix is the part of a key before the first colon.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,18 +9,18 @@ use dkc_memcache::write_prefix;
 use parking_lot::Mutex;
 
 const DELIMITER: u8 = b':';
-/// Further ones are not counted.
+/// The most prefixes that are counted. Further prefixes are ignored.
 const PREFIXES_MAX: usize = 1000;
 
-/// Of one pair.
+/// The per-prefix counters of one pair.
 #[derive(Default)]
 pub(crate) struct Prefixes {
     is_on: AtomicBool,
-    /// Gets, hits, sets and deletes.
+    /// The numbers of gets, hits, sets and deletes for each prefix.
     counts: Mutex<BTreeMap<Vec<u8>, [u64; 4]>>,
 }
 
-/// What happened to a key.
+/// The kind of access that is counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Use {
     Hit,
@@ -34,7 +34,7 @@ impl Prefixes {
         self.is_on.load(Ordering::Relaxed)
     }
 
-    /// What was counted stays.
+    /// Switches counting on or off. The existing counts are kept.
     pub fn switch(&self, is_on: bool) {
         self.is_on.store(is_on, Ordering::Relaxed);
     }

@@ -1,4 +1,4 @@
-//! `flush_all`: every tablet of the namespace forgets its records.
+//! Implements `flush_all`, which removes the namespace's records from every tablet.
 
 use dkc_kv::{Command, Expiry, Write};
 use dkc_platform::clock;
@@ -10,7 +10,8 @@ use crate::statistics::add;
 
 pub(super) async fn flush_all(service: &Service<Memcache>, when: Expiry) -> Result<(), RouteError> {
     add(&service.statistics.commands.cmd_flush, 1);
-    // A time of day is converted to a delay once for all tablets, whose clocks count from its arrival.
+    // Convert an absolute time to a delay once for all tablets. Each tablet counts the delay from the
+    // command's arrival.
     let after_ms = match when {
         Expiry::After(ms) => ms,
         Expiry::At(ms) => ms.saturating_sub(clock::now_ms()),
@@ -29,7 +30,7 @@ pub(super) async fn flush_all(service: &Service<Memcache>, when: Expiry) -> Resu
     outcomes?.into_iter().try_for_each(|outcome| outcome.map(drop)).map_err(partly_done)
 }
 
-/// If one tablet failed, others may be flushed, so a definite error would be wrong.
+/// Turns a definite error into an unknown outcome, because other tablets may already be flushed.
 fn partly_done(error: RouteError) -> RouteError {
     match error {
         RouteError::Unreachable { after_ms, why } => RouteError::Unknown { after_ms, why },

@@ -1,5 +1,5 @@
-//! `lru_crawler metadump` and `stats cachedump`: the keys of all tablets, one after the other. Each step
-//! writes a page, and the connection sends it before the next, so that a list of any length takes little
+//! Implements `lru_crawler metadump` and `stats cachedump`, which list the keys of all tablets in turn. Each
+//! step writes one page, which the connection sends before the next step, so a long listing needs little
 //! memory.
 
 use bytes::Bytes;
@@ -13,14 +13,14 @@ use super::answer::answer_error;
 use crate::output::Output;
 use crate::protocol::{Outcome, Service};
 
-/// Keys that are asked for together.
+/// The number of keys in one page.
 const PAGE_KEYS: u32 = 200;
 
-/// A list that is being written.
+/// The progress of a key listing.
 #[derive(Debug)]
 pub(crate) struct Walk {
     listing: Listing,
-    /// The row of a tablet after which it goes on; it begins with its slot.
+    /// The scan position after which the listing continues. It begins with the slot.
     after: Bytes,
     written_keys: u64,
 }
@@ -38,7 +38,7 @@ impl Walk {
     }
 }
 
-/// Writes the next page. Returns what is left of the list.
+/// Writes the next page. Returns the listing if it has further pages.
 pub(super) async fn step(service: &Service<Memcache>, mut walk: Walk, output: &mut Output) -> Option<Walk> {
     match page(service, &mut walk, output).await {
         Ok(true) => return Some(walk),
@@ -48,10 +48,10 @@ pub(super) async fn step(service: &Service<Memcache>, mut walk: Walk, output: &m
     None
 }
 
-/// False at the end.
+/// Writes one page, and returns whether more pages follow.
 async fn page(service: &Service<Memcache>, walk: &mut Walk, output: &mut Output) -> Result<bool, RouteError> {
     let (mut keys, next) = service.keys_behind(&service.namespace, walk.after.clone(), PAGE_KEYS).await?;
-    // Longer ones are not for memcached.
+    // Skip keys that are too long for memcached, and the internal keys of a migration.
     keys.retain(|key| key.len() <= KEY_MAX_BYTES && !service.is_hidden(key));
     let outcomes = service.router.execute_all(keys.iter().map(|key| about(service, key).into()).collect());
     for (key, outcome) in keys.iter().zip(outcomes.await) {
@@ -67,7 +67,7 @@ async fn page(service: &Service<Memcache>, walk: &mut Walk, output: &mut Output)
     Ok(is_more)
 }
 
-/// Asks for all that a list says of a key, but not for its value.
+/// Returns a read of the key's expiry time, version and length, without its value.
 fn about(service: &Service<Memcache>, key: &Bytes) -> Command {
     let acts = [
         Act::Key(KeyAct::ExpiresAt { in_seconds: true }),
@@ -76,11 +76,11 @@ fn about(service: &Service<Memcache>, key: &Bytes) -> Command {
     ];
     let all = acts.map(|act| Operation { key: key.clone(), act }).into();
     let key = Key { namespace: service.namespace.clone(), bytes: key.clone() };
-    // As a transaction, so that each of them is answered.
+    // Send a transaction, so that each operation gets its own reply.
     Command::Read(Read::Operations(Box::new(Operations { key, watched: Some(Vec::new()), all })))
 }
 
-/// `None` for a key that is gone, or that holds no string.
+/// Parses the reply to [`about`]. Returns `None` if the key was deleted or does not hold a string.
 fn listed(key: &Bytes, outcome: Outcome) -> Result<Option<Listed<'_>>, RouteError> {
     let Reply::Value(Value::Array(answers)) = outcome? else { return Ok(None) };
     let [Value::Integer(expires_at_s), Value::Integer(version @ 1..), Value::Integer(value_bytes)] =

@@ -1,5 +1,5 @@
-//! memcached's protocols on a pair: maps requests parsed by `dkc_memcache` to commands, and outcomes to
-//! memcached's replies. The first byte of a connection tells the binary protocol from text.
+//! Serves memcached's protocols on a pair. It maps the requests that `dkc_memcache` parses to commands, and
+//! their outcomes to replies. The first byte of a connection selects the binary or the text protocol.
 
 mod alone;
 mod answer;
@@ -32,31 +32,31 @@ use crate::output::Output;
 use crate::protocol::{Commands, Fallback, Flow, Outcome, Parsed, Part, Protocol, Request, Service, Touched};
 use crate::upstream::Dialect;
 
-/// The reply to `version`: the compatible release of memcached, because clients check its digits for
-/// supported commands, then our own.
+/// The reply to `version`. The compatible memcached release comes first, because clients derive the supported
+/// commands from it. dkc's own release follows.
 pub(super) const VERSION: &str = concat!("1.6.18-dkcd.", env!("CARGO_PKG_VERSION"));
 
 /// The error for the first request that is skipped.
 const PIPELINE_TOO_LONG: &str = "out of memory: the pipeline is too long, and this and all later commands were not \
     executed; read replies sooner or raise slave_memory_bytes";
 
-/// One connection.
+/// The state of one memcached connection.
 pub(super) struct Memcache {
     service: Arc<Service<Memcache>>,
     admission: Admission,
     login: LoginParser,
     parser: Parser,
-    /// `None` for text.
+    /// `None` if the connection uses the text protocol.
     binary: Option<BinaryParser>,
     has_begun: bool,
-    /// A list of keys that is being written; nothing is parsed before its end.
+    /// The key listing in progress. No further request is parsed until it ends.
     walk: Option<Walk>,
-    /// What became of a value that there was no memory for, to be carried out next.
+    /// The request that replaces a store for which there was no memory. It is executed next.
     refused: Option<Found>,
     refused_packet: Option<Packet>,
     /// The error for a pipeline that is too long has been counted.
     has_skipped: bool,
-    /// The packet that gets this error.
+    /// The header of the binary request that receives that error.
     skipped_packet: Option<Head>,
 }
 
@@ -75,7 +75,7 @@ pub(super) enum Answer {
         is_set: bool,
         noreply: bool,
     },
-    /// Of a value that was not stored; what the key held is removed.
+    /// The value was refused and the key's old value is deleted. `why` is the error text.
     Unstored {
         why: &'static [u8],
         noreply: bool,
@@ -87,7 +87,7 @@ pub(super) enum Answer {
     Packet(Head, binary::Form),
 }
 
-/// Requests that run alone.
+/// A request that runs outside a batch.
 pub(super) enum Alone {
     FlushAll { when: Expiry, noreply: bool },
     Stats { word: Bytes },
@@ -205,7 +205,8 @@ impl Protocol for Memcache {
     fn follow(answer: &Answer, outcome: &mut Outcome, next: Outcome) {
         match (answer, &mut *outcome, next) {
             (Answer::Meta { meta, .. }, Ok(reply), Ok(next)) => meta.follow(reply, next, clock::now_ms()),
-            // The value can be had all the same; another reader makes it anew.
+            // The claim failed, but the value is still usable. Report another reader as the one to refresh
+            // it.
             (_, Ok(Reply::Record(record)), Err(_)) => record.recache.winner = Winner::Other,
             // A full memcached answers `mg N` with a plain miss.
             (_, Ok(Reply::NotFound), Err(error)) if is_over_quota(&error) => {}
@@ -256,7 +257,7 @@ impl Protocol for Memcache {
         }
     }
 
-    /// Only the first request gets an error: memcached clients stop at the first one.
+    /// Counts an error only for the first skipped request, because memcached clients stop at the first error.
     fn skip(&mut self, input: &mut BytesMut) -> usize {
         if let (false, Some(parser)) = (self.has_skipped, &mut self.binary) {
             let packet = self.refused_packet.take().unwrap_or_else(|| parser.next(input, true));
@@ -302,13 +303,13 @@ impl Memcache {
     }
 }
 
-/// Whether a write was refused because of a quota, which is answered like a full memcached. A full disk is
-/// an outage instead: the error names it, and the old value stays.
+/// Returns whether a write was refused because of a quota, which is answered like a full memcached. A full
+/// disk is reported as an outage instead, and the old value stays.
 fn is_over_quota(error: &RouteError) -> bool {
     matches!(error, RouteError::Refused(why) if why.starts_with(NO_SPACE) && !why.starts_with(DISKS_FULL))
 }
 
-/// The answer is known.
+/// Returns a request that needs no command and has this fixed reply.
 fn answered(text: &'static [u8]) -> Parsed<Memcache> {
     Parsed::Request(Request { commands: Commands::None, answer: Answer::Text(text) })
 }

@@ -1,4 +1,4 @@
-//! Counters of memcached's commands, under memcached's names.
+//! Counts memcached commands under memcached's names for the counters.
 
 use std::sync::atomic::AtomicU64;
 
@@ -9,7 +9,7 @@ use super::detail::{Prefixes, Use};
 use crate::statistics::{Counters, add, counters};
 
 counters!(
-    /// Of all keys.
+    /// The command counters of one pair, over all keys.
     CommandCounters:
     cmd_get,
     cmd_set,
@@ -32,12 +32,12 @@ counters!(
     cas_badval,
 );
 
-/// Of one pair.
+/// The memcached statistics of one pair.
 #[derive(Default)]
 pub(crate) struct Statistics {
     pub commands: CommandCounters,
     pub prefixes: Prefixes,
-    /// What `mg` and `me` tell of earlier commands. A reset leaves it, as in memcached.
+    /// The access history of keys, which `mg` and `me` report. As in memcached, a reset does not clear it.
     pub uses: Uses,
 }
 
@@ -96,7 +96,7 @@ impl CommandCounters {
     }
 }
 
-/// The counters of a write.
+/// The class of a write, which selects the counters that it increments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WriteKind {
     Store,

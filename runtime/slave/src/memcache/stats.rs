@@ -1,6 +1,6 @@
-//! `stats` and what it can be asked for, under the names that monitoring reads. What a cache counts and a
-//! slave never does is 0; what only the servers would know, such as how many reads found a record that had
-//! expired, is left out.
+//! Implements `stats` and its subcommands, with the field names that monitoring tools read. Counters of
+//! memcached features that a slave lacks are 0. Counters that only the servers could know, such as the reads
+//! of expired records, are omitted.
 
 use std::fmt::Display;
 use std::sync::atomic::Ordering;
@@ -16,7 +16,7 @@ use super::{Memcache, VERSION};
 use crate::output::Output;
 use crate::protocol::Service;
 
-/// Nothing is moved between lists or crawled for, and the listener never pauses.
+/// Counters that are always 0, because a slave has no LRU lists or crawler, and its listener never pauses.
 const ZEROS: [&str; 22] = [
     "listen_disabled_num",
     "time_in_listen_disabled_us",
@@ -42,11 +42,11 @@ const ZEROS: [&str; 22] = [
     "direct_reclaims",
 ];
 
-/// The same of the class that all keys are in.
+/// The counters of `stats items` that are always 0.
 const ITEMS_ZEROS: [&str; 6] =
     ["evicted_nonzero", "evicted_time", "evicted_unfetched", "tailrepairs", "reclaimed", "crawler_reclaimed"];
 
-/// What cannot be changed, or changes nothing.
+/// The entries of `stats settings` that have fixed values.
 const SETTINGS: [(&str, &str); 16] = [
     ("udpport", "0"),
     ("shutdown_command", "no"),
@@ -76,7 +76,7 @@ pub(super) async fn stats(service: &Service<Memcache>, word: &[u8], output: &mut
         }
         b"settings" => settings(service, output.buffer()).await,
         b"items" => items(service, output.buffer()).await,
-        // Memory for data is on the servers.
+        // A slave has no slabs, because the data is on the servers.
         b"slabs" => {
             ["active_slabs", "total_malloced"].iter().for_each(|name| write_stat(output.buffer(), name, &0))
         }
@@ -127,7 +127,8 @@ fn threads() -> usize {
     tokio::runtime::Handle::current().metrics().num_workers()
 }
 
-/// Microseconds have all six digits: monitoring reads seconds and microseconds as two numbers.
+/// Formats a time with all six decimals, because monitoring tools parse the seconds and microseconds as two
+/// integers.
 fn seconds(time: TimeVal) -> String {
     format!("{}.{:06}", time.tv_sec(), time.tv_usec())
 }
@@ -150,7 +151,7 @@ async fn settings(service: &Service<Memcache>, out: &mut BytesMut) {
     SETTINGS.iter().for_each(|(name, value)| write_stat(out, name, value));
 }
 
-/// All keys are in one class, which is listed as long as it has any.
+/// Writes `stats items`. All keys are reported as slab class 1, which is omitted while it is empty.
 async fn items(service: &Service<Memcache>, out: &mut BytesMut) {
     let Some((records @ 1.., bytes)) = service.count_soon(&service.namespace).await else { return };
     write_stat(out, "items:1:number", &records);

@@ -1,5 +1,5 @@
-//! An existing memcached as the upstream of a pair. Meta commands tell how long an item has left; memcached
-//! knows them since 1.6.
+//! Talks to an existing memcached that is the upstream of a pair. It uses meta commands, because they report
+//! an item's remaining TTL. This requires memcached 1.6 or later.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -10,12 +10,13 @@ use crate::upstream::{
     Acknowledgement, Dialect, Lookup, UpstreamKey, UpstreamRecord, block, line, spoken, taken,
 };
 
-/// A longer time is taken for a time of day.
+/// memcached interprets a larger expiry time as a Unix timestamp.
 const RELATIVE_MAX_S: u64 = 30 * 24 * 3600;
 
 pub(crate) struct MemcacheDialect;
 
-/// The key, and the flag of one that words cannot spell.
+/// Returns the key as sent in a meta command, and the extra flag. A key with spaces or control characters is
+/// encoded in base64 and gets the flag `b`.
 fn spelled(key: &UpstreamKey) -> (Vec<u8>, &'static str) {
     if key.bytes.iter().any(|byte| *byte <= b' ' || *byte == 0x7f) {
         (STANDARD.encode(&key.bytes).into_bytes(), " b")
@@ -47,7 +48,7 @@ impl Dialect for MemcacheDialect {
                 block(input, after, length).map(|(value, end)| {
                     let left_ms = u64::try_from(left_s).ok().map(|left_s| left_s * 1000);
                     let found = Lookup::Found { content: Content::String(value), flags: item_flags, left_ms };
-                    // It ends within this second.
+                    // An item that expires within this second counts as missing.
                     (if left_ms == Some(0) { Lookup::Nothing } else { found }, end)
                 })
             }
@@ -75,7 +76,7 @@ impl Dialect for MemcacheDialect {
                 out.put_slice(value);
                 out.put_slice(b"\r\n");
             }
-            // What memcached cannot hold must not stay there in an earlier form.
+            // Delete the key if memcached cannot store its new state, so that no outdated value remains.
             _ => {
                 out.put_slice(b"md ");
                 out.put_slice(&key);
@@ -92,7 +93,8 @@ impl Dialect for MemcacheDialect {
         let Some((head, after)) = line(input, 0) else { return Ok(None) };
         let told = match head {
             b"HD" | b"NF" | b"OK" => Ok(()),
-            // An item that it has no room for, say; it has swallowed the value.
+            // For example, memcached has no room for the item. It has consumed the value, so the connection
+            // remains usable.
             _ if head.starts_with(b"SERVER_ERROR ") => Err(unexpected(head)),
             _ => return Err(unexpected(head)),
         };

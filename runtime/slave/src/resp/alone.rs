@@ -1,4 +1,5 @@
-//! Requests that run alone: commands on several keys of one slot, on all tablets, and on the connection.
+//! Executes the Redis requests that run outside a batch, such as commands on all tablets or on the connection
+//! itself.
 
 use std::sync::Arc;
 
@@ -37,7 +38,7 @@ impl Resp {
         }
     }
 
-    /// A command on all keys, on the connection or on the slave.
+    /// Executes a command that concerns all keys, the connection or the slave.
     pub(super) async fn serve(&mut self, request: Request, share: &Arc<Share>) -> Result<Value, RouteError> {
         match request {
             Request::Channels(question) => inquire(&self.service.router, &self.namespace, question).await,
@@ -49,7 +50,7 @@ impl Resp {
                 counted.map(|(records, _)| Value::Integer(records as i64))
             }
             Request::Flush => self.flush().await,
-            // In a box, so that connections do not cost the memory of what they rarely do.
+            // Boxed, so that these rare commands do not enlarge the future of every connection.
             Request::Connection(command) => {
                 Ok(Box::pin(self.connection(command, share)).await.unwrap_or_else(Value::error))
             }
@@ -57,7 +58,8 @@ impl Resp {
         }
     }
 
-    /// Brings about what the command that is held needs.
+    /// Makes the held command ready to run. It waits for the end of `CLIENT PAUSE`, refreshes the libraries
+    /// and the user, and registers the keys to track.
     async fn prepare(&mut self, keys: Vec<Bytes>, output: &mut Output) {
         let Some((words, mut request)) = self.held.take().map(|held| *held) else { return };
         self.service.common.clients.end_of_pause(self.is_write(&request)).await;
@@ -82,8 +84,8 @@ impl Resp {
         value_of(self.carry_out_bounded(as_command(operations), share).await)
     }
 
-    /// What changes something answers with what it took away or with few bytes: that is kept even where
-    /// memory is short, for it cannot be had once more.
+    /// Executes one command, and reserves memory for the reply if it is a read. The reply of a write is kept
+    /// even when memory is short, because it cannot be fetched again. It is small or holds removed data.
     pub(super) async fn carry_out_bounded(&self, command: Command, share: &Arc<Share>) -> Outcome {
         if let Some(upstream) = &self.service.upstream {
             upstream.prepare(&[&command]).await.into_iter().collect::<Result<(), RouteError>>()?;
@@ -94,7 +96,7 @@ impl Resp {
         }
     }
 
-    /// Carries out a write, of which the upstream is told if there is one.
+    /// Executes a write, records it for the read cache, and mirrors it to the upstream if that is configured.
     pub(super) async fn write_through(&self, command: Command) -> Outcome {
         let (upstream, near) = (&self.service.upstream, self.service.near());
         if upstream.is_none() && near.is_none() {

@@ -11,7 +11,7 @@ use super::{Answer, NO_ROOM, Resp};
 use crate::output::Output;
 use crate::protocol::{Flow, Outcome, Part};
 
-/// Values from this size on are sent without copying.
+/// Values of at least this size are passed to [`Output::put_value`], which avoids copying large ones.
 const SHARED_MIN_BYTES: usize = 1024;
 
 impl Resp {
@@ -48,8 +48,8 @@ impl Resp {
         Flow::GoOn
     }
 
-    /// Writes elements of an array as they arrive, so that none is collected. Once its head is sent, a
-    /// failure is an error in place of its element.
+    /// Writes the elements of an array as they arrive, without collecting them. After the array's header has
+    /// been written, a failure appears as an error in place of its element.
     fn each(&mut self, count: usize, part: Part<'_>, output: &mut Output) -> Flow {
         for outcome in part.outcomes.iter_mut().map(take) {
             if self.elements_left == 0 {
@@ -70,7 +70,8 @@ impl Resp {
         Flow::GoOn
     }
 
-    /// Collects partial results, all of them small, until all have arrived.
+    /// Collects the partial results of a multi-key command, which are all small, and writes the combined
+    /// reply after the last one.
     fn gather(&mut self, gather: Gather, count: usize, part: Part<'_>, output: &mut Output) -> Flow {
         // If some of the writes may have been applied, the outcome of the whole command is unknown.
         let is_not_done = |outcome: &Outcome| outcome.as_ref().is_err_and(RouteError::is_not_carried_out);
@@ -121,12 +122,12 @@ impl Resp {
     }
 }
 
-/// Removes the outcome; called once.
+/// Moves the outcome out and leaves a placeholder.
 fn take(outcome: &mut Outcome) -> Outcome {
     std::mem::replace(outcome, Ok(Reply::NotFound))
 }
 
-/// A definite error of one key is not definite for the whole command.
+/// Turns a definite error into an unknown outcome, because other keys of the command may have been written.
 pub(super) fn partly_done(error: RouteError) -> RouteError {
     match error {
         RouteError::Unreachable { after_ms, why } => RouteError::Unknown { after_ms, why },

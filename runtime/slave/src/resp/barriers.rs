@@ -1,6 +1,6 @@
-//! Scripts, transactions, messages and commands on several keys as members of a batch. Each is one command
-//! that keeps its order with all other commands (`Protocol::is_barrier`), and shares their log entry if they
-//! are for the same tablet.
+//! Lets scripts, transactions, messages and multi-key commands join a batch as barriers. A barrier is one
+//! command that keeps its order with all other commands (`Protocol::is_barrier`). It shares their log entry
+//! if they are for the same tablet.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use super::answer::value_of;
 use super::{Alone, Answer, Resp, as_command};
 use crate::protocol::{Commands, Outcome, Parsed, Request, Touched};
 
-/// How the reply to a barrier is made of its tablet's answer.
+/// How the reply to a barrier is built from its tablet's answer.
 #[derive(Debug, Clone)]
 pub(crate) enum Form {
     /// The answer is the reply.
@@ -61,8 +61,8 @@ impl Form {
         }
     }
 
-    /// The commands that publish the messages which scripts and transactions have left to the slave. Each
-    /// comes with the position of its script in the answer, or with the position for its own result.
+    /// Returns the commands that publish the messages which scripts and transactions have left to the slave.
+    /// Each comes with the position of its script in the answer, or with the position for its own result.
     pub(super) fn publications(&self, touched: &Touched, reply: &Reply) -> Vec<(usize, Command)> {
         let (Some(key), Reply::Value(answer)) = (&touched.key, reply) else { return Vec::new() };
         let mut messages = Vec::new();
@@ -111,7 +111,7 @@ impl Form {
     }
 }
 
-/// The reply of a script or transaction whose message has failed.
+/// Returns the reply for a script or transaction whose writes succeeded but whose message has failed.
 pub(super) fn unpublished(error: &RouteError) -> Value {
     Value::error(format!("UNKNOWN the writes are done, but a message may not be published: {error}"))
 }
@@ -142,7 +142,7 @@ impl Resp {
         Parsed::Request(Request { commands: Commands::One(command), answer })
     }
 
-    /// Whether the source of a script names `PUBLISH` while the channels are in another slot.
+    /// Returns whether the source of a script contains `PUBLISH` while the channels are in another slot.
     fn scripts_leave_messages(&self, command: &Command) -> bool {
         let Command::Write(Write::Operations(all)) = command else { return false };
         let scripts = &self.service.common.scripts;

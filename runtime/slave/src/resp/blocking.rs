@@ -1,5 +1,6 @@
-//! Blocking pops and reads of streams. A client that finds nothing waits in line at the leader
-//! (`raft::lines`), and pops with one log entry when it is told to.
+//! Implements blocking pops and blocking stream reads. A client that finds nothing joins a wait queue on the
+//! leader (`runtime/services/src/wait_queues.rs`). When the leader wakes it, the slave pops with one log
+//! entry.
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use tokio::time::Instant;
 use super::{Resp, as_command};
 use crate::output::Output;
 
-/// Between two looks, where the leader is of a release that has no lines.
+/// The polling interval if the leader runs an older release without wait queues.
 const POLL: Duration = Duration::from_millis(20);
 
 impl Resp {
@@ -76,7 +77,8 @@ impl Resp {
         }
     }
 
-    /// Waits for a moment. Answers with the place in line, and whether to pop now.
+    /// Waits in the leader's wait queue for a limited time. Returns the waiter's ticket, and whether to
+    /// attempt the pop now.
     async fn turn(&self, pop: &Operation, wait: Wait) -> Result<(Option<u64>, bool), RouteError> {
         let key = Key { namespace: self.namespace.clone(), bytes: pop.key.clone() };
         let inquiry = Inquiry { key, question: Question::Wait(wait) };
@@ -94,7 +96,7 @@ impl Resp {
         }
     }
 
-    /// `$` is the end of a stream when the wait begins.
+    /// Replaces each `$` in `XREAD` with the stream's last id at the start of the wait.
     async fn fix_ends(&self, operation: &mut Operation) -> Result<(), RouteError> {
         let Act::Stream(StreamAct::Read { others, after, .. }) = &mut operation.act else { return Ok(()) };
         if !after.contains(&None) {
@@ -104,7 +106,7 @@ impl Resp {
             key: operation.key.clone(),
             act: Act::Stream(StreamAct::LastIds { others: others.clone() }),
         };
-        // A key of another type is for the read to tell.
+        // If a key has the wrong type, the read itself reports that later.
         if let Reply::Value(Value::Text(ends)) =
             self.service.router.execute(as_command(Operations::one(self.namespace.clone(), look))).await?
         {
@@ -115,8 +117,9 @@ impl Resp {
         Ok(())
     }
 
-    /// A read, which costs no log entry. Its answer is never told: an element may come right after it. What
-    /// it cannot say the pop says.
+    /// Checks with a read, which costs no log entry, whether the pop could succeed. The client never sees
+    /// this result, because an element may arrive right after it. In doubt it returns true and lets the pop
+    /// decide.
     async fn may_have_element(&self, pop: &Operation, looks: &[Operation]) -> bool {
         match &pop.act {
             Act::Stream(StreamAct::ReadGroup { after, .. }) if after.iter().all(Option::is_none) => {}
@@ -133,7 +136,7 @@ fn is_nothing(answer: &Value) -> bool {
     matches!(answer, Value::Nil | Value::NilArray | Value::Integer(0))
 }
 
-/// For each source of a pop, a read that says whether it has something.
+/// Returns one read for each source key of a pop, which tests whether that key has an element.
 fn looks(pop: &Operation) -> Vec<Operation> {
     let act = |place: usize| match &pop.act {
         Act::Stream(StreamAct::ReadGroup { reader, .. }) => {

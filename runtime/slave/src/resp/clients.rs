@@ -1,5 +1,4 @@
-//! What the connections of one pair know of each other: `CLIENT LIST`, `KILL`, `UNBLOCK` and `PAUSE`, and
-//! `MONITOR`.
+//! Keeps the registry of a pair's connections, for `CLIENT LIST`, `KILL`, `UNBLOCK`, `PAUSE` and `MONITOR`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -20,52 +19,53 @@ use tokio::time::Instant;
 use super::inbox::{Inbox, Letter};
 use super::{CommandResult, NO_ROOM, Resp, SYNTAX};
 
-/// Of a command that a monitor is shown.
+/// The approximate size at which a line of `MONITOR` output is truncated.
 const MONITORED_MAX_BYTES: usize = 64 * 1024;
 
-/// One connection.
+/// The part of a connection's state that other connections can access.
 pub struct Client {
     pub id: u64,
     address: String,
     since: Instant,
     pub shown: Mutex<Shown>,
     pub killed: Notify,
-    /// For monitoring and invalidations, from their first use on.
+    /// The inbox for `MONITOR` output and invalidations. Created on first use.
     pub inbox: OnceLock<Arc<Inbox>>,
     pub has_inbox: Notify,
 }
 
-/// What changes of it.
+/// The mutable state of a client, most of which `CLIENT LIST` reports.
 #[derive(Default)]
 pub struct Shown {
     pub name: Bytes,
     pub user: Option<String>,
     pub database: u32,
     pub is_resp3: bool,
-    /// By `TopicKind`.
+    /// The number of subscriptions, indexed by `TopicKind`.
     pub topics: [usize; 3],
     pub queued: Option<usize>,
     pub last: Option<(&'static str, Instant)>,
-    /// While it is blocked: ends that, with an error if true.
+    /// Ends the current blocking command. Sending true ends it with an error, and false as a timeout.
     pub unblock: Option<oneshot::Sender<bool>>,
-    /// While it tracks keys: whom to tell, or 0.
+    /// While tracking is on, the id of the client that receives the invalidations, or 0 for this client.
     pub redirect: Option<u64>,
 }
 
 #[derive(Default)]
 pub struct Clients {
     all: Mutex<BTreeMap<u64, Arc<Client>>>,
-    /// Each with the databases that it may see, as bits.
+    /// The monitoring clients by id, each with a bit mask of the databases that it may see.
     monitors: Mutex<BTreeMap<u64, (u32, Arc<Inbox>)>>,
-    /// Until when, and whether of reads, too.
+    /// The end of the current `CLIENT PAUSE`, and whether it also pauses reads.
     pause: Mutex<Option<(Instant, bool)>>,
     unpaused: Notify,
-    /// There has been a monitor or a pause: all that other commands pay for them.
+    /// Set once `MONITOR` or `CLIENT PAUSE` has been used. Until then, commands check only this flag and take
+    /// no lock.
     is_attended: AtomicBool,
 }
 
 impl Client {
-    /// It could take a push at any time, but does not wait for any.
+    /// Returns whether this is a RESP3 client whose connection is not polling for pushed messages.
     pub fn is_deaf(&self) -> bool {
         let shown = self.shown.lock();
         shown.is_resp3 && shown.topics == [0; 3] && self.inbox.get().is_none()
@@ -85,7 +85,8 @@ impl Clients {
         self.end_monitor(id);
     }
 
-    /// At other pairs they end with their next command.
+    /// Closes this pair's connections of these users, except for the client `except`. Their connections to
+    /// other pairs close with their next command.
     pub fn end_those_of(&self, users: &[&str], except: u64) {
         let all: Vec<_> = self.all.lock().values().filter(|client| client.id != except).cloned().collect();
         for client in all {
@@ -148,7 +149,8 @@ impl Clients {
     }
 }
 
-/// Which of two options follows the first word; the first of them if none does.
+/// Parses an optional second argument. Returns true for the second option, false for the first option or no
+/// argument, and `None` for anything else.
 fn is_second_of(words: &[Bytes], options: [&str; 2]) -> Option<bool> {
     match words {
         [_] => Some(false),
@@ -168,7 +170,8 @@ impl Resp {
         Ok(inbox)
     }
 
-    /// A slave has no buffers of Redis's kinds: clients want their numbers all the same.
+    /// Formats a client's line of `CLIENT LIST`. Redis's buffer sizes do not apply to a slave and are 0, but
+    /// client libraries expect the fields.
     pub(super) fn client_line(&self, client: &Client) -> String {
         let is_monitor = self.service.common.clients.is_monitor(client.id);
         let Shown { name, user, database, is_resp3, topics, queued, last, unblock, redirect } =
@@ -196,7 +199,7 @@ impl Resp {
         )
     }
 
-    /// Those that meet all conditions of `CLIENT KILL`.
+    /// Returns the clients that match all filters of `CLIENT KILL` or `CLIENT LIST`.
     fn chosen(&self, conditions: &[Bytes], mut skips_me: bool) -> Result<Vec<Arc<Client>>, String> {
         let mut all: Vec<_> = self.service.common.clients.all.lock().values().cloned().collect();
         for pair in conditions.chunks(2) {

@@ -1,5 +1,5 @@
-//! `CONFIG GET` and `SET`. Parameters are the operator's: a client may set the value that is in use, and
-//! choose the key events of its database.
+//! Implements `CONFIG GET` and `CONFIG SET`. Only the operator can change parameters, so a client may set a
+//! parameter only to its current value. The exception is `notify-keyspace-events` for the selected database.
 
 use std::sync::atomic::Ordering;
 
@@ -18,7 +18,7 @@ use crate::databases::DATABASES;
 const EVENTS: &str = "notify-keyspace-events";
 
 impl Resp {
-    /// Those that are asked for.
+    /// Returns the names and values of the settings that `is_asked` selects.
     async fn settings(&self, is_asked: impl Fn(&str) -> bool) -> Result<Vec<(&'static str, String)>, String> {
         let quota = if is_asked("maxmemory") || is_asked("maxmemory-policy") {
             self.service.quota_soon(&self.namespace).await
@@ -48,7 +48,7 @@ impl Resp {
         let read = Operation { key: Bytes::new(), act: Act::Namespace(NamespaceAct::Events) };
         match self.service.router.execute(as_command(Operations::one(self.namespace.clone(), read))).await {
             Ok(Reply::Value(Value::Text(letters))) => Ok(String::from_utf8_lossy(&letters).into()),
-            // A server that does not know the question has none.
+            // A server that does not support this query has no key events.
             Ok(_) | Err(RouteError::Refused(_)) => Ok(String::new()),
             Err(error) => Err(words_of(&error)),
         }

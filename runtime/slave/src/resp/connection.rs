@@ -1,4 +1,5 @@
-//! Commands about the connection and the server, sent by clients when they connect and by operators.
+//! Implements the commands about the connection and the server, such as `HELLO`, `AUTH`, `SELECT` and
+//! `COMMAND`.
 
 use std::sync::Arc;
 
@@ -160,7 +161,7 @@ impl Resp {
         Err("WRONGPASS invalid username-password pair or user is disabled.".into())
     }
 
-    /// Database 0 is the namespace of the pair; the names of the others are derived from it.
+    /// Implements `SELECT`. Database 0 is the pair's namespace, and database N is `NAMESPACE-N`.
     async fn select(&mut self, number: &Bytes) -> Result<Value, String> {
         let number = std::str::from_utf8(number).ok().and_then(|number| number.parse::<i64>().ok());
         let number = number.ok_or("ERR value is not an integer or out of range")?;
@@ -182,8 +183,8 @@ impl Resp {
         Ok(Value::OKAY)
     }
 
-    /// Asks a server, which goes by the certificate that it has seen, with a read that it refuses for this
-    /// reason alone. Whether a server answers at all the next command tells.
+    /// Checks that the slave's certificate allows the namespace, with a read that a server can refuse only
+    /// for that reason. If no server answers, the check passes, and the next command reports the outage.
     async fn check_allowed(&mut self, namespace: &Namespace, number: u32) -> Result<(), String> {
         let look = Operation { key: Bytes::new(), act: Act::Key(KeyAct::Exists { others: Vec::new() }) };
         let look = as_command(Operations::one(namespace.clone(), look));
@@ -200,7 +201,7 @@ impl Resp {
         Ok(())
     }
 
-    /// As bits: those whose passwords the connection has shown, if they have any.
+    /// Returns a bit mask of the databases that need no password or whose password the client has presented.
     pub(super) fn open_databases(&self) -> u32 {
         let is_open = |number: &u32| {
             namespace_of(&self.service.namespace, *number).is_ok_and(|namespace| {
@@ -210,7 +211,8 @@ impl Resp {
         (0..DATABASES).filter(is_open).map(|number| 1 << number).sum()
     }
 
-    /// `WAIT` and `WAITAOF`: a write was on the disks of a majority before it was answered.
+    /// Implements `WAIT` and `WAITAOF` without waiting, because every acknowledged write is already durable
+    /// on a majority of replicas.
     async fn wait(&self, words: &[Bytes]) -> CommandResult {
         if !words.iter().all(|word| parse_exact(word).is_some_and(|number| number >= 0)) {
             return Err("ERR value is not an integer or out of range".into());

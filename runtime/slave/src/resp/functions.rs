@@ -1,5 +1,5 @@
-//! `FUNCTION` and `FCALL`. The cluster keeps the libraries; a call carries the code of its own, as a script
-//! does.
+//! Implements `FUNCTION` and `FCALL`. The libraries are stored in the cluster. Each call carries the source
+//! of its library, just as a script call carries the script.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -17,7 +17,8 @@ use super::settings::{Named, Setting};
 use super::{CommandResult, Resp, text};
 use crate::memory::Share;
 
-/// Threads of a slave that run the code of libraries, which may be stuck in a pattern for good.
+/// Limits the threads that run library code during `FUNCTION LOAD`. Such code can hang permanently in a
+/// pattern match.
 static LOADING: Semaphore = Semaphore::const_new(2);
 const LOAD_MAX: std::time::Duration = std::time::Duration::from_secs(10);
 
@@ -86,7 +87,7 @@ fn listed(all: &Named<Library>, words: &[Bytes]) -> CommandResult {
 }
 
 impl Resp {
-    /// Gives a call the code of its function.
+    /// Adds the source of the function's library to a call, and applies the function's `no-writes` flag.
     pub(super) fn fill_in_library(&self, script: &mut Script, name: &str) -> Result<(), String> {
         let all = self.service.common.libraries.last();
         let (library, function) = find(&all, name).ok_or("ERR Function not found")?;
@@ -159,9 +160,9 @@ impl Resp {
         }
     }
 
-    /// Answers with the name of the first one.
+    /// Compiles and stores libraries under the policy `how`. Returns the name of the first library.
     async fn load(&self, sources: Vec<Bytes>, how: &[u8], share: &Arc<Share>) -> CommandResult {
-        // Where the servers run no scripts, the slave runs none either.
+        // Run an empty script first. If the servers refuse scripts, the slave must not run Lua code either.
         let nothing =
             self.script_operation(Box::new(Script { is_read_only: true, ..Script::default() }), false)?;
         self.run_script(nothing, share).await.map_err(|error| words_of(&error))?;

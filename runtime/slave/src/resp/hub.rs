@@ -1,8 +1,9 @@
-//! All subscribers of one namespace on one pair are one listener to the servers (`dkc_kv::channels`).
-//! One task asks for their messages, for as long as there are any subscribers.
+//! Multiplexes the subscribers of one namespace on one pair. The servers see this *hub* as a single listener
+//! (`dkc_kv::channels`). One task long-polls the leader for messages as long as there are subscribers.
 //!
-//! *Invariant (P1):* a subscriber gets what is published between the confirmations of its subscription and of
-//! its end, once and in order, or its connection is closed.
+//! *Invariant (P1):* a subscriber receives every message that is published between the confirmations of its
+//! subscribe and its unsubscribe, exactly once and in order. If the hub cannot guarantee that, it closes the
+//! connection.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -20,15 +21,17 @@ use tokio::sync::{mpsc, oneshot};
 use super::answer::value_of;
 use super::inbox::{Inbox, Letter};
 
-/// Of the topics of one hub, counted for each subscriber: all of them fit into one question, and its leader
-/// keeps them.
+/// The size limit for a hub's topics, with each topic counted once per subscriber. All topics must fit into
+/// one leader query, and the leader keeps them in memory.
 const TOPICS_MAX_BYTES: usize = 32 * 1024 * 1024;
-/// What a topic takes beside its name, about.
+/// The estimated overhead of a topic, in addition to its name.
 const TOPIC_BYTES: usize = 128;
 
-/// Bounded by the connections: each waits for its change, but for the one that it leaves with.
+/// The channel to a hub. The number of connections bounds its length, because a connection waits for each of
+/// its changes, except for the final unsubscribe when it closes.
 pub type Changes = mpsc::UnboundedSender<Change>;
 
+/// A request to subscribe to topics, or to unsubscribe from them if `is_ending` is set.
 pub struct Change {
     pub inbox: Arc<Inbox>,
     pub topics: Vec<Topic>,
@@ -82,7 +85,7 @@ async fn run(router: Router, namespace: Namespace, mut changes: mpsc::UnboundedR
             listen(&router, &namespace, hub.question()).await
         } else {
             let has_subscribers = !hub.topics.is_empty();
-            // A question without changes can be dropped: the next one asks from the same position.
+            // A query without changes can be cancelled, because the next one starts from the same position.
             tokio::select! {
                 biased;
                 delivery = listen(&router, &namespace, hub.question()), if has_subscribers => delivery,
@@ -107,27 +110,27 @@ async fn run(router: Router, namespace: Namespace, mut changes: mpsc::UnboundedR
 /// One subscriber of one topic.
 struct Member {
     inbox: Arc<Inbox>,
-    /// It gets the messages behind this position.
+    /// The subscriber receives the messages after this position.
     since: u64,
 }
 
 #[derive(Default)]
 struct Hub {
     listener: u64,
-    /// Members by the address of their inbox.
+    /// The subscribers of each topic, keyed by the address of their inbox.
     topics: BTreeMap<Topic, HashMap<usize, Member>>,
     topics_bytes: usize,
     generation: u64,
-    /// The generation that the leader has; 0: none.
+    /// The generation of the topic list that the leader has, or 0 if it has none.
     known: u64,
     reached: Option<u64>,
-    /// Topics whose number of members the leader does not have.
+    /// The topics whose subscriber count has changed since the leader's last reply.
     changed: BTreeSet<Topic>,
-    /// They wait for the next answer.
+    /// The changes that wait for the leader's next reply.
     asked: Vec<Change>,
-    /// Ends that wait for the messages up to a position.
+    /// The unsubscribes that wait until all messages up to a position have been delivered.
     draining: VecDeque<(u64, Change)>,
-    /// Ends that wait for the leader to hear of them.
+    /// The unsubscribes that are applied locally and wait for the leader's confirmation.
     ended: Vec<Change>,
 }
 
@@ -141,7 +144,7 @@ fn size_bytes(topic: &Topic) -> usize {
 
 impl Change {
     fn answer(self, outcome: Result<(), RouteError>) {
-        // Its connection may have ended.
+        // The connection may have ended.
         let _ = self.done.send(outcome);
     }
 }
@@ -244,7 +247,7 @@ impl Hub {
         self.ended.push(change);
     }
 
-    /// Messages may be missing: all subscribers are closed, so that they know.
+    /// Closes all subscribers, so that they learn that messages may have been lost.
     fn give_up(&mut self, namespace: &Namespace, error: RouteError) {
         tracing::warn!(%namespace, %error, "subscribers closed");
         let lost = std::mem::replace(

@@ -1,5 +1,5 @@
-//! The messages that wait for one subscriber. They count for the slave's memory; a subscriber that has too
-//! many is closed, as by Redis's `client-output-buffer-limit`.
+//! Queues the pushed messages for one client. They count against the slave's memory budget. A client with too
+//! many unread messages is disconnected, as with Redis's `client-output-buffer-limit`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,27 +11,28 @@ use tokio::sync::Notify;
 
 use crate::memory::Share;
 
-/// Beside the newest message.
+/// The size limit for the queued messages, not counting the newest one.
 const WAITING_MAX_BYTES: usize = 32 * 1024 * 1024;
-/// What is written to the connection at once ends with the message that reaches this.
+/// [`Inbox::take`] stops after the message that reaches this size, which bounds one write to the client.
 const TAKEN_BYTES: usize = 64 * 1024;
 
+/// An item that is pushed to a client.
 pub enum Letter {
     Message {
-        /// Through which it came.
+        /// The pattern that matched the channel, for a pattern subscription.
         pattern: Option<Bytes>,
         message: Arc<Message>,
-        /// This subscriber's part of the memory, which all receivers share.
+        /// This subscriber's part of the message's memory, which all receivers share.
         counted_bytes: usize,
     },
     /// A line of `MONITOR`.
     Command(Bytes),
-    /// `CLIENT TRACKING`: this key has changed, or any may have.
+    /// An invalidation for `CLIENT TRACKING`. `None` invalidates all keys.
     Invalid(Option<Bytes>),
 }
 
 impl Letter {
-    /// What it takes, and how much of that counts for its receiver.
+    /// Returns the item's size, and the part of it that is charged to this receiver.
     fn bytes(&self) -> (usize, usize) {
         let own = |bytes| (size_of::<Letter>() + bytes, size_of::<Letter>() + bytes);
         match self {
@@ -82,13 +83,14 @@ impl Inbox {
         self.changed.notify_one();
     }
 
-    /// It would miss a message: the connection ends behind those that wait.
+    /// Refuses further messages. The connection ends after it has sent the queued ones.
     pub fn close(&self) {
         self.waiting.lock().is_closed = true;
         self.changed.notify_one();
     }
 
-    /// The oldest ones, perhaps none; `None` at the end.
+    /// Removes and returns the oldest messages, if there are any. Returns `None` once the inbox is closed and
+    /// empty.
     pub fn take(&self) -> Option<Vec<Letter>> {
         let mut waiting = self.waiting.lock();
         let (mut letters, before) = (Vec::new(), waiting.bytes);
@@ -104,7 +106,7 @@ impl Inbox {
         (!letters.is_empty() || !waiting.is_closed).then_some(letters)
     }
 
-    /// Returns once there are some, or the end.
+    /// Waits until the inbox has a message or is closed.
     pub async fn filled(&self) {
         let is_empty = |waiting: &Waiting| waiting.letters.is_empty() && !waiting.is_closed;
         while is_empty(&self.waiting.lock()) {

@@ -1,5 +1,5 @@
-//! `INFO`, under the names that clients and monitoring read. Memory, clients and traffic are the slave's;
-//! keys and the quota are those of the selected database.
+//! Implements `INFO`, with the field names that clients and monitoring tools read. Memory, clients and
+//! traffic describe the slave. Keys and the quota describe the selected database.
 
 use std::sync::atomic::Ordering;
 
@@ -26,7 +26,7 @@ const SECTIONS: [&str; 10] = [
     "Keyspace",
 ];
 
-/// A field of bytes, and the same for people.
+/// Formats a byte count as two fields, `NAME` and `NAME_human`.
 fn bytes(name: &str, count: u64) -> String {
     let human = match count.max(1).ilog(1024).min(4) {
         0 => format!("{count}B"),
@@ -63,7 +63,7 @@ impl Resp {
         SECTIONS.into_iter().filter(|name| is_wanted(name)).map(section).collect::<Vec<_>>().join("\r\n")
     }
 
-    /// Its fields, with blanks between them.
+    /// Returns the fields of a section, separated by spaces.
     fn section(&self, name: &str, quota: Option<(Quota, u64)>, counted: Option<(u64, u64)>) -> String {
         let (service, now_ms, usage) = (&self.service, clock::now_ms(), || getrusage(UsageWho::RUSAGE_SELF));
         match (name, counted) {
@@ -103,7 +103,7 @@ impl Resp {
                     + "mem_fragmentation_ratio:1.00 maxmemory_policy:"
                     + policy.in_redis()
             }
-            // What was answered is on the disks.
+            // Every acknowledged write is already durable.
             ("Persistence", _) => format!(
                 "loading:0 async_loading:0 rdb_changes_since_last_save:0 rdb_bgsave_in_progress:0 \
                  rdb_last_save_time:{} rdb_last_bgsave_status:ok aof_enabled:1 aof_rewrite_in_progress:0 \
@@ -135,8 +135,8 @@ impl Resp {
                 })
                 .unwrap_or_default(),
             ("Cluster", _) => "cluster_enabled:0".into(),
-            // Which keys expire is not counted, but monitoring looks for all three numbers, and takes a
-            // fourth for another one.
+            // Expiring keys are not counted. Monitoring tools require all three numbers and would misread a
+            // fourth, so the size is a separate field.
             ("Keyspace", Some((records @ 1.., bytes))) => {
                 format!("db{}:keys={records},expires=0,avg_ttl=0 keyspace_bytes:{bytes}", self.database)
             }

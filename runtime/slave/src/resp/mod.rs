@@ -1,5 +1,5 @@
-//! RESP2 and RESP3 on a pair: maps commands parsed by `dkc_resp` to operations, and their outcomes to
-//! Redis's replies.
+//! Serves RESP2 and RESP3 on a pair. It maps the commands that `dkc_resp` parses to operations, and their
+//! outcomes to Redis's replies.
 //!
 //! *Invariant:* a command on keys of one slot is one log entry. `dkc_resp` defines which commands may
 //! span several slots.
@@ -59,18 +59,18 @@ use crate::output::Output;
 use crate::protocol::{Commands, Flow, Outcome, Parsed, Part, Protocol, Request, Service, Touched};
 use crate::upstream::Dialect;
 
-/// The reported release of Redis, by which clients choose their commands.
+/// The Redis version that the slave reports. Clients derive the supported commands from it.
 pub(super) const REDIS_VERSION: &str = "7.0.15";
 
 const NOAUTH: &str = "NOAUTH Authentication required.";
 const SYNTAX: &str = "ERR syntax error";
-/// Largest command before a password; Redis bounds each of its strings so.
+/// The size limit for a command before the login. Redis applies the same limit to each argument.
 const BEFORE_LOGIN_MAX_BYTES: usize = 16 * 1024;
 const NO_ROOM: &str = "OOM command not allowed: no memory for it in this slave (slave_memory_bytes)";
 
 const PIPELINE_TOO_LONG: &str = "OOM the pipeline is too long, and this command was not executed; read replies sooner or raise slave_memory_bytes";
 
-/// Of all connections of a pair.
+/// The state that all Redis connections of a pair share.
 #[derive(Default)]
 pub(super) struct Common {
     places: Places,
@@ -80,14 +80,14 @@ pub(super) struct Common {
     users: Settings<User>,
     libraries: Settings<Library>,
     denials: Denials,
-    /// `run_id`
+    /// The random `run_id` that `INFO` reports.
     run: OnceLock<u64>,
 }
 
-/// An answer, or the words of an error.
+/// A reply, or the text of an error.
 type CommandResult = Result<Value, String>;
 
-/// One connection.
+/// The state of one Redis connection.
 pub(super) struct Resp {
     service: Arc<Service<Resp>>,
     admission: Admission,
@@ -96,29 +96,29 @@ pub(super) struct Resp {
     namespace: Namespace,
     /// The selected database.
     database: u32,
-    /// Databases that servers have let this connection use.
+    /// A bit mask of the databases that the servers are known to allow for this slave.
     databases_allowed: u32,
     client: Arc<Client>,
-    /// With its name, unless it is `default`.
+    /// The ACL user and its name, or `None` for the user `default`.
     user: Option<(String, Arc<User>)>,
     tracking: Option<Tracking>,
-    /// The command that waits for `Alone::Prepare`.
+    /// The command that waits until [`Alone::Prepare`] has run, with its raw arguments.
     held: Option<Box<(Vec<Bytes>, dkc_resp::Request)>>,
-    /// Of what its commands draw by chance.
+    /// The seed for commands that need random numbers, such as `SPOP`.
     seed: u64,
     transaction: Transaction,
     /// The replies that are owed since a deferred `WATCH`.
     preamble: Preamble,
     /// A parsed request that waits until the deferred `WATCH` before it has run.
     postponed: Option<Box<Parsed<Resp>>>,
-    /// While the connection has subscriptions.
+    /// Present while the connection has subscriptions.
     subscriber: Option<Subscriber>,
     unanswered: Unanswered,
-    /// The command that was parsed last gets no answer.
+    /// `CLIENT REPLY` suppresses the reply to the command that was parsed last.
     is_unheard: bool,
     /// Partial results of a multi-key command that continues in the next batch.
     gathered: Vec<Value>,
-    /// The head of an array is sent, and so many of its elements are still to come.
+    /// The number of elements that are still missing from an array whose header has been written.
     elements_left: usize,
     is_closing: bool,
 }
@@ -128,27 +128,27 @@ pub(super) struct Resp {
 pub(super) enum Answer {
     Known(Value),
     Error(Arc<str>),
-    /// Of the one command.
+    /// The reply is the outcome of a single command.
     One {
         is_read: bool,
-        /// It counts keys: without one it answers 0, and not nil.
+        /// The command counts keys, so a missing key gives 0 instead of nil.
         is_count: bool,
     },
-    /// Of so many commands.
+    /// The reply combines the outcomes of this number of commands.
     Gathered(Gather, usize),
-    /// Of the one command of a barrier.
+    /// The reply is built from the outcome of a barrier's single command.
     Barrier {
         form: Form,
         is_heard: bool,
         leaves_messages: bool,
-        /// The replies that come before its own.
+        /// The deferred replies that must be written before the barrier's reply.
         preamble: Preamble,
     },
-    /// The client has asked for none.
+    /// `CLIENT REPLY` suppresses the reply.
     Unheard,
 }
 
-/// Requests that run alone.
+/// A request that runs outside a batch, unless [`Resp::as_barrier`] converts it.
 pub(super) enum Alone {
     Operation(Operation),
     Blocking(Blocking),
@@ -158,7 +158,7 @@ pub(super) enum Alone {
         in_pairs: bool,
     },
     Server(dkc_resp::Request),
-    /// With the keys to track.
+    /// Prepares the held command. The argument lists the keys to track.
     Prepare(Vec<Bytes>),
     Watch {
         keys: Vec<Bytes>,
@@ -273,7 +273,8 @@ impl Protocol for Resp {
 
     async fn alone(&mut self, request: Alone, share: &Arc<Share>, output: &mut Output) {
         let mut unheard = Output::default();
-        // Confirmations of subscriptions are no answers, and only a heard `WATCH` is deferred.
+        // `CLIENT REPLY` does not suppress subscription confirmations. A `WATCH` is deferred only if its
+        // reply is wanted.
         let is_heard =
             !self.is_unheard || matches!(request, Alone::Subscription(_) | Alone::DeferredWatch(_));
         let output = if is_heard { output } else { &mut unheard };
@@ -288,7 +289,8 @@ impl Protocol for Resp {
         Flow::Stop
     }
 
-    /// Every command gets an error, because Redis clients read one reply per command before they report any.
+    /// Counts an error for every command, because Redis clients read one reply per command before they report
+    /// any.
     fn skip(&mut self, input: &mut BytesMut) -> usize {
         let mut count = usize::from(self.held.take().is_some() | self.postponed.take().is_some());
         loop {
@@ -409,7 +411,8 @@ impl Resp {
         }
     }
 
-    /// A command refused before it is sent aborts the transaction it belongs to.
+    /// Returns an error reply for a command that is refused before it is sent, and makes an open transaction
+    /// fail at `EXEC`.
     fn refused(&mut self, why: impl Into<Arc<str>>) -> Parsed<Resp> {
         self.transaction.spoil();
         error(why)
@@ -542,13 +545,13 @@ impl Resp {
         *self.client.shown.lock() = Shown::default();
     }
 
-    /// The error where they do not.
+    /// Counts a `CROSSSLOT` error and returns its text.
     fn cross_slot(&self) -> &'static str {
         self.service.statistics.count_cross_slot(&self.namespace);
         dkc_resp::CROSS_SLOT
     }
 
-    /// Whether all keys lie in the slot of the first one.
+    /// Returns whether all keys are in the same slot.
     fn is_in_one_slot<'k>(&self, mut keys: impl Iterator<Item = &'k Bytes>) -> bool {
         let Some(first) = keys.next() else { return true };
         let slot = slot_of(&self.namespace, first);
@@ -556,7 +559,7 @@ impl Resp {
     }
 
     fn operation(&mut self, operation: Operation) -> Parsed<Resp> {
-        // A message announces what was written before it, in whatever tablet.
+        // A message may announce earlier writes to any tablet, so `PUBLISH` becomes a barrier.
         let is_single = operation.keys().nth(1).is_none() && !matches!(operation.act, Act::Publish(_));
         if is_single {
             let is_read = !operation.act.is_write();
@@ -568,7 +571,7 @@ impl Resp {
             });
         }
         if self.is_in_one_slot(operation.keys()) {
-            // It has more keys than an ordinary command of a batch can have.
+            // An ordinary command of a batch has only one key, so this one becomes a barrier.
             return Parsed::Alone(Alone::Operation(operation));
         }
         let Some((operations, gather)) = operation.split() else { return self.refused(self.cross_slot()) };
@@ -582,7 +585,8 @@ impl Resp {
     }
 }
 
-/// The most frequent commands use the operations common to all protocols.
+/// Converts an operation into a command. Plain `GET`, `SET` and `DEL` use the simple commands that all
+/// protocols share.
 fn command(namespace: &Namespace, operation: Operation) -> Command {
     let Operation { key, act } = operation;
     let whole = |key: Bytes| Key { namespace: namespace.clone(), bytes: key };

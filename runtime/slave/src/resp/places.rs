@@ -1,6 +1,6 @@
-//! Where scans go on. A cursor is a number, as clients expect it, and has no room for a key: it holds the
-//! slot and a hash of the last key returned. The slave that gave it out remembers the place; another one, or
-//! the same later, finds that key again (`scan`).
+//! Remembers the scan positions of `SCAN` cursors. Clients expect a cursor to be a number, which has no room
+//! for a key. It holds only the slot and a hash of the last returned key. The slave that issued the cursor
+//! remembers the exact position. Without that entry, a slave searches the slot for the key (see `scan.rs`).
 
 use std::collections::{HashMap, VecDeque};
 
@@ -9,16 +9,16 @@ use dkc_base::ids::Namespace;
 use dkc_resp::Cursor;
 use parking_lot::Mutex;
 
-/// Cursors that are remembered; the oldest is forgotten first.
+/// The most cursors that are remembered. The oldest is forgotten first.
 const CURSORS_MAX: usize = 10_000;
 const BYTES_MAX: usize = 1024 * 1024;
 
-/// What is known of a cursor.
+/// The known position of a cursor.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Place {
-    /// The scan goes on behind this row.
+    /// The scan continues after this row.
     Behind(Bytes),
-    /// The last key returned does not stand before this row, nor at it.
+    /// The search for the last returned key has reached this row without finding it.
     Sought(Bytes),
 }
 
@@ -29,7 +29,7 @@ impl Place {
     }
 }
 
-/// Of one pair.
+/// The remembered cursors of one pair.
 #[derive(Default)]
 pub struct Places(Mutex<Known>);
 

@@ -1,21 +1,21 @@
-//! `CLIENT REPLY`: commands that are carried out and not answered.
+//! Implements `CLIENT REPLY`, which suppresses the replies to commands.
 
 use dkc_resp::Replies;
 
 use super::{Answer, Parsed, Resp};
 
-/// Which commands from the next one on are not answered.
+/// The upcoming commands whose replies are suppressed.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Unanswered {
     #[default]
     None,
     All,
-    /// So many.
+    /// This number of commands.
     Some(u8),
 }
 
 impl Unanswered {
-    /// Called before the command that chooses is answered itself.
+    /// Applies `CLIENT REPLY`. This runs before that command's own reply, so `SKIP` suppresses two replies.
     pub fn choose(&mut self, replies: Replies) {
         *self = match replies {
             Replies::On => Unanswered::None,
@@ -24,14 +24,14 @@ impl Unanswered {
         };
     }
 
-    /// `RESET` is answered, unless it is the one that was to be skipped.
+    /// Turns replies back on for `RESET`. A pending `SKIP` still suppresses the reply to `RESET` itself.
     pub fn reset(&mut self) {
         if *self == Unanswered::All {
             *self = Unanswered::None;
         }
     }
 
-    /// Whether the next command is one of them.
+    /// Returns whether the next command's reply is suppressed, and advances the count.
     fn take(&mut self) -> bool {
         match *self {
             Unanswered::None => return false,
@@ -44,7 +44,7 @@ impl Unanswered {
 }
 
 impl Resp {
-    /// Takes the answer from a command that gets none.
+    /// Removes the reply from a parsed request if `CLIENT REPLY` suppresses it.
     pub(super) fn heard(&mut self, mut parsed: Parsed<Resp>) -> Parsed<Resp> {
         if matches!(parsed, Parsed::Request(_) | Parsed::Alone(_)) && self.held.is_none() {
             self.is_unheard = self.unanswered.take();

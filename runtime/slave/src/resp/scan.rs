@@ -1,7 +1,7 @@
-//! `SCAN`, `KEYS` and `RANDOMKEY`: all tablets are scanned, one after the other.
+//! Implements `SCAN`, `KEYS` and `RANDOMKEY` by scanning the tablets one after the other.
 //!
-//! *Invariant:* a key that is there from the first to the last step of a scan is returned, whoever else
-//! writes and whichever slaves are asked; a scan ends however many keys a slot has.
+//! *Invariant:* a scan returns every key that exists from its first to its last step, regardless of
+//! concurrent writes and of which slaves serve the steps. A scan terminates however many keys a slot has.
 
 use bytes::Bytes;
 use dkc_cluster::ring::{SLOTS, SlotId, slot_of};
@@ -17,16 +17,16 @@ use super::places::Place;
 use super::{Resp, as_command};
 use crate::keys::slot_of_row;
 
-/// Tablet replies per step. A step may return nothing and still have a next one.
+/// The most tablet reads in one step. A step may return no keys and still have a next cursor.
 const REPLIES_MAX: usize = 64;
-/// Most keys returned by one step, and keys per reply while the place of a cursor is sought: as many as a
-/// tablet returns at once.
+/// The most keys that one step returns, and the page size of the search for a cursor's position. A tablet
+/// returns no more keys at once.
 const COUNT_MAX: u32 = 10_000;
-/// Keys among which one is drawn.
+/// The number of keys from which `RANDOMKEY` picks one.
 const DRAWN_KEYS: u32 = 1000;
-/// `KEYS` answers so many however long they are, and more while they fit into an answer.
+/// `KEYS` returns up to this many keys regardless of their size, and more if they fit the reply limit.
 const KEYS_OF_ANY_LENGTH: usize = 100_000;
-/// What a key of `KEYS` takes in memory and in the answer, beside its bytes.
+/// The overhead of a key in the reply to `KEYS`, in addition to its bytes.
 const KEY_REST_BYTES: usize = 16;
 
 impl Resp {
@@ -66,7 +66,7 @@ impl Resp {
             let (keys, next) = self.service.keys_behind(&self.namespace, row, COUNT_MAX).await?;
             for key in keys.into_iter().filter(|key| matches(pattern, key) && !self.service.is_hidden(key)) {
                 bytes += key.len() + KEY_REST_BYTES;
-                // A copy: the key would keep the whole reply that it came in.
+                // Copy the key, because a slice would keep the tablet's whole reply alive.
                 found.push(Bytes::copy_from_slice(&key));
             }
             if bytes > ANSWER_MAX_BYTES && found.len() > KEYS_OF_ANY_LENGTH {
@@ -80,7 +80,7 @@ impl Resp {
         Ok(Value::texts(found))
     }
 
-    /// One of the first keys after a random slot.
+    /// Returns one of the first keys after a random slot, wrapping around at the end.
     pub(super) async fn random_key(&self) -> Result<Value, RouteError> {
         let slot = (dkc_platform::random::unique_u64() % u64::from(SLOTS)) as u32;
         for mut after in [Some(Cursor { slot, hash: 0 }.row()), Some(Bytes::new())] {
@@ -97,7 +97,7 @@ impl Resp {
         Ok(Value::Nil)
     }
 
-    /// Keys after a cursor, and the next cursor.
+    /// Returns the keys after a cursor, and the next cursor.
     async fn step(&self, from: Cursor, count: u32) -> Result<(Vec<Bytes>, Option<Cursor>), RouteError> {
         let (mut found, mut looks) = (Vec::new(), 0);
         if from.slot >= SLOTS {
@@ -118,21 +118,21 @@ impl Resp {
         Ok((found, Some(next)))
     }
 
-    /// The cursor of a place, which is remembered.
+    /// Returns the cursor for a scan position, and remembers the position.
     fn cursor(&self, after: Bytes, last: Option<&Bytes>) -> Cursor {
         let slot = slot_of_row(&after);
         if after == (Cursor { slot: slot.0.into(), hash: 0 }).row() {
             return Cursor { slot: slot.0.into(), hash: 0 };
         }
-        // Without a key any other slave begins with the slot.
+        // If the step returned no key, another slave cannot find the position and restarts the slot.
         let cursor =
             last.map_or_else(|| Cursor::behind(slot, &after), |key| Cursor::behind(self.slot(key), key));
         self.service.common.places.note(&self.namespace, cursor, Place::Behind(after));
         cursor
     }
 
-    /// The row behind which a cursor goes on. `None`: it is not found yet, and the next step with the same
-    /// cursor seeks on.
+    /// Returns the row after which a cursor continues. `None` means that the search is unfinished, and the
+    /// next step with the same cursor resumes it.
     async fn place_of(&self, cursor: Cursor, looks: &mut usize) -> Result<Option<Bytes>, RouteError> {
         let places = &self.service.common.places;
         let mut after = match places.of(&self.namespace, cursor) {
@@ -150,7 +150,7 @@ impl Resp {
             }
             match next.filter(|row| u32::from(slot_of_row(row).0) == cursor.slot) {
                 Some(row) => after = row,
-                // That key was deleted: the slot is returned once more.
+                // The cursor's key was deleted, so the scan repeats the slot.
                 None => return Ok(Some(cursor.row())),
             }
         }

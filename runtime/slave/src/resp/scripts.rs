@@ -1,6 +1,6 @@
-//! The slave's part of scripts: it knows them by their digests, and adds the source to each call. A
-//! connection to a server sends each source only once (`dkc_cluster::wire::sources`). As in Redis, scripts are
-//! forgotten at a restart, and clients load them again after `NOSCRIPT`.
+//! Caches Lua scripts by digest, and adds the source to each call. A connection to a server sends each source
+//! only once (`dkc_cluster::wire::sources`). As in Redis, a restart empties the cache, and clients load their
+//! scripts again after `NOSCRIPT`.
 
 use std::sync::Arc;
 
@@ -18,15 +18,15 @@ use super::Resp;
 use crate::batch::names_publish;
 use crate::memory::Share;
 
-/// Of the scripts of one pair; those that are used least go first.
+/// The size limit for the script cache of one pair. The least used scripts are evicted first.
 const KEPT_MAX_BYTES: u64 = 16 * 1024 * 1024;
 const KEPT_USUALLY: usize = 100;
-/// What a script takes beside its source, about.
+/// The estimated overhead of a cached script, in addition to its source.
 const ENTRY_BYTES: u64 = 200;
-/// It is compiled on the thread that serves other connections, too.
+/// The size limit for a script, because it is compiled on a thread that also serves other connections.
 const SOURCE_MAX_BYTES: usize = 1024 * 1024;
 
-/// Scripts and libraries for which the result of `names_publish` is remembered.
+/// The number of scripts and libraries for which the result of `names_publish` is cached.
 const SEARCHED_MAX: usize = 1024;
 
 struct BySize;
@@ -37,7 +37,7 @@ impl Weighter<Bytes, Bytes> for BySize {
     }
 }
 
-/// Both caches are keyed by digest.
+/// The script sources of one pair, and whether each contains `PUBLISH`. Both caches are keyed by digest.
 pub struct Scripts {
     sources: Mutex<Cache<Bytes, Bytes, BySize>>,
     names_publish: Mutex<Cache<Bytes, bool>>,
@@ -57,7 +57,7 @@ impl Scripts {
         self.sources.lock().get(digest).cloned()
     }
 
-    /// Whether the source contains the name of `PUBLISH`. Each source is searched only once.
+    /// Returns whether the source contains `PUBLISH`. The result is cached.
     pub fn names_publish(&self, script: &Script) -> bool {
         // In a transaction, only the first call of a script has the source.
         if script.source.is_empty() {
@@ -72,7 +72,7 @@ impl Scripts {
         })
     }
 
-    /// Answers with its digest.
+    /// Checks and caches a script, and returns its digest.
     fn load(&self, source: &[u8]) -> Result<Bytes, String> {
         if source.len() > SOURCE_MAX_BYTES {
             return Err(format!("ERR a script has at most {SOURCE_MAX_BYTES} bytes"));
@@ -85,7 +85,7 @@ impl Scripts {
         Ok(digest)
     }
 
-    /// `SCRIPT LOAD`, `EXISTS` and `FLUSH`.
+    /// Executes `SCRIPT LOAD`, `SCRIPT EXISTS` or `SCRIPT FLUSH`.
     pub fn answer(&self, ConnectionCommand { name, words }: &ConnectionCommand) -> Result<Value, String> {
         Ok(match *name {
             "script|load" => Value::Text(self.load(&words[0])?),
@@ -132,7 +132,7 @@ impl Resp {
         Ok(self.end_script(answer, share).await)
     }
 
-    /// Publishes what the script's tablet could not, and answers with what the script returned.
+    /// Publishes the messages that the script's tablet could not publish, and returns the script's result.
     pub(super) async fn end_script(&self, answer: Value, share: &Arc<Share>) -> Value {
         let (returned, unpublished) = Script::unpack(answer);
         for message in unpublished {
@@ -143,7 +143,7 @@ impl Resp {
         returned
     }
 
-    /// For a script or transaction in another slot than the channels.
+    /// Publishes a message of a script or transaction that ran in a different slot from the channels.
     pub(super) async fn publish_afterwards(&self, message: Message, share: &Arc<Share>) -> Value {
         let published = self.run(Operation { key: channels::KEY, act: Act::Publish(message) }, share).await;
         published.unwrap_or_else(|error| super::barriers::unpublished(&error))

@@ -1,7 +1,8 @@
-//! A pair's copy of the users or the libraries of its namespace (`dkc_resp::settings`). It is read when
-//! it is needed, so a pair that uses neither costs the servers nothing.
+//! Caches the ACL users or the function libraries of a pair's namespace (`dkc_resp::settings`). They are read
+//! on demand, so a pair that uses neither causes no load on the servers.
 //!
-//! *Invariant:* what is used is at most `FRESH` old, and has every change that was made through this pair.
+//! *Invariant:* a command uses a copy that is at most [`FRESH`] old and includes every change made through
+//! this pair.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,12 +20,12 @@ use super::{CommandResult, Resp, as_command};
 use crate::protocol::Service;
 
 const FRESH: Duration = Duration::from_secs(1);
-/// Of a change while others change the same.
+/// The most attempts of a change that conflicts with concurrent changes.
 const ATTEMPTS_MAX: usize = 16;
 
-/// What is kept under a name.
+/// A value that is stored as text in one field of a hash, such as a user or a library.
 pub trait Setting: PartialEq {
-    /// Of the hash.
+    /// The key of the hash that holds all values of this type.
     const KEY: &'static str;
     fn of_text(text: &str) -> Self;
     fn text(&self) -> String;
@@ -41,7 +42,7 @@ struct Reading<T> {
 #[derive(Default)]
 pub struct Settings<T> {
     last: Mutex<Option<Reading<T>>>,
-    /// One read serves all that wait for it.
+    /// Serializes reads, so that one read serves all callers that were waiting for it.
     turn: tokio::sync::Mutex<()>,
 }
 
@@ -50,19 +51,19 @@ impl<T: Setting> Settings<T> {
         self.last.lock().as_ref().filter(|last| last.asked.elapsed() < FRESH).map(|last| last.all.clone())
     }
 
-    /// However old.
+    /// Returns the cached copy, regardless of its age.
     pub fn last(&self) -> Arc<Named<T>> {
         self.last.lock().as_ref().map(|last| last.all.clone()).unwrap_or_default()
     }
 
-    /// With every change before this call.
+    /// Returns a copy that includes every change completed before this call.
     pub async fn latest(&self, service: &Service<Resp>) -> Result<Arc<Named<T>>, String> {
         Ok(self.read(service).await?.1)
     }
 
     async fn read(&self, service: &Service<Resp>) -> Result<(u64, Arc<Named<T>>), String> {
         let wanted = Instant::now();
-        // Where the cluster does not answer, each waits for its own deadline and not for all before it.
+        // The timeout keeps callers from waiting for each other's deadlines in turn when the cluster is down.
         let _turn = tokio::time::timeout(FRESH, self.turn.lock()).await;
         let known = self.last.lock().as_ref().map(|last| (last.asked, last.version, last.all.clone()));
         let (asked, of_version) = (Instant::now(), || Act::Key(KeyAct::Version));
@@ -94,7 +95,8 @@ impl<T: Setting> Settings<T> {
         Ok((version, all))
     }
 
-    /// No answers if the hash has another version.
+    /// Runs the actions on the hash as a transaction. Returns no replies if `version` is given and does not
+    /// match.
     async fn run(
         service: &Service<Resp>,
         version: Option<u64>,
@@ -110,7 +112,7 @@ impl<T: Setting> Settings<T> {
         }
     }
 
-    /// All of it or nothing.
+    /// Applies `change` atomically, and retries if another client has changed the hash in the meantime.
     pub async fn change(
         &self,
         service: &Service<Resp>,

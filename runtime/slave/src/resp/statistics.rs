@@ -1,4 +1,4 @@
-//! Counters of Redis's commands, under the names of `INFO`.
+//! Counts Redis commands under the names that `INFO` uses.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use crate::statistics::{Counters, add, counters};
 
 counters!(
-    /// Of all commands.
+    /// The command counters of one pair.
     CommandCounters:
     total_commands_processed,
     keyspace_hits,
@@ -18,11 +18,11 @@ counters!(
     errors_cross_slot,
 );
 
-/// Of one pair.
+/// The Redis statistics of one pair.
 #[derive(Default)]
 pub struct Statistics {
     pub commands: CommandCounters,
-    /// The uptime and the count when the rate was last taken, and that rate.
+    /// The uptime and command count at the last rate calculation, and the resulting commands per second.
     rate: Mutex<(Duration, u64, u64)>,
 }
 
@@ -32,7 +32,7 @@ impl Counters for Statistics {
     }
 }
 
-/// What monitoring reads as the name of a counter that all protocols have.
+/// Translates the name of a protocol-independent counter into the name that Redis uses in `INFO`.
 pub fn name_in_info(name: &'static str) -> &'static str {
     match name {
         "total_connections" => "total_connections_received",
@@ -48,7 +48,7 @@ impl Statistics {
         add(&self.commands.total_commands_processed, 1);
     }
 
-    /// Since it was last asked for, over a second at least.
+    /// Returns the command rate since the previous calculation. It is recalculated at most once a second.
     pub fn commands_per_s(&self, uptime: Duration) -> u64 {
         let (mut rate, count) =
             (self.rate.lock(), self.commands.total_commands_processed.load(Ordering::Relaxed));
@@ -63,7 +63,7 @@ impl Statistics {
         add(if is_hit { keyspace_hits } else { keyspace_misses }, 1);
     }
 
-    /// Says once what helps.
+    /// Counts a `CROSSSLOT` error. The first one is logged with advice.
     pub fn count_cross_slot(&self, namespace: &Namespace) {
         if self.commands.errors_cross_slot.fetch_add(1, Ordering::Relaxed) == 0 {
             let helps = "register pair --one-slot: a namespace whose keys all lie in one slot";
@@ -71,7 +71,7 @@ impl Statistics {
         }
     }
 
-    /// The number of a new connection.
+    /// Returns the client id for a new connection.
     pub fn next_client(&self) -> u64 {
         self.commands.clients_numbered.fetch_add(1, Ordering::Relaxed) + 1
     }

@@ -1,4 +1,4 @@
-//! A connection with subscriptions: its commands, their confirmations, and its messages.
+//! Handles the subscriptions of one connection: the commands, their confirmations, and the pushed messages.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ pub(super) struct Subscriber {
     hub: Changes,
     inbox: Arc<Inbox>,
     pub topics: BTreeSet<Topic>,
-    /// Those among them that Redis counts apart.
+    /// The number of sharded channels among `topics`. Redis counts them separately.
     shards: usize,
 }
 
@@ -32,7 +32,7 @@ impl Subscriber {
         outcome
     }
 
-    /// True if that is a change.
+    /// Adds or removes a topic. Returns whether the set has changed.
     fn note(&mut self, topic: &Topic, is_ending: bool) -> bool {
         let is_change = if is_ending { self.topics.remove(topic) } else { self.topics.insert(topic.clone()) };
         if is_change && topic.kind == TopicKind::Shard {
@@ -68,7 +68,8 @@ async fn filled(inbox: &Option<Arc<Inbox>>) {
 }
 
 impl Resp {
-    /// RESP2 cannot tell answers from messages, so a subscriber has few commands.
+    /// Returns the special reply that a subscribed RESP2 client gets, or `None` if the command runs normally.
+    /// RESP2 cannot distinguish replies from messages, so it allows only a few commands while subscribed.
     pub(super) fn answer_to_subscriber(&self, words: &[Bytes], request: &Request) -> Option<Value> {
         if self.subscriber.is_none()
             || self.version == Version::Three
@@ -102,7 +103,7 @@ impl Resp {
         let Some(mut subscriber) = self.subscriber.take().or_else(|| self.new_subscriber()) else {
             return write_error(output.buffer(), NO_ROOM);
         };
-        // A name is a slice of all that came with it.
+        // Copy the names, because a slice would keep the whole input buffer alive.
         let mut topics: Vec<Topic> =
             names.iter().map(|name| Topic { kind, name: Bytes::copy_from_slice(name) }).collect();
         if topics.is_empty() {

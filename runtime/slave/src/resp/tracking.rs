@@ -1,4 +1,5 @@
-//! `CLIENT TRACKING`: a client is told when a key changes that it has read (`slave::tracked`).
+//! Implements `CLIENT TRACKING`, which notifies a client when a key that it has read changes.
+//! [`crate::tracked`] keeps the keys.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use crate::tracked::Keeper;
 
 pub struct Tracking {
     keeper: Arc<dyn Keeper>,
-    /// `OPTIN`, or `OPTOUT` if false.
+    /// True for `OPTIN`, false for `OPTOUT`, and `None` if all reads are tracked.
     opts_in: Option<bool>,
     /// `CLIENT CACHING` was the last command.
     has_opted: bool,
@@ -38,7 +39,7 @@ impl Resp {
                     return Err("ERR You can't specify both OPTIN mode and OPTOUT mode".into());
                 }
                 mode @ (b"optin" | b"optout") => opts_in = Some(mode == b"optin"),
-                // To be told of one's own writes does no harm.
+                // `NOLOOP` is ignored, because an invalidation for the client's own write is harmless.
                 b"noloop" => {}
                 b"redirect" => {
                     redirect = Some(
@@ -62,7 +63,7 @@ impl Resp {
             b"on" if self.service.near.may_be_stale() => {
                 return Err("ERR tracking needs a pair that reads from the leaders, without a cache".into());
             }
-            // Its connection would not look at its inbox while it is idle.
+            // The target connection would not check its inbox while it is idle.
             b"on" if redirect.as_ref().is_some_and(|other| other.id != self.client.id && other.is_deaf()) => {
                 return Err(
                     "ERR a client of RESP3 subscribes to something before others redirect to it".into()
@@ -70,7 +71,7 @@ impl Resp {
             }
             b"on" => {
                 let keeper = Arc::new(Receiver(self.inbox_of(redirect.as_ref().unwrap_or(&self.client))?));
-                // What was read before is tracked no longer.
+                // The keys that were read earlier are no longer tracked.
                 if self.tracking.is_some() {
                     keeper.invalidate(None);
                 }
@@ -127,7 +128,8 @@ impl Resp {
         ])
     }
 
-    /// Those that the client may keep of what this command reads. Called once for each command.
+    /// Returns the keys that the client may cache after this command. Call it exactly once per command,
+    /// because it consumes `CLIENT CACHING`.
     pub(super) fn keys_to_track(&mut self, request: &Request) -> Vec<Bytes> {
         let Some(tracking) = &mut self.tracking else { return Vec::new() };
         let operations = match request {
@@ -149,7 +151,8 @@ impl Resp {
         }
     }
 
-    /// Servers track what is asked for by a plain get, whatever the key holds.
+    /// Registers the keys locally and with the servers. A server tracks a key of any type after a plain get
+    /// with `is_tracked`. If a registration fails, all keys of the client are invalidated.
     pub(super) async fn track(&self, keys: Vec<Bytes>) {
         let (Some(Tracking { keeper, .. }), tracked) = (&self.tracking, &self.service.near.own.tracked)
         else {

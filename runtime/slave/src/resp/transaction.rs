@@ -1,10 +1,11 @@
-//! `MULTI`, `EXEC`, `DISCARD` and `WATCH`: commands are queued here and go to their tablet as one log entry.
-//! All keys of a transaction, watched ones too, lie in one slot.
+//! Implements `MULTI`, `EXEC` and `DISCARD`. The slave queues the commands and sends them to their tablet as
+//! one log entry. All keys of a transaction, including the watched keys, must be in one slot.
 //!
-//! Commands of the server are carried out before that entry or after it, as they stand. In a namespace with a
-//! tag, those on all keys are a part of it.
+//! Commands that the slave executes itself, such as `SELECT`, run before or after that entry, according to
+//! their position in the queue. In a one-slot namespace, commands on all keys are part of the entry.
 //!
-//! *Invariant:* nothing of a transaction is applied before `EXEC`, and then all of it or nothing.
+//! *Invariant:* no part of a transaction is applied before `EXEC`. The entry is then applied completely or
+//! not at all.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -34,17 +35,17 @@ pub(super) struct Transaction {
     is_spoiled: bool,
     /// A command was refused with `CROSSSLOT`. `EXEC` repeats that error, since some clients show no other.
     has_crossed_slots: bool,
-    /// A command is queued that has to follow the entry: no operation can come behind it.
+    /// A queued command must run after the log entry, so no further command on keys can be queued.
     is_sealed: bool,
     queue: Vec<Queued>,
-    /// Does not include `restored_bytes`.
+    /// The size of the queued commands, without `restored_bytes`.
     queued_bytes: usize,
     /// The size of the values that the queued `RESTORE` commands carry.
     restored_bytes: usize,
-    /// The digests of those whose source is in the queue.
+    /// The digests of the scripts whose source is already in the queue.
     scripts: HashSet<Bytes>,
     pub watched: Vec<(Bytes, u64)>,
-    /// The number of keys at the end of `watched` whose versions have not been read (`watch`).
+    /// The number of keys at the end of `watched` whose versions have not been read (see `watch.rs`).
     deferred_watches: usize,
 }
 
@@ -57,7 +58,8 @@ enum Queued {
         pattern: Bytes,
         in_pairs: bool,
     },
-    /// Published once the rest is done: without a tag, a namespace's channels have a slot of their own.
+    /// A message that is published after the log entry. Unless the namespace is a one-slot namespace, its
+    /// channels have a slot of their own.
     Message(Message),
     Server(dkc_resp::Request),
 }
@@ -67,7 +69,7 @@ impl Transaction {
         self.is_open
     }
 
-    /// `None` outside of one.
+    /// Returns the number of queued commands, or `None` outside a transaction.
     pub fn length(&self) -> Option<usize> {
         self.is_open.then_some(self.queue.len())
     }
@@ -95,7 +97,7 @@ impl Transaction {
         self.watched.drain(first..).map(|(key, _)| key).collect()
     }
 
-    /// Whether `EXEC` needs one command for a tablet, and after that at most its messages.
+    /// Returns whether `EXEC` needs only one command for a tablet, possibly followed by messages.
     pub fn is_one_command(&self) -> bool {
         let is_for_tablet = |queued: &Queued| !matches!(queued, Queued::Known(_));
         let is_for_slave = |queued: &Queued| matches!(queued, Queued::Server(_));
@@ -105,7 +107,8 @@ impl Transaction {
             && !self.has_only_large_messages()
     }
 
-    /// Such messages may not fit into one write, so they are published one by one.
+    /// Returns whether the transaction has no operations and its messages may be too large for one write.
+    /// They are then published one by one.
     fn has_only_large_messages(&self) -> bool {
         /// An upper bound on the encoding of a message, apart from its channel and text.
         const FRAMING_BYTES: usize = 64;
@@ -185,7 +188,7 @@ impl Resp {
                 .script_operation(script, is_by_digest)
                 .map_or_else(|why| Queued::Known(Value::error(why)), Queued::Operation),
 
-            // At once, for the calls that are queued behind it.
+            // Load the script at once, because later calls in the same transaction may need it.
             dkc_resp::Request::Connection(command) if command.name == "script|load" => {
                 Queued::Known(self.service.common.scripts.answer(&command).unwrap_or_else(Value::error))
             }
@@ -226,7 +229,7 @@ impl Resp {
         if self.transaction.queue.len() >= OPERATIONS_MAX {
             return self.refused(format!("ERR a transaction queues at most {OPERATIONS_MAX} commands"));
         }
-        // It is one write.
+        // The whole transaction is sent as one write, so the size limit of a write applies.
         let bytes_max = self.service.value_max_bytes.max(VALUE_MAX_BYTES_DEFAULT);
         if self.transaction.queued_bytes >= bytes_max {
             let why = format!("ERR a transaction queues at most {bytes_max} bytes (value_max_bytes)");
@@ -312,7 +315,8 @@ impl Resp {
         self.write(&Value::Array(answers), output);
     }
 
-    /// Known and received replies, in command order.
+    /// Builds the replies to the queued commands in order. `values` holds the tablet's answers. Messages and
+    /// the slave's own commands are executed here.
     async fn answers(&mut self, queue: Vec<Queued>, values: Vec<Value>, share: &Arc<Share>) -> Vec<Value> {
         let (mut values, mut answers) = (values.into_iter(), Vec::with_capacity(queue.len()));
         let mut received = || values.next().unwrap_or(Value::Nil);
@@ -343,7 +347,8 @@ impl Resp {
     }
 }
 
-/// What watches keys is checked when the entry is applied; what only reads needs no entry.
+/// Converts a transaction into a command. With watched keys it is always a write, so that the versions are
+/// checked when the entry is applied. Other read-only transactions need no log entry.
 fn command_of(operations: Operations) -> Command {
     if operations.watched.as_ref().is_none_or(Vec::is_empty) {
         as_command(operations)

@@ -1,5 +1,5 @@
-//! An existing Redis as the upstream of a pair. Strings are asked for as they are, so that any release of
-//! Redis will do; the other types travel as `DUMP` makes them.
+//! Talks to an existing Redis that is the upstream of a pair. Strings are read with `GET`, which works with
+//! any Redis release. The other types are transferred with `DUMP` and `RESTORE`.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use dkc_base::ids::{HostAddress, NodeAddress};
@@ -12,16 +12,16 @@ use crate::upstream::{
 
 pub(crate) struct RedisDialect;
 
-/// Answers of a question: to SELECT, MULTI, PTTL, GET or DUMP, and EXEC.
+/// The number of replies to one lookup: `SELECT`, `MULTI`, `PTTL`, `GET` or `DUMP`, and `EXEC`.
 const ASKED_ANSWERS: usize = 5;
-/// Arrays inside of arrays; `CLUSTER SLOTS` has four.
+/// The deepest nesting of arrays in a reply. `CLUSTER SLOTS` needs four levels.
 const DEPTH_MAX: u8 = 8;
-/// To the commands of `locate`.
+/// The number of replies to `locate` from a Sentinel.
 const SENTINEL_ANSWERS: usize = 3;
 const CLUSTER_ANSWERS: usize = 2;
-/// To SELECT and one command.
+/// The number of replies to `SELECT` and one further command.
 const TOLD_ANSWERS: usize = 2;
-/// To SELECT, from a Redis with fewer databases, or with one because it is a Redis Cluster.
+/// The errors of `SELECT` from a Redis with fewer databases, and from a Redis Cluster, which has only one.
 const NO_DATABASE: [&str; 2] = ["DB index is out of range", "not allowed in cluster mode"];
 
 #[derive(Debug, PartialEq, Eq)]
@@ -46,7 +46,7 @@ fn select(database: u32, out: &mut BytesMut) {
     put(&[b"SELECT", database.to_string().as_bytes()], out);
 }
 
-/// One answer from `at` on, and where it ends.
+/// Parses one reply that starts at `at`, and returns it with its end offset. `None` if it is incomplete.
 fn answer(input: &BytesMut, at: usize, depth: u8) -> Result<Option<(Answer, usize)>, String> {
     let Some((head, after)) = line(input, at) else { return Ok(None) };
     let unexpected = || format!("it answered \"{}\"", spoken(head));
@@ -82,7 +82,8 @@ fn answers(
     Ok(Some((all, at)))
 }
 
-/// The first error outside of a transaction's answers: a password is wanted, or the database is not there.
+/// Returns the first top-level error, such as a missing password or database. Errors inside the reply to
+/// `EXEC` are ignored.
 fn check(all: &[Answer]) -> Result<(), String> {
     let error = all.iter().find_map(|answer| match answer {
         Answer::Error(why) => Some(why.clone()),
@@ -119,7 +120,7 @@ impl Answer {
     }
 }
 
-/// A node that does not know its own host means the one that was asked.
+/// Parses a host and a port. An empty host stands for the node that was asked.
 fn address(host: &Answer, port: &Answer, asked: &HostAddress) -> Option<NodeAddress> {
     let host = match host.text() {
         Some(host) if !host.is_empty() => host.parse().ok()?,
@@ -137,7 +138,8 @@ fn listed_address(node: &Answer, asked: &HostAddress) -> Option<NodeAddress> {
     address(node.items().first()?, node.items().get(1)?, asked)
 }
 
-/// Only the primary's address is required: an ACL may forbid the other two queries.
+/// Parses a Sentinel's replies. Only the primary's address is required, because an ACL may forbid the other
+/// two queries.
 fn sentinel_topology(all: &[Answer], asked: &HostAddress) -> Option<Topology> {
     let [state, sentinels, primary] = all else { return None };
     let named_address = |server: &Answer| address(server.field("ip")?, server.field("port")?, asked);
@@ -153,7 +155,8 @@ fn sentinel_topology(all: &[Answer], asked: &HostAddress) -> Option<Topology> {
     })
 }
 
-/// Each range of `CLUSTER SLOTS` has its first slot, its last slot, its primary and its replicas.
+/// Parses the replies to `CLUSTER INFO` and `CLUSTER SLOTS`. Each range lists its first slot, its last slot,
+/// its primary and its replicas.
 fn cluster_topology(all: &[Answer], asked: &HostAddress) -> Option<Topology> {
     let [info, ranges] = all else { return None };
     let mut lines = info.text().unwrap_or_default().lines();
@@ -169,7 +172,7 @@ fn cluster_topology(all: &[Answer], asked: &HostAddress) -> Option<Topology> {
 }
 
 impl Dialect for RedisDialect {
-    /// The primaries are asked for last, so that they are at least as new as the epoch.
+    /// Asks for the primaries last, so that they are at least as new as the epoch.
     fn locate(&self, primary: Option<&str>) -> BytesMut {
         let mut out = BytesMut::new();
         if let Some(name) = primary {
@@ -201,7 +204,7 @@ impl Dialect for RedisDialect {
         put(&[b"ROLE"], out);
     }
 
-    /// An error counts as a yes: `ROLE` is in the ACL category `@dangerous`, which many users lack.
+    /// Treats an error as a yes, because `ROLE` is in the ACL category `@dangerous`, which many users lack.
     fn is_primary(&self, input: &mut BytesMut) -> Result<Option<bool>, String> {
         let read = answer(input, 0, 0)?;
         Ok(taken(input, read)
@@ -219,7 +222,7 @@ impl Dialect for RedisDialect {
     fn asked(&self, input: &mut BytesMut) -> Result<Option<Lookup>, String> {
         let read = answers(input, 0, ASKED_ANSWERS, 0)?;
         let Some(mut all) = taken(input, read) else { return Ok(None) };
-        // What was asked then is what another database holds.
+        // `SELECT` failed, so the other replies describe a different database.
         if is_no_database(&all[0]) {
             return Ok(Some(Lookup::Nothing));
         }

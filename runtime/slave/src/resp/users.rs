@@ -1,7 +1,7 @@
-//! `ACL`, and the rights of a connection that has logged in under a name.
+//! Implements `ACL`, and enforces the rights of a connection that has logged in as a named user.
 //!
-//! *Invariant:* such a connection does and gets nothing by rights that are older than `settings` allows. It
-//! is closed when its user is gone, or cannot be read.
+//! *Invariant:* such a connection runs no command and receives no message under rights that are older than
+//! `settings.rs` allows. It is closed if its user has been deleted or cannot be read.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,9 +18,9 @@ use tokio::time::Instant;
 use super::settings::{Named, Setting};
 use super::{CommandResult, Resp, text};
 
-/// Redis's `acllog-max-len`.
+/// The most entries in `ACL LOG`. This is the default of Redis's `acllog-max-len`.
 const DENIALS_MAX: usize = 128;
-/// Of a name in that log.
+/// The length at which a name in `ACL LOG` is truncated.
 const LOGGED_MAX_CHARS: usize = 256;
 
 impl Setting for User {
@@ -33,7 +33,7 @@ impl Setting for User {
     }
 }
 
-/// `ACL LOG` of one pair, the newest first.
+/// The `ACL LOG` of one pair, with the newest entry first.
 #[derive(Default)]
 pub struct Denials(Mutex<VecDeque<Denial>>);
 
@@ -84,7 +84,7 @@ impl Resp {
         Ok(self.admission.count_login(user.is_some()))
     }
 
-    /// Whether the connection's rights are known to be those of its user.
+    /// Returns whether the connection's copy of its user is known to be current.
     pub(super) fn is_user_fresh(&self) -> bool {
         let Some((name, user)) = &self.user else { return true };
         self.service
@@ -94,7 +94,8 @@ impl Resp {
             .is_some_and(|all| all.get(name).is_some_and(|now| Arc::ptr_eq(now, user)))
     }
 
-    /// False if the connection has to end.
+    /// Refreshes the connection's user. Returns false if the connection must close, because the user is gone
+    /// or may no longer use its subscriptions or `MONITOR`.
     pub(super) async fn renew_user(&mut self) -> bool {
         let Some((name, _)) = self.user.as_ref().filter(|_| !self.is_user_fresh()) else { return true };
         let common = &self.service.common;
@@ -111,7 +112,7 @@ impl Resp {
             self.is_closing = true;
             return false;
         };
-        // What is queued was allowed by other rights.
+        // The queued commands were checked against the old rights, so the transaction must fail.
         if self
             .user
             .replace((name.clone(), user.clone()))

@@ -1,4 +1,4 @@
-//! `WATCH` reads the versions of keys for the next transaction.
+//! Implements `WATCH`, which reads the versions of keys for the next transaction.
 //!
 //! That read would have to wait for the earlier writes of a pipeline, and `EXEC` for the read. So a `WATCH`
 //! is deferred while the input goes on with `WATCH`, `MULTI` and queued commands. If `EXEC` comes next, the
@@ -6,6 +6,7 @@
 //! request, or at the end of the input, the versions are read.
 //!
 //! *Invariant:* the reply to a `WATCH` is sent only after its versions were read or its transaction has run.
+//!
 //! *Invariant:* no command runs between a deferred `WATCH` and the transaction that drops it.
 
 use bytes::Bytes;
@@ -23,7 +24,7 @@ use crate::protocol::{Parsed, Request};
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Preamble {
     watches: usize,
-    /// `MULTI` and the commands that it has queued.
+    /// The number of replies to `MULTI` and to the commands queued after it.
     others: usize,
 }
 
@@ -119,7 +120,7 @@ impl Resp {
     }
 }
 
-/// The reply to `MULTI` at position 0, and to a queued command after that.
+/// Returns the reply to `MULTI` at position 0, and the reply to a queued command after that.
 fn other_reply(place: usize) -> Value {
     if place == 0 { Value::OKAY } else { QUEUED }
 }

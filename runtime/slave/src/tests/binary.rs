@@ -1,5 +1,5 @@
-//! memcached's binary protocol: random packets are answered as the real server answers them, byte for byte;
-//! and a login.
+//! Tests memcached's binary protocol and its login. Replies to random packets must match the real server's
+//! byte for byte.
 
 use dkc_cluster::config::PasswordHash;
 
@@ -54,7 +54,7 @@ fn request(random: &mut Random, sent: u32) -> (Vec<u8>, bool) {
     }
 }
 
-/// One answer after the other, up to that of the last packet.
+/// Sends the packets and returns all replies, up to the reply to the last packet.
 pub(super) async fn answers(
     stream: &mut (impl AsyncReadExt + AsyncWriteExt + Unpin),
     sent: &[u8],

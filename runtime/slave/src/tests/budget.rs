@@ -1,4 +1,4 @@
-//! Commands at the limits of memory and space, through a real slave and on the real storage engine.
+//! Tests commands at the limits of memory and space, through a real slave and on the real storage engine.
 
 use dkc_tablet::evaluation::Shortage;
 

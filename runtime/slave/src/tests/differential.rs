@@ -1,6 +1,5 @@
-//! Random commands over few keys, sent to a slave and to the real memcached beside it: every answer is the
-//! same, byte for byte. Left out is only what differs on purpose (`dkc_memcache` lists it) and what
-//! depends on the second in which it happens.
+//! Sends random commands over a few keys to a slave and to the real memcached, and compares the replies byte
+//! for byte. It omits only deliberate differences (`dkc_memcache` lists them) and time-dependent replies.
 
 use std::process::{Child, Command};
 
@@ -76,7 +75,7 @@ impl Random {
     }
 
     fn value(&mut self) -> &'static str {
-        // From 2^63 on memcached looks for a minus sign in whatever memory is behind the value.
+        // From 2^63 on, memcached looks for a minus sign in the arbitrary memory after the value.
         self.of(&["", "x", "0", "5", "10", "99", "-3", " 7", "12 ", "007", "abc", "12345"])
     }
 
@@ -117,7 +116,8 @@ impl Random {
                 let all =
                     ["v", "f", "c", "s", "k", "q", "O12", "u", "T1000", "P1", "N9000", "R5000", "R5000"];
                 let flags = self.flags(&all);
-                // memcached looks at the life that there is when it comes to R: at the end it is that of T.
+                // memcached evaluates `R` against the TTL at that point. Put it last, so that it sees the TTL
+                // from `T`.
                 let recache = if flags.contains(" R5000") { " R5000" } else { "" };
                 format!("mg {key}{}{recache}\r\n", flags.replace(" R5000", ""))
             }
@@ -134,7 +134,7 @@ impl Random {
             14 => format!("md {key}{}\r\n", self.flags(&["k", "q", "O3", "C1", "T2000", "I", "I", "x"])),
             _ => {
                 let mode = self.of(&["", " MI", " MD", " M+", " M-", " MQ"]);
-                // Not T: memcached forgets it where the number gets longer.
+                // Omit `T`, because memcached loses it when the number gets longer.
                 let flags = self.flags(&["v", "c", "k", "q", "O5", "N0", "J13", "D3", "C2"]);
                 // memcached is not quiet when it creates.
                 let flags = if flags.contains('N') { flags.replace(" q", "") } else { flags };
@@ -195,7 +195,7 @@ pub(super) async fn line(stream: &mut (impl AsyncReadExt + AsyncWriteExt + Unpin
     line
 }
 
-/// The first line of one answer that is not that of the other, and the line before it.
+/// Returns the first line of `one` that differs from `other`, and the line before it.
 fn first_difference<'a>(one: &'a str, other: &str) -> Vec<&'a str> {
     let same = one.lines().zip(other.lines()).take_while(|(one, other)| one == other).count();
     one.lines().skip(same.saturating_sub(1)).take(2).collect()
@@ -221,8 +221,8 @@ async fn random_commands_are_answered_as_memcached_answers_them() {
                 // memcached counts in place only when no answer before still refers to the value: not behind
                 // a get.
                 let counts = ["incr ", "decr ", "ma "].iter().any(|verb| command.starts_with(verb));
-                // Ours writes for these after the first writes of what came in one piece, and its version is
-                // counted then.
+                // The slave sends the follow-up writes of these commands after the batch's other writes, so
+                // they get later versions than in memcached.
                 let is_last =
                     command.starts_with("mg ") && [" N", " R"].iter().any(|flag| command.contains(flag));
                 if counts && !pipeline.is_empty() {
@@ -256,13 +256,14 @@ async fn random_commands_are_answered_as_memcached_answers_them() {
 enum As {
     /// memcached's, as it is installed.
     Installed,
-    /// memcached's, where that feature is switched off; an installed one says something else.
+    /// The reply of a memcached with this feature switched off. A default installation replies differently.
     SwitchedOff,
-    /// Of no client.
+    /// A reply that is specific to dkc.
     Ours(&'static str),
 }
 
-/// In an empty namespace. What is not `Installed` is in `docs/src/applications/redis.md`, too.
+/// Commands to run in an empty namespace. The cases other than `Installed` are also documented in
+/// `docs/src/applications/memcached.md`.
 const ADMINISTRATION: &[(&str, As)] = &[
     ("stats detail", As::Installed),
     ("stats detail dump", As::Installed),
@@ -346,7 +347,8 @@ async fn words_of_administration_are_answered_as_memcached_answers_them() {
     }
 }
 
-/// With a length in the place of `@`. Those of text that depend on what the key held leave it there.
+/// Stores of oversized values, with `@` standing for the length. Text commands that depend on the key's old
+/// value leave that value in place.
 const TOO_LARGE: [&str; 13] = [
     "set k 0 0 @",
     "set k 0 0 @ noreply",

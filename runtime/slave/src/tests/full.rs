@@ -1,5 +1,5 @@
-//! Values that do not fit, compared with the real memcached: a full cache (`memcached -M`), and an append
-//! past the size limit.
+//! Compares the handling of values that do not fit with the real memcached. The cases are a full cache
+//! (`memcached -M`) and an append past the size limit.
 
 use std::sync::atomic::AtomicBool;
 

@@ -1,5 +1,5 @@
-//! Searches among many places, compared with a real Redis. The gaps between the cells of a search hold few
-//! members in some searches and many in others.
+//! Compares geo searches over many locations with a real Redis. The gaps between the cells of a search hold
+//! few members in some searches and many in others.
 
 use super::redis::{Told, both};
 use super::*;

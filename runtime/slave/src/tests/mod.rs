@@ -1,5 +1,5 @@
-//! A whole slave, from its directory to its sockets, against scripted servers that carry commands out with
-//! the real state machine; the application's side is bytes, as they would be typed.
+//! Tests a whole slave, from its directory to its sockets, against scripted servers that execute commands
+//! with the real state machine. The tests act as applications and send raw protocol bytes.
 
 mod binary;
 mod budget;
@@ -130,7 +130,8 @@ impl Running {
     }
 }
 
-/// What comes back for `sent`: as many bytes as are wanted, `version` behind them so that more would show.
+/// Sends `sent` and checks that the reply is `want`. A `version` command follows, so that surplus bytes are
+/// detected.
 async fn exchange(stream: &mut (impl AsyncReadExt + AsyncWriteExt + Unpin), sent: &[u8], want: &str) {
     let (want_all, mark) = (format!("{want}VERSION {}\r\n", memcache::VERSION), b"version\r\n");
     stream.write_all(&[sent, mark].concat()).await.unwrap();
@@ -324,12 +325,11 @@ async fn values_that_do_not_fit_together_are_answered_one_by_one_and_in_order() 
     exchange(&mut stream, format!("get{names}\r\n").as_bytes(), &format!("{blocks}END\r\n")).await;
 }
 
-/// What more connections ask for than may have a large value on its way, many times over, and never read.
+/// Many more connections than the in-flight limit allows request a large value and never read it.
 async fn who_asks_for_large_values_waits_its_turn(sent: &str, is_redis: bool) {
     const VALUE_BYTES: usize = 1 << 20;
     const PART_BYTES: usize = VALUE_BYTES / 16;
-    /// Of 1 MiB each, as many as may be on their way at once; each is asked for again when it is not
-    /// answered.
+    /// The number of 1 MiB values that may be in flight at once. Each request is retried if it gets no reply.
     const AT_ONCE_MAX: usize = 16;
     const ATTEMPTS_MAX: usize = 7;
     const CONNECTIONS: usize = 2 * AT_ONCE_MAX * ATTEMPTS_MAX;

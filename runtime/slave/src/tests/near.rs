@@ -1,4 +1,4 @@
-//! Reads from any replica, and from the slave's own cache.
+//! Tests follower reads and the slave's read cache.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The order of a pipeline's writes, and replies that depend on the moment of a write.
+//! Tests the order of a pipeline's writes, and replies that depend on the moment of a write.
 
 use bytes::Bytes;
 use dkc_cluster::wire::REPLY_BOUNDED_MAX_BYTES;

@@ -1,4 +1,4 @@
-//! Pairs that others take the place of while the slave runs.
+//! Tests the replacement of pairs while the slave runs.
 
 use dkc_cluster::control::{ControlRequest, SlaveStatus};
 
@@ -28,7 +28,7 @@ async fn status(slave: &Running) -> (SlaveStatus, NodeConfig) {
     (slave, serde_yaml::from_str(&status.config_in_use.unwrap()).unwrap())
 }
 
-/// What the slave answers once its file has these pairs.
+/// Changes the pairs in the configuration file, and returns the slave's reply to a reload.
 pub(super) async fn reload(slave: &Running, change: impl FnOnce(&mut Vec<Pair>)) -> ControlReply {
     let (_, mut config) = status(slave).await;
     // Tests have fewer than a file may say.

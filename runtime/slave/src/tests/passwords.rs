@@ -1,5 +1,5 @@
-//! Pairs with a password, as applications on other hosts use them: over TLS, without a certificate of their
-//! own. What is answered before the password is what the real servers answer.
+//! Tests pairs with a password as remote applications use them: over TLS, without a client certificate.
+//! Before the login, the replies must match those of the real servers.
 
 use dkc_cluster::config::PasswordHash;
 use rustls::{ClientConfig, RootCertStore};
@@ -65,7 +65,7 @@ async fn a_memcached_client_logs_in_over_tls_and_is_served() {
     let sent = format!("{LOGIN}set a 0 0 {}\r\n{large}\r\nget a\r\n", large.len());
     let want = format!("STORED\r\nSTORED\r\nVALUE a 0 {}\r\n{large}\r\nEND\r\n", large.len());
     exchange(&mut stream, sent.as_bytes(), &want).await;
-    // Without TLS nothing is answered but an alert of TLS.
+    // A client without TLS receives only a TLS alert.
     for (listen, sent) in
         [(&slave.listen, LOGIN.as_bytes().to_vec()), (&slave.redis, encode(&["auth", PASSWORD]))]
     {
@@ -134,7 +134,7 @@ async fn before_the_login_a_redis_client_is_answered_as_by_redis() {
         theirs.stream.write_all(&words).await.unwrap();
         assert_eq!(ours.next().await, theirs.next().await, "{sent}");
     }
-    // The version that it asks for is the one that it is answered in.
+    // The reply to `HELLO` already uses the requested protocol version.
     let mut other = Answers::new(connect(&slave, &slave.redis).await);
     let both = [encode(&["hello", "3", "auth", "default", PASSWORD]), encode(&["get", "none"])].concat();
     other.stream.write_all(&both).await.unwrap();
@@ -258,7 +258,7 @@ async fn a_database_is_opened_by_the_password_of_its_own_pair_and_closed_when_th
         refused(&mut open).await;
     }
 
-    // No client goes on with what a password has opened that is no longer right.
+    // Changing a database's password closes the connections that could have used the old one.
     ask(&mut open, &["AUTH", "secret"]).await;
     assert_eq!(ask(&mut open, &["SELECT", "1"]).await, okay);
     reload(&slave, |pairs| pairs[3] = protected("geheim")).await;

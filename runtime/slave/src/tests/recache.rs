@@ -1,4 +1,5 @@
-//! Readers that have to make a record (anew): in a fixed order beside the real memcached, and all at once.
+//! Tests readers that must create or refresh a record, first in a fixed order against the real memcached and
+//! then concurrently.
 
 use futures::future::join_all;
 
@@ -22,7 +23,7 @@ const SEQUENCE: &[&str] = &[
     "mg a R200 v",
     "ms a 1 T100\r\n2",
     "mg a T100 R200",
-    // It was invalidated. Who wins stores with a cas of what it has read.
+    // The record is invalidated. The reader that wins the claim stores with the CAS value that it has read.
     "md a I",
     "get a",
     "mg a v c",

@@ -1,6 +1,6 @@
-//! Random commands over few keys, sent to a slave and to the real redis-server beside it: every answer is the
-//! same. Left out is what differs on purpose (`dkc_resp` lists it); hashes and sets are compared
-//! without their order, times of life with room for the time between the two.
+//! Sends random commands over a few keys to a slave and to the real redis-server, and compares the replies.
+//! It omits deliberate differences (`dkc_resp` lists them). Hashes and sets are compared without their order,
+//! and TTLs with a tolerance.
 
 use std::process::{Child, Command};
 
@@ -142,7 +142,7 @@ pub(super) fn encode<S: AsRef<str>>(words: &[S]) -> Vec<u8> {
     bytes
 }
 
-/// Without what may differ.
+/// Normalizes a reply by removing the parts that may legitimately differ.
 fn comparable(command: &[String], told: Told) -> Told {
     let in_pairs = |all: Vec<Told>| {
         let mut pairs: Vec<Told> = all.chunks(2).map(|pair| Told::All('*', pair.to_vec())).collect();
@@ -176,7 +176,7 @@ fn comparable(command: &[String], told: Told) -> Told {
     }
 }
 
-/// What Redis says of a key that is not there or is of another type.
+/// Returns whether this is Redis's reply for a key that is missing or has another type.
 fn is_before_the_words(told: &Told) -> bool {
     match told {
         Told::Line(line) => ["$-1", "*-1", "_", ":0"].contains(&line.as_str()) || line.starts_with('-'),
@@ -187,8 +187,8 @@ fn is_before_the_words(told: &Told) -> bool {
     }
 }
 
-/// Commands whose words we look at before their key; Redis looks at the key first and does not get to a
-/// mistake in the words.
+/// Commands whose arguments dkc checks before their key. Redis checks the key first, and so may never notice
+/// a syntax error.
 const WORDS_FIRST: [&str; 11] = [
     "bitcount",
     "lcs",
@@ -694,7 +694,7 @@ fn sets(random: &mut Random) -> (&'static str, Vec<String>) {
             rest.extend(random.maybe(&["", "limit 1", "limit 0", "limit -1"]));
         }
         "sscan" => rest.extend(random.maybe(&["0", "0 match a*", "0 count 100"])),
-        // What is drawn by chance is not: all of them, or none.
+        // Random picks cannot be compared, so request all members or none.
         "spop" => rest.push(random.word(&["1000", "0", "-1"])),
         "srandmember" => rest.push(random.word(&["0", "x"])),
         _ => {}
@@ -816,8 +816,8 @@ fn sorted_sets(random: &mut Random) -> (&'static str, Vec<String>) {
         "zscan" => rest.extend(random.maybe(&["0", "0 match a*"])),
         _ => {}
     }
-    // Ranges of members mean something only where all scores are the same; elsewhere Redis answers as its
-    // skip list lies.
+    // Lexicographic ranges are defined only if all scores are equal. Otherwise Redis's reply depends on the
+    // layout of its skip list.
     if rest.iter().any(|word| word == "bylex") || name.contains("lex") {
         rest[0] = LEX_KEY.to_owned();
         if random.below(2) == 0 {

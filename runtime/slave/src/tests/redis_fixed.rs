@@ -1,6 +1,6 @@
-//! Commands whose answers depend on how Redis stores a value, or on its configuration, in an order in which
-//! both must say the same. What is not compared: `OBJECT REFCOUNT` of small numbers, which Redis shares,
-//! `OBJECT IDLETIME` of a key that was read, and the encoding of a value that was another one before.
+//! Compares a fixed sequence of commands with the real Redis, where replies depend on Redis's encodings or
+//! configuration. Three cases are not compared: `OBJECT REFCOUNT` of small numbers, which Redis shares,
+//! `OBJECT IDLETIME` of a key that was read, and the encoding of a value that had another encoding before.
 
 use std::collections::BTreeSet;
 
@@ -303,7 +303,7 @@ async fn help_and_the_count_of_keys_are_in_the_words_of_redis() {
             panic!("lines")
         };
         assert!(ours.len() > 5, "{ours:?}");
-        // Without the options that are not known here.
+        // dkc's lines omit the options that it does not support.
         let is_known = |line: &Told| match line {
             Told::Line(ours) => {
                 theirs.iter().any(|told| matches!(told, Told::Line(line) if line.starts_with(ours)))

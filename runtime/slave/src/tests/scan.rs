@@ -1,4 +1,4 @@
-//! `SCAN` and `KEYS` where all keys of a namespace lie in one slot.
+//! Tests `SCAN` and `KEYS` in a one-slot namespace.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! The tablets behind the scripted servers: the real state machine and interpreter on the real storage
-//! engine, without replication.
+//! Provides the tablets behind the scripted servers: the real state machine and interpreter on the real
+//! storage engine, without replication.
 
 use std::collections::HashMap;
 use std::sync::Arc;

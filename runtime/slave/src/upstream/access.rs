@@ -1,4 +1,4 @@
-//! Opens a connection to an upstream: with TLS and a password, where it wants them.
+//! Opens a connection to an upstream, with TLS and a password if they are configured.
 
 use std::sync::Arc;
 
@@ -13,13 +13,14 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::dialect::{line, spoken};
 
-/// Of the answer to a password.
+/// The size limit for the reply to `AUTH`.
 const ANSWER_MAX_BYTES: usize = 4096;
 
 pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
-/// A Sentinel need not have the password of its master.
+/// Connects and logs in. If `access.sentinel` is set, a refused password is ignored, because a Sentinel need
+/// not have the password of its primary.
 pub async fn open(address: &NodeAddress, access: &UpstreamAccess) -> Result<Box<dyn Stream>, String> {
     let stream = names::connect(address.host.as_str(), address.port)
         .await
@@ -43,7 +44,7 @@ pub async fn open(address: &NodeAddress, access: &UpstreamAccess) -> Result<Box<
             .flatten()
             .collect();
         let answer = first_line(&mut stream, &command(&words)).await.map_err(|error| error.to_string())?;
-        // Only its first word: a server that does not know the command repeats the password.
+        // Report only the first word, because a server that does not know `AUTH` echoes the password.
         if answer != "+OK" && access.sentinel.is_none() {
             return Err(format!(
                 "it refuses the password of {path} ({})",

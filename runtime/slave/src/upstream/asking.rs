@@ -1,5 +1,5 @@
-//! Questions to an upstream: what it holds of a key, or why that is not known. The two are never taken for
-//! each other: a key that the upstream lacks may be settled, and one that it did not answer for may not.
+//! Reads keys from an upstream. A missing key and a failed lookup are never confused: a key that the upstream
+//! lacks may be settled, but a key whose lookup failed must not be.
 
 use std::sync::atomic::Ordering;
 
@@ -10,7 +10,7 @@ use super::{Lookup, UnsettledKey, Upstream, UpstreamKey, UpstreamRecord};
 use crate::statistics::add;
 
 impl Upstream {
-    /// What the upstream holds of each key, or why that is not known.
+    /// Returns the upstream's record for each key, `None` if it lacks the key, or the reason for a failure.
     pub(super) async fn ask(&self, wanted: &[UnsettledKey]) -> Vec<Result<Option<UpstreamRecord>, String>> {
         add(&self.counters.upstream_asked, wanted.len() as u64);
         let keys: Vec<UpstreamKey> = wanted.iter().map(|wanted| self.key_of(&wanted.key)).collect();
@@ -18,7 +18,7 @@ impl Upstream {
             .nodes
             .exchange(&keys, |at, sent| self.dialect.ask(&keys[at], sent), |input| self.dialect.asked(input))
             .await;
-        // With a database that is not there every key would seem to be missing, and be settled so.
+        // If the configured database does not exist, every key would look missing and be settled wrongly.
         let first = self.nodes.first_database();
         let answers = if answers.is_ok() && self.has_database(first).await != Ok(true) {
             Err(format!("it has no database {first}"))
@@ -51,7 +51,7 @@ impl Upstream {
         held
     }
 
-    /// Asks again for what is no string.
+    /// Fetches the keys that turned out to be collections, in a second exchange.
     async fn ask_collections(
         &self,
         keys: &[UpstreamKey],
@@ -83,7 +83,7 @@ impl Upstream {
 
     fn unpacked(&self, dump: Lookup) -> Result<Lookup, String> {
         let Lookup::Found { content: Content::String(payload), flags, left_ms } = dump else {
-            // It is gone by now.
+            // The key was deleted after the first exchange.
             return Ok(Lookup::Nothing);
         };
         match self.dialect.unpack(&payload) {

@@ -1,40 +1,44 @@
-//! What an upstream is asked and told, in the words of its protocol.
+//! Defines the interface through which the slave reads and writes an upstream in the upstream's protocol.
 
 use bytes::{Buf, Bytes, BytesMut};
 use dkc_base::ids::{HostAddress, NodeAddress};
 use dkc_kv::operation::Content;
 
-/// The words of one protocol. Questions and what is told are pipelined: each has one answer, in their order.
+/// The client side of one protocol. Requests are pipelined, and each gets one reply, in order.
+///
+/// The methods come in pairs. One appends a request to `out`, and the other removes its reply from `input`.
+/// The second returns `Ok(None)` while the reply is incomplete, and its outer error ends the connection.
 pub(crate) trait Dialect: Send + Sync {
-    /// Asks for all that a key holds.
+    /// Appends a request for a key's value, flags and TTL.
     fn ask(&self, key: &UpstreamKey, out: &mut BytesMut);
 
-    /// Asks again for a key whose answer was `Asked::Collection`. The answer's string is for `unpack`.
+    /// Appends a second request for a key whose reply was [`Lookup::Collection`]. The string in the new reply
+    /// must be passed to [`Self::unpack`].
     fn ask_collection(&self, _key: &UpstreamKey, _out: &mut BytesMut) {}
 
-    /// What the answer to `ask_collection` holds.
+    /// Decodes the payload of a reply to [`Self::ask_collection`].
     fn unpack(&self, _payload: &Bytes) -> Result<Content, String> {
         Err("it has no collections".into())
     }
 
-    /// Takes the first answer out of the input; `None`: it is not complete yet. An error ends the connection.
+    /// Parses the reply to [`Self::ask`] or [`Self::ask_collection`].
     fn asked(&self, input: &mut BytesMut) -> Result<Option<Lookup>, String>;
 
-    /// Asks whether there is such a database, other than the first one.
+    /// Appends a request that tests whether a database other than 0 exists.
     fn choose(&self, _database: u32, _out: &mut BytesMut) {}
 
-    /// Takes the answer to `choose` out of the input; `None`: it is not complete yet.
+    /// Parses the reply to [`Self::choose`], and returns whether the database exists.
     fn chosen(&self, _input: &mut BytesMut) -> Result<Option<bool>, String> {
         Ok(Some(false))
     }
 
-    /// Asks a Sentinel about the primary of this name, or a cluster node about the whole cluster.
+    /// Returns the request that asks a Sentinel about the named primary, or a cluster node about its cluster.
     fn locate(&self, _primary: Option<&str>) -> BytesMut {
         BytesMut::new()
     }
 
-    /// Takes this host's answer to `locate` out of the input; `None`: it is not complete yet. The inner error
-    /// means that the host works but knows no primary.
+    /// Parses a host's reply to [`Self::locate`]. The inner error means that the host works but knows no
+    /// primary.
     fn located(
         &self,
         _input: &mut BytesMut,
@@ -44,31 +48,32 @@ pub(crate) trait Dialect: Send + Sync {
         Err("it is a single server".into())
     }
 
-    /// Asks whether the server is a primary.
+    /// Appends a request that tests whether the server is a primary.
     fn ask_role(&self, _out: &mut BytesMut) {}
 
-    /// Takes the answer to `ask_role` out of the input; `None`: it is not complete yet.
+    /// Parses the reply to [`Self::ask_role`].
     fn is_primary(&self, _input: &mut BytesMut) -> Result<Option<bool>, String> {
         Ok(Some(true))
     }
 
-    /// Makes a key hold this, or nothing.
+    /// Appends a request that writes the record to the key, or deletes the key if `held` is `None`.
     fn tell(&self, key: &UpstreamKey, held: Option<&UpstreamRecord>, now_ms: u64, out: &mut BytesMut);
 
-    /// Removes everything.
+    /// Appends a request that deletes all keys of a database.
     fn flush(&self, database: u32, out: &mut BytesMut);
 
-    /// Takes the first answer to `tell` or `flush` out of the input; `None`: it is not complete yet.
+    /// Parses the reply to [`Self::tell`] or [`Self::flush`].
     fn told(&self, input: &mut BytesMut) -> Result<Option<Acknowledgement>, String>;
 }
 
-/// Whether the upstream has done what it was told, or why not. Other keys it takes all the same.
+/// The result of one write to the upstream. After an error the connection remains usable for other keys.
 pub(crate) type Acknowledgement = Result<(), String>;
 
 /// One Sentinel's or cluster node's view of the upstream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Topology {
-    /// Rises with each failover. It is 0 if the server does not allow the query.
+    /// The configuration epoch, which rises with each failover. It is 0 if the server does not allow the
+    /// query.
     pub epoch: u64,
     /// Each primary with the last slot of its range. Never empty.
     pub primaries: Vec<(u16, NodeAddress)>,
@@ -81,55 +86,56 @@ pub(crate) struct Topology {
 /// A key as the upstream knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct UpstreamKey {
-    /// Of Redis; 0 elsewhere.
+    /// The number of the Redis database. Always 0 for memcached.
     pub database: u32,
     pub bytes: Bytes,
 }
 
-/// All that a key holds.
+/// The complete state of a key, as it is copied from or to an upstream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct UpstreamRecord {
     pub content: Content,
-    /// memcached's.
+    /// memcached's client flags.
     pub flags: u32,
-    /// Milliseconds since the Unix epoch; `None`: never.
+    /// The expiry time in milliseconds since the Unix epoch, or `None` if the key does not expire.
     pub expires_at_ms: Option<u64>,
 }
 
-/// The answer to a question.
+/// The result of looking up a key in the upstream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Lookup {
     Nothing,
-    /// With the milliseconds that are left to it; `None`: it stays.
+    /// The key exists. `left_ms` is its remaining TTL, or `None` if it does not expire.
     Found {
         content: Content,
         flags: u32,
         left_ms: Option<u64>,
     },
-    /// It is none of the values that the question was for.
+    /// The key exists but is not a string, so a second request must fetch it.
     Collection,
 }
 
-/// The line from `at` on without its end, and where the next one begins.
+/// Returns the line that starts at `at`, without its CRLF, and the offset of the next line.
 pub(crate) fn line(input: &BytesMut, at: usize) -> Option<(&[u8], usize)> {
     let end = at + input[at..].windows(2).position(|two| two == b"\r\n")?;
     Some((&input[at..end], end + 2))
 }
 
-/// Bytes with a line's end behind them.
+/// Returns `length` bytes from `at` on, and the offset after the CRLF that follows them.
 pub(crate) fn block(input: &BytesMut, at: usize, length: usize) -> Option<(Bytes, usize)> {
     let end = at.checked_add(length)?;
     (input.len() >= end + 2).then(|| (Bytes::copy_from_slice(&input[at..end]), end + 2))
 }
 
-/// An answer that was read completely leaves the input.
+/// Removes a completely parsed reply from the input and returns it. `read` holds the reply and its end
+/// offset.
 pub(crate) fn taken<T>(input: &mut BytesMut, read: Option<(T, usize)>) -> Option<T> {
     let (value, end) = read?;
     input.advance(end);
     Some(value)
 }
 
-/// What an upstream says, for people.
+/// Converts a line from the upstream into short printable text for error messages.
 pub(crate) fn spoken(line: &[u8]) -> String {
     const SHOWN_BYTES_MAX: usize = 200;
     let shown = &line[..line.len().min(SHOWN_BYTES_MAX)];

@@ -14,23 +14,23 @@ use tokio::time::Instant;
 use super::dialect::{Dialect, Topology};
 use super::link::Link;
 
-/// Servers that one refresh asks. This covers all Sentinels of a usual deployment.
+/// The most servers that one refresh asks. This covers all Sentinels of a usual deployment.
 const ASKED_MAX: usize = 5;
 /// No more addresses are learned once this many are known.
 const KNOWN_MAX: usize = 64;
-/// For this long, a lower epoch is taken for an outdated view. After that it is accepted, because an operator
-/// who sets up the Sentinels again resets the epoch.
+/// For this long, a lower epoch is treated as an outdated view. After that it is accepted, because an
+/// operator who sets up the Sentinels again resets the epoch.
 const EPOCH_MEMORY: Duration = Duration::from_secs(30);
 
 pub(super) struct Discovery {
-    /// For the Sentinels or cluster nodes.
+    /// The credentials for the Sentinels or cluster nodes.
     access: UpstreamAccess,
     /// The name under which the Sentinels know the primary. `None` for a cluster.
     primary_name: Option<String>,
     dialect: &'static dyn Dialect,
     /// The configured addresses, which are never forgotten.
     seeds: Vec<NodeAddress>,
-    /// In the order in which they are asked. Servers that fail move to the end.
+    /// The known servers, in the order in which they are asked. Servers that fail move to the end.
     known: Vec<Link>,
     /// The last accepted epoch, and when it was seen.
     accepted: Option<(u64, Instant)>,
@@ -62,7 +62,7 @@ impl Discovery {
         discovery
     }
 
-    /// The view with the highest epoch, or the reason why there is none.
+    /// Asks the known servers and returns the view with the highest epoch, or the reason why there is none.
     pub async fn newest_topology(&mut self) -> Result<Topology, String> {
         let asked = &self.known[..self.known.len().min(ASKED_MAX)];
         let answers = join_all(asked.iter().map(|link| self.ask(link))).await;
@@ -91,7 +91,8 @@ impl Discovery {
             self.known.retain(|link| kept.iter().any(|list| list.contains(&link.address)));
             self.learn(&peers);
         }
-        // Only the Sentinel that leads a failover may know of it yet.
+        // Prefer a view that reports a failover, because so far only the Sentinel that leads it may know of
+        // it.
         let view = views.into_iter().min_by_key(|view| !view.is_failing_over);
         let view = view.ok_or_else(|| error.unwrap_or_default())?;
         self.accepted = Some((epoch, Instant::now()));

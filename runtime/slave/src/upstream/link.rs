@@ -1,5 +1,8 @@
-//! The connections to an upstream. *Invariant:* no caller waits for it longer than `ANSWER_MAX`, nor for its
-//! turn, and nobody at all while it keeps failing: then one exchange in each pause tries whether it is back.
+//! Manages the connection pool and the circuit breaker for one server of an upstream.
+//!
+//! *Invariant:* a caller waits at most [`ANSWER_MAX`] for a free connection, and at most that long for each
+//! round trip. While the server keeps failing, callers fail at once. Only one exchange after each pause tests
+//! whether the server is back.
 
 use std::time::Duration;
 
@@ -14,11 +17,11 @@ use tokio::time::Instant;
 use super::access::{Stream, open};
 use super::dialect::Dialect;
 
-/// What an application waits for the upstream at most.
+/// The timeout for one round trip to the upstream. Applications wait for it, so it is short.
 pub(super) const ANSWER_MAX: Duration = Duration::from_millis(250);
-/// Exchanges at once, each on a connection of its own.
+/// The most concurrent exchanges. Each has its own connection.
 const EXCHANGES_MAX: usize = 8;
-/// After so many failures one after the other it is left alone for a while.
+/// The number of consecutive failures after which the circuit breaker opens.
 const FAILURES_MAX: u32 = 3;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
@@ -35,17 +38,18 @@ pub(super) struct Link {
     breaker: Mutex<Breaker>,
 }
 
+/// A circuit breaker with exponential backoff.
 #[derive(Default)]
 struct Breaker {
     failures: u32,
-    /// No other task asks before this.
+    /// Exchanges fail at once until this time.
     until: Option<Instant>,
     pause: Duration,
     why: Option<String>,
 }
 
 impl Breaker {
-    /// False while the upstream is left alone. Who is let through after a pause tries it for all others.
+    /// Returns false while the breaker is open. After a pause it lets one caller through to test the server.
     fn lets_through(&mut self, now: Instant) -> bool {
         match self.until {
             Some(until) if now < until => false,
@@ -85,17 +89,17 @@ impl Link {
         Link { role_check: Some(dialect), ..self }
     }
 
-    /// When the newest connection was opened. The server may have restarted just before that.
+    /// Returns when the newest connection was opened. The server may have restarted just before that.
     pub fn last_connected(&self) -> Option<Instant> {
         *self.last_connected.lock()
     }
 
-    /// Why the last exchange failed; `None` after one that did not.
+    /// Returns the error of the last exchange, or `None` if it succeeded.
     pub fn trouble(&self) -> Option<String> {
         self.breaker.lock().why.clone()
     }
 
-    /// Sends this and reads so many answers. An error says why there are none.
+    /// Sends pipelined requests and parses `count` replies with `read`.
     pub async fn exchange<T>(
         &self,
         sent: &[u8],
@@ -108,10 +112,10 @@ impl Link {
                 return Err(breaker.why.clone().unwrap_or_default());
             }
         }
-        // That others ask as well says nothing about the upstream.
+        // A timeout here means that the slave is busy, so it does not count as a failure of the upstream.
         let turn = tokio::time::timeout(ANSWER_MAX, self.turns.acquire()).await;
         let _turn = turn.map_err(|_| format!("{EXCHANGES_MAX} other questions are on their way"))?;
-        // A handshake and a login are further round trips.
+        // A new connection needs extra round trips for the TLS handshake and the login.
         let rounds = if self.idle.lock().is_empty() {
             1 + self.access.ca_file.iter().chain(&self.access.password_file).count() as u32
         } else {
@@ -148,8 +152,8 @@ impl Link {
             self.idle.lock().push(stream);
             return Ok(answers);
         }
-        // An idle connection may have been closed meanwhile. What was sent may be sent again: it says what
-        // is, not what changes.
+        // The server may have closed an idle connection. Resending is safe, because the requests are
+        // idempotent: they set a key's whole state instead of modifying it.
         let mut stream = open(&self.address, &self.access).await?;
         *self.last_connected.lock() = Some(Instant::now());
         let answers = exchange_on(&mut stream, sent, count, &read, self.role_check).await?;
@@ -178,7 +182,7 @@ async fn exchange_on<T>(
         }
         Ok(())
     };
-    // Answers are read meanwhile: it may not take a long question before somebody does.
+    // Write and read concurrently. The server may stop reading a long pipeline until its replies are read.
     let writing = async {
         let mut role = BytesMut::new();
         if let Some(dialect) = role_check {

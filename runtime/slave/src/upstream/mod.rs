@@ -1,22 +1,24 @@
-//! The store that applications move away from: an existing memcached or Redis behind a pair. A key that the
-//! cluster does not have is taken from there before a command is carried out, which then runs as it does
-//! without an upstream.
+//! Migrates keys from an existing memcached or Redis, the *upstream* of a pair. If a command needs a key that
+//! the cluster lacks, the slave first copies the key from the upstream. The command then runs as usual.
 //!
-//! A key is *settled* once it was written or deleted through a pair with an upstream: a mark in its slot says
-//! so, and the upstream is never asked for it again.
+//! A key is *settled* once it has been written or deleted through a pair with an upstream. A *mark*, which is
+//! a hidden companion key in the same slot, records this. The upstream is not asked for a key that has a
+//! mark.
 //!
-//! *Invariant:* the mark of a key is written before the command that writes or deletes it, and a value of the
-//! upstream is stored only while there is neither the key nor its mark, both checked by the log entry that
-//! stores it. So an old value never takes the place of a later one, and does not come back after a deletion,
-//! whichever slave did either. What overwrites a key to stay is marked after it, and answered then: meanwhile
-//! the key itself keeps the old value out, and if it is not carried out the old value is still there.
+//! *Invariant:* a value from the upstream never replaces a later write and never revives a deleted key,
+//! whichever slaves are involved. The mark is written before the command that writes or deletes the key. A
+//! value from the upstream is stored only if neither the key nor its mark exists, and the log entry that
+//! stores it checks both.
 //!
-//! *Invariant:* an upstream that does not answer costs `link::ANSWER_MAX` at most for each exchange. A plain
-//! read then misses what only the upstream may have; a command that needs it is refused, and no key is
-//! settled whose value is not known.
+//! A plain set with a long TTL or none is the exception: its mark is written after it, but before the reply.
+//! In between, the key itself keeps the old value out. If the set fails, the old value remains available.
 //!
-//! Rejected: to delete at the upstream instead of marking, which takes away the way back; and an `add` alone,
-//! which brings back what was deleted meanwhile.
+//! *Invariant:* an unresponsive upstream delays each round trip by at most [`link::ANSWER_MAX`]. A plain get
+//! then reports a miss, and any other command that needs the key is refused. A key whose value is needed but
+//! unknown is not settled.
+//!
+//! Two simpler designs do not work. Deleting keys in the upstream instead of marking them would make a
+//! rollback impossible. Copying with a plain `add` would revive keys that were deleted in the meantime.
 
 mod access;
 mod asking;
@@ -51,28 +53,30 @@ use parking_lot::Mutex;
 use crate::key_access::{Use, all_uses_of, may_miss, uses_of};
 use crate::statistics::{add, counters};
 
-/// The companion that settles a key.
+/// The name suffix of the companion key that marks a key as settled.
 const MARK: &str = "moved";
-/// The companion that holds an item with flags until it takes its name.
+/// The name suffix of the companion key that holds an item with flags until it is renamed to its real key.
 const STAGED: &str = "arriving";
-/// How long a mark lasts: an upstream is for moving in, not for staying.
+/// The TTL of a mark. A migration is expected to end within this time.
 const MARK_LIFE: Duration = Duration::from_secs(90 * 24 * 3600);
-/// Settled keys that a slave remembers, so that the next write of one needs no mark.
+/// The most settled keys that a pair remembers, so that further writes to them need no new mark.
 const SETTLED_MAX: usize = 65_536;
-/// After this long they are marked anew: another slave may have flushed the cluster, and the marks with it.
+/// How long a settled key is remembered. Another slave may have flushed the namespace, including the marks.
 const SETTLED_LIFE: Duration = Duration::from_secs(60);
-/// Keys of one exchange; with eight exchanges at once this bounds the values that are in memory.
+/// The most keys in one exchange. With eight concurrent exchanges, this bounds the values in memory.
 const EXCHANGE_KEYS_MAX: usize = 16;
-/// What lives so long is there until its mark is written, however slow the cluster is.
+/// The shortest TTL with which a set may be marked afterwards. The key must outlive the write of its mark,
+/// even on a slow cluster.
 const STAYS_MIN: Duration = Duration::from_secs(3600);
-/// How often a key is told anew that others write at the same time.
+/// The most attempts to mirror a key that other clients keep changing.
 const TELLS_MAX: usize = 3;
-/// How often a key is looked at anew that others store at the same time.
+/// The most attempts to copy a key that other clients are storing at the same time.
 const ROUNDS_MAX: usize = 8;
 
 counters!(
-    /// Of one upstream: keys that it was asked for, those that it had, those that were stored in the cluster,
-    /// and those that it did not answer for; writes that it was told of, and those that did not reach it.
+    /// The counters of one upstream, in keys. The first four count the keys that were looked up, found,
+    /// stored in the cluster, and could not be fetched. The last two count the mirrored writes that succeeded
+    /// and failed.
     UpstreamCounters:
     upstream_asked,
     upstream_found,
@@ -82,7 +86,7 @@ counters!(
     upstream_unwritten,
 );
 
-/// Of one pair.
+/// The upstream of one pair.
 pub(crate) struct Upstream {
     configured: config::Upstream,
     listen: String,
@@ -91,22 +95,22 @@ pub(crate) struct Upstream {
     nodes: Arc<Nodes>,
     router: Router,
     settled: Mutex<HashMap<Key, Instant>>,
-    /// Databases that it has or lacks, beside the first one.
+    /// Caches whether each database other than 0 exists in the upstream.
     databases: Mutex<HashMap<u32, bool>>,
-    /// Why it has not taken over the last write that it was told of.
+    /// The upstream's error for the last mirrored write, if it refused that write.
     refusal: Mutex<Option<String>>,
     pub counters: Arc<UpstreamCounters>,
     started: Instant,
-    /// Milliseconds from `started` to the last key that was found.
+    /// When a key was last found in the upstream, in milliseconds after `started`.
     found_ms: AtomicU64,
 }
 
-/// What came of keys that were to be brought.
+/// The result of copying a set of keys from the upstream.
 #[derive(Default)]
 struct Brought {
-    /// They may be in the cluster now.
+    /// The keys that may now be in the cluster.
     there: HashSet<Key>,
-    /// A command that needs one of these is refused.
+    /// The keys that could not be copied or marked. A command that needs one of them is refused.
     failed: HashMap<Key, RouteError>,
 }
 
@@ -163,7 +167,7 @@ impl Upstream {
         }
     }
 
-    /// Whether a key is one that this module has written.
+    /// Returns whether the key is a mark or a staged item, and so internal to the migration.
     pub fn is_own(key: &[u8]) -> bool {
         [MARK, STAGED].iter().any(|what| {
             let Some(rest) = key.strip_suffix(what.as_bytes()) else { return false };
@@ -176,8 +180,8 @@ impl Upstream {
         })
     }
 
-    /// Brings what these commands need from the upstream, and settles what they write. An error means that
-    /// this command may not be carried out.
+    /// Copies the keys that these commands read from the upstream, and settles the keys that they write.
+    /// Returns one result per command. A command with an error must not be executed.
     pub async fn prepare(&self, commands: &[&Command]) -> Vec<Result<(), RouteError>> {
         let uses = all_uses_of(commands.iter().copied().filter(|command| overwritten(command).is_none()));
         let failed = self.bring(uses).await.failed;
@@ -188,7 +192,8 @@ impl Upstream {
         commands.iter().map(|command| why(command).map_or(Ok(()), Err)).collect()
     }
 
-    /// Settles what these commands have overwritten. What cannot be settled may not pass for done.
+    /// Settles the keys that plain sets have overwritten. If a mark cannot be written, the outcome of the set
+    /// becomes unknown.
     pub async fn settle<'c>(&self, done: impl Iterator<Item = (&'c Command, &'c mut Outcome)>) {
         let (mut wanted, mut outcomes) = (Vec::new(), HashMap::<Key, Vec<&mut Outcome>>::new());
         for (command, outcome) in done.filter(|(_, outcome)| matches!(outcome, Ok(Reply::Stored { .. }))) {
@@ -208,21 +213,20 @@ impl Upstream {
         }
     }
 
-    /// Takes these keys, which the cluster does not have, from the upstream. Tells which of them may be there
-    /// now.
+    /// Copies keys that a get has missed from the upstream. Returns the keys that may now be in the cluster.
     pub async fn look_up(&self, keys: impl Iterator<Item = Key>) -> HashSet<Key> {
         let uses = keys.map(|key| (key, Use { reads: true, writes: false })).collect();
-        // Without the cluster there is no more to say than that the key was not found.
+        // Errors are dropped, so the get reports its original miss.
         self.bring(uses).await.there
     }
 
-    /// Whether the pair copies its writes to the upstream.
+    /// Returns whether the pair mirrors its writes to the upstream.
     pub fn gets_writes(&self) -> bool {
         self.configured.writes == UpstreamWrites::Both
     }
 
-    /// Tells the upstream what these commands have written, if it is to know. What was not carried out it
-    /// does not hear of: it may be the only one that has the key.
+    /// Mirrors the keys that these commands have written, if the pair is configured to. Commands that
+    /// definitely failed are skipped, because the upstream may hold the only copy of their keys.
     pub async fn tell_written<'c>(&self, done: impl Iterator<Item = (&'c Command, &'c Outcome)>) {
         let is_done = |outcome: &Outcome| !outcome.as_ref().is_err_and(RouteError::is_not_carried_out);
         let keys: HashSet<Key> = match self.configured.writes {
@@ -242,7 +246,8 @@ impl Upstream {
         }
     }
 
-    /// Empties the upstream before the cluster is emptied. An error says why neither may be.
+    /// Flushes the upstream. Call this before flushing the cluster, and do not flush the cluster if it fails,
+    /// because the keys would be copied back.
     pub async fn flush(&self, namespace: &Namespace) -> Result<(), RouteError> {
         let address = &self.configured.address;
         if self.configured.writes == UpstreamWrites::Cluster {
@@ -268,6 +273,7 @@ impl Upstream {
         told.into_iter().collect()
     }
 
+    /// Copies the unsettled keys that are read, and marks the unsettled keys that are written.
     async fn bring(&self, uses: HashMap<Key, Use>) -> Brought {
         let mut brought = Brought::default();
         let wanted = uses.into_iter().filter_map(|(key, of)| self.unsettled(key, of));
@@ -289,7 +295,7 @@ impl Upstream {
         brought
     }
 
-    /// Which of these keys the cluster has never had.
+    /// Reads the versions of the keys and their marks. Returns the keys for which the cluster has neither.
     async fn look_at(
         &self,
         unknown: Vec<UnsettledKey>,
@@ -305,7 +311,7 @@ impl Upstream {
                 Ok([0, 0]) => absent.push(wanted),
                 Ok([_, 0]) => brought.has(wanted, to_mark),
                 Ok(_) => {
-                    // It is settled: what is there, or not, is the cluster's.
+                    // The key is settled, so the cluster's state counts even if the key is absent.
                     self.remember(&wanted.key);
                     brought.there.insert(wanted.key);
                 }
@@ -314,7 +320,7 @@ impl Upstream {
         absent
     }
 
-    /// What the upstream has of these keys.
+    /// Looks up these keys in the upstream, and returns the records that it has.
     async fn ask_all(
         &self,
         absent: Vec<UnsettledKey>,
@@ -339,7 +345,7 @@ impl Upstream {
         if is_settled {
             return None;
         }
-        // A key that can have no mark is the cluster's from the beginning.
+        // A key whose name allows no mark always counts as settled.
         let mark = companion(&key.bytes, MARK).filter(|mark| mark.len() <= dkc_kv::KEY_MAX_BYTES)?;
         Some(UnsettledKey { key, mark, of })
     }
@@ -347,13 +353,13 @@ impl Upstream {
     fn remember(&self, key: &Key) {
         let mut settled = self.settled.lock();
         if settled.len() >= SETTLED_MAX {
-            // Forgetting costs one more look at each key.
+            // This only costs one more version check or mark for each key.
             settled.clear();
         }
         settled.insert(key.clone(), Instant::now());
     }
 
-    /// Settles keys before they are written.
+    /// Writes the marks of these keys, and records failures in `brought`.
     async fn mark(&self, wanted: Vec<UnsettledKey>, brought: &mut Brought) {
         let call = |wanted: &UnsettledKey| {
             let all = vec![mark_of(wanted)];
@@ -368,8 +374,9 @@ impl Upstream {
         }
     }
 
-    /// Tells the upstream what these keys hold now. Who writes at the same time does so, too: the last one to
-    /// look sees the last state. False if it was not reached.
+    /// Copies the current state of these keys to the upstream, and repeats that for keys that changed
+    /// meanwhile. Concurrent writers do the same, so the last one copies the final state. Returns false on
+    /// failure.
     async fn tell(&self, keys: &[Key]) -> bool {
         let mut keys = keys.to_vec();
         for key in &keys {
@@ -404,7 +411,8 @@ impl Upstream {
         false
     }
 
-    /// What is written to a database that is not there ends up in another one.
+    /// Returns whether the database exists in the upstream. After a failed `SELECT`, a pipelined write would
+    /// go to the wrong database.
     async fn has_database(&self, database: u32) -> Result<bool, String> {
         let known = self.databases.lock().get(&database).copied();
         if database == 0 || known.is_some() {
@@ -418,13 +426,14 @@ impl Upstream {
         Ok(has)
     }
 
-    /// The version and the content of each key; `None` if the cluster does not say.
+    /// Reads the version and record of each key from the cluster. Returns `None` if any read fails.
     async fn held(&self, keys: &[Key]) -> Option<Vec<(u64, Option<UpstreamRecord>)>> {
         let gets = keys.iter().map(|key| Command::Read(Read::Get { key: key.clone() }).into());
         let mut all = Vec::new();
         for (key, outcome) in keys.iter().zip(self.router.execute_all(gets.collect()).await) {
             all.push(match outcome.ok()? {
-                // There it would pass for fresh, or an empty one for what it is to become.
+                // Do not mirror a stale record or a placeholder. The upstream would serve it as a fresh
+                // value.
                 Reply::Record(record) if record.recache != Recache::default() => (record.version, None),
                 Reply::Record(record) => {
                     let content = Content::String(record.value);
@@ -452,9 +461,9 @@ impl Upstream {
                 let expires_at_ms = u64::try_from(*until_ms).ok();
                 Some((*version as u64, Some(UpstreamRecord { content, flags: 0, expires_at_ms })))
             }
-            // A hash whose fields expire has no dump: the upstream does without the key.
+            // A hash with expiring fields cannot be dumped, so the key is deleted in the upstream.
             [Value::Integer(version), _, Value::Error(_)] => Some((*version as u64, None)),
-            // Deleted meanwhile.
+            // The key was deleted in the meantime.
             [_, _, Value::Nil] => Some((0, None)),
             _ => None,
         }
@@ -464,7 +473,7 @@ impl Upstream {
         UpstreamKey { database: self.database_of(&key.namespace), bytes: key.bytes.clone() }
     }
 
-    /// Database N of a pair is the namespace `NAMESPACE-N`.
+    /// Returns the upstream's database for a namespace. Database N of a pair is the namespace `NAMESPACE-N`.
     fn database_of(&self, namespace: &Namespace) -> u32 {
         let behind = namespace.as_str().strip_prefix(self.namespace.as_str());
         self.nodes.first_database()
@@ -473,7 +482,7 @@ impl Upstream {
 }
 
 impl Brought {
-    /// The cluster has this key; who writes it has to settle it first.
+    /// Records that the cluster has this key, and queues it for marking if it is about to be written.
     fn has(&mut self, wanted: UnsettledKey, to_mark: &mut Vec<UnsettledKey>) {
         self.there.insert(wanted.key.clone());
         if wanted.of.writes {
@@ -482,7 +491,7 @@ impl Brought {
     }
 }
 
-/// The key of a command that only overwrites it, with what stays.
+/// Returns the key if the command is a plain set whose value lives for at least [`STAYS_MIN`].
 fn overwritten(command: &Command) -> Option<&Key> {
     let stays = |expiry: &Expiry| match expiry {
         Expiry::Never => true,
@@ -509,7 +518,7 @@ fn write(operations: Operations) -> Call {
     Command::Write(Write::Operations(Box::new(operations))).into()
 }
 
-/// Reads the versions of keys in the slot of the first one.
+/// Returns a call that reads the versions of `names`, which must be in the slot of `key`.
 fn look<const N: usize>(key: &Key, names: [&Bytes; N]) -> Call {
     let version = |name: &Bytes| Operation { key: name.clone(), act: Act::Key(KeyAct::Version) };
     let all = names.into_iter().map(version).collect();
@@ -517,7 +526,7 @@ fn look<const N: usize>(key: &Key, names: [&Bytes; N]) -> Call {
     Command::Read(Read::Operations(Box::new(operations))).into()
 }
 
-/// 0 where there is no key.
+/// Parses the reply to [`look`]. The version of a missing key is 0.
 fn versions<const N: usize>(outcome: Result<Reply, RouteError>) -> Result<[u64; N], RouteError> {
     let reply = not_carried_out(outcome)?;
     let Reply::Value(Value::Array(parts)) = &reply else { return Err(unexpected(&reply)) };
@@ -529,7 +538,8 @@ fn unexpected(reply: &Reply) -> RouteError {
     RouteError::Refused(format!("unexpected reply to a look at a key: {reply:?}"))
 }
 
-/// What was unknown was a mark or an old value, and not the application's command, which has not begun.
+/// Turns an unknown outcome into a definite error. Only the write of a mark or a copied value is in doubt,
+/// and the application's command has not begun.
 fn not_carried_out(outcome: Result<Reply, RouteError>) -> Result<Reply, RouteError> {
     outcome.map_err(|error| match error {
         RouteError::Unknown { after_ms, why } => RouteError::Unreachable { after_ms, why },

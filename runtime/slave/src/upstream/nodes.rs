@@ -50,13 +50,13 @@ struct State {
     error: Option<String>,
 }
 
-/// Of Redis Cluster: CRC-16/XMODEM of the key or its tag.
+/// Returns the Redis Cluster slot of a key, which is based on the CRC-16/XMODEM of the key or its hash tag.
 fn slot_of(key: &[u8]) -> u16 {
     let step = |crc: u16, _| if crc >> 15 == 1 { crc << 1 ^ 0x1021 } else { crc << 1 };
     routing_part(key).iter().fold(0, |crc, byte| (0..8).fold(crc ^ u16::from(*byte) << 8, step)) % 16_384
 }
 
-/// Runs until the pair is removed.
+/// Refreshes the primaries periodically until the pair is removed.
 async fn refresh_while_idle(nodes: Weak<Nodes>) {
     while let Some(nodes) = nodes.upgrade() {
         nodes.refresh_unless(|_, ended| ended.elapsed() < REFRESH_INTERVAL).await;
@@ -79,12 +79,12 @@ impl Nodes {
         nodes
     }
 
-    /// The upstream's number of the pair's database 0.
+    /// Returns the upstream database that corresponds to the pair's database 0.
     pub fn first_database(&self) -> u32 {
         self.access.database.unwrap_or(0).into()
     }
 
-    /// Why the last refresh, or the last exchange with a primary, failed.
+    /// Returns the error of the last refresh, or of the last exchange with a primary, if it failed.
     pub fn trouble(&self) -> Option<String> {
         let state = self.state.lock();
         state.error.clone().or_else(|| {
@@ -93,7 +93,7 @@ impl Nodes {
         })
     }
 
-    /// The list is never empty.
+    /// Returns the primaries, after a refresh if they are outdated. The list is never empty.
     async fn primaries(&self) -> Result<Primaries, String> {
         self.refresh_unless(|_, ended| ended.elapsed() < REFRESH_INTERVAL).await;
         let state = self.state.lock();
@@ -103,7 +103,7 @@ impl Nodes {
         Ok(state.primaries.clone())
     }
 
-    /// `is_recent` receives the times at which the last refresh began and ended.
+    /// Refreshes the primaries unless `is_recent` accepts the start and end times of the last refresh.
     async fn refresh_unless(&self, is_recent: impl Fn(Instant, Instant) -> bool) {
         let Some(discovery) = &self.discovery else { return };
         let is_done = || self.state.lock().last_refresh.is_some_and(|(began, ended)| is_recent(began, ended));
@@ -131,7 +131,7 @@ impl Nodes {
         }
     }
 
-    /// Keeps the connections to the servers that are still primaries.
+    /// Returns links to the new primaries. It reuses the connections to servers that are still primaries.
     fn links_to(&self, mut found: Vec<(u16, NodeAddress)>, before: &Primaries) -> Primaries {
         found.sort();
         let mut links: BTreeMap<_, _> =
@@ -148,7 +148,7 @@ impl Nodes {
         )
     }
 
-    /// An exchange whose answers are discarded unless they come from the current primary.
+    /// Performs an exchange, and discards the replies unless they come from the current primary.
     async fn exchange_with<T>(
         &self,
         link: &Link,
@@ -170,7 +170,8 @@ impl Nodes {
         }
     }
 
-    /// One answer for each key, in their order. `put` writes what is sent for the key at a place.
+    /// Sends each key's request to its primary, and returns the replies in key order. `put` appends the
+    /// request for the key at an index.
     pub async fn exchange<T>(
         &self,
         keys: &[UpstreamKey],
@@ -198,7 +199,7 @@ impl Nodes {
         Ok(all.into_iter().map(|(_, answer)| answer).collect())
     }
 
-    /// One answer from each primary.
+    /// Sends one request to every primary, and returns their replies.
     pub async fn exchange_with_all<T>(
         &self,
         sent: &[u8],

@@ -1,4 +1,4 @@
-//! Stores in the cluster what an upstream holds.
+//! Stores the records that were fetched from an upstream in the cluster.
 
 use std::time::Duration;
 
@@ -15,15 +15,15 @@ use crate::statistics::add;
 
 const STAGED_LIFE: Duration = Duration::from_secs(60);
 
-/// An item that waits for its name.
+/// An item that is stored under a temporary name until a transaction renames it.
 struct Staged {
     name: Bytes,
     version: u64,
 }
 
 impl Upstream {
-    /// Stores what was found unless the cluster has the key, or settled it, by now. Returns what somebody
-    /// else has begun to store: only another look tells whether it is there.
+    /// Stores the fetched records, except where the key or its mark has appeared in the meantime. Returns the
+    /// keys that lost such a race with another client. The caller must check them again.
     pub(super) async fn store(
         &self,
         found: Vec<(UnsettledKey, UpstreamRecord)>,
@@ -46,7 +46,7 @@ impl Upstream {
                 Some(until_ms) => Expiry::After(until_ms.saturating_sub(now_ms)),
             };
             let on_key = |act| Operation { key: wanted.key.bytes.clone(), act: Act::Key(act) };
-            // Without the mark: if the value is refused, the key must not be settled.
+            // Do not write the mark here, because the key must stay unsettled if the value is refused.
             let all = match staged {
                 Some(Staged { name, version }) => {
                     watched.push((name.clone(), *version));
@@ -87,8 +87,8 @@ impl Upstream {
                     }
                 },
                 Ok(_) => unknown.push(wanted),
-                // For example, the key is larger than one write may be. Clients recognise `OOM` by its
-                // prefix.
+                // For example, the value is too large for one write. Out-of-space errors pass unchanged,
+                // because clients recognise them by the prefix `OOM`.
                 Err(RouteError::Refused(why)) if !why.starts_with(NO_SPACE) => {
                     add(&self.counters.upstream_failed, 1);
                     brought.failed.insert(wanted.key, RouteError::Refused(self.not_taken(&why)));
@@ -99,8 +99,9 @@ impl Upstream {
         unknown
     }
 
-    /// Only a store of memcached's writes flags, and it cannot be part of a transaction: such an item is
-    /// written under another name first, in its slot, and renamed by the transaction.
+    /// Stores the items that have flags under temporary names in their keys' slots. Only memcached's store
+    /// command can write flags, and it cannot be part of a transaction. The transaction therefore renames the
+    /// staged item.
     async fn stage(
         &self,
         found: &[(UnsettledKey, UpstreamRecord)],

@@ -1,4 +1,4 @@
-//! Fuzzing on the real storage engine. Here the data accumulates, so that extreme values meet each other.
+//! Fuzzes a slave on the real storage engine. The data accumulates, so that extreme values meet each other.
 
 use super::super::differential::Random;
 use super::redis::{Client, Way, examples, fixture, needs_own_connection};

@@ -1,4 +1,4 @@
-//! memcached's text, meta and binary commands with extreme arguments.
+//! Runs memcached's text, meta and binary commands with extreme arguments.
 
 use super::*;
 

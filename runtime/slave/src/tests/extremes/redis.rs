@@ -1,4 +1,4 @@
-//! Redis commands with extreme arguments: directly, in a transaction and from a script.
+//! Runs Redis commands with extreme arguments: directly, in a transaction and from a script.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! A slave before an existing memcached or Redis: what is missing in the cluster comes from there, once.
+//! Tests a slave in front of an existing memcached or Redis. Keys that the cluster lacks are copied from
+//! there once.
 
 mod failover;
 
@@ -122,7 +123,7 @@ async fn slow(store: &str, delay_ms: Arc<AtomicU64>) -> String {
 /// Longer than a slave waits, and longer than a test does.
 const DELAYS_MS: [u64; 2] = [300, 3_600_000];
 
-/// What only the upstream has is neither taken for missing nor settled while it does not answer in time.
+/// While the upstream does not answer in time, its keys are neither treated as missing nor settled.
 #[tokio::test]
 async fn a_slow_redis_loses_nothing() {
     const SETS: [&str; 6] = ["SET s old", "SET n 5", "RPUSH l a", "HSET h f v", "SADD set m", "ZADD z 1 m"];
@@ -166,7 +167,7 @@ async fn a_slow_redis_loses_nothing() {
                 "{line}: {told}"
             );
         }
-        // In a transaction and in a pipeline, too; whatever needs no value goes on.
+        // The same holds in transactions and pipelines. Commands that need no old value still succeed.
         for (line, want) in [
             ("MULTI", "+OK"),
             ("INCR n", "+QUEUED"),
