@@ -65,44 +65,16 @@ impl Resp {
 
     /// Returns the fields of a section, separated by spaces.
     fn section(&self, name: &str, quota: Option<(Quota, u64)>, counted: Option<(u64, u64)>) -> String {
-        let (service, now_ms, usage) = (&self.service, clock::now_ms(), || getrusage(UsageWho::RUSAGE_SELF));
+        let (service, now_ms) = (&self.service, clock::now_ms());
         match (name, counted) {
-            ("Server", _) => {
-                let up_s = service.started.elapsed().as_secs();
-                let port =
-                    service.listen.rsplit(':').next().and_then(|port| port.parse::<u16>().ok()).unwrap_or(0);
-                format!(
-                    "redis_version:{REDIS_VERSION} dkcd_version:{} redis_git_sha1:00000000 redis_git_dirty:0 \
-                     redis_mode:standalone os:Linux arch_bits:64 multiplexing_api:epoll process_id:{} \
-                     run_id:{:040x} tcp_port:{port} server_time_usec:{now_ms}000 uptime_in_seconds:{up_s} \
-                     uptime_in_days:{}",
-                    env!("CARGO_PKG_VERSION"),
-                    std::process::id(),
-                    service.common.run.get_or_init(dkc_platform::random::unique_u64),
-                    up_s / 86_400
-                )
-            }
+            ("Server", _) => self.server_fields(now_ms),
             ("Clients", _) => format!(
                 "connected_clients:{} maxclients:{} blocked_clients:{}",
                 service.traffic.connections(),
                 service.connections_max.load(Ordering::Relaxed),
                 service.traffic.blocked()
             ),
-            ("Memory", _) => {
-                let (used, peak) =
-                    (resident_bytes(), usage().map_or(0, |usage| usage.max_rss() as u64 * 1024));
-                let (most, policy) =
-                    quota.map_or((0, Policy::Refuse), |(quota, _)| (quota.bytes_max, quota.policy));
-                let all = [
-                    ("used_memory", used),
-                    ("used_memory_rss", used),
-                    ("used_memory_peak", peak.max(used)),
-                    ("maxmemory", most),
-                ];
-                all.map(|(name, count)| bytes(name, count)).concat()
-                    + "mem_fragmentation_ratio:1.00 maxmemory_policy:"
-                    + policy.in_redis()
-            }
+            ("Memory", _) => memory_fields(quota),
             // Every acknowledged write is already durable.
             ("Persistence", _) => format!(
                 "loading:0 async_loading:0 rdb_changes_since_last_save:0 rdb_bgsave_in_progress:0 \
@@ -110,24 +82,9 @@ impl Resp {
                  aof_rewrite_scheduled:0 aof_last_bgrewrite_status:ok aof_last_write_status:ok",
                 now_ms / 1000
             ),
-            ("Stats", _) => {
-                let more = [
-                    ("evicted_keys", quota.map_or(0, |(_, evicted)| evicted)),
-                    (
-                        "instantaneous_ops_per_sec",
-                        service.statistics.commands_per_s(service.started.elapsed()),
-                    ),
-                    ("latest_fork_usec", 0),
-                ];
-                service
-                    .shown_counts()
-                    .into_iter()
-                    .chain(more)
-                    .map(|(name, count)| format!("{}:{count} ", name_in_info(name)))
-                    .collect()
-            }
+            ("Stats", _) => self.stats_fields(quota),
             ("Replication", _) => "role:master connected_slaves:0 master_repl_offset:0".into(),
-            ("CPU", _) => usage()
+            ("CPU", _) => getrusage(UsageWho::RUSAGE_SELF)
                 .map(|usage| {
                     let [system, user] = [usage.system_time(), usage.user_time()]
                         .map(|time| time.num_microseconds() as f64 / 1e6);
@@ -143,4 +100,50 @@ impl Resp {
             _ => String::new(),
         }
     }
+
+    fn server_fields(&self, now_ms: u64) -> String {
+        let service = &self.service;
+        let up_s = service.started.elapsed().as_secs();
+        let port = service.listen.rsplit(':').next().and_then(|port| port.parse::<u16>().ok()).unwrap_or(0);
+        format!(
+            "redis_version:{REDIS_VERSION} dkcd_version:{} redis_git_sha1:00000000 redis_git_dirty:0 \
+             redis_mode:standalone os:Linux arch_bits:64 multiplexing_api:epoll process_id:{} \
+             run_id:{:040x} tcp_port:{port} server_time_usec:{now_ms}000 uptime_in_seconds:{up_s} \
+             uptime_in_days:{}",
+            env!("CARGO_PKG_VERSION"),
+            std::process::id(),
+            service.common.run.get_or_init(dkc_platform::random::unique_u64),
+            up_s / 86_400
+        )
+    }
+
+    fn stats_fields(&self, quota: Option<(Quota, u64)>) -> String {
+        let service = &self.service;
+        let more = [
+            ("evicted_keys", quota.map_or(0, |(_, evicted)| evicted)),
+            ("instantaneous_ops_per_sec", service.statistics.commands_per_s(service.started.elapsed())),
+            ("latest_fork_usec", 0),
+        ];
+        service
+            .shown_counts()
+            .into_iter()
+            .chain(more)
+            .map(|(name, count)| format!("{}:{count} ", name_in_info(name)))
+            .collect()
+    }
+}
+
+fn memory_fields(quota: Option<(Quota, u64)>) -> String {
+    let used = resident_bytes();
+    let peak = getrusage(UsageWho::RUSAGE_SELF).map_or(0, |usage| usage.max_rss() as u64 * 1024);
+    let (most, policy) = quota.map_or((0, Policy::Refuse), |(quota, _)| (quota.bytes_max, quota.policy));
+    let all = [
+        ("used_memory", used),
+        ("used_memory_rss", used),
+        ("used_memory_peak", peak.max(used)),
+        ("maxmemory", most),
+    ];
+    all.map(|(name, count)| bytes(name, count)).concat()
+        + "mem_fragmentation_ratio:1.00 maxmemory_policy:"
+        + policy.in_redis()
 }

@@ -40,29 +40,7 @@ impl Upstream {
         }
         let now_ms = clock::now_ms();
         let call = |(wanted, held, staged): &(UnsettledKey, UpstreamRecord, Option<Staged>)| {
-            let mut watched = vec![(wanted.key.bytes.clone(), 0), (wanted.mark.clone(), 0)];
-            let expiry = match held.expires_at_ms {
-                None => Expiry::Never,
-                Some(until_ms) => Expiry::After(until_ms.saturating_sub(now_ms)),
-            };
-            let on_key = |act| Operation { key: wanted.key.bytes.clone(), act: Act::Key(act) };
-            // Do not write the mark here, because the key must stay unsettled if the value is refused.
-            let all = match staged {
-                Some(Staged { name, version }) => {
-                    watched.push((name.clone(), *version));
-                    let to = wanted.key.bytes.clone();
-                    let rename = Act::Key(KeyAct::Rename { to, only_if_absent: true });
-                    let expire = match expiry {
-                        Expiry::Never => KeyAct::Persist,
-                        expiry => KeyAct::Expire { expiry, condition: None },
-                    };
-                    vec![Operation { key: name.clone(), act: rename }, on_key(expire)]
-                }
-                None => {
-                    vec![on_key(KeyAct::Restore { content: held.content.clone(), expiry, replaces: false })]
-                }
-            };
-            write(Operations { key: wanted.key.clone(), watched: Some(watched), all })
+            store_if_absent(wanted, held, staged.as_ref(), now_ms)
         };
         let outcomes = self.router.execute_all(ready.iter().map(call).collect()).await;
         let mut unknown = Vec::new();
@@ -129,4 +107,37 @@ impl Upstream {
         }
         staged
     }
+}
+
+/// Returns the transaction that stores a record unless its key or its mark exists. It renames the staged item
+/// if there is one.
+fn store_if_absent(
+    wanted: &UnsettledKey,
+    held: &UpstreamRecord,
+    staged: Option<&Staged>,
+    now_ms: u64,
+) -> Call {
+    let mut watched = vec![(wanted.key.bytes.clone(), 0), (wanted.mark.clone(), 0)];
+    let expiry = match held.expires_at_ms {
+        None => Expiry::Never,
+        Some(until_ms) => Expiry::After(until_ms.saturating_sub(now_ms)),
+    };
+    let on_key = |act| Operation { key: wanted.key.bytes.clone(), act: Act::Key(act) };
+    // Do not write the mark here, because the key must stay unsettled if the value is refused.
+    let all = match staged {
+        Some(Staged { name, version }) => {
+            watched.push((name.clone(), *version));
+            let to = wanted.key.bytes.clone();
+            let rename = Act::Key(KeyAct::Rename { to, only_if_absent: true });
+            let expire = match expiry {
+                Expiry::Never => KeyAct::Persist,
+                expiry => KeyAct::Expire { expiry, condition: None },
+            };
+            vec![Operation { key: name.clone(), act: rename }, on_key(expire)]
+        }
+        None => {
+            vec![on_key(KeyAct::Restore { content: held.content.clone(), expiry, replaces: false })]
+        }
+    };
+    write(Operations { key: wanted.key.clone(), watched: Some(watched), all })
 }
