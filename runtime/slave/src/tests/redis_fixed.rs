@@ -489,13 +489,16 @@ async fn a_number_is_answered_with_a_number_also_where_there_is_no_key() {
     }
 }
 
-/// ioredis waits for `INFO` before it sends anything else, others select a database.
+/// ioredis waits for `INFO` before it sends anything else, and other clients select a database. These
+/// commands must not wait for the cluster. The request deadline is far longer than `LIMIT`, so a command that
+/// did wait would hang.
 #[tokio::test]
 async fn what_clients_send_when_they_connect_is_answered_soon_while_no_server_leads() {
-    let slave = Running::start(Cluster::start(1, 4, |_, _, _| Act::Silence).await, 10_000).await;
+    let slave = Running::start(Cluster::start(1, 4, |_, _, _| Act::Silence).await, 600_000).await;
     let mut ours = Answers::new(TcpStream::connect(&slave.redis).await.unwrap());
     let mut memcached = slave.connect().await;
-    let began = Instant::now();
+    let mut waiting = slave.connect().await;
+    waiting.write_all(b"get k\r\n").await.unwrap();
     for line in
         ["hello 3", "client setname x", "client setinfo lib-name x", "command", "select 1", "ping", "info"]
     {
@@ -505,7 +508,8 @@ async fn what_clients_send_when_they_connect_is_answered_soon_while_no_server_le
     }
     exchange(&mut memcached, b"version\r\n", &format!("VERSION {}\r\n", memcache::VERSION)).await;
     assert!(told(&mut memcached, "stats\r\n").await.contains("STAT accepting_conns 1\r\n"));
-    assert!(began.elapsed() < Duration::from_secs(5), "after {:?}", began.elapsed());
+    let reply = waiting.try_read(&mut [0; 1]).map_err(|error| error.kind());
+    assert_eq!(reply, Err(std::io::ErrorKind::WouldBlock), "the earlier get still waits for the cluster");
 }
 
 /// Ends a connection without a word to the server, as a host does that loses its power.
