@@ -213,61 +213,17 @@ impl Group {
         vote_floor: Option<VoteFloor>,
     ) -> Result<Group, GroupError> {
         let id = log.group();
-        let failed = |why: String| GroupError::Start { group: id, why };
         let machine = Arc::new(machine);
         context.clock.note_logged(machine.clock_ms());
-        let vote_floor = vote_floor.filter(|_| !mutant::is_active(Mutant::DropWithoutVoteFloor));
-        // A dropped replica may have confirmed a leader until just now.
-        let since = if vote_floor.is_some() { Instant::now() } else { context.began };
-        let floor = vote_floor
-            .as_ref()
-            .and_then(|vote_floor| vote_floor.last)
-            .filter(|last| machine.applied() < Some(*last));
-        if let Some(vote) = vote_floor.and_then(|vote_floor| vote_floor.vote) {
-            restore_vote(&log, vote).await.map_err(|error| failed(error.to_string()))?;
-        }
-        let parameters = &context.parameters;
-        let election_ms = parameters.election_ms();
-        let promise_max = Duration::from_millis(election_ms.end);
-        let promise = Promise::of(&log, context.node, since + promise_max)
-            .map_err(|error| failed(error.to_string()))?
-            .filter(|promise| promise.until > Instant::now());
+        let (promise, floor) = restore_vote_limits(context, &machine, &log, vote_floor)
+            .await
+            .map_err(|error| GroupError::Start { group: id, why: error.to_string() })?;
         let may_elect = floor.is_none() && promise.is_none() && *context.takes_part.borrow();
-        let settings = Arc::new(settings(id, &context.parameters, may_elect)?);
         let rivals = Arc::<Rivals>::default();
-        let ends = Arc::<LogEnds>::default();
-        let network = NetworkOfGroup {
-            ends: ends.clone(),
-            rivals: rivals.clone(),
-            transport: context.transport.clone(),
-            group: id,
-        };
-        let log = LogStore(log, ends);
-        let (outbox, skipped) = (context.tuning.outbox.clone(), context.skipped.clone());
-        let applier = Arc::new(Applier::new(machine.clone(), outbox, log.clone(), skipped));
-        let raft =
-            Raft::new(context.node.0, settings, network, log, StateMachine(machine.clone(), applier.clone()))
-                .await
-                .map_err(|fatal| failed(fatal.to_string()))?;
+        let (raft, applier) = start_raft(context, &machine, log, &rivals, may_elect).await?;
         let metrics = raft.metrics();
         let (writes, queue) = mpsc::channel(QUEUE_ROOM_MAX);
-        let mut tasks = vec![dkc_platform::task::spawn(follow_role(id, raft.clone(), machine.clone()))];
-        let may_elect = Arc::new(AtomicBool::new(may_elect));
-        if !may_elect.load(Ordering::Relaxed) {
-            let takes_part = context.takes_part.clone();
-            let spread = promise_max - Duration::from_millis(election_ms.start);
-            let at = promise.map(|promise| promise.campaign_at(spread));
-            let waits_for = (takes_part, at, floor);
-            tasks.push(dkc_platform::task::spawn(elect_later(
-                waits_for,
-                raft.clone(),
-                metrics.clone(),
-                may_elect.clone(),
-            )));
-        }
         let hibernation = Arc::new(Hibernation::new(raft.clone(), context.node));
-        let hold = Arc::new(Hold::default());
-        let overdue = Arc::new(Notify::new());
         let space = Space::default();
         let services = Arc::new(ReplicaHost {
             machine: machine.clone(),
@@ -275,50 +231,21 @@ impl Group {
             tuning: context.tuning.clone(),
             clock: context.clock.clone(),
         });
-        let splitting = Arc::<SplitFence>::default();
-        let read_check = ReadCheck::default();
-        if id != GroupId::META {
-            let ring_version = context.ring_version.clone();
-            let (raft, machine) = (raft.clone(), machine.clone());
-            let (hibernation, hold) = (hibernation.clone(), hold.clone());
-            let latency = context.write_latency.clone();
-            let overdue = overdue.clone();
-            let clock = EntryClock::new(context.node, raft.clone(), context.clock.clone());
-            let rehearser = Rehearser::new(services.clone(), space.clone());
-            let proposer = Proposer {
-                raft,
-                machine,
-                clock,
-                ring_version,
-                hibernation,
-                hold,
-                overdue,
-                latency,
-                rehearser,
-                transport: context.transport.clone(),
-                splitting: splitting.clone(),
-                read_check: read_check.clone(),
-            };
-            tasks.push(dkc_platform::task::spawn(proposer.run(queue)));
-        }
-        let ring_version = context.ring_version.clone();
-        let (node, tuning) = (context.node, context.tuning.clone());
-        let read_lease = Duration::from_millis(context.parameters.read_lease_ms());
-        Ok(Group {
+        let mut group = Group {
             id,
-            node,
+            node: context.node,
             machine,
             applier,
             repair: RepairState::default(),
             raft,
-            tuning,
-            read_lease,
+            tuning: context.tuning.clone(),
+            read_lease: Duration::from_millis(context.parameters.read_lease_ms()),
             held_lease: HeldLease::default(),
-            read_check,
-            ring_version,
+            read_check: ReadCheck::default(),
+            ring_version: context.ring_version.clone(),
             hibernation,
-            hold,
-            overdue,
+            hold: Arc::new(Hold::default()),
+            overdue: Arc::new(Notify::new()),
             operations: Operations::default(),
             rivals,
             is_full: space.is_full.clone(),
@@ -329,16 +256,54 @@ impl Group {
             standstill: context.standstill.clone(),
             transport: context.transport.clone(),
             freshness: Freshness::default(),
-            may_elect,
+            may_elect: Arc::new(AtomicBool::new(may_elect)),
             promise,
             floor,
             takes_part: context.takes_part.clone(),
             transferred_in: AtomicU64::new(0),
-            splitting,
+            splitting: Arc::<SplitFence>::default(),
             metrics,
             writes,
-            tasks,
-        })
+            tasks: Vec::new(),
+        };
+        group.tasks = group.spawn_tasks(context, queue);
+        Ok(group)
+    }
+
+    /// Spawns the tasks that run beside openraft's own. The meta group has no proposer.
+    fn spawn_tasks(&self, context: &GroupContext, queue: mpsc::Receiver<Queued>) -> Vec<JoinHandle<()>> {
+        let following = follow_role(self.id, self.raft.clone(), self.machine.clone());
+        let mut tasks = vec![dkc_platform::task::spawn(following)];
+        if !self.may_elect.load(Ordering::Relaxed) {
+            let election_ms = context.parameters.election_ms();
+            let spread = Duration::from_millis(election_ms.end) - Duration::from_millis(election_ms.start);
+            let at = self.promise.map(|promise| promise.campaign_at(spread));
+            let waits_for = (self.takes_part.clone(), at, self.floor);
+            let electing =
+                elect_later(waits_for, self.raft.clone(), self.metrics.clone(), self.may_elect.clone());
+            tasks.push(dkc_platform::task::spawn(electing));
+        }
+        if self.id != GroupId::META {
+            tasks.push(dkc_platform::task::spawn(self.proposer(context).run(queue)));
+        }
+        tasks
+    }
+
+    fn proposer(&self, context: &GroupContext) -> Proposer {
+        Proposer {
+            raft: self.raft.clone(),
+            machine: self.machine.clone(),
+            clock: EntryClock::new(self.node, self.raft.clone(), self.clock.clone()),
+            ring_version: self.ring_version.clone(),
+            hibernation: self.hibernation.clone(),
+            hold: self.hold.clone(),
+            overdue: self.overdue.clone(),
+            latency: context.write_latency.clone(),
+            rehearser: Rehearser::new(self.services.clone(), self.space.clone()),
+            transport: self.transport.clone(),
+            splitting: self.splitting.clone(),
+            read_check: self.read_check.clone(),
+        }
     }
 
     /// Stops the group. Queued writes are answered with `Unknown`.
@@ -426,6 +391,57 @@ impl Group {
             tracing::warn!(group = %self.id, %to, %error, "leadership transfer failed");
         }
     }
+}
+
+/// Connects openraft to the log, the state machine and the network, and starts its task.
+async fn start_raft(
+    context: &GroupContext,
+    machine: &Arc<Machine>,
+    log: GroupLog,
+    rivals: &Arc<Rivals>,
+    may_elect: bool,
+) -> Result<(Raft, Arc<Applier>), GroupError> {
+    let group = log.group();
+    let settings = Arc::new(settings(group, &context.parameters, may_elect)?);
+    let ends = Arc::<LogEnds>::default();
+    let network = NetworkOfGroup {
+        ends: ends.clone(),
+        rivals: rivals.clone(),
+        transport: context.transport.clone(),
+        group,
+    };
+    let log = LogStore(log, ends);
+    let (outbox, skipped) = (context.tuning.outbox.clone(), context.skipped.clone());
+    let applier = Arc::new(Applier::new(machine.clone(), outbox, log.clone(), skipped));
+    let state_machine = StateMachine(machine.clone(), applier.clone());
+    let raft = Raft::new(context.node.0, settings, network, log, state_machine)
+        .await
+        .map_err(|fatal| GroupError::Start { group, why: fatal.to_string() })?;
+    Ok((raft, applier))
+}
+
+/// Restores the vote of a dropped replica, and returns the limits on this replica's votes. These are an
+/// unexpired promise to a leader, and the last log id of the vote floor if the replica is behind it.
+async fn restore_vote_limits(
+    context: &GroupContext,
+    machine: &Machine,
+    log: &GroupLog,
+    vote_floor: Option<VoteFloor>,
+) -> Result<(Option<Promise>, Option<LogId>), std::io::Error> {
+    let vote_floor = vote_floor.filter(|_| !mutant::is_active(Mutant::DropWithoutVoteFloor));
+    // A dropped replica may have confirmed a leader until just now.
+    let since = if vote_floor.is_some() { Instant::now() } else { context.began };
+    let floor = vote_floor
+        .as_ref()
+        .and_then(|vote_floor| vote_floor.last)
+        .filter(|last| machine.applied() < Some(*last));
+    if let Some(vote) = vote_floor.and_then(|vote_floor| vote_floor.vote) {
+        restore_vote(log, vote).await?;
+    }
+    let promise_max = Duration::from_millis(context.parameters.election_ms().end);
+    let promise =
+        Promise::of(log, context.node, since + promise_max)?.filter(|promise| promise.until > Instant::now());
+    Ok((promise, floor))
 }
 
 /// Saves the vote of a dropped replica in the new log, unless the log has a later vote. A vote stays binding

@@ -155,8 +155,8 @@ impl Proposer {
         let mut is_alone = false;
         loop {
             let held_until = self.hold.held_until();
-            // Rehearsed entries may follow each other without a gap; what has expired is removed between two
-            // of them.
+            // Evaluated entries can follow each other without a gap, so expired records are removed between
+            // two of them.
             if is_alone
                 && in_flight.is_empty()
                 && held_until.is_none()
@@ -172,23 +172,11 @@ impl Proposer {
             let awaits_time = !waiting.is_empty() && self.clock.is_awaited();
             while held_until.is_none()
                 && !awaits_time
-                && pace.may_begin(count_writes(&waiting), Instant::now())
+                && let Some((batch, taken, permit)) =
+                    self.next_entry(&mut waiting, &pace, in_flight.is_empty(), &mut is_alone)
             {
-                let needs_rehearsal =
-                    waiting.iter().flat_map(Queued::all).any(|queued| queued.write.item.needs_rehearsal());
-                if !in_flight.is_empty() && (is_alone || needs_rehearsal) {
-                    break;
-                }
-                let permit = self.fence_runs(&mut waiting);
-                if waiting.is_empty() {
-                    break;
-                }
-                is_alone = needs_rehearsal;
-                let (batch, taken) = next_batch(&mut waiting);
-                if !batch.items.is_empty() {
-                    pace.began();
-                    in_flight.push(self.propose(batch, taken, permit));
-                }
+                pace.began();
+                in_flight.push(self.propose(batch, taken, permit));
             }
             is_alone &= !in_flight.is_empty();
             let time_at = awaits_time.then(|| Instant::now() + LEASE_PAUSE);
@@ -215,6 +203,34 @@ impl Proposer {
             }
         }
         while in_flight.next().await.is_some() {}
+    }
+
+    /// Takes the writes for the next entry from `waiting`, or returns `None` if no entry may start now.
+    /// `is_idle` means that no entry is in flight. Sets `is_alone` if the new entry must stay the only one.
+    fn next_entry(
+        &self,
+        waiting: &mut Vec<Queued>,
+        pace: &Pace,
+        is_idle: bool,
+        is_alone: &mut bool,
+    ) -> Option<(Batch, PendingReplies, Option<Permit<'_>>)> {
+        while pace.may_begin(count_writes(waiting), Instant::now()) {
+            let needs_rehearsal =
+                waiting.iter().flat_map(Queued::all).any(|queued| queued.write.item.needs_rehearsal());
+            if !is_idle && (*is_alone || needs_rehearsal) {
+                return None;
+            }
+            let permit = self.fence_runs(waiting);
+            if waiting.is_empty() {
+                return None;
+            }
+            *is_alone = needs_rehearsal;
+            let (batch, taken) = next_batch(waiting);
+            if !batch.items.is_empty() {
+                return Some((batch, taken, permit));
+            }
+        }
+        None
     }
 
     /// Returns the permit that runs on several slots need, and answers `Busy` to the runs that it does not
