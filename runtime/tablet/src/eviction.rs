@@ -78,6 +78,20 @@ impl Hand {
         self.from.is_empty()
     }
 
+    /// Returns the highest rank to evict: the percentile of the previous round's sample that matches the
+    /// excess. Returns `None` if there is no sample.
+    fn rank_max(&self, excess_bytes: u64, used_bytes: u64) -> Option<u64> {
+        let percent = (excess_bytes * 100 / used_bytes.max(1)).clamp(TAKEN_MIN_PERCENT, 99) as usize;
+        self.ranks.as_ref().and_then(|ranks| ranks.get(ranks.len() * percent / 100)).copied()
+    }
+
+    fn add_to_sample(&mut self, fingerprint: u64, rank: u64) {
+        self.sample.insert(fingerprint, rank);
+        if self.sample.len() > SAMPLE {
+            self.sample.pop_last();
+        }
+    }
+
     fn end_round(&mut self) {
         let mut ranks: Vec<u64> = self.sample.values().copied().collect();
         ranks.sort_unstable();
@@ -118,8 +132,7 @@ impl Tablet {
         };
         // Aim 2% below the share, so that not every write triggers another step.
         let excess_bytes = usage.bytes.saturating_sub(usage.share_bytes - usage.share_bytes / 50);
-        let percent = (excess_bytes * 100 / usage.bytes.max(1)).clamp(TAKEN_MIN_PERCENT, 99) as usize;
-        let rank_max = hand.ranks.as_ref().and_then(|ranks| ranks.get(ranks.len() * percent / 100)).copied();
+        let rank_max = hand.rank_max(excess_bytes, usage.bytes);
         let first = data_row(&Key { namespace: namespace.clone(), bytes: Bytes::new() });
         // All rows of a one-slot namespace share one prefix.
         let prefix = if namespace.tag().is_some() { &first[..] } else { &[KIND_DATA] };
@@ -158,12 +171,7 @@ impl Tablet {
                         let act = Act::Key(KeyAct::Evict { version, expires_at_ms });
                         victims.operations.push(Operation { key: Bytes::copy_from_slice(key), act });
                     }
-                    Some(rank) => {
-                        hand.sample.insert(fingerprint, rank);
-                        if hand.sample.len() > SAMPLE {
-                            hand.sample.pop_last();
-                        }
-                    }
+                    Some(rank) => hand.add_to_sample(fingerprint, rank),
                     None => {}
                 }
                 Ok(true)

@@ -2,7 +2,7 @@
 //! and member serves ranges and ranks.
 
 use bytes::Bytes;
-use dkc_kv::operation::{AddHow, Condition, SortedSetAct};
+use dkc_kv::operation::{AddHow, Condition, SortedSetAct, Which};
 use dkc_kv::{Fault, Key, Score, Value};
 
 use super::layout::{Open, entry_key};
@@ -103,45 +103,9 @@ impl<R: Rows> ApplyContext<'_, R> {
             SortedSetAct::IncrementBy { by, member } => {
                 self.add(key, AddHow { increments: true, ..AddHow::default() }, &[(*by, member.clone())])
             }
-            SortedSetAct::Remove { members } => {
-                let Some(mut open) = self.view().open(key, CollectionKind::SortedSet)? else {
-                    return Ok(Value::Integer(0));
-                };
-                let mut removed = 0;
-                for member in members {
-                    removed += usize::from(self.remove_member(&mut open, member)?);
-                }
-                if removed > 0 {
-                    self.close(open);
-                }
-                Ok(Value::count(removed))
-            }
-            SortedSetAct::RemoveRange { which } => {
-                let Some(mut open) = self.view().open(key, CollectionKind::SortedSet)? else {
-                    return Ok(Value::Integer(0));
-                };
-                let gone = self.view().which(&open, which)?;
-                for (member, _) in &gone {
-                    self.remove_member(&mut open, member)?;
-                }
-                if !gone.is_empty() {
-                    self.close(open);
-                }
-                Ok(Value::count(gone.len()))
-            }
-            SortedSetAct::Pop { is_highest, count } => {
-                let Some(open) = self.view().open(key, CollectionKind::SortedSet)? else {
-                    return Ok(Value::Array(Vec::new()));
-                };
-                let taken = self.take_members(open, *is_highest, count.unwrap_or(1))?;
-                let Some(_) = count else {
-                    let pair = taken.into_iter().next();
-                    let pair =
-                        pair.map(|(member, score)| vec![Value::Text(member), Value::Double(Score(score))]);
-                    return Ok(Value::Array(pair.unwrap_or_default()));
-                };
-                Ok(answer(taken, true))
-            }
+            SortedSetAct::Remove { members } => self.remove_members(key, members),
+            SortedSetAct::RemoveRange { which } => self.remove_range(key, which),
+            SortedSetAct::Pop { is_highest, count } => self.pop_members(key, *is_highest, *count),
             SortedSetAct::PopOne { others, is_highest } => {
                 let Some((key, open)) = self.first_with_elements(key, others, CollectionKind::SortedSet)?
                 else {
@@ -233,6 +197,50 @@ impl<R: Rows> ApplyContext<'_, R> {
             AddHow { counts_changed: true, .. } => Value::count(added + changed),
             _ => Value::count(added),
         })
+    }
+
+    /// Implements `ZREM`.
+    fn remove_members(&mut self, key: &Key, members: &[Bytes]) -> Ran<Value, R> {
+        let Some(mut open) = self.view().open(key, CollectionKind::SortedSet)? else {
+            return Ok(Value::Integer(0));
+        };
+        let mut removed = 0;
+        for member in members {
+            removed += usize::from(self.remove_member(&mut open, member)?);
+        }
+        if removed > 0 {
+            self.close(open);
+        }
+        Ok(Value::count(removed))
+    }
+
+    /// Implements `ZREMRANGEBYRANK`, `ZREMRANGEBYSCORE` and `ZREMRANGEBYLEX`.
+    fn remove_range(&mut self, key: &Key, which: &Which) -> Ran<Value, R> {
+        let Some(mut open) = self.view().open(key, CollectionKind::SortedSet)? else {
+            return Ok(Value::Integer(0));
+        };
+        let gone = self.view().which(&open, which)?;
+        for (member, _) in &gone {
+            self.remove_member(&mut open, member)?;
+        }
+        if !gone.is_empty() {
+            self.close(open);
+        }
+        Ok(Value::count(gone.len()))
+    }
+
+    /// Implements `ZPOPMIN` and `ZPOPMAX`.
+    fn pop_members(&mut self, key: &Key, is_highest: bool, count: Option<u64>) -> Ran<Value, R> {
+        let Some(open) = self.view().open(key, CollectionKind::SortedSet)? else {
+            return Ok(Value::Array(Vec::new()));
+        };
+        let taken = self.take_members(open, is_highest, count.unwrap_or(1))?;
+        let Some(_) = count else {
+            let pair = taken.into_iter().next();
+            let pair = pair.map(|(member, score)| vec![Value::Text(member), Value::Double(Score(score))]);
+            return Ok(Value::Array(pair.unwrap_or_default()));
+        };
+        Ok(answer(taken, true))
     }
 
     fn put_member(&mut self, open: &mut Open, member: &[u8], score: f64) -> Ran<(), R> {

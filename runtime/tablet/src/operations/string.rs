@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dkc_kv::decimal::NoSum;
 use dkc_kv::number::{Delta, NotCounted};
-use dkc_kv::operation::{Condition, SetAnswer, StringAct};
+use dkc_kv::operation::{BitFieldAct, BitOperator, Condition, SetAnswer, StringAct};
 use dkc_kv::{Expiry, Fault, Key, Recache, Record, Value, decimal, number};
 
 use super::{Ran, Stop, bit_fields, bits, common, fault, misrouted};
@@ -151,18 +151,7 @@ impl<R: Rows> ApplyContext<'_, R> {
                 Ok(Value::count(length as usize + value.len()))
             }
             StringAct::SetRange { offset, value } => self.set_range(key, *offset, value),
-            StringAct::Increment { by } => {
-                let text = self.view().text(key)?;
-                let counted = match number::count(text.as_deref().unwrap_or(b"0"), Delta::Signed { by: *by })
-                {
-                    Ok(counted) => counted,
-                    Err(NotCounted::NotANumber) => return fault(Fault::NotAnInteger),
-                    Err(NotCounted::OutOfRange) => return fault(Fault::Overflow),
-                };
-                let number = number::parse_exact(&counted.number).unwrap_or_default();
-                self.change_string(key, counted.value.into())?;
-                Ok(Value::Integer(number))
-            }
+            StringAct::Increment { by } => self.increment_string(key, *by),
             StringAct::IncrementFloat { by } => {
                 let text = self.view().text(key)?;
                 let sum = match decimal::sum(text.as_deref().unwrap_or(b"0"), by) {
@@ -182,36 +171,9 @@ impl<R: Rows> ApplyContext<'_, R> {
                 self.finish_edit(edit);
                 Ok(Value::flag(before))
             }
-            StringAct::BitFields { acts } => {
-                let mut edit = self.edit_string(key, bit_fields::bytes_written(acts))?;
-                let mut answers = Vec::with_capacity(acts.len());
-                for (range, act) in acts.iter().map(bit_fields::localize) {
-                    let mut part = self.read_part(&edit, range.clone())?;
-                    answers.push(bit_fields::carry_out(&mut part, &act));
-                    if let (true, _) = act.field() {
-                        self.write_part(&mut edit, range.start, &part)?;
-                    }
-                }
-                self.finish_edit(edit);
-                Ok(Value::Array(answers))
-            }
+            StringAct::BitFields { acts } => self.edit_bit_fields(key, acts),
             StringAct::BitOperation { operator, sources } => {
-                let mut texts = Vec::new();
-                for source in sources {
-                    let text = self.view().text(&super::key_of(&key.namespace, source))?.unwrap_or_default();
-                    self.meter.count_loaded(text.len());
-                    self.meter.check()?;
-                    texts.push(text);
-                }
-                let result = bits::operate(*operator, &texts);
-                let length = result.len();
-                let key_row = self.find_row(key)?;
-                match length {
-                    0 if key_row.live().is_some() => self.remove(key_row),
-                    0 => {}
-                    _ => self.put_string(key_row, result.into(), 0, None)?,
-                }
-                Ok(Value::count(length))
+                self.store_bit_operation(key, *operator, sources)
             }
             _ => misrouted(),
         }
@@ -269,6 +231,54 @@ impl<R: Rows> ApplyContext<'_, R> {
             self.put_string(key_row, value, 0, None)?;
         }
         Ok(if only_if_none { Value::Integer(1) } else { Value::OKAY })
+    }
+
+    /// Implements `INCRBY` and its variants. An absent key counts as 0.
+    fn increment_string(&mut self, key: &Key, by: i64) -> Ran<Value, R> {
+        let text = self.view().text(key)?;
+        let counted = match number::count(text.as_deref().unwrap_or(b"0"), Delta::Signed { by }) {
+            Ok(counted) => counted,
+            Err(NotCounted::NotANumber) => return fault(Fault::NotAnInteger),
+            Err(NotCounted::OutOfRange) => return fault(Fault::Overflow),
+        };
+        let number = number::parse_exact(&counted.number).unwrap_or_default();
+        self.change_string(key, counted.value.into())?;
+        Ok(Value::Integer(number))
+    }
+
+    /// Implements a `BITFIELD` that has at least one write.
+    fn edit_bit_fields(&mut self, key: &Key, acts: &[BitFieldAct]) -> Ran<Value, R> {
+        let mut edit = self.edit_string(key, bit_fields::bytes_written(acts))?;
+        let mut answers = Vec::with_capacity(acts.len());
+        for (range, act) in acts.iter().map(bit_fields::localize) {
+            let mut part = self.read_part(&edit, range.clone())?;
+            answers.push(bit_fields::carry_out(&mut part, &act));
+            if let (true, _) = act.field() {
+                self.write_part(&mut edit, range.start, &part)?;
+            }
+        }
+        self.finish_edit(edit);
+        Ok(Value::Array(answers))
+    }
+
+    /// Implements `BITOP`. An empty result deletes the target key.
+    fn store_bit_operation(&mut self, key: &Key, operator: BitOperator, sources: &[Bytes]) -> Ran<Value, R> {
+        let mut texts = Vec::new();
+        for source in sources {
+            let text = self.view().text(&super::key_of(&key.namespace, source))?.unwrap_or_default();
+            self.meter.count_loaded(text.len());
+            self.meter.check()?;
+            texts.push(text);
+        }
+        let result = bits::operate(operator, &texts);
+        let length = result.len();
+        let key_row = self.find_row(key)?;
+        match length {
+            0 if key_row.live().is_some() => self.remove(key_row),
+            0 => {}
+            _ => self.put_string(key_row, result.into(), 0, None)?,
+        }
+        Ok(Value::count(length))
     }
 
     fn set_range(&mut self, key: &Key, offset: u64, value: &Bytes) -> Ran<Value, R> {
