@@ -343,17 +343,10 @@ impl NamespaceState {
 pub fn try_scan<R: Rows>(
     rows: &R,
     from: &[u8],
-    mut visit: impl FnMut(&[u8], &[u8]) -> Result<bool, BadBytes>,
+    visit: impl FnMut(&[u8], &[u8]) -> Result<bool, BadBytes>,
 ) -> Result<(), R::Error> {
-    let mut result = Ok(());
-    rows.scan(from, &mut |row, value| match visit(row, value) {
-        Ok(goes_on) => goes_on,
-        Err(bad) => {
-            result = Err(bad);
-            false
-        }
-    })?;
-    result.map_err(R::Error::from)
+    // The kind 0xFF belongs to the storage, so every row of a tablet sorts before it.
+    try_scan_range(rows, from, &[u8::MAX], visit)
 }
 
 /// Like [`try_scan`], but ends before the row `to`.
