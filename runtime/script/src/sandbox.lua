@@ -1,4 +1,4 @@
--- Builds the sandbox. Returns the scripts' environment and the functions that run a script and load a library.
+-- Builds the sandbox. Returns the environment and the functions that run a script and load a library.
 local libraries, null, check_time, words_of, line = ...
 
 -- Lua 5.1 matches patterns recursively without a depth limit, so a long pattern could overflow the stack.
