@@ -1,5 +1,7 @@
-//! Prints how the ring spreads a million keys over 1 to 50 nodes: each node's share, and what moves at each
-//! step. `cargo run -p dkc-core --example placement`
+//! Prints how placement spreads a million keys over 1 to 50 nodes. The table shows each node's share, and how
+//! much data moves when a node is added or removed.
+//!
+//! Run it with `cargo run -p dkc-cluster --example placement`.
 
 use std::error::Error;
 use std::io::Write;
@@ -62,13 +64,13 @@ fn keys_by_tablet() -> Vec<u64> {
     tablet_ranges(TABLETS).map(keys_of).collect()
 }
 
-/// Keys in the tablets whose voters `is_counted`.
+/// Counts the keys in the tablets whose voters satisfy `is_counted`.
 fn copies_of(assignment: &Assignment, keys: &[u64], is_counted: impl Fn(&[NodeId]) -> bool) -> u64 {
     let counted = assignment.tablets.iter().zip(keys).filter(|(tablet, _)| is_counted(&tablet.voters));
     counted.map(|(_, keys)| keys).sum()
 }
 
-/// Keys that are copied to a node that did not have them.
+/// Counts the keys that must be copied to get from `before` to `after`, once for each new replica.
 fn copied(before: &Assignment, after: &Assignment, keys: &[u64]) -> u64 {
     let added = |(new, old): (&dkc_cluster::ring::Assigned, &dkc_cluster::ring::Assigned)| {
         new.voters.iter().filter(|node| !old.voters.contains(node)).count() as u64

@@ -1,29 +1,32 @@
-//! What certificates of nodes say and how long they live: the words on which the shell (which signs with the
-//! cluster's CA), the servers (which sign with the issuer that the CA gave each of them) and every reader of
-//! a certificate agree.
+//! Defines the names and lifetimes in node certificates.
 //!
-//! *Invariant:* a renewed certificate says the same as the one before it; only its key and its time differ.
+//! The shell signs certificates with the cluster's CA. Each server also has an intermediate CA, called its
+//! *issuer*, with which it signs renewals. Both signers and all verifiers use these definitions.
+//!
+//! *Invariant:* a renewed certificate differs from its predecessor only in its key and its validity period.
+//! It names the same holder and grants the same access.
 
 use std::fmt;
 
 use dkc_base::ids::{BadWord, ClusterId, Namespace, NodeUuid};
 use sha2::{Digest, Sha256};
 
-/// The name that every node's certificate carries as DNS SAN; its real identity is in the URI.
+/// The DNS SAN of every node's certificate. The node's real identity is in a SAN URI.
 pub const SERVER_NAME: &str = "dkc";
-/// Short enough that a stolen key ends by itself; nodes renew their certificates long before.
+/// The lifetime of a node's certificate in days. It is short enough to limit the use of a stolen key. Nodes
+/// renew their certificates well before the end.
 pub const LEAF_DAYS: i64 = 90;
-/// A cluster works this long without a deploy.
+/// The lifetime of a server's issuer in days, and thus how long a cluster works without a deploy.
 pub const ISSUER_DAYS: i64 = 3 * 365;
-/// Below this many days left a deploy gives a server a new issuer, and `check` asks for that deploy.
+/// When an issuer has fewer days left than this, `check` asks for a deploy, which replaces the issuer.
 pub const ISSUER_RENEW_DAYS: i64 = 180;
-/// Certificates begin this much in the past, so that a node whose clock is late accepts a fresh one.
+/// Certificates are backdated by this many seconds, so that a node whose clock is behind accepts a new one.
 pub const CLOCK_TOLERANCE_S: i64 = 3600;
-/// No leaf lives longer, whatever the one that it replaces did.
+/// The maximum lifetime of a renewed certificate in seconds, even if its predecessor's was longer.
 pub const LEAF_MAX_S: i64 = LEAF_DAYS * DAY_S + CLOCK_TOLERANCE_S;
-/// A leaf and the issuer that signed it.
+/// The maximum length of a certificate chain, which is a leaf and its issuer.
 pub const CHAIN_MAX: usize = 2;
-/// Largest signing request: far above what a P-256 key needs.
+/// The maximum size of a signing request. It is far more than a P-256 key needs.
 pub const REQUEST_MAX_BYTES: usize = 4096;
 
 const DAY_S: i64 = 86_400;
@@ -32,7 +35,7 @@ const END: &str = "-----END CERTIFICATE-----";
 const NAMESPACE_SCHEME: &str = "dkc-namespace:";
 const ACCESS_SCHEME: &str = "dkc-access:";
 
-/// The certificates of a PEM text, without the key.
+/// Returns only the certificates of a PEM text, without any private key.
 pub fn shown(pem: &str) -> String {
     let mut is_inside = false;
     let is_shown = |line: &&str| {
@@ -44,18 +47,19 @@ pub fn shown(pem: &str) -> String {
     pem.lines().filter(is_shown).map(|line| format!("{line}\n")).collect()
 }
 
-/// What the holder of a certificate is.
+/// The role that a certificate grants to its holder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Holder {
-    /// Connects to servers and accepts connections.
+    /// A server, which connects to other servers and accepts connections.
     Server,
-    /// Connects to servers only; bound to namespaces.
+    /// A slave, which only connects to servers and is restricted to certain namespaces.
     Slave,
-    /// A server in its capacity to sign: not one that anybody connects as.
+    /// A server's intermediate CA. It signs certificates and cannot be used to connect.
     Issuer,
 }
 impl Holder {
-    /// As `Display` writes it; `None` for words of later releases.
+    /// Parses the form that `Display` writes. Returns `None` for unknown roles, such as roles of later
+    /// releases.
     pub fn from_word(word: &str) -> Option<Holder> {
         match word {
             "server" => Some(Holder::Server),
@@ -75,12 +79,12 @@ impl fmt::Display for Holder {
     }
 }
 
-/// The SAN URI that names the holder.
+/// Returns the SAN URI that identifies a certificate's holder.
 pub fn holder_uri(cluster: ClusterId, holder: Holder, node: NodeUuid) -> String {
     format!("dkc://{cluster}/{holder}/{node}")
 }
 
-/// The holder that a SAN URI names.
+/// Parses a SAN URI from [`holder_uri`]. Returns `None` for any other URI.
 pub fn holder_of_uri(uri: &str) -> Option<(ClusterId, Holder, NodeUuid)> {
     let mut words = uri.strip_prefix("dkc://")?.split('/');
     let (cluster, holder, node) = (words.next()?, words.next()?, words.next()?);
@@ -90,16 +94,16 @@ pub fn holder_of_uri(uri: &str) -> Option<(ClusterId, Holder, NodeUuid)> {
     Some((cluster.parse().ok()?, Holder::from_word(holder)?, node.parse().ok()?))
 }
 
-/// The SAN URIs that bind a slave to namespaces. There is always one, so that a slave without any namespace
-/// is bound too.
+/// Returns the SAN URIs that restrict a slave to these namespaces. There is always at least one URI, so that
+/// an empty list does not mean unrestricted access.
 pub fn namespace_uris<'a>(namespaces: impl IntoIterator<Item = &'a Namespace>) -> Vec<String> {
     let uris: Vec<String> =
         namespaces.into_iter().map(|namespace| format!("{NAMESPACE_SCHEME}{namespace}")).collect();
     if uris.is_empty() { vec![NAMESPACE_SCHEME.to_owned()] } else { uris }
 }
 
-/// The namespaces that a certificate with these SAN URIs is bound to; `None` where it is bound to none in
-/// particular.
+/// Returns the namespaces to which these SAN URIs restrict a certificate, or `None` if they do not restrict
+/// it.
 pub fn namespaces_of_uris<'a>(
     uris: impl IntoIterator<Item = &'a str>,
 ) -> Result<Option<Vec<Namespace>>, BadWord> {
@@ -113,19 +117,21 @@ pub fn namespaces_of_uris<'a>(
     Ok(bound)
 }
 
-/// The SAN URI that names what one deploy lets a slave use. Renewals keep it, so that all certificates that
-/// come of one can be refused when a later deploy takes a namespace away. Earlier releases do not read it.
+/// Returns the SAN URI for an access id, which identifies the namespaces that one deploy granted to a slave.
+///
+/// Renewals keep the id. When a later deploy withdraws a namespace, revoking the id invalidates the original
+/// certificate and all its renewals. Earlier releases ignore this URI.
 pub fn access_uri(access: NodeUuid) -> String {
     format!("{ACCESS_SCHEME}{access}")
 }
 
-/// What a certificate with these SAN URIs names so.
+/// Returns the access id in a certificate's SAN URIs, if there is one (see [`access_uri`]).
 pub fn access_of_uris<'a>(uris: impl IntoIterator<Item = &'a str>) -> Option<NodeUuid> {
     uris.into_iter().find_map(|uri| uri.strip_prefix(ACCESS_SCHEME)?.parse().ok())
 }
 
-/// The same where a certificate does not name it, because a token or an earlier release brought it: it
-/// follows from what it lets the slave use.
+/// Derives an access id from a slave's identity and namespaces. It is used for certificates that contain no
+/// access id, because they came from a token or from an earlier release.
 pub fn unnamed_access(slave: NodeUuid, namespaces: &[Namespace]) -> NodeUuid {
     let mut names: Vec<&str> = namespaces.iter().map(Namespace::as_str).collect();
     names.sort_unstable();
@@ -133,37 +139,38 @@ pub fn unnamed_access(slave: NodeUuid, namespaces: &[Namespace]) -> NodeUuid {
     NodeUuid(uuid::Builder::from_custom_bytes(std::array::from_fn(|at| digest[at])).into_uuid())
 }
 
-/// From when until when a certificate is good, in seconds since the Unix epoch.
+/// The validity period of a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Validity {
-    /// Included.
+    /// The first valid second, counted from the Unix epoch.
     pub from_s: i64,
-    /// Included.
+    /// The last valid second, counted from the Unix epoch.
     pub until_s: i64,
 }
 impl Validity {
-    /// From `CLOCK_TOLERANCE_S` ago, for so many days from now.
+    /// Returns a period that starts [`CLOCK_TOLERANCE_S`] before `now_s` and ends `days` days after it.
     pub fn days(now_s: i64, days: i64) -> Validity {
         Validity { from_s: now_s - CLOCK_TOLERANCE_S, until_s: now_s + days * DAY_S }
     }
 
-    /// From beginning to end; 0 if the end comes first.
+    /// Returns the length of the period in seconds, or 0 if it ends before it starts.
     pub fn lifetime_s(&self) -> i64 {
         self.until_s.saturating_sub(self.from_s).max(0)
     }
 
-    /// Three fifths into its life: of 90 days, 36 are left for whatever is in the way of the renewal, and
-    /// `check` warns during the last 30 of them.
+    /// Returns the time at which renewal is due, which is after three fifths of the lifetime. For a 90-day
+    /// certificate, that leaves 36 days to fix a failing renewal, and `check` warns during the last 30.
     pub fn renew_at_s(&self) -> i64 {
         self.from_s + self.lifetime_s() / 5 * 3 + self.lifetime_s() % 5 * 3 / 5
     }
 
-    /// It is not valid yet: a host whose clock was ahead had it signed.
+    /// Returns whether the certificate is not valid yet, for example because the signer's clock was ahead.
     pub fn is_early(&self, now_s: i64) -> bool {
         now_s < self.from_s
     }
 
-    /// Of the certificate that replaces this one now. It ends with its issuer at the latest.
+    /// Returns the validity of a certificate that replaces this one at `now_s`. It ends no later than its
+    /// issuer.
     pub fn renewed(&self, now_s: i64, issuer_until_s: i64) -> Validity {
         let lifetime_s = self.lifetime_s().min(LEAF_MAX_S);
         let from_s = now_s - CLOCK_TOLERANCE_S.min(lifetime_s / 10);

@@ -1,25 +1,27 @@
-//! Every figure that a node gives Prometheus: name, type and help. The nodes write their samples from these
-//! rows, and the reference of the book is made from them, so a name stands in one place only.
+//! Lists the Prometheus metrics of servers and slaves, each with its name, type and help text.
+//!
+//! The nodes' output and the manual's reference are both generated from these tables, so each name is defined
+//! only once.
 
-/// One row of the table.
+/// The definition of one metric.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Metric {
-    /// As it stands in the text form.
+    /// The name in the Prometheus text format.
     pub name: &'static str,
-    /// Whether it only grows.
+    /// The Prometheus type.
     pub kind: Kind,
-    /// For people, in one sentence.
+    /// The help text.
     pub help: &'static str,
 }
 
-/// Prometheus' types of metrics that are used here.
+/// The Prometheus metric types that dkc uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Only grows, from the start of the node on.
+    /// A value that only grows while the node runs.
     Counter,
-    /// Goes up and down.
+    /// A value that can rise and fall.
     Gauge,
-    /// Counts by size, in buckets.
+    /// A distribution of values, counted in buckets.
     Histogram,
 }
 
@@ -33,7 +35,7 @@ impl std::fmt::Display for Kind {
     }
 }
 
-/// Writes each row as a constant and collects all of them in a table.
+/// Generates a static for each row, and a table that lists all of them.
 macro_rules! metrics {
     ($(#[$about:meta])* $table:ident: $($constant:ident = $name:literal, $kind:ident, $help:literal;)+) => {
         $(#[doc = $help] pub static $constant: Metric = Metric { name: $name, kind: Kind::$kind, help: $help };)+
@@ -43,7 +45,7 @@ macro_rules! metrics {
 }
 
 metrics! {
-    /// Of a server as a whole.
+    /// The metrics of a server as a whole.
     SERVER:
     OPERATIONS = "dkc_operations_total", Counter, "Requests received, by kind (read or write).";
     WRITE_LATENCY = "dkc_write_seconds", Histogram, "Write latency at the tablet's leader, from proposal to reply.";
@@ -80,7 +82,7 @@ metrics! {
 }
 
 metrics! {
-    /// Of a slave. Besides these, each counter of `stats` is told as `dkc_slave_NAME_total`.
+    /// The metrics of a slave. In addition, each counter of `stats` is exported as `dkc_slave_NAME_total`.
     SLAVE:
     SLAVE_CONNECTIONS = "dkc_slave_connections", Gauge, "Open connections of applications.";
     SLAVE_MEMORY = "dkc_slave_memory_bytes", Gauge, "Resident memory.";
@@ -91,7 +93,7 @@ metrics! {
 }
 
 metrics! {
-    /// Of each Raft group of a server, with the label `group`.
+    /// The metrics of each Raft group on a server. They have the label `group`.
     GROUP:
     RAFT_TERM = "dkc_raft_term", Gauge, "Raft term.";
     RAFT_IS_LEADER = "dkc_raft_is_leader", Gauge, "1 on the leader.";

@@ -1,14 +1,16 @@
-//! The text of a token: what a machine needs to become a slave, and nothing else. It names the cluster and
-//! its servers, and holds the digest of the CA, so that the machine authenticates the cluster before it shows
-//! the secret.
+//! Encodes and decodes the text of a token, with which a machine can enrol as a slave.
+//!
+//! The text names the cluster and some of its servers. It also holds the digest of the CA, so that the
+//! machine can authenticate the cluster before it reveals the secret.
 //!
 //! ```text
 //! dkc-token-1.BASE64URL(postcard, then its xxh3 in 8 bytes, big endian)
 //! ```
 //!
-//! *Invariant:* a text that was cut, damaged or written by another release is refused in words before
+//! *Invariant:* a truncated or damaged token, or one in another format, is refused with a clear error before
 //! anything is sent.
-//! *Invariant:* `Debug` shows neither a secret nor its hash: commands are logged when they are refused.
+//!
+//! *Invariant:* `Debug` shows neither a secret nor its hash, because refused commands are logged.
 
 use std::fmt;
 use std::str::FromStr;
@@ -20,17 +22,17 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Longest text: eight servers with long names and two CAs fit.
+/// The maximum length of a token's text. It fits eight servers with long names and two CAs.
 pub const TOKEN_TEXT_MAX_BYTES: usize = 4096;
-/// Servers that a token names; any of them leads to the others.
+/// The maximum number of servers in a token. One reachable server is enough to find the others.
 pub const TOKEN_SERVERS_MAX: usize = 8;
-/// Two while the CA is being replaced.
+/// The maximum number of CAs in a token. There are two while the CA is being rotated.
 pub const TOKEN_AUTHORITIES_MAX: usize = 2;
-/// How every text of a token begins.
+/// The prefix of every token's text.
 pub const PREFIX: &str = "dkc-token-1.";
 const CHECKSUM_BYTES: usize = 8;
 
-/// Names a token; no secret.
+/// The id of a token. It is not secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct TokenId(pub Uuid);
@@ -47,7 +49,7 @@ impl FromStr for TokenId {
     }
 }
 
-/// The SHA-256 of a secret: all that the cluster keeps of it.
+/// The SHA-256 of a secret. The cluster stores only this hash.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SecretHash(pub [u8; 32]);
@@ -59,13 +61,13 @@ impl fmt::Debug for SecretHash {
 }
 
 impl SecretHash {
-    /// In time that does not depend on where they differ.
+    /// Compares two hashes in constant time.
     pub fn is_equal(&self, other: &SecretHash) -> bool {
         self.0.iter().zip(&other.0).fold(0, |differ, (a, b)| differ | (a ^ b)) == 0
     }
 }
 
-/// 256 bits of the system's randomness.
+/// A secret of 256 random bits from the operating system.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Secret(pub [u8; 32]);
@@ -76,37 +78,37 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// What is written in a token.
+/// The content of a token's text.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinToken {
     /// The cluster that issued it.
     pub cluster: ClusterId,
-    /// Its name in `token list`.
+    /// The token's id, as shown by `token list`.
     pub id: TokenId,
-    /// Shown to a server whose chain ends in one of `authorities`, never before.
+    /// The secret. The machine reveals it only after it has verified the server against `authorities`.
     pub secret: Secret,
-    /// SHA-256 of the CA's certificate (DER).
+    /// The SHA-256 of each trusted CA certificate (DER).
     pub authorities: Vec<[u8; 32]>,
-    /// Where servers listen.
+    /// The addresses of the servers to contact.
     pub servers: Vec<NodeAddress>,
 }
 
-/// Not a token. The words never repeat the text.
+/// An error in decoding a token. The messages never quote the input, which may contain a secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BadToken {
-    /// Something else, or a later release's.
+    /// The text is not a token, or is in the format of a later release.
     #[error("not a token: it does not begin with {PREFIX}")]
     Prefix,
-    /// More than any token has.
+    /// The text is longer than any token.
     #[error("not a token: longer than {TOKEN_TEXT_MAX_BYTES} bytes")]
     Long,
-    /// A part is missing or changed.
+    /// The token is truncated or altered.
     #[error("the token is damaged or incomplete; copy all of it")]
     Damaged,
 }
 
 impl JoinToken {
-    /// The text, without a line end.
+    /// Returns the token's text, without a line ending.
     pub fn encode(&self) -> String {
         let mut bytes = postcard::to_extend(self, Vec::new()).expect("plain data always encodes");
         let checksum = xxh3_64(&bytes).to_be_bytes();
@@ -114,7 +116,7 @@ impl JoinToken {
         format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
     }
 
-    /// Blanks around it are of no matter.
+    /// Decodes a token's text. Surrounding whitespace is ignored.
     pub fn decode(text: &str) -> Result<JoinToken, BadToken> {
         let text = text.trim();
         if text.len() > TOKEN_TEXT_MAX_BYTES {

@@ -1,11 +1,10 @@
-//! What a program speaks and reads: the versions of its wire and of everything that it keeps on disk. An
-//! upgrade compares them before anything is changed.
+//! Describes the wire and disk format versions that a program supports. An upgrade compares them before it
+//! changes anything.
 //!
-//! *Invariant:* a program says them in a text inside of its file (`told_by`), so that they can be read
-//! without running it, also where it was built for another machine.
+//! *Invariant:* a program embeds its versions as text in its executable (see [`ProgramVersions::told_by`]).
+//! They can therefore be read without running it, even if it was built for another architecture.
 //!
-//! Rejected: to compare releases, which needs a table of what each can do; and to run the file, which needs
-//! its architecture.
+//! Comparing release numbers instead would need a table of each release's capabilities.
 
 use std::fmt;
 
@@ -17,44 +16,45 @@ use crate::wire::{WIRE_VERSION, WIRE_VERSION_OLDEST};
 
 /// The format of the Raft log's segments.
 pub const LOG_FORMAT: u32 = 1;
-/// The oldest format of the state store that is taken over.
+/// The oldest format of the state store that this program can open.
 pub const STATE_FORMAT_OLDEST: u32 = 1;
-/// The state format that a cluster with collections starts by itself, once all its servers read it.
+/// The state format to which a cluster with collections switches automatically, once all its servers support
+/// it.
 pub const STATE_FORMAT_TREES: u32 = 7;
-/// The state format that a cluster starts by itself after an edit of a large string, once all its servers
-/// read it.
+/// The state format to which a cluster switches automatically after an edit of a large string, once all its
+/// servers support it.
 pub const STATE_FORMAT_PAGED_STRINGS: u32 = 8;
 /// The newest format of the state store.
 pub const STATE_FORMAT_NEWEST: u32 = 8;
 
-/// What stands in a program's file before the JSON of its `ProgramVersions`, backwards: spelled forwards
-/// here, a program's own search for it would be found.
+/// The marker that precedes the JSON of [`ProgramVersions`] in an executable, reversed. If it were not
+/// reversed, a search in the executable would find this constant too.
 const MARK_BACKWARDS: &[u8] = b" :snoisrev-margorp-ckd";
-/// A text behind a mark that is longer is not one of ours.
+/// The maximum length of the JSON after the marker.
 const TOLD_MAX_BYTES: usize = 1024;
 
-/// From the oldest to the newest version that is understood.
+/// An inclusive range of supported versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "[u32; 2]", into = "[u32; 2]")]
 pub struct VersionRange {
-    /// Still understood.
+    /// The oldest supported version.
     pub oldest: u32,
-    /// Spoken or written where nothing speaks against it.
+    /// The newest supported version. It is used unless a peer or the stored data requires an older one.
     pub newest: u32,
 }
 
 impl VersionRange {
-    /// Both ends included.
+    /// Creates the range from `oldest` to `newest`, inclusive.
     pub const fn new(oldest: u32, newest: u32) -> VersionRange {
         VersionRange { oldest, newest }
     }
 
-    /// Whether it is understood.
+    /// Returns whether the version is supported.
     pub fn contains(self, version: u32) -> bool {
         (self.oldest..=self.newest).contains(&version)
     }
 
-    /// The newest version that both understand.
+    /// Returns the newest version that both ranges contain, if any.
     pub fn common(self, other: VersionRange) -> Option<u32> {
         let newest = self.newest.min(other.newest);
         (newest >= self.oldest.max(other.oldest)).then_some(newest)
@@ -83,42 +83,42 @@ impl fmt::Display for VersionRange {
     }
 }
 
-/// What a program says of itself.
+/// The release of a program and the format versions that it supports.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProgramVersions {
-    /// As in `dkc --version`, for people.
+    /// The release as `dkc --version` prints it, for display only.
     pub release: String,
-    /// Between nodes.
+    /// The versions of the protocol between nodes.
     pub wire: VersionRange,
-    /// Of the state store.
+    /// The formats of the state store.
     pub state: VersionRange,
-    /// Of the Raft log.
+    /// The formats of the Raft log.
     pub log: VersionRange,
-    /// Of the meta group's state.
+    /// The formats of the meta group's state.
     pub meta: VersionRange,
-    /// The words of a node's configuration.
+    /// The configuration fields that the program can read.
     #[serde(default = "second")]
     pub vocabulary: Vocabulary,
 }
 
-/// The release that was the first to say its versions did not say this one.
+/// Returns the vocabulary of the release that reported its versions but no vocabulary.
 fn second() -> Vocabulary {
     Vocabulary::SECOND
 }
 
-/// The formats in a server's directory at this moment.
+/// The format versions that a server's data directory currently uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskFormats {
-    /// Of the state store.
+    /// The format of the state store.
     pub state: u32,
-    /// Of the Raft log.
+    /// The format of the Raft log.
     pub log: u32,
-    /// Of the meta group's state.
+    /// The format of the meta group's state.
     pub meta: u32,
 }
 
 impl ProgramVersions {
-    /// Of the program that this crate is built into.
+    /// Returns the versions of the program that this crate is built into.
     pub fn own(release: &str) -> ProgramVersions {
         ProgramVersions {
             release: release.to_owned(),
@@ -130,7 +130,7 @@ impl ProgramVersions {
         }
     }
 
-    /// Of the first release, whose programs say nothing.
+    /// Returns the versions of the first release, whose executables do not embed them.
     pub fn first() -> ProgramVersions {
         let only = VersionRange::new(1, 1);
         ProgramVersions {
@@ -143,7 +143,7 @@ impl ProgramVersions {
         }
     }
 
-    /// Why this program cannot open such a directory.
+    /// Returns the reason why this program cannot open a directory with these formats, or `None` if it can.
     pub fn cannot_read(&self, disk: &DiskFormats) -> Option<String> {
         let kinds = [
             ("state", self.state, disk.state),
@@ -156,7 +156,7 @@ impl ProgramVersions {
         })
     }
 
-    /// Why nodes of these two programs cannot speak with each other.
+    /// Returns the reason why nodes of the two programs cannot communicate, or `None` if they can.
     pub fn cannot_speak_with(&self, other: &ProgramVersions) -> Option<String> {
         let none = self.wire.common(other.wire).is_none();
         none.then(|| {
@@ -167,8 +167,8 @@ impl ProgramVersions {
         })
     }
 
-    /// What the bytes of a program say; `None` for one that says nothing: another program, or an earlier
-    /// release.
+    /// Extracts the versions that are embedded in an executable. Returns `None` if there are none, as in the
+    /// first release or in another program.
     pub fn told_by(program: &[u8]) -> Option<ProgramVersions> {
         let mark: Vec<u8> = MARK_BACKWARDS.iter().rev().copied().collect();
         memchr::memmem::find_iter(program, &mark).find_map(|at| {

@@ -1,34 +1,34 @@
-//! What has to happen before a node goes by another configuration: nothing, a reload, or a restart. The
-//! daemon and the plan of a deploy both ask this.
+//! Determines whether a configuration change needs a reload, a restart or nothing. Both the daemon and the
+//! shell's deploy planner use this code.
 
 use std::net::SocketAddr;
 
 use super::{Change, Moved, NodeConfig, PARAMETERS, Pair, Role, ServerEntry, SlaveRole};
 
-/// The pairs of a slave among the parts of a configuration that differ.
+/// The name under which a [`ConfigChange`] lists a change of a slave's pairs.
 const PAIRS: &str = "pairs";
 
-/// The parts of a configuration that differ from the one in use, by when they take effect.
+/// The names of the settings that differ between two configurations, grouped by when they take effect.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ConfigChange {
-    /// Parameters, and the pairs of a slave, that a running node takes over when it reloads.
+    /// The settings that a running node applies when it reloads.
     pub dynamic: Vec<&'static str>,
-    /// Parameters and other parts that take effect with the next start only.
+    /// The settings that take effect only at the next start.
     pub restart_needed: Vec<&'static str>,
 }
 
 impl ConfigChange {
-    /// A reload is enough, and does something.
+    /// Returns whether something has changed and a reload is enough to apply it.
     pub fn is_reload(&self) -> bool {
         self.restart_needed.is_empty() && !self.dynamic.is_empty()
     }
 
-    /// The pairs of a slave are among what a reload takes over.
+    /// Returns whether the settings that a reload applies include a slave's pairs.
     pub fn reloads_pairs(&self) -> bool {
         self.dynamic.contains(&PAIRS)
     }
 
-    /// The same for a slave whose program reads its pairs only when it starts.
+    /// Adjusts the result for a slave of an earlier release, which needs a restart to change its pairs.
     pub fn with_fixed_pairs(mut self) -> ConfigChange {
         if self.reloads_pairs() {
             self.dynamic.retain(|name| *name != PAIRS);
@@ -47,7 +47,7 @@ impl NodeConfig {
         self.servers.iter().map(after).collect()
     }
 
-    /// What differs when a node that runs with `self` is given `wanted`.
+    /// Returns the settings that change when a node that runs with `self` is given `wanted`.
     pub fn change_to(&self, wanted: &NodeConfig) -> ConfigChange {
         let fixed = [
             ("version", self.version == wanted.version),
@@ -55,13 +55,13 @@ impl NodeConfig {
             ("cluster_id", self.cluster_id == wanted.cluster_id),
             ("node_uuid", self.node_uuid == wanted.node_uuid),
             ("role", is_same_but_for_pairs(&self.role, &wanted.role)),
-            // A slave needs them to begin with only: while it runs it follows the ring.
+            // A slave uses this list only at start. Afterwards it follows the ring map.
             (
                 "servers",
                 matches!(wanted.role, Role::Slave(_))
                     || self.servers_after(&wanted.moved) == wanted.servers_after(&wanted.moved),
             ),
-            // Who goes by it is of the release before and cannot read what has its place.
+            // A node that uses this setting runs an earlier release, which cannot read its replacement.
             ("cache_bytes", self.parameters.retired_cache_bytes == wanted.parameters.retired_cache_bytes),
         ];
         let mut change = ConfigChange::default();
@@ -97,24 +97,25 @@ fn is_same_but_for_pairs(now: &Role, wanted: &Role) -> bool {
     }
 }
 
-/// Whether the addresses that are new can be bound by a process that was started for the others and still has
-/// them open.
+/// Returns whether a running slave can bind the new addresses in `wanted` while its `open` listeners are
+/// still bound.
 fn can_open(wanted: &[Pair], open: &[Pair]) -> bool {
     let is_open = |pair: &&Pair| open.iter().any(|other| other.listen == pair.listen);
     let mut new = wanted.iter().filter(|pair| !is_open(pair));
     new.all(|pair| match directory(pair) {
-        // A unit of systemd lets the process write to the directories of its sockets only.
+        // The systemd unit lets the process write only to the directories of its existing sockets.
         Some(wanted) => open.iter().any(|other| directory(other) == Some(wanted)),
         None => !open.iter().any(|other| is_in_the_way(&other.listen, &pair.listen)),
     })
 }
 
-/// Of a Unix socket.
+/// Returns the directory of the pair's Unix socket, or `None` if the pair uses TCP.
 fn directory(pair: &Pair) -> Option<&str> {
     pair.listen.rsplit_once('/').map(|(directory, _)| directory)
 }
 
-/// The same port, at the same address or with one of the two at every address.
+/// Returns whether two TCP addresses conflict: they have the same port, and their IP addresses are equal or
+/// one is a wildcard.
 fn is_in_the_way(open: &str, new: &str) -> bool {
     let (Ok(open), Ok(new)) = (open.parse::<SocketAddr>(), new.parse::<SocketAddr>()) else { return false };
     let is_everywhere = open.ip().is_unspecified() || new.ip().is_unspecified();

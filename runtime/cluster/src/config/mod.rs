@@ -1,5 +1,7 @@
-//! The configuration file of one node, `node.yaml`: rendered by the shell from the inventory, read by the
-//! daemon. It is complete (every parameter with its value) and holds no secret.
+//! Defines `node.yaml`, the configuration file of one node, and the layout of the node's directory.
+//!
+//! The shell generates the file from the inventory, and the daemon reads it. A generated file lists every
+//! parameter with its value, and contains no secrets.
 
 use std::collections::BTreeMap;
 
@@ -38,91 +40,91 @@ pub const NODE_CONFIG_VERSION: u32 = 1;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeConfig {
-    /// `NODE_CONFIG_VERSION`; any other is refused.
+    /// The format version, which must be [`NODE_CONFIG_VERSION`].
     pub version: u32,
-    /// For people and paths; identity is `cluster_id`.
+    /// The cluster's name, used in messages and paths. The cluster's identity is `cluster_id`.
     pub cluster: ClusterName,
-    /// Peers whose certificate or Hello names another cluster are refused.
+    /// The cluster's id. Peers whose certificate or `Hello` names another cluster are refused.
     pub cluster_id: ClusterId,
-    /// Must equal `data/identity` and the certificate's SAN URI.
+    /// The node's identity. It must match `data/identity` and the SAN URI of the node's certificate.
     pub node_uuid: NodeUuid,
-    /// What the node is; cannot change in a directory that was initialised.
+    /// Whether the node is a server or a slave. This cannot change once its directory is initialised.
     #[serde(with = "serde_yaml::with::singleton_map")]
     pub role: Role,
-    /// The servers of the cluster: for a server the founding members, for a slave where to begin.
+    /// For a server, the cluster's initial members. For a slave, the servers to contact first.
     pub servers: Vec<ServerEntry>,
-    /// Where servers are whose address was changed. They are looked for there as well as where the ring map
-    /// says.
+    /// The new addresses of servers that have moved. The node tries them as well as the addresses in the ring
+    /// map.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub moved: Moved,
-    /// Every parameter; those that the file leaves out have their defaults.
+    /// The parameters. Any that the file omits have their default values.
     pub parameters: Parameters,
 }
 
-/// The new addresses of servers.
+/// The new addresses of servers, by UUID.
 pub type Moved = BTreeMap<NodeUuid, NodeAddress>;
 
 /// The two kinds of node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase", deny_unknown_fields)]
 pub enum Role {
-    /// Holds replicas and votes.
+    /// A server, which holds replicas and participates in Raft.
     Server(ServerRole),
-    /// Sits beside applications and holds no data.
+    /// A slave, which is a proxy for applications and holds no data.
     Slave(SlaveRole),
 }
 
-/// What only a server has.
+/// The settings that only a server has.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ServerRole {
-    /// `No.` of the inventory.
+    /// The server's number (`No.`) in the inventory.
     pub number: MemberNo,
-    /// Assigned when the server is registered; a Raft id is never given out again.
+    /// The server's Raft id. It is assigned at registration and never reused.
     pub node_id: NodeId,
-    /// Where the node port listens; also the address that other nodes connect to.
+    /// The address on which the node port listens, and to which other nodes connect.
     pub listen: NodeAddress,
-    /// The failure domain that the operator named; replicas are spread over zones. `None`: its host is a zone
-    /// of its own.
+    /// The failure domain that the operator assigned. Replicas are spread across zones. With `None`, the host
+    /// counts as its own zone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
-    /// The shape of the ring, used once: when the cluster is founded.
+    /// The initial number of tablets. It is used only at bootstrap.
     pub tablets: u16,
-    /// Copies of each tablet, 1 to `REPLICAS_MAX`; used once, when the cluster is founded.
+    /// The replicas per tablet, from 1 to `REPLICAS_MAX`. It is used only at bootstrap.
     pub replicas: u32,
-    /// True for a member that the cluster was registered with; false for one that joins later.
+    /// Whether the server is an initial member of the cluster. It is false for later members.
     pub is_founder: bool,
 }
 
-/// What only a slave has.
+/// The settings that only a slave has.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SlaveRole {
-    /// Unique in the inventory of the cluster.
+    /// The slave's id, which is unique within the cluster.
     pub id: SlaveId,
-    /// At least one; no two listen at the same place.
+    /// The slave's listeners. No two may have the same address.
     pub pairs: Vec<Pair>,
 }
 
-/// A server as a node's configuration names it.
+/// A server's entry in [`NodeConfig::servers`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ServerEntry {
-    /// `No.` of the inventory.
+    /// The server's number (`No.`) in the inventory.
     pub number: MemberNo,
-    /// Its Raft id.
+    /// The server's Raft id.
     pub node_id: NodeId,
-    /// Shown by its certificate; another node at this address is refused.
+    /// The identity that the server's certificate must show. Any other node at this address is refused.
     pub node_uuid: NodeUuid,
-    /// Its node port.
+    /// The address of the server's node port.
     pub address: NodeAddress,
-    /// As in `ServerRole::zone`.
+    /// The server's failure domain (see [`ServerRole::zone`]).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
 }
 
 impl NodeConfig {
-    /// Where a slave listens for applications; none for a server.
+    /// Returns a slave's listeners. A server has none.
     pub fn pairs(&self) -> &[Pair] {
         match &self.role {
             Role::Slave(slave) => &slave.pairs,
@@ -143,76 +145,82 @@ impl From<&Node> for ServerEntry {
     }
 }
 
-/// Where things of a node lie, relative to its directory `<root>/<cluster>-<no>` (`-slave<id>` for a slave).
-/// `<root>/bin/<first 16 hex digits of sha256>/dkc` are the programs; `<node dir>/dkcd` links to the one in
-/// use.
+/// The names of the files and directories on a host.
+///
+/// Unless stated otherwise, paths are relative to the node's directory. That is `<root>/<cluster>-<no>` for a
+/// server and `<root>/<cluster>-slave<id>` for a slave. Programs are installed as `<root>/bin/<first 16 hex
+/// digits of sha256>/dkc`, and `<node dir>/dkcd` links to the one in use.
 pub mod layout {
-    /// In the root: says that the directory is ours. Nothing without a marker is ever removed.
+    /// The file in the root that marks it as managed by dkc. A directory without a marker is never removed.
     pub const ROOT_MARKER: &str = ".dkc-root";
-    /// In a node's directory: one line with the node's UUID.
+    /// The file that marks a node's directory. It contains one line with the node's UUID.
     pub const NODE_MARKER: &str = ".dkc-node";
-    /// In the root; one directory for each release that a node of this host uses.
+    /// The directory in the root that has one subdirectory for each program that a node on this host uses.
     pub const BIN_DIR: &str = "bin";
-    /// The executable, in a directory of `BIN_DIR`.
+    /// The name of the executable in a subdirectory of `BIN_DIR`.
     pub const PROGRAM: &str = "dkc";
-    /// In a node's directory: symbolic link to the executable in use.
+    /// The symbolic link to the executable in use.
     pub const PROGRAM_LINK: &str = "dkcd";
-    /// `NodeConfig` as YAML.
+    /// The node's configuration file, which holds a `NodeConfig` as YAML.
     pub const CONFIG: &str = "node.yaml";
-    /// Readable by the service's user only.
+    /// The directory for keys and certificates. Only the service's user can read the keys.
     pub const TLS_DIR: &str = "tls";
-    /// Trust anchors of the cluster (PEM, one or two).
+    /// The cluster's one or two CA certificates, in PEM.
     pub const TLS_CA: &str = "tls/ca.pem";
-    /// The node's key and its certificate with the issuer that signed it, in one file: it is replaced as a
-    /// whole, so that a key never precedes its certificate.
+    /// The node's key, its certificate and the issuer's certificate. They share one file, so that key and
+    /// certificate are replaced atomically.
     pub const TLS_CERT: &str = "tls/node.pem";
-    /// Where earlier releases kept the key; read only where `TLS_CERT` has none.
+    /// The key file of earlier releases. It is read only if `TLS_CERT` contains no key.
     pub const TLS_KEY: &str = "tls/node.key";
-    /// A server's issuer: key and certificate. With it the server renews its own certificate and those of
-    /// slaves.
+    /// The key and certificate of a server's intermediate CA. The server uses it to renew its own certificate
+    /// and the certificates of slaves.
     pub const TLS_ISSUER: &str = "tls/issuer.pem";
-    /// The certificates of `TLS_CERT` without the key, for those who look and may not read keys. Nothing
-    /// depends on it.
+    /// A copy of the certificates in `TLS_CERT` without the key, for users who may not read keys. The node
+    /// does not depend on it.
     pub const TLS_CERT_SHOWN: &str = "tls/node.crt";
-    /// The same of `TLS_ISSUER`.
+    /// A copy of the certificate in `TLS_ISSUER` without the key.
     pub const TLS_ISSUER_SHOWN: &str = "tls/issuer.crt";
-    /// Log and state; what a node loses with it comes back only from other replicas.
+    /// The directory for the Raft log and the state. If it is lost, only other replicas can restore the data.
     pub const DATA_DIR: &str = "data";
-    /// Written by `dkcd init` with the node's UUID: a data directory without it is never started on.
+    /// The file with the node's UUID, written by `dkcd init`. A node never starts on a data directory without
+    /// it.
     pub const IDENTITY: &str = "data/identity";
-    /// Segments of the Raft log, shared by all groups.
+    /// The directory for the segments of the Raft log, which all groups share.
     pub const RAFT_LOG_DIR: &str = "data/log";
-    /// The LSM store: rows of all tablets.
+    /// The directory of the LSM store, which holds the rows of all tablets.
     pub const STATE_DIR: &str = "data/state";
-    /// The runs of a server and what it remembers of others (`lineage`).
+    /// The file with a server's runs and its records of other servers (see [`crate::lineage`]).
     pub const LINEAGE: &str = "data/lineage";
-    /// Says that the data was put back from an older copy, and who remembers more: a daemon that finds it
-    /// does not start.
+    /// The marker of a data directory that was rolled back. It names the server that has a newer record. The
+    /// daemon does not start while it exists.
     pub const PUT_BACK: &str = "data/PUT_BACK";
-    /// Says that the cluster has removed this node, and who said so: a daemon that finds it does not start.
+    /// The marker of a node that the cluster has removed. It names the server that reported the removal. The
+    /// daemon does not start while it exists.
     pub const REMOVED: &str = "REMOVED";
-    /// Recreated at each start.
+    /// The directory for runtime files, which are recreated at each start.
     pub const RUN_DIR: &str = "run";
-    /// Unix socket for `ControlRequest`s and CHMPX's words; mode 0600, or 0660 where the directory is open to
-    /// its group.
+    /// The Unix socket for `ControlRequest`s and text commands. Its mode is 0600, or 0660 if the directory is
+    /// open to its group.
     pub const CONTROL_SOCKET: &str = "run/control.sock";
-    /// Of the supervisor, where there is no systemd.
+    /// The file with the process id of dkc's supervisor, which is used on hosts without systemd.
     pub const PID_FILE: &str = "run/dkcd.pid";
-    /// Held by the daemon while it runs; holds its process number.
+    /// The file that the daemon locks while it runs. It contains the daemon's process id.
     pub const DAEMON_LOCK: &str = "run/daemon.lock";
-    /// Why the supervisor does not start the daemon again; absent while all is well.
+    /// The file with the reason why the supervisor has stopped restarting the daemon. It normally does not
+    /// exist.
     pub const GAVE_UP: &str = "run/gave-up";
-    /// Why the data could not be read at the last start; gone once it was.
+    /// The file with the reason why the data was unreadable at the last start. A successful start removes it.
     pub const DAMAGED: &str = "run/damaged";
-    /// How often the supervisor has started the daemon again since it runs, and why the last time:
-    /// `3 signal: 9 …`.
+    /// The file with the number of restarts by the current supervisor and the reason for the last one, such
+    /// as `3 signal: 9 …`.
     pub const RESTARTS: &str = "run/restarts";
-    /// Says what a node waits for before its start; not there once it has started.
+    /// The file that names the condition for which a starting node is waiting. It is removed once the node
+    /// has started.
     pub const WAITING: &str = "run/waiting";
-    /// What the daemon prints, where there is no systemd; rotated by the supervisor.
+    /// The directory for the daemon's output on hosts without systemd. The supervisor rotates its files.
     pub const LOG_DIR: &str = "log";
-    /// The log in use; older ones have a number behind the name.
+    /// The current log file. Rotated files have a numeric suffix.
     pub const LOG_FILE: &str = "log/dkcd.log";
-    /// One file for each finished step of an operation: `receipts/<operation>-<step>`.
+    /// The directory with one file for each finished step of an operation, named `<operation>-<step>`.
     pub const RECEIPTS_DIR: &str = "receipts";
 }

@@ -1,4 +1,4 @@
-//! One listener of a slave for applications, and what it does beyond the cluster.
+//! Defines a pair, which is a listener of a slave, and its options for caching, passwords and migration.
 
 use dkc_base::ids::{Namespace, NodeAddress};
 use dkc_base::units::{Unit, UnitError};
@@ -7,42 +7,43 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{PasswordHash, Protocol};
 
-/// One listener of a slave for applications.
+/// An address on which a slave listens for applications, with its protocol, namespace and options.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Pair {
-    /// `ADDRESS:PORT`, on loopback unless there is a password, or the absolute path of a Unix socket.
+    /// The listen address, either `ADDRESS:PORT` or the absolute path of a Unix socket. A TCP address must be
+    /// on loopback unless the pair has a password.
     pub listen: String,
-    /// What applications speak there.
+    /// The protocol that applications use on this listener.
     pub protocol: Protocol,
-    /// Where every key of this listener lives; applications cannot choose another.
+    /// The namespace of all keys on this listener. Applications cannot choose another.
     pub namespace: Namespace,
-    /// The store that applications move away from.
+    /// The existing memcached or Redis from which applications are migrating.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upstream: Option<Upstream>,
-    /// How that is reached, if it takes more than its address.
+    /// The settings for reaching the upstream, if its address is not enough.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upstream_access: Option<Box<UpstreamAccess>>,
-    /// Any replica answers reads, with all that was acknowledged longer ago than this. Without it the leader
-    /// does, with everything.
+    /// If set, any replica may answer reads, which are then at most this far out of date. Otherwise the
+    /// leader answers, and reads are always current.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "optional_time_ms")]
     pub staleness_max_ms: Option<u32>,
-    /// What was read is answered again from memory.
+    /// If set, the slave caches the values that it reads.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache: Option<PairCache>,
-    /// What applications have to know. Such a pair speaks TLS only.
+    /// The digest of the password that applications must send. A pair with a password accepts only TLS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password_sha256: Option<PasswordHash>,
 }
 
-/// The slave's memory of what a pair has read.
+/// The settings of a pair's read cache in the slave.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PairCache {
-    /// Beside `slave_memory_bytes`.
+    /// The size of the cache, in addition to `slave_memory_bytes`.
     #[serde(deserialize_with = "size_bytes")]
     pub bytes: u64,
-    /// What others wrote is seen after this time at the latest, also where no server can report it.
+    /// The lifetime of a cached value. It bounds staleness even if no server can send an invalidation.
     #[serde(deserialize_with = "time_ms")]
     pub ttl_ms: u32,
 }
@@ -63,16 +64,16 @@ fn optional_time_ms<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option
     Ok(Option::deserialize(deserializer)?.map(|Time(ms)| ms))
 }
 
-/// A shorter bound would send nearly every read to the leader all the same.
+/// The lowest staleness bound. With a lower one, nearly every read would go to the leader anyway.
 const STALENESS_MIN_MS: u32 = 100;
-/// An hour; reading what is older is not needed.
+/// The highest staleness bound and cache lifetime. Reads that are more than an hour old are not useful.
 const STALENESS_LIMIT_MS: u32 = 3_600_000;
-/// A smaller cache holds next to nothing.
+/// The smallest cache size. A smaller cache would hold almost nothing.
 const CACHE_MIN_BYTES: u64 = 64 * 1024;
 const CACHE_LIMIT_BYTES: u64 = 64 * 1024 * 1024 * 1024;
 
 impl Pair {
-    /// A pair that reads and writes in the cluster only.
+    /// Creates a pair without any options.
     pub fn new(listen: impl Into<String>, protocol: Protocol, namespace: Namespace) -> Pair {
         Pair {
             listen: listen.into(),
@@ -86,7 +87,7 @@ impl Pair {
         }
     }
 
-    /// What is wrong with its options: the value, and the rule that it breaks.
+    /// Validates the options. Returns the first invalid value and the rule that it violates, if any.
     pub fn fault(&self) -> Option<(String, String)> {
         if self.namespace.is_settings() {
             return Some((
@@ -128,38 +129,41 @@ impl Pair {
     }
 }
 
-/// An existing memcached or Redis, which speaks the protocol of its pair. Keys that the cluster does not have
-/// are looked up there.
+/// An existing memcached or Redis in which the slave looks up keys that the cluster does not have. It must
+/// use the pair's protocol.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Upstream {
-    /// Where it listens.
+    /// The upstream's address.
     pub address: NodeAddress,
-    /// Whether it is notified of writes.
+    /// Whether writes also go to the upstream.
     #[serde(default)]
     pub writes: UpstreamWrites,
 }
 
-/// Files are on the slave's host, and are read for each new connection: no secret is in the inventory.
+/// The credentials and topology of an upstream.
+///
+/// The files are on the slave's host and are read for each new connection, so the inventory contains no
+/// secrets.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct UpstreamAccess {
-    /// Of Redis's ACL.
+    /// The Redis ACL user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// Its first line is the password.
+    /// The file whose first line is the password.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password_file: Option<String>,
-    /// TLS is spoken, and these authorities are trusted.
+    /// The file with the trusted CA certificates. Setting it enables TLS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<String>,
-    /// The one that stands for the pair's database 0.
+    /// The upstream's database that corresponds to the pair's database 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub database: Option<u16>,
-    /// The address is that of a Sentinel, which knows a master of this name.
+    /// The name of a Sentinel-managed primary. If set, the upstream's address is a Sentinel.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sentinel: Option<String>,
-    /// The address is that of a node of a Redis Cluster.
+    /// Whether the upstream's address is a node of a Redis Cluster.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cluster: bool,
     /// More Sentinels or cluster nodes to ask, so that the slave can start while the first one is down.
@@ -168,7 +172,8 @@ pub struct UpstreamAccess {
     /// The ACL user for the Sentinels.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sentinel_user: Option<String>,
-    /// Its first line is the Sentinels' password. Without it, the slave offers them the primary's password.
+    /// The file whose first line is the Sentinels' password. Without it, the slave offers them the primary's
+    /// password.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sentinel_password_file: Option<String>,
 }
@@ -208,7 +213,7 @@ impl UpstreamAccess {
         rules.into_iter().find_map(|(is_broken, rule)| is_broken.then_some(rule))
     }
 
-    /// With what is not said here taken from before.
+    /// Returns these settings, with each unset field taken from `before`.
     pub fn over(self, before: UpstreamAccess) -> UpstreamAccess {
         UpstreamAccess {
             user: self.user.or(before.user),
@@ -223,25 +228,25 @@ impl UpstreamAccess {
         }
     }
 
-    /// As a pair keeps it.
+    /// Returns the value for [`Pair::upstream_access`], which is `None` if no field is set.
     pub fn if_any(self) -> Option<Box<UpstreamAccess>> {
         (self != UpstreamAccess::default()).then(|| Box::new(self))
     }
 }
 
-/// Where the writes of a pair with an upstream go.
+/// The destination of the writes of a pair that has an upstream.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum UpstreamWrites {
-    /// To the cluster; the upstream stays as it is.
+    /// Writes go only to the cluster, so the upstream stays unchanged.
     #[default]
     Cluster,
-    /// To the cluster, and then to the upstream.
+    /// Writes go to the cluster, and then to the upstream.
     Both,
 }
 
 impl UpstreamWrites {
-    /// Its name, in files and on the command line.
+    /// Returns the name that is used in files and on the command line.
     pub const fn name(self) -> &'static str {
         match self {
             UpstreamWrites::Cluster => "cluster",

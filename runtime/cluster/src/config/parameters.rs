@@ -1,6 +1,7 @@
-//! The one table of parameters: name, type, default, unit, range, whether a change needs a restart, and
-//! words. The type `Parameters`, its defaults, `show config`, the checks of what is typed and of `node.yaml`,
-//! and what a running node takes over all come from it.
+//! Defines all parameters in one table, with their type, default, unit, range, reloadability and description.
+//!
+//! The [`Parameters`] struct, its defaults, the output of `show config`, the validation of input and the
+//! reload logic are all derived from this table.
 
 use std::collections::BTreeMap;
 
@@ -13,24 +14,26 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use super::setting::{Setting, ValueKind, choice};
 
-/// An election may begin only after several heartbeats were missed, or one late packet replaces a leader.
+/// The minimum election timeout, in heartbeats. With fewer, one late packet could replace a leader.
 const HEARTBEATS_PER_ELECTION_MIN: u64 = 3;
-/// Of a heartbeat, for the disks and processors of both sides.
+/// The time that a heartbeat may spend on disks and processors at both ends, in addition to its round trip.
 const LEASE_MARGIN_MS: u64 = 25;
-/// A restart or an upgrade takes less; with a shorter time it would be taken for a loss.
+/// The lowest non-zero value of `serviceout_after_ms`. With a lower value, a restart or an upgrade could be
+/// mistaken for a lost server.
 pub const SERVICEOUT_AFTER_MIN_MS: u64 = 60_000;
-/// What a log segment needs besides the largest value: its header, and the record's key, session and header.
+/// The space that a log segment needs in addition to the largest value. It covers the segment's header and
+/// the record's key, session and header.
 const SEGMENT_ROOM_BYTES: u64 = 1024 * 1024;
 
-/// One row of the table.
+/// The description of one parameter, which is a row of [`PARAMETERS`].
 pub struct Parameter {
-    /// As it is typed, and as files spell it.
+    /// The name that is used in files and on the command line.
     pub name: &'static str,
-    /// Empty if it has none.
+    /// The unit, or an empty string if the parameter has none.
     pub unit: &'static str,
-    /// Which values are allowed.
+    /// The allowed values.
     pub range: Range,
-    /// When a changed value takes effect.
+    /// The moment at which a changed value takes effect.
     pub change: Change,
     /// One or two sentences for `show config`.
     pub explanation: &'static str,
@@ -38,81 +41,82 @@ pub struct Parameter {
     set: fn(&mut Parameters, &Setting) -> bool,
 }
 
-/// Which values are allowed.
+/// The values that a parameter accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Range {
-    /// A whole number, both ends included.
+    /// A whole number in an inclusive range.
     Number {
-        /// The smallest.
+        /// The smallest allowed value.
         min: u64,
-        /// The largest.
+        /// The largest allowed value.
         max: u64,
     },
     /// One of these words.
     Words(&'static [&'static str]),
-    /// Printable text of at most so many bytes.
+    /// Non-empty text without control characters.
     Text {
-        /// More is refused.
+        /// The maximum length.
         max_bytes: usize,
     },
 }
 
-/// A parameter of the release before that files may still name. It has no effect.
+/// A parameter of an earlier release that files may still contain. It has no effect.
 pub struct Retired {
-    /// As it stands in files.
+    /// The name that is used in files.
     pub name: &'static str,
-    /// The parameter that has its place.
+    /// The parameter that replaces it.
     pub instead: &'static str,
 }
 
-/// What `cache_bytes` said was the size of one cache; taken for the whole budget it would be far too little.
+/// The retired parameters. The value of `cache_bytes` is not carried over, because it sized a single cache
+/// and would be far too small as the whole memory budget.
 pub const RETIRED: [Retired; 1] = [Retired { name: "cache_bytes", instead: "memory_bytes" }];
 
-/// When a changed value takes effect.
+/// The moment at which a changed parameter takes effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
-    /// A running node takes it over when it reloads its configuration.
+    /// A running node applies the value when it reloads its configuration.
     Dynamic,
-    /// The next start of the node takes it over.
+    /// The node applies the value at its next start.
     RestartNeeded,
 }
 
-/// The value of a text that stands for nothing.
+/// The value that leaves a text parameter unset.
 pub const NONE: &str = "none";
-/// From nothing to everything.
+/// The log levels, from least to most verbose.
 const LOG_LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
-/// Longest pause before a node starts; a gate of a plan waits for it.
+/// The longest pause before a node starts. It is limited because a plan's health check has to wait for it.
 const BEFORE_START_PAUSE_MAX_S: u64 = 600;
 
 const KIB: u64 = 1024;
 const MIB: u64 = 1024 * KIB;
 
 choice! {
-    /// How reads are made linearizable.
+    /// The way in which a leader makes reads linearizable.
     ReadPolicy {
-        /// The leader's lease: fast, assumes that clocks run at nearly the same rate.
+        /// The leader relies on its lease. This is fast, but assumes that clocks run at nearly the same rate.
         Lease = "lease",
-        /// A round of heartbeats for every batch of reads.
+        /// The leader confirms its leadership with a round of heartbeats for every batch of reads.
         Index = "index",
     }
 }
 
 choice! {
-    /// Whether something is done.
+    /// The value of a parameter that is either on or off.
     Switch {
-        /// It is done.
+        /// The feature is enabled.
         On = "on",
-        /// It is not done.
+        /// The feature is disabled.
         Off = "off",
     }
 }
 
 choice! {
-    /// How an event is logged.
+    /// The format of log output.
     LogFormat {
-        /// A line for people.
+        /// Each event is a human-readable line.
         Text = "text",
-        /// A JSON object, on one line.
+        /// Each event is a JSON object on one line.
         Json = "json",
     }
 }
@@ -133,13 +137,13 @@ fn next_value<'de, M: MapAccess<'de>, T: Deserialize<'de> + ValueKind>(
 
 macro_rules! parameters {
     ($($name:ident: $type:ty = $default:expr, $unit:literal, $range:expr, $change:ident, $explanation:literal;)+) => {
-        /// Every parameter of a node. Names end with the unit.
+        /// The values of all parameters of a node. The names of sizes and times end with their unit.
         #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
         pub struct Parameters {
             $(#[doc = $explanation] pub $name: $type,)+
-            /// What a file of the release before may still say, so that a node starts when only its program
-            /// is upgraded. It has no effect, and is never written. It goes with the next release, and so
-            /// does `RETIRED`.
+            /// The retired parameter `cache_bytes`. It is still accepted, so that a node starts when only its
+            /// program was upgraded. It has no effect and is not serialised. This field and `RETIRED` are to
+            /// be removed in the next release.
             #[serde(rename = "cache_bytes", skip_serializing)]
             pub retired_cache_bytes: Option<u64>,
         }
@@ -150,8 +154,8 @@ macro_rules! parameters {
             }
         }
 
-        /// Not derived, because a field's unit decides which texts it accepts. Missing fields have their
-        /// defaults, and unknown or repeated fields are refused.
+        /// This is written by hand, because a field's unit decides which texts it accepts. Missing fields get
+        /// their defaults, and unknown or repeated fields are refused.
         impl<'de> Deserialize<'de> for Parameters {
             fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Parameters, D::Error> {
                 #[derive(Clone, Copy, Deserialize)]
@@ -301,28 +305,29 @@ parameters! {
 }
 
 impl Parameter {
-    /// The parameter of this name.
+    /// Returns the parameter with this name.
     pub fn named(name: &str) -> Option<&'static Parameter> {
         PARAMETERS.iter().find(|parameter| parameter.name == name)
     }
 
-    /// The documented default.
+    /// Returns the parameter's default value.
     pub fn default_value(&self) -> Setting {
         self.value_in(&Parameters::default())
     }
 
-    /// Its value in these parameters.
+    /// Returns this parameter's value in `parameters`.
     pub fn value_in(&self, parameters: &Parameters) -> Setting {
         (self.get)(parameters)
     }
 
-    /// The value as it is stored: a size or time such as `2GiB` becomes a plain number. An invalid value is
-    /// returned unchanged, so that `check` can quote it as it was typed.
+    /// Converts a value to its stored form, in which a size or time such as `2GiB` is a plain number. An
+    /// invalid value is returned unchanged, so that `check` can quote it as it was typed.
     pub fn normalized(&self, value: Setting) -> Setting {
         self.read(&value).unwrap_or(value)
     }
 
-    /// A value for people, who can also type it so: `256MiB` instead of `268435456`.
+    /// Formats a value for display, such as `256MiB` for `268435456`. Sizes and times are also accepted as
+    /// input in this form.
     pub fn spell(&self, value: &Setting) -> String {
         match (Unit::named(self.unit), value) {
             (Some(unit), Setting::Number(number)) => unit.spell(*number),
@@ -330,7 +335,7 @@ impl Parameter {
         }
     }
 
-    /// The allowed values for people, such as `a time from 10ms to 5s`.
+    /// Describes the allowed values, such as `a time from 10ms to 5s`.
     pub fn allowed(&self) -> String {
         match (Unit::named(self.unit), self.range) {
             (Some(unit), Range::Number { min, max }) => {
@@ -340,18 +345,18 @@ impl Parameter {
         }
     }
 
-    /// When a change has its effect, for people. The `before_start_*` parameters are `Dynamic` because
-    /// applying them restarts nothing, but a node only uses them when it starts.
+    /// Describes when a change takes effect. The `before_start_*` parameters are `Dynamic` because applying
+    /// them restarts nothing, but a node only uses them when it starts.
     pub fn takes_effect(&self) -> String {
         if self.name.starts_with("before_start_") { "next start".into() } else { self.change.to_string() }
     }
 
-    /// Says what is wrong with a value.
+    /// Validates a value for this parameter. The error describes the allowed values.
     pub fn check(&self, value: &Setting) -> Result<(), String> {
         self.read(value).map(|_| ())
     }
 
-    /// The checked value, with a size or time as a plain number.
+    /// Validates a value and returns it, with a size or time converted to a plain number.
     fn read(&self, typed: &Setting) -> Result<Setting, String> {
         let value = match (Unit::named(self.unit), typed) {
             (Some(unit), Setting::Text(text)) => {
@@ -383,7 +388,7 @@ impl Parameter {
 }
 
 impl Retired {
-    /// The retired parameter of this name.
+    /// Returns the retired parameter with this name.
     pub fn named(name: &str) -> Option<&'static Retired> {
         RETIRED.iter().find(|retired| retired.name == name)
     }
@@ -409,8 +414,8 @@ impl std::fmt::Display for Change {
 }
 
 impl Parameters {
-    /// The defaults with some values replaced. Every name and value is checked, and that the whole fits
-    /// together.
+    /// Returns the defaults with `overrides` applied. Every name and value is validated, and so is their
+    /// combination.
     pub fn with_overrides(overrides: &BTreeMap<String, Setting>) -> Result<Parameters, String> {
         let mut parameters = Parameters::default();
         for (name, value) in overrides {
@@ -420,8 +425,8 @@ impl Parameters {
         Ok(parameters)
     }
 
-    /// Checks values that somebody sets, more strictly than values that are read: earlier releases took
-    /// these.
+    /// Applies extra checks to values that an operator is setting now. Stored values are exempt, because
+    /// earlier releases accepted them.
     pub fn check_new(overrides: &BTreeMap<String, Setting>) -> Result<(), String> {
         match overrides.get("log_level") {
             Some(Setting::Text(level)) => check_log_level(level),
@@ -438,12 +443,13 @@ impl Parameters {
         }
     }
 
-    /// As they stand in `node.yaml`.
+    /// Renders the parameters as YAML, in the form that `node.yaml` uses.
     pub fn to_yaml(&self) -> String {
         serde_yaml::to_string(self).expect("parameters are numbers and words")
     }
 
-    /// Says which parameter is wrong, and why: each by its range, then all together.
+    /// Validates each parameter, and then their combination. The error holds the name of the first invalid
+    /// parameter and the reason.
     pub fn check(&self) -> Result<(), (&'static str, String)> {
         for parameter in PARAMETERS {
             parameter.check(&parameter.value_in(self)).map_err(|why| (parameter.name, why))?;
@@ -455,53 +461,58 @@ impl Parameters {
         self.check_before_start()
     }
 
-    /// The namespaces that have one. Checked parameters give no error.
+    /// Returns the quota of each namespace that has one. This cannot fail for validated parameters.
     pub fn quotas(&self) -> Result<BTreeMap<Namespace, Quota>, String> {
         quota::parse(some_text(&self.quotas).unwrap_or_default())
     }
 
-    /// What is awaited before a start; `None` for `none`.
+    /// Returns `before_start_pid_file`, unless it is `none`.
     pub fn awaited_pid_file(&self) -> Option<&str> {
         some_text(&self.before_start_pid_file)
     }
 
-    /// What is run before a start; `None` for `none`.
+    /// Returns `before_start_command`, unless it is `none`.
     pub fn command_before_start(&self) -> Option<&str> {
         some_text(&self.before_start_command)
     }
 
-    /// `None` for `none`.
+    /// Returns `leader_zone`, unless it is `none`.
     pub fn zone_of_leaders(&self) -> Option<&str> {
         some_text(&self.leader_zone)
     }
 
-    /// What systemd starts before the node; `None` for `none`.
+    /// Returns `before_start_units`, unless it is `none`.
     pub fn units_before_start(&self) -> Option<&str> {
         some_text(&self.before_start_units)
     }
 
-    /// The silence of a leader after which followers campaign, from the shortest to the longest. A change
-    /// from no round trip to one of 200 ms, or back, passes `check_beside`.
+    /// Returns the range of the election timeout in milliseconds, extended by `round_trip_ms`.
+    ///
+    /// With the default timeouts, a rolling change of `round_trip_ms` between 0 and 200 passes
+    /// [`Parameters::check_beside`].
     pub fn election_ms(&self) -> std::ops::Range<u64> {
         let round_trip_ms = self.round_trip_ms;
         self.election_timeout_min_ms + round_trip_ms * 5 / 4..self.election_timeout_max_ms + round_trip_ms * 2
     }
 
-    /// How old the last confirmation by a majority may be for a read by lease. A follower that has confirmed
-    /// grants no vote else for the longest silence of its own configuration: by default this is half of that,
-    /// so that clocks may run at different rates.
+    /// Returns the length of the leader's read lease in milliseconds, counted from the last confirmation by a
+    /// majority.
+    ///
+    /// A follower that has confirmed the leader votes for no other candidate during its own maximum election
+    /// timeout. By default the lease is half as long, which leaves a margin for clock drift.
     pub fn read_lease_ms(&self) -> u64 {
         self.election_ms().start * 9 / 10
     }
 
-    /// Whether a leader always has a lease over this distance: heartbeats follow each other by a round trip,
-    /// and count from when they were sent.
+    /// Returns whether a leader keeps its lease without gaps at this round-trip time. That takes two round
+    /// trips, because heartbeats are one round trip apart and a lease counts from when its heartbeat was
+    /// sent.
     pub fn has_lease_over(&self, round_trip_ms: u64) -> bool {
         2 * round_trip_ms + LEASE_MARGIN_MS <= self.read_lease_ms()
     }
 
-    /// Whether servers with these parameters and servers with `other` may be in one cluster: no lease
-    /// outlives the time in which followers grant no vote.
+    /// Checks that servers with these parameters and servers with `other` can run in one cluster. No leader's
+    /// lease may outlast the period in which a follower refuses to vote.
     pub fn check_beside(&self, other: &Parameters) -> Result<(), String> {
         for (leader, follower) in [(self, other), (other, self)] {
             if leader.read_lease_ms() > follower.election_ms().end {
@@ -587,7 +598,8 @@ fn some_text(text: &str) -> Option<&str> {
     (text != NONE).then_some(text)
 }
 
-/// A lone word that is no level is taken for the name of a part, and nothing else is logged any more.
+/// Refuses a bare word that is not a log level. The log filter would take it for a module name, and would
+/// silence all other modules.
 fn check_log_level(text: &str) -> Result<(), String> {
     let is_level = |word: &str| LOG_LEVELS.iter().any(|level| level.eq_ignore_ascii_case(word));
     let mut words = text.split(',').map(str::trim);
@@ -600,7 +612,8 @@ fn check_log_level(text: &str) -> Result<(), String> {
     }
 }
 
-/// As in `systemd.unit(5)`: the text becomes a line of a unit, so nothing else may be in it.
+/// Returns whether `name` is a valid unit name according to `systemd.unit(5)`. The check is strict because
+/// the name is written into a unit file.
 fn is_unit(name: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b":-_.\\@".contains(&byte);
     let kinds = [".service", ".target", ".socket", ".mount", ".path", ".timer", ".device"];

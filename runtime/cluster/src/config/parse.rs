@@ -1,5 +1,5 @@
-//! Reading `node.yaml`: first the shape, then the sense. Each complaint names file, line and column, because
-//! a person may have edited the file.
+//! Parses and validates `node.yaml`. Every error names the file, line and column, because a person may have
+//! edited the file.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -7,24 +7,24 @@ use std::net::SocketAddr;
 use super::{NODE_CONFIG_VERSION, NodeConfig, Parameters, Role, ServerRole, SlaveRole};
 use crate::ring::{REPLICAS_MAX, SLOTS};
 
-/// Longest path of a Unix socket on Linux, without the closing zero byte.
+/// The maximum length of a Unix socket's path on Linux, without the terminating zero byte.
 const SOCKET_PATH_MAX_BYTES: usize = 107;
 
-/// What is wrong with a configuration file, and where.
+/// An error in a configuration file, with its position.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{file}:{line}:{column}: {what}")]
 pub struct BadConfig {
-    /// As it was given to `parse`.
+    /// The file name that was given to [`NodeConfig::parse`].
     pub file: String,
-    /// Counts from 1.
+    /// The line number, counted from 1.
     pub line: usize,
-    /// Counts from 1.
+    /// The column number, counted from 1.
     pub column: usize,
-    /// The rule that was broken, and what to write instead.
+    /// A description of the problem and of the accepted values.
     pub what: String,
 }
 
-/// A complaint about the value at a path of keys and list indexes.
+/// A validation error for the value at a path of keys and list indexes.
 struct Complaint {
     path: Vec<PathSegment>,
     what: String,
@@ -33,7 +33,7 @@ struct Complaint {
 #[derive(Clone)]
 enum PathSegment {
     Key(&'static str),
-    /// Counts from 0.
+    /// A list index, counted from 0.
     Entry(usize),
 }
 use PathSegment::{Entry, Key};
@@ -43,7 +43,7 @@ fn complaint(path: &[PathSegment], what: impl Into<String>) -> Complaint {
 }
 
 impl NodeConfig {
-    /// Reads and checks a whole file. `file_name` is only for the error.
+    /// Parses and validates the text of a file. `file_name` is used only in errors.
     pub fn parse(text: &str, file_name: &str) -> Result<NodeConfig, BadConfig> {
         let config: NodeConfig =
             serde_yaml::from_str(text).map_err(|error| shape_error(&error, file_name))?;
@@ -54,12 +54,12 @@ impl NodeConfig {
         Ok(config)
     }
 
-    /// The file's text. `parse` of it gives the same configuration again.
+    /// Renders the configuration as YAML. Parsing the result gives the same configuration.
     pub fn to_yaml(&self) -> String {
         serde_yaml::to_string(self).expect("a configuration is numbers and words")
     }
 
-    /// What is allowed, but probably not what was meant.
+    /// Returns warnings about settings that are valid but probably unintended.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         if let Role::Server(server) = &self.role {
@@ -174,7 +174,8 @@ fn check_slave(slave: &SlaveRole) -> Result<(), Complaint> {
     Ok(())
 }
 
-/// Without a password applications are not authenticated, so only those on the same host may reach a slave.
+/// Validates a pair's listen address. A pair without a password does not authenticate applications, so it
+/// must be reachable only from the same host.
 fn check_listen(listen: &str, has_password: bool) -> Result<(), String> {
     if listen.starts_with('/') {
         let is_short = listen.len() <= SOCKET_PATH_MAX_BYTES;
@@ -206,13 +207,15 @@ fn check_parameters(parameters: &Parameters) -> Result<(), Complaint> {
 fn shape_error(error: &serde_yaml::Error, file_name: &str) -> BadConfig {
     let (line, column) = error.location().map_or((1, 1), |place| (place.line(), place.column()));
     let text = error.to_string();
-    // The library appends the position to its message; ours comes first.
+    // Remove the position that the library appends, because `BadConfig` prints it as a prefix.
     let what = text.find(" at line ").map_or(text.as_str(), |end| &text[..end]);
     BadConfig { file: file_name.to_owned(), line, column, what: what.to_owned() }
 }
 
-/// The line and column (from 1) of a value in a file of block style, as `to_yaml` writes it. Where the path
-/// leaves what can be followed (a hand-written flow list, a key left out), the last place that was found.
+/// Returns the line and column, counted from 1, of the value at `path` in block-style YAML.
+///
+/// If the path cannot be followed to its end, for example into a flow-style list or to a missing key, the
+/// position of the last segment that was found is returned.
 fn locate(text: &str, path: &[PathSegment]) -> (usize, usize) {
     let lines: Vec<Line> = text.lines().enumerate().filter_map(|(n, raw)| Line::of(n + 1, raw)).collect();
     let mut found = (1, 1);
@@ -224,11 +227,11 @@ fn locate(text: &str, path: &[PathSegment]) -> (usize, usize) {
     found
 }
 
-/// A line that says something.
+/// A line of the file that is neither blank nor a comment.
 #[derive(Clone, Copy)]
 struct Line<'a> {
     number: usize,
-    /// Columns before the text, from 0; a list's dash counts as part of the indent of what follows it.
+    /// The number of columns before the text. The dash of a list entry counts as indentation.
     indent: usize,
     is_entry: bool,
     text: &'a str,
@@ -255,7 +258,7 @@ impl<'a> Line<'a> {
     }
 }
 
-/// One step into a block: the place of the key or entry, and the lines that belong to it.
+/// Follows one path segment in a block. Returns the position of the key or entry, and the lines of its value.
 fn descend<'a, 'b>(block: &'b [Line<'a>], step: &PathSegment) -> Option<((usize, usize), &'b [Line<'a>])> {
     let indent = block.first()?.indent;
     let is_here = |line: &Line| line.indent == indent;
@@ -267,7 +270,8 @@ fn descend<'a, 'b>(block: &'b [Line<'a>], step: &PathSegment) -> Option<((usize,
         }
     };
     let line = block[start];
-    // A list may be at the indent of its key: its dash is two columns before its text.
+    // A list's dashes may be at the indentation of its key. Its text is then still indented by two more
+    // columns.
     let (first, ends_at): (usize, fn(&Line, usize) -> bool) = match step {
         Key(_) => (start + 1, |next, indent| next.indent <= indent),
         Entry(_) => (start, |next, indent| next.is_entry && next.indent == indent),

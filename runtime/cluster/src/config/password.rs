@@ -1,4 +1,4 @@
-//! Passwords of pairs: made of the system's randomness, shown once, and kept as a digest only.
+//! Handles the passwords of pairs. A password is generated randomly, shown once, and stored only as a digest.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -7,24 +7,24 @@ use sha2::{Digest, Sha256};
 
 use crate::token::{Secret, SecretHash};
 
-/// The SHA-256 of a password, in files as hex. 256 random bits cannot be guessed, so it needs neither salt
-/// nor a slow hash.
+/// The SHA-256 of a password, written as hex in files. A password has 256 random bits and cannot be guessed,
+/// so it needs neither a salt nor a slow hash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct PasswordHash(SecretHash);
 
-/// What applications send: 43 letters, digits, `-` and `_`.
+/// Returns the password that applications send for this secret. It has 43 characters of URL-safe base64.
 pub fn password_text(secret: &Secret) -> String {
     URL_SAFE_NO_PAD.encode(secret.0)
 }
 
 impl PasswordHash {
-    /// The digest that is kept.
+    /// Computes the digest of a password.
     pub fn of(password: &[u8]) -> PasswordHash {
         PasswordHash(SecretHash(Sha256::digest(password).into()))
     }
 
-    /// In time that does not depend on where the two differ.
+    /// Returns whether `password` has this digest. The comparison takes constant time.
     pub fn is_of(&self, password: &[u8]) -> bool {
         self.0.is_equal(&PasswordHash::of(password).0)
     }

@@ -1,12 +1,14 @@
-//! The protocols that applications speak with a slave, in one table. *Invariant:* nothing else lists
-//! protocols, except for the line in the daemon's `slave/endpoints.rs` that names each one's implementation.
+//! Lists the protocols that applications can use with a slave.
+//!
+//! *Invariant:* this is the only list of protocols, apart from `endpoints.rs` in `dkc-slave`, which selects
+//! the implementation of each.
 
 use serde::{Deserialize, Serialize};
 
-/// Writes each row as a variant, and its columns as functions.
+/// Generates an enum variant for each row of the table, and a method for each column.
 macro_rules! protocols {
     ($($variant:ident = $name:literal, $alias:literal, $listen:literal, $explanation:literal;)+) => {
-        /// A protocol of applications.
+        /// A protocol that applications use with a slave.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
         pub enum Protocol {
             $(
@@ -17,25 +19,25 @@ macro_rules! protocols {
         }
 
         impl Protocol {
-            /// Every protocol.
+            /// All protocols.
             pub const ALL: &[Protocol] = &[$(Protocol::$variant),+];
 
-            /// Its name, in files and on the command line.
+            /// Returns the name that is used in files and on the command line.
             pub const fn name(self) -> &'static str {
                 match self { $(Protocol::$variant => $name),+ }
             }
 
-            /// Another name that is accepted.
+            /// Returns an alternative name that is also accepted.
             pub const fn alias(self) -> &'static str {
                 match self { $(Protocol::$variant => $alias),+ }
             }
 
-            /// Where its clients look for a server by default.
+            /// Returns the address to which the protocol's clients connect by default.
             pub const fn default_listen(self) -> &'static str {
                 match self { $(Protocol::$variant => $listen),+ }
             }
 
-            /// What it is, for help.
+            /// Returns a description for help texts.
             pub const fn explanation(self) -> &'static str {
                 match self { $(Protocol::$variant => $explanation),+ }
             }
@@ -50,7 +52,7 @@ protocols! {
 }
 
 impl Protocol {
-    /// The protocol with this name or alias.
+    /// Returns the protocol with this name or alias.
     pub fn named(word: &str) -> Option<Protocol> {
         Protocol::ALL.iter().copied().find(|protocol| protocol.name() == word || protocol.alias() == word)
     }

@@ -1,5 +1,7 @@
-//! The value of a parameter as people type it and files hold it, and the types it becomes. *Invariant:* a
-//! setting that became a typed value and was turned back is the same setting.
+//! Defines the untyped value of a parameter, as it is typed or stored in a file, and its conversions to Rust
+//! types.
+//!
+//! *Invariant:* converting a setting to a typed value and back gives the same setting.
 
 use std::convert::Infallible;
 use std::fmt;
@@ -8,19 +10,19 @@ use std::str::FromStr;
 use serde::de::{self, Deserialize, Deserializer, Visitor};
 use serde::{Serialize, Serializer};
 
-/// A longer value is cut in errors.
+/// The maximum number of characters of a value that error messages quote.
 const SHOWN_CHARS_MAX: usize = 60;
 
-/// A number or a word.
+/// The untyped value of a parameter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Setting {
     /// A whole number.
     Number(u64),
-    /// Anything else.
+    /// Any other value.
     Text(String),
 }
 
-/// A value that is a whole number is one; everything else is text.
+/// Parses a whole number as `Number`, and anything else as `Text`.
 impl FromStr for Setting {
     type Err = Infallible;
     fn from_str(word: &str) -> Result<Setting, Infallible> {
@@ -34,7 +36,7 @@ impl From<u64> for Setting {
     }
 }
 
-/// As a person wrote it, on one line, cut short.
+/// Formats the value on one line for messages. Long text is truncated.
 impl fmt::Display for Setting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -82,9 +84,9 @@ impl<'de> Deserialize<'de> for Setting {
     }
 }
 
-/// What the type of a parameter can do.
+/// A Rust type that a parameter can have.
 pub(super) trait ValueKind: Sized {
-    /// `None` if it is none of this type.
+    /// Converts a setting, or returns `None` if it is not a valid value of this type.
     fn from_setting(setting: &Setting) -> Option<Self>;
     fn to_setting(&self) -> Setting;
 }
@@ -131,7 +133,7 @@ impl ValueKind for String {
     }
 }
 
-/// An enum of which each variant is a word.
+/// Defines an enum for a parameter that takes one of several words.
 macro_rules! choice {
     ($(#[$about:meta])* $name:ident { $($(#[$what:meta])* $variant:ident = $word:literal,)+ }) => {
         $(#[$about])*
@@ -139,7 +141,7 @@ macro_rules! choice {
         pub enum $name { $($(#[$what])* #[serde(rename = $word)] $variant,)+ }
 
         impl $name {
-            /// The words there are.
+            /// All accepted words.
             pub const WORDS: &'static [&'static str] = &[$($word),+];
         }
 

@@ -1,3 +1,5 @@
+//! Tests parsing, validating and comparing node configurations.
+
 use std::collections::BTreeMap;
 
 use super::*;
@@ -112,7 +114,7 @@ fn a_rendered_file_is_read_back_as_it_was() {
     assert_eq!(parse(SERVER).unwrap().to_yaml(), SERVER);
 }
 
-/// A node whose program alone was upgraded reads the file of the release before.
+/// A node whose program alone was upgraded can read the previous release's file.
 #[test]
 fn a_parameter_of_the_release_before_is_read_warned_about_and_not_written() {
     let before = SERVER.replacen("  memory_bytes: 268435456", "  cache_bytes: 16777216", 1);
@@ -267,7 +269,7 @@ fn more_replicas_than_servers_is_only_a_warning() {
     assert_eq!(config.warnings(), [want]);
 }
 
-/// What an earlier release took is still read; nobody can set it any more.
+/// A value that an earlier release accepted is still read, but can no longer be set.
 #[test]
 fn a_log_level_that_is_no_level_is_refused_when_it_is_set() {
     let check = |value: &str, want: Result<(), &str>| {
@@ -458,12 +460,11 @@ fn a_changed_configuration_says_what_a_reload_takes_over_and_what_needs_a_restar
         &["persist_interval_ms"],
         &["memory_bytes"],
     );
-    // What a node of the release before goes by: it cannot reload a file of this one.
+    // Only a node of an earlier release uses `cache_bytes`, and it cannot reload this release's file.
     check("heartbeat_ms: 75", "heartbeat_ms: 75\n  cache_bytes: 16777216", &[], &["cache_bytes"]);
 }
 
-/// Its list of servers is where a slave begins; while it runs it follows the ring, which other servers may
-/// have joined.
+/// A slave uses its list of servers only at start. Afterwards it follows the ring map.
 #[test]
 fn a_slave_reloads_although_its_cluster_has_other_servers_now() {
     let slave = parse(SLAVE).unwrap();
@@ -472,14 +473,14 @@ fn a_slave_reloads_although_its_cluster_has_other_servers_now() {
     assert_eq!((change.dynamic.as_slice(), change.restart_needed.as_slice()), (&["log_level"][..], &[][..]));
 }
 
-/// As long as the process can bind the new addresses while the old ones are open.
+/// A reload is enough if the process can bind the new addresses while the old ones are open.
 #[test]
 fn a_slave_takes_over_other_pairs_and_no_other_id() {
     let check = |old: &str, new: &str, dynamic: &[&str], restart_needed: &[&str]| {
         assert!(SLAVE.contains(old), "{old}");
         let change = parse(SLAVE).unwrap().change_to(&parse(&SLAVE.replacen(old, new, 1)).unwrap());
         assert_eq!((&change.dynamic[..], &change.restart_needed[..]), (dynamic, restart_needed), "{new}");
-        // A program that reads them only when it starts.
+        // A slave of an earlier release reads its pairs only at start.
         let fixed = change.with_fixed_pairs();
         assert_eq!(
             (fixed.dynamic.len(), fixed.restart_needed.len()),

@@ -1,21 +1,24 @@
-//! What the programs of each release read of a node's configuration. A program refuses a file with a word
-//! that it does not know, and its node does not start: so whoever writes a file for a program of an earlier
-//! release leaves out what that one cannot read.
+//! Records which configuration fields each release can read. The set of fields of a release is its
+//! *vocabulary*.
 //!
-//! *Invariant:* the words of a release that is out never change. What a later one adds is in no list, and
-//! belongs to the newest.
+//! A node refuses to start if its file has an unknown field. When the shell writes a file for an earlier
+//! release, it must therefore omit the newer fields.
+//!
+//! *Invariant:* the vocabulary of a published release never changes. A field that appears in none of the
+//! lists below belongs to the newest vocabulary.
 
 use serde::{Deserialize, Serialize};
 use serde_yaml::Value;
 
 use super::{NodeConfig, Parameters, Protocol, Role};
 
-/// The words that a program reads: a number for each release that added some.
+/// The set of configuration fields that a program can read. The number rises with each release that adds
+/// fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Vocabulary(pub u32);
 
-/// Parameters of the first release that are still there.
+/// The parameters of the first release that still exist.
 const FIRST: &[&str] = &[
     "heartbeat_ms",
     "election_timeout_min_ms",
@@ -54,9 +57,9 @@ const SECOND: &[&str] = &[
 ];
 /// Parameters that the third release added.
 const THIRD: &[&str] = &["round_trip_ms", "leader_zone", "script_timeout_ms", "quotas"];
-/// What the first release says of a pair.
+/// The fields of a pair in the first release.
 const PAIR_FIRST: &[&str] = &["listen", "protocol", "namespace"];
-/// What the second release added to that.
+/// Fields of a pair that the second release added.
 const PAIR_SECOND: &[&str] = &["upstream", "staleness_max_ms", "cache", "password_sha256"];
 /// Fields of a pair that the third release added.
 const PAIR_THIRD: &[&str] = &["upstream_access"];
@@ -70,27 +73,28 @@ const PAIR_SECTIONS: &[(&str, &[&str])] = &[
 
 /// A parameter that only the first release has.
 const CACHE_BYTES: &str = "cache_bytes";
-/// The word of the first release for what is called `redis` since.
+/// The first release's name for the protocol `redis`.
 const RESP: &str = "resp";
-/// A parameter whose default has changed since the first release, and what it was.
+/// The first release's default of `persist_interval_ms`. Later releases have another default.
 const PERSIST_INTERVAL_FIRST_MS: u64 = 5_000;
 
 impl Vocabulary {
-    /// Of programs that do not say what they read.
+    /// The vocabulary of programs that report no versions at all.
     pub const FIRST: Vocabulary = Vocabulary(1);
-    /// Of the release that says which versions it speaks, but not this one.
+    /// The vocabulary of programs that report their versions, but not their vocabulary.
     pub const SECOND: Vocabulary = Vocabulary(2);
-    /// Of the first release that reports its vocabulary.
+    /// The vocabulary of the first release that reports its vocabulary.
     pub const THIRD: Vocabulary = Vocabulary(3);
-    /// Of this program.
+    /// The vocabulary of this program.
     pub const NEWEST: Vocabulary = Vocabulary(4);
 
-    /// `added` lists the words that each release added, oldest first.
+    /// Returns whether this vocabulary includes `word`. `added` lists the words that each release added,
+    /// oldest first.
     fn has(self, added: &[&[&str]], word: &str) -> bool {
         self >= Vocabulary::NEWEST || added.iter().take(self.0 as usize).any(|words| words.contains(&word))
     }
 
-    /// The fields of a pair that this program does not know, such as `cache` or `upstream.address`.
+    /// Returns the fields of a pair that this vocabulary lacks, such as `cache` or `upstream.address`.
     fn unknown_fields(self, pair: &Value) -> Vec<String> {
         let names = |section: &Value| -> Vec<String> {
             let keys = section.as_mapping().into_iter().flat_map(|fields| fields.keys());
@@ -112,7 +116,7 @@ impl Vocabulary {
         self.has(&[FIRST, SECOND, THIRD], name) || (self == Vocabulary::FIRST && name == CACHE_BYTES)
     }
 
-    /// Whether a file has no other words.
+    /// Returns whether a program with this vocabulary knows every field in the YAML text `file`.
     pub fn reads(self, file: &str) -> bool {
         let Ok(file) = serde_yaml::from_str::<Value>(file) else { return false };
         let has_only = |fields: Option<&Value>, is_known: &dyn Fn(&str) -> bool| {
@@ -131,9 +135,11 @@ impl Vocabulary {
 }
 
 impl NodeConfig {
-    /// The content of a file for a program that knows these words only. Parameters that it does not know are
-    /// left out: it could not go by them. What a pair has beyond its words cannot be left out, and is named:
-    /// without its password a pair would be open to everybody.
+    /// Returns the configuration as YAML for a program with this vocabulary.
+    ///
+    /// Unknown parameters are omitted, because that program could not use them. An unknown option of a pair,
+    /// or an unsupported `moved` section, causes an error that names it. Omitting an option would be unsafe,
+    /// because a pair without its password would be open to everyone.
     pub fn in_words_of(&self, vocabulary: Vocabulary) -> Result<Value, String> {
         if vocabulary < Vocabulary::THIRD && !self.moved.is_empty() {
             return Err("changed addresses of servers".into());

@@ -1,5 +1,7 @@
-//! Answers of RESP's commands in the control socket's JSON. *Invariant:* every value comes back as it was; a
-//! fault is written in Redis's words and read by them.
+//! Converts the replies of Redis commands to and from the control socket's JSON.
+//!
+//! *Invariant:* every value survives the round trip unchanged. A fault is written as its Redis error message,
+//! and is recognised by that message when it is read.
 
 use dkc_kv::value::FAULTS;
 use dkc_kv::{Score, Value};
@@ -7,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{BadBase64, Blob};
 
-/// One answer, as JSON spells it.
+/// The JSON form of a [`Value`].
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum AnswerJson {
@@ -15,7 +17,7 @@ pub(super) enum AnswerJson {
     NilArray,
     Word(Blob),
     Integer(i64),
-    /// As text, because JSON has no infinity.
+    /// A floating-point number, written as text because JSON has no infinity.
     Double(String),
     Text(Blob),
     Array(Vec<AnswerJson>),
@@ -32,7 +34,7 @@ pub(super) enum AnswerJson {
     Boolean(bool),
 }
 
-/// Why JSON is no answer.
+/// An error in converting an [`AnswerJson`] to a [`Value`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum BadAnswer {
     #[error(transparent)]

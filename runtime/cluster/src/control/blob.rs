@@ -1,4 +1,4 @@
-//! Bytes inside JSON: text where they are UTF-8, so that a person can read them, else base64 (RFC 4648,
+//! Represents bytes in JSON. Valid UTF-8 is written as readable text, and anything else as base64 (RFC 4648,
 //! standard alphabet, padded).
 
 use base64::Engine;
@@ -6,12 +6,12 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::Blob;
 
-/// `Blob::compact` leaves text of this length alone, whatever its characters.
+/// [`Blob::compact`] keeps text up to this length as text, however many escapes it needs.
 const SHORT_BYTES: usize = 256;
 /// Escaped text up to this length fits into a line of the control socket, and so does any value as base64.
 const ESCAPED_MAX_BYTES: usize = dkc_kv::VALUE_MAX_BYTES_LIMIT;
 
-/// The length of text inside a JSON string.
+/// Returns the length of the text after escaping it for a JSON string.
 fn escaped_bytes(text: &[u8]) -> usize {
     let of_byte = |byte: &u8| match byte {
         b'"' | b'\\' | b'\n' | b'\r' | b'\t' | 0x08 | 0x0c => 2,
@@ -21,13 +21,14 @@ fn escaped_bytes(text: &[u8]) -> usize {
     text.iter().map(of_byte).sum()
 }
 
-/// Text that is not base64.
+/// The content of a [`Blob::Base64`] is not valid base64.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("not base64: {0}")]
 pub struct BadBase64(#[from] base64::DecodeError);
 
 impl Blob {
-    /// Text if the bytes are UTF-8, unless JSON's escapes would make it too long to send.
+    /// Wraps bytes as text if they are UTF-8 and their escaped form is short enough to send. Otherwise it
+    /// uses base64.
     pub fn from_bytes(bytes: &[u8]) -> Blob {
         match std::str::from_utf8(bytes) {
             Ok(text) if bytes.len() <= ESCAPED_MAX_BYTES / 6 || escaped_bytes(bytes) <= ESCAPED_MAX_BYTES => {
@@ -47,7 +48,7 @@ impl Blob {
         }
     }
 
-    /// Fails only for a `Base64` that a person or another program wrote.
+    /// Returns the bytes. This fails only for invalid base64, which dkc itself never writes.
     pub fn to_bytes(&self) -> Result<Vec<u8>, BadBase64> {
         match self {
             Blob::Text(text) => Ok(text.clone().into_bytes()),

@@ -1,5 +1,7 @@
-//! Key-value requests in the control socket's JSON. The vocabulary is that of `kv`; this is only how its
-//! commands and replies are spelt, which never changes. What the spelling has no words for cannot be sent.
+//! Converts key-value requests and replies to and from the control socket's JSON.
+//!
+//! The commands and replies are the types of [`dkc_kv`]. The JSON format is stable and covers only some of
+//! them. Serialising any other command or reply fails.
 
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
@@ -9,35 +11,35 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use super::Blob;
 use super::answer::AnswerJson;
 
-/// What is asked about the data of a cluster.
+/// A request to read or write a cluster's data through the control socket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DataRequest {
-    /// A command for the tablet of its key.
+    /// A single command, which is routed to the tablet of its key.
     Command(Command),
-    /// Keys of all tablets, in tablet order.
+    /// Lists a page of keys from all tablets, in tablet order.
     Keys {
-        /// Whose keys.
+        /// The namespace to list.
         namespace: Namespace,
-        /// Only keys that begin with this.
+        /// Only keys with this prefix are listed.
         prefix: Bytes,
-        /// Where to go on: what the last answer's `next` said.
+        /// The `next` value of the previous page, or `None` for the first page.
         cursor: Option<Bytes>,
-        /// Keys in one answer at most.
+        /// The maximum number of keys in the page.
         limit: u32,
     },
-    /// Records and bytes of all tablets.
+    /// Counts the records and bytes in all tablets.
     Count {
-        /// Whose records.
+        /// The namespace to count.
         namespace: Namespace,
     },
-    /// Commands in the words of RESP, on keys of one slot: one log entry or one read.
+    /// Runs Redis commands whose keys share one slot, as one log entry or one read.
     Run {
-        /// Whose keys.
+        /// The namespace of the keys.
         namespace: Namespace,
-        /// Each with its name first. Several need `watched`.
+        /// The commands, each as its name and its arguments. More than one command requires `watched`.
         commands: Vec<Vec<Bytes>>,
-        /// A transaction, which answers with an array: carried out only if these keys have these versions (0:
-        /// there is none).
+        /// If set, the commands form a transaction, whose reply is an array. It runs only if these keys have
+        /// these versions. Version 0 means that the key does not exist.
         watched: Option<Vec<(Bytes, u64)>>,
     },
 }
@@ -105,7 +107,7 @@ enum ReplyJson {
         records: u64,
         bytes: u64,
     },
-    /// What commands of RESP answer.
+    /// The reply of a Redis command.
     Answer(AnswerJson),
 }
 
@@ -243,7 +245,7 @@ fn mode_of(mode: ModeJson) -> StoreMode {
     }
 }
 
-/// For `ControlReply::Data`.
+/// Serialises the reply inside `ControlReply::Data`.
 pub(super) fn serialize<S: Serializer>(reply: &Reply, serializer: S) -> Result<S::Ok, S::Error> {
     let json = match reply {
         Reply::Record(Record { value, flags, version, expires_at_ms, modified_at_ms, .. }) => {
@@ -276,7 +278,7 @@ pub(super) fn serialize<S: Serializer>(reply: &Reply, serializer: S) -> Result<S
     json.serialize(serializer)
 }
 
-/// For `ControlReply::Data`.
+/// Deserialises the reply inside `ControlReply::Data`.
 pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Reply, D::Error> {
     Ok(match ReplyJson::deserialize(deserializer)? {
         ReplyJson::Value { value, flags, version, expires_at_ms, modified_at_ms } => {
@@ -289,7 +291,7 @@ pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<
         ReplyJson::Exists => Reply::Exists,
         ReplyJson::Removed => Reply::Deleted,
         ReplyJson::Touched => Reply::Touched,
-        // The JSON has no version; 0 is none.
+        // The JSON does not carry the version, so use 0, which means none.
         ReplyJson::Number { value } => Reply::Number { value, version: 0 },
         ReplyJson::NotANumber => Reply::NotANumber,
         ReplyJson::TooLarge => Reply::TooLarge,

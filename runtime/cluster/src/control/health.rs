@@ -1,50 +1,50 @@
-//! What a server measures of its own disk and clock and of its connections to the others: slow is a fault,
-//! too.
+//! Defines a server's measurements of its disk, its clock and its links to other servers. They reveal
+//! components that are slow but have not failed.
 
 use dkc_base::ids::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// Of the last half minute, unless it says otherwise.
+/// A server's health measurements. Unless stated otherwise, they cover the last 30 seconds.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Health {
-    /// How long the log's disk takes until what was written is durable: the fastest of a second, the median
-    /// over the seconds. `None` if nothing was measured.
+    /// The typical time to make a log write durable: the median of each second's fastest sync. `None` if
+    /// there was no measurement.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_sync_us: Option<u64>,
-    /// The longest of them, or one that has not ended yet.
+    /// The longest sync time, including a sync that is still in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_sync_max_us: Option<u64>,
-    /// For how long the log has been waiting for its disk, if it does now.
+    /// How long the log has been waiting for the disk, if it is waiting now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_waits_ms: Option<u64>,
-    /// How far this host's clock is ahead of the one that the servers agree on; negative for one that is
-    /// behind.
+    /// How far this host's clock is ahead of the servers' agreed time. It is negative if the clock is behind.
     #[serde(default)]
     pub clock_ahead_ms: i64,
-    /// Each other server, as this one reaches it.
+    /// The measurements of the links to other servers.
     #[serde(default)]
     pub peers: Vec<PeerHealth>,
 }
 
-/// The way from this server to another one and back.
+/// The measurements of the link from this server to another server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerHealth {
-    /// The other one.
+    /// The other server.
     pub node: NodeId,
-    /// The fastest answer of a second, the median over the seconds; `None` if nothing was answered.
+    /// The typical round-trip time: the median of each second's fastest reply. `None` if there was no reply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub round_trip_us: Option<u64>,
-    /// Of the packets that this server has sent there, how many got lost and were sent again, in per mille. 0
-    /// while there are too few to tell.
+    /// The share of packets to the peer that were retransmitted, in per mille. It is 0 while there are too
+    /// few packets to judge.
     #[serde(default)]
     pub sent_again_permille: u32,
-    /// For how long it has said nothing, once that is longer than a living server is silent.
+    /// How long the peer has been silent. It is set only once the silence is longer than normal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unanswered_ms: Option<u64>,
-    /// Its host takes connections, and the server there says nothing on them: the process hangs.
+    /// Whether the peer's process hangs: its host accepts connections, but the server does not respond.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub hangs: bool,
-    /// Packets from there arrive while none of this server's get there.
+    /// Whether the link works in one direction only: the peer's packets arrive here, but it receives none
+    /// from this server.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_deaf: bool,
 }

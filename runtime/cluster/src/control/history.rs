@@ -1,68 +1,71 @@
-//! What a node did minute by minute. The same JSON is a line of its files and a part of its answer.
+//! Defines the per-minute samples of a node's activity. The node's history files and its reply to a `History`
+//! request use the same JSON.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// What a sample covers at most, as it is taken.
+/// The longest period that a newly taken sample covers, in seconds.
 pub const SAMPLE_S: u64 = 60;
-/// Equal parts of the ring whose operations are counted apart.
+/// The number of equal slot ranges for which operations are counted separately.
 pub const HEAT_RANGES: usize = 64;
 
-/// Counts are of its time; sizes and latencies are the worst of its minutes.
+/// A node's activity during one period. When samples are combined, counts are added, and sizes and latencies
+/// take their maximum.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Sample {
-    /// Its beginning, in seconds since the Unix epoch.
+    /// The start of the period, in seconds since the Unix epoch.
     pub at_s: u64,
-    /// For how long the node ran in it.
+    /// How long the node was running during the period.
     pub covered_ms: u64,
-    /// Reads and writes.
+    /// The number of reads and writes.
     pub operations: u64,
-    /// Of a server's writes, or of what a slave's applications see; 0 without any.
+    /// The median latency of a server's writes, or of the application requests at a slave. It is 0 if there
+    /// were none.
     pub p50_us: u64,
-    /// The same for 99 of 100.
+    /// The 99th percentile of the same latency.
     pub p99_us: u64,
-    /// The same for 999 of 1,000.
+    /// The 99.9th percentile of the same latency.
     pub p99_9_us: u64,
-    /// To and from other nodes.
+    /// The bytes sent to and received from other nodes.
     pub bytes: u64,
-    /// Resident.
+    /// The resident memory of the process.
     pub memory_bytes: u64,
-    /// Of a server's replicas.
+    /// The disk space that a server's replicas use.
     pub disk_bytes: u64,
-    /// Tablets that a server began to lead.
+    /// The number of tablets of which a server became the leader.
     pub leaders_moved: u64,
-    /// By reason.
+    /// The number of refused requests, by reason.
     pub refusals: BTreeMap<String, u64>,
-    /// Operations in each of `HEAT_RANGES`; empty without any.
+    /// The number of operations in each of the [`HEAT_RANGES`] slot ranges. It is empty if there were none.
     pub heat: Vec<u64>,
-    /// Where most of them were.
+    /// The slot with the most operations.
     pub hottest: Option<HotSlot>,
-    /// The oldest first.
+    /// The events of the period, oldest first.
     pub events: Vec<PastEvent>,
 }
 
 /// The busiest slot of a minute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct HotSlot {
-    /// In that minute.
+    /// The number of operations on the slot during that minute.
     pub operations: u64,
-    /// Its number.
+    /// The slot's number.
     pub slot: u16,
 }
 
-/// A start, an election, a merge.
+/// A notable event, such as a start, an election or a merge.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PastEvent {
-    /// Seconds since the Unix epoch.
+    /// The time of the event, in seconds since the Unix epoch.
     pub at_s: u64,
-    /// In words.
+    /// A human-readable description.
     pub what: String,
 }
 
 impl Sample {
-    /// The rate of one of its counts.
+    /// Converts one of this sample's counts to a rate per second, rounded up.
     pub fn per_s(&self, count: u64) -> u64 {
         count.saturating_mul(1000).div_ceil(self.covered_ms.max(1000))
     }
@@ -87,7 +90,8 @@ impl Sample {
         self.events.extend(other.events);
     }
 
-    /// One for each multiple of `step_s` that has any, in the order of time.
+    /// Combines samples into periods of `step_s` seconds, sorted by time. Periods without samples are
+    /// omitted.
     pub fn in_steps(samples: impl IntoIterator<Item = Sample>, step_s: u64) -> Vec<Sample> {
         let mut steps = BTreeMap::new();
         for sample in samples {

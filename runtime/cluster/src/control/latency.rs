@@ -1,25 +1,27 @@
-//! How long operations took, counted in buckets since the start of a process. What an operator sees is the
-//! difference of two counts.
+//! Defines the latency histogram that a node reports. Its counts accumulate from the start of the process, so
+//! the shell displays the difference between two readings.
 
 use serde::{Deserialize, Serialize};
 
-/// Upper ends of the buckets, in microseconds; what took longer is counted in one more.
+/// The upper bounds of the buckets, in microseconds. One extra bucket counts all slower operations.
 pub const LATENCY_BOUNDS_US: [u64; 16] = [
     125, 250, 500, 1_000, 2_000, 4_000, 8_000, 16_000, 32_000, 64_000, 125_000, 250_000, 500_000, 1_000_000,
     2_000_000, 4_000_000,
 ];
 
-/// Counts by bucket.
+/// A histogram of latencies.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Latency {
-    /// One for each bound, and one for what took longer. Shorter in what another release says.
+    /// One count per bound in [`LATENCY_BOUNDS_US`], and one for slower operations. Another release may
+    /// report fewer buckets.
     pub counts: Vec<u64>,
-    /// Of all operations together.
+    /// The sum of all latencies, in microseconds.
     pub sum_us: u64,
 }
 
 impl Latency {
-    /// What was counted after `before`; everything if the process was restarted in between.
+    /// Returns the operations counted since the reading `before`. If the total has decreased, the process has
+    /// restarted, and all counts are returned.
     pub fn since(&self, before: &Latency) -> Latency {
         if before.total() > self.total() {
             return self.clone();
@@ -29,7 +31,7 @@ impl Latency {
         Latency { counts, sum_us: self.sum_us.saturating_sub(before.sum_us) }
     }
 
-    /// These and those.
+    /// Returns the sum of two histograms.
     pub fn and(mut self, other: &Latency) -> Latency {
         if self.counts.len() < other.counts.len() {
             self.counts.resize(other.counts.len(), 0);
@@ -39,13 +41,15 @@ impl Latency {
         self
     }
 
-    /// How many operations.
+    /// Returns the number of operations.
     pub fn total(&self) -> u64 {
         self.counts.iter().fold(0, |sum, count| sum.saturating_add(*count))
     }
 
-    /// So many per mille took no longer than this: the upper end of the bucket in which that is decided.
-    /// `None` if there were no operations; twice the last bound for what took longer than that.
+    /// Returns a quantile as the upper bound of its bucket. For example, `per_mille` is 990 for the 99th
+    /// percentile.
+    ///
+    /// The extra bucket is reported as twice the last bound. Returns `None` if there were no operations.
     pub fn per_mille_us(&self, per_mille: u64) -> Option<u64> {
         let total = self.total();
         let wanted = (total.checked_mul(per_mille)?.div_ceil(1000)).max(1);

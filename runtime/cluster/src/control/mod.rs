@@ -1,6 +1,8 @@
-//! The control socket's words. A line that begins with `{` is a structured request and gets one JSON line;
-//! any other line is a CHMPX word (`VERSION`, `SELFSTATUS`, …) and gets text, after which the connection is
-//! closed.
+//! Defines the JSON protocol of a node's control socket, through which the shell manages the node.
+//!
+//! A line that starts with `{` is a [`ControlRequest`], and the reply is one line with a [`ControlReply`].
+//! Any other line is a text command such as `VERSION` or `SELFSTATUS` (see [`crate::member`]). Its reply is
+//! text, after which the node closes the connection.
 
 use std::collections::BTreeMap;
 
@@ -42,181 +44,183 @@ pub use replicas::{
 
 pub use crate::meta::MetaView;
 
-/// Longest request line.
+/// The maximum length of a request line.
 pub const CONTROL_LINE_MAX_BYTES: usize = 96 * 1024 * 1024;
-/// Records of one `Import`, as the shell sends them; they are written at once, so that they share their
-/// rounds.
+/// The number of records that the shell sends in one `Import`. The server writes them concurrently, so that
+/// they share Raft rounds.
 pub const IMPORT_RECORDS: usize = 500;
-/// Servers of one `RollCall`, whose answers have some megabytes together.
+/// The maximum number of servers in one `RollCall`. Their answers add up to a few megabytes.
 pub const ROLL_CALL_MAX: usize = 64;
 
-/// One line of JSON on the control socket; answered with one line, a `ControlReply`.
+/// A request on the control socket. It is one line of JSON, and is answered with one [`ControlReply`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "do", rename_all = "snake_case")]
 pub enum ControlRequest {
-    /// This node, from its own point of view. Never asks another node.
+    /// Returns this node's status, without contacting other nodes.
     Status {
-        /// A server of a large ring may leave out what the voters of the meta group say: see
-        /// `ServerStatus::is_brief`. Earlier releases ignore it.
+        /// Allows a server in a large ring to omit details that the meta group's voters report (see
+        /// [`ServerStatus::is_brief`]). Earlier releases ignore it.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         is_brief: bool,
     },
-    /// The ring map this node knows.
+    /// Returns this node's copy of the ring map.
     Ring,
-    /// Found the cluster from the configured founders. Idempotent; answered when every tablet has a leader.
+    /// Bootstraps the cluster from the configured initial members, and replies once every tablet has a
+    /// leader. Idempotent.
     Found,
-    /// Hand all leadership away, because this node will stop.
+    /// Transfers all leaderships to other servers, because this node is about to stop.
     PrepareStop,
-    /// Read `node.yaml` again and take over the parameters that can change in a running node, and the pairs
-    /// of a slave. Refused, and nothing is changed, when the file is bad, when something else in it differs
-    /// from what is in use, or when a pair cannot listen where it should.
+    /// Rereads `node.yaml`, and applies the dynamic parameters and a slave's pairs.
+    ///
+    /// The request is refused without any change if the file is invalid, if it changes a setting that needs a
+    /// restart, or if a pair cannot listen on its address.
     Reload,
-    /// Take over changed certificates now instead of within seconds. Refused when they cannot be used.
+    /// Loads changed certificates now, instead of within a few seconds. Unusable certificates are refused.
     ReloadCertificates,
-    /// One key-value operation, routed to its leader. Bytes are given as text where they are UTF-8, else as
-    /// base64.
+    /// Performs one key-value operation at the tablet's leader. Keys and values are encoded as a [`Blob`].
     Data(DataRequest),
-    /// A page of keys with all that they hold.
+    /// Returns a page of keys with their values.
     Export {
-        /// Whose keys.
+        /// The namespace to export.
         namespace: Namespace,
-        /// Only keys that begin with this.
+        /// Only keys with this prefix are exported.
         prefix: Blob,
-        /// Where to go on: what the last page's `next` said.
+        /// The `next` value of the previous page, or `None` for the first page.
         cursor: Option<String>,
     },
-    /// Writes records of an export. Some may have been written when it fails; to do it again is harmless.
+    /// Writes exported records. After a failure some of them may have been written, and a retry is safe.
     Import {
-        /// Into which namespace.
+        /// The namespace to write to.
         namespace: Namespace,
-        /// In the order of the export.
+        /// The records, in the order of the export.
         records: Vec<ExportedRecord>,
-        /// A key that exists stays as it is; otherwise it is replaced.
+        /// Whether existing keys are kept instead of replaced.
         keeps_existing: bool,
     },
-    /// Takes the state of all tablets of the cluster at one moment; the servers keep it while it is read.
+    /// Takes a consistent snapshot (a *cut*) of all tablets for a backup. The servers keep it while it is
+    /// read.
     Cut {
-        /// Random, below 2^56: the beginning of the cut's id.
+        /// A random number below 2^56, which forms the first part of the snapshot's id.
         id: u64,
     },
-    /// A page of a tablet's records, of a cut that this node keeps.
+    /// Returns a page of a tablet's records from a consistent snapshot that this node keeps.
     CutPage {
-        /// Which cut.
+        /// The snapshot's id, from [`ControlReply::Cut`].
         id: u64,
-        /// Which tablet.
+        /// The tablet to read.
         tablet: TabletId,
-        /// Where to go on: what the last page's `next` said.
+        /// The `next` value of the previous page, or `None` for the first page.
         cursor: Option<String>,
     },
-    /// No backup reads the cut any more. Idempotent.
+    /// Releases a consistent snapshot that is no longer needed. Idempotent.
     EndCut {
-        /// Which cut.
+        /// The snapshot's id.
         id: u64,
     },
-    /// What this stopped server has; only a process that reads the directory of one answers (`dkcd salvage`).
+    /// Lists the replicas of a stopped server. Only `dkcd salvage`, which reads such a server's directory,
+    /// answers this.
     Salvage,
-    /// A page of what such a process reads, of these slots of a tablet.
+    /// Returns a page of a tablet's records from `dkcd salvage`.
     SalvagePage {
-        /// Which tablet.
+        /// The tablet to read.
         tablet: TabletId,
-        /// Records of other slots are left out.
+        /// Only records in these slots are returned.
         slots: Vec<SlotRange>,
-        /// Where to go on: what the last page's `next` said.
+        /// The `next` value of the previous page, or `None` for the first page.
         cursor: Option<String>,
     },
-    /// Such a process ends.
+    /// Makes `dkcd salvage` exit.
     EndSalvage,
-    /// Prometheus text.
+    /// Returns the node's metrics in the Prometheus text format.
     Metrics,
-    /// What the node did, up to this moment.
+    /// Returns samples of the node's activity up to now.
     History {
-        /// Seconds since the Unix epoch.
+        /// The start of the period, in seconds since the Unix epoch.
         from_s: u64,
-        /// What one sample of the answer covers.
+        /// The number of seconds that each returned sample covers.
         step_s: u64,
     },
-    /// A CHMPX word with its parameters; answers `ControlReply::Text`.
+    /// Runs a CHMPX text command. The reply is [`ControlReply::Text`].
     Word {
-        /// As it was typed; case does not matter.
+        /// The command with its parameters. The command's name is case-insensitive.
         line: String,
     },
-    /// Members, merge and operation as this node knows them. Never asks another node.
+    /// Returns this node's copy of the meta state, without contacting other nodes.
     Meta,
-    /// Takes the lock for a membership operation, for the whole cluster. Idempotent for the same id; refused
-    /// with the name of who holds it.
+    /// Takes the cluster-wide membership lock. Idempotent for the same id. If another operation holds the
+    /// lock, the refusal names its holder.
     BeginOperation {
-        /// Chosen by the caller, so that a retry is the same operation.
+        /// The operation's id. The caller chooses it, and reuses it when it retries.
         id: OperationId,
-        /// For the refusal that others get, as in `ann@admin1`.
+        /// The operator, such as `ann@admin1`. Refusals show it to other operators.
         holder: String,
-        /// In the operator's words.
+        /// A description of the operation, such as `grow c0 by 10.77.0.14:8020`.
         what: String,
     },
-    /// The holder of a membership operation lives. Said at every server, every `HOLDER_SPEAKS_MS`, first
-    /// before it takes the lock.
+    /// A heartbeat from the holder of the membership lock. The shell sends it to every server before it takes
+    /// the lock, and then every `HOLDER_SPEAKS_MS`.
     HoldOperation {
-        /// The id that it begins it with.
+        /// The id that is given to `BeginOperation`.
         id: OperationId,
     },
-    /// Gives it back. Idempotent.
+    /// Releases the membership lock. Idempotent.
     EndOperation {
-        /// The id it was begun with.
+        /// The id that was given to `BeginOperation`.
         id: OperationId,
     },
-    /// The identity of a slave is of no use from now on, at any server. Idempotent.
+    /// Revokes an identity of a slave at all servers. Idempotent.
     RevokeSlave {
-        /// The identity.
+        /// The identity to revoke, or an access id (see [`crate::certificate::access_uri`]).
         uuid: NodeUuid,
-        /// The slave's id, for the refusal that it gets.
+        /// The slave's id, which appears in the refusal that the slave receives.
         id: SlaveId,
-        /// Who revokes it, as in `ann@admin1`.
+        /// The operator who revokes it, such as `ann@admin1`.
         by: String,
     },
-    /// From now on a slave can enrol with this token. Idempotent for the same token.
+    /// Records a token with which slaves can enrol. Idempotent for the same token.
     IssueToken {
-        /// Without its secret.
+        /// The token, with only the hash of its secret.
         token: NewToken,
     },
-    /// A token enrols nobody any more; slaves that it has enrolled stay. Idempotent.
+    /// Revokes a token. Slaves that have already enrolled with it are not affected. Idempotent.
     RevokeToken {
-        /// Which one.
+        /// The token to revoke.
         id: TokenId,
-        /// Who revokes it, as in `ann@admin1`.
+        /// The operator who revokes it, such as `ann@admin1`.
         by: String,
     },
-    /// Tokens and the slaves that they enrolled, as this node knows them, and the slaves that are connected
-    /// to it.
+    /// Returns the tokens and enrolled slaves that this node knows, and the slaves that are connected to it.
     Tokens {
-        /// Without tokens, and of the enrolled slaves only those that are connected. Earlier releases ignore
-        /// it.
+        /// Omits the tokens, and the enrolled slaves that are not connected. Earlier releases ignore it.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         is_brief: bool,
     },
-    /// The program that this node runs, which machines with a token may fetch at the node port.
+    /// Describes this node's executable, which machines with a token may download from the node port.
     Program,
-    /// One change of members. While an operation runs, only changes that name it are carried out.
+    /// Changes the membership. While an operation holds the lock, only its own changes are accepted.
     Change {
-        /// The operation that the change belongs to; `None` is refused while one runs.
+        /// The operation that the change belongs to. `None` is accepted only while the lock is free.
         operation: Option<OperationId>,
-        /// What is changed.
+        /// The change to apply.
         change: MemberChange,
     },
-    /// Asks other servers for their status, as far as this one is connected to them.
+    /// Collects the status of other servers, so that the shell need not log in to each host. Servers that
+    /// this node is not connected to are skipped.
     RollCall {
-        /// `ROLL_CALL_MAX` at most.
+        /// The servers to ask, at most [`ROLL_CALL_MAX`].
         nodes: Vec<NodeId>,
     },
     /// Inspects or repairs this server's replica of a tablet.
     Replica {
-        /// Which tablet.
+        /// The replica's tablet.
         tablet: TabletId,
-        /// What to do.
+        /// The action to perform.
         request: ReplicaRequest,
     },
 }
 
 impl ControlRequest {
-    /// With all members.
+    /// A request for the full status, which lists all members.
     pub const STATUS: ControlRequest = ControlRequest::Status { is_brief: false };
 }
 
@@ -224,9 +228,9 @@ impl ControlRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Blob {
-    /// Bytes that are UTF-8.
+    /// Bytes that are valid UTF-8.
     Text(String),
-    /// RFC 4648, standard alphabet, padded.
+    /// Bytes in base64 (RFC 4648, standard alphabet, padded).
     Base64(String),
 }
 
@@ -234,15 +238,15 @@ pub enum Blob {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ControlReply {
-    /// To `Status`. Boxed, because it is far larger than the others.
+    /// The reply to `Status`. It is boxed because it is far larger than the other variants.
     Status(Box<NodeStatus>),
-    /// To `Ring`; `None` until this node knows one.
+    /// The reply to `Ring`. It is `None` until this node has a ring map.
     Ring(Option<RingMap>),
-    /// Carried out; nothing else to say.
+    /// The request succeeded and has no result.
     Ok,
-    /// What was taken over; nothing when all was in use already.
+    /// The reply to `Reload`.
     Reloaded {
-        /// The names of parameters, and `pairs`.
+        /// The names of the changed settings, such as a parameter or `pairs`. It is empty if nothing changed.
         changed: Vec<String>,
     },
     /// The outcome of a key-value operation.
@@ -250,206 +254,210 @@ pub enum ControlReply {
     Data(Reply),
     /// A page of an export.
     Exported {
-        /// May be none although there are more.
+        /// The page's records. The list may be empty even if more pages follow.
         records: Vec<ExportedRecord>,
-        /// Give this to the next request; `None` after the last page.
+        /// The cursor for the next request, or `None` after the last page.
         next: Option<String>,
     },
-    /// To `Cut`.
+    /// The reply to `Cut`, which describes the new consistent snapshot.
     Cut {
-        /// For its pages.
+        /// The snapshot's id, for `CutPage` and `EndCut`.
         id: u64,
-        /// Every tablet once.
+        /// For each tablet, the server that keeps its part of the snapshot.
         parts: Vec<CutPart>,
-        /// Of the ring map.
+        /// The ring version at which the snapshot was taken.
         ring_version: RingVersion,
-        /// By the clock of the server that took it; milliseconds since the Unix epoch.
+        /// The time of the snapshot at the server that took it, in milliseconds since the Unix epoch.
         taken_at_ms: u64,
     },
-    /// To `CutPage` and `SalvagePage`; `None` if this node does not keep that cut of that tablet, or no
-    /// longer does.
+    /// The reply to `CutPage` and `SalvagePage`. It is `None` if this node does not have, or no longer has,
+    /// that snapshot of the tablet.
     CutPage(Option<CutPage>),
-    /// To `Salvage`.
+    /// The reply to `Salvage`.
     Salvaged(Box<SalvagedServer>),
-    /// All records of an import are written, but for those of keys that exist and were to stay.
+    /// The reply to `Import`. All records were written, except for the keys in `kept`.
     Imported {
-        /// The keys that stayed as they were.
+        /// The existing keys that were left unchanged because of `keeps_existing`.
         kept: Vec<Blob>,
     },
-    /// To `Word` and `Metrics`.
+    /// The reply to `Word` and `Metrics`.
     Text(String),
-    /// `None` until the cluster is founded as far as this node knows.
+    /// The reply to `Meta`. It is `None` until this node knows that the cluster is bootstrapped.
     Meta(Option<Box<MetaView>>),
-    /// To `History`.
+    /// The reply to `History`.
     History(Vec<Sample>),
-    /// To `Tokens`.
+    /// The reply to `Tokens`.
     Tokens(Box<TokensView>),
-    /// To `RollCall`: those that have answered.
+    /// The reply to `RollCall`, with one entry for each server that answered.
     Roll(Vec<Present>),
-    /// To `ReplicaRequest::ReadEntry`.
+    /// The reply to [`ReplicaRequest::ReadEntry`].
     FailedEntry(FailedEntry),
-    /// To `ReplicaRequest::Compare`.
+    /// The reply to [`ReplicaRequest::Compare`].
     Compared(Comparison),
-    /// To `Program`.
+    /// The reply to `Program`.
     Program(ProgramView),
-    /// A node was registered, or had been before.
+    /// The node was registered as a member, now or by an earlier attempt.
     Registered {
-        /// The id it has; on a retry the one of the first time.
+        /// The member's Raft id. A retry returns the same id.
         node_id: NodeId,
     },
-    /// Refused or failed; nothing was changed unless `is_outcome_unknown`.
+    /// The request was refused or has failed. Nothing changed, unless `is_outcome_unknown` is set.
     Error {
-        /// For people.
+        /// A human-readable message.
         message: String,
-        /// The change may or may not have happened: observe before anything is done again.
+        /// Whether the change may have happened anyway. If so, check the current state before you retry.
         is_outcome_unknown: bool,
-        /// No server could carry it out, whatever was asked: the state of the cluster says why.
+        /// Whether no server was able to serve the request. The cause is then the state of the cluster, not
+        /// the request.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         is_unreachable: bool,
     },
 }
 
 impl ControlReply {
-    /// A refusal that changed nothing.
+    /// Returns an error reply for a request that changed nothing.
     pub fn refusal(message: impl Into<String>) -> ControlReply {
         ControlReply::Error { message: message.into(), is_outcome_unknown: false, is_unreachable: false }
     }
 
-    /// The change may or may not have happened.
+    /// Returns an error reply for a change that may or may not have happened.
     pub fn unknown(message: impl Into<String>) -> ControlReply {
         ControlReply::Error { message: message.into(), is_outcome_unknown: true, is_unreachable: false }
     }
 }
 
-/// Tokens and slaves, as one server knows them.
+/// The tokens and slaves that one server knows.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokensView {
-    /// Living ones and dead ones that are remembered, by id.
+    /// All stored tokens, including ended ones, sorted by id.
     pub tokens: Vec<TokenView>,
-    /// Slaves that a token enrolled, by identity.
+    /// The slaves that enrolled with a token, by identity.
     pub enrolled: BTreeMap<NodeUuid, EnrolledSlave>,
-    /// Where slaves of any origin are connected from, by identity.
+    /// The remote address of each connected slave, by identity. This includes slaves that did not use a
+    /// token.
     #[serde(default)]
     pub connected: BTreeMap<NodeUuid, String>,
-    /// When the certificates of these end, in seconds since the Unix epoch. Another server may have signed
-    /// newer ones.
+    /// The expiry time of each connected slave's certificate, in seconds since the Unix epoch. Another server
+    /// may have signed a newer certificate since.
     #[serde(default)]
     pub certificates_until_s: BTreeMap<NodeUuid, i64>,
 }
 
-/// A server's answer to a roll call. It gives one only if it is kept running, did not fail the last time, and
-/// can use the certificate on its disk.
+/// A server's answer to a roll call.
+///
+/// A server answers only if it is supervised, its previous process did not fail, and the certificate on its
+/// disk is usable. Otherwise the shell inspects the host itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Present {
-    /// Brief, and without the configuration in use.
+    /// The server's brief status, without `config_in_use`.
     pub status: NodeStatus,
-    /// Brief.
+    /// The server's brief reply to `Tokens`.
     pub tokens: TokensView,
-    /// SHA-256 of `node.yaml` as it is on the disk, in hex.
+    /// The SHA-256 of the `node.yaml` on disk, in hex.
     pub config_digest: String,
 }
 
-/// An executable.
+/// A description of a node's executable.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProgramView {
-    /// SHA-256 in hex.
+    /// The file's SHA-256, in hex.
     pub digest: String,
-    /// Its size.
+    /// The file's size.
     pub bytes: u64,
-    /// As `uname -m` prints it.
+    /// The processor architecture, as `uname -m` prints it.
     pub architecture: String,
 }
 
-/// Who keeps a tablet of a cut.
+/// The location of one tablet's part of a consistent snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CutPart {
     /// The tablet.
     pub tablet: TabletId,
-    /// Its leader when the cut was taken.
+    /// The server that keeps the part. It was the tablet's leader when the snapshot was taken.
     pub node: NodeId,
 }
 
-/// Records of one tablet and one namespace, as they were when a cut was taken.
+/// A page of records from a consistent snapshot. All belong to one tablet and one namespace.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CutPage {
-    /// Of all these records.
+    /// The namespace of the records.
     pub namespace: Namespace,
-    /// May be none although there are more.
+    /// The page's records. The list may be empty even if more pages follow.
     pub records: Vec<ExportedRecord>,
-    /// Give this to the next request; `None` after the last page.
+    /// The cursor for the next request, or `None` after the last page.
     pub next: Option<String>,
 }
 
-/// A replica on its way from this node to another, while a merge runs.
+/// The progress of a snapshot that this node is sending to a new replica during a merge.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transfer {
     /// The tablet whose state is sent.
     pub tablet: TabletId,
     /// The receiver, a learner.
     pub to: NodeId,
-    /// Of the snapshot, since this transfer began.
+    /// The snapshot bytes sent so far.
     pub bytes_sent: u64,
-    /// An estimate; what is written meanwhile is not in it.
+    /// The estimated size of the snapshot. It does not include writes made during the transfer.
     pub bytes_total: u64,
-    /// Since the transfer began, as measured here.
+    /// The average rate since the transfer began, as measured by the sender.
     pub bytes_per_s: u64,
 }
 
-/// What a node says of itself and of what it sees.
+/// A node's report on itself and on its view of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeStatus {
-    /// Version of the program, as in `dkc --version`.
+    /// The program's version, as in `dkc --version`.
     pub release: String,
-    /// Name in `node.yaml`.
+    /// The cluster's name in `node.yaml`.
     pub cluster: ClusterName,
-    /// Identity of the cluster, in certificates and every Hello.
+    /// The cluster's id, which also appears in certificates and in every `Hello`.
     pub cluster_id: ClusterId,
-    /// Identity of the data directory.
+    /// The identity of the node's data directory.
     pub node_uuid: NodeUuid,
-    /// Process number on its host.
+    /// The process id.
     pub pid: u32,
-    /// Since the process started.
+    /// The seconds since the process started.
     pub uptime_s: u64,
-    /// What only a server or only a slave can say.
+    /// The part of the status that is specific to servers or to slaves.
     pub role: RoleStatus,
-    /// Of the newest ring map this node knows; 0 before it knows one.
+    /// The version of this node's newest ring map, or 0 if it has none.
     pub ring_version: RingVersion,
-    /// Resident memory of the process.
+    /// The resident memory of the process.
     pub memory_bytes: u64,
-    /// What it may use; 0 where nothing is configured for the whole process.
+    /// The memory budget of the whole process, or 0 if none is configured.
     #[serde(default)]
     pub memory_max_bytes: u64,
-    /// Open connections at the node port, or of applications to a slave.
+    /// The number of open connections at a server's node port, or from applications to a slave.
     pub connections: u32,
-    /// The text of the configuration in use: that of the last start, with what was reloaded since. Text, so
-    /// that another release with other parameters can be asked for its status.
+    /// The configuration in use, including reloaded changes. It is YAML text, so that the shell can read the
+    /// status of a release that has other parameters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub config_in_use: Option<String>,
     /// The certificate that new connections use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate: Option<CertificateStatus>,
-    /// `None` in the words of a release before this one.
+    /// The running program and its format versions. Earlier releases do not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub program: Option<RunningProgram>,
 }
 
 impl NodeStatus {
-    /// See `ServerStatus::is_brief`.
+    /// Returns whether this is a server's brief status (see [`ServerStatus::is_brief`]).
     pub fn is_brief(&self) -> bool {
         matches!(&self.role, RoleStatus::Server(server) if server.is_brief)
     }
 }
 
-/// The program that a node runs, which is not what its link names after a deploy.
+/// The program that a node is running. After a deploy, the node's `dkcd` link may point to another program.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunningProgram {
-    /// The first 16 hex digits of its SHA-256, by the directory that it lies in; `None` for one that was not
-    /// deployed.
+    /// The first 16 hex digits of the program's SHA-256, taken from the name of its directory. `None` if the
+    /// program was not installed by a deploy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<String>,
-    /// What it speaks and reads.
+    /// The wire and disk format versions that the program supports.
     pub versions: ProgramVersions,
-    /// What is on a server's disk.
+    /// The format versions on a server's disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<DiskFormats>,
 }
@@ -457,17 +465,17 @@ pub struct RunningProgram {
 /// The certificate that a node uses.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificateStatus {
-    /// In hex.
+    /// The serial number, in hex.
     pub serial: String,
-    /// The server that signed it; `None` for the cluster's CA.
+    /// The server that signed it, or `None` if the cluster's CA did.
     pub issuer: Option<NodeUuid>,
-    /// Seconds since the Unix epoch.
+    /// The start of its validity, in seconds since the Unix epoch.
     pub from_s: i64,
-    /// Seconds since the Unix epoch.
+    /// The end of its validity, in seconds since the Unix epoch.
     pub until_s: i64,
-    /// What a slave may use; empty for servers.
+    /// The namespaces that a slave may use. The list is empty for servers.
     pub namespaces: Vec<Namespace>,
-    /// Why its renewal, which is due, has failed.
+    /// The reason why a due renewal has failed, if it has.
     pub trouble: Option<String>,
 }
 
@@ -476,66 +484,67 @@ pub struct CertificateStatus {
 #[serde(rename_all = "snake_case")]
 #[expect(clippy::large_enum_variant, reason = "there is one, inside the box of `ControlReply::Status`")]
 pub enum RoleStatus {
-    /// Of a node that holds replicas.
+    /// The status of a server.
     Server(ServerStatus),
-    /// Of a node beside applications.
+    /// The status of a slave.
     Slave(SlaveStatus),
 }
 
-/// What a server sees of the ring. Everything but its own replicas may lag behind the cluster.
+/// A server's view of the cluster. Everything except the state of its own replicas may be out of date.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerStatus {
-    /// `No.` of the inventory.
+    /// The server's number (`No.`).
     pub number: MemberNo,
-    /// Its Raft id.
+    /// The server's Raft id.
     pub node_id: NodeId,
-    /// Its node port.
+    /// The address of the server's node port.
     pub address: NodeAddress,
-    /// True once the cluster has been founded as far as this node knows.
+    /// Whether this node knows that the cluster is bootstrapped.
     pub is_founded: bool,
-    /// `None` while this node knows of no leader of the meta group.
+    /// The meta group's leader, or `None` if this node knows of none.
     pub meta_leader: Option<NodeId>,
     /// Every server as this node sees it.
     pub members: Vec<MemberView>,
-    /// `members` has only this server and those that it is connected to, and `merge` is left out.
+    /// Whether this status is brief. If so, `members` lists only this server and the servers that it is
+    /// connected to, and `merge` is omitted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_brief: bool,
     /// The replicas this node holds.
     pub tablets: Vec<TabletStatus>,
-    /// Tablets (all of them) that have no leader as far as this node can tell.
+    /// The tablets of the whole cluster that have no leader, as far as this node knows.
     pub tablets_without_leader: Vec<TabletId>,
-    /// Further server failures that every tablet would survive.
+    /// The number of further server failures that every tablet would survive.
     pub tolerates: u32,
-    /// On the file system of the data directory, for the service's user.
+    /// The space that is available to the service's user on the file system of the data directory.
     pub disk_free_bytes: u64,
-    /// The log stopped acknowledging (full disk): why.
+    /// The reason why the log cannot acknowledge writes, such as a full disk. `None` if the log works.
     pub trouble: Option<String>,
-    /// The merge that runs, as far as this node knows.
+    /// The running merge, as far as this node knows.
     #[serde(default)]
     pub merge: Option<Merge>,
-    /// The membership operation that runs: who does what.
+    /// The membership operation that holds the lock, if any.
     #[serde(default)]
     pub operation: Option<MembershipOperation>,
-    /// For how long this node has not heard the holder of that operation. `None` while it cannot tell: it has
-    /// started a moment ago, or the holder does not say that it lives.
+    /// The time since this node last received a heartbeat from the lock's holder. `None` if this node has
+    /// only just started, or if the holder sends no heartbeats.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holder_silent_ms: Option<u64>,
-    /// The voters of the meta group; earlier releases name none.
+    /// The voters of the meta group. Earlier releases do not report them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub meta_voters: Vec<NodeId>,
-    /// Replicas that this node is sending.
+    /// The snapshots that this node is sending.
     #[serde(default)]
     pub transfers: Vec<Transfer>,
-    /// What it had to do since the process started.
+    /// The requests that this server has received since the process started.
     #[serde(default)]
     pub served: Served,
-    /// `None` in the words of a release before this one.
+    /// The server's disk, clock and network measurements. Earlier releases do not report them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,
-    /// What its replicas take.
+    /// The size of the server's replicas.
     #[serde(default)]
     pub state: StateSize,
-    /// Of the tablets that it leads.
+    /// The quota usage in the tablets that this server leads.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub quotas: Vec<QuotaStatus>,
     /// Replicas that have stopped or that differ from each other.
@@ -543,155 +552,157 @@ pub struct ServerStatus {
     pub replica_problems: ReplicaProblems,
 }
 
-/// The replicas of a server: what lives, and the files it is in.
+/// The logical size of a server's replicas, and the disk space that they use.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateSize {
-    /// About what the records have.
+    /// The approximate size of the live records.
     pub live_bytes: u64,
-    /// With what was replaced and is not cleared away yet; without the Raft log.
+    /// The size of the state files. It includes obsolete data that is not reclaimed yet, but not the Raft
+    /// log.
     pub disk_bytes: u64,
-    /// The free space below which the server takes no more data; 0 if it does not say.
+    /// The free space below which the server accepts no more data, or 0 if the server does not report it.
     #[serde(default)]
     pub reserve_bytes: u64,
 }
 
-/// A command of `DataRequest::Run` beside those of RESP: the version of a key, whatever it holds.
+/// An extra command that [`DataRequest::Run`] accepts. It returns the version of a key of any type.
 pub const VERSION_WORD: &str = "VERSION";
 
-/// A namespace with a quota.
+/// The quota usage of a namespace in the tablets that one server leads.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuotaStatus {
-    /// Its name.
+    /// The namespace.
     pub namespace: Namespace,
-    /// Of the whole namespace.
+    /// The quota of the whole namespace.
     pub quota: dkc_kv::quota::Quota,
-    /// As a quota counts.
+    /// The bytes that count towards the quota.
     pub bytes: u64,
-    /// Keys, ever.
+    /// The total number of keys that were evicted.
     pub evicted: u64,
 }
 
-/// What a server had to do.
+/// A server's request counters since its process started.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Served {
-    /// Read requests that were taken.
+    /// The number of read requests received.
     pub reads: u64,
-    /// Write requests that were taken.
+    /// The number of write requests received.
     pub writes: u64,
-    /// From the proposal of a write by this node as its leader to its answer.
+    /// The latency of the writes for which this node was the leader, from proposal to reply.
     pub write_latency: Latency,
 }
 
-/// A member and what this node sees of it.
+/// A member as this node sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberView {
-    /// As in the ring map.
+    /// The member's entry in the ring map.
     pub node: Node,
-    /// Answered within the last few heartbeats (itself: always).
+    /// Whether the member has answered within the last few heartbeats. This node itself is always up.
     pub is_up: bool,
-    /// For how long this node has had no connection to it, at most since this node has started; `None` for
-    /// one that is up.
+    /// How long this node has had no connection to the member, counted at most from this node's start. `None`
+    /// if the member is up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silent_ms: Option<u64>,
-    /// Tablets that it leads, as far as this node can tell.
+    /// The number of tablets that the member leads, as far as this node knows.
     pub leaders: u32,
-    /// Replicas that the ring map gives it.
+    /// The number of replicas that the ring map assigns to the member.
     pub replicas: u32,
 }
 
-/// A replica on this node.
+/// The status of a replica on this node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TabletStatus {
-    /// Which tablet.
+    /// The replica's tablet.
     pub tablet: TabletId,
-    /// `None` while this node knows of no leader.
+    /// The tablet's leader, or `None` if this node knows of none.
     pub leader: Option<NodeId>,
-    /// Raft term of the replica.
+    /// The replica's Raft term.
     pub term: u64,
-    /// Last entry in this node's log, committed or not.
+    /// The index of the last entry in the replica's log, committed or not.
     pub last_index: u64,
-    /// Last entry that changed the rows.
+    /// The index of the last applied entry.
     pub applied_index: u64,
-    /// Live records, and expired ones that are not removed yet.
+    /// The number of records, including expired records that are not removed yet.
     pub records: u64,
-    /// Keys and values of the records that are counted in `records`.
+    /// The total size of the keys and values of those records.
     #[serde(default)]
     pub bytes: u64,
-    /// Requests that this node was given for it since the replica was opened.
+    /// The number of requests that this node has received for the tablet since the replica was opened.
     #[serde(default)]
     pub operations: u64,
 }
 
-/// What a slave says of itself.
+/// A slave's report on itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlaveStatus {
-    /// Unique in the inventory of the cluster.
+    /// The slave's id, which is unique within the cluster.
     pub id: dkc_base::ids::SlaveId,
-    /// `ADDRESS (protocol)` of each listener that is open.
+    /// The open listeners, each as `ADDRESS (protocol)`.
     pub listeners: Vec<String>,
-    /// Each server and whether a connection to it is open.
+    /// The state of the connection to each server.
     pub servers: Vec<ServerLink>,
-    /// Operations answered to applications since the process started.
+    /// The number of application operations answered since the process started.
     pub operations: u64,
-    /// Open connections of applications, all listeners together.
+    /// The number of open application connections on all listeners.
     pub client_connections: u32,
-    /// From the last byte of what an application has sent together to the last answer.
+    /// The latency of batches of application requests, from a batch's last byte to its last reply.
     #[serde(default)]
     pub latency: Latency,
-    /// The stores that its pairs move away from.
+    /// The upstreams from which the slave's pairs are migrating.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub upstreams: Vec<UpstreamStatus>,
-    /// Where the pairs listen that have refused a command with `CROSSSLOT`.
+    /// The listen addresses of the pairs that have refused a command with `CROSSSLOT`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cross_slot: Vec<String>,
-    /// Its program takes over other pairs when it reloads. Earlier ones read them only when they start, and
-    /// do not say this.
+    /// Whether a reload applies changed pairs. Earlier releases read their pairs only at start, and do not
+    /// report this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reloads_pairs: bool,
 }
 
-/// An existing memcached or Redis behind a pair, and what was found there since the slave started.
+/// The counters of a pair's upstream (an existing memcached or Redis) since the slave started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpstreamStatus {
-    /// Where the pair listens.
+    /// The pair's listen address.
     pub listen: String,
-    /// Where the upstream does.
+    /// The upstream's address.
     pub address: NodeAddress,
-    /// Whether it is notified of writes.
+    /// Whether writes also go to the upstream.
     pub writes: crate::config::UpstreamWrites,
-    /// Keys that it was asked for.
+    /// The number of keys that were looked up in the upstream.
     pub asked: u64,
-    /// Keys that it had.
+    /// The number of keys that the upstream had.
     pub found: u64,
-    /// Keys that were stored in the cluster.
+    /// The number of keys that were copied into the cluster.
     pub stored: u64,
-    /// Keys that it did not answer for, or whose values could not be stored.
+    /// The number of keys whose lookup failed, or whose values could not be stored.
     pub failed: u64,
-    /// Writes that it was told of.
+    /// The number of writes that were forwarded to the upstream.
     pub written: u64,
-    /// Writes that did not reach it.
+    /// The number of writes that did not reach the upstream.
     pub unwritten: u64,
-    /// For how long nothing was found there; from the start on if nothing ever was.
+    /// The seconds since a key was last found in the upstream, or since the start if none was found.
     pub nothing_found_s: u64,
-    /// Why the last exchange with it failed.
+    /// The reason why the last exchange with the upstream failed, if it did.
     pub error: Option<String>,
 }
 
 /// A slave's connection to one server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerLink {
-    /// `No.` of the server.
+    /// The server's number (`No.`).
     pub number: MemberNo,
-    /// Where it connects to.
+    /// The server's address.
     pub address: NodeAddress,
-    /// The handshake is done and the connection is open.
+    /// Whether the connection is open and has completed its handshake.
     pub is_connected: bool,
-    /// Why the last attempt failed; `None` after one that did not.
+    /// The reason why the last connection attempt failed, or `None` if it succeeded.
     pub error: Option<String>,
-    /// Requests to it that another server passed on, because no connection to it was of use.
+    /// The number of requests for this server that were relayed through another server, because no direct
+    /// connection worked.
     #[serde(default)]
     pub relayed: u64,
-    /// Some of them in the last seconds.
+    /// Whether any request was relayed in the last few seconds.
     #[serde(default)]
     pub is_relayed: bool,
 }

@@ -1,4 +1,4 @@
-//! Replicas that have stopped or that differ from each other, and the requests that repair them.
+//! Defines the reports of stopped or diverged replicas, and the requests that repair them.
 
 use dkc_base::ids::{NodeId, TabletId};
 use serde::{Deserialize, Serialize};
@@ -11,12 +11,13 @@ use super::Blob;
 pub enum ReplicaRequest {
     /// Returns the log entry at which the replica has stopped.
     ReadEntry {
-        /// Refused unless the replica has stopped at this index.
+        /// The entry's log index. The request is refused unless the replica has stopped there.
         index: u64,
     },
     /// Makes every replica skip a log entry. Only the tablet's leader accepts it.
     SkipEntry {
-        /// Refused unless the leader has stopped at this index and no reachable replica has passed it.
+        /// The entry's log index. The request is refused unless the leader has stopped there and no reachable
+        /// replica has passed it.
         index: u64,
     },
     /// Replaces the replica's data with a copy of another replica's.
@@ -53,7 +54,7 @@ pub struct StoppedReplica {
     pub tablet: TabletId,
     /// The first log entry that it has not applied.
     pub index: u64,
-    /// Why that entry could not be applied. `None` if the replica only pauses while it is rebuilt.
+    /// The reason why that entry could not be applied. `None` if the replica only pauses while it is rebuilt.
     pub failure: Option<String>,
 }
 
@@ -64,7 +65,7 @@ pub struct FailedEntry {
     pub tablet: TabletId,
     /// The entry's position in that log.
     pub index: u64,
-    /// Why it could not be applied.
+    /// The reason why the entry could not be applied.
     pub failure: String,
     /// A readable description of each write in it. Long ones are shortened.
     pub writes: Vec<String>,
@@ -79,7 +80,7 @@ pub struct Comparison {
     pub tablet: TabletId,
     /// The log index at which every checksum was taken.
     pub index: u64,
-    /// One for each replica that answered.
+    /// The checksum of each replica that answered.
     pub checksums: Vec<ReplicaChecksum>,
     /// Replicas that gave no checksum, for example because their server is down.
     pub missing: Vec<NodeId>,
@@ -90,7 +91,7 @@ pub struct Comparison {
 pub struct ReplicaChecksum {
     /// The server that holds the replica.
     pub node: NodeId,
-    /// In hex.
+    /// The checksum in hex.
     pub checksum: String,
 }
 
@@ -100,7 +101,8 @@ impl Comparison {
         self.checksums.windows(2).any(|pair| pair[0].checksum != pair[1].checksum)
     }
 
-    /// The servers whose checksum more than half of the compared replicas share. Empty if there are none.
+    /// Returns the servers whose checksum is shared by more than half of the compared replicas. The list is
+    /// empty if there is no such majority.
     pub fn majority(&self) -> Vec<NodeId> {
         let sharing = |one: &ReplicaChecksum| -> Vec<NodeId> {
             let equal = self.checksums.iter().filter(|other| other.checksum == one.checksum);
@@ -110,8 +112,8 @@ impl Comparison {
         groups.find(|nodes| nodes.len() * 2 > self.checksums.len()).unwrap_or_default()
     }
 
-    /// Whether this comparison replaces another one. A difference is not forgotten only because one of the
-    /// replicas involved is down.
+    /// Returns whether this comparison replaces an earlier one. A known difference is not cleared merely
+    /// because one of the replicas involved is down.
     pub fn supersedes(&self, earlier: &Comparison) -> bool {
         let covers = earlier.checksums.iter().all(|replica| !self.missing.contains(&replica.node));
         self.index > earlier.index && (covers || self.differs() || !earlier.differs())

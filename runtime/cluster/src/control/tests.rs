@@ -1,3 +1,5 @@
+//! Tests that the JSON of the control socket stays compatible.
+
 use bytes::Bytes;
 use dkc_base::ids::{Namespace, SlaveId};
 use dkc_kv::{Command, Expiry, Fault, Key, Read, Recache, Record, StoreMode, Value, Write};
@@ -5,7 +7,7 @@ use dkc_kv::{Command, Expiry, Fault, Key, Read, Recache, Record, StoreMode, Valu
 use super::*;
 use crate::ring::{ActionProgress, InRing, MemberAction};
 
-/// A value and its JSON, which never changes.
+/// Checks a value against its JSON, which must never change.
 fn check<T>(value: T, want: &str)
 where
     T: Serialize + for<'de> Deserialize<'de> + PartialEq + std::fmt::Debug,
@@ -174,7 +176,7 @@ fn the_json_of_a_status_never_changes() {
             r#""operations":5,"client_connections":1,"latency":{"counts":[],"sum_us":0},"reloads_pairs":true}}"#
         ),
     );
-    // As the release before said it.
+    // This is the JSON of the previous release.
     let before = r#"{"id":0,"listeners":[],"servers":[],"operations":5,"client_connections":1}"#;
     let before: SlaveStatus = serde_json::from_str(before).unwrap();
     assert_eq!((before.latency, before.reloads_pairs), (Latency::default(), false));

@@ -1,18 +1,28 @@
-//! How a server whose directory was put back from an older copy is noticed. Each start is a *run* with a
-//! number, a random id and the end of the log when it began. A server tells the others its runs and how far
-//! its log is synced; they remember the last they heard, and tell it when it comes back. It compares that
-//! with its own runs: a copy lacks what was told after it was made.
+//! Detects a server whose data directory was rolled back, for example by restoring an old disk image.
 //!
-//! *Invariant:* a server tells only what is synced, so no crash makes it fall behind what others remember of
-//! it.
-//! *Invariant:* what does not follow from the remembered never replaces it, so nobody forgets what a copy
-//! lacks.
+//! Each start of a server is a *run*, with a number, a random id and the position at which the log ended when
+//! it began. A server reports its runs and its synced log position to other servers, which remember the
+//! latest report. After a restart, the server compares their records with its own runs. A rolled-back
+//! directory lacks the runs or log entries that were reported after the image was taken.
 //!
-//! Not noticed: a copy that is younger than the last message (250 ms, and up to 5 s if the others lose their
-//! power too), an old copy of a server that is alone, and one whose only witness is down. Waiting for all
-//! others would close the last case and stop a cluster whenever a server restarts while another one is down.
-//! There is no switch to forget what is remembered: replicas would diverge. The servers keep it and not the
-//! meta group, which has no quorum when it matters most.
+//! *Invariant:* a server reports only synced positions, so a crash never leaves it behind the other servers'
+//! records.
+//!
+//! *Invariant:* a record is replaced only by a report that continues it, so a rolled-back server cannot erase
+//! the evidence.
+//!
+//! # Limits
+//!
+//! A rollback is not detected in these cases:
+//!
+//! - The image was taken after the last report. Reports are sent every 250 ms, and up to 5 s of them can be
+//!   lost if the other servers also lose power.
+//! - The cluster has only one server.
+//! - The only server with a newer record is down. Waiting for all servers would close this gap, but would
+//!   block every restart while another server is down.
+//!
+//! There is no option to discard the records, because replicas could then diverge. Each server stores them
+//! itself, because the meta group may have no quorum when they are needed most.
 
 use std::collections::BTreeMap;
 
@@ -30,87 +40,89 @@ mod text;
 
 pub use text::{BadLineage, FORMAT_VERSION};
 
-/// Runs that a server remembers of itself. Of an older one only the end of the log is compared.
+/// The number of its own runs that a server keeps. For a record of an older run, only the log position is
+/// compared.
 pub const RUNS_MAX: usize = 32;
 
-/// A place in a server's log, across all of its groups. It only grows, whatever is truncated or purged.
+/// A position in a server's log, which all its Raft groups share. It only grows, even when entries are
+/// truncated or purged.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LogEnd(pub u64);
 
 /// One start of a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Run {
-    /// Counts the starts of a directory, from 1.
+    /// The number of this start of the data directory, counted from 1.
     pub number: u64,
-    /// Random, because two copies of a directory count alike.
+    /// A random id. Two copies of a directory would use the same `number` for different runs.
     pub id: u64,
-    /// The end of the log when the run began: where the run before it ended.
+    /// The end of the log when this run began, which is also where the previous run ended.
     pub begins: LogEnd,
 }
 
-/// What is remembered of another server: the newest run that it told, and how far its log was synced in it.
+/// The record that one server keeps of another: its latest reported run and its synced log position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
-    /// As in `Run`.
+    /// The [`Run::number`] of the latest reported run.
     pub number: u64,
-    /// As in `Run`.
+    /// The [`Run::id`] of that run.
     pub id: u64,
     /// The end of the synced log.
     pub end: LogEnd,
 }
 
-/// What a server tells the others.
+/// The report of its own runs that a server sends to other servers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tell {
-    /// The oldest first; the last one is the present one.
+    /// The server's runs, oldest first. The last one is the current run.
     pub runs: Vec<Run>,
     /// The end of the synced log.
     pub end: LogEnd,
 }
 
-/// A directory lacks what it once had.
+/// The evidence that a data directory was rolled back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum WentBack {
-    /// It does not know the run.
+    /// Another server remembers the run with this number, but the directory does not have it.
     #[error("start {0} of this server, which this directory knows nothing of")]
     Unknown(u64),
-    /// It knows the run, with less log.
+    /// The directory has the run, but with a shorter log than another server remembers.
     #[error(
         "log that this server wrote in its start {number} (up to {end}), of which this directory has less (up to {here})"
     )]
     Shorter {
-        /// Of the run.
+        /// The number of the run.
         number: u64,
-        /// As remembered.
+        /// The log position that the other server remembers.
         end: u64,
-        /// As it is.
+        /// The log position at which the run ends in this directory.
         here: u64,
     },
 }
 
-/// What came of something that was heard.
+/// The effect of another server's report on the record of that server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Heard {
-    /// Known already, or older, or not a continuation of what is remembered.
+    /// The record is unchanged, because the report is a duplicate, is older, or does not continue it.
     Nothing,
-    /// The log of the known run has grown.
+    /// The run is the same, and its log has grown.
     Further,
-    /// Another run: to be remembered durably before it is answered.
+    /// The server has a new run. The caller must store the record durably before it replies.
     NewRun,
 }
 
-/// The runs of this server, and what it remembers of others.
+/// This server's own runs, and its records of other servers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Lineage {
     runs: Vec<Run>,
     others: BTreeMap<NodeUuid, Mark>,
 }
 
-/// Whether what is remembered is part of these runs, of which the last one has synced up to `end`.
+/// Checks that `runs` contain the history that `mark` records. `end` is the synced position of the last run.
 fn judge(runs: &[Run], end: LogEnd, mark: &Mark) -> Result<(), WentBack> {
     let Some(at) = runs.iter().position(|run| (run.number, run.id) == (mark.number, mark.id)) else {
         return match runs.first() {
-            // Older than all that are kept.
+            // The recorded run is older than all runs that are kept.
             Some(oldest) if mark.number < oldest.number && mark.end <= oldest.begins => Ok(()),
             _ => Err(WentBack::Unknown(mark.number)),
         };
@@ -124,7 +136,7 @@ fn judge(runs: &[Run], end: LogEnd, mark: &Mark) -> Result<(), WentBack> {
 }
 
 impl Lineage {
-    /// Begins a run, at the end of a log of which all is synced.
+    /// Starts a new run. `begins` is the end of the log, which must be fully synced.
     pub fn begin(&mut self, id: u64, begins: LogEnd) {
         let number = self.runs.last().map_or(1, |run| run.number + 1);
         self.runs.push(Run { number, id, begins });
@@ -132,22 +144,22 @@ impl Lineage {
         self.runs.drain(..surplus);
     }
 
-    /// What to tell others.
+    /// Returns the report for other servers. `end` is the end of the synced log.
     pub fn tell(&self, end: LogEnd) -> Tell {
         Tell { runs: self.runs.clone(), end }
     }
 
-    /// Compares what another server remembers of this one with what is here.
+    /// Checks another server's record of this server against the local runs. An error means a rollback.
     pub fn check(&self, remembered: &Mark, end: LogEnd) -> Result<(), WentBack> {
         judge(&self.runs, end, remembered)
     }
 
-    /// What is remembered of another server.
+    /// Returns this server's record of another server.
     pub fn remembered(&self, node: NodeUuid) -> Option<Mark> {
         self.others.get(&node).copied()
     }
 
-    /// Takes what another server tells, if it continues what is remembered.
+    /// Updates the record of `node` from its report, provided that the report continues the record.
     pub fn hear(&mut self, node: NodeUuid, told: &Tell) -> Heard {
         let Some(run) = told.runs.last() else { return Heard::Nothing };
         let mark = Mark { number: run.number, id: run.id, end: told.end };
@@ -160,31 +172,31 @@ impl Lineage {
         if before.is_some_and(|before| before.id == mark.id) { Heard::Further } else { Heard::NewRun }
     }
 
-    /// Forgets other servers, such as those that were removed and never return.
+    /// Discards the records of the servers that `is_kept` rejects, such as removed members.
     pub fn retain(&mut self, is_kept: impl Fn(NodeUuid) -> bool) {
         self.others.retain(|node, _| is_kept(*node));
     }
 }
 
 impl Tell {
-    /// The format version, then postcard.
+    /// Encodes the report as a format version followed by postcard.
     pub fn encode(&self) -> Vec<u8> {
         encode_versioned(self)
     }
 
-    /// Refuses other versions, and bytes behind the value.
+    /// Decodes a report. Other format versions and trailing bytes are errors.
     pub fn decode(bytes: &[u8]) -> Result<Tell, BadBytes> {
         decode_versioned("runs of a server", bytes)
     }
 }
 
 impl Mark {
-    /// An answer to a `Tell`: what was remembered before it.
+    /// Encodes the reply to a [`Tell`], which is the receiver's record from before that report.
     pub fn encode_answer(mark: Option<Mark>) -> Vec<u8> {
         encode_versioned(&mark)
     }
 
-    /// Refuses other versions, and bytes behind the value.
+    /// Decodes the reply to a [`Tell`]. Other format versions and trailing bytes are errors.
     pub fn decode_answer(bytes: &[u8]) -> Result<Option<Mark>, BadBytes> {
         decode_versioned("what is remembered of a server", bytes)
     }

@@ -1,3 +1,5 @@
+//! Tests the detection of rolled-back data directories, and the lineage file.
+
 use super::*;
 
 fn node(n: u32) -> NodeUuid {
@@ -16,7 +18,7 @@ impl Server {
         self.lineage.begin(id, LogEnd(self.end));
     }
 
-    /// Tells another one, and is told what that remembered before.
+    /// Reports to another server, and checks that server's previous record of this one.
     fn tell(&self, other: &mut Server) -> Result<(), WentBack> {
         let remembered = other.lineage.remembered(node(1));
         other.lineage.hear(node(1), &self.lineage.tell(LogEnd(self.end)));
@@ -42,7 +44,7 @@ fn a_server_that_goes_on_is_never_refused() {
         one.start(1000 + id);
     }
     one.tell(&mut other).unwrap();
-    // One that heard of it long ago only, and one that never did.
+    // Also check against a server with a very old record, and against a server with no record.
     let (_, mut absent) = started();
     one.tell(&mut absent).unwrap();
     one.tell(&mut Server::default()).unwrap();
@@ -57,7 +59,7 @@ fn a_copy_of_an_earlier_run_is_refused_by_its_run_or_by_its_log() {
     let mut back = copy.clone();
     back.start(8);
     assert_eq!(back.tell(&mut other), Err(WentBack::Shorter { number: 1, end: 130, here: 100 }));
-    // Also when it has written more than it ever had before it is told.
+    // The rollback is still detected after the new run has written past the recorded position.
     back.end = 500;
     assert_eq!(back.tell(&mut other), Err(WentBack::Shorter { number: 1, end: 130, here: 100 }));
     back.start(9);
@@ -69,7 +71,7 @@ fn a_copy_of_an_earlier_run_is_refused_by_its_run_or_by_its_log() {
     back.end = 500;
     back.start(11);
     assert_eq!(back.tell(&mut other), Err(WentBack::Unknown(2)));
-    // The one that was there first is still welcome.
+    // The original directory is still accepted.
     one.tell(&mut other).unwrap();
 }
 

@@ -1,4 +1,4 @@
-//! The lineage as a small text file, which is replaced as a whole.
+//! Stores a lineage as a small text file with a checksum. The file is always replaced as a whole.
 
 use std::fmt::Write as _;
 
@@ -6,26 +6,26 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Lineage, LogEnd, Mark, Run};
 
-/// The version that is written and read.
+/// The format version of the lineage file. It is the only version that can be read.
 pub const FORMAT_VERSION: u32 = 1;
 const FIRST_WORDS: &str = "dkcd lineage";
 
-/// A file that is not what was written.
+/// An error in parsing a lineage file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadLineage {
-    /// It is damaged, or not ours.
+    /// The file is damaged or is not a lineage file.
     #[error("it is damaged: {0}")]
     Damaged(&'static str),
-    /// A later release wrote it.
+    /// The format version is unknown, probably because a later release wrote the file.
     #[error("it has format version {found}; this program knows {FORMAT_VERSION}")]
     Version {
-        /// As written.
+        /// The version that the file states.
         found: String,
     },
 }
 
 impl Lineage {
-    /// The text of the file.
+    /// Returns the content of the lineage file.
     pub fn render(&self) -> String {
         let mut text = format!("{FIRST_WORDS} {FORMAT_VERSION}\n");
         for Run { number, id, begins } in &self.runs {
@@ -39,7 +39,7 @@ impl Lineage {
         format!("{text}checksum {checksum:016x}\n")
     }
 
-    /// Reads the text of the file.
+    /// Parses the content of a lineage file and verifies its checksum.
     pub fn parse(text: &str) -> Result<Lineage, BadLineage> {
         let first = text.lines().next().unwrap_or_default();
         let version = first

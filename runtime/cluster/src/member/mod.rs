@@ -1,7 +1,9 @@
-//! Members as CHMPX shows them: the state notation, its hexadecimal code, the text blocks of the control
-//! socket and the control words themselves.
+//! Implements the text interface of the control socket: the commands, the status output and the notation of
+//! member states.
 //!
-//! *Invariant:* text for people only; nothing in the cluster decides by it.
+//! The interface imitates CHMPX, the cluster layer of k2hdkc, which dkc succeeds.
+//!
+//! *Invariant:* the rendered states are only for display. No decision in the cluster depends on them.
 
 use std::fmt;
 
@@ -15,29 +17,31 @@ mod word;
 pub use text::{all_status, dump, self_status, status_text, version};
 pub use word::{BadControlWord, ControlWord};
 
-/// A member's state: what the ring map says, and whether it answers.
+/// A member's state in CHMPX's terms. It combines the ring map with the member's liveness.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemberState {
-    /// By the ring map.
+    /// Whether the member is in service, according to the ring map.
     pub in_ring: InRing,
-    /// Whether it answered lately, as one node sees it; not part of the ring map.
+    /// Whether the reporting node has heard from the member recently. The ring map does not store this.
     pub is_up: bool,
-    /// The change under way.
+    /// Whether the member is joining or leaving.
     pub action: MemberAction,
-    /// How far that change is.
+    /// The progress of `action`.
     pub operate: ActionProgress,
-    /// The process runs but does not serve, as with a full disk. (CHMPX: no server program has attached.)
+    /// Whether the process runs but cannot serve, for example because its disk is full. In CHMPX, this means
+    /// that no server program has attached.
     pub is_suspended: bool,
 }
 
 impl MemberState {
-    /// Not suspended: the ring map does not know it.
+    /// Returns the state of a member. `is_suspended` is false, because the ring map does not record it.
     pub fn of(node: &Node, is_up: bool) -> MemberState {
         let Node { in_ring, action, operate, .. } = *node;
         MemberState { in_ring, is_up, action, operate, is_suspended: false }
     }
 
-    /// CHMPX's status word: live 0x1, ring 0x30, action 0x300, operate 0x3000, suspend 0x10000.
+    /// Returns CHMPX's status code. Its masks are 0x1 (live), 0x30 (ring), 0x300 (action), 0x3000 (operate)
+    /// and 0x10000 (suspend).
     pub fn code(&self) -> u32 {
         let ring = match self.in_ring {
             InRing::ServiceOut => 0x10,
@@ -57,9 +61,11 @@ impl MemberState {
         u32::from(self.is_up) | ring | action | operate | if self.is_suspended { 0x1_0000 } else { 0 }
     }
 
-    /// Whether CHMPX's table allows the combination. DOWN while being added, or while data is copied away, is
-    /// not in that table, because CHMPX throws such a member out; here it stays (a crash is not a
-    /// service-out), and NOT SAFE tells the reader that a merge waits for it.
+    /// Returns whether CHMPX's table of valid states contains this combination.
+    ///
+    /// The table has no entry for a member that is down while it is added or while its data is copied away,
+    /// because CHMPX evicts such a member. dkc keeps it, and the label NOT SAFE shows that a merge is waiting
+    /// for it.
     pub fn is_safe(&self) -> bool {
         use ActionProgress as O;
         use MemberAction as A;
@@ -73,7 +79,7 @@ impl MemberState {
         }
     }
 
-    /// `0x21(SAFE -> [SERVICE IN][UP][n/a][Nothing][NoSuspend])`
+    /// Formats the state with its code, such as `0x21(SAFE -> [SERVICE IN][UP][n/a][Nothing][NoSuspend])`.
     pub fn with_code(&self) -> String {
         let safe = if self.is_safe() { "SAFE" } else { "NOT SAFE" };
         format!("{:#x}({safe} -> {})", self.code(), self.words().concat())
@@ -92,7 +98,7 @@ impl MemberState {
     }
 }
 
-/// `[SERVICE IN] [UP] [n/a] [Nothing] [NoSuspend]`
+/// Formats the state as, for example, `[SERVICE IN] [UP] [n/a] [Nothing] [NoSuspend]`.
 impl fmt::Display for MemberState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.words().join(" "))

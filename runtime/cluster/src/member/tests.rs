@@ -1,3 +1,5 @@
+//! Tests the text commands, status output and state codes that follow CHMPX.
+
 use dkc_base::ids::{MemberNo, NodeId, RingVersion, SlaveId, TabletId};
 
 use super::*;

@@ -1,10 +1,14 @@
-//! The text blocks of VERSION, SELFSTATUS, ALLSTATUS and DUMP, in the shape that CHMPX's users know.
+//! Renders the output of VERSION, SELFSTATUS, ALLSTATUS and DUMP in the layout of CHMPX.
 //!
-//! Fields of CHMPX that have no fact here are left out: control port, CUK, custom id seed, endpoints, forward
-//! and reverse peers (a node is its UUID, and has one port); message queues (there are none); hash and
-//! pending hash (a node has tablets, not a place in a hash ring; replicas and leaders stand there instead);
-//! last update (states are entries of a replicated log: the ring version says how new they are); bytes and
-//! times of links (see metrics).
+//! These fields of CHMPX have no equivalent in dkc and are omitted:
+//!
+//! - Control port, CUK, custom id seed, endpoints, and forward and reverse peers. A node is identified by its
+//!   UUID and has one port.
+//! - Message queues, which dkc does not have.
+//! - Hash and pending hash. A node holds tablets instead of a position on a hash ring, so the output shows
+//!   its replicas and leaders.
+//! - Last update. The ring version shows how recent the state is.
+//! - Bytes and times of links. See the metrics instead.
 
 use std::fmt::Write;
 
@@ -14,11 +18,11 @@ use super::{ControlWord, MemberState};
 use crate::control::{MemberView, NodeStatus, RoleStatus, ServerStatus, SlaveStatus, StateSize};
 use crate::ring::{RingMap, TabletPlace};
 
-/// Width of the names in SELFSTATUS, and in ALLSTATUS and DUMP.
+/// The width of the name column in SELFSTATUS. `ALL_WIDTH` is the width in ALLSTATUS and DUMP.
 const SELF_WIDTH: usize = 26;
 const ALL_WIDTH: usize = 23;
 
-/// The answer to a word that only looks; `None` for words that act.
+/// Renders the reply to VERSION, SELFSTATUS, ALLSTATUS or DUMP. Returns `None` for all other commands.
 pub fn status_text(word: &ControlWord, status: &NodeStatus, ring: Option<&RingMap>) -> Option<String> {
     match word {
         ControlWord::Version => Some(version(status)),
@@ -29,12 +33,12 @@ pub fn status_text(word: &ControlWord, status: &NodeStatus, ring: Option<&RingMa
     }
 }
 
-/// The text that `VERSION` answers.
+/// Renders the reply to VERSION.
 pub fn version(status: &NodeStatus) -> String {
     format!("Version {} with TLS\n", status.release)
 }
 
-/// This node, from its own point of view.
+/// Renders the reply to SELFSTATUS, which describes this node.
 pub fn self_status(status: &NodeStatus) -> String {
     let mut block = Block::new(SELF_WIDTH);
     match &status.role {
@@ -78,7 +82,7 @@ fn server_self(block: &mut Block, status: &NodeStatus, server: &ServerStatus) {
     });
 }
 
-/// A node that is not on the ring map (yet) is out of service.
+/// Formats this server's own member state. `me` is `None` while the ring map does not list the server.
 fn own_state(server: &ServerStatus, me: Option<&MemberView>) -> String {
     let Some(me) = me else { return "not on the ring".into() };
     let state = MemberState { is_suspended: server.trouble.is_some(), ..MemberState::of(&me.node, true) };
@@ -125,7 +129,8 @@ fn common(block: &mut Block, status: &NodeStatus, mode: &str) {
     block.line("Mode", &mode);
 }
 
-/// Every server as this node sees it; a slave knows only which it reaches.
+/// Renders the reply to ALLSTATUS, which describes every server as this node sees it. A slave reports only
+/// whether it is connected to each server.
 pub fn all_status(status: &NodeStatus) -> String {
     let mut block = Block::new(ALL_WIDTH);
     block.line("RING Name", &status.cluster);
@@ -170,7 +175,7 @@ fn member_block(block: &mut Block, server: &ServerStatus, member: &MemberView) {
     });
 }
 
-/// Everything: this node, all members, and the ring map tablet by tablet.
+/// Renders the reply to DUMP: this node, all members, and each tablet of the ring map.
 pub fn dump(status: &NodeStatus, ring: Option<&RingMap>) -> String {
     let mut text = format!("{}{}", self_status(status), all_status(status));
     let Some(ring) = ring else {
@@ -193,7 +198,8 @@ pub fn dump(status: &NodeStatus, ring: Option<&RingMap>) -> String {
     text + &block.text
 }
 
-/// `slots 0-1365 epoch 1 on No.1 No.2 No.3, preferred No.1, here: term 2, index 7/7, 3 records`
+/// Formats a tablet, such as `slots 0-1365 epoch 1 on No.1 No.2 No.3, preferred No.1`, followed by the state
+/// of the local replica.
 fn place_line(ring: &RingMap, place: &TabletPlace, role: &RoleStatus) -> String {
     let number = |node: &NodeId| match ring.node(*node) {
         Some(node) => format!("No.{}", node.number),
@@ -214,7 +220,7 @@ fn place_line(ring: &RingMap, place: &TabletPlace, role: &RoleStatus) -> String 
     line + &here(place.tablet, role)
 }
 
-/// Tablets that this node holds and the ring map does not name.
+/// Returns the tablets that this node holds but the ring map does not list.
 fn outside(ring: &RingMap, role: &RoleStatus) -> Vec<TabletId> {
     let RoleStatus::Server(server) = role else { return Vec::new() };
     let held = server.tablets.iter().map(|status| status.tablet);
@@ -230,7 +236,7 @@ fn here(tablet: TabletId, role: &RoleStatus) -> String {
     format!(", here: term {term}, index {applied}/{last}, {records} records")
 }
 
-/// Lines of `name = value`, with the names padded to one width whatever the indent.
+/// A builder for `name = value` lines. The `=` signs are aligned at every level of indentation.
 struct Block {
     text: String,
     indent: usize,
@@ -244,12 +250,12 @@ impl Block {
 
     fn line(&mut self, name: &str, value: &dyn std::fmt::Display) {
         let width = self.width.saturating_sub(self.indent);
-        // Writing to a String cannot fail. A value is always one line.
+        // Control characters are replaced to keep the value on one line. Writing to a `String` cannot fail.
         let value = value.to_string().replace(char::is_control, " ");
         let _ = writeln!(self.text, "{:indent$}{name:<width$}= {value}", "", indent = self.indent);
     }
 
-    /// `name = {` … `}`, the lines inside indented by four.
+    /// Writes `name = {`, the inner lines indented by four spaces, and `}`.
     fn group(&mut self, name: &str, inside: impl FnOnce(&mut Block)) {
         self.line(name, &"{");
         self.indent += 4;
@@ -258,7 +264,7 @@ impl Block {
         let _ = writeln!(self.text, "{:indent$}}}", "", indent = self.indent);
     }
 
-    /// A headline, the lines below it indented by two.
+    /// Writes a heading, and the inner lines indented by two spaces.
     fn head(&mut self, headline: &str, inside: impl FnOnce(&mut Block)) {
         let _ = writeln!(self.text, "{headline}");
         self.nested(inside);

@@ -1,57 +1,59 @@
-//! The words of the control socket, as CHMPX has them: one line, case does not matter.
+//! Parses the text commands of the control socket. They are the commands of CHMPX: one line each, and
+//! case-insensitive.
 
 use dkc_base::ids::NodeAddress;
 
-/// How much of an unknown word an error repeats.
+/// The maximum number of characters of invalid input that an error message quotes.
 const UNKNOWN_SHOWN_MAX_CHARS: usize = 64;
 
-/// A control line that was understood.
+/// A parsed text command of the control socket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ControlWord {
-    /// Release of the node.
+    /// Shows the node's release.
     Version,
-    /// State of the node that is asked.
+    /// Shows the state of the node that receives the command.
     SelfStatus,
-    /// State of every member.
+    /// Shows the state of every member.
     AllStatus,
-    /// Does nothing: every node reports its state as soon as it changes.
+    /// Does nothing, because nodes report their state as soon as it changes.
     UpdateStatus,
-    /// Everything the node knows, for diagnosis.
+    /// Shows the node's state, all members and the ring map, for diagnosis.
     Dump,
-    /// The node that is asked joins the ring with the next merge.
+    /// Makes the receiving node join the ring with the next merge.
     ServiceIn,
-    /// Without an address an error, as in CHMPX.
+    /// Makes the member at this address leave the ring with the next merge. As in CHMPX, the address is
+    /// required.
     ServiceOut(NodeAddress),
     /// Computes the target placement and starts copying replicas.
     Merge,
-    /// Switches to the target placement; cannot be aborted.
+    /// Switches to the target placement (COMPMERGE). This cannot be aborted.
     CompleteMerge,
-    /// Drops the copies and keeps the old placement; refused after COMPMERGE.
+    /// Drops the new replicas and keeps the old placement. This is refused after COMPMERGE.
     AbortMerge,
-    /// Automerge stops in the whole cluster.
+    /// Pauses automerge in the whole cluster.
     SuspendMerge,
-    /// Automerge goes on.
+    /// Resumes automerge.
     NoSuspendMerge,
 }
 
-/// Why a line is not a control word, in CHMPX's own words.
+/// The reason why a line is not a valid text command. The messages follow CHMPX.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadControlWord {
-    /// The word is none of CHMPX's.
+    /// The command is unknown.
     #[error("Unknown command({0})")]
     Unknown(String),
-    /// SERVICEOUT needs to know which server.
+    /// SERVICEOUT was given without an address.
     #[error(
         "ERROR: SERVICEOUT command must have parameter as server/ctlport.(ex: \"SERVICEOUT servername.fqdn:ctlport\")"
     )]
     NoAddress,
-    /// Too many, or malformed.
+    /// The command has too many parameters, or a malformed one.
     #[error("ERROR: Parameters are wrong. {0}")]
     Parameters(String),
 }
 
 impl ControlWord {
-    /// One line, without its end.
+    /// Parses one line, without its line ending.
     pub fn parse(line: &str) -> Result<ControlWord, BadControlWord> {
         let mut words = line.split_whitespace();
         let first = words.next().unwrap_or_default();

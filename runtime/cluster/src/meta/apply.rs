@@ -1,5 +1,4 @@
-//! Which command goes where, and the two rules that precede them: the cluster is founded, and the
-//! operation that runs is the one that asks.
+//! Dispatches meta commands to their handlers, and implements the membership lock.
 
 use std::sync::Arc;
 
@@ -11,7 +10,7 @@ use crate::ring::RingMap;
 pub(super) type Outcome = Result<MetaReply, Refused>;
 
 impl MetaState {
-    /// Carries out one command of the log.
+    /// Applies one command from the meta group's log and returns its reply.
     pub fn apply(&mut self, command: &MetaCommand) -> MetaReply {
         let before = self.marks();
         let reply = self.try_apply(command).unwrap_or_else(MetaReply::Refused);
@@ -20,7 +19,7 @@ impl MetaState {
             before.0 <= after.0 && before.1 <= after.1 && before.2 <= after.2,
             "{command:?} took ring version, next id and removed nodes from {before:?} to {after:?}"
         );
-        // These come for each tablet, or each move, and leave the map alone.
+        // Skip the check after commands that are frequent (one per tablet or move) and never change the map.
         if !matches!(
             command,
             MetaCommand::TabletFounded { .. }
@@ -33,7 +32,8 @@ impl MetaState {
         reply
     }
 
-    /// What only grows: the ring version, the next node id, the number of nodes removed.
+    /// Returns the values that must never decrease: the ring version, the next node id and the number of
+    /// removed members.
     fn marks(&self) -> (u64, u64, usize) {
         (self.ring().map_or(0, |ring| ring.version.0), self.next_node_id.0, self.removed.len())
     }
@@ -127,6 +127,8 @@ impl MetaState {
         Ok(MetaReply::Done)
     }
 
+    /// Refuses a change unless it names the operation that holds the lock, or names none while the lock is
+    /// free.
     fn check_operation(&self, asked: Option<OperationId>) -> Result<(), Refused> {
         match (&self.operation, asked) {
             (None, None) => Ok(()),

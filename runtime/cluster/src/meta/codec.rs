@@ -1,5 +1,8 @@
-//! Bytes of the meta group: one version byte, then postcard. Snapshots, log entries and answers all begin
-//! with the version, so that a later release can read what an older one wrote.
+//! Encodes the meta group's state, log entries and replies.
+//!
+//! Each value is a version byte followed by postcard, so that a later release can read the data of an earlier
+//! one. The state's version rises only when a newer feature is first used. Each version appends to the
+//! previous layout.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,64 +14,66 @@ use serde::de::DeserializeOwned;
 
 use super::{MetaCommand, MetaReply, MetaState, Splits, Tokens};
 
-/// A state in which identities are revoked: they follow after what version 1 holds.
+/// The state version that appends the revoked identities to the layout of version 1.
 const STATE_WITH_REVOKED: u8 = 2;
 
-/// A state of a cluster that has split a tablet: revoked identities and splits follow.
+/// The state version that also appends the splits.
 const STATE_WITH_SPLITS: u8 = 3;
 
-/// A state of a cluster that has issued a token: revoked identities, splits and tokens follow.
+/// The state version that also appends the tokens.
 const STATE_WITH_TOKENS: u8 = 4;
 
-/// A state with pages of enrolled slaves: the range of their numbers follows, and each is a row of its own.
+/// The state version that also appends the range of page numbers of enrolled slaves. Each page is stored in
+/// its own row.
 const STATE_WITH_PAGES: u8 = 5;
 
-/// A state of a cluster whose leader has planned a merge; it holds what the one before does.
+/// The state version after the first `PlannedMerge`. Its layout is the same as in the previous version.
 const STATE_WITH_PLANS: u8 = 6;
 
-/// The newest version of a state.
+/// The newest version of the encoded meta state that this program reads and writes.
 pub const META_STATE_NEWEST: u8 = STATE_WITH_PLANS;
 
-/// The row of group 0's keyspace that holds the state: some twenty bytes for each tablet.
+/// The key of the row in group 0 that stores the meta state. The row takes about twenty bytes per tablet.
 pub const META_ROW: &[u8] = b"meta";
 
 fn page_row(number: u32) -> Vec<u8> {
     [META_ROW, b" enrolled ", &number.to_be_bytes()].concat()
 }
 
-/// The version that is written. Every version that was ever released stays readable.
+/// The version byte of commands, replies, and a state that uses no newer feature. Every released version
+/// stays readable.
 pub const META_FORMAT_VERSION: u8 = 1;
 
-/// Bytes that are not what they should be.
+/// An error in decoding a value that consists of a version byte and postcard.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadBytes {
-    /// There is not even a version byte.
+    /// The input is empty, so it has no version byte.
     #[error("the {what} is empty")]
     Empty {
-        /// What was being decoded.
+        /// The kind of value that was being decoded.
         what: &'static str,
     },
-    /// Written by a later release, or not by dkc.
+    /// The version is unknown. A later release or another program wrote the data.
     #[error("the {what} has format version {found}; this program knows 1 to {META_FORMAT_VERSION}")]
     Version {
-        /// What was being decoded.
+        /// The kind of value that was being decoded.
         what: &'static str,
         /// The version byte.
         found: u8,
     },
-    /// The version is known, but not the rest.
+    /// The version is known, but the remaining bytes are invalid.
     #[error("the {what} is damaged: {why}")]
     Damaged {
-        /// What was being decoded.
+        /// The kind of value that was being decoded.
         what: &'static str,
-        /// For people.
+        /// A description of the problem.
         why: String,
     },
 }
 
-/// The format version, then postcard.
+/// Encodes a value as the format version followed by postcard.
 pub(crate) fn encode_versioned<T: Serialize>(value: &T) -> Vec<u8> {
-    // Writing to memory cannot fail, and every length of these types is known beforehand.
+    // Writing to memory cannot fail, and all sequences in these types have a known length.
     postcard::to_extend(value, vec![META_FORMAT_VERSION]).expect("plain data always encodes")
 }
 
@@ -85,8 +90,8 @@ pub(crate) fn decode_versioned<T: DeserializeOwned>(what: &'static str, bytes: &
 }
 
 impl MetaState {
-    /// The lowest version that holds all there is: what follows the state stands in the order of the
-    /// versions.
+    /// Returns the lowest format version that can represent this state. Earlier releases can therefore read
+    /// the state until a newer feature is used.
     pub fn format_version(&self) -> u8 {
         if self.has_planned_merge {
             STATE_WITH_PLANS
@@ -103,7 +108,7 @@ impl MetaState {
         }
     }
 
-    /// The format version, then the state without its pages.
+    /// Encodes the state for [`META_ROW`]. The pages of enrolled slaves are not included.
     pub fn encode(&self) -> Vec<u8> {
         fn append<T: Serialize>(value: &T, bytes: Vec<u8>) -> Vec<u8> {
             postcard::to_extend(value, bytes).expect("plain data always encodes")
@@ -125,7 +130,7 @@ impl MetaState {
         bytes
     }
 
-    /// The rows to write, or with `None` to remove, where those of `before` are stored.
+    /// Returns the row changes that turn the stored state `before` into this state. `None` deletes a row.
     pub fn rows_since(&self, before: &MetaState) -> BTreeMap<Vec<u8>, Option<Bytes>> {
         let (now, before) = (&self.tokens.pages.0, &before.tokens.pages.0);
         let forgotten = before.keys().filter(|number| !now.contains_key(number));
@@ -136,12 +141,13 @@ impl MetaState {
         rows
     }
 
-    /// `decode_with`, of a state without pages.
+    /// Decodes a state that has no pages of enrolled slaves. See [`MetaState::decode_with`].
     pub fn decode(bytes: &[u8]) -> Result<Self, BadBytes> {
         Self::decode_with(bytes, |_| Ok(None))
     }
 
-    /// Reads what any release wrote into `META_ROW`; `row` gives the other rows, or why it cannot.
+    /// Decodes the content of [`META_ROW`], as written by this or an earlier release. `row` reads the rows
+    /// that hold the pages of enrolled slaves.
     pub fn decode_with(
         bytes: &[u8],
         row: impl Fn(&[u8]) -> Result<Option<Bytes>, String>,
@@ -185,11 +191,11 @@ impl MetaState {
 macro_rules! versioned {
     ($name:ident, $what:literal) => {
         impl $name {
-            /// `META_FORMAT_VERSION`, then postcard.
+            /// Encodes the value as [`META_FORMAT_VERSION`] followed by postcard.
             pub fn encode(&self) -> Vec<u8> {
                 encode_versioned(self)
             }
-            /// Refuses other versions, and bytes behind the value.
+            /// Decodes a value. Other format versions and trailing bytes are errors.
             pub fn decode(bytes: &[u8]) -> Result<Self, BadBytes> {
                 decode_versioned($what, bytes)
             }

@@ -1,5 +1,6 @@
-//! What may be asked of the meta group and what it answers. The order of the variants is the format of the
-//! log: new ones go to the end.
+//! Defines the commands of the meta group and its replies.
+//!
+//! The order of the variants is part of the log format, so add new variants at the end.
 
 use dkc_base::ids::{
     ClusterId, MemberNo, Namespace, NodeAddress, NodeId, NodeUuid, RingVersion, SlaveId, TabletId,
@@ -12,44 +13,46 @@ use super::tokens::NewToken;
 use crate::config::ServerEntry;
 use crate::token::{SecretHash, TokenId};
 
-/// The id of a membership operation, chosen by who begins it, the same when they retry.
+/// The id of a membership operation. The caller chooses it, and reuses it when it retries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct OperationId(pub Uuid);
 
-/// How often the holder of a membership operation says at every server that it lives.
+/// The interval at which the holder of the membership lock sends a heartbeat to every server.
 pub const HOLDER_SPEAKS_MS: u64 = 5_000;
-/// A holder that no server has heard for so long has ended: others may go on with its operation, or take it
-/// back.
+/// If no server has received a heartbeat for this long, the lock's holder counts as gone. Another operator
+/// may then continue or abort the operation.
 pub const HOLDER_SILENT_MS: u64 = 30_000;
-/// The version of a UUID that is made as its maker likes (RFC 9562).
+/// The version number of custom UUIDs (RFC 9562).
 const CUSTOM_UUID: usize = 8;
 
 impl OperationId {
-    /// Of a holder that says that it lives (`HOLDER_SPEAKS_MS`). The id tells it, because shells of earlier
-    /// releases do not: their silence means nothing.
+    /// Creates the id of an operation whose holder sends heartbeats (see [`HOLDER_SPEAKS_MS`]).
+    ///
+    /// The UUID's version records this fact. Shells of earlier releases send no heartbeats, so their silence
+    /// must not be taken for a crash.
     pub fn of_speaking_holder(random: Uuid) -> OperationId {
         OperationId(uuid::Builder::from_custom_bytes(random.into_bytes()).into_uuid())
     }
 
-    /// Whether its holder says that it lives.
+    /// Returns whether the operation's holder sends heartbeats.
     pub fn has_speaking_holder(self) -> bool {
         self.0.get_version_num() == CUSTOM_UUID
     }
 }
 
-/// A member that the cluster begins with.
+/// An initial member of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Founder {
-    /// Assigned at registration, never reused.
+    /// The member's Raft id. It is assigned at registration and never reused.
     pub node_id: NodeId,
-    /// Identity of its data directory.
+    /// The identity of the member's data directory.
     pub uuid: NodeUuid,
-    /// Unique among the members of today.
+    /// The number (`No.`) that operators use. It must be unique.
     pub number: MemberNo,
-    /// Its node port; unique among the members of today.
+    /// The address of the member's node port. It must be unique.
     pub address: NodeAddress,
-    /// Failure domain for placement.
+    /// The member's failure domain, used for placement.
     pub zone: Option<String>,
 }
 impl From<&ServerEntry> for Founder {
@@ -64,223 +67,236 @@ impl From<&ServerEntry> for Founder {
     }
 }
 
-/// One entry of the meta group's log. Reports of the merge driver name the merge, so that a late one about an
-/// aborted merge cannot count for the next.
+/// One entry of the meta group's log.
+///
+/// The merge driver's reports name their merge, so that a late report about an aborted merge cannot affect
+/// the next one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MetaCommand {
-    /// Makes the ring map. Idempotent for the same cluster and the same founders, in any order.
+    /// Bootstraps the cluster by creating the first ring map. Idempotent for the same cluster and the same
+    /// initial members, in any order.
     Found {
-        /// Minted by the shell at `register cluster`.
+        /// The cluster's id, which the shell generates in `register cluster`.
         cluster: ClusterId,
-        /// At least one, all in service from the beginning.
+        /// The initial members. There must be at least one, and all start in service.
         nodes: Vec<Founder>,
-        /// 1 to 16,384; can never change.
+        /// The initial number of tablets, from 1 to 16,384. Splits add more later.
         tablets: u16,
-        /// 1 to `REPLICAS_MAX`; with fewer members each holds everything.
+        /// The replicas per tablet, from 1 to `REPLICAS_MAX`. With fewer members, each holds every tablet.
         replicas: u32,
     },
-    /// The tablet's group has been initialised. Idempotent.
+    /// Reports that an initial tablet's Raft group has been initialised. Idempotent.
     TabletFounded {
-        /// Whose group its first leader has initialised.
+        /// The tablet, which now has its first leader.
         tablet: TabletId,
     },
     /// Takes the lock for a membership operation. Idempotent for the same id.
     BeginOperation {
-        /// Minted by the caller; a retry uses the same one.
+        /// The operation's id. A retry must use the same id.
         id: OperationId,
-        /// For the refusal that others get, as in `ann@admin1`.
+        /// The operator, such as `ann@admin1`. Refusals show it to other operators.
         holder: String,
-        /// In the operator's words.
+        /// A description of the operation, such as `grow c0 by 10.77.0.14:8020`.
         what: String,
     },
-    /// Gives the lock back. Idempotent: an operation that does not run has ended.
+    /// Releases the lock. Succeeds without effect if this operation does not hold it.
     EndOperation {
-        /// The id it was begun with.
+        /// The id that was given to `BeginOperation`.
         id: OperationId,
     },
-    /// A change of members. While an operation runs, only changes that name it are carried out.
+    /// Changes the membership. While an operation holds the lock, only its own changes are accepted.
     Change {
-        /// The operation that the change belongs to; `None` is refused while one runs.
+        /// The operation that the change belongs to. `None` is accepted only while the lock is free.
         operation: Option<OperationId>,
-        /// What is changed.
+        /// The change to apply.
         change: MemberChange,
     },
-    /// Driver: the new replicas of a tablet have been added to its group as learners. Idempotent.
+    /// The merge driver reports that it has added a tablet's new replicas as learners. Idempotent.
     MoveStarted {
-        /// `Merge::id` of the merge that the driver carries out.
+        /// The [`Merge::id`](super::Merge::id) of the merge that the report belongs to.
         merge: RingVersion,
         /// The tablet that moves.
         tablet: TabletId,
     },
-    /// Driver: they have caught up. Idempotent.
+    /// The merge driver reports that a tablet's learners have caught up. Idempotent.
     CaughtUp {
-        /// `Merge::id` of the merge that the driver carries out.
+        /// The [`Merge::id`](super::Merge::id) of the merge that the report belongs to.
         merge: RingVersion,
         /// The tablet that moves.
         tablet: TabletId,
     },
-    /// Driver, after COMPMERGE: the tablet's group has its new voters. Idempotent.
+    /// The merge driver reports, after COMPMERGE, that a tablet's Raft group has its new voters. Idempotent.
     MoveDone {
-        /// `Merge::id` of the merge that the driver carries out.
+        /// The [`Merge::id`](super::Merge::id) of the merge that the report belongs to.
         merge: RingVersion,
         /// The tablet that moves.
         tablet: TabletId,
     },
-    /// Whether a merge begins and completes by itself after SERVICEIN and SERVICEOUT.
+    /// Sets whether MERGE and COMPMERGE follow automatically after SERVICEIN and SERVICEOUT.
     SetAutomerge {
         /// The new setting, cluster-wide.
         is_on: bool,
     },
-    /// Driver, before it touches a group's membership: changes nothing, and is refused when that move is no
-    /// longer wanted. A node whose view of the meta group is behind learns it here.
+    /// The merge driver asks whether a move is still wanted, before it changes a Raft group's members.
+    ///
+    /// The command changes nothing. Its refusal stops a server whose copy of the meta state is out of date.
     ConfirmMove {
-        /// `Merge::id` of the merge that the driver carries out.
+        /// The [`Merge::id`](super::Merge::id) of the merge that the move belongs to.
         merge: RingVersion,
         /// The tablet that moves.
         tablet: TabletId,
     },
-    /// A node is about to drop a replica that its ring map does not give it: refused when it is wanted after
-    /// all. From then on the replica is not given back before `ReplicaDropped`.
+    /// A server asks for permission to drop a replica that its ring map no longer assigns to it.
+    ///
+    /// The command is refused if the replica is still needed. Otherwise the server gets no new replica of the
+    /// tablet until it has sent `ReplicaDropped`.
     LeaveReplica {
         /// The tablet of the replica.
         tablet: TabletId,
         /// The node that drops it.
         node: NodeId,
     },
-    /// A node has dropped the replica that it had to give up at that ring version. Idempotent.
+    /// A server reports that it has deleted a replica. Idempotent.
     ReplicaDropped {
         /// The tablet of the replica.
         tablet: TabletId,
         /// The node that dropped it.
         node: NodeId,
-        /// `Leaving::since`, so that a late report cannot count for a later replica.
+        /// The replica's [`Leaving::since`](super::Leaving::since). It keeps a late report from being counted
+        /// for a later replica.
         since: RingVersion,
     },
-    /// The identity of a slave is of no use from now on. Idempotent.
+    /// Revokes an identity of a slave permanently. Idempotent.
     RevokeSlave {
-        /// The identity.
+        /// The identity to revoke, or an access id (see [`crate::certificate::access_uri`]).
         uuid: NodeUuid,
-        /// The id that operators know it by.
+        /// The slave's id, as shown to operators.
         id: SlaveId,
-        /// Who revokes it, as in `ann@admin1`.
+        /// The operator who revokes it, such as `ann@admin1`.
         by: String,
     },
-    /// The tablet that comes of a split has a leader. Idempotent.
+    /// Reports that the new tablet of a split has a leader, which adds it to the ring map. Idempotent.
     TabletSplit {
-        /// `Split::child`.
+        /// The id of the new tablet.
         child: TabletId,
     },
-    /// From now on a slave can enrol with this token. Idempotent for the same token.
+    /// Records a token with which slaves can enrol. Idempotent for the same token.
     IssueToken {
-        /// Without its secret.
+        /// The token, with only the hash of its secret.
         token: NewToken,
-        /// The clock of the server that was asked.
+        /// The time at the proposing server, in milliseconds since the Unix epoch.
         now_ms: u64,
     },
-    /// A token enrols nobody any more. Idempotent. Slaves that it has enrolled stay.
+    /// Revokes a token. Slaves that have already enrolled with it are not affected. Idempotent.
     RevokeToken {
-        /// Which one.
+        /// The token to revoke.
         id: TokenId,
-        /// Who revokes it, as in `ann@admin1`.
+        /// The operator who revokes it, such as `ann@admin1`.
         by: String,
     },
-    /// Marks tokens whose time has come as expired, permanently. Idempotent.
+    /// Permanently marks the tokens whose lifetime has ended as expired. Idempotent.
     ExpireTokens {
-        /// The clock of the server that noticed.
+        /// The time at the proposing server, in milliseconds since the Unix epoch.
         now_ms: u64,
     },
-    /// Takes one use of a token for a slave. Idempotent for the same slave.
+    /// Enrols a slave, which consumes one use of a token. Idempotent for the same slave.
     RedeemToken {
-        /// What the token names.
+        /// The token's id.
         id: TokenId,
-        /// Of the secret that was shown.
+        /// The hash of the secret that the slave presented.
         hash: SecretHash,
-        /// The identity that comes of the slave's key.
+        /// The slave's identity, which is derived from its key.
         slave: NodeUuid,
-        /// The clock of the server that was asked.
+        /// The time at the proposing server, in milliseconds since the Unix epoch.
         now_ms: u64,
     },
-    /// A server listens at another address. Two may have the same one while they swap theirs. Idempotent;
-    /// from `WIRE_VERSION_MOVED` on.
+    /// Records a server's new address. Two servers may share an address while they swap theirs. Idempotent.
+    /// Requires `WIRE_VERSION_MOVED`.
     Moved {
-        /// The server that says so.
+        /// The server that has moved.
         node: NodeId,
-        /// Its node port.
+        /// The new address of its node port.
         address: NodeAddress,
     },
-    /// `RedeemToken`, after which slaves are remembered in pages. From `WIRE_VERSION_PAGES` on.
+    /// Enrols a slave like `RedeemToken`, and stores this and all later slaves in pages. Requires
+    /// `WIRE_VERSION_PAGES`.
     RedeemTokenToPage {
-        /// What the token names.
+        /// The token's id.
         id: TokenId,
-        /// Of the secret that was shown.
+        /// The hash of the secret that the slave presented.
         hash: SecretHash,
-        /// The identity that comes of the slave's key.
+        /// The slave's identity, which is derived from its key.
         slave: NodeUuid,
-        /// The clock of the server that was asked.
+        /// The time at the proposing server, in milliseconds since the Unix epoch.
         now_ms: u64,
     },
-    /// `MemberChange::Merge` with its placement. From `WIRE_VERSION_PLANS` on.
+    /// Starts a merge like [`MemberChange::Merge`], but with a precomputed placement. Requires
+    /// `WIRE_VERSION_PLANS`.
     PlannedMerge {
-        /// As in `Change`.
+        /// The operation that the merge belongs to. `None` is accepted only while the lock is free.
         operation: Option<OperationId>,
-        /// Of the meta group's leader.
+        /// The placement that the meta group's leader has computed.
         plan: MergePlan,
     },
 }
 
-/// What changes members: CHMPX's control words, registration and removal.
+/// A change of the cluster's members or tablets. The variants from `ServiceIn` to `NoSuspendMerge` are the
+/// control commands of CHMPX.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberChange {
-    /// A new node joins as `[SERVICE OUT]`, under an id that was never given out. Idempotent for the same
-    /// UUID.
+    /// Adds a new member in the state `[SERVICE OUT]`. Idempotent for the same UUID, id, number and address.
     RegisterNode {
-        /// At least the next free one.
+        /// The member's Raft id. It must be higher than every id that was used before.
         node_id: NodeId,
-        /// Refused if it was ever removed.
+        /// The identity of its data directory. The UUID of a removed member is refused.
         uuid: NodeUuid,
-        /// Refused if a member has it.
+        /// Its operator-facing number, which no current member may have.
         number: MemberNo,
-        /// Refused if a member has it.
+        /// The address of its node port, which no current member may have.
         address: NodeAddress,
-        /// Failure domain for placement.
+        /// Its failure domain, used for placement.
         zone: Option<String>,
     },
-    /// The node joins the ring with the next merge: `[ADD] [Pending]`.
+    /// Marks a member as `[ADD] [Pending]`, so that the next merge gives it replicas. If the member is
+    /// `[DELETE] [Pending]`, this cancels its departure instead.
     ServiceIn {
         /// A registered member.
         node: NodeId,
     },
-    /// The node leaves the ring with the next merge: `[DELETE] [Pending]`.
+    /// Marks a member as `[DELETE] [Pending]`, so that the next merge moves its replicas away. If the member
+    /// is `[ADD] [Pending]`, this takes it out of service at once.
     ServiceOut {
-        /// Refused for the last member in service.
+        /// A registered member. The last member in service is refused.
         node: NodeId,
     },
     /// Computes the target placement and starts copying replicas.
     Merge,
-    /// Switches to the target placement: refused before every new replica has caught up; cannot be aborted.
+    /// Switches to the target placement (COMPMERGE). It is refused until every new replica has caught up, and
+    /// cannot be aborted.
     CompleteMerge,
-    /// Drops the new replicas; refused after COMPMERGE.
+    /// Cancels the merge and drops its new replicas. It is refused after COMPMERGE.
     AbortMerge,
-    /// Automerge waits, until NOSUSPENDMERGE.
+    /// Pauses automerge until NOSUSPENDMERGE.
     SuspendMerge,
-    /// Automerge goes on, also where an ABORTMERGE held it.
+    /// Resumes automerge, whether SUSPENDMERGE or ABORTMERGE paused it.
     NoSuspendMerge,
-    /// Takes a `[SERVICE OUT]` node off the registry; its UUID is refused from then on. Idempotent.
+    /// Removes a member from the ring map. Its UUID is refused from then on. Idempotent.
     RemoveNode {
-        /// Out of service, with no replica left.
+        /// The member, which must be `[SERVICE OUT]` and have no replicas in the ring map.
         node: NodeId,
     },
-    /// Cuts a tablet in the middle of its slots; refused while anything moves. Idempotent for the same child.
+    /// Starts to split a tablet in the middle of its slots. It is refused during a merge. Idempotent for the
+    /// same child.
     SplitTablet {
-        /// It keeps the lower half.
+        /// The tablet to split. It keeps the lower half.
         tablet: TabletId,
-        /// The id of the upper half: the next one that no tablet ever had.
+        /// The id of the new tablet for the upper half. It must be the next unused id.
         child: TabletId,
     },
 }
 
 impl MemberChange {
-    /// The operator's word for it.
+    /// Returns the name of the change as operators see it, such as `SERVICEIN`.
     pub fn word(&self) -> &'static str {
         match self {
             MemberChange::RegisterNode { .. } => "registering a node",
@@ -300,118 +316,119 @@ impl MemberChange {
 /// The outcome of an applied command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MetaReply {
-    /// Carried out, or had been carried out before.
+    /// The command was applied, now or by an earlier attempt.
     Done,
-    /// The node is a member.
+    /// The node is registered as a member.
     Registered {
-        /// On a retry the id of the first time.
+        /// The member's Raft id. A retry returns the same id.
         node_id: NodeId,
     },
-    /// Nothing was changed.
+    /// The command was refused.
     Refused(Refused),
-    /// The token was good: the slave may have a certificate.
+    /// The token was accepted, so the slave may be given a certificate.
     Enrolled {
-        /// On a retry the id of the first time.
+        /// The slave's id. A retry returns the same id.
         slave: SlaveId,
-        /// What the certificate is bound to.
+        /// The namespaces that the certificate must be restricted to.
         namespaces: Vec<Namespace>,
     },
 }
 
-/// Why nothing was changed. The words are for the operator.
+/// The reason why the meta group refused a command. The messages are written for operators.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refused {
-    /// Nearly every command needs a ring map.
+    /// The cluster has not been bootstrapped, so there is no ring map yet.
     #[error("the cluster is not founded yet; `dkc start cluster` founds it")]
     NotFounded,
-    /// A second founding that is no retry of the first.
+    /// The cluster was already bootstrapped with different members or settings.
     #[error("the cluster was already founded as {cluster} with other members or another shape")]
     FoundedOtherwise {
-        /// The cluster that was founded.
+        /// The id of the existing cluster.
         cluster: ClusterId,
     },
-    /// The founders or the shape of the ring break a rule.
+    /// The initial members, or the number of tablets or replicas, are invalid.
     #[error("the cluster cannot be founded: {why}")]
     BadFounding {
-        /// The rule.
+        /// A description of the problem.
         why: String,
     },
     /// Another membership operation holds the lock (M2).
     #[error("{holder} is doing '{what}' (operation {}); wait for it, or resume or abort it first", .id.0)]
     Held {
-        /// The id that a change would have to name.
+        /// The id of the operation that holds the lock.
         id: OperationId,
-        /// Who began it.
+        /// The operator who started it.
         holder: String,
-        /// What they do.
+        /// The operation's description.
         what: String,
     },
-    /// It has ended, or never began here.
+    /// The change names an operation that has ended or never began.
     #[error("operation {} does not run (any more); begin one first", .0.0)]
     NoSuchOperation(OperationId),
-    /// Not a member; it may have been removed.
+    /// No current member has this id. The node may have been removed.
     #[error("no member has node id {0}")]
     NoSuchNode(NodeId),
-    /// Not in the ring map.
+    /// The ring map, or the running merge, does not contain this tablet.
     #[error("there is no tablet {0}")]
     NoSuchTablet(TabletId),
-    /// A removed UUID never returns (M3).
+    /// The UUID belongs to a removed member, which can never return (M3).
     #[error(
         "node {uuid} was removed from this cluster (it was No.{number}) and can never return; give the host a new data directory"
     )]
     RemovedForEver {
         /// The removed identity.
         uuid: NodeUuid,
-        /// What it was.
+        /// The number that the member had.
         number: MemberNo,
     },
-    /// A number, an address or a UUID that a member has.
+    /// A current member already has this number, address or UUID.
     #[error("{what} is already taken by No.{number}")]
     Taken {
-        /// Which of them.
+        /// The conflicting value, such as `address 10.0.0.1:8020`.
         what: String,
         /// The member that has it.
         number: MemberNo,
     },
-    /// Ids are only ever given out once, because votes name them.
+    /// The node id is not higher than all earlier ones. Ids are never reused, because Raft votes refer to
+    /// them.
     #[error("node id {node_id} was given out before; the next one is {next}")]
     NodeIdUsed {
-        /// The id that was asked for.
+        /// The requested id.
         node_id: NodeId,
-        /// The smallest that is free.
+        /// The lowest id that is allowed.
         next: NodeId,
     },
-    /// The command does not fit the state: which state it is, and which command comes next.
+    /// The command is not allowed in the current state.
     #[error("{word} is not possible: {state}; next: {next}")]
     Illegal {
         /// The refused command.
         word: String,
-        /// The present state.
+        /// A description of the current state.
         state: String,
-        /// The command that leads on from there.
+        /// The action that the operator should take next.
         next: String,
     },
-    /// Never issued here, forgotten, or with another secret: which of them is not told.
+    /// The token is unknown or its secret is wrong. The refusal does not say which, so ids cannot be probed.
     #[error("no such token; it is of another cluster, or it is not complete")]
     NoSuchToken,
-    /// It enrolled, or could have; now it enrols nobody.
+    /// The token exists but cannot enrol this slave, for example because it has expired.
     #[error("token {id} {why}; `dkc token issue` makes another")]
     TokenEnded {
-        /// Which token.
+        /// The token's id.
         id: TokenId,
-        /// What became of it.
+        /// The reason, such as `is used up`.
         why: String,
     },
-    /// A rule of tokens or of enrolment is broken.
+    /// The token or the enrolment violates another rule.
     #[error("{why}")]
     BadToken {
-        /// The rule.
+        /// A description of the problem.
         why: String,
     },
-    /// To `PlannedMerge`; the leader plans again.
+    /// The ring map has changed since a `PlannedMerge` was computed. The leader then computes a new plan.
     #[error("the ring has changed since the merge was planned")]
     PlanOutdated,
-    /// To `PlannedMerge`.
+    /// The placement in a `PlannedMerge` is invalid for the ring map.
     #[error("the placement that the leader has planned does not fit the ring")]
     BadPlan,
 }

@@ -1,7 +1,8 @@
-//! The slaves that tokens have enrolled beyond the first thousand, in pages: a copy of the state shares them,
-//! and an enrolment writes one page and not all.
+//! Stores the slaves that enrolled with a token, beyond the first thousand or so, in pages.
 //!
-//! *Invariant:* ids rise from page to page, and none is given out twice, also when its page is forgotten.
+//! Clones of the meta state share the pages, and an enrolment rewrites only one page.
+//!
+//! *Invariant:* slave ids rise from page to page. An id is never reused, even after its page was discarded.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -12,29 +13,29 @@ use serde::{Deserialize, Serialize};
 
 use crate::token::TokenId;
 
-/// Slaves in one page, and in the state itself before the first page is begun.
+/// The number of slaves per page. The meta state itself holds this many before the first page is started.
 pub const PAGE_SLAVES: usize = 1024;
-/// Slaves that are remembered in pages. The oldest page then makes room, so that machines may come and go
-/// without end; those of its slaves that still run go on, known by their identity only.
+/// The maximum number of slaves in pages. Beyond it the oldest page is discarded, so that machines can keep
+/// enrolling. Slaves from that page keep working, but are then known only by their identity.
 pub const ENROLLED_MAX: usize = 256 * PAGE_SLAVES;
 
-/// A slave that a token enrolled.
+/// The record of a slave that enrolled with a token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EnrolledSlave {
-    /// The id that operators know it by.
+    /// The slave's id, as shown to operators.
     pub id: SlaveId,
-    /// The token that it showed.
+    /// The token that the slave presented.
     pub token: TokenId,
-    /// What its certificate is bound to.
+    /// The namespaces that its certificate is restricted to.
     pub namespaces: Vec<Namespace>,
-    /// When, in milliseconds since the Unix epoch.
+    /// The time of the enrolment, in milliseconds since the Unix epoch.
     pub at_ms: u64,
 }
 
-/// By identity.
+/// A page of enrolled slaves, keyed by their identity.
 pub(super) type Page = BTreeMap<NodeUuid, EnrolledSlave>;
 
-/// By their numbers, which have no gaps. None is empty.
+/// The pages, keyed by consecutive page numbers. No page is empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Pages(pub(super) BTreeMap<u32, Arc<Page>>);
 
@@ -48,7 +49,7 @@ impl Pages {
         self.0.values().next_back().map(Arc::as_ref)
     }
 
-    /// How many slaves were added, those of forgotten pages included.
+    /// Returns how many slaves were ever added, including the slaves of discarded pages.
     pub(super) fn ever(&self) -> u32 {
         self.0.last_key_value().map_or(0, |(number, page)| number * PAGE_SLAVES as u32 + page.len() as u32)
     }

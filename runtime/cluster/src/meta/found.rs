@@ -1,4 +1,5 @@
-//! Founding: the first ring map, and which tablets have been initialised.
+//! Bootstraps a cluster, which the code calls founding it. It creates the first ring map and records which
+//! tablets have been initialised.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use crate::ring::{
     SLOTS, TabletPlace, place, tablet_range,
 };
 
-/// The epoch of a tablet whose voters are the founders'.
+/// The epoch of a tablet at bootstrap.
 const FIRST_EPOCH: u32 = 1;
 
 impl MetaState {
@@ -25,7 +26,8 @@ impl MetaState {
     ) -> Outcome {
         let nodes = first_nodes(founders, tablets, replicas)?;
         if let Some(ring) = &self.ring {
-            // A retry names no new node, although members may have come and gone since.
+            // Accept a retry if it names no new node. Members may have joined or left since the first
+            // attempt.
             let is_known = |node: &Node| {
                 node.node_id < self.next_node_id
                     && ring.node(node.node_id).is_none_or(|n| n.uuid == node.uuid)
@@ -51,7 +53,7 @@ impl MetaState {
     }
 }
 
-/// The members of the first ring map, or why there can be none.
+/// Validates the bootstrap settings, and returns the members of the first ring map sorted by id.
 pub fn first_nodes(founders: &[Founder], tablets: u16, replicas: u32) -> Result<Vec<Node>, Refused> {
     check_founders(founders, tablets, replicas).map_err(|why| Refused::BadFounding { why })?;
     let mut nodes: Vec<Node> = founders.iter().map(first_node).collect();

@@ -1,11 +1,14 @@
-//! The merge: MERGE computes where every tablet should live and lists the moves; the driver of the runtime
-//! adds learners (`MoveStarted`), waits until they have caught up (`CaughtUp`); COMPMERGE lets it change the
-//! voters (`MoveDone`); ABORTMERGE drops the learners.
+//! Tracks a merge, which moves replicas between servers after the members have changed.
 //!
-//! *Invariant (M6):* nothing is taken from the ring before every replacement has caught up; voters change
-//! only after COMPMERGE.
-//! *Invariant:* the driver needs no memory of its own: `steps` says from the state alone what is to be done,
-//! so a new meta leader continues where the old one stopped.
+//! MERGE computes the target placement and lists the moves. For each move, the merge driver in `dkc-server`
+//! adds learners (`MoveStarted`) and waits until they have caught up (`CaughtUp`). After COMPMERGE, the
+//! driver changes the voters (`MoveDone`). Until then, ABORTMERGE can cancel the merge and drop the learners.
+//!
+//! *Invariant (M6):* no replica is removed before all new replicas have caught up. Voters change only after
+//! COMPMERGE.
+//!
+//! *Invariant:* the driver needs no state of its own. [`MetaState::steps`] derives the next steps from the
+//! meta state alone, so a new leader continues where the old one stopped.
 
 use std::sync::Arc;
 
@@ -19,92 +22,91 @@ use crate::ring::{
     ActionProgress, Assigned, Assignment, InRing, MemberAction, Node, RingMap, placement_after,
 };
 
-/// A merge from MERGE until its last move is done.
+/// A running merge. It exists from MERGE until its last move is done or it is aborted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Merge {
-    /// The ring version that MERGE made: names this merge among all that ever were.
+    /// The ring version that MERGE created. It identifies this merge uniquely.
     pub id: RingVersion,
-    /// The placement as it will be. Copies of the state share it.
+    /// The placement after the merge. Clones of the meta state share it.
     pub target: Arc<Assignment>,
-    /// Only tablets whose voters change, in the order of the ring map.
+    /// One move for each tablet whose voters change, in the order of the ring map.
     pub moves: Vec<Move>,
-    /// COMPMERGE was given: there is no way back.
+    /// Whether COMPMERGE was given, after which the merge cannot be aborted.
     is_completing: bool,
 }
 
-/// What happens to the replicas of one tablet.
+/// The change of one tablet's voters in a merge.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
-    /// Whose voters change.
+    /// The tablet whose voters change.
     pub tablet: TabletId,
-    /// Nodes that become voters; learners until COMPMERGE.
+    /// The nodes that become voters. They are learners until after COMPMERGE.
     pub add: Vec<NodeId>,
     /// Voters that drop their replica at the end.
     pub remove: Vec<NodeId>,
-    /// How far it is; never goes back.
+    /// The move's progress, which only advances.
     pub state: MoveState,
 }
 
-/// In the order in which a move passes through them.
+/// The states of a move, in the order in which it passes through them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum MoveState {
     /// The new replicas are not learners yet.
     Waiting,
-    /// Learners that receive a snapshot or the log.
+    /// The new replicas are learners and are receiving a snapshot or the log.
     CatchingUp,
-    /// Every new replica has the log but for a few entries; waits for COMPMERGE.
+    /// Every new replica is at most a few entries behind. The voters have not changed yet.
     CaughtUp,
-    /// The group has its new voters.
+    /// The tablet's Raft group has its new voters.
     Done,
 }
 
-/// What the driver should do next. All are idempotent and end in a meta command that names
-/// the merge (`Merge::id`).
+/// A step for the merge driver. Every step is idempotent and ends by proposing a meta command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MergeStep {
-    /// Add these as learners to the tablet's group, then propose `MoveStarted`.
+    /// Add the learners to the tablet's Raft group, then propose `MoveStarted`.
     AddLearners {
-        /// Whose group.
+        /// The tablet that moves.
         tablet: TabletId,
-        /// `Move::add`.
+        /// The nodes that get a new replica ([`Move::add`]).
         learners: Vec<NodeId>,
     },
-    /// Wait until these have caught up, then propose `CaughtUp`.
+    /// Wait until the learners have caught up, then propose `CaughtUp`.
     AwaitCaughtUp {
-        /// Whose group.
+        /// The tablet that moves.
         tablet: TabletId,
-        /// `Move::add`.
+        /// The nodes that get a new replica ([`Move::add`]).
         learners: Vec<NodeId>,
     },
-    /// Change the tablet's voters to these, then propose `MoveDone`.
+    /// Change the tablet's voters, then propose `MoveDone`.
     ChangeVoters {
-        /// Whose group.
+        /// The tablet that moves.
         tablet: TabletId,
-        /// All voters as the target has them.
+        /// The complete set of voters in the target placement.
         voters: Vec<NodeId>,
     },
-    /// Automerge: propose this.
+    /// Propose this MERGE or COMPMERGE for automerge. Only the meta group's leader does so.
     Propose(MetaCommand),
 }
 
 impl Merge {
-    /// COMPMERGE was given: aborting is refused from here on.
+    /// Returns whether COMPMERGE was given, after which the merge cannot be aborted.
     pub fn is_completing(&self) -> bool {
         self.is_completing
     }
 
-    /// Its new replicas are catching up, or are about to vote.
+    /// Returns whether the tablet's new replicas are catching up or are about to become voters.
     pub fn is_at_work_on(&self, tablet: TabletId) -> bool {
         let at_work = if self.is_completing { MoveState::CaughtUp } else { MoveState::CatchingUp };
         self.moves.iter().any(|one| one.tablet == tablet && one.state == at_work)
     }
 
-    /// Every move has caught up: COMPMERGE may come.
+    /// Returns whether every move has caught up, so that COMPMERGE is allowed.
     pub fn is_caught_up(&self) -> bool {
         self.moves.iter().all(|one| one.state >= MoveState::CaughtUp)
     }
 
-    /// How far the merge is, for refusals and status.
+    /// Describes the merge's progress, for refusals and status output.
     pub fn describe(&self) -> String {
         let all = self.moves.len();
         let at_least = |state| self.moves.iter().filter(|one| one.state >= state).count();
@@ -187,7 +189,7 @@ impl MetaState {
             return illegal("COMPMERGE", merge.describe(), "wait until all is Done, or ABORTMERGE");
         }
         merge.is_completing = true;
-        // A merge that only passes leadership on, or adds a node that gets nothing, has no move to wait for.
+        // A merge has no moves if it only changes preferred leaders, or adds a node that gets no replica.
         self.finish_when_all_done()
     }
 
@@ -236,7 +238,8 @@ impl MetaState {
         }
     }
 
-    /// Between this and `ReplicaDropped` no merge gives the replica back.
+    /// Allows a node to drop a replica that is no longer needed. Until `ReplicaDropped`, no merge starts to
+    /// copy that tablet to the node.
     pub(super) fn leave_replica(&mut self, tablet: TabletId, node: NodeId) -> Outcome {
         let ring = self.founded_ring()?;
         let place = ring.place_of(tablet).ok_or(Refused::NoSuchTablet(tablet))?;
@@ -257,8 +260,8 @@ impl MetaState {
         Ok(MetaReply::Done)
     }
 
-    /// Where the merge that runs puts a tablet. Its target is in the order of the ring map, which does not
-    /// change meanwhile.
+    /// Returns the tablet's target placement in the running merge. The target is indexed by position in the
+    /// ring map, and no position changes during a merge.
     pub fn assigned(&self, tablet: TabletId) -> Option<&Assigned> {
         let at = self.ring.as_ref()?.tablets.iter().position(|place| place.tablet == tablet)?;
         self.merge.as_ref()?.target.tablets.get(at)
@@ -268,7 +271,8 @@ impl MetaState {
         self.merge.as_mut().filter(|merge| merge.id == id)
     }
 
-    /// After the last move: ADD ends as [SERVICE IN], DELETE as [SERVICE OUT], and leadership is as planned.
+    /// Ends the merge if all its moves are done. Joining members stay `[SERVICE IN]`, leaving members become
+    /// `[SERVICE OUT]`, and the target's preferred leaders take effect.
     fn finish_when_all_done(&mut self) -> Outcome {
         if self.merge.as_ref().is_none_or(|merge| merge.moves.iter().any(|one| one.state != MoveState::Done))
         {
@@ -289,7 +293,8 @@ impl MetaState {
         Ok(MetaReply::Done)
     }
 
-    /// ADD goes back to Pending. DELETE goes back to [n/a]: no data has left it, so nothing is pending.
+    /// Cancels the merge. Joining members return to `[Pending]`. Leaving members return to `[n/a]` and stay
+    /// in service, because they still have all their data.
     pub(super) fn abort_merge(&mut self) -> Outcome {
         if let Some(merge) = self.merge.as_ref().filter(|merge| merge.is_completing) {
             return illegal("ABORTMERGE", merge.describe(), "wait until COMPMERGE has ended");
@@ -317,7 +322,7 @@ impl MetaState {
         Ok(MetaReply::Done)
     }
 
-    /// A node is Done when every move that gives it or takes from it a replica has caught up.
+    /// Marks a joining or leaving member as `Done` once all moves to or from it have caught up.
     fn mark_done_nodes(&mut self) {
         let (Some(merge), Some(ring)) = (&self.merge, &mut self.ring) else { return };
         let is_open = |node: &Node| {
@@ -344,8 +349,11 @@ impl MetaState {
         }
     }
 
-    /// What the driver on the meta leader should do now. `incoming_max` bounds how many tablets catch up at
-    /// once on any one node, so that snapshots do not drown the foreground.
+    /// Returns the steps that are due now. Each server's merge driver performs the steps for the Raft groups
+    /// that it leads.
+    ///
+    /// `incoming_max` limits how many tablets catch up on one node at a time, so that snapshots do not starve
+    /// application requests.
     pub fn steps(&self, incoming_max: usize) -> Vec<MergeStep> {
         let Some(merge) = &self.merge else { return self.automerge_step().into_iter().collect() };
         if merge.is_completing {
@@ -384,7 +392,7 @@ impl MetaState {
         steps
     }
 
-    /// The node has not dropped an earlier replica of the tablet.
+    /// Returns whether the node still has to drop an earlier replica of the tablet.
     fn is_leaving(&self, tablet: TabletId, node: NodeId) -> bool {
         self.leaving.iter().any(|one| (one.tablet, one.node) == (tablet, node))
     }
@@ -404,7 +412,7 @@ impl MetaState {
     }
 }
 
-/// What has to move for this placement.
+/// Creates a merge with the moves that turn the ring's placement into `target`.
 fn merge_towards(ring: &RingMap, target: Assignment) -> Merge {
     let only_in = |these: &[NodeId], others: &[NodeId]| -> Vec<NodeId> {
         these.iter().copied().filter(|node| !others.contains(node)).collect()
@@ -416,7 +424,7 @@ fn merge_towards(ring: &RingMap, target: Assignment) -> Merge {
         if add.is_empty() && remove.is_empty() {
             continue;
         }
-        // Without a newcomer there is nothing to wait for.
+        // A move that only removes replicas has nothing to copy.
         let state = if add.is_empty() { MoveState::CaughtUp } else { MoveState::Waiting };
         moves.push(Move { tablet: place.tablet, add, remove, state });
     }
@@ -427,7 +435,7 @@ fn illegal(word: &str, state: String, next: &str) -> Outcome {
     Err(Refused::Illegal { word: word.into(), state, next: next.into() })
 }
 
-/// A late word of a driver whose merge was aborted or has ended meanwhile.
+/// Refuses a driver's late command for a merge that has ended or was aborted.
 fn no_merge(word: &str) -> Outcome {
     illegal(word, "that merge does not run (any more)".into(), "MERGE")
 }

@@ -1,12 +1,16 @@
-//! The state machine of the meta group: who belongs to the cluster, where every tablet lives, what is being
-//! moved, and which membership operation runs. The log carries `MetaCommand`s; `MetaState::apply` is the only
-//! place that changes the state.
+//! Implements the state machine of the meta group, the Raft group that stores the cluster's own state.
 //!
-//! *Invariant (M2):* one membership operation at a time; a change that names another operation is refused.
+//! The state consists of the ring map, the running merge or splits, the membership lock, and the tokens. Each
+//! log entry is a [`MetaCommand`], and only [`MetaState::apply`] changes the state. The state records the
+//! wanted and the completed changes. The drivers in `dkc-server` change the Raft groups themselves.
+//!
+//! *Invariant (M2):* at most one membership operation runs at a time. A change that names another operation
+//! is refused.
+//!
 //! *Invariant (M3):* a removed UUID stays in `removed` forever and can never register again.
-//! *Invariant:* `apply` is a pure function of state and command. It reads no clock and never fails: a refusal
-//! is an answer. Raft memberships are changed by the driver of the runtime; this state holds what is wanted
-//! and what is done.
+//!
+//! *Invariant:* `apply` is a pure function of the state and the command. It reads no clock and never fails,
+//! because a refusal is an ordinary reply.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -54,40 +58,41 @@ pub use tokens::{
 };
 pub use view::MetaView;
 
-/// All that the meta group knows. Part of every snapshot of group 0.
+/// The replicated state of the meta group (Raft group 0). Every snapshot of that group contains it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MetaState {
-    /// `None` until the cluster is founded. Copies of the state share it until it changes.
+    /// The ring map, or `None` before bootstrap. Clones of the state share it until it changes.
     ring: Option<Arc<RingMap>>,
-    /// The id that the next registered node gets; ids are never given out again.
+    /// The lowest id that a new member may have. Ids are never reused.
     next_node_id: NodeId,
     /// Tablets whose Raft group has been initialised by its first leader.
     founded_tablets: Arc<BTreeSet<TabletId>>,
-    /// Every removed node. Never shrinks.
+    /// All members that were ever removed. Entries are never deleted.
     removed: BTreeMap<NodeUuid, RemovedNode>,
     merge: Option<Merge>,
-    /// Replicas that were given up and that their nodes have not dropped yet. Until then none of them comes
-    /// back: what a node acknowledged for an old replica must not count for a new one.
+    /// The replicas that their nodes still have to drop. Until then, the node gets no new replica of that
+    /// tablet, because acknowledgements from the old replica must not count for the new one.
     leaving: Vec<Leaving>,
     operation: Option<MembershipOperation>,
-    /// Merging and completing follow automatically after SERVICEIN and SERVICEOUT.
+    /// Whether MERGE and COMPMERGE follow automatically after SERVICEIN and SERVICEOUT.
     is_automerge: bool,
-    /// SUSPENDMERGE: automerge waits, cluster-wide, also for nodes that join later.
+    /// Whether SUSPENDMERGE has paused automerge. This applies to the whole cluster, including later members.
     is_merge_suspended: bool,
-    /// Set by ABORTMERGE, so that automerge does not begin again what was just aborted. The next SERVICEIN,
+    /// Set by ABORTMERGE, so that automerge does not restart the aborted merge. The next SERVICEIN,
     /// SERVICEOUT, MERGE or NOSUSPENDMERGE clears it.
     is_automerge_held: bool,
-    /// Slaves whose certificates are of no use any more. Written behind everything else, and only where there
-    /// is one, so that servers of an earlier release read what they know (`codec`).
+    /// The revoked identities of slaves. `codec.rs` appends them to the encoded state only once they are
+    /// needed, so that earlier releases can read the state until then.
     #[serde(skip)]
     revoked: BTreeMap<NodeUuid, RevokedSlave>,
-    /// Written like `revoked`, from the first split on.
+    /// The splits. They are appended like `revoked`, from the first split on.
     #[serde(skip)]
     splits: Splits,
-    /// Written like `revoked`, from the first token on.
+    /// The tokens. They are appended like `revoked`, from the first token on.
     #[serde(skip)]
     tokens: Tokens,
-    /// The log may hold a `PlannedMerge`, which earlier releases cannot read. Only the format says so.
+    /// Whether the log may contain a `PlannedMerge`, which earlier releases cannot read. This is stored only
+    /// through the format version.
     #[serde(skip)]
     has_planned_merge: bool,
 }
@@ -116,127 +121,128 @@ impl Default for MetaState {
 /// A replica that its node has to drop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leaving {
-    /// Which tablet.
+    /// The replica's tablet.
     pub tablet: TabletId,
-    /// The node that still has its rows and its log.
+    /// The node that still has the replica's rows and log.
     pub node: NodeId,
-    /// The ring version that gave it up.
+    /// The ring version at which the replica was given up.
     pub since: RingVersion,
 }
 
-/// What stays of a node that was removed, so that a refusal can name it.
+/// The record of a removed member, kept so that refusals can name it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemovedNode {
-    /// Its Raft id, never given out again.
+    /// The member's Raft id, which is never reused.
     pub node_id: NodeId,
-    /// `No.` that it had.
+    /// The number (`No.`) that the member had.
     pub number: MemberNo,
-    /// Where it was.
+    /// The member's last address.
     pub address: NodeAddress,
 }
 
-/// A slave whose identity was revoked, so that a refusal can name it.
+/// The record of a revoked slave identity, kept so that refusals can name the slave.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevokedSlave {
-    /// The id that operators know it by.
+    /// The slave's id, as shown to operators.
     pub id: SlaveId,
-    /// Who revoked it, as in `ann@admin1`.
+    /// The operator who revoked it, such as `ann@admin1`.
     pub by: String,
 }
 
-/// The membership operation that runs: no other may change members until it has ended.
+/// The operation that holds the membership lock. Until it ends, all other membership changes are refused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MembershipOperation {
-    /// Minted by the shell that began it.
+    /// The operation's id, generated by the shell that started it.
     pub id: OperationId,
-    /// Who began it, as in `ann@admin1`.
+    /// The operator who started it, such as `ann@admin1`.
     pub holder: String,
-    /// What they do, in the operator's words, as in `grow c0 by 10.77.0.14:8020`.
+    /// A description of the operation, such as `grow c0 by 10.77.0.14:8020`.
     pub what: String,
 }
 
 impl MetaState {
-    /// The ring map; `None` until the cluster is founded.
+    /// Returns the ring map, or `None` before bootstrap.
     pub fn ring(&self) -> Option<&RingMap> {
         self.ring.as_deref()
     }
 
-    /// The same, to be kept.
+    /// Returns the ring map as an `Arc`, so that the caller can keep it without a copy.
     pub fn shared_ring(&self) -> Option<&Arc<RingMap>> {
         self.ring.as_ref()
     }
 
-    /// The id given at `register cluster`; `None` until the cluster is founded.
+    /// Returns the cluster's id, or `None` before bootstrap.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.ring().map(|ring| ring.cluster)
     }
 
-    /// Founded and every tablet initialised.
+    /// Returns whether the bootstrap is complete: the ring map exists and every tablet is initialised.
     pub fn is_founded(&self) -> bool {
         self.ring.is_some() && self.unfounded_tablets().next().is_none()
     }
 
-    /// Tablets whose group still waits for its preferred leader to initialise it.
+    /// Returns the tablets whose Raft group is still waiting to be initialised by its preferred leader.
     pub fn unfounded_tablets(&self) -> impl Iterator<Item = TabletId> {
-        // Only tablets of the ring are ever founded, and none leaves it.
+        // `founded_tablets` is a subset of the ring's tablets, so equal sizes mean that none is missing.
         let ring = self.ring().filter(|ring| ring.tablets.len() > self.founded_tablets.len());
         let tablets = ring.into_iter().flat_map(|ring| ring.tablets.iter().map(|place| place.tablet));
         tablets.filter(|tablet| !self.founded_tablets.contains(tablet))
     }
 
-    /// Its first leader has initialised the group.
+    /// Returns whether the tablet's Raft group has been initialised.
     pub fn is_tablet_founded(&self, tablet: TabletId) -> bool {
         self.founded_tablets.contains(&tablet)
     }
 
-    /// A present member.
+    /// Returns the current member with this Raft id.
     pub fn node(&self, node_id: NodeId) -> Option<&Node> {
         self.ring()?.node(node_id)
     }
 
-    /// A present member.
+    /// Returns the current member with this UUID.
     pub fn node_of_uuid(&self, uuid: NodeUuid) -> Option<&Node> {
         self.ring()?.nodes.iter().find(|node| node.uuid == uuid)
     }
 
-    /// The node that was removed under this UUID, which is permanently refused.
+    /// Returns the removed member with this UUID. Such a UUID is permanently refused.
     pub fn removed(&self, uuid: NodeUuid) -> Option<&RemovedNode> {
         self.removed.get(&uuid)
     }
 
-    /// Every node that ever left.
+    /// Returns all members that were ever removed, by UUID.
     pub fn all_removed(&self) -> &BTreeMap<NodeUuid, RemovedNode> {
         &self.removed
     }
-    /// The slave whose identity this is, if it was revoked.
+    /// Returns the record of this slave identity if it was revoked.
     pub fn revoked(&self, uuid: NodeUuid) -> Option<&RevokedSlave> {
         self.revoked.get(&uuid)
     }
 
-    /// ABORTMERGE was given and nothing since that lets automerge start again.
+    /// Returns whether ABORTMERGE has paused automerge and no later command has resumed it.
     pub fn is_automerge_held(&self) -> bool {
         self.is_automerge_held
     }
-    /// Holds the lock of membership operations until `EndOperation`, also if its shell is gone.
+    /// Returns the operation that holds the membership lock. It holds the lock until `EndOperation`, even if
+    /// its shell has exited.
     pub fn operation(&self) -> Option<&MembershipOperation> {
         self.operation.as_ref()
     }
 
-    /// Replicas that wait for being dropped.
+    /// Returns the replicas that their nodes still have to drop.
     pub fn leaving(&self) -> &[Leaving] {
         &self.leaving
     }
-    /// From MERGE until its last move is done, or ABORTMERGE.
+    /// Returns the running merge, if any.
     pub fn merge(&self) -> Option<&Merge> {
         self.merge.as_ref()
     }
 
-    /// Set by `SetAutomerge`; on in a new cluster.
+    /// Returns whether merges start and complete automatically. This is on in a new cluster.
     pub fn is_automerge(&self) -> bool {
         self.is_automerge
     }
 
-    /// SUSPENDMERGE was given.
+    /// Returns whether SUSPENDMERGE has paused automerge.
     pub fn is_merge_suspended(&self) -> bool {
         self.is_merge_suspended
     }

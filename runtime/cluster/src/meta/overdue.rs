@@ -1,6 +1,10 @@
-//! Which silent member SERVICEOUT is given to without an operator (`serviceout_after_ms`). *Invariant:* never
-//! while anything else changes, never when more than one member is silent, and only where the others can hold
-//! every replica: with fewer servers than replicas nothing would be gained.
+//! Chooses the unreachable member that is automatically taken out of service (`serviceout_after_ms`).
+//!
+//! *Invariant:* no member is chosen while another change is in progress, or while more than one member is
+//! silent.
+//!
+//! *Invariant:* a member is chosen only if the remaining members can hold all replicas. With fewer servers
+//! than replicas, nothing would be gained.
 
 use std::time::Duration;
 
@@ -10,7 +14,10 @@ use super::MetaState;
 use crate::ring::{MemberAction, Node};
 
 impl MetaState {
-    /// The member in service that has been silent for too long. `silent` says for how long one has been.
+    /// Returns the member that should be taken out of service because it has been silent for at least
+    /// `after`.
+    ///
+    /// `silent` returns how long a member has been silent, or `None` if it is up.
     pub fn overdue_member(
         &self,
         after: Duration,
@@ -61,7 +68,7 @@ mod tests {
         state
     }
 
-    /// The servers of `dead` have been silent for so many seconds.
+    /// `dead` lists the silent servers as pairs of node id and seconds of silence.
     fn overdue(state: &MetaState, dead: &[(u64, u64)]) -> Option<u64> {
         let silent = |node: NodeId| {
             let found = dead.iter().find(|(id, _)| *id == node.0);

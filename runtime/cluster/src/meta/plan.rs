@@ -1,6 +1,7 @@
-//! A placement that the meta group's leader has computed, so that the other servers need not.
+//! Carries a placement that the meta group's leader has computed, so that the other servers of a large ring
+//! need not compute it.
 //!
-//! *Invariant:* it is taken only for the ring map that it was computed from.
+//! *Invariant:* a plan is accepted only for the ring version from which it was computed.
 
 use std::collections::BTreeSet;
 
@@ -10,24 +11,24 @@ use serde::{Deserialize, Serialize};
 use super::Refused;
 use crate::ring::{Assigned, Assignment, REPLICAS_MAX, RingMap, placement_after};
 
-/// How the placement of a merge differs from that of a ring map.
+/// The target placement of a merge, expressed as changes to a ring map.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MergePlan {
-    /// Of that map.
+    /// The version of the ring map from which the plan was computed.
     pub ring_version: RingVersion,
-    /// By a tablet's position in the map; only those that get other voters or another leader.
+    /// The tablets that get other voters or another preferred leader, each with its position in the map.
     pub changes: Vec<(u16, Assigned)>,
 }
 
 impl MergePlan {
-    /// Computes the placement over all members that stay or come.
+    /// Computes the placement for all members that are in service and not leaving.
     pub fn of(ring: &RingMap) -> MergePlan {
         let (now, target) = (Assignment::from(ring), placement_after(ring, &[], &[]));
         let changes = (0..).zip(target.tablets).filter(|(at, new)| now.tablets[usize::from(*at)] != *new);
         MergePlan { ring_version: ring.version, changes: changes.collect() }
     }
 
-    /// The whole placement.
+    /// Returns the complete target placement. Refuses a plan that is outdated or invalid for `ring`.
     pub(super) fn target(&self, ring: &RingMap) -> Result<Assignment, Refused> {
         if ring.version != self.ring_version {
             return Err(Refused::PlanOutdated);

@@ -1,16 +1,19 @@
-//! An identity that is taken back. The ring version rises with it, because that is what every server looks at
-//! its connections for.
+//! Revokes the identities of slaves.
+//!
+//! A revocation raises the ring version, because servers recheck their connections whenever that version
+//! changes.
 
 use dkc_base::ids::{NodeUuid, SlaveId};
 
 use super::apply::Outcome;
 use super::{MetaReply, MetaState, Refused, RevokedSlave};
 
-/// Revoked identities that are remembered: far more than slaves are lost, and few enough for every snapshot.
+/// The maximum number of revoked identities. It is far above the expected number of lost slaves, and small
+/// enough to include in every snapshot.
 pub const REVOKED_MAX: usize = 16_384;
 
 impl MetaState {
-    /// Idempotent. An identity is never given back: the slave gets another one.
+    /// Revokes an identity permanently, so the slave needs a new one to connect again. Idempotent.
     pub(super) fn revoke_slave(&mut self, uuid: NodeUuid, id: SlaveId, by: &str) -> Outcome {
         let ring = self.founded_ring()?;
         if let Some(node) = ring.nodes.iter().find(|node| node.uuid == uuid) {

@@ -1,5 +1,6 @@
-//! Members come and go: registration, SERVICEIN, SERVICEOUT, removal. These only say what is wanted; data
-//! moves with MERGE (`merge`).
+//! Handles the registration, SERVICEIN, SERVICEOUT, change of address and removal of members.
+//!
+//! These commands only change a member's entry in the ring map. Data moves with MERGE (see `merge.rs`).
 
 use dkc_base::ids::{MemberNo, NodeAddress, NodeId, NodeUuid};
 use dkc_base::mutant;
@@ -81,7 +82,7 @@ impl MetaState {
             InRing::ServiceOut => {
                 self.set_state(node_id, InRing::ServiceIn, MemberAction::Add, ActionProgress::Pending)
             }
-            // Taken back before any data moved: it simply stays.
+            // This cancels a pending SERVICEOUT. No data has moved, so the member just stays.
             InRing::ServiceIn => {
                 self.set_state(node_id, InRing::ServiceIn, MemberAction::None, ActionProgress::Nothing)
             }
@@ -106,7 +107,7 @@ impl MetaState {
                 next: "SERVICEIN of another member".into(),
             });
         }
-        // Before any data moved to it: it simply goes.
+        // This cancels a pending SERVICEIN. The member has no data yet, so no merge is needed.
         if node.action == MemberAction::Add {
             return self.set_state(node_id, InRing::ServiceOut, MemberAction::None, ActionProgress::Nothing);
         }
@@ -140,7 +141,7 @@ impl MetaState {
         self.founded_ring()?.node(node_id).cloned().ok_or(Refused::NoSuchNode(node_id))
     }
 
-    /// CHMPX's guard: no service change while data moves.
+    /// Refuses the command `word` during a merge, as CHMPX does.
     fn check_nothing_moves(&self, word: &str) -> Result<(), Refused> {
         let Some(merge) = &self.merge else { return Ok(()) };
         let next = if merge.is_completing() {
@@ -170,7 +171,7 @@ impl MetaState {
     }
 }
 
-/// `No.4 is [SERVICE IN] [ADD] [Pending]`, as a refusal says it.
+/// Formats a member's state for a refusal, such as `No.4 is [SERVICE IN] [ADD] [Pending]`.
 pub(super) fn notation(node: &Node) -> String {
     format!("No.{} is {} {} {}", node.number, node.in_ring, node.action, node.operate)
 }

@@ -1,11 +1,14 @@
-//! Splitting a tablet: the meta group records the split; the tablet's leader writes it into the tablet's own
-//! log; where that entry is applied, the upper part of the slots becomes a tablet of its own on the same
-//! nodes (`tablet::split`); the new tablet's first leader reports it, and only then the ring map names it.
+//! Tracks tablet splits in the meta state.
 //!
-//! *Invariant:* no tablet is moved while it is split, and none is split while anything moves: both tablets
-//! begin with the same voters.
-//! *Invariant:* a tablet's id is given once. Tablets are never joined, so the ids are 0 to the number of
-//! tablets.
+//! 1. The meta group records the split as pending.
+//! 2. The tablet's leader appends the split to the tablet's own log.
+//! 3. Each replica applies that entry, which turns the upper slots into a new tablet on the same server
+//!    (`split.rs` in `dkc-tablet`).
+//! 4. The new tablet's first leader reports to the meta group, which then adds the tablet to the ring map.
+//!
+//! *Invariant:* splits and merges never overlap, so parent and child start with the same voters.
+//!
+//! *Invariant:* a tablet id is never reused. Tablets are never joined, so the ids are consecutive from 0.
 
 use std::sync::Arc;
 
@@ -18,47 +21,47 @@ use super::apply::Outcome;
 use super::{MetaReply, MetaState, Refused};
 use crate::ring::{RingMap, SLOTS, SlotId, TabletPlace};
 
-/// A tablet that is being split.
+/// A split in progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Split {
-    /// It keeps the slots below `first_slot`.
+    /// The parent tablet, which keeps the slots below `first_slot`.
     pub tablet: TabletId,
-    /// The tablet that begins at `first_slot`.
+    /// The new tablet, which takes the remaining slots.
     pub child: TabletId,
-    /// Of the child.
+    /// The child's first slot.
     pub first_slot: SlotId,
 }
 
-/// What the meta group remembers of splits.
+/// The part of the meta state that concerns splits.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Splits {
-    /// Tablets that the cluster was founded with; 0 until the first split, when the ring map still has
-    /// exactly those.
+    /// The number of tablets at bootstrap. It is 0 before the first split, when the ring map's length gives
+    /// the number.
     pub founding_tablets: u16,
-    /// Recorded, and not reported by the child yet.
+    /// The splits whose child has not reported a leader yet.
     pub pending: Vec<Split>,
 }
 
 impl RingMap {
-    /// The id of the next tablet that comes of a split, `pending` of them on their way.
+    /// Returns the id for the child of the next split, given that `pending` splits are in progress.
     pub fn next_tablet(&self, pending: usize) -> TabletId {
         TabletId((self.tablets.len() + pending) as u16)
     }
 }
 
-/// Where a tablet is cut: in the middle. `None` for a single slot.
+/// Returns the first slot of a tablet's upper half, or `None` if the tablet has only one slot.
 pub fn middle_of(place: &TabletPlace) -> Option<SlotId> {
     let slots = place.last_slot.0 - place.first_slot.0;
     (slots > 0).then(|| SlotId(place.first_slot.0 + slots / 2 + 1))
 }
 
 impl MetaState {
-    /// Splits that are under way.
+    /// Returns the splits in progress.
     pub fn splits(&self) -> &[Split] {
         &self.splits.pending
     }
 
-    /// Tablets that the cluster was founded with; their ids are below this.
+    /// Returns the number of tablets at bootstrap. All tablets with a lower id are initial tablets.
     pub fn founding_tablets(&self) -> u16 {
         match self.splits.founding_tablets {
             0 => self.ring().map_or(0, |ring| ring.tablets.len() as u16),
@@ -110,7 +113,7 @@ impl MetaState {
         Ok(MetaReply::Done)
     }
 
-    /// The child has a leader: the ring map names it from now on.
+    /// Completes a split by adding the child, which now has a leader, to the ring map.
     pub(super) fn tablet_split(&mut self, child: TabletId) -> Outcome {
         let Some(at) = self.splits.pending.iter().position(|one| one.child == child) else {
             return match self.founded_ring()?.place_of(child) {
@@ -133,7 +136,7 @@ impl MetaState {
         Ok(MetaReply::Done)
     }
 
-    /// A merge moves whole tablets, so it waits for those that are being split.
+    /// Refuses the command `word` while a split is pending, because a merge moves whole tablets.
     pub(super) fn check_nothing_splits(&self, word: &str) -> Result<(), Refused> {
         match self.splits.pending.first() {
             None => Ok(()),
@@ -146,7 +149,7 @@ impl MetaState {
     }
 }
 
-/// The voter that fewest tablets prefer as leader.
+/// Returns the voter that is the preferred leader of the fewest tablets.
 fn leads_least(ring: &RingMap, voters: &[NodeId]) -> Option<NodeId> {
     let led = |node: &NodeId| ring.tablets.iter().filter(|place| place.preferred_leader == *node).count();
     voters.iter().copied().min_by_key(|node| (led(node), *node))

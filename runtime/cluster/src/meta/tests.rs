@@ -1,3 +1,5 @@
+//! Tests bootstrap, membership changes, merges and the lock of the meta state.
+
 use dkc_base::ids::RingVersion;
 
 use super::*;
@@ -69,7 +71,7 @@ pub(super) fn node_out(n: u64) -> MemberChange {
     MemberChange::ServiceOut { node: NodeId(n) }
 }
 
-/// Does what a driver would: answers each step at once, until there are none.
+/// Acts as the merge driver. It reports each step as done until no steps remain.
 pub(super) fn drive(state: &mut MetaState) {
     for _ in 0..10_000 {
         for Leaving { tablet, node, since } in state.leaving().to_vec() {
@@ -202,7 +204,7 @@ fn a_newcomer_stays_while_everybody_else_leaves() {
         "SERVICEOUT is not possible: No.2 is [SERVICE IN] [ADD] [Pending] and the last member in service; \
          next: SERVICEIN of another member"
     );
-    // Taken back, the first member serves on, and the newcomer may go.
+    // After the first member's SERVICEOUT is cancelled, the new member may leave.
     assert_eq!(change(&mut state, node_in(1)), "done");
     assert_eq!(change(&mut state, node_out(2)), "done");
     assert_eq!(state_of(&state, 1), "[SERVICE IN] [n/a] [Nothing]");
@@ -261,14 +263,14 @@ fn a_replica_that_was_given_up_comes_back_only_after_it_was_dropped() {
             .any(|step| matches!(step, MergeStep::AddLearners { tablet: t, .. } if *t == tablet))
     };
     assert!(!is_begun(&state) && state.steps(100).len() == 8, "the other tablets need not wait");
-    // Word of an earlier incarnation of the replica does not count.
+    // A report about an earlier replica of the tablet is ignored.
     let dropped = |since| MetaCommand::ReplicaDropped { tablet, node: NodeId(4), since };
     state.apply(&dropped(RingVersion(left.since.0 - 1)));
     assert!(!is_begun(&state));
     state.apply(&dropped(left.since));
     assert!(is_begun(&state) && state.leaving().is_empty());
 
-    // What a removed node has not dropped is waited for no longer.
+    // Removing a node also clears the replicas that it has not dropped.
     drive(&mut state);
     change(&mut state, node_out(4));
     change(&mut state, MemberChange::Merge);
@@ -333,7 +335,7 @@ fn each_word_out_of_place_says_the_state_and_what_comes_next() {
          COMPMERGE",
     );
 
-    // Taken back before anything moved.
+    // A SERVICEOUT is cancelled before any data has moved.
     check(&mut state, node_out(1), "done");
     assert_eq!(state_of(&state, 1), "[SERVICE IN] [DELETE] [Pending]");
     check(
@@ -563,7 +565,7 @@ mod random {
         ]
     }
 
-    /// What holds after any sequence of commands.
+    /// Checks the invariants that must hold after any sequence of commands.
     fn check_sound(state: &MetaState, before: Option<&MetaState>) {
         let ring = state.ring().unwrap();
         for place in &ring.tablets {
@@ -624,8 +626,7 @@ mod random {
 }
 
 proptest::proptest! {
-    /// What a plan shows before anybody says yes is what the meta group then does, whatever came and left
-    /// before.
+    /// The shell's preview equals the placement that the meta group computes, after any earlier changes.
     #[test]
     fn the_placement_that_is_shown_is_the_one_that_is_merged(
         members in 1u64..6,

@@ -1,3 +1,5 @@
+//! Tests merges whose placement the meta group's leader has computed.
+
 use proptest::prelude::*;
 
 use super::tests::{change, drive, founded, node_in, node_out, register, words};
@@ -12,7 +14,7 @@ fn plan_of(state: &MetaState) -> MergePlan {
     MergePlan::of(state.ring().unwrap())
 }
 
-/// Of five members the fifth is about to leave.
+/// Returns a cluster of five members in which the fifth is about to leave.
 fn shrinking() -> MetaState {
     let mut state = founded(5);
     assert_eq!(change(&mut state, node_out(5)), "done");

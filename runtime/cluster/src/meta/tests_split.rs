@@ -1,3 +1,5 @@
+//! Tests how the meta state records splits.
+
 use dkc_base::ids::{Namespace, TabletId};
 use dkc_kv::Key;
 
@@ -90,7 +92,7 @@ fn merges_and_splits_wait_for_each_other() {
     assert_eq!(split(&mut state, 1, 13), "done");
 }
 
-/// Tablets out of the order of their ids are moved where the placement wants them.
+/// A merge moves tablets correctly when splits have left them out of id order.
 #[test]
 fn what_was_split_is_balanced_by_the_next_merge() {
     let mut state = begun(3);

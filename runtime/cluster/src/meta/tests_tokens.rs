@@ -1,3 +1,5 @@
+//! Tests issuing, redeeming and revoking tokens, and the storage of enrolled slaves.
+
 use bytes::Bytes;
 use dkc_base::ids::Namespace;
 
@@ -251,7 +253,7 @@ fn slaves_come_and_go_without_end_and_each_costs_one_page() {
     assert_eq!(redeem(&mut fleet.state, 100, 100_000, ISSUED_MS), "slave 1100000", "a retry");
     assert!(redeem(&mut fleet.state, 263, 100_000, ISSUED_MS).contains("another token enrolled this key"));
 
-    // By the earlier command, too: a server may have asked before it knew of pages.
+    // `RedeemToken` also uses pages now. A server may have proposed it before it learned of the pages.
     fleet.enrol_until(PAGE_SLAVES + ENROLLED_MAX + 1, false);
     assert_eq!((fleet.store(), fleet.rows.len()), (3, 257));
     let is_known = |number: usize| fleet.state.enrolled_slave(slave(number as u64)).is_some();

@@ -1,11 +1,15 @@
-//! Tokens: whoever holds one may have a slave enrolled without SSH. What is here decides; the door only
-//! hashes and asks.
+//! Manages the tokens with which a machine can enrol as a slave without SSH.
 //!
-//! *Invariant (A1):* an expired, revoked, used-up or unknown token enrols nobody, and a token with n uses
-//! left enrols n slaves at most, however many ask at once: it is checked where the entry is applied.
-//! *Invariant:* time comes with the entry. A token that one entry saw expire stays expired, whatever the
-//! clock of the next one says.
-//! *Invariant:* no secret is here, only its SHA-256.
+//! All decisions are made here, when the log entry is applied. The server that receives an enrolment hashes
+//! the secret and proposes the command.
+//!
+//! *Invariant (A1):* an expired, revoked, used-up or unknown token enrols no slave. A token with n uses left
+//! enrols at most n slaves, even under concurrent requests.
+//!
+//! *Invariant:* the current time is part of the log entry. Once a token has expired it stays expired, even if
+//! a later entry has an earlier time.
+//!
+//! *Invariant:* the meta state holds only the SHA-256 of each secret.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,55 +22,58 @@ use super::enrolled::{EnrolledSlave, PAGE_SLAVES, Page, Pages};
 use super::{MetaReply, MetaState, Refused};
 use crate::token::{SecretHash, TokenId};
 
-/// Tokens that are remembered, dead ones included; the oldest dead one makes room for a new one.
+/// The maximum number of stored tokens, including ended ones. At the limit, a new token replaces the oldest
+/// ended token.
 pub const TOKENS_MAX: usize = 1024;
-/// Slaves that `MetaCommand::RedeemToken` enrols, as it did in earlier releases.
+/// The maximum number of slaves that `MetaCommand::RedeemToken` enrols without pages. It must match earlier
+/// releases.
 pub(super) const ENROLLED_IN_STATE_MAX: usize = 16_384;
-/// The longest that a token lives: there is no "never".
+/// The maximum lifetime of a token. Every token expires.
 pub const TOKEN_TTL_MAX_MS: u64 = 7 * 24 * 3600 * 1000;
-/// The most slaves that one token enrols.
+/// The maximum number of slaves that one token can enrol.
 pub const TOKEN_USES_MAX: u32 = 1000;
-/// Longest label, in bytes.
+/// The maximum length of a token's label, in bytes.
 pub const TOKEN_LABEL_MAX_BYTES: usize = 128;
-/// Namespaces of one token.
+/// The maximum number of namespaces that one token can grant.
 pub const TOKEN_NAMESPACES_MAX: usize = 16;
-/// The first id of a slave that a token enrolled; ids of the inventory are the smallest free ones, far below.
+/// The id of the first slave that enrols with a token. The inventory assigns the smallest free ids to its own
+/// slaves, so the two ranges do not overlap.
 pub const ENROLLED_ID_FIRST: SlaveId = SlaveId(1_000_000);
-/// How far the clock of the server that redeems may be behind that of the one that issued.
+/// How far the redeeming server's clock may be behind the issuing server's clock.
 const CLOCK_TOLERANCE_MS: u64 = crate::certificate::CLOCK_TOLERANCE_S as u64 * 1000;
 
-/// A token as it was issued.
+/// The properties of a token that are fixed when it is issued.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewToken {
-    /// Names it in lists and in the token itself; no secret.
+    /// The token's id. It appears in lists and in the token's text, and is not secret.
     pub id: TokenId,
-    /// All that is kept of the secret.
+    /// The hash of the secret. The secret itself is not stored.
     pub hash: SecretHash,
-    /// What its slaves may use.
+    /// The namespaces that the enrolled slaves may use.
     pub namespaces: Vec<Namespace>,
-    /// How many slaves it enrols.
+    /// The number of slaves that the token can enrol.
     pub uses: u32,
-    /// From the moment of the entry.
+    /// The token's lifetime, counted from the time in the `IssueToken` entry.
     pub ttl_ms: u64,
-    /// For people.
+    /// A free-form description for operators.
     pub label: String,
-    /// Who issued it, as in `ann@admin1`.
+    /// The operator who issued it, such as `ann@admin1`.
     pub by: String,
 }
 
-/// Why a token enrols nobody any more.
+/// The reason why a token can no longer enrol slaves.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TokenEnd {
-    /// All its uses are taken.
+    /// All its uses have been consumed.
     UsedUp,
-    /// An entry came after its end.
+    /// A log entry had a time at or after the token's expiry.
     Expired,
-    /// By whom.
+    /// The named operator revoked it.
     Revoked(String),
 }
 
-/// A token and what became of it.
+/// A stored token with its current state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Token {
     new: NewToken,
@@ -75,36 +82,36 @@ pub(super) struct Token {
     end: Option<TokenEnd>,
 }
 
-/// A token as lists show it: without the hash.
+/// A token as it is listed to operators, without the hash of its secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenView {
-    /// What `token revoke` takes.
+    /// The token's id, which `token revoke` takes.
     pub id: TokenId,
-    /// What its slaves may use.
+    /// The namespaces that the enrolled slaves may use.
     pub namespaces: Vec<Namespace>,
-    /// How many slaves it enrols in all.
+    /// The total number of slaves that the token can enrol.
     pub uses: u32,
-    /// How many more it enrols, unless it has ended.
+    /// The number of remaining uses. They are void once the token has ended.
     pub uses_left: u32,
-    /// In milliseconds since the Unix epoch.
+    /// The time of issue, in milliseconds since the Unix epoch.
     pub issued_at_ms: u64,
-    /// In milliseconds since the Unix epoch.
+    /// The time of expiry, in milliseconds since the Unix epoch.
     pub expires_at_ms: u64,
-    /// `None` while it enrols.
+    /// The reason why the token has ended, or `None` while it is usable.
     pub end: Option<TokenEnd>,
-    /// As it was issued.
+    /// The description that was given at issue.
     pub label: String,
-    /// Who issued it.
+    /// The operator who issued it.
     pub by: String,
 }
 
-/// All that the meta group remembers of tokens.
+/// The part of the meta state that holds the tokens and the enrolled slaves.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tokens {
     tokens: BTreeMap<TokenId, Token>,
-    /// The first ones.
+    /// The slaves that enrolled before the first page was started.
     enrolled: Arc<Page>,
-    /// In rows of their own (`codec`).
+    /// The later slaves. Each page is stored in its own row (see `codec.rs`).
     #[serde(skip)]
     pub(super) pages: Pages,
 }
@@ -139,7 +146,8 @@ impl Tokens {
         }
     }
 
-    /// Dead tokens go first, the longest issued of them.
+    /// Makes room for a new token by discarding the oldest ended token if necessary. Returns false if there
+    /// is no room and no token has ended.
     fn make_room(&mut self) -> bool {
         if self.tokens.len() < TOKENS_MAX {
             return true;
@@ -149,7 +157,7 @@ impl Tokens {
         oldest.is_some_and(|id| self.tokens.remove(&id).is_some())
     }
 
-    /// Ids have no gaps.
+    /// Returns the id for the next enrolled slave. Ids are consecutive.
     fn next_id(&self) -> SlaveId {
         SlaveId(ENROLLED_ID_FIRST.0 + self.enrolled.len() as u32 + self.pages.ever())
     }
@@ -160,7 +168,7 @@ impl Tokens {
 }
 
 impl NewToken {
-    /// The rule that it breaks.
+    /// Describes the first limit that the token violates, if any.
     pub fn flaw(&self) -> Option<String> {
         let bounds = |what: &str, max: usize| Some(format!("{what}; at most {max}"));
         if self.uses == 0 || self.uses > TOKEN_USES_MAX {
@@ -183,44 +191,46 @@ impl NewToken {
 }
 
 impl MetaState {
-    /// Every token that is remembered, by id.
+    /// Returns all stored tokens, sorted by id.
     pub fn tokens(&self) -> Vec<TokenView> {
         self.tokens.tokens.values().map(Token::view).collect()
     }
 
-    /// Whether there is such a token, dead or alive: what a door may ask before it proposes anything.
+    /// Returns whether a token with this id and secret is stored, even if it has ended. A server can use this
+    /// to reject a bad token without proposing a command.
     pub fn has_token(&self, id: TokenId, hash: &SecretHash) -> bool {
         self.tokens.tokens.get(&id).is_some_and(|token| token.new.hash.is_equal(hash))
     }
 
-    /// Whether a token that still counts as alive has reached its end by this clock.
+    /// Returns whether any token has expired at `now_ms` but is not marked as expired yet.
     pub fn has_overdue_token(&self, now_ms: u64) -> bool {
         self.tokens.tokens.values().any(|token| token.end.is_none() && token.expires_at_ms() <= now_ms)
     }
 
-    /// Whether there is such a token and it still enrols by this clock. Its id is no secret, so this opens
-    /// nothing that is one.
+    /// Returns whether the token exists and is usable at `now_ms`. The id is not secret, so this check must
+    /// not guard anything confidential.
     pub fn is_token_alive(&self, id: TokenId, now_ms: u64) -> bool {
         let token = self.tokens.tokens.get(&id);
         token.is_some_and(|token| token.end.is_none() && now_ms < token.expires_at_ms())
     }
 
-    /// Every slave that a token enrolled, as far as they are remembered.
+    /// Returns all enrolled slaves that are still stored.
     pub fn enrolled(&self) -> impl Iterator<Item = (&NodeUuid, &EnrolledSlave)> {
         self.tokens.all_pages().flatten()
     }
 
-    /// One of them.
+    /// Returns the enrolled slave with this identity.
     pub fn enrolled_slave(&self, uuid: NodeUuid) -> Option<&EnrolledSlave> {
         self.tokens.all_pages().find_map(|page| page.get(&uuid))
     }
 
-    /// So many are enrolled that `MetaCommand::RedeemTokenToPage` is worth a newer format.
+    /// Returns whether enough slaves are enrolled to justify `MetaCommand::RedeemTokenToPage`, which raises
+    /// the state's format version.
     pub fn wants_pages(&self) -> bool {
         self.tokens.enrolled.len() >= PAGE_SLAVES
     }
 
-    /// Idempotent for the same token.
+    /// Stores a new token. Idempotent for the same token.
     pub(super) fn issue_token(&mut self, new: &NewToken, now_ms: u64) -> Outcome {
         self.founded_ring()?;
         if let Some(why) = new.flaw() {
@@ -242,7 +252,7 @@ impl MetaState {
         Ok(MetaReply::Done)
     }
 
-    /// Idempotent; a token that has ended in another way is dead as well.
+    /// Marks a token as revoked, even if it has already expired or is used up. Idempotent.
     pub(super) fn revoke_token(&mut self, id: TokenId, by: &str) -> Outcome {
         self.founded_ring()?;
         let token = self.tokens.tokens.get_mut(&id).ok_or(Refused::NoSuchToken)?;
@@ -252,14 +262,16 @@ impl MetaState {
         Ok(MetaReply::Done)
     }
 
-    /// Marks what has expired. Idempotent.
+    /// Marks the tokens that have expired at `now_ms`. Idempotent.
     pub(super) fn expire_tokens(&mut self, now_ms: u64) -> Outcome {
         self.tokens.expire(now_ms);
         Ok(MetaReply::Done)
     }
 
-    /// Takes one use of a token for a slave. Idempotent for the same slave, whose identity comes of its key:
-    /// a retry takes no second use, also after the token has ended, unless it was revoked.
+    /// Enrols a slave and consumes one use of the token.
+    ///
+    /// A retry with the same identity consumes no second use. It succeeds even after the token has ended,
+    /// unless the token was revoked.
     pub(super) fn redeem_token(
         &mut self,
         id: TokenId,
@@ -274,7 +286,7 @@ impl MetaState {
         let enrolled_before = self.enrolled_slave(slave).cloned();
         let is_paged = may_begin_pages || self.tokens.pages.last().is_some();
         let is_full = !is_paged && self.tokens.enrolled.len() >= ENROLLED_IN_STATE_MAX;
-        // One answer to an unknown token and to a wrong secret: ids cannot be probed.
+        // An unknown token and a wrong secret get the same refusal, so that ids cannot be probed.
         let token = self.tokens.tokens.get_mut(&id).filter(|token| token.new.hash.is_equal(hash));
         let token = token.ok_or(Refused::NoSuchToken)?;
         let end = |why: &str| Err(Refused::TokenEnded { id, why: why.into() });
@@ -312,7 +324,7 @@ impl MetaState {
         Ok(MetaReply::Enrolled { slave: next_id, namespaces })
     }
 
-    /// The identity of a server, of a removed node or of a revoked slave enrols never.
+    /// Refuses the identity of a server, a removed member or a revoked slave.
     fn check_newcomer(&self, slave: NodeUuid) -> Result<(), Refused> {
         let ring = self.founded_ring()?;
         let is_server = ring.nodes.iter().any(|node| node.uuid == slave);

@@ -1,4 +1,4 @@
-//! The meta state as one node shows it to others: everything that a decision about members needs.
+//! Defines the part of the meta state that a server reports to the shell for planning membership changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,36 +9,36 @@ use serde::{Deserialize, Serialize};
 use super::{Leaving, MembershipOperation, Merge, MetaState, RemovedNode, RevokedSlave, Splits, Tokens};
 use crate::ring::RingMap;
 
-/// What the meta group has decided, as one node knows it.
+/// One server's copy of the meta state, without the tokens. It may lag behind the meta group's leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MetaView {
-    /// Members, tablets and their voters.
+    /// The ring map.
     pub ring: RingMap,
-    /// From MERGE until its last move is done.
+    /// The running merge, if any.
     pub merge: Option<Merge>,
-    /// Replicas that were given up and are not dropped yet.
+    /// The replicas that their servers still have to drop.
     #[serde(default)]
     pub leaving: Vec<Leaving>,
-    /// The membership operation that runs.
+    /// The membership operation that holds the lock, if any.
     pub operation: Option<MembershipOperation>,
-    /// As in `MetaState`.
+    /// Whether merges start and complete automatically.
     pub is_automerge: bool,
-    /// As in `MetaState`.
+    /// Whether SUSPENDMERGE has paused automerge.
     pub is_merge_suspended: bool,
-    /// ABORTMERGE was given: automerge waits for the next command.
+    /// Whether ABORTMERGE has paused automerge until the next membership command.
     pub is_automerge_held: bool,
-    /// Every removed node, by UUID: permanently refused.
+    /// All removed members, by UUID. They are permanently refused.
     pub removed: BTreeMap<NodeUuid, RemovedNode>,
-    /// Slaves whose identity was revoked.
+    /// The revoked identities of slaves.
     #[serde(default)]
     pub revoked: BTreeMap<NodeUuid, RevokedSlave>,
-    /// Tablets that are being split.
+    /// The splits in progress, and the initial number of tablets.
     #[serde(default)]
     pub splits: Splits,
 }
 
 impl MetaView {
-    /// `None` until the cluster is founded.
+    /// Returns the view of a state, or `None` if the cluster has not been bootstrapped.
     pub fn of(state: &MetaState) -> Option<MetaView> {
         Some(MetaView {
             ring: state.ring()?.clone(),
@@ -56,7 +56,8 @@ impl MetaView {
 }
 
 impl From<&MetaView> for MetaState {
-    /// The state that a view was taken of, as far as changes of members ask for it.
+    /// Rebuilds enough of the state to apply membership changes to it. The shell uses this to predict their
+    /// outcome.
     fn from(view: &MetaView) -> MetaState {
         let ring = &view.ring;
         let gone = view.removed.values().map(|gone| gone.node_id.0);
@@ -74,7 +75,7 @@ impl From<&MetaView> for MetaState {
             is_automerge_held: view.is_automerge_held,
             revoked: view.revoked.clone(),
             splits: view.splits.clone(),
-            // A view has no hashes, and no change of members asks for them.
+            // A view contains no tokens, and membership changes do not need them.
             tokens: Tokens::default(),
             has_planned_merge: false,
         }

@@ -1,7 +1,8 @@
-//! What a ring map has that an earlier one has not: all that a slave which knows the earlier one is sent.
+//! Encodes a ring map as its difference from an earlier map, so that a slave that has the earlier map
+//! receives only the changes.
 //!
-//! *Invariant:* applied to the map that it was made from it gives the newer one exactly; applied to any other
-//! it gives that, too, or nothing.
+//! *Invariant:* applying a difference to its base map gives exactly the later map. Applying it to any other
+//! map either gives that same result or fails.
 
 use std::collections::BTreeMap;
 
@@ -11,21 +12,21 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Node, RingMap, TabletPlace};
 
-/// From one ring map to a later one, or to itself.
+/// The changes that turn one ring map into a later one. The two maps may be equal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RingDifference {
     version: RingVersion,
     replicas: u32,
     nodes: Vec<Piece<Node>>,
     tablets: Vec<Piece<TabletPlace>>,
-    /// Of the later map.
+    /// The hash of the later map. It detects a difference that was applied to the wrong base map.
     digest: u64,
 }
 
-/// A part of the later list.
+/// A section of the later map's list of nodes or tablets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 enum Piece<T> {
-    /// So many of the earlier list, from this position on.
+    /// `count` unchanged items of the earlier list, starting at position `from`.
     Kept {
         from: u32,
         count: u32,
@@ -34,7 +35,7 @@ enum Piece<T> {
 }
 
 impl RingDifference {
-    /// What makes `later` of `earlier`.
+    /// Computes the difference that turns `earlier` into `later`.
     pub fn between(earlier: &RingMap, later: &RingMap) -> RingDifference {
         RingDifference {
             version: later.version,
@@ -45,12 +46,12 @@ impl RingDifference {
         }
     }
 
-    /// That of the later map.
+    /// Returns the version of the later map.
     pub fn version(&self) -> RingVersion {
         self.version
     }
 
-    /// The later map; `None` if it was made from another one than `earlier`.
+    /// Reconstructs the later map. Returns `None` if the difference does not fit `earlier`.
     pub fn applied_to(&self, earlier: &RingMap) -> Option<RingMap> {
         let later = RingMap {
             cluster: earlier.cluster,
@@ -85,7 +86,8 @@ fn pieces<T: Clone + PartialEq, K: Ord>(earlier: &[T], later: &[T], key: impl Fn
     pieces
 }
 
-/// No more is kept than there was, so that a few bytes never stand for a list without bound.
+/// Builds the later list from its pieces. It copies at most as many items as `earlier` has, so that a small
+/// message cannot expand into a huge list.
 fn joined<T: Clone>(earlier: &[T], pieces: &[Piece<T>]) -> Option<Vec<T>> {
     let (mut later, mut left) = (Vec::new(), earlier.len());
     for piece in pieces {

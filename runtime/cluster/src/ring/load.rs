@@ -1,42 +1,45 @@
-//! Whether a tablet is worth a split for its load. A split only helps if its halves can then be led by two
-//! servers, so it must carry more than a server's share, and both halves must take part: one key that
-//! everybody wants stays where it is.
+//! Decides whether a tablet is busy enough to be split.
+//!
+//! A split helps only if two servers can then share the load. The tablet must therefore carry more than an
+//! average server's load, and both halves must carry part of it. A single hot key does not cause a split.
 
-/// More than so many hundredths of the load of an average server.
+/// A tablet's load must exceed this percentage of an average server's load.
 const SHARE_MIN_PERCENT: u64 = 150;
-/// The quieter half carries at least this part of the tablet's load.
+/// The quieter half must carry at least this percentage of the tablet's load.
 const QUIETER_HALF_MIN_PERCENT: u64 = 25;
-/// Load makes no more tablets than this for each server: every tablet costs rounds.
+/// Splits by load stop at this many tablets per server, because every tablet adds Raft rounds.
 const TABLETS_PER_SERVER_MAX: usize = 8;
 
-/// Operations that a tablet carries, by the half of its slots.
+/// The load of a tablet, measured separately for each half of its slots.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct TabletLoad {
-    /// On the first half of its slots.
+    /// Operations per second on the lower half of the slots.
     pub lower_per_s: u64,
-    /// On the second half.
+    /// Operations per second on the upper half of the slots.
     pub upper_per_s: u64,
 }
 
 impl TabletLoad {
-    /// On all of its slots.
+    /// Returns the operations per second on the whole tablet.
     pub fn per_s(&self) -> u64 {
         self.lower_per_s + self.upper_per_s
     }
 }
 
-/// The cluster that a tablet belongs to.
+/// The load and size of the whole cluster, against which a tablet's load is compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClusterLoad {
-    /// Of all tablets together.
+    /// Operations per second on all tablets together.
     pub per_s: u64,
-    /// That hold replicas and stay.
+    /// The number of servers that are in service and not leaving.
     pub servers: usize,
-    /// Of the ring map.
+    /// The number of tablets in the ring map.
     pub tablets: usize,
 }
 
-/// `from_per_s` is the least load that is worth a split; 0 turns these splits off.
+/// Returns whether the tablet should be split because of its load.
+///
+/// `from_per_s` is the minimum load in operations per second. A value of 0 disables splits by load.
 pub fn is_worth_a_split(tablet: TabletLoad, cluster: ClusterLoad, from_per_s: u64) -> bool {
     let ClusterLoad { per_s, servers, tablets } = cluster;
     let quieter_per_s = tablet.lower_per_s.min(tablet.upper_per_s);
@@ -60,9 +63,9 @@ mod tests {
     #[test]
     fn more_than_a_servers_share_in_both_halves_is_worth_it() {
         check(4_000, 4_000, (10_000, 3, 3), true);
-        // Every server has its share: there is nobody to take a half.
+        // The load is already even, so no server could take over a half.
         check(4_000, 4_000, (24_000, 3, 3), false);
-        // On both sides of one and a half shares.
+        // Just above and exactly at 1.5 times an average server's load.
         check(2_501, 2_500, (10_000, 3, 3), true);
         check(2_500, 2_500, (10_000, 3, 3), false);
     }

@@ -1,8 +1,11 @@
-//! The ring: which slot a key falls into, which tablet holds the slot, which nodes hold the tablet.
+//! Defines the ring map, which assigns keys to slots, slots to tablets, and tablets to servers.
 //!
-//! *Invariant:* a key's slot never changes; a tablet's range of slots only changes when the tablet is split
-//! (`meta::split`); and `place` is a pure function of its arguments, so that every node and the shell compute
-//! the same placement.
+//! *Invariant:* a key's slot never changes.
+//!
+//! *Invariant:* a tablet's range of slots changes only when the tablet is split (`meta/split.rs`).
+//!
+//! *Invariant:* [`place()`] is a pure function of its arguments, so every server and the shell compute the
+//! same placement.
 
 use dkc_base::ids::{ClusterId, MemberNo, NodeAddress, NodeId, NodeUuid, RingVersion, TabletId};
 use serde::{Deserialize, Serialize};
@@ -23,104 +26,110 @@ pub use load::{ClusterLoad, TabletLoad, is_worth_a_split};
 pub use place::{Assigned, Assignment, PlaceNode, next_voters_of_meta, place, voters_of_meta};
 pub use slot::{companion, founding_slots, routing_part, slot_of, tablet_range, tablet_ranges};
 
-/// Parts of the key space. Never changes, nor does a key's slot.
+/// The number of slots into which keys are hashed. It can never change.
 pub const SLOTS: u32 = 16384;
 
-/// Most replicas of a tablet: more than any failure model asks for, and a bound for every list of voters.
+/// The maximum number of replicas per tablet. It exceeds any practical need, and bounds every list of voters.
 pub const REPLICAS_MAX: u32 = 7;
-/// Members of a ring, in service or not: every one follows the log of the meta group's leader.
+/// The maximum number of members, in or out of service. The limit exists because the meta group's leader
+/// replicates its log to every member.
 pub const SERVERS_MAX: usize = 1024;
 
-/// One of the slots, 0 ≤ n < `SLOTS`.
+/// The number of a slot, below [`SLOTS`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SlotId(pub u16);
 
-/// The whole key space, as the only tablet of a cluster has it.
+/// The range of all slots.
 pub const ALL_SLOTS: std::ops::RangeInclusive<SlotId> = SlotId(0)..=SlotId(SLOTS as u16 - 1);
 
-/// CHMPX's node states, in its own notation.
+/// Whether a member is in service. The names and their display form come from CHMPX, the cluster layer of
+/// k2hdkc.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum InRing {
-    /// Holds replicas, or will after the merge that adds it.
+    /// The member holds replicas, or will hold them after the merge that adds it.
     ServiceIn,
-    /// Registered, holds no replica.
+    /// The member is registered but holds no replicas.
     ServiceOut,
 }
-/// The change of members that a node takes part in.
+/// The membership change that is in progress for a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberAction {
-    /// None.
+    /// The member is neither joining nor leaving.
     None,
-    /// It joins the ring with a merge.
+    /// The member is joining. A merge gives it replicas.
     Add,
-    /// It leaves the ring with a merge.
+    /// The member is leaving. A merge moves its replicas to other members.
     Delete,
 }
-/// How far the node's `MemberAction` is.
+/// The progress of a member's [`MemberAction`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ActionProgress {
-    /// There is no action.
+    /// No action is in progress.
     Nothing,
-    /// Waits for MERGE.
+    /// The action is waiting for MERGE.
     Pending,
     /// Replicas are being copied.
     Doing,
-    /// Every copy has caught up; waits for COMPMERGE.
+    /// All new replicas that concern this member have caught up. It keeps this state until the merge ends.
     Done,
 }
 
-/// A server node as the cluster knows it.
+/// A member of the cluster. Only servers are members, so slaves do not appear in the ring map.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
-    /// Its Raft id, never given out again.
+    /// The member's Raft id, which is never reused.
     pub node_id: NodeId,
-    /// Identity of its data directory.
+    /// The identity of the member's data directory.
     pub uuid: NodeUuid,
-    /// `No.` that people use, unique among the members of today.
+    /// The number (`No.`) that operators use. It is unique among the current members.
     pub number: MemberNo,
-    /// Where servers and slaves connect to.
+    /// The address to which servers and slaves connect.
     pub address: NodeAddress,
-    /// Failure domain, as the operator registered it.
+    /// The failure domain that the operator registered for the member's host.
     pub zone: Option<String>,
-    /// Whether placement counts on it.
+    /// Whether the member is in service.
     pub in_ring: InRing,
-    /// What a merge does with it.
+    /// Whether the member is joining or leaving.
     pub action: MemberAction,
-    /// How far the merge is with it.
+    /// The progress of `action`.
     pub operate: ActionProgress,
 }
 
-/// A tablet's place on the ring.
+/// A tablet's entry in the ring map: its slots and the servers that hold it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TabletPlace {
-    /// Unique for ever: given at founding or by a split.
+    /// The tablet's id. It is assigned at bootstrap or by a split, and never reused.
     pub tablet: TabletId,
-    /// Only a split changes the range of slots.
+    /// The tablet's first slot.
     pub first_slot: SlotId,
-    /// Included.
+    /// The tablet's last slot, inclusive. Only a split changes it.
     pub last_slot: SlotId,
-    /// Grows whenever the voters change; checked where a command is applied.
+    /// A counter that rises when the voters change or the tablet is split. Servers refuse requests that were
+    /// routed with another epoch.
     pub epoch: u32,
-    /// Ascending; 1 to `REPLICAS_MAX`.
+    /// The voting replicas in ascending order, 1 to [`REPLICAS_MAX`] of them.
     pub voters: Vec<NodeId>,
-    /// Replicas that are catching up during a merge; empty otherwise.
+    /// The new replicas that are catching up. The list is empty outside a merge.
     pub learners: Vec<NodeId>,
-    /// A voter. Leadership goes back to it while it is up; elections do not depend on it.
+    /// The voter to which leadership returns while it is up. Raft elections do not depend on it.
     pub preferred_leader: NodeId,
 }
 
-/// The ring map: a hint for routing and the truth for placement.
+/// The map of a cluster's members and tablets.
+///
+/// The meta group's copy is authoritative for placement. A copy that is used for routing may be out of date,
+/// so servers check every request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RingMap {
-    /// The cluster whose ring this is.
+    /// The cluster that this map describes.
     pub cluster: ClusterId,
-    /// Rises with every change of the map.
+    /// The map's version, which rises with every change.
     pub version: RingVersion,
-    /// Voters that each tablet should have; fewer if there are fewer members in service.
+    /// The wanted number of voters per tablet. Tablets have fewer if too few members are in service.
     pub replicas: u32,
-    /// Every member, in and out of service.
+    /// All members, in and out of service.
     pub nodes: Vec<Node>,
-    /// In slot order, without a gap.
+    /// All tablets in slot order. Together they cover every slot exactly once.
     pub tablets: Vec<TabletPlace>,
 }
 

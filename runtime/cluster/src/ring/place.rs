@@ -1,13 +1,17 @@
-//! Which node holds which tablet. `place` starts from the previous assignment, fills what is missing with the
-//! least loaded nodes, then moves single replicas (along the shortest chain that the rules allow) until no
-//! node holds two more than another.
+//! Decides which servers hold the replicas of each tablet, and which replica should lead.
 //!
-//! *Invariant:* deterministic: the order of the nodes in the input does not matter, nothing is drawn at
-//! random.
-//! *Invariant:* never two replicas of a tablet on one node; on one host or in one zone no more than the
-//! number of hosts and zones forces.
-//! *Invariant:* in a small ring every server computes it for itself, so the result is that of every earlier
-//! release. A search is left out only where it would find nothing.
+//! [`place`] keeps as much of the previous assignment as it can, and gives missing replicas to the least
+//! loaded nodes. It then moves replicas along the shortest allowed chains until no node holds two more than
+//! another, or the host and zone limits prevent further moves. A node's load is its number of replicas.
+//!
+//! *Invariant:* the result is deterministic. It does not depend on the order of the input nodes or on random
+//! numbers.
+//!
+//! *Invariant:* a node never holds two replicas of a tablet. Replicas share a host or a zone only as far as
+//! the number of hosts and zones requires.
+//!
+//! *Invariant:* the result is the same as in every earlier release, because in a small ring each server
+//! computes it independently. An optimisation may only skip searches that would find nothing.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -17,17 +21,18 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Node, RingMap};
 
-/// Voters of the meta group that are wanted; more would cost a round more and survive more than tablets do.
+/// The wanted number of voters in the meta group. More voters would slow its commits, and would let it
+/// survive more failures than the tablets do.
 const META_VOTERS: usize = 3;
 
-/// What placement looks at in a node.
+/// The properties of a node that affect placement.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlaceNode {
-    /// Ascending ids break ties, so that every node computes the same.
+    /// The node's Raft id. Ties are broken by ascending id, so that every server computes the same result.
     pub node_id: NodeId,
-    /// Two nodes with the same host are one failure domain.
+    /// The node's host. Nodes on the same host form one failure domain.
     pub host: HostAddress,
-    /// The larger failure domain.
+    /// The node's zone. A node without a zone counts as being in a zone that consists of its host.
     pub zone: Option<String>,
 }
 impl From<&Node> for PlaceNode {
@@ -36,19 +41,20 @@ impl From<&Node> for PlaceNode {
     }
 }
 
-/// The replicas of one tablet, ascending by node, and who should lead them.
+/// The placement of one tablet: its voters and its preferred leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assigned {
-    /// Ascending, no node twice.
+    /// The nodes that hold a replica, in ascending order and without duplicates.
     pub voters: Vec<NodeId>,
-    /// One of the voters; balanced over the nodes.
+    /// The voter that should lead. Preferred leaders are balanced across the nodes.
     pub preferred_leader: NodeId,
 }
 
-/// One entry for each tablet, in tablet order.
+/// The placement of all tablets.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assignment {
-    /// Index = tablet number.
+    /// One entry per tablet, in the order of [`RingMap::tablets`]. After a split, the index is not the tablet
+    /// id.
     pub tablets: Vec<Assigned>,
 }
 impl From<&RingMap> for Assignment {
@@ -61,7 +67,7 @@ impl From<&RingMap> for Assignment {
     }
 }
 impl Assignment {
-    /// Replicas on nodes that had none of the tablet before: what has to be copied.
+    /// Counts the replicas that must be copied to get from `previous` to this assignment.
     pub fn moved_from(&self, previous: &Assignment) -> usize {
         let added = |(new, old): (&Assigned, &Assigned)| {
             new.voters.iter().filter(|node| !old.voters.contains(node)).count()
@@ -69,19 +75,21 @@ impl Assignment {
         self.tablets.iter().zip(&previous.tablets).map(added).sum()
     }
 
-    /// How many tablets the node holds.
+    /// Counts the tablets of which the node holds a replica.
     pub fn replicas_of(&self, node: NodeId) -> usize {
         self.tablets.iter().filter(|tablet| tablet.voters.contains(&node)).count()
     }
 
-    /// How many tablets prefer it as leader.
+    /// Counts the tablets whose preferred leader is the node.
     pub fn leaders_of(&self, node: NodeId) -> usize {
         self.tablets.iter().filter(|tablet| tablet.preferred_leader == node).count()
     }
 }
 
-/// Spreads `replicas` copies of each of `tablets` tablets over the nodes, as near to `previous` as balance
-/// allows. With fewer nodes than replicas every node holds everything. Without nodes there is no assignment.
+/// Places `replicas` copies of each of `tablets` tablets on the nodes, staying as close to `previous` as
+/// balance allows.
+///
+/// With fewer nodes than replicas, every node holds every tablet. Without nodes, the assignment is empty.
 pub fn place(nodes: &[PlaceNode], tablets: u16, replicas: u32, previous: Option<&Assignment>) -> Assignment {
     if nodes.is_empty() {
         return Assignment::default();
@@ -93,12 +101,13 @@ pub fn place(nodes: &[PlaceNode], tablets: u16, replicas: u32, previous: Option<
     placement.finish(previous)
 }
 
-/// The voters of the meta group: the lowest node ids, one to a host while there are hosts enough.
+/// Chooses the initial voters of the meta group. It prefers distinct hosts, and then the lowest node ids.
 pub fn voters_of_meta<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Vec<NodeId> {
     next_voters_of_meta(nodes, &BTreeSet::new())
 }
 
-/// The same when the group has voters already: who votes and may stay goes on.
+/// Chooses the voters of the meta group like [`voters_of_meta`], but prefers the `present` voters to lower
+/// node ids.
 pub fn next_voters_of_meta<'a>(
     nodes: impl IntoIterator<Item = &'a Node>,
     present: &BTreeSet<NodeId>,
@@ -114,7 +123,8 @@ pub fn next_voters_of_meta<'a>(
     voters
 }
 
-/// Indexes instead of ids: `node` is an index into `nodes` (ascending ids), `tablet` one into `holders`.
+/// The working state of [`place`]. It uses indexes instead of ids: a `node` is an index into `nodes`, which
+/// is sorted by id, and a `tablet` is an index into `holders`.
 struct Placement {
     nodes: Vec<NodeId>,
     host_of: Vec<usize>,
@@ -124,13 +134,13 @@ struct Placement {
     replicas_in_zone_max: usize,
     previous: Vec<BTreeSet<usize>>,
     holders: Vec<BTreeSet<usize>>,
-    /// The same as `holders`, by node.
+    /// For each node, the tablets that it holds. This is the inverse of `holders`.
     held: Vec<BTreeSet<usize>>,
-    /// By zone: the tablets that may have no further replica in it.
+    /// For each zone, the number of tablets that have reached their replica limit in it.
     full_in: Vec<usize>,
-    /// By node: the tablets that it holds and did not before.
+    /// For each node, the number of tablets that it holds now but did not hold before.
     gained: Vec<usize>,
-    /// By node: those that it held before and does not now.
+    /// For each node, the number of tablets that it held before but does not hold now.
     lost: Vec<usize>,
 }
 
@@ -138,7 +148,7 @@ impl Placement {
     fn new(nodes: &[PlaceNode], tablets: usize, replicas: usize, previous: Option<&Assignment>) -> Self {
         let sorted: BTreeMap<NodeId, &PlaceNode> = nodes.iter().map(|node| (node.node_id, node)).collect();
         let host_of = numbered(sorted.values().map(|node| node.host.as_str().to_owned()));
-        // A node without a zone is a zone of its own host.
+        // A node without a zone counts as being in a zone that consists of its host.
         let zone_name = |node: &&PlaceNode| match &node.zone {
             Some(zone) => format!("zone {zone}"),
             None => format!("host {}", node.host),
@@ -180,7 +190,8 @@ impl Placement {
         }
     }
 
-    /// May `node` hold `tablet` (when `leaving` no longer does) without crowding a host or a zone?
+    /// Returns whether `node` may hold `tablet` within the host and zone limits, once `leaving` has given it
+    /// up.
     fn is_allowed(&self, tablet: usize, node: usize, leaving: Option<usize>) -> bool {
         self.has_room(self.holders[tablet].iter().copied(), node, leaving)
     }
@@ -210,13 +221,15 @@ impl Placement {
         self.full_in[self.zone_of[node]] += usize::from(self.just_fills_zone(tablet, node));
     }
 
+    /// Returns whether the tablet has exactly the maximum number of replicas in the node's zone.
     fn just_fills_zone(&self, tablet: usize, node: usize) -> bool {
         let in_zone =
             self.holders[tablet].iter().filter(|holder| self.zone_of[**holder] == self.zone_of[node]);
         in_zone.count() == self.replicas_in_zone_max
     }
 
-    /// No replica can come into its zone from another one, as with three zones and three replicas.
+    /// Returns whether every tablet has reached its limit in the node's zone, so that no replica can move in
+    /// from another zone. This is the case with three zones and three replicas, for example.
     fn is_in_closed_zone(&self, node: usize) -> bool {
         self.full_in[self.zone_of[node]] == self.holders.len()
     }
@@ -236,7 +249,8 @@ impl Placement {
         self.held[node].len()
     }
 
-    /// Takes over the previous holders that still exist; where there are too many, the most loaded one goes.
+    /// Keeps the previous holders that still exist and fit the limits. If a tablet then has too many, the
+    /// most loaded ones are dropped.
     fn keep_what_is_allowed(&mut self) {
         for tablet in 0..self.holders.len() {
             for node in self.previous[tablet].clone() {
@@ -253,7 +267,7 @@ impl Placement {
         }
     }
 
-    /// Gives every tablet its missing replicas, each to the least loaded node that may have it.
+    /// Gives each missing replica to the least loaded node that is allowed to hold it.
     fn fill(&mut self) {
         let mut by_load: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
         (0..self.nodes.len()).for_each(|node| by_load.entry(self.load(node)).or_default().push(node));
@@ -262,7 +276,8 @@ impl Placement {
                 let holders = Vec::from_iter(self.holders[tablet].iter().copied());
                 let node = self
                     .least_loaded(tablet, &by_load, |node| self.has_room(holders.iter().copied(), node, None))
-                    // Hosts that lie in two zones can make the rules contradict: then having the copy wins.
+                    // The limits can conflict if a host is in two zones. Having the replica then matters
+                    // more.
                     .or_else(|| self.least_loaded(tablet, &by_load, |node| !holders.contains(&node)))
                     .expect("replicas are clamped to the number of nodes");
                 by_load.entry(self.load(node)).or_default().retain(|other| *other != node);
@@ -273,7 +288,8 @@ impl Placement {
         }
     }
 
-    /// Equal loads are ordered by a hash, so that the copies of one node's tablets lie on many others.
+    /// Returns the least loaded node that `may` accepts. A hash breaks ties, so that the other replicas of
+    /// one node's tablets are spread over many nodes.
     fn least_loaded(
         &self,
         tablet: usize,
@@ -288,8 +304,8 @@ impl Placement {
         })
     }
 
-    /// Moves replicas from a node to one that holds at least two fewer, until there is no such pair that a
-    /// chain of allowed moves joins. Each round lowers the sum of the squared loads, so it ends.
+    /// Moves replicas until no chain of allowed moves leads from a node to a node with at least two fewer
+    /// replicas. The loop terminates because each chain lowers the sum of the squared loads.
     fn balance(&mut self) {
         let mut free = vec![BTreeSet::new(); self.nodes.len()];
         (0..self.holders.len()).for_each(|tablet| self.note_free(tablet, &mut free));
@@ -303,7 +319,8 @@ impl Placement {
         }
     }
 
-    /// `free` has by node the tablets that have changed already.
+    /// Updates `free` for one tablet. For each node, `free` lists its tablets whose holders already differ
+    /// from the previous assignment. Only those may be movable without an extra copy.
     fn note_free(&self, tablet: usize, free: &mut [BTreeSet<usize>]) {
         let is_changed = self.holders[tablet] != self.previous[tablet];
         for &node in &self.holders[tablet] {
@@ -315,6 +332,7 @@ impl Placement {
         }
     }
 
+    /// Finds a chain of moves `(tablet, from, to)` that improves the balance, starting at the fullest nodes.
     fn improving_chain(&self, free: &[BTreeSet<usize>]) -> Option<Vec<(usize, usize, usize)>> {
         let mut by_load: Vec<usize> = (0..self.nodes.len()).collect();
         by_load.sort_by_key(|node| std::cmp::Reverse(self.load(*node)));
@@ -328,8 +346,8 @@ impl Placement {
             }
         }
         by_load.retain(|node| self.load(*node) >= least_in[self.zone_of[*node]].min(least_open) + 2);
-        // Chains of moves that cost no copy (of replicas that are moving anyway) come first.
-        // From a node that has gained none they lead only to nodes that have lost one.
+        // Try chains that need no extra copy first. They move replicas that are moving anyway. From a node
+        // that has gained no replica, such moves lead only to nodes that have lost one.
         let losers = || emptiest_first.iter().filter(|node| self.lost[**node] > 0);
         let leads_anywhere = losers().any(|node| self.gained[*node] > 0);
         let least_reached = losers().next().map(|node| self.load(*node));
@@ -343,8 +361,8 @@ impl Placement {
         starts.into_iter().find_map(|(node, free)| self.shortest_chain(node, &emptiest_first, free))
     }
 
-    /// Breadth first from `start` to any node with at least two replicas fewer. With `free`, the tablets of
-    /// each node that have changed already, only by moves that cost nothing.
+    /// Searches breadth first for a chain of moves from `start` to a node with at least two fewer replicas.
+    /// If `free` is given (see `note_free`), only moves that need no extra copy are used.
     fn shortest_chain(
         &self,
         start: usize,
@@ -374,8 +392,8 @@ impl Placement {
         None
     }
 
-    /// Where `from` can move these at no cost, the emptiest first; `None` if one is new there, and can go
-    /// anywhere.
+    /// Returns the nodes to which `from` can move one of `tablets` without an extra copy, least loaded first.
+    /// Returns `None` if one of the tablets is new on `from`, because that replica can go anywhere for free.
     fn former_holders(&self, from: usize, tablets: &[usize]) -> Option<Vec<usize>> {
         let mut nodes: Vec<usize> = Vec::new();
         for &tablet in tablets {
@@ -387,8 +405,10 @@ impl Placement {
         Some(nodes)
     }
 
-    /// The tablet whose replica goes from `from` to `to` at the least cost. A tablet stands at most once in a
-    /// chain, because what is allowed was judged by its present holders.
+    /// Returns the tablet among `tablets` that can move from `from` to `to` with the fewest extra copies.
+    ///
+    /// The caller uses a tablet at most once per chain, because the limits are checked against its current
+    /// holders.
     fn cheapest_move(&self, from: usize, to: usize, is_free_only: bool, tablets: &[usize]) -> Option<usize> {
         let cost = |tablet: usize| {
             i32::from(!self.previous[tablet].contains(&to))
@@ -427,8 +447,8 @@ impl Placement {
     }
 }
 
-/// Leaders as before where that node still holds the tablet, then passed on until they are balanced. Passing
-/// leadership copies nothing, so balance is all that counts.
+/// Chooses the preferred leaders. It keeps each previous leader that still holds its tablet, and then
+/// reassigns leaders until they are balanced. A leadership transfer copies no data, so only balance matters.
 fn choose_leaders(holders: &[BTreeSet<usize>], nodes: usize, before: &[Option<usize>]) -> Vec<usize> {
     let mut load = vec![0_usize; nodes];
     let mut leaders = vec![usize::MAX; holders.len()];
@@ -484,7 +504,7 @@ fn improving_leader_chain(
     })
 }
 
-/// The moves (tablet, from, to) that lead from `start` to `end`.
+/// Reconstructs the moves `(tablet, from, to)` that lead from `start` to `end`, last move first.
 fn chain(came_by: &[Option<(usize, usize)>], start: usize, end: usize) -> Vec<(usize, usize, usize)> {
     let mut moves = Vec::new();
     let mut to = end;
@@ -500,7 +520,7 @@ fn chain_tablets(came_by: &[Option<(usize, usize)>], start: usize, end: usize) -
     chain(came_by, start, end).into_iter().map(|(tablet, _, _)| tablet).collect()
 }
 
-/// Numbers equal names equally, in the order of first appearance.
+/// Replaces each name with a number. Distinct names are numbered in the order of their first appearance.
 fn numbered(names: impl Iterator<Item = String>) -> Vec<usize> {
     let mut seen = BTreeMap::new();
     names
@@ -511,7 +531,7 @@ fn numbered(names: impl Iterator<Item = String>) -> Vec<usize> {
         .collect()
 }
 
-/// How many members each number has.
+/// Counts how often each number occurs.
 fn sizes(numbers: &[usize]) -> Vec<usize> {
     let mut sizes = vec![0; numbers.iter().max().map_or(0, |max| max + 1)];
     for number in numbers {
@@ -520,7 +540,8 @@ fn sizes(numbers: &[usize]) -> Vec<usize> {
     sizes
 }
 
-/// The smallest number of replicas per group with which `replicas` of them find room.
+/// Returns the smallest limit of replicas per group (host or zone) with which `replicas` replicas fit into
+/// groups of these sizes.
 fn smallest_limit(sizes: &[usize], replicas: usize) -> usize {
     let room = |limit: usize| sizes.iter().map(|size| (*size).min(limit)).sum::<usize>();
     (1..=replicas).find(|limit| room(*limit) >= replicas).unwrap_or(replicas)

@@ -1,3 +1,5 @@
+//! Tests that placement is balanced, respects failure domains and moves few replicas.
+
 use std::collections::BTreeSet;
 
 use dkc_base::ids::NodeId;
@@ -25,7 +27,7 @@ fn spread(nodes: &[PlaceNode], count: impl Fn(NodeId) -> usize) -> usize {
     counts.iter().max().unwrap() - counts.iter().min().unwrap()
 }
 
-/// What holds for every assignment, whatever the nodes.
+/// Checks the properties that every assignment must have.
 fn check_sound(assignment: &Assignment, nodes: &[PlaceNode], tablets: u16, replicas: u32) {
     assert_eq!(assignment.tablets.len(), usize::from(tablets));
     let wanted = (replicas as usize).min(nodes.len());
@@ -43,7 +45,7 @@ fn check_balanced(assignment: &Assignment, nodes: &[PlaceNode]) {
     assert!(spread(nodes, |node| assignment.leaders_of(node)) <= 1, "leaders");
 }
 
-/// In how many different places (hosts or zones) the replicas of each tablet lie, at the least.
+/// Returns the smallest number of distinct hosts or zones that any tablet's replicas are spread over.
 fn distinct_places(
     assignment: &Assignment,
     nodes: &[PlaceNode],
@@ -127,7 +129,7 @@ fn replicas_lie_on_different_hosts_and_zones_while_there_are_enough() {
     check_balanced(&assignment, &pairs);
     assert_eq!(distinct_places(&assignment, &pairs, |node| node.host.to_string()), 3);
 
-    // Six hosts in two zones: three replicas cannot lie in three zones, but must not lie in one.
+    // Six hosts in two zones. The three replicas of a tablet must use both zones.
     let zoned: Vec<_> = (1..=6).map(|id| (id, id as usize, Some(id as usize % 2))).collect();
     let zoned = nodes(&zoned);
     let assignment = place(&zoned, 12, 3, None);
@@ -172,7 +174,7 @@ fn any_nodes() -> impl Strategy<Value = Vec<PlaceNode>> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
-    /// Any step from any nodes to any other nodes: sound, and on as many hosts as there can be.
+    /// After any change of nodes, the assignment is valid and uses as many hosts as possible.
     #[test]
     fn any_change_of_nodes_gives_a_sound_assignment(
         before in any_nodes(), after in any_nodes(), tablets in 1..40_u16, replicas in 1..6_u32,
@@ -193,7 +195,7 @@ proptest! {
         }
     }
 
-    /// One node for each host, no zones: always balanced, wherever it came from.
+    /// With one node per host and no zones, the result is balanced whatever the previous assignment was.
     #[test]
     fn any_change_of_hosts_gives_a_balanced_assignment(
         before in prop::collection::btree_set(1..40_u64, 1..20),
@@ -210,7 +212,7 @@ proptest! {
     }
 }
 
-/// Every server computes the placement of a MERGE in its log, whatever its release.
+/// Servers of different releases apply the same MERGE entry, so they must compute the same placement.
 #[test]
 fn placements_are_those_of_earlier_releases() {
     let hash = |text: String| xxhash_rust::xxh3::xxh3_64(text.as_bytes());
@@ -254,7 +256,7 @@ fn one_more_of_many_servers_gets_its_share_and_no_more() {
     }
 }
 
-/// No replica can leave its zone, so the smaller zones stay fuller; searching for a way took minutes.
+/// No replica can leave its zone, so the nodes of smaller zones stay fuller. The search must give up quickly.
 #[test]
 fn a_thousand_servers_in_three_zones_are_balanced_within_each() {
     let zoned =

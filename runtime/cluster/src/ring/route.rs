@@ -1,15 +1,17 @@
-//! Questions to a ring map. All are answered without allocation, because a slave asks one for every request.
+//! Looks up tablets and members in a ring map. No lookup allocates, because a slave makes one for every
+//! request.
 
 use dkc_base::ids::{MemberNo, NodeId, TabletId};
 use dkc_kv::Key;
 
 use super::{Node, RingMap, SLOTS, SlotId, TabletPlace, slot_of};
 
-/// So many tablets are looked through in the time that the slot of a key takes.
+/// A linear search through this many tablets takes about as long as hashing a key.
 const SEARCHED_MAX: usize = 64;
 
 impl RingMap {
-    /// What every founded ring map does; a map from elsewhere is asked before it is routed by.
+    /// Returns whether the tablets cover every slot exactly once, in order. Check this before routing with a
+    /// map that was received from another node.
     pub fn covers_every_slot_once(&self) -> bool {
         let mut next = 0;
         let is_next = |place: &TabletPlace| {
@@ -20,61 +22,63 @@ impl RingMap {
         self.tablets.iter().all(is_next) && next == SLOTS
     }
 
-    /// The tablet that holds a slot. Panics on a map without tablets, which no founded cluster has.
+    /// Returns the id of the tablet that holds a slot. Panics if the map has no tablets, which is never the
+    /// case in a bootstrapped cluster.
     pub fn tablet_of_slot(&self, slot: SlotId) -> TabletId {
         self.place_of_slot(slot).tablet
     }
 
-    /// The place of the tablet that holds a slot.
+    /// Returns the entry of the tablet that holds a slot. Panics if the map has no tablets.
     pub fn place_of_slot(&self, slot: SlotId) -> &TabletPlace {
         let after = self.tablets.partition_point(|place| place.first_slot <= slot);
         &self.tablets[after.saturating_sub(1)]
     }
 
-    /// `None` for a tablet that the map does not have.
+    /// Returns a tablet's entry, or `None` if the map has no such tablet.
     pub fn place_of(&self, tablet: TabletId) -> Option<&TabletPlace> {
-        // Tablet `t` is the t-th range as long as no tablet was ever split; after a split the search finds
-        // it.
+        // Until the first split, a tablet's id is its position in the list. Afterwards a search may be
+        // needed.
         let direct = self.tablets.get(usize::from(tablet.0)).filter(|place| place.tablet == tablet);
         direct.or_else(|| self.tablets.iter().find(|place| place.tablet == tablet))
     }
 
-    /// As `place_of`, without a search through a long map if the tablet holds this key.
+    /// Returns a tablet's entry like [`RingMap::place_of`]. If the tablet holds `key`, this avoids a linear
+    /// search through a large map.
     pub fn place_of_with(&self, tablet: TabletId, key: Option<&Key>) -> Option<&TabletPlace> {
         let by_key = key.filter(|_| self.tablets.len() > SEARCHED_MAX).map(|key| self.route(key));
         by_key.filter(|place| place.tablet == tablet).or_else(|| self.place_of(tablet))
     }
 
-    /// For changes of voters only; slots are fixed.
+    /// Returns a tablet's entry for changing its replicas. The caller must not change its slots.
     pub fn place_of_mut(&mut self, tablet: TabletId) -> Option<&mut TabletPlace> {
         self.tablets.iter_mut().find(|place| place.tablet == tablet)
     }
 
-    /// Where a key lives.
+    /// Returns the entry of the tablet that holds a key.
     pub fn route(&self, key: &Key) -> &TabletPlace {
         self.place_of_slot(slot_of(&key.namespace, &key.bytes))
     }
 
-    /// A member by its Raft id.
+    /// Returns the member with this Raft id.
     pub fn node(&self, node_id: NodeId) -> Option<&Node> {
-        // Members stand in the order of their ids, unless the map was made elsewhere.
+        // The meta group keeps members sorted by id. A map from another source may be unsorted.
         let sorted = self.nodes.binary_search_by_key(&node_id, |node| node.node_id).ok();
         sorted.map(|at| &self.nodes[at]).or_else(|| self.nodes.iter().find(|node| node.node_id == node_id))
     }
 
-    /// A member by the number that people use.
+    /// Returns the member with this operator-facing number.
     pub fn node_of_number(&self, number: MemberNo) -> Option<&Node> {
         self.nodes.iter().find(|node| node.number == number)
     }
 }
 
 impl TabletPlace {
-    /// Whether the slot lies in the tablet's range.
+    /// Returns whether the slot is in the tablet's range.
     pub fn holds(&self, slot: SlotId) -> bool {
         (self.first_slot..=self.last_slot).contains(&slot)
     }
 
-    /// Voters and learners: every node that keeps this tablet's data.
+    /// Returns all nodes that store this tablet: the voters, then the learners.
     pub fn replicas(&self) -> impl Iterator<Item = NodeId> {
         self.voters.iter().chain(&self.learners).copied()
     }

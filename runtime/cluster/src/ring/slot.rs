@@ -1,5 +1,5 @@
-//! From a key to its slot, and from slots to tablets. Both are permanent: the test vectors below guarantee
-//! it.
+//! Maps keys to slots, and divides the slots among a cluster's initial tablets. Neither mapping may ever
+//! change, because stored data depends on them.
 
 use bytes::Bytes;
 use dkc_base::ids::{Namespace, TabletId};
@@ -7,15 +7,18 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{SLOTS, SlotId};
 
-/// The slot is the top bits of the hash.
+/// The number of high bits of the hash that form the slot.
 const SLOT_BITS: u32 = SLOTS.trailing_zeros();
-/// Namespace, separator and most keys fit here, so that hashing them needs no allocation.
+/// The size of the larger stack buffer. It fits the namespace, the separator and most keys, so hashing them
+/// needs no allocation.
 const HASH_BUFFER_BYTES: usize = 320;
-/// Usual ones fit here, which is cleared without a call.
+/// The size of the stack buffer for typical keys. It is small enough to be zeroed without a function call.
 const SHORT_BUFFER_BYTES: usize = 64;
 
-/// The slot of a key: the top 14 bits of xxh3-64 (seed 0) over namespace, a zero byte and the routing part.
-/// Of a namespace with a tag, only the tag counts.
+/// Returns the slot of a key: the top 14 bits of xxh3-64 (seed 0) over the namespace, a zero byte and the
+/// key's [`routing_part`].
+///
+/// If the namespace has a tag, only the tag is hashed, so all its keys share one slot.
 pub fn slot_of(namespace: &Namespace, key: &[u8]) -> SlotId {
     let (name, routing) = match namespace.tag() {
         None => (namespace.as_str().as_bytes(), routing_part(key)),
@@ -40,8 +43,10 @@ fn slot_of_hash(hash: u64) -> SlotId {
     SlotId((hash >> (u64::BITS - SLOT_BITS)) as u16)
 }
 
-/// Redis's rule: the bytes between the first `{` and the first `}` after it, unless empty; else the whole
-/// key.
+/// Returns the part of a key that is hashed, following Redis's hash tag rule.
+///
+/// This is the text between the first `{` and the first `}` after it. If that text is missing or empty, it is
+/// the whole key.
 pub fn routing_part(key: &[u8]) -> &[u8] {
     let Some(open) = memchr::memchr(b'{', key) else { return key };
     match memchr::memchr(b'}', &key[open + 1..]) {
@@ -50,8 +55,10 @@ pub fn routing_part(key: &[u8]) -> &[u8] {
     }
 }
 
-/// The name of a key that belongs to another one and lies in its slot, so that both change in one log entry.
-/// No two keys share one. `None` for a key with a `}` but no tag, which can have none.
+/// Returns the name of an auxiliary key in the same slot as `key`, so that both can change in one log entry.
+///
+/// `what` names its purpose, such as `history`. Different keys have different companions. Returns `None` for
+/// a key that contains `}` but has no hash tag, because such a key cannot be wrapped in a tag.
 pub fn companion(key: &[u8], what: &str) -> Option<Bytes> {
     let has_tag = routing_part(key).len() < key.len();
     let (before, after): (&[u8], &[u8]) = match has_tag {
@@ -62,16 +69,18 @@ pub fn companion(key: &[u8], what: &str) -> Option<Bytes> {
     Some([before, key, after, what.as_bytes()].concat().into())
 }
 
-/// First and last slot of a tablet when the key space is cut evenly into `tablets` ranges.
-/// Needs `tablet < tablets` and `1 ≤ tablets ≤ SLOTS`.
+/// Returns the first and last slot of a tablet when the slots are divided evenly among `tablets` tablets.
+///
+/// Requires `tablet < tablets` and `1 ≤ tablets ≤ SLOTS`.
 pub fn tablet_range(tablet: TabletId, tablets: u16) -> (SlotId, SlotId) {
     let start_of = |n: u32| n * SLOTS / u32::from(tablets);
     let n = u32::from(tablet.0);
     (SlotId(start_of(n) as u16), SlotId((start_of(n + 1) - 1) as u16))
 }
 
-/// The slots of a tablet of a cluster that was founded with so many; one that came of a split says itself
-/// which it has.
+/// Returns the initial slots of a tablet in a cluster that was bootstrapped with `founding` tablets.
+///
+/// Returns all slots for a tablet that was created by a split, because such a tablet stores its own range.
 pub fn founding_slots(tablet: TabletId, founding: u16) -> std::ops::RangeInclusive<SlotId> {
     if tablet.0 >= founding {
         return super::ALL_SLOTS;
@@ -80,7 +89,7 @@ pub fn founding_slots(tablet: TabletId, founding: u16) -> std::ops::RangeInclusi
     first..=last
 }
 
-/// Every tablet with its first and last slot, in slot order and without a gap.
+/// Returns each of `tablets` evenly sized tablets with its first and last slot, in slot order.
 pub fn tablet_ranges(tablets: u16) -> impl Iterator<Item = (TabletId, SlotId, SlotId)> {
     (0..tablets).map(TabletId).map(move |tablet| {
         let (first, last) = tablet_range(tablet, tablets);
@@ -109,7 +118,7 @@ mod tests {
         check("default", "user:1000", 15946);
         check("default", &"x".repeat(250), 5375);
         check("default", &"x".repeat(1000), 12140);
-        // As the empty key of the namespace that is called as the tag.
+        // These keys get the slot of the empty key in the namespace that is named like the tag.
         for (namespace, key) in [("{default}", "a"), ("{default}", "{t}b"), ("{default}-2", "")] {
             check(namespace, key, 15609);
         }

@@ -1,9 +1,10 @@
-//! What holds of every ring map and every step of it, said once, for assertions and tests.
+//! Checks the invariants of a ring map, for assertions and tests.
 
 use super::{REPLICAS_MAX, RingMap, SLOTS};
 
 impl RingMap {
-    /// What is wrong with this map, in a word. `None` for every map that the meta group ever makes.
+    /// Describes the first invariant that this map violates. Returns `None` for every map that the meta group
+    /// produces.
     pub fn flaw(&self) -> Option<&'static str> {
         let mut next = 0;
         for place in &self.tablets {

@@ -1,10 +1,13 @@
-//! What is left of a cluster that lost its quorum: stopped servers say what they have of each tablet, and
-//! this chooses what a recovery reads, and says what may be missing.
+//! Plans the recovery of data from a cluster that has lost its quorum.
 //!
-//! *Invariant:* the replica whose log ends last, in Raft's order, is chosen. By the completeness of leaders
-//! it has every committed entry that any survivor has. It may have more: the tail of a log that nobody
-//! acknowledged is kept, because nobody can tell it from an acknowledged one.
-//! *Invariant:* a tablet is called complete only if the survivors are in every majority of its voters.
+//! The stopped servers report their replicas. [`choose`] selects the replica to read for each slot, and
+//! reports where data may be missing.
+//!
+//! *Invariant:* the chosen replica has the most up-to-date log in Raft's order. By leader completeness, it
+//! has every committed entry that any survivor has. It may also have uncommitted entries, which are kept
+//! because they cannot be distinguished from committed ones.
+//!
+//! *Invariant:* a tablet is reported as complete only if every majority of its voters includes a survivor.
 
 #[cfg(test)]
 mod tests;
@@ -16,12 +19,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::ring::{SLOTS, SlotId};
 
-/// The end of a log; the later one has more of what was committed.
+/// The last entry of a log. The derived order is Raft's order, in which the greater log is more up to date.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LogPosition {
-    /// Of the last entry's leader.
+    /// The term of the last entry.
     pub term: u64,
-    /// Of the last entry.
+    /// The index of the last entry.
     pub index: u64,
 }
 
@@ -31,17 +34,17 @@ impl std::fmt::Display for LogPosition {
     }
 }
 
-/// Slots in a row.
+/// An inclusive range of slots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SlotRange {
-    /// The lowest.
+    /// The first slot.
     pub first: SlotId,
-    /// The highest, included.
+    /// The last slot, inclusive.
     pub last: SlotId,
 }
 
 impl SlotRange {
-    /// Whether the slot is one of them.
+    /// Returns whether the slot is in the range.
     pub fn contains(&self, slot: SlotId) -> bool {
         (self.first..=self.last).contains(&slot)
     }
@@ -53,88 +56,89 @@ impl std::fmt::Display for SlotRange {
     }
 }
 
-/// A replica of a group as it lies on the disk of a stopped server, with every entry of its log applied.
+/// The Raft state of a replica on a stopped server, after its whole log has been applied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SalvagedReplica {
-    /// Of its log.
+    /// The last entry of the replica's log.
     pub end: LogPosition,
-    /// The voters; two sets while they were changing.
+    /// The group's voters. There are two sets during a joint membership change.
     pub voters: Vec<BTreeSet<NodeId>>,
 }
 
-/// A replica of a tablet.
+/// A tablet's replica on a stopped server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SalvagedTablet {
-    /// Which one.
+    /// The tablet's id.
     pub tablet: TabletId,
-    /// The slots that it answers for.
+    /// The slots that the tablet holds according to this replica.
     pub slots: SlotRange,
-    /// Log and voters.
+    /// The replica's log position and voters.
     pub replica: SalvagedReplica,
-    /// The time of its newest write; milliseconds since the Unix epoch.
+    /// The time of the newest write, in milliseconds since the Unix epoch.
     pub clock_ms: u64,
-    /// In all namespaces.
+    /// The number of records in all namespaces.
     pub records: u64,
-    /// Not a replica of its own: this server's log of that tablet has the split that begins it, and that is
-    /// all it has.
+    /// The parent tablet, if this tablet exists on the server only as a split entry in the parent's log.
     pub split_from: Option<TabletId>,
 }
 
-/// What a stopped server has.
+/// The replicas that were found on a stopped server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SalvagedServer {
     /// The server's cluster.
     pub cluster_id: ClusterId,
-    /// Its id in the ring.
+    /// The server's Raft id.
     pub node_id: NodeId,
-    /// The identity of its data.
+    /// The identity of the server's data directory.
     pub node_uuid: NodeUuid,
-    /// Its data was put back from an older copy: it has forgotten what it acknowledged.
+    /// Whether the data directory was rolled back, so that it may lack acknowledged writes.
     pub is_put_back: bool,
-    /// Of the cluster itself; `None` if it has none.
+    /// The server's replica of the meta group, if it has one.
     pub meta: Option<SalvagedReplica>,
-    /// Those that have a state.
+    /// The tablets for which the server has data.
     pub tablets: Vec<SalvagedTablet>,
 }
 
-/// What is read from one server's replica of a tablet.
+/// The slots that a recovery reads from one replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SalvagePart {
-    /// Whose replica.
+    /// The server that has the replica.
     pub node: NodeId,
-    /// Of which tablet.
+    /// The replica's tablet.
     pub tablet: TabletId,
-    /// The slots that are taken from it.
+    /// The slots to read from the replica.
     pub slots: Vec<SlotRange>,
-    /// Of its log. Another one when it is read: somebody has changed it since.
+    /// The last entry of the replica's log. A different value at read time means that the replica has
+    /// changed.
     pub end: LogPosition,
-    /// The time of its newest write.
+    /// The time of the newest write, in milliseconds since the Unix epoch.
     pub clock_ms: u64,
-    /// About as many records as this.
+    /// The approximate number of records.
     pub records: u64,
-    /// Every acknowledged write of the tablet is in it.
+    /// Whether the replica is guaranteed to have every acknowledged write of the tablet.
     pub is_complete: bool,
 }
 
-/// What a recovery reads, and what is missing.
+/// The plan of a recovery: the replicas to read and the slots that are lost.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Salvage {
-    /// In the order of the tablets; every slot at most once.
+    /// The replicas to read, sorted by tablet id. Each slot appears at most once.
     pub parts: Vec<SalvagePart>,
-    /// No server has them.
+    /// The slots that no surviving server has.
     pub lost: Vec<SlotRange>,
-    /// These servers are a majority of every group: the cluster needs no recovery.
+    /// Whether the survivors form a majority of every Raft group, in which case no recovery is needed.
     pub has_quorum: bool,
 }
 
-/// Chooses from what the survivors have.
+/// Chooses the replicas that a recovery reads from the surviving servers.
 pub fn choose(servers: &[SalvagedServer]) -> Salvage {
     let trusted: BTreeSet<NodeId> =
         servers.iter().filter(|server| !server.is_put_back).map(|server| server.node_id).collect();
     let best = best_replicas(servers);
     let mut is_free = vec![true; SLOTS as usize];
     let mut parts = Vec::new();
-    // A tablet that came of another has a higher id, and the newer state of its slots.
+    // Visit higher ids first. The child of a split has a higher id than its parent, and newer data for its
+    // slots.
     for (node, best) in best.values().rev() {
         let slots = take(&mut is_free, best.slots);
         if !slots.is_empty() {
@@ -158,7 +162,8 @@ pub fn choose(servers: &[SalvagedServer]) -> Salvage {
     Salvage { parts, has_quorum: lost.is_empty() && meta.is_some() && has_majorities, lost }
 }
 
-/// The replica of each tablet whose log ends last. What a split begins counts only where its entry does.
+/// Returns the most up-to-date replica of each tablet. A tablet that exists only as a split entry counts only
+/// if the parent replica with that entry was chosen.
 fn best_replicas(servers: &[SalvagedServer]) -> BTreeMap<TabletId, (NodeId, &SalvagedTablet)> {
     let mut all: Vec<(NodeId, &SalvagedTablet)> = servers
         .iter()
@@ -177,7 +182,7 @@ fn best_replicas(servers: &[SalvagedServer]) -> BTreeMap<TabletId, (NodeId, &Sal
     best
 }
 
-/// The free ones of these slots, which are taken from now on.
+/// Claims the slots in `slots` that are still free, and returns them.
 fn take(is_free: &mut [bool], slots: SlotRange) -> Vec<SlotRange> {
     let taken = runs(slots, |slot| is_free[slot]);
     for range in &taken {
@@ -186,7 +191,7 @@ fn take(is_free: &mut [bool], slots: SlotRange) -> Vec<SlotRange> {
     taken
 }
 
-/// The longest ranges of wanted slots.
+/// Returns the maximal ranges of wanted slots inside `within`.
 fn runs(within: SlotRange, is_wanted: impl Fn(usize) -> bool) -> Vec<SlotRange> {
     let mut ranges: Vec<SlotRange> = Vec::new();
     for slot in within.first.0..=within.last.0.min((SLOTS - 1) as u16) {
@@ -209,7 +214,7 @@ fn is_majority(voters: &BTreeSet<NodeId>, trusted: &BTreeSet<NodeId>) -> bool {
     present(voters, trusted) > voters.len() / 2
 }
 
-/// No majority could acknowledge anything without one of these servers.
+/// Returns whether every majority of `voters` includes one of the `trusted` servers.
 fn meets_every_majority(voters: &BTreeSet<NodeId>, trusted: &BTreeSet<NodeId>) -> bool {
     let absent = voters.len() - present(voters, trusted);
     absent <= voters.len() / 2

@@ -1,3 +1,5 @@
+//! Tests which replicas a recovery chooses, and when it reports them as complete.
+
 use super::*;
 
 fn range(first: u16, last: u16) -> SlotRange {
@@ -74,7 +76,7 @@ fn a_tablet_is_complete_only_if_no_majority_could_do_without_the_survivors() {
         assert_eq!(salvage.has_quorum, has_quorum, "{voters:?} {survivors:?}");
     };
     check(&[&[1]], &[1], true, true);
-    // Two replicas acknowledge together: one that is left has everything.
+    // With two replicas, both acknowledge every write, so either survivor has everything.
     check(&[&[1, 2]], &[2], true, false);
     check(&[&[1, 2, 3]], &[1], false, false);
     check(&[&[1, 2, 3]], &[1, 3], true, true);
@@ -84,7 +86,7 @@ fn a_tablet_is_complete_only_if_no_majority_could_do_without_the_survivors() {
     // While voters change, both sets have to agree.
     check(&[&[1, 2, 3], &[4, 5, 6]], &[1, 2, 3], false, false);
     check(&[&[1, 2, 3], &[1, 2, 6]], &[1, 2], true, true);
-    // One that is no voter proves nothing.
+    // A survivor that is not a voter does not count.
     check(&[&[1, 2, 3]], &[1, 9], false, false);
 }
 
@@ -114,7 +116,7 @@ fn a_tablet_that_came_of_a_split_has_its_slots_before_a_parent_that_does_not_kno
     let child = server(2, &[1, 2, 3], vec![tablet(1, (9_000, 16_383), replica(0, 0, voters))]);
     let salvage = choose(&[stale.clone(), child.clone()]);
     assert_eq!(shown(&salvage), [(1, 0, vec![(0, 8_999)], true), (2, 1, vec![(9_000, 16_383)], true)]);
-    // One that came of a later split of the parent, in the middle of what the parent had.
+    // The survivor is the child of a later split, in the middle of the parent's old range.
     let second = server(3, &[1, 2, 3], vec![tablet(2, (5_000, 8_999), replica(0, 0, voters))]);
     let salvage = choose(&[stale, second]);
     assert_eq!(
@@ -131,7 +133,7 @@ fn what_an_entry_begins_counts_only_with_the_log_that_has_it() {
     let split = server(1, &[1, 2, 3, 4, 5], vec![tablet(0, (0, 8_999), replica(2, 8, voters)), begun]);
     let salvage = choose(std::slice::from_ref(&split));
     assert_eq!(shown(&salvage), [(1, 0, vec![(0, 8_999)], false), (1, 1, vec![(9_000, 16_383)], false)]);
-    // A later leader never had that split: its log wins, and so do its slots.
+    // A later leader's log does not contain the split. That log wins, so the parent keeps all slots.
     let later = server(2, &[1, 2, 3, 4, 5], vec![tablet(0, ALL, replica(3, 6, voters))]);
     assert_eq!(shown(&choose(&[split, later])), [(2, 0, vec![ALL], false)]);
 }

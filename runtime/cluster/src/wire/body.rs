@@ -1,29 +1,32 @@
-//! The content of the bodies. Client requests and answers, the hot ones, have a raw layout (big endian):
+//! Encodes and decodes the bodies of frames.
+//!
+//! Client requests and their answers are on the hot path, so they have a hand-written, big-endian layout:
 //!
 //! ```text
 //! request    u64 ring version | u32 epoch | u64 session | u64 sequence | u64 answered below
-//!            | u8 bit 0 = is a retry, bit 1 = a large reply is not wanted, bit 2 = is tracked | u32 timeout in ms
-//!            | command (`kv::codec`)
-//! answer     u8 tag | 1 Reply: reply (`kv::codec`)    2 Refused: text
+//!            | u8 flags: bit 0 = is a retry, bit 1 = reply is bounded, bit 2 = is tracked
+//!            | u32 timeout in ms | command (`dkc_kv::codec`)
+//! answer     u8 tag | 1 Reply: reply (`dkc_kv::codec`)    2 Refused: text
 //!                   | 3 NotLeader: u64 leader, 0 = unknown | u64 ring version
 //!                   | 4 NotHere: u64 ring version     5 Busy     6 Unknown
 //!                   | 7 TooLarge: u64 bytes
-//! relay      u64 node that leads | request
+//! relay      u64 node id of the leader | request
 //! read any   u32 staleness in ms | request
 //! reads      u32 epoch | u32 timeout in ms | u8 1 = are tracked | for each: u32 length | command
 //! run        u32 epoch | u64 session | u64 answered below | u8 1 = is a retry | u32 timeout in ms
 //!            | for each: u64 sequence | u32 length | command
 //! answers    for each: u32 length | answer
 //! read index u64 index, or nothing
-//! invalidate u64 fingerprint of each key (`kv::fingerprint`), or nothing
+//! invalidate u64 fingerprint of each key (`dkc_kv::fingerprint`), or nothing
 //! progress   u8 0 = not leading, 1 = replicating, 2 = executing
 //! RingWatch  u64 ring version: asks for the map once it is newer than this
 //! ```
 //!
-//! Hello, Refusal, Certified, Enrol, EnrolAnswer, RingIs and RingDiffers are a format version byte and
-//! postcard.
+//! The bodies `Hello`, `Refusal`, `Certified`, `Enrol`, `EnrolAnswer`, `RingIs` and `RingDiffers` consist of
+//! a format version byte and postcard.
 //!
-//! *Invariant:* decoding takes every byte or fails, and values stay slices of the frame they came in.
+//! *Invariant:* decoding consumes the whole body or fails. Decoded keys and values are slices of the frame,
+//! not copies.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use dkc_base::ids::{NodeId, RingVersion};
@@ -51,10 +54,10 @@ mod tag {
     pub const TOO_LARGE: u8 = 7;
 }
 
-/// A body that is not what its kind says.
+/// An error in decoding the body of a frame.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadBody {
-    /// A raw layout is broken.
+    /// The body violates its layout.
     #[error("bad {what}: {rule}")]
     Layout {
         /// The kind of body.
@@ -62,10 +65,10 @@ pub enum BadBody {
         /// The rule that it breaks.
         rule: &'static str,
     },
-    /// A command or a reply inside the body.
+    /// A command or reply inside the body is invalid.
     #[error(transparent)]
     Codec(#[from] codec::BadBytes),
-    /// A body of format version and postcard.
+    /// A body that consists of a format version and postcard is invalid.
     #[error(transparent)]
     Versioned(#[from] crate::meta::BadBytes),
 }
@@ -79,7 +82,7 @@ fn end(body: &Bytes, what: &'static str) -> Result<(), BadBody> {
 }
 
 impl Request {
-    /// Appends the body.
+    /// Appends the encoded request to `out`.
     pub fn encode(&self, out: &mut BytesMut) {
         out.reserve(REQUEST_HEAD_BYTES);
         out.put_u64(self.ring_version.0);
@@ -97,7 +100,7 @@ impl Request {
         codec::encode_command(&self.command, out);
     }
 
-    /// Keys and values stay slices of `body`.
+    /// Decodes a request. Its keys and values are slices of `body`.
     pub fn decode(mut body: Bytes) -> Result<Request, BadBody> {
         need(&body, REQUEST_HEAD_BYTES, "request")?;
         let (ring_version, epoch) = (RingVersion(body.get_u64()), body.get_u32());
@@ -127,13 +130,13 @@ impl Request {
 }
 
 impl Relay {
-    /// Appends the body of a relay of this request.
+    /// Appends a body that asks the receiver to forward `request` to `leader`.
     pub fn encode(leader: NodeId, request: &Request, out: &mut BytesMut) {
         out.put_u64(leader.0);
         request.encode(out);
     }
 
-    /// Keys and values stay slices of `body`.
+    /// Decodes a relayed request. Its keys and values are slices of `body`.
     pub fn decode(mut body: Bytes) -> Result<Relay, BadBody> {
         need(&body, 8, "relay")?;
         let leader = NodeId(body.get_u64());
@@ -142,13 +145,13 @@ impl Relay {
 }
 
 impl ReadAny {
-    /// Appends the body of such a read.
+    /// Appends the body of a read that any replica may answer within this staleness bound.
     pub fn encode(staleness_max_ms: u32, request: &Request, out: &mut BytesMut) {
         out.put_u32(staleness_max_ms);
         request.encode(out);
     }
 
-    /// Keys stay slices of `body`.
+    /// Decodes a read for any replica. Its keys are slices of `body`.
     pub fn decode(mut body: Bytes) -> Result<ReadAny, BadBody> {
         need(&body, 4, "read of any replica")?;
         let staleness_max_ms = body.get_u32();
@@ -156,7 +159,7 @@ impl ReadAny {
     }
 }
 
-/// Appends `part` behind its length.
+/// Appends the bytes that `part` writes, prefixed with their length.
 fn put_part(out: &mut BytesMut, part: impl FnOnce(&mut BytesMut)) {
     let begin = out.len();
     out.put_u32(0);
@@ -173,7 +176,7 @@ fn take_part(body: &mut Bytes, what: &'static str) -> Result<Bytes, BadBody> {
 }
 
 impl Reads {
-    /// Appends the body of reads by these commands.
+    /// Appends the body of a batch of read commands.
     pub fn encode<'c>(
         epoch: u32,
         timeout_ms: u32,
@@ -187,7 +190,7 @@ impl Reads {
         commands.for_each(|command| put_part(out, |out| codec::encode_command(command, out)));
     }
 
-    /// Keys stay slices of `body`.
+    /// Decodes a batch of 1 to [`READS_MAX`] reads. Their keys are slices of `body`.
     pub fn decode(mut body: Bytes) -> Result<Reads, BadBody> {
         let what = "reads";
         need(&body, 9, what)?;
@@ -213,8 +216,8 @@ impl Reads {
 }
 
 impl Run {
-    /// Appends the body of a run that consists of `first` and the requests that follow it. Of those, only the
-    /// sequence, the command and the retry mark are used.
+    /// Appends the body of a run that consists of `first` and `followers`. Only the sequence, the command and
+    /// the retry flag of each follower are used.
     pub fn encode<'r>(
         first: &'r Request,
         followers: impl Iterator<Item = &'r Request> + Clone,
@@ -232,7 +235,7 @@ impl Run {
         }
     }
 
-    /// Keys and values stay slices of `body`.
+    /// Decodes a run of 1 to [`RUN_MAX`] writes. Their keys and values are slices of `body`.
     pub fn decode(mut body: Bytes) -> Result<Run, BadBody> {
         let what = "run";
         need(&body, 4 + 8 + 8 + 1 + 4, what)?;
@@ -260,7 +263,7 @@ pub fn encode_answers<'a>(answers: impl Iterator<Item = &'a Answer>, out: &mut B
     answers.for_each(|answer| put_part(out, |out| answer.encode(out)));
 }
 
-/// Values stay slices of `body`.
+/// Decodes the answers to `Reads` or to a `Run`. Their values are slices of `body`.
 pub fn decode_answers(mut body: Bytes) -> Result<Vec<Answer>, BadBody> {
     let mut answers = Vec::with_capacity(READS_MAX);
     while !body.is_empty() {
@@ -269,23 +272,23 @@ pub fn decode_answers(mut body: Bytes) -> Result<Vec<Answer>, BadBody> {
     Ok(answers)
 }
 
-/// The body of the answer to `ReadIndex`; `None` from who does not lead.
+/// Encodes the answer to `Kind::ReadIndex`. A server that is not the leader passes `None`.
 pub fn encode_read_index(index: Option<u64>) -> Bytes {
     index.map_or_else(Bytes::new, |index| Bytes::copy_from_slice(&index.to_be_bytes()))
 }
 
-/// The index of a leader.
+/// Decodes the answer to `Kind::ReadIndex`. Returns `None` if it contains no index.
 pub fn decode_read_index(body: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(body.try_into().ok()?))
 }
 
 impl Progress {
-    /// The body of `ProgressIs`.
+    /// Encodes the body of `Kind::ProgressIs`.
     pub fn encode(self) -> [u8; 1] {
         [self as u8]
     }
 
-    /// Reads the body of `ProgressIs`.
+    /// Decodes the body of `Kind::ProgressIs`.
     pub fn decode(body: &[u8]) -> Result<Progress, BadBody> {
         [Progress::NotLeading, Progress::Replicating, Progress::Executing]
             .into_iter()
@@ -299,18 +302,18 @@ pub fn encode_invalidate(keys: &[u64], out: &mut BytesMut) {
     keys.iter().for_each(|key| out.put_u64(*key));
 }
 
-/// The fingerprints of the keys that have changed; none for everything.
+/// Decodes the fingerprints of the changed keys. An empty list invalidates all tracked keys.
 pub fn decode_invalidate(mut body: Bytes) -> Result<Vec<u64>, BadBody> {
     let keys = (0..body.len() / 8).map(|_| body.get_u64()).collect();
     end(&body, "invalidate")?;
     Ok(keys)
 }
 
-/// See `Answer::NoSession`. Part of the wire.
+/// The refusal text that encodes [`Answer::NoSession`]. It is part of the protocol and must not change.
 const NO_SESSION: &[u8] = b"too many slaves write to this tablet for a slave of this release; upgrade it";
 
 impl Answer {
-    /// Appends the body.
+    /// Appends the encoded answer to `out`.
     pub fn encode(&self, out: &mut BytesMut) {
         match self {
             Answer::Reply(reply) => {
@@ -343,7 +346,7 @@ impl Answer {
         }
     }
 
-    /// Values stay slices of `body`.
+    /// Decodes an answer. Its values are slices of `body`.
     pub fn decode(mut body: Bytes) -> Result<Answer, BadBody> {
         let what = "answer";
         need(&body, 1, what)?;
@@ -382,11 +385,11 @@ fn text(body: &Bytes) -> Result<String, BadBody> {
 macro_rules! versioned {
     ($name:ident, $what:literal) => {
         impl $name {
-            /// The whole body.
+            /// Encodes the body as a format version followed by postcard.
             pub fn encode(&self) -> Bytes {
                 encode_versioned(self).into()
             }
-            /// Refuses another format version and bytes behind the value.
+            /// Decodes the body. Other format versions and trailing bytes are errors.
             pub fn decode(body: &[u8]) -> Result<$name, BadBody> {
                 Ok(decode_versioned($what, body)?)
             }
@@ -399,12 +402,12 @@ versioned!(Certified, "answer to a signing request");
 versioned!(Enrol, "request to enrol");
 versioned!(EnrolAnswer, "answer to a request to enrol");
 
-/// The body of `RingWatch`.
+/// Encodes the body of `Kind::RingWatch`.
 pub fn encode_ring_watch(newer_than: RingVersion) -> Bytes {
     Bytes::copy_from_slice(&newer_than.0.to_be_bytes())
 }
 
-/// The version that the asking side knows.
+/// Decodes the body of `Kind::RingWatch`, which is the ring version that the sender already has.
 pub fn decode_ring_watch(mut body: Bytes) -> Result<RingVersion, BadBody> {
     need(&body, 8, "ring watch")?;
     let newer_than = RingVersion(body.get_u64());
@@ -412,22 +415,22 @@ pub fn decode_ring_watch(mut body: Bytes) -> Result<RingVersion, BadBody> {
     Ok(newer_than)
 }
 
-/// The body of `RingIs`.
+/// Encodes the body of `Kind::RingIs`.
 pub fn encode_ring(ring: &RingMap) -> Bytes {
     encode_versioned(ring).into()
 }
 
-/// The body of `RingDiffers`.
+/// Encodes the body of `Kind::RingDiffers`.
 pub fn encode_ring_difference(difference: &RingDifference) -> Bytes {
     encode_versioned(difference).into()
 }
 
-/// Whether it fits a map shows when it is applied.
+/// Decodes the body of `Kind::RingDiffers`. The difference is validated only when it is applied to a map.
 pub fn decode_ring_difference(body: &[u8]) -> Result<RingDifference, BadBody> {
     Ok(decode_versioned("ring difference", body)?)
 }
 
-/// Only a map that every key can be routed by.
+/// Decodes the body of `Kind::RingIs`. A map is refused unless it covers every slot exactly once.
 pub fn decode_ring(body: &[u8]) -> Result<RingMap, BadBody> {
     let ring: RingMap = decode_versioned("ring map", body)?;
     if !ring.covers_every_slot_once() {

@@ -1,46 +1,48 @@
-//! Frames in and out of a connection's buffers.
+//! Writes frames to a connection's output buffer, and splits its input buffer into frames.
 //!
-//! *Invariant:* a length is checked against the limit before anything is allocated for it, and the body is a
-//! slice of the buffer it came in, never a copy.
+//! *Invariant:* a frame's length is checked against the limit before any memory is allocated for it.
+//!
+//! *Invariant:* a decoded body is a slice of the input buffer, never a copy.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use dkc_base::ids::GroupId;
 
 use super::{Frame, HEADER_BYTES, Kind, WIRE_VERSION};
 
-/// Bytes of the length field, which does not count itself.
+/// The size of the length field. The length does not include the field itself.
 const LENGTH_BYTES: usize = 4;
-/// What the length counts at least: version, kind, id and group.
+/// The smallest valid length, which covers version, kind, id and group.
 const REST_MIN_BYTES: usize = HEADER_BYTES - LENGTH_BYTES;
-/// Room is made for a large frame in steps, so that a peer has to send bytes before it costs memory.
+/// Memory for a large frame is reserved in steps of this size, so that a peer cannot cause a large allocation
+/// without sending the data.
 const RESERVE_STEP_BYTES: usize = 1024 * 1024;
 
-/// Why bytes are not a frame. After any of these the connection is of no more use.
+/// An error in decoding a frame. The connection must be closed afterwards.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadFrame {
-    /// Refused before any memory is taken for it.
+    /// The frame exceeds the size limit. No memory was allocated for it.
     #[error("a frame of {length} bytes; at most {max} are allowed here")]
     TooLong {
-        /// With the length field.
+        /// The frame's size in bytes, including the length field.
         length: usize,
-        /// The limit at this moment: small before Hello, large after.
+        /// The current limit, which is small until the `Hello` has been accepted.
         max: usize,
     },
     /// The length does not even cover the header.
     #[error("a frame of {length} bytes is shorter than a frame's header")]
     TooShort {
-        /// What the length field says.
+        /// The value of the length field.
         length: usize,
     },
-    /// The layout behind the version is unknown.
+    /// The frame's version differs from the connection's version.
     #[error("a frame of wire version {found} on a connection of version {expected}")]
     Version {
-        /// What the frame says.
+        /// The version in the frame's header.
         found: u8,
-        /// What both sides have agreed upon.
+        /// The version that the two nodes negotiated.
         expected: u8,
     },
-    /// Unknown to this release, or not dkc at all.
+    /// The frame's kind is unknown to this release, or the peer is not a dkc node.
     #[error("frame kind {found} is unknown")]
     Kind {
         /// The byte in the header.
@@ -49,7 +51,7 @@ pub enum BadFrame {
 }
 
 impl Kind {
-    /// Every kind there is.
+    /// All frame kinds.
     pub const ALL: [Kind; 30] = [
         Kind::Hello,
         Kind::HelloAccepted,
@@ -83,13 +85,13 @@ impl Kind {
         Kind::Run,
     ];
 
-    /// `None` for numbers that this release does not know.
+    /// Returns the kind with this number, or `None` if this release does not know it.
     pub fn from_number(number: u8) -> Option<Kind> {
         Kind::ALL.into_iter().find(|kind| *kind as u8 == number)
     }
 }
 
-/// The bytes before a body of `body_bytes` bytes, for writers that send header and body as two slices.
+/// Returns the header for a body of `body_bytes` bytes, for writers that send header and body as two slices.
 pub fn header(version: u8, kind: Kind, id: u64, group: GroupId, body_bytes: usize) -> [u8; HEADER_BYTES] {
     let length = u32::try_from(REST_MIN_BYTES + body_bytes).expect("a body is bounded far below 4 GiB");
     let mut header = [0; HEADER_BYTES];
@@ -102,7 +104,7 @@ pub fn header(version: u8, kind: Kind, id: u64, group: GroupId, body_bytes: usiz
     header
 }
 
-/// Appends a frame whose body is written by `body`, without a buffer in between.
+/// Appends a frame to `out`. The closure `body` writes the body directly into `out`, which avoids a copy.
 pub fn encode_with(
     version: u8,
     kind: Kind,
@@ -120,17 +122,17 @@ pub fn encode_with(
 }
 
 impl Frame {
-    /// Copies nothing.
+    /// Creates a frame without copying its body.
     pub fn new(kind: Kind, id: u64, group: GroupId, body: Bytes) -> Frame {
         Frame { kind, id, group, body }
     }
 
-    /// Bytes that `encode` appends.
+    /// Returns the number of bytes that [`Frame::encode`] appends.
     pub fn encoded_bytes(&self) -> usize {
         HEADER_BYTES + self.body.len()
     }
 
-    /// Header and body, appended.
+    /// Appends the header and the body to `out`, using the newest wire version.
     pub fn encode(&self, out: &mut BytesMut) {
         out.reserve(self.encoded_bytes());
         out.put_slice(&header(WIRE_VERSION, self.kind, self.id, self.group, self.body.len()));
@@ -138,7 +140,7 @@ impl Frame {
     }
 }
 
-/// Cuts a connection's input into frames.
+/// Splits a connection's input into frames.
 #[derive(Debug)]
 pub struct FrameDecoder {
     version: u8,
@@ -146,18 +148,19 @@ pub struct FrameDecoder {
 }
 
 impl FrameDecoder {
-    /// For a connection of this wire version. Small frames for one that has not said Hello; `set_max` later.
+    /// Creates a decoder for a connection of this wire version. Start with a small limit, and raise it with
+    /// [`FrameDecoder::set_max`] once the `Hello` has been accepted.
     pub fn new(version: u8, frame_max_bytes: usize) -> FrameDecoder {
         FrameDecoder { version, frame_max_bytes }
     }
 
-    /// After Hello has been accepted, larger frames may come.
+    /// Changes the size limit for frames.
     pub fn set_max(&mut self, frame_max_bytes: usize) {
         self.frame_max_bytes = frame_max_bytes;
     }
 
-    /// Takes the next whole frame out of `input`; `None` = more bytes are needed (and room for them was
-    /// made).
+    /// Removes the next complete frame from `input`. Returns `None` if more bytes are needed, and reserves
+    /// room for them once the frame's length is known.
     pub fn decode(&self, input: &mut BytesMut) -> Result<Option<Frame>, BadFrame> {
         let Some(length) = input.first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
         let length = u32::from_be_bytes(*length) as usize;
@@ -187,7 +190,7 @@ impl FrameDecoder {
     }
 }
 
-/// Version and kind are judged as soon as they are here, so that a foreign client is refused without waiting.
+/// Checks version and kind as soon as they arrive, so that a client of another protocol is refused at once.
 fn check_first_bytes(input: &BytesMut, expected: u8) -> Result<(), BadFrame> {
     match input.get(LENGTH_BYTES) {
         Some(&found) if found != expected => return Err(BadFrame::Version { found, expected }),

@@ -1,11 +1,12 @@
-//! The bytes between nodes. One TLS connection carries many requests at once:
+//! Defines the protocol between nodes. One TLS connection carries many concurrent requests as frames:
 //!
 //! ```text
 //! u32 length of the rest (big endian) | u8 version | u8 kind | u64 request id | u16 group | body
 //! ```
 //!
-//! Hot bodies (client requests and answers) have a raw layout of their own; the rest is postcard. All numbers
-//! of raw layouts are big endian. Golden-bytes tests pin every layout.
+//! Client requests and their answers have a hand-written, big-endian layout (see `body.rs`). The other bodies
+//! in this module use postcard. Tests compare the encodings with fixed bytes, so that they cannot change by
+//! accident.
 
 use bytes::Bytes;
 use dkc_base::ids::{ClusterId, ClusterName, GroupId, Namespace, NodeId, NodeUuid, RingVersion, SlaveId};
@@ -28,10 +29,10 @@ pub use body::{
 };
 pub use frame::{BadFrame, FrameDecoder, encode_with, header};
 
-/// The newest version of what nodes say to each other: frames, bodies, and what a kind means.
+/// The newest version of the protocol. The version covers frames, bodies and the meaning of each kind.
 pub const WIRE_VERSION: u8 = 12;
-/// The oldest version that is still spoken: that of the release before, so that a cluster changes its program
-/// node by node.
+/// The oldest supported version. It must include the previous release, so that a cluster can be upgraded one
+/// node at a time.
 pub const WIRE_VERSION_OLDEST: u8 = 1;
 /// The first version with `Kind::Relay`.
 pub const WIRE_VERSION_RELAY: u8 = 2;
@@ -39,26 +40,26 @@ pub const WIRE_VERSION_RELAY: u8 = 2;
 pub const WIRE_VERSION_READ_ANY: u8 = 3;
 /// The first version with `Kind::Reads`.
 pub const WIRE_VERSION_READS: u8 = 4;
-/// The first version whose programs carry out what is about `kv::Recache`, and know namespaces with a tag.
-/// Such a write is refused while a server speaks an older one, which would find it in its log.
+/// The first version that supports [`dkc_kv::Recache`] and namespaces with a tag. Such writes are refused
+/// while any server has an older version, because that server could not apply the log entry.
 pub const WIRE_VERSION_RECACHE: u8 = 4;
 /// The first version with `Kind::Invalidate` and `Request::is_tracked`.
 pub const WIRE_VERSION_TRACKING: u8 = 4;
-/// The first version whose programs know scripts, messages and streams.
+/// The first version that supports scripts, pub/sub messages and streams.
 pub const WIRE_VERSION_SCRIPTS: u8 = 5;
-/// The first version whose programs know `Feature::Settings`.
+/// The first version that supports `Feature::Settings`.
 pub const WIRE_VERSION_SETTINGS: u8 = 6;
-/// The first version whose servers know `Feature::Trees`.
+/// The first version that supports `Feature::Trees`.
 pub const WIRE_VERSION_TREES: u8 = 11;
-/// The first version whose servers know `Feature::PagedStrings`.
+/// The first version that supports `Feature::PagedStrings`.
 pub const WIRE_VERSION_PAGED_STRINGS: u8 = 12;
-/// From this version on servers know `MetaCommand::Moved`.
+/// The first version with `MetaCommand::Moved`.
 pub const WIRE_VERSION_MOVED: u8 = 6;
 /// The first version with `Kind::RingDiffers`.
 pub const WIRE_VERSION_RING_DIFFERS: u8 = 7;
-/// From this version on servers know `MetaCommand::RedeemTokenToPage`.
+/// The first version with `MetaCommand::RedeemTokenToPage`.
 pub const WIRE_VERSION_PAGES: u8 = 8;
-/// From this version on servers know `MetaCommand::PlannedMerge`.
+/// The first version with `MetaCommand::PlannedMerge`.
 pub const WIRE_VERSION_PLANS: u8 = 9;
 /// The first version whose servers enforce the budget of a log entry, compare replicas and skip entries.
 pub const WIRE_VERSION_SAFETY: u8 = 10;
@@ -68,20 +69,21 @@ pub const WIRE_VERSION_PROGRESS: u8 = WIRE_VERSION_SAFETY;
 pub const WIRE_VERSION_RUNS: u8 = 11;
 /// The largest number of writes in one `Run`.
 pub const RUN_MAX: usize = 128;
-/// Most reads in one `Reads`: with bounded replies its answer has 2 MiB of values at most.
+/// The largest number of reads in one `Reads`. Each reply is bounded, so the answer has at most 2 MiB of
+/// values.
 pub const READS_MAX: usize = 32;
-/// Bytes before the body: length, version, kind, id, group.
+/// The size of a frame's header, which consists of length, version, kind, id and group.
 pub const HEADER_BYTES: usize = 4 + 1 + 1 + 8 + 2;
-/// Largest frame on a connection that has said Hello. Above the largest value plus headers; snapshot chunks
-/// and append batches are cut to stay below.
+/// The largest frame after the `Hello` was accepted. It fits the largest value with its headers. Snapshot
+/// chunks and batches of log entries are split to stay below it.
 pub const FRAME_MAX_BYTES: usize = 80 * 1024 * 1024;
-/// The largest value in a reply to a request that wants it bounded; of a larger one only the size is
+/// The largest value in a reply if [`Request::reply_is_bounded`] is set. For a larger value, only its size is
 /// returned.
 pub const REPLY_BOUNDED_MAX_BYTES: usize = 64 * 1024;
-/// Largest frame before Hello has been accepted, so that an unauthenticated peer costs little memory.
+/// The largest frame before the `Hello` was accepted, so that an unauthenticated peer costs little memory.
 pub const FRAME_MAX_BYTES_BEFORE_HELLO: usize = 4 * 1024;
 
-/// The first version whose programs know such writes.
+/// Returns the first wire version that supports the writes of this feature.
 pub fn first_version_with(feature: Feature) -> u8 {
     match feature {
         Feature::Basic => WIRE_VERSION_OLDEST,
@@ -93,17 +95,17 @@ pub fn first_version_with(feature: Feature) -> u8 {
     }
 }
 
-/// What a frame's body is. Numbers are part of the protocol and are never reused.
+/// The type of a frame's body. The numbers are part of the protocol and are never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum Kind {
-    /// First frame of the side that connects: a `Hello`.
+    /// The first frame from the connecting node. The body is a [`Hello`].
     Hello = 1,
-    /// First frame of the side that accepts: its own `Hello`. From here on the large frame limit counts.
+    /// The accepting node's own [`Hello`]. After this frame, [`FRAME_MAX_BYTES`] applies.
     HelloAccepted = 2,
     /// The connection is refused and will be closed: the body is a `Refusal`.
     Refused = 3,
-    /// A `Request` of a slave or of another server.
+    /// A `Request` from a slave or another server.
     Request = 10,
     /// The `Answer` to a `Request`, with its id.
     Answer = 11,
@@ -111,63 +113,64 @@ pub enum Kind {
     RingWatch = 12,
     /// The answer to `RingWatch`: a ring map.
     RingIs = 13,
-    /// A slave asks for a renewed certificate: the body is a signing request (PKCS#10, DER).
+    /// A slave's request to renew its certificate. The body is a signing request (PKCS#10, DER).
     Certify = 14,
-    /// The body is a `Certified`.
+    /// The answer to `Certify`. The body is a `Certified`.
     CertifyAnswer = 15,
-    /// First frame to a peer without a certificate: the CAs of the cluster (PEM), which it compares with its
-    /// token.
+    /// The first frame to a peer without a certificate. It holds the cluster's CA certificates (PEM), which
+    /// the peer checks against its token.
     AnchorsAre = 16,
-    /// All that a peer without a certificate may send: an `Enrol`.
+    /// An `Enrol`, which is the only request that a peer without a certificate may send.
     Enrol = 17,
-    /// The body is an `EnrolAnswer`; the connection ends.
+    /// An `EnrolAnswer`, after which the connection is closed.
     EnrolAnswer = 18,
-    /// A `Relay` of a slave to any server, answered with an `Answer`. Since wire version 2.
+    /// A `Relay` from a slave to any server, answered with an `Answer`. Since wire version 2.
     Relay = 19,
-    /// Entries or a heartbeat.
+    /// Raft log entries or a heartbeat.
     RaftAppend = 20,
-    /// A vote or a pre-vote.
+    /// A Raft vote or pre-vote request.
     RaftVote = 21,
-    /// Asks a follower to begin an election at once.
+    /// A leadership transfer, which asks a follower to start an election at once.
     RaftTransfer = 22,
-    /// A chunk of a tablet's state.
+    /// A chunk of a Raft snapshot.
     RaftSnapshot = 23,
-    /// A meta command from another server, to be proposed by the meta leader.
+    /// A meta command that a server forwards to the meta group's leader.
     MetaPropose = 24,
-    /// The answer to any of the Raft kinds; the body's meaning follows from the request.
+    /// The answer to a request between servers. The meaning of the body depends on the request.
     PeerAnswer = 25,
-    /// A structured control request carried between servers (allstatus, forwarded commands).
+    /// A control request from one server to another, such as a roll call or a lineage report.
     PeerControl = 26,
-    /// A `ReadAny` of a slave to any replica, answered with an `Answer`. Since wire version 3.
+    /// A `ReadAny` from a slave to any replica, answered with an `Answer`. Since wire version 3.
     ReadAny = 27,
-    /// A replica asks its leader up to which entry it has to have applied to know all that was acknowledged
-    /// before. The answer is a `PeerAnswer`: u64 index, or nothing from who does not lead. Since wire
-    /// version 3.
+    /// A replica asks its leader for the log index that covers all acknowledged writes. The `PeerAnswer`
+    /// holds that index as a u64, or is empty if the receiver is not the leader. Since wire version 3.
     ReadIndex = 28,
-    /// `Reads` of a slave on one tablet, answered with an `Answer` that holds one for each of them. Since
-    /// wire version 4.
+    /// A slave's batch of `Reads` for one tablet. The `Answer` frame holds one answer per read. Since wire
+    /// version 4.
     Reads = 29,
-    /// Sent on a connection from which nothing was received for a while; without an answer it is closed.
+    /// A keep-alive for a connection on which nothing was received for a while. If no answer arrives, the
+    /// connection is closed.
     Ping = 30,
     /// The answer to `Ping`, with its id.
     Pong = 31,
-    /// Records have changed that were read on this connection with `is_tracked`: the fingerprints of their
-    /// keys, or nothing for all that was read. Answers no request, and is not answered. Since wire version 4.
+    /// Notifies a slave that records have changed which it read on this connection with `is_tracked`. The
+    /// body holds the fingerprints of their keys, or is empty to invalidate all of them. The frame is not a
+    /// reply and gets none. Since wire version 4.
     Invalidate = 32,
-    /// The answer to `RingWatch` of a server that still has the asker's map: a `RingDifference`. Since wire
-    /// version 7.
+    /// The answer to `RingWatch` as a [`RingDifference`](crate::ring::RingDifference), if the server still
+    /// has the sender's version of the map. Since wire version 7.
     RingDiffers = 33,
     /// Asks whether the server still leads the group, because a request to it is slow. It has no body and no
     /// id. Since wire version 10.
     ProgressQuery = 34,
     /// The answer to `ProgressQuery`: a `Progress`. Since wire version 10.
     ProgressIs = 35,
-    /// A `Run` of a slave on one tablet. The `Answer` holds one answer for each of its first writes. Since
-    /// wire version 11.
+    /// A slave's `Run` of writes for one tablet. The `Answer` frame holds the answers for a prefix of the
+    /// writes. Since wire version 11.
     Run = 36,
 }
 
-/// What a server reports about a group for which a request is slow.
+/// A server's report on a Raft group for which a request is slow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Progress {
@@ -179,93 +182,95 @@ pub enum Progress {
     Executing = 2,
 }
 
-/// A unit on the wire. Encoded it takes `HEADER_BYTES` plus its body.
+/// One message on a connection. Its encoded size is [`HEADER_BYTES`] plus the size of the body.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Frame {
-    /// What the body is.
+    /// The type of the body.
     pub kind: Kind,
-    /// Chosen by the side that asks, unique among its open requests of the connection; an answer repeats it.
+    /// The request id, which the answer repeats. The sender keeps it unique among its pending requests on the
+    /// connection.
     pub id: u64,
-    /// The Raft group concerned; the meta group where none is.
+    /// The Raft group that the frame concerns. Frames that concern no group name the meta group.
     pub group: GroupId,
-    /// A slice of the buffer that it was read into.
+    /// The body. In a received frame, it is a slice of the read buffer.
     pub body: Bytes,
 }
 
-/// The first frame of each side. Both check the other's cluster and identity against its certificate.
+/// The first message in each direction. Each node checks the peer's cluster and identity against the peer's
+/// certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    /// Must equal the cluster of the receiver.
+    /// The sender's cluster, which must equal the receiver's.
     pub cluster: ClusterId,
     /// The node's UUID, the same as in its certificate's SAN URI.
     pub node: NodeUuid,
-    /// 0 for a slave.
+    /// The sender's Raft id, or 0 for a slave.
     pub node_id: NodeId,
-    /// Of the newest map the sender knows; 0 = none.
+    /// The version of the sender's newest ring map, or 0 if it has none.
     pub ring_version: RingVersion,
-    /// The release of the program, for people.
+    /// The sender's release, for display only.
     pub release: String,
 }
 
-/// Why a connection was refused, in words for the log and for `status`.
+/// The reason why a connection was refused. It is shown in the log and by `status`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {
-    /// The peer is of another cluster.
+    /// The peer belongs to another cluster.
     ForeignCluster,
-    /// The UUID was removed from the cluster: permanent.
+    /// The peer was permanently removed from the cluster.
     Removed,
-    /// The UUID is neither a member's nor a slave's that this node knows.
+    /// The peer's UUID belongs to no member or slave that this node knows.
     UnknownNode,
-    /// The peer speaks another version of the frame layout.
+    /// The peer uses an unsupported wire version.
     WireVersion {
-        /// The version of the node that refuses.
+        /// The wire version of the refusing node.
         ours: u8,
     },
-    /// No place for another connection of this kind.
+    /// The node has reached its limit for connections of this kind.
     Full {
-        /// The parameter's value at the node that refuses.
+        /// The refusing node's value of the parameter `connections_max`.
         connections_max: u32,
     },
-    /// In words, for people.
+    /// Another reason, as a human-readable message.
     Other(String),
 }
 
 /// The outcome of a slave's signing request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Certified {
-    /// The certificate and its issuer's, in PEM.
+    /// The new certificate and its issuer's certificate, in PEM.
     Chain(String),
-    /// Why it is not signed, for people.
+    /// The request was not signed, for the given reason.
     Refused(String),
 }
 
-/// A machine with a token asks to be a slave.
+/// A machine's request to enrol as a slave with a token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Enrol {
-    /// Of the token.
+    /// The cluster that the token names.
     pub cluster: ClusterId,
-    /// Of the token.
+    /// The token's id.
     pub token: TokenId,
-    /// Of the token.
+    /// The token's secret.
     pub secret: Secret,
-    /// A signing request (PKCS#10, DER). The slave's identity comes of its key.
+    /// A signing request (PKCS#10, DER). The slave's identity is derived from its key.
     pub request: Vec<u8>,
 }
 
-/// All that a new slave is told.
+/// The identity and configuration that a newly enrolled slave receives.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Enrolment {
-    /// For people and paths.
+    /// The cluster's name, used in messages and paths.
     pub cluster: ClusterName,
-    /// Its identity.
+    /// The slave's identity.
     pub node: NodeUuid,
-    /// The id that operators know it by.
+    /// The slave's id, as shown to operators.
     pub slave: SlaveId,
-    /// What it may use.
+    /// The namespaces that the slave may use.
     pub namespaces: Vec<Namespace>,
-    /// Its certificate and the issuer's, in PEM.
+    /// The slave's certificate and its issuer's certificate, in PEM.
     pub chain: String,
-    /// Where to begin.
+    /// The servers that the slave contacts first.
     pub servers: Vec<Node>,
     /// The parameters of the cluster, as in the `parameters` of `node.yaml`.
     pub parameters: String,
@@ -274,73 +279,75 @@ pub struct Enrolment {
 /// The outcome of an `Enrol`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EnrolAnswer {
-    /// It is a slave now.
+    /// The machine is now enrolled as a slave.
     Enrolled(Box<Enrolment>),
-    /// Why not, for people.
+    /// The enrolment was refused, for the given reason.
     Refused(String),
-    /// Not by this server at this moment: another one may, or the same one later.
+    /// This server cannot enrol the machine now. The machine may try another server, or retry later.
     NotNow(String),
 }
 
 /// A key-value command on its way to a tablet's leader. The group in the frame's header names the tablet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Request {
-    /// Of the map by which it was routed.
+    /// The version of the ring map with which the sender routed the request.
     pub ring_version: RingVersion,
-    /// Of the tablet, from the ring map that routed this.
+    /// The tablet's epoch in that ring map.
     pub epoch: u32,
-    /// See `tablet::Item`; 0 for reads.
+    /// The session with which the tablet deduplicates retried writes (`dkc_tablet::Item`). It is 0 for reads.
     pub session: u64,
-    /// As in `tablet::Item`.
+    /// The write's number within its session, counted from 1.
     pub sequence: u64,
-    /// As in `tablet::Item`.
+    /// All lower sequences have been answered, so the tablet may discard their stored replies.
     pub answered_below: u64,
-    /// As in `tablet::Item`.
+    /// Whether an earlier attempt with the same sequence may have been applied.
     pub is_retry: bool,
-    /// A reply larger than `REPLY_BOUNDED_MAX_BYTES` is answered with its size only. Also of a write that
-    /// answers with a record, which the sender can read afterwards; servers of earlier releases send that
-    /// whole.
+    /// Whether a value above [`REPLY_BOUNDED_MAX_BYTES`] is replaced by [`Answer::TooLarge`].
+    ///
+    /// This also applies to a write that returns a record, which the sender can read afterwards. For such
+    /// writes, servers of earlier releases send the whole record.
     pub reply_is_bounded: bool,
-    /// The sender keeps the record that it reads, and is to be told once when that changes. Since wire
+    /// Whether the sender caches the record and wants one `Kind::Invalidate` when it changes. Since wire
     /// version 4.
     pub is_tracked: bool,
     /// The server does not start the command after this time. The sender may wait longer for a command that
     /// has started (`Kind::ProgressQuery`).
     pub timeout_ms: u32,
-    /// Its key decides the slot, which the server checks.
+    /// The command. The server checks that the slot of its key belongs to the tablet.
     pub command: Command,
 }
 
-/// A request to a server that its sender does not reach, for another server to pass on. Nothing of the
-/// request changes on the way, so that session and sequence apply it once.
+/// A request that a server forwards to a leader which the sender cannot reach.
+///
+/// The request is forwarded unchanged, so its session and sequence still ensure that it is applied only once.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Relay {
-    /// Whom the sender takes for the leader.
+    /// The server that the sender believes to be the leader.
     pub leader: NodeId,
-    /// As it would have been sent there.
+    /// The request to forward.
     pub request: Request,
 }
 
 /// A read that any replica may answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReadAny {
-    /// What was acknowledged longer ago than this is in the answer.
+    /// The staleness bound. The answer reflects every write that was acknowledged longer ago than this.
     pub staleness_max_ms: u32,
-    /// As it would be sent to the leader.
+    /// The read, in the same form as for the leader.
     pub request: Request,
 }
 
-/// Reads on one tablet that were begun together. Large replies are never wanted. Answered with as many
-/// answers (`encode_answers`).
+/// A batch of reads for one tablet. All replies are bounded (see [`Request::reply_is_bounded`]), and each
+/// read gets one answer (see [`encode_answers`]).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reads {
-    /// As in `Request`.
+    /// See [`Request::epoch`].
     pub epoch: u32,
-    /// As in `Request`.
+    /// See [`Request::timeout_ms`].
     pub timeout_ms: u32,
-    /// As in `Request`, for all of them.
+    /// See [`Request::is_tracked`]. It applies to all reads of the batch.
     pub are_tracked: bool,
-    /// `READS_MAX` at most.
+    /// The read commands, at most [`READS_MAX`].
     pub commands: Vec<Command>,
 }
 
@@ -365,35 +372,38 @@ pub struct Run {
     pub writes: Vec<(u64, Write)>,
 }
 
-/// What a server says to a request. Only `Reply` and `Refused` are final.
+/// A server's answer to a request. Only `Reply` and `Refused` are final.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
-    /// The tablet has carried the command out, or had before.
+    /// The tablet executed the command, now or for an earlier attempt.
     Reply(Reply),
-    /// Not carried out, and never will be.
+    /// The command was not executed and never will be.
     Refused(String),
-    /// Not carried out: the tablet has no room for another session, and takes the write without one. It
-    /// travels as a refusal with fixed words, which a slave of an earlier release shows to its application.
+    /// The write was not executed, because the tablet has no room for another session. It would accept the
+    /// write without a session.
+    ///
+    /// This is encoded as a refusal with a fixed text, which a slave of an earlier release passes on to its
+    /// application.
     NoSession,
-    /// Not carried out: ask that node, or look at a newer ring map.
+    /// The command was not executed. The sender should try `leader`, or fetch a newer ring map.
     NotLeader {
-        /// `None` during an election.
+        /// The leader that the server knows of, or `None` during an election.
         leader: Option<NodeId>,
-        /// Of the map of the server that answers.
+        /// The version of the answering server's ring map.
         ring_version: RingVersion,
     },
-    /// Not carried out: the tablet, epoch or slot is not what the sender thinks.
+    /// The command was not executed, because its tablet, epoch or slot does not match the server's state.
     NotHere {
-        /// Of the map of the server that answers.
+        /// The version of the answering server's ring map.
         ring_version: RingVersion,
     },
-    /// Not carried out: queue full. Try later.
+    /// The command was not executed, because a queue is full. The sender should retry later.
     Busy,
-    /// It may or may not have been carried out. The sender may retry within its session.
+    /// The command may or may not have been executed. The sender may retry within its session.
     Unknown,
-    /// The reply takes so many bytes, and the request wanted no large one.
+    /// The request asked for a bounded reply, and the value exceeds the bound.
     TooLarge {
-        /// Of the value; to be asked for again with room for it.
+        /// The size of the value. The sender can reserve this much memory and ask again.
         bytes: usize,
     },
 }

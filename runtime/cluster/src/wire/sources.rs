@@ -1,9 +1,9 @@
-//! A connection carries the source of a script once. Later requests name the script by its digest and have an
-//! empty source.
+//! Avoids sending the source of a Lua script repeatedly on one connection. After the first time, requests
+//! name the script by its digest and have an empty source.
 //!
-//! Both ends keep a dictionary and change it by the same rule, in the order of the frames: a source that
-//! travels is added, and a full dictionary is emptied first. The sender therefore always knows which sources
-//! the receiver has. No request has to be repeated because of a miss, so none can be overtaken.
+//! Both ends keep a dictionary and update it by the same rule, in the order of the frames. Each transmitted
+//! source is added, and a full dictionary is emptied first. The sender therefore always knows which sources
+//! the receiver has. No request is retried because of a cache miss, so requests keep their order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,16 +11,17 @@ use bytes::Bytes;
 use dkc_kv::operation::{Act, Script};
 use dkc_kv::{Command, Write};
 
-/// The first version whose connections have a dictionary. The constants below are part of that version.
+/// The first wire version whose connections have a dictionary. The constants below are part of that version.
 pub const WIRE_VERSION_SOURCES: u8 = 11;
-/// The size of one dictionary.
+/// The capacity of one dictionary.
 pub const DICTIONARY_MAX_BYTES: usize = 2 * 1024 * 1024;
-/// Counted for each script in addition to its source and digest.
+/// The overhead that is counted for each script, in addition to its source and digest.
 const ENTRY_BYTES: usize = 128;
 /// The SHA-1 of the only script whose source really is empty.
 const DIGEST_OF_EMPTY_SCRIPT: &str = "da39a3ee5e6b4b0d3255bfef95601890afd80709";
 
-/// The two dictionaries of a connection differ, so the connection must be closed.
+/// A request refers to a source that the receiver does not have. The two dictionaries have diverged, so the
+/// connection must be closed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("a request names a script whose source was not sent on this connection")]
 pub struct UnknownSource;
@@ -32,7 +33,7 @@ pub struct Dictionary {
     bytes: usize,
 }
 
-/// The first call of each script. Later calls in the same transaction never have a source.
+/// Returns the first call of each script in a command. Later calls in a transaction never have a source.
 fn first_calls(command: &mut Command) -> impl Iterator<Item = &mut Script> {
     let operations = match command {
         Command::Write(Write::Operations(operations)) => &mut operations.all[..],

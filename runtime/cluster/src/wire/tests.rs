@@ -1,3 +1,5 @@
+//! Tests the encodings of frames and bodies, including their exact bytes.
+
 use bytes::{BufMut, BytesMut};
 use dkc_base::ids::Namespace;
 use dkc_kv::{Expiry, Key, Read, Recache, Record, StoreMode, Write};
@@ -35,7 +37,7 @@ fn encoded(encode: impl Fn(&mut BytesMut)) -> Bytes {
     out.freeze()
 }
 
-/// Takes one frame that is there as a whole.
+/// Decodes one frame that is completely in the buffer.
 fn decode(bytes: &[u8], max: usize) -> Result<Option<Frame>, BadFrame> {
     FrameDecoder::new(WIRE_VERSION, max).decode(&mut BytesMut::from(bytes))
 }
@@ -127,7 +129,7 @@ fn reads_of_one_tablet_are_one_body_and_so_are_their_answers() {
         Reads::decode(bytes.clone()),
         Ok(Reads { epoch: 2, timeout_ms: 6, are_tracked: true, commands })
     );
-    // A cut between two of them leaves whole ones.
+    // A body that is truncated exactly between two reads is still valid.
     let is_whole = |cut: usize| cut == 9 + 4 + 14;
     let bad = (0..bytes.len()).filter(|cut| !is_whole(*cut));
     bad.for_each(|cut| assert!(Reads::decode(bytes.slice(..cut)).is_err(), "{cut} bytes"));

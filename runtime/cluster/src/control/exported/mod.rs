@@ -1,5 +1,6 @@
-//! Keys with all that they hold, as lines of JSON: what an export writes and an import reads. The spelling
-//! never changes; a later release only adds to it.
+//! Defines the JSON records that an export writes and an import reads, one per line.
+//!
+//! The format is stable. Later releases may only add to it.
 
 mod writes;
 
@@ -9,54 +10,54 @@ use serde::{Deserialize, Serialize};
 
 use super::Blob;
 
-/// One key, or a part of a large collection.
+/// An exported key with its value, or with one part of a large collection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExportedRecord {
-    /// Without its namespace.
+    /// The key, without its namespace.
     pub key: Blob,
-    /// What it holds.
+    /// The key's type and value.
     #[serde(flatten)]
     pub content: ExportedContent,
-    /// memcached's; of strings only.
+    /// The memcached flags. Only strings have them.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub flags: u32,
-    /// Milliseconds since the Unix epoch.
+    /// The key's expiry time, in milliseconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at_ms: Option<u64>,
-    /// These elements come after those of the record before, which has the same key. A record without it
+    /// Whether these elements are added to the previous record, which has the same key. Otherwise the record
     /// replaces the key.
     #[serde(default, skip_serializing_if = "is_false")]
     pub continues: bool,
-    /// Of memcached's meta commands; of strings only.
+    /// The recache state of memcached's meta commands. Only strings have it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub recache: Recache,
 }
 
-/// What a key holds, by its type.
+/// The value of an exported key, by type.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", content = "value", rename_all = "snake_case")]
 pub enum ExportedContent {
-    /// A value of memcached, or a string of RESP.
+    /// A memcached value or a Redis string.
     String(Blob),
-    /// Elements from left to right.
+    /// The elements of a list, from left to right.
     List(Vec<Blob>),
-    /// Fields and values.
+    /// The fields and values of a hash.
     Hash(Vec<(Blob, Blob)>),
-    /// Members.
+    /// The members of a set.
     Set(Vec<Blob>),
-    /// Members and scores. A score is text, because JSON has no infinity.
+    /// The members and scores of a sorted set. Scores are text, because JSON has no infinity.
     SortedSet(Vec<(Blob, String)>),
-    /// Entries, then the stream's counters, its groups, their consumers and what these have not acknowledged.
+    /// A stream's entries, followed by its counters, groups, consumers and pending entries.
     Stream(Vec<StreamPart<Blob>>),
-    /// Fields, values, and when each expires: for a part of a hash in which some do.
+    /// The fields, values and expiry times of a part of a hash in which some fields expire.
     ExpiringHash(Vec<ExpiringField>),
 }
 
-/// With milliseconds since the Unix epoch.
+/// A hash field's name, its value, and its expiry time in milliseconds since the Unix epoch.
 pub type ExpiringField = (Blob, Blob, Option<u64>);
 
 impl ExportedContent {
-    /// A hash with the times of its fields, in their order.
+    /// Builds the content of a hash. `times` holds the expiry time of each field, in the order of `pairs`.
     pub fn of_hash(pairs: Vec<(Blob, Blob)>, times: Vec<Option<u64>>) -> ExportedContent {
         if times.iter().all(Option::is_none) {
             return ExportedContent::Hash(pairs);
@@ -78,7 +79,8 @@ impl ExportedContent {
         }
     }
 
-    /// What `value_max_bytes` has to be at least for it.
+    /// Returns the size of the largest value, which is the minimum `value_max_bytes` for storing this
+    /// content.
     pub fn largest_value_bytes(&self) -> usize {
         let bytes = |blob: &Blob| match blob {
             Blob::Text(text) => text.len(),
@@ -97,7 +99,7 @@ impl ExportedContent {
         largest.unwrap_or(0)
     }
 
-    /// Of a stream's parts.
+    /// Builds the content of a stream from its parts.
     pub fn of_stream(parts: &[StreamPart<bytes::Bytes>]) -> ExportedContent {
         let Ok(parts) = parts
             .iter()
@@ -107,12 +109,13 @@ impl ExportedContent {
     }
 }
 
-/// Its time is an operation of its own, with the key and the field.
+/// Returns the size of an expiring field. Setting its expiry is a separate operation, which repeats the key
+/// and the field's name.
 fn expiring_bytes(key: &Blob, (field, value, _): &ExpiringField) -> usize {
     blob_bytes(key) + 2 * blob_bytes(field) + blob_bytes(value)
 }
 
-/// What an element takes in a log entry beside its bytes, at most.
+/// An upper bound on the overhead of one element in a log entry.
 const ELEMENT_REST_BYTES: usize = 16;
 
 fn blob_bytes(blob: &Blob) -> usize {
@@ -165,7 +168,7 @@ impl ExportedRecord {
             || matches!(&self.content, ExportedContent::ExpiringHash(all) if all.iter().all(|field| field.2.is_some()))
     }
 
-    /// Not less than a write of its key and content carries.
+    /// Returns an upper bound on the size of a write with this key and content.
     pub fn size_bytes(&self) -> usize {
         blob_bytes(&self.key)
             + match &self.content {
@@ -180,7 +183,8 @@ impl ExportedRecord {
             }
     }
 
-    /// The same as records that continue each other, each with one element or with at most so many bytes.
+    /// Splits a collection into records that continue each other. Each has a single element or at most
+    /// `bytes_max` bytes. A string is returned unchanged.
     pub fn in_pieces(self, bytes_max: usize) -> Vec<ExportedRecord> {
         let contents = match self.content {
             ExportedContent::String(_) => return vec![self],

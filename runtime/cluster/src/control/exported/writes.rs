@@ -19,14 +19,14 @@ use dkc_kv::{
 
 use super::{Blob, ELEMENT_REST_BYTES, ExportedContent, ExportedRecord, split};
 
-/// Bytes of keys and elements in one write of a collection. This fits whatever `value_max_bytes` is.
+/// The maximum bytes of keys and elements in one write of a collection. It fits with any `value_max_bytes`.
 const PIECE_BYTES: usize = OPERATIONS_ROOM_BYTES * 3 / 4;
-/// Characters of a key or score that an error message quotes.
+/// The maximum number of characters of a key or score that an error message quotes.
 const SHOWN_CHARS_MAX: usize = 80;
 
 impl ExportedRecord {
-    /// The writes that store this record, in order. The error names the key and says why a cluster with this
-    /// `value_max_bytes` refuses the record.
+    /// Returns the writes that store this record, in order. The error names the key and says why a cluster
+    /// with this `value_max_bytes` refuses the record.
     ///
     /// With `keeps_existing`, the first write is not applied if the key exists. The caller must then skip the
     /// other writes.
@@ -124,7 +124,8 @@ impl Packer<'_> {
     }
 }
 
-/// The operations that add the elements of a collection, in pieces of one element or at most `bytes_max`.
+/// Returns the operations that add the elements of a collection, grouped into pieces. Each piece has a single
+/// element or at most `bytes_max` bytes.
 fn pieces(content: &ExportedContent, bytes_max: usize) -> Result<Vec<Vec<Act>>, String> {
     let size = |bytes: &Bytes| ELEMENT_REST_BYTES + bytes.len();
     let hash = |fields: Result<Vec<Field>, String>| {
