@@ -95,11 +95,7 @@ impl MetaState {
             (InRing::ServiceOut, _) | (_, MemberAction::Delete) => return Ok(MetaReply::Done),
             _ => self.check_nothing_moves("SERVICEOUT")?,
         }
-        let stays = |other: &&Node| {
-            other.node_id != node_id
-                && other.in_ring == InRing::ServiceIn
-                && other.action != MemberAction::Delete
-        };
+        let stays = |other: &&Node| other.node_id != node_id && other.stays();
         if self.founded_ring()?.nodes.iter().filter(stays).count() == 0 {
             return Err(Refused::Illegal {
                 word: "SERVICEOUT".into(),
