@@ -1,9 +1,10 @@
-//! Errors of opening the log. Every message says what is wrong, where, and what to do next. Damage is
-//! never repaired by guessing, because a log that lost records must not vote.
+//! Defines the errors of opening the log. Each message says what is wrong and where, and most say what to do
+//! next. The log never repairs damage by guessing, because a server that lost records must not vote.
 
 use std::io;
 use std::path::PathBuf;
 
+/// The reason why the log could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
     #[error(

@@ -1,19 +1,22 @@
-//! The types of the log's interface, shared by the log on disk and the simulated one.
+//! Defines the types that the log on disk and the simulated log have in common.
 
 use std::io;
 
 use bytes::Bytes;
 
-/// Called once: when its record is durable, or with the reason why it never will be.
+/// The completion callback of a request. The log calls it once, either when the request is durable or with
+/// the reason why it never will be. It normally runs on the writer thread, so it must not block.
 pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
 
+/// The size limits of a log.
 #[derive(Debug, Clone)]
 pub struct LogOptions {
-    /// Size of a segment. The first one of a new log is small; the others are allocated in the background.
+    /// The size of a segment file. The first segment of a new log is smaller, because it is not allocated in
+    /// the background.
     pub segment_bytes: u64,
-    /// Bytes of recent payloads per group kept in memory; older ones are read from the segments.
+    /// Bytes of recent payloads that each group keeps in memory. Older payloads are read from the segments.
     pub group_cache_bytes: usize,
-    /// `GroupLog::room` waits while more than this is queued for the disk.
+    /// The queue size in bytes at which [`crate::GroupLog::room`] starts to wait.
     pub queue_bytes_max: usize,
 }
 
@@ -27,9 +30,10 @@ impl Default for LogOptions {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct GroupState {
     pub vote: Option<Bytes>,
-    /// The last position passed to `save_committed` that reached the disk; may lag, never leads.
+    /// The last position passed to `save_committed`. After a crash it may be an earlier position, but never a
+    /// later one.
     pub committed: Option<Bytes>,
-    /// The last purged index with the marker given then.
+    /// The last purged index, and the marker that the caller passed with it.
     pub purged: Option<(u64, Bytes)>,
     pub first_index: Option<u64>,
     pub last_index: Option<u64>,
@@ -40,9 +44,10 @@ pub struct GroupState {
 pub struct LogUsage {
     pub segments: usize,
     pub bytes: u64,
-    /// Bytes of live entries.
+    /// The bytes of all entries that are not yet purged, truncated or dropped.
     pub live_bytes: u64,
-    /// Rounds of write and fdatasync since the log was opened.
+    /// The number of rounds (writes followed by one fdatasync) since the log was opened.
     pub rounds: u64,
+    /// The number of entries written since the log was opened.
     pub entries: u64,
 }

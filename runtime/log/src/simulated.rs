@@ -1,5 +1,5 @@
-//! The Raft log on a simulated disk: the interface and guarantees of the real one. Its writer syncs after a
-//! delay drawn from the seed, and loses unsynced entries when its process ends.
+//! Implements the Raft log on a simulated disk, with the interface and guarantees of the real one. A sync
+//! takes a time that is derived from the seed, and a crash may lose unsynced records.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,11 +18,13 @@ use tokio::sync::Notify;
 
 use crate::{Done, GroupState, LogError, LogOptions, LogUsage, SyncTimes};
 
+/// A handle to the simulated log of one server.
 #[derive(Clone)]
 pub struct SharedLog {
     open: Arc<Open>,
 }
 
+/// A handle to one group's part of the simulated log.
 #[derive(Clone)]
 pub struct GroupLog {
     group: GroupId,
@@ -92,12 +94,12 @@ impl SharedLog {
         &self.open.syncs
     }
 
-    /// Faults of a simulated disk come with writes only.
+    /// Does nothing, because the simulation injects disk faults only into real writes.
     pub fn measure(&self) -> io::Result<()> {
         Ok(())
     }
 
-    /// It has no segments.
+    /// Does nothing, because the simulated log has no segments.
     pub fn set_segment_bytes(&self, _: u64) {}
 
     pub fn usage(&self) -> LogUsage {
@@ -130,7 +132,8 @@ async fn write(open: Arc<Open>) {
                 disk.log.written.extend(records.into_iter().map(|record| (group, record)));
                 dones.extend(done);
             }
-            // After the entries, as in the real log: a position must not survive without its entry.
+            // As in the real log, commit positions follow the entries. A position must not survive a crash
+            // without its entry.
             for (group, position) in committed {
                 disk.log.written.push((group, Record::Committed(position)));
             }

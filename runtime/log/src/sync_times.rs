@@ -1,5 +1,5 @@
-//! How long the log's disk takes until what was written is durable, also a sync that has not ended. Shared
-//! with the simulated log.
+//! Measures how long the log's disk takes to sync, including syncs that are still in progress. The simulated
+//! log uses this too.
 
 use std::time::Duration;
 
@@ -7,28 +7,30 @@ use dkc_platform::recent::Recent;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+/// Records the duration of the log's recent syncs.
 #[derive(Default)]
 pub struct SyncTimes(Mutex<Times>);
 
 #[derive(Default)]
 struct Times {
     recent: Recent,
-    /// When each sync that runs began: the writer's, and one that only measures.
+    /// The start time of each sync in progress. The writer and `SharedLog::measure` can each have one.
     running: Vec<Instant>,
     last_end: Option<Instant>,
 }
 
-/// Syncs of the last half minute.
+/// Statistics of the syncs of the last 30 seconds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SyncTook {
+    /// The typical duration. See [`Recent::usual_us`].
     pub usual: Option<Duration>,
-    /// The longest, or one that runs.
+    /// The longest duration, including syncs in progress.
     pub most: Option<Duration>,
-    /// For how long the oldest that runs has been waited for.
+    /// The age of the oldest sync in progress.
     pub running: Option<Duration>,
 }
 
-/// A sync that runs until this is dropped.
+/// A guard that times one sync. The sync counts as finished when the guard is dropped.
 pub struct Running<'a> {
     times: &'a SyncTimes,
     began: Instant,
@@ -50,7 +52,7 @@ impl SyncTimes {
         SyncTook { usual, most, running }
     }
 
-    /// Whether nothing has been synced for so long, and nothing is being.
+    /// Returns whether no sync is in progress and none has ended within the last `pause`.
     pub fn is_idle_for(&self, pause: Duration) -> bool {
         let times = self.0.lock();
         times.running.is_empty() && times.last_end.is_none_or(|end| end.elapsed() >= pause)

@@ -1,5 +1,5 @@
-//! What this process has done since its last sample (`history`). Counted from anywhere, as the log is
-//! written.
+//! Counts this process's activity since the last sample, for the node's history (`dkc_node::history`). The
+//! counters are global, so that any code can update them, as with logging.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,9 +8,9 @@ use dkc_cluster::control::{HEAT_RANGES, HotSlot, PastEvent, Sample};
 use dkc_cluster::ring::{SLOTS, SlotId};
 use parking_lot::Mutex;
 
-/// Of one sample; later ones are left out.
+/// The most events in one sample. Later events are dropped.
 const EVENTS_MAX: usize = 12;
-/// Further ones are only counted.
+/// The most elections that one sample lists as events. Further elections are only counted.
 const ELECTIONS_TOLD_MAX: u64 = 3;
 
 static BYTES: AtomicU64 = AtomicU64::new(0);
@@ -19,24 +19,29 @@ static BY_SLOT: [AtomicU64; SLOTS as usize] = [const { AtomicU64::new(0) }; SLOT
 static REFUSALS: Mutex<BTreeMap<&str, u64>> = Mutex::new(BTreeMap::new());
 static EVENTS: Mutex<Vec<PastEvent>> = Mutex::new(Vec::new());
 
+/// Counts bytes that a connection between nodes has sent or received.
 pub fn transferred(bytes: usize) {
     BYTES.fetch_add(bytes as u64, Ordering::Relaxed);
 }
 
+/// Counts one operation on `slot`.
 pub fn used(slot: SlotId) {
     BY_SLOT[usize::from(slot.0)].fetch_add(1, Ordering::Relaxed);
 }
 
+/// Counts one refused request.
 pub fn refused(reason: &'static str) {
     *REFUSALS.lock().entry(reason).or_default() += 1;
 }
 
+/// Records that this server became the leader of `tablet`.
 pub fn elected(tablet: dkc_base::ids::TabletId) {
     if ELECTIONS.fetch_add(1, Ordering::Relaxed) < ELECTIONS_TOLD_MAX {
         happened(format!("elected leader of tablet {tablet}"));
     }
 }
 
+/// Records an event with the current time.
 pub fn happened(what: impl Into<String>) {
     let (at_s, mut events) = (crate::clock::now_ms() / 1000, EVENTS.lock());
     if events.len() < EVENTS_MAX {
@@ -44,7 +49,7 @@ pub fn happened(what: impl Into<String>) {
     }
 }
 
-/// With `resets` the next sample begins.
+/// Returns the activity since the last reset. If `resets` is true, also starts the next sample.
 pub fn sample(resets: bool) -> Sample {
     fn read<T: Clone + Default>(kept: &mut T, resets: bool) -> T {
         if resets { std::mem::take(kept) } else { kept.clone() }

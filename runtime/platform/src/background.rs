@@ -1,5 +1,5 @@
-//! Processes of this program that outlive the one that starts them, in a session of their own: an SSH session
-//! that started one can end.
+//! Starts this program as a background process in a session of its own. The process outlives its parent, so
+//! the SSH session that started it can end.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
@@ -7,16 +7,16 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// Tells the process that it is to detach.
+/// The environment variable that asks the new process to detach.
 const MARK_VARIABLE: &str = "DKC_DETACH";
-/// What it prints when it has begun.
+/// The line that the new process prints when it has started successfully.
 const BEGIN_MARK: &str = "begun";
 
 #[derive(Debug, thiserror::Error)]
 pub enum BackgroundError {
     #[error("{step}: {source}")]
     Step { step: &'static str, source: io::Error },
-    /// In its own words.
+    /// The new process failed to start. Holds the message that it printed on standard error.
     #[error("{0}")]
     NotBegun(String),
 }
@@ -25,14 +25,15 @@ pub fn step(step: &'static str) -> impl FnOnce(io::Error) -> BackgroundError {
     move |source| BackgroundError::Step { step, source }
 }
 
-/// This program, invoked as `dkcd`.
+/// Returns a command that runs this executable under the name `dkcd`.
 pub fn own_program() -> Result<Command, BackgroundError> {
     let mut command = Command::new(std::env::current_exe().map_err(step("cannot find its own program"))?);
     command.arg0("dkcd");
     Ok(command)
 }
 
-/// Starts `dkcd VERB --foreground --dir DIRECTORY` in the background and returns once it has begun.
+/// Starts `dkcd VERB --foreground --dir DIRECTORY` in the background, and waits until the process reports
+/// that it has started.
 pub fn start(verb: &str, directory: &Path) -> Result<(), BackgroundError> {
     let mut command = own_program()?;
     command.args([verb, "--foreground", "--dir"]).arg(directory);
@@ -57,11 +58,11 @@ pub fn start(verb: &str, directory: &Path) -> Result<(), BackgroundError> {
     Err(BackgroundError::NotBegun(why.trim().trim_start_matches("dkcd: ").to_owned()))
 }
 
-/// A process that `start` began.
+/// The child's side of [`start`]. It does nothing in a process that was started in another way.
 pub struct Detached(bool);
 
 impl Detached {
-    /// In its own session from now on, if `start` requested it.
+    /// Moves this process into a new session, if [`start`] requested it.
     pub fn begin() -> Result<Detached, BackgroundError> {
         let is_detached = std::env::var_os(MARK_VARIABLE).is_some();
         if is_detached {
@@ -70,7 +71,8 @@ impl Detached {
         Ok(Detached(is_detached))
     }
 
-    /// Closes the caller's pipes, after which `start` returns.
+    /// Reports a successful start, so that [`start`] returns. Then redirects standard output and standard
+    /// error to `/dev/null`.
     pub fn has_begun(self) -> Result<(), BackgroundError> {
         if self.0 {
             println!("{BEGIN_MARK}");

@@ -1,29 +1,34 @@
-//! Long work and long waits inside a task. A server on two cores has one thread for all its tasks, heartbeats
-//! and votes among them; handing every piece of work to another thread would cost more than most of them
-//! take. So work begins where it is, and the other tasks move to a new thread once it turns out to be long.
+//! Lets a task do long work, or wait for a lock, without stalling other tasks.
+//!
+//! A server with two cores runs all its tasks on one thread, including heartbeats and votes. Handing every
+//! piece of work to another thread would usually cost more than the work itself. So work starts on the
+//! current thread, and the other tasks move to a new thread only when it turns out to be long.
 
 use std::time::Duration;
 
 use parking_lot::{MutexGuard, RwLockReadGuard, RwLockWriteGuard};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-/// For so long a task may keep the others waiting: a hundred times what it costs to move them.
+/// The longest time for which a task may block the others. It is about a hundred times the cost of moving
+/// them to another thread.
 pub const SHORT: Duration = Duration::from_millis(5);
-/// For a new thread to run the other tasks; only a machine that is overloaded needs more than microseconds.
+/// The longest wait for a new thread to take over the other tasks. Only an overloaded machine needs more than
+/// microseconds.
 const TAKE_OVER_MAX: Duration = Duration::from_millis(100);
 
-/// Not in a simulation, whose time stands still while a task runs.
+/// Returns whether the caller runs on a multi-threaded runtime. This is false in a simulation, where no time
+/// passes while a task runs.
 pub fn has_threads() -> bool {
     Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread)
 }
 
-/// Runs what is known to block.
+/// Runs blocking work on this thread, and lets the runtime move the other tasks to another thread.
 pub fn in_place<T>(work: impl FnOnce() -> T) -> T {
     if has_threads() { tokio::task::block_in_place(work) } else { work() }
 }
 
-/// From now until its next `await` this task has its thread to itself: tokio leaves the other tasks with the
-/// thread that has begun to run them.
+/// Gives the calling task this thread to itself until its next `await`. It waits until another thread has
+/// started to run the other tasks, because tokio then leaves them there.
 pub fn leave_runtime() {
     if !has_threads() {
         return;
@@ -35,7 +40,8 @@ pub fn leave_runtime() {
     });
 }
 
-/// A lock that may be held during long work: a task that waits for it holds up no other.
+/// A mutex that may be held during long work. A task that waits for longer than [`SHORT`] moves the other
+/// tasks off its thread.
 #[derive(Default)]
 pub struct LongMutex<T>(parking_lot::Mutex<T>);
 
@@ -49,7 +55,7 @@ impl<T> LongMutex<T> {
     }
 }
 
-/// As `LongMutex`.
+/// A read-write lock that waits in the same way as [`LongMutex`].
 pub struct LongRwLock<T>(parking_lot::RwLock<T>);
 
 impl<T> LongRwLock<T> {
@@ -57,7 +63,7 @@ impl<T> LongRwLock<T> {
         LongRwLock(parking_lot::RwLock::new(value))
     }
 
-    /// `None` if that takes long.
+    /// Takes a read lock, or returns `None` if that takes longer than [`SHORT`].
     pub fn try_read(&self) -> Option<RwLockReadGuard<'_, T>> {
         self.0.try_read_for(SHORT)
     }
@@ -86,7 +92,7 @@ mod tests {
         let lock = Arc::new(LongRwLock::new(0));
         let long = tokio::spawn(async move {
             let (mut held, other) = (lock.write(), lock.clone());
-            // Again, for a machine so busy that no thread took over in time.
+            // Repeat, in case the machine is so busy that no thread took over in time.
             (0..50).for_each(|_| leave_runtime());
             let (tell, told) = mpsc::channel();
             let waiting = tokio::spawn(async move {

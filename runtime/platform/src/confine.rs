@@ -1,10 +1,12 @@
-//! What a node can never do, whoever starts it. A unit of systemd says more than this; where dkcd's own
-//! supervisor or another one starts the node, this is all that somebody who took it over would be refused.
-//! *Invariant:* it holds before the first thread and before the operator's command runs, and can never be
-//! taken back.
+//! Installs a seccomp filter that denies dangerous system calls to a node. The systemd unit restricts more
+//! than this. Under dkcd's own supervisor or any other, this filter is the only restriction on a compromised
+//! process.
 //!
-//! The filter lists what is refused, not what is allowed: the calls of libraries change with their versions,
-//! and a server that a new call ends is worse than what the rest would add.
+//! The filter is a deny list, because the calls that libraries make change with their versions. A server that
+//! fails on a new, harmless call is worse than the protection that an allow list would add.
+//!
+//! *Invariant:* the filter is installed before the first thread starts and before the operator's command
+//! runs. It cannot be removed.
 
 use std::collections::BTreeMap;
 
@@ -12,9 +14,8 @@ use nix::errno::Errno;
 use nix::libc::{self, c_long};
 use seccompiler::{BpfProgram, SeccompAction, SeccompFilter};
 
-/// System calls that no part of a node makes: they change the machine, look into other processes, or have
-/// been ways into the kernel. They fail as if the caller lacked the privilege, so that a program that can do
-/// without them goes on.
+/// The system calls that a node never needs. They change the machine, inspect other processes, or have a
+/// history of kernel exploits. They fail with `EPERM`, so that a program that can do without them continues.
 const NEVER: &[c_long] = &[
     // File systems and swap.
     libc::SYS_mount,
@@ -57,7 +58,7 @@ const NEVER: &[c_long] = &[
     libc::SYS_add_key,
     libc::SYS_request_key,
     libc::SYS_keyctl,
-    // Ways into the kernel.
+    // Interfaces with a history of kernel exploits.
     libc::SYS_bpf,
     libc::SYS_perf_event_open,
     libc::SYS_userfaultfd,
@@ -66,19 +67,19 @@ const NEVER: &[c_long] = &[
     libc::SYS_io_uring_register,
 ];
 
-/// Confines this thread, and all threads and processes that it starts. Where systemd has done so, there is
-/// nothing to add.
+/// Confines this thread, and all threads and processes that it starts. Does nothing if the thread is already
+/// confined, for example by systemd.
 pub fn begin() {
     if is_confined() {
         return;
     }
-    // An old kernel, or one without seccomp: a node that serves is worth more than one that does not.
+    // The kernel may be old or lack seccomp. An unconfined node is better than a node that does not start.
     if let Err(error) = confine() {
         tracing::warn!(%error, "system calls are not restricted");
     }
 }
 
-/// New privileges are out of reach, and some filter is there.
+/// Returns whether this thread has `no_new_privs` set and any seccomp filter installed.
 fn is_confined() -> bool {
     let status = std::fs::read_to_string("/proc/thread-self/status").unwrap_or_default();
     let says = |name: &str, value: &str| {
@@ -87,7 +88,8 @@ fn is_confined() -> bool {
     says("NoNewPrivs:", "1") && says("Seccomp:", "2")
 }
 
-/// The library sets `no_new_privs` first, which the kernel asks of callers without privileges.
+/// Installs the filter. seccompiler sets `no_new_privs` first, which the kernel requires of unprivileged
+/// callers.
 fn confine() -> Result<(), seccompiler::Error> {
     let refused = SeccompAction::Errno(Errno::EPERM as u32);
     let rules: BTreeMap<c_long, Vec<_>> = NEVER.iter().map(|call| (*call, Vec::new())).collect();
@@ -102,7 +104,7 @@ mod tests {
 
     use super::*;
 
-    /// Changes its personality, which needs no privilege.
+    /// Runs a program that calls `personality`, which needs no privilege.
     fn without_randomised_addresses() -> Output {
         Command::new("setarch").args([std::env::consts::ARCH, "-R", "true"]).output().expect("util-linux")
     }
@@ -111,7 +113,7 @@ mod tests {
     fn what_no_node_does_is_refused_to_it_and_to_what_it_starts() {
         let before = without_randomised_addresses();
         assert!(before.status.success(), "{before:?}");
-        // Only this thread: the other tests go on as they are.
+        // Confine only a new thread, so that the other tests are not affected.
         let confined = std::thread::spawn(|| {
             begin();
             assert!(is_confined());

@@ -1,5 +1,6 @@
-//! The few places where a panic does not end the process: applying a tablet's log entry, reading from a
-//! tablet and evaluating a script. The panic hook (`crash`) asks here whether the thread is in one of them.
+//! Catches panics in the few places where they must not end the process: applying a tablet's log entry,
+//! reading from a tablet and evaluating a script. The panic hook in `crash.rs` asks this module whether the
+//! thread is in one of those places.
 //!
 //! *Invariant:* a caller of `catch` discards or reloads everything that the failed work may have changed.
 

@@ -1,6 +1,7 @@
-//! What a panic does: it prints a report and ends the process, unless `contain` catches it. The deployed
-//! program has no symbols, so the report names the program and its load address: `dkc symbolize` needs both
-//! to resolve functions and lines with the program that deployed it.
+//! Handles panics by printing a report and ending the process, unless [`crate::contain`] catches the panic.
+//!
+//! The deployed program has no symbols, so the report names the program and its load address. `dkc symbolize`
+//! needs both to resolve functions and lines, using the program that deployed it.
 
 use std::backtrace::Backtrace;
 use std::io::{Write, stderr};
@@ -9,7 +10,7 @@ use std::{fs, panic, process};
 
 /// Prefix of the line that names the program and its load address.
 pub const PROGRAM_LINE: &str = "program ";
-/// Separates the two.
+/// The text between the program's path and its load address.
 pub const LOADED_AT: &str = " loaded at ";
 
 /// Only this many caught panics print their stack, because a client can repeat a read that panics.
@@ -26,14 +27,15 @@ pub fn report_panics() {
             let _ = write!(stderr(), "dkcd {release}: {info}\n{stack}");
             return;
         }
-        // Standard error may be a file on a full disk; the process ends all the same.
+        // Ignore errors, because standard error may be a file on a full disk.
         let _ = write!(stderr(), "dkcd {release}: {info}\n{}", report());
         // A daemon whose invariant broke must not go on. Unwinding would only end the thread.
         process::abort();
     }));
 }
 
-/// The program's load address, and the stack, with bare addresses without symbols.
+/// Returns the program's path and load address, followed by the current stack. Without symbols, the stack has
+/// only addresses.
 pub fn report() -> String {
     let program = fs::read_link("/proc/self/exe").unwrap_or_default();
     let maps = fs::read_to_string("/proc/self/maps").unwrap_or_default();
@@ -42,7 +44,7 @@ pub fn report() -> String {
     format!("{PROGRAM_LINE}{}{LOADED_AT}{base:#x}\n{stack:#}\n", program.display())
 }
 
-/// The address of the first page of the program's file.
+/// Returns the address at which the first page of the program's file is mapped.
 fn load_address(maps: &str, program: &str) -> Option<u64> {
     let line = maps.lines().find(|line| line.ends_with(program) && line.contains(" 00000000 "))?;
     u64::from_str_radix(line.split('-').next()?, 16).ok()

@@ -1,12 +1,15 @@
-//! Atomic, durable file writes: to a temporary file in the same directory, synced, renamed, and the
-//! directory synced. Used for the shell's files and the daemon's small ones.
+//! Replaces files atomically and durably. The content is written to a temporary file in the same directory,
+//! which is synced and renamed, and then the directory is synced. The shell uses this for its files, and the
+//! daemon for its small ones.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-/// Replaces a file. After success the new content survives a power cut; on failure the old content remains.
+/// Replaces a file. After success the new content survives a power cut. After a failure the file has either
+/// its old or its new content, never a mixture.
+///
 /// The file is created with its final mode, so that a secret is never readable by others.
 pub fn replace(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     write_and_rename(path, content, mode)?;
@@ -29,7 +32,8 @@ fn write_and_rename(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     written
 }
 
-/// Syncs the directory of a file: without it a power cut may undo what was created or renamed there.
+/// Syncs the directory that contains `path`. Without this, a power cut may undo the file's creation or
+/// renaming.
 pub fn sync_directory_of(path: &Path) -> io::Result<()> {
     match path.parent() {
         Some(directory) if directory.as_os_str().is_empty() => sync_directory(Path::new(".")),
@@ -38,7 +42,7 @@ pub fn sync_directory_of(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Fails on a file system that cannot sync directories, because a rename there may not be durable.
+/// Syncs a directory. Fails on a file system that cannot do so, because a rename there may not be durable.
 pub fn sync_directory(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
@@ -67,9 +71,10 @@ fn beside(path: &Path) -> PathBuf {
     name.into()
 }
 
-/// A new file of this name, which belongs to who makes it and has this mode. What had the name is removed: an
-/// earlier writer's unfinished file, or what somebody else put into a directory that is open to him, such as
-/// a link to another file.
+/// Creates a new file that belongs to the caller and has this mode.
+///
+/// Any existing file of that name is removed first. It may be an earlier writer's unfinished file, or a link
+/// that another user has placed in a shared directory.
 pub fn create_new(path: &Path, mode: u32) -> io::Result<File> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),

@@ -1,6 +1,6 @@
-//! Fatal errors: a failed disk, a broken invariant. The process reports its version, its node and the failed
-//! step, and exits; the next start recovers from disk. Nothing is retried, because after a failed fsync the
-//! state of the page cache is unknown.
+//! Ends the process after a fatal error, such as a failed disk or a broken invariant. The process logs its
+//! version, its node and the failed step, and the next start recovers from disk. Nothing is retried, because
+//! the state of the page cache is unknown after a failed fsync.
 
 use std::fmt::Display;
 use std::io;
@@ -16,14 +16,14 @@ use crate::durable_file;
 pub const EXIT_BUG: i32 = 70;
 /// The exit status for a disk that failed.
 pub const EXIT_DISK: i32 = 74;
-/// The exit status for a configuration that was refused.
+/// The exit status for a refused configuration, and for a node that was removed or rolled back.
 pub const EXIT_CONFIG: i32 = 78;
 
-/// What the operator of a removed node can do.
+/// The advice that is shown to the operator of a removed node.
 pub const HOW_TO_SERVE_AGAIN: &str =
     "for this host to serve again, register it with `dkc grow`, which gives it a new data directory";
 
-/// The shell looks for marks, also where it is another user.
+/// The mode of marker files. They are readable by all, because the shell may run as another user.
 const MARK_MODE: u32 = 0o644;
 
 struct ThisNode {
@@ -33,9 +33,9 @@ struct ThisNode {
 
 static NODE: OnceLock<ThisNode> = OnceLock::new();
 
-/// This node's name for the message, and its directory, for the removal mark.
+/// Sets the node name that fatal messages show, and the directory in which marker files are written.
 pub fn set_node(name: String, directory: PathBuf) {
-    // Set once by the daemon; only tests have a second daemon in one process.
+    // The daemon calls this once. Only tests run a second daemon in the same process.
     let _ = NODE.set(ThisNode { name, directory });
 }
 
@@ -52,8 +52,10 @@ fn end(status: i32, words: &str) -> ! {
     std::process::exit(status)
 }
 
-/// The cluster has removed this node. This is recorded before the exit: a removed node that starts with its
-/// host, before it is refused again, would take the port from the node at its address.
+/// Exits because the cluster has removed this node, as reported by `by`.
+///
+/// A marker file is written first. Without it, the removed node would start again when its host boots, and
+/// take the port from its successor until it is refused again.
 pub fn removed(by: &dyn Display) -> ! {
     if let Some(Err(error)) = NODE.get().map(|node| mark_removed(&node.directory, by)) {
         tracing::warn!(%error, "removal mark not written");
@@ -81,8 +83,8 @@ fn write_mark(directory: &Path, name: &str, words: &str) -> io::Result<()> {
     durable_file::replace(&path, words.as_bytes(), MARK_MODE)
 }
 
-/// The data of this node was put back from an older copy. This is recorded before the exit, for when it
-/// starts again while whoever remembers more is down.
+/// Exits because this node's data was rolled back to an older copy. A marker file is written first, so that
+/// the node also refuses to start while the servers that noticed the rollback are down.
 pub fn put_back(words: &dyn Display) -> ! {
     let mark = |node: &ThisNode| write_mark(&node.directory, layout::PUT_BACK, &format!("{words}\n"));
     if let Some(Err(error)) = NODE.get().map(mark) {
@@ -91,8 +93,8 @@ pub fn put_back(words: &dyn Display) -> ! {
     end(EXIT_CONFIG, &words.to_string())
 }
 
-/// For the shell, which replaces the node with `rescue`. The next start tries again: an image of the data may
-/// have been put back.
+/// Writes a marker file that says why the data is damaged, for the shell's `rescue` command. The marker does
+/// not block the next start, because the operator may have restored an image of the data.
 pub fn mark_damaged(directory: &Path, why: &dyn Display) {
     let words = why.to_string().replace('\n', " ") + "\n";
     if let Err(error) = durable_file::replace(&directory.join(layout::DAMAGED), words.as_bytes(), MARK_MODE) {
@@ -100,12 +102,12 @@ pub fn mark_damaged(directory: &Path, why: &dyn Display) {
     }
 }
 
-/// The state store or the log failed.
+/// Exits because the state store or the log failed.
 pub fn disk(error: &dyn Display) -> ! {
     end(EXIT_DISK, &format!("disk error, exiting: {error}"))
 }
 
-/// The consensus library has stopped a group with an error.
+/// Exits because the Raft library has stopped a group with an error.
 pub fn group(group: GroupId, error: &dyn Display) -> ! {
     let status = if error.to_string().contains("panicked") { EXIT_BUG } else { EXIT_DISK };
     end(status, &format!("group {group} failed, exiting: {error}"))

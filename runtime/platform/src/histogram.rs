@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dkc_cluster::control::{LATENCY_BOUNDS_US, Latency};
 
-/// Since the start of the process.
+/// A latency histogram that accumulates from the start of the process.
 #[derive(Debug, Default)]
 pub struct Histogram {
     counts: [AtomicU64; LATENCY_BOUNDS_US.len() + 1],
@@ -13,7 +13,7 @@ pub struct Histogram {
 }
 
 impl Histogram {
-    /// So many operations took so long together.
+    /// Records a batch of `operations`, each of which counts with the duration `took`.
     pub fn record(&self, took: Duration, operations: u64) {
         let took_us = took.as_micros() as u64;
         let bucket = LATENCY_BOUNDS_US.partition_point(|bound| *bound < took_us);

@@ -1,4 +1,46 @@
-//! The platform.
+//! Tasks, clocks, files and processes for the daemon of dkc, and their simulated versions.
+//!
+//! The other runtime crates spawn tasks, read the time of day and draw random numbers through this crate.
+//! With the feature `simulation`, those calls go to a deterministic world instead, in which a whole cluster
+//! runs on one thread from one seed. The crate also has the daemon's small Linux helpers, some of which the
+//! shell uses too.
+//!
+//! It knows nothing about Raft or commands. Connections between nodes belong to `dkc-net`, and data files to
+//! `dkc-log` and `dkc-storage`. Each of those crates has its own simulated version, built on the network and
+//! disks that are defined here.
+//!
+//! ```text
+//!                       log, storage, net, raft, server, slave, ...
+//!                                          |
+//! +----------------------------------------+--------------------------------------------+
+//! | replaceable   task, clock, random                                                   |
+//! | long work     blocking                                                              |
+//! | failures      fatal, crash, contain                                                 |
+//! | Linux         durable_file, unix_socket, names, notify, confine, background,        |
+//! |               socket_table, resident                                                |
+//! | measurement   activity, histogram, recent                                           |
+//! +-------------------+--------------------------------------------+--------------------+
+//!                     | normal build                               | feature `simulation`
+//!               tokio and Linux                   simulation: processes, disks, network
+//! ```
+//!
+//! # Invariants
+//!
+//! - A simulated run is determined by its seed. The simulation accepts identities without proof, so it does
+//!   not compile without debug assertions and cannot be part of a release.
+//! - *T1:* one server's wrong clock does not move the time in a log, as long as the server hears from the
+//!   others ([`clock::agreed`]).
+//! - *D2:* a disk error ends the process and is never retried ([`fatal`]).
+//! - A panic ends the process, unless it happens inside [`contain::catch`].
+//! - [`durable_file::replace`] leaves either the old or the new content, even after a power cut.
+//!
+//! # Where to start reading
+//!
+//! 1. [`task`] is short, and shows how a module switches between the real and the simulated version.
+//! 2. [`blocking`] explains how a task does long work without delaying heartbeats.
+//! 3. [`clock`] has the time of day, the cluster's agreed time and the detection of suspended hosts.
+//! 4. [`fatal`] lists the ways in which the daemon exits, with their statuses.
+//! 5. `simulation/mod.rs` lists what the simulation replaces, and what it does not cover.
 
 // A simulation accepts identities without proof. Only tests enable it, and they keep debug assertions on.
 #[cfg(all(feature = "simulation", not(debug_assertions)))]

@@ -1,9 +1,10 @@
-//! Names of users and hosts. The C library is linked statically, and such a program dies of a segmentation
-//! fault when it loads a module of the system's name service (SSSD, LDAP, systemd, mDNS). So the library
-//! keeps to files and DNS, which it has built in, also where other libraries ask it; what only a module knows
-//! is asked of `getent`, a program of the system.
+//! Looks up the names of users and hosts without loading modules of the Name Service Switch (NSS).
 //!
-//! *Invariant:* `keep_to_files` was called before the first name is looked up.
+//! The C library is linked statically, and such a program crashes when it loads an NSS module such as SSSD,
+//! LDAP, systemd or mDNS. So this module restricts the library to its built-in sources, files and DNS, for
+//! all callers in the process. It runs the system's `getent` program for names that only a module knows.
+//!
+//! *Invariant:* [`keep_to_files`] is called before the first name is looked up.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -15,10 +16,11 @@ use std::time::Duration;
 use nix::unistd::{Uid, User, geteuid};
 use tokio::net::{TcpStream, lookup_host};
 
-/// DNS servers that do not answer take `getent` 10 s with the defaults of `resolv.conf`.
+/// The timeout for looking up a host with `getent`. With the defaults of `resolv.conf`, unreachable DNS
+/// servers alone take 10 s.
 const MODULES_MAX: Duration = Duration::from_secs(15);
 
-/// From now on no name makes this program load a module. To be called before the first thread.
+/// Prevents all later name lookups from loading an NSS module. Call it before the first thread starts.
 pub fn keep_to_files() {
     static ONCE: Once = Once::new();
     ONCE.call_once(configure);
@@ -37,12 +39,13 @@ fn configure() {
     let databases =
         [(c"passwd", c"files"), (c"group", c"files"), (c"initgroups", c"files"), (c"hosts", c"files dns")];
     for (database, services) in databases {
-        // SAFETY: both are texts that end with a zero, and glibc copies them. It fails without memory only.
+        // SAFETY: both arguments are NUL-terminated strings, and glibc copies them. The call fails only if
+        // memory runs out.
         unsafe { __nss_configure_lookup(database.as_ptr(), services.as_ptr()) };
     }
 }
 
-/// What the system knows of a user.
+/// A user's entry in the password database.
 struct Entry {
     name: String,
     home: PathBuf,
@@ -72,20 +75,20 @@ fn parse_entry(line: &str) -> Option<Entry> {
     (!name.is_empty()).then(|| Entry { name: name.into(), home: home.into() })
 }
 
-/// Who runs this program: the name, else `$USER`, else `uid 1234`.
+/// Returns the name of the effective user. Falls back to `$USER`, and then to a text such as `uid 1234`.
 pub fn user_name() -> String {
     let given = || std::env::var("USER").ok().filter(|name| !name.is_empty());
     let entry = own_entry().map(|entry| entry.name.clone());
     entry.or_else(given).unwrap_or_else(|| format!("uid {}", geteuid()))
 }
 
-/// `$HOME`, else what the system says.
+/// Returns `$HOME`, or else the home directory from the password database.
 pub fn home() -> Option<PathBuf> {
     let given = std::env::var_os("HOME").map(PathBuf::from).filter(|home| !home.as_os_str().is_empty());
     given.or_else(|| Some(own_entry()?.home.clone()))
 }
 
-/// The addresses of a host.
+/// Resolves a host name, using `getent` if files and DNS do not know it.
 pub async fn addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     keep_to_files();
     let unknown = match lookup_host((host, port)).await {
@@ -98,7 +101,7 @@ pub async fn addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     }
 }
 
-/// A connection to the first address of a host that takes it.
+/// Connects to the first address of `host` that accepts the connection.
 pub async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
     TcpStream::connect(addresses(host, port).await?.as_slice()).await
 }
@@ -116,13 +119,13 @@ async fn addresses_of_modules(host: &str) -> Vec<IpAddr> {
     }
 }
 
-/// Whether somebody else than files and DNS is asked for hosts.
+/// Returns whether this `nsswitch.conf` lists any source for hosts other than files and DNS.
 fn has_modules_for_hosts(nsswitch: &str) -> bool {
     let line = nsswitch.lines().find_map(|line| line.trim_start().strip_prefix("hosts:"));
     let line = line.unwrap_or_default().split('#').next().unwrap_or_default();
     let mut is_action = false;
     line.split_whitespace().any(|word| {
-        // `[!UNAVAIL=return]`, which may have blanks.
+        // Skip actions such as `[!UNAVAIL=return]`, which may contain spaces.
         is_action |= word.starts_with('[');
         let is_service = !is_action;
         is_action &= !word.ends_with(']');
@@ -130,8 +133,8 @@ fn has_modules_for_hosts(nsswitch: &str) -> bool {
     })
 }
 
-/// `getent ahosts` has a line for each address and kind of socket; a link-local address may name its
-/// interface.
+/// Parses the output of `getent ahosts`, which has one line for each address and socket type. Link-local
+/// addresses that name an interface are skipped.
 fn parse_addresses(said: &str) -> Vec<IpAddr> {
     let mut found: Vec<IpAddr> = Vec::new();
     for address in said.lines().filter_map(|line| line.split_whitespace().next()?.parse().ok()) {

@@ -1,15 +1,15 @@
-//! Times that were measured during the last half minute: a few numbers for each second, however many there
-//! were.
+//! Summarises the durations that were measured in the last 30 seconds. Only the minimum and maximum of each
+//! second are kept, so the memory use does not depend on the number of measurements.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How long a measurement counts.
+/// The age at which a measurement is forgotten.
 pub const WINDOW: Duration = Duration::from_secs(30);
 
-/// What was measured within one second.
+/// The shortest and longest duration that were measured within one second.
 #[derive(Debug, Clone, Copy)]
 struct Second {
     number: u64,
@@ -17,10 +17,11 @@ struct Second {
     most_us: u64,
 }
 
+/// A sliding window of measured durations.
 #[derive(Debug)]
 pub struct Recent {
     began: Instant,
-    /// One for each second at most, the newest last.
+    /// At most one element for each second, the newest last.
     seconds: VecDeque<Second>,
 }
 
@@ -56,7 +57,7 @@ impl Recent {
         self.seconds.iter().filter(move |second| second.number + WINDOW.as_secs() > number)
     }
 
-    /// The median over the seconds of the fastest in each: what it takes when nothing else is in the way.
+    /// Returns the median of each second's shortest duration. This estimates the duration without contention.
     pub fn usual_us(&self, now: Instant) -> Option<u64> {
         median(self.counted(now).map(|second| second.least_us).collect())
     }
@@ -88,7 +89,7 @@ mod tests {
         recent.note(began + at(9), Duration::from_millis(101));
         let now = began + at(9);
         assert_eq!((recent.usual_us(now), recent.most_us(now)), (Some(1_000), Some(101_000)));
-        // Slow from now on: told when that is the rule.
+        // From now on it is slow. That becomes the usual value once it applies to most seconds.
         for second in 10..25 {
             recent.note(began + at(second), Duration::from_millis(500));
         }

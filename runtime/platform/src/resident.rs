@@ -1,13 +1,14 @@
-//! The memory of this process.
+//! Measures and trims the memory of this process.
 
-/// Resident memory; 0 if the kernel does not report it.
+/// Returns the resident memory in bytes, or 0 if the kernel does not report it.
 pub fn resident_bytes() -> u64 {
     let pages = || std::fs::read_to_string("/proc/self/statm").ok()?.split(' ').nth(1)?.parse::<u64>().ok();
     let page_bytes = nix::unistd::sysconf(nix::unistd::SysconfVar::PAGE_SIZE).ok().flatten().unwrap_or(4096);
     pages().unwrap_or(0) * page_bytes as u64
 }
 
-/// Returns the allocator's free pages to the system. glibc otherwise keeps all that lie below a block in use.
+/// Returns the allocator's free pages to the system. Otherwise glibc keeps all free pages below a block that
+/// is in use.
 #[cfg(target_env = "gnu")]
 #[expect(unsafe_code, reason = "neither nix nor rustix wraps malloc_trim")]
 pub fn release_free_memory() {
@@ -15,6 +16,6 @@ pub fn release_free_memory() {
     unsafe { nix::libc::malloc_trim(0) };
 }
 
-/// Other C libraries have no such call.
+/// Does nothing, because other C libraries have no such call.
 #[cfg(not(target_env = "gnu"))]
 pub fn release_free_memory() {}

@@ -1,11 +1,11 @@
-//! A file system of a few megabytes for tests of full disks.
+//! Mounts a file system of a few megabytes, for tests of full disks.
 
 use std::fs;
 use std::io::Write as _;
 use std::path::Path;
 use std::process::Command;
 
-/// A part of it is taken by a file that can be removed.
+/// A small tmpfs that is partly occupied by a ballast file. Removing that file frees space.
 pub struct SmallDisk {
     directory: tempfile::TempDir,
 }
@@ -30,10 +30,10 @@ impl SmallDisk {
         self.directory.path()
     }
 
-    /// Takes all that is left.
+    /// Grows the ballast file until the disk is full.
     pub fn fill(&self) {
         let mut file = fs::File::create(self.path().join(Self::BALLAST)).unwrap();
-        // By the page, so that less than one is left.
+        // Write one page at a time, so that less than a page remains free.
         while file.write_all(&[0; 4096]).is_ok() {}
     }
 

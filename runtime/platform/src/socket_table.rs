@@ -1,18 +1,19 @@
-//! The kernel's table of TCP connections in this network namespace.
+//! Reads the kernel's table of TCP connections in this network namespace.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
-/// A host without IPv6 has no second one.
+/// The paths of the IPv4 and IPv6 tables. The second is missing on a host without IPv6.
 pub const TABLES: [&str; 2] = ["/proc/self/net/tcp", "/proc/self/net/tcp6"];
 
-/// The state of an open connection there.
+/// The code of an established connection in the table's state column.
 pub const ESTABLISHED: &str = "01";
-/// A peer has asked for a connection, and has not confirmed the answer.
+/// The code of a connection whose peer has sent a SYN but has not acknowledged the reply.
 const SYN_RECEIVED: &str = "03";
 
-/// Who has asked for a connection to this port and does not get the answer.
+/// Returns the peers with a half-open connection to `port`. Their packets arrive here, but the replies may
+/// not reach them. The result is cached.
 #[cfg(not(feature = "simulation"))]
 pub fn half_open_to(port: u16) -> BTreeSet<IpAddr> {
     use nix::sys::resource::{UsageWho, getrusage};
@@ -30,11 +31,11 @@ pub fn half_open_to(port: u16) -> BTreeSet<IpAddr> {
     })
 }
 
-/// The port, until when the answer stands, and the answer. The kernel prints every socket of the host for it.
+/// The last scan's port, expiry time and result. A scan is expensive, because the kernel prints every socket.
 struct LastLook(Option<(u16, Instant, BTreeSet<IpAddr>)>);
 
 impl LastLook {
-    /// An answer stands for so many times the processor time that it took.
+    /// A result stays valid for this multiple of the processor time that its scan took.
     const STANDS_TIMES: u32 = 200;
     const STANDS_MAX: Duration = Duration::from_secs(60);
 
@@ -53,13 +54,13 @@ impl LastLook {
     }
 }
 
-/// A simulated host has no such table.
+/// Returns no peers, because a simulated host has no such table.
 #[cfg(feature = "simulation")]
 pub fn half_open_to(_: u16) -> BTreeSet<IpAddr> {
     BTreeSet::new()
 }
 
-/// `sl local_address rem_address st …`
+/// Finds the half-open connections in a table with the columns `sl local_address rem_address st …`.
 fn half_open(text: &str, port: u16) -> BTreeSet<IpAddr> {
     let asking = |line: &str| {
         let mut columns = line.split_ascii_whitespace().skip(1);
@@ -70,7 +71,8 @@ fn half_open(text: &str, port: u16) -> BTreeSet<IpAddr> {
     text.lines().skip(1).filter_map(asking).collect()
 }
 
-/// The kernel prints each word of an address as a number of this machine.
+/// Parses an address from the table. The kernel prints each 32-bit word of the IP address as a hexadecimal
+/// number in the host's byte order.
 pub fn address(text: &str) -> Option<SocketAddr> {
     let (words, port) = text.split_once(':')?;
     let word = |at: usize| u32::from_str_radix(words.get(at..at + 8)?, 16).ok().map(u32::to_ne_bytes);
@@ -102,7 +104,7 @@ mod tests {
     #[test]
     fn a_look_at_many_sockets_stands_for_longer() {
         let (mut last, began) = (LastLook(None), Instant::now());
-        // Each look finds the next address: the answer tells which look it is from.
+        // Each scan finds the next address, so a result shows which scan produced it.
         let mut looks = 0;
         let mut check = |port: u16, at_ms: u64, takes_ms: u64, want: u8| {
             let found = last.or_look(port, began + Duration::from_millis(at_ms), || {

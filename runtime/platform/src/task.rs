@@ -4,7 +4,8 @@
 #[cfg(not(feature = "simulation"))]
 pub use tokio::task::{spawn, spawn_blocking};
 
-/// Spawns what keeps a processor for long, on a thread of its own: the runtime has few, and one on two cores.
+/// Spawns a processor-intensive future on a thread of its own. The runtime has few threads, and only one on a
+/// host with two cores.
 #[cfg(not(feature = "simulation"))]
 pub fn spawn_long<F>(future: F) -> tokio::task::JoinHandle<F::Output>
 where
@@ -14,7 +15,7 @@ where
     spawn_blocking(move || runtime.block_on(future))
 }
 
-/// Wraps a future for a `JoinSet`, so that its task belongs to this node too.
+/// Wraps a future for a `JoinSet`, so that a simulation knows which node its task belongs to.
 #[cfg(not(feature = "simulation"))]
 pub fn of_this_node<F: Future>(future: F) -> F {
     future

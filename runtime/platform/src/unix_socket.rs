@@ -1,7 +1,7 @@
 //! Listens on a Unix socket whose file may be stale, left by a killed process.
 //!
-//! *Invariant:* nothing is removed but a socket: the path comes from people, who may have named a file of
-//! theirs.
+//! *Invariant:* only sockets are ever removed. The path comes from the operator, who may have named an
+//! existing file by mistake.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -13,8 +13,9 @@ use tokio::net::UnixListener;
 
 const NOT_A_SOCKET: &str = "what lies there is not a socket; move it, or choose another path";
 
-/// Listens at `path` with this mode. A stale socket file is removed only if no process answers on it;
-/// otherwise the error is `AddrInUse`. Of anything else that lies there the error tells, and it stays.
+/// Listens at `path` with this mode. An existing socket file is removed only if no process accepts
+/// connections on it. Otherwise the error is `AddrInUse`. Any other kind of file causes an error and is left
+/// in place.
 pub fn bind(path: &Path, mode: u32) -> io::Result<UnixListener> {
     if is_socket(path)? {
         match UnixStream::connect(path) {
@@ -28,25 +29,26 @@ pub fn bind(path: &Path, mode: u32) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-/// Removes the socket of a listener that has ended. Others may have removed it before, or put something else
-/// there.
+/// Removes the socket file of a closed listener. A missing file is fine. Any other kind of file causes an
+/// error and is left in place.
 pub fn remove(path: &Path) -> io::Result<()> {
     if is_socket(path)? { fs::remove_file(path) } else { Ok(()) }
 }
 
-/// False if nothing is there. A link is no socket, whatever it leads to.
+/// Returns true for a socket and false for a missing file. Fails for anything else, including a symbolic link
+/// to a socket.
 fn is_socket(path: &Path) -> io::Result<bool> {
     match fs::symlink_metadata(path) {
         Ok(found) if found.file_type().is_socket() => Ok(true),
-        // Callers name the path.
+        // The message omits the path, because callers add it.
         Ok(_) => Err(io::Error::new(io::ErrorKind::AlreadyExists, NOT_A_SOCKET)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(error),
     }
 }
 
-/// Ends a listener as the death of its process does. To drop it is not enough: a child that another test
-/// starts has a copy until its `exec`.
+/// Closes a listener as the death of its process would, leaving the file. Dropping it is not enough, because
+/// a child process of another test holds a copy of the descriptor until its `exec`.
 #[cfg(any(test, feature = "testing"))]
 pub fn abandon(listener: UnixListener) {
     use nix::sys::socket::{Shutdown, shutdown};

@@ -1,8 +1,10 @@
-//! The memory limit of rows that are not ingested yet, and the backpressure behind it. There are at most two
-//! generations: one grows while the other is ingested; when both are full, applying waits.
+//! Limits the memory of rows that are not ingested yet, and applies backpressure. There are at most two
+//! generations, and one grows while the other is ingested. When both are full, applying waits.
 //!
-//! *Invariant:* no task waits while it holds a lock that freezing or ingesting needs, nor before the
-//! ingesting loop runs: a starting node replays its log first, up to three generations. The log bounds that.
+//! *Invariant:* no task waits while it holds a lock that freezing or ingesting needs.
+//!
+//! *Invariant:* no task waits before the ingestion loop runs, because a starting server replays its log
+//! first. That replay can take up to three generations of memory, and is bounded by the log.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
@@ -19,13 +21,13 @@ pub struct Budget {
     generation_bytes_max: u64,
     replay_bytes_max: u64,
     growing_bytes: AtomicI64,
-    /// Committed since the growing generation began.
+    /// The replay cost of the commits in the growing generation.
     replay_bytes: AtomicU64,
     frozen_bytes: AtomicU64,
-    /// The ingesting loop runs, so that waiting for room ends.
+    /// True once the ingestion loop runs. Before that, a wait for room would never end.
     is_attended: AtomicBool,
     is_closing: AtomicBool,
-    /// Somebody waits for what was applied to be durable.
+    /// True if an ingestion was requested although the generation is not full.
     is_urgent: AtomicBool,
     full: Notify,
     room: Notify,
@@ -33,14 +35,16 @@ pub struct Budget {
     waited_ms: AtomicU64,
 }
 
-/// Where the store stands, for status and metrics.
+/// The store's memory use and backpressure, for status and metrics.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// Memory of the rows that are not ingested yet.
+    /// The memory of the growing generation.
     pub growing_bytes: u64,
+    /// The memory of the generation that is being ingested.
     pub frozen_bytes: u64,
-    /// How often, and how long in all, applying has waited for an ingestion.
+    /// The number of times that applying has waited for an ingestion.
     pub waits: u64,
+    /// The total duration of those waits.
     pub waited_ms: u64,
 }
 
@@ -70,18 +74,19 @@ impl Budget {
         }
     }
 
-    /// For rows discarded without freezing: their tablet was dropped or replaced.
+    /// Subtracts rows that have left the growing generation, for example because their tablet was dropped or
+    /// replaced.
     pub fn shrink(&self, bytes: u64) {
         self.growing_bytes.fetch_sub(bytes as i64, Ordering::Relaxed);
     }
 
-    /// Ingests at once.
+    /// Requests an ingestion now, even if the generation is not full.
     pub fn hurry(&self) {
         self.is_urgent.store(true, Ordering::Relaxed);
         self.full.notify_one();
     }
 
-    /// A generation of so many bytes was frozen, and a new one begins.
+    /// Records that a generation of `bytes` was frozen and a new one starts.
     pub fn frozen(&self, bytes: u64) {
         self.shrink(bytes);
         self.frozen_bytes.store(bytes, Ordering::Relaxed);
@@ -89,7 +94,7 @@ impl Budget {
         self.room.notify_waiters();
     }
 
-    /// There was nothing to freeze: what is counted belongs to tablets that went.
+    /// Resets the counters after a freeze found no rows. Any remaining count belongs to dropped tablets.
     pub fn nothing_grows(&self) {
         self.growing_bytes.store(0, Ordering::Relaxed);
         self.replay_bytes.store(0, Ordering::Relaxed);
@@ -101,13 +106,13 @@ impl Budget {
         self.room.notify_waiters();
     }
 
-    /// Releases all waiters, for good.
+    /// Wakes all waiters and turns backpressure off permanently.
     pub fn close(&self) {
         self.is_closing.store(true, Ordering::Relaxed);
         self.room.notify_waiters();
     }
 
-    /// How many generations would hold what grows, rounded down.
+    /// Returns how many full generations the growing rows amount to, by memory or by replay cost.
     fn fullness(&self) -> u64 {
         let memory =
             self.growing_bytes.load(Ordering::Relaxed).max(0) as u64 / self.generation_bytes_max.max(1);
@@ -121,7 +126,7 @@ impl Budget {
             || !self.is_attended.load(Ordering::Relaxed)
     }
 
-    /// Returns when the generation is full; the caller then ingests it.
+    /// Waits until the generation is full or an ingestion is requested. The caller must then ingest it.
     pub async fn wait_until_full(&self) {
         self.is_attended.store(true, Ordering::Relaxed);
         while self.fullness() < 1 && !self.is_urgent.swap(false, Ordering::Relaxed) {
@@ -129,7 +134,7 @@ impl Budget {
         }
     }
 
-    /// Returns when more may be applied.
+    /// Waits until more entries may be applied.
     pub async fn wait_for_room(&self) {
         #[cfg(feature = "simulation")]
         dkc_platform::simulation::disk::wait_for_room().await;
@@ -139,7 +144,7 @@ impl Budget {
         let began = Instant::now();
         while !self.has_room() {
             self.full.notify_one();
-            // A notification sent between the check and the wait is made up for by polling.
+            // The timeout covers a notification that arrives between the check and the wait.
             let _ = tokio::time::timeout(POLL_INTERVAL, self.room.notified()).await;
         }
         self.waits.fetch_add(1, Ordering::Relaxed);

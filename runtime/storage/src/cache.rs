@@ -1,10 +1,10 @@
-//! The row cache, for reads and for the previous value of a write. All groups of a node share its memory, so
-//! a busy tablet can use all of it. Eviction (S3-FIFO, by `quick_cache`) prefers rows that were read only
-//! once.
+//! Caches rows for reads, including the read of the previous value before a write. All groups of a server
+//! share the cache's memory, so a busy tablet can use all of it. Eviction (S3-FIFO, by `quick_cache`) prefers
+//! rows that were read only once.
 //!
 //! *Invariant:* a hit is the newest value of its row. A lookup inserts its result only if nothing was
-//! committed to its group since it began. A commit removes its rows, and the memtable answers for them until
-//! the engine has them.
+//! committed to its group since it began. A commit removes its rows from the cache, and the memtable serves
+//! them until the engine has them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,9 +20,10 @@ const ROW_BYTES_MAX: usize = 16 << 10;
 /// The memory of a row apart from its bytes: its entry in the cache and the headers of its allocations.
 const ROW_OVERHEAD_BYTES: usize = 144;
 const SHARDS: usize = 8;
-/// The cache remembers the hashes of evicted rows: half as many as it would hold rows of this size.
+/// The row size that is assumed for the cache's history of evicted hashes. The history has half as many
+/// entries as the cache would hold rows of this size.
 const TYPICAL_ROW_BYTES: u64 = 1024;
-/// This fraction of the memory is reserved for those hashes.
+/// This fraction (1/n) of the memory is reserved for that history.
 const RESERVE_DIVISOR: u64 = 16;
 
 #[cfg(not(feature = "simulation"))]
@@ -80,7 +81,8 @@ impl NodeCache {
 /// One group's access to the node's cache.
 pub(super) struct RowCache {
     node: Arc<NodeCache>,
-    /// Separates its rows from the rows of other groups and of its own earlier states.
+    /// A key prefix that separates these rows from the rows of other groups and of this group's earlier
+    /// states.
     number: u64,
     /// Counts the changes that make a concurrent look-up's result stale.
     changes: u64,
@@ -91,24 +93,25 @@ impl RowCache {
         RowCache { number: node.new_number(), node, changes: 0 }
     }
 
-    /// `Some(None)`: the row is known not to exist.
+    /// Returns the cached value. `Some(None)` means that the row is known not to exist.
     pub fn get(&self, row: &[u8]) -> Option<Option<Bytes>> {
         self.node.rows.get(&KeyRef(self.number, row))
     }
 
-    /// Ask for this before a look-up and give it to `looked_up`.
+    /// Returns the change counter. Read it before a lookup in the engine, and pass it to
+    /// [`RowCache::looked_up`].
     pub fn changes(&self) -> u64 {
         self.changes
     }
 
-    /// What the engine has said about a row that was not here.
+    /// Caches the result of a lookup in the engine, unless the group has changed since `changes` was read.
     pub fn looked_up(&mut self, changes: u64, row: &[u8], value: &Option<Bytes>) {
         if changes == self.changes && size_bytes(row, value.as_deref()) <= ROW_BYTES_MAX {
             self.node.rows.insert(Key(self.number, row.into()), value.clone());
         }
     }
 
-    /// Takes the newest value of a row that leaves the memtable. The value is copied, because it may be a
+    /// Caches the newest value of a row that leaves the memtable. The value is copied, because it may be a
     /// slice of a larger buffer.
     pub fn keep(&mut self, row: &[u8], value: Option<&[u8]>) {
         if size_bytes(row, value) <= ROW_BYTES_MAX {

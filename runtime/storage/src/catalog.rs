@@ -1,10 +1,11 @@
-//! The catalog: a small text file that names each group's incarnation and the least number of its commits
-//! that are durable. It is replaced as a whole.
+//! Reads and writes the text of the catalog. This small file names each group's incarnation and a lower bound
+//! on its durable commits. It is always replaced as a whole.
 //!
-//! *Invariant:* rows of an incarnation that the catalog does not name are unfinished or abandoned, and never
-//! read.
-//! *Invariant (D3):* a group that has fewer commits than the catalog says has lost some, whatever the engine
-//! reports.
+//! *Invariant:* rows of an incarnation that the catalog does not name are unfinished or abandoned, and are
+//! never read.
+//!
+//! *Invariant (D3):* a group with fewer commits than the catalog counts has lost data, even if the engine
+//! reports no error.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -18,47 +19,51 @@ use dkc_kv::Feature;
 use crate::StorageError;
 use crate::row_prefix::SharedRows;
 
-/// 1 had a keyspace for each group (`takeover`), 2 has one keyspace and incarnations in front of rows.
+/// The base format, with one keyspace and an incarnation in front of every row. Format 1 had a keyspace for
+/// each group, and `takeover.rs` converts it.
 pub const FORMAT_VERSION: u32 = 2;
-/// Since the first split of a tablet that shares rows; what lies in the engine is as in 2.
+/// The format while tablets share rows after a split. The engine's layout is the same as in format 2.
 pub const FORMAT_WITH_SHARED_ROWS: u32 = 3;
-/// Since the first write about `kv::Recache`; the state is as in 3, but the log has what no release before
-/// knows.
+/// The format after the first write of [`Feature::Recache`]. The state is as in format 3, but the log has
+/// commands that older releases do not know.
 pub const FORMAT_WITH_RECACHE: u32 = 4;
-/// Since the first script, message or stream.
+/// The format after the first script, message or stream.
 pub const FORMAT_WITH_SCRIPTS: u32 = 5;
-/// Since the first write of `Feature::Settings`.
+/// The format after the first write of [`Feature::Settings`].
 pub const FORMAT_WITH_SETTINGS: u32 = 6;
-/// Since a tablet first stored its collections as trees.
+/// The format after a tablet first stored its collections as trees.
 pub const FORMAT_WITH_TREES: u32 = dkc_cluster::versions::STATE_FORMAT_TREES;
-/// Since a tablet first allowed paged strings.
+/// The format after a tablet first allowed paged strings.
 pub const FORMAT_WITH_PAGED_STRINGS: u32 = dkc_cluster::versions::STATE_FORMAT_PAGED_STRINGS;
-/// Of a word that stands in the place of a format's number, in an error.
+/// The most characters of an unknown format version that an error message shows.
 const FORMAT_SHOWN_MAX: usize = 20;
 const FIRST_WORDS: &str = "dkcd state";
 
+/// The catalog's record of one group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CatalogEntry {
     pub incarnation: u64,
-    /// Commits that were durable when the catalog was written.
+    /// The number of commits that were durable when the catalog was written.
     pub commits: u64,
-    /// Where the rows of its slots are, if it shares them with tablets that it was one with.
+    /// The location of the rows of the group's slots, if a split left them in a shared incarnation.
     pub rows: Option<SharedRows>,
 }
 
+/// The content of the catalog file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Catalog {
     pub groups: BTreeMap<GroupId, CatalogEntry>,
-    /// The vote floors of groups that this node has left; opaque here.
+    /// The vote floors of the groups that this server has left. This crate does not interpret them.
     pub vote_floors: BTreeMap<GroupId, Bytes>,
-    /// The last number that was given to an incarnation here.
+    /// The last incarnation number that was allocated.
     pub incarnations: u64,
-    /// The newest kind of write that there was.
+    /// The newest feature that a write has used.
     pub feature: Feature,
 }
 
 impl Catalog {
-    /// The lowest format that holds all there is, so that a release before can read it as long as possible.
+    /// Returns the lowest format that can represent this state, so that a rollback to an older release stays
+    /// possible for as long as it can.
     pub fn format_version(&self) -> u32 {
         let is_shared = self.groups.values().any(|entry| entry.rows.is_some());
         match (self.feature, is_shared) {
@@ -72,6 +77,7 @@ impl Catalog {
         }
     }
 
+    /// Returns the text of the file, which ends with a checksum.
     pub fn render(&self) -> String {
         let version = self.format_version();
         let mut text = format!("{FIRST_WORDS} {version}\nincarnations {}\n", self.incarnations);
@@ -98,7 +104,7 @@ impl Catalog {
         format!("{text}checksum {checksum:08x}\n")
     }
 
-    /// Reads the text of this format version; `path` is for the error.
+    /// Parses a catalog of format 2 or later. `path` is only used in errors.
     pub fn parse(text: &str, path: &Path) -> Result<Catalog, StorageError> {
         match version_of(text, path)? {
             version
@@ -112,7 +118,8 @@ impl Catalog {
         }
     }
 
-    /// Reads this format or the one before, which only has other words.
+    /// Parses a catalog without checking its version. This also accepts format 1, which differs only in its
+    /// keywords.
     pub(super) fn parse_any(text: &str, path: &Path) -> Result<Catalog, StorageError> {
         let damaged = |why: &str| StorageError::Damaged { path: PathBuf::from(path), why: why.to_owned() };
         let (body, checksum) =
@@ -130,7 +137,7 @@ pub(super) fn unknown_version(found: &str, path: &Path) -> StorageError {
     StorageError::Version { path: path.into(), found, known: FORMAT_WITH_PAGED_STRINGS }
 }
 
-/// The format version that a catalog names.
+/// Returns the format version from the catalog's first line.
 pub(super) fn version_of<'t>(text: &'t str, path: &Path) -> Result<&'t str, StorageError> {
     let first_line = text.lines().next().unwrap_or_default();
     first_line.strip_prefix(FIRST_WORDS).map(str::trim).ok_or_else(|| StorageError::Damaged {
@@ -163,7 +170,7 @@ fn parse_lines(body: &str) -> Option<Catalog> {
     Some(catalog)
 }
 
-/// `None`: not a line of ours.
+/// Parses the optional end of a `group` line. The outer `None` means that the words are invalid.
 fn shared_rows(words: &[&str]) -> Option<Option<SharedRows>> {
     match *words {
         [] => Some(None),

@@ -1,5 +1,5 @@
-//! Opening fjall's database and its one keyspace, the compaction filter that goes with it, and the catalog's
-//! file beside it.
+//! Opens and configures fjall's database and its only keyspace, and defines the compaction filter that
+//! removes abandoned rows. Also reads and writes the catalog file.
 
 use std::cell::Cell;
 use std::fs;
@@ -22,21 +22,24 @@ pub const ENGINE_DIRECTORY: &str = "fjall";
 pub const ROWS_KEYSPACE: &str = "rows";
 const CATALOG_FILE: &str = "catalog";
 const CATALOG_MODE: u32 = 0o600;
-/// Compaction. Two, so that a large one does not hold up all small ones.
+/// The number of compaction threads. With two, a large compaction does not delay all the small ones.
 const WORKER_THREADS: usize = 2;
-/// The niceness of those threads: rows that are served come first.
+/// The nice value of the compaction threads of a large store, so that client requests get the processor
+/// first.
 const COMPACTION_NICENESS: i32 = 10;
-/// Files of tables and values that stay open: such a part of what the process may open, within these bounds.
-/// Every other one is opened for each read.
+/// The engine keeps table and blob files open up to this fraction (1/n) of the process's file limit, within
+/// the bounds of `OPEN_FILES`. It opens any other file for each read.
 const OPEN_FILES_PART: u64 = 8;
 const OPEN_FILES: RangeInclusive<u64> = 256..=8192;
-/// Of separated values. They are in the order of keys, so that a small one has few slots and goes as soon as
-/// the living values of these have moved (`reclaim`).
+/// The target size of a blob file, which holds separated values in key order. A small file covers few slots,
+/// so it can be deleted soon after `reclaim.rs` starts to move their live values.
 const VALUE_FILE_BYTES: u64 = (8 << 20) / SMALLER;
-/// More than a file can have: the engine does not empty half-dead files by itself. It passes over those that
-/// tables outside of a compaction refer to, nearly all; and it ends the process if two such files have the
-/// same key, both later than a moment that is being read. Stores of releases before this one do empty them
-/// (`Moments::spare_files`).
+/// A staleness ratio that no blob file can reach, which turns off the engine's own rewriting of partly dead
+/// blob files.
+///
+/// That rewriting skips files to which tables outside the compaction refer, which is nearly all files. It
+/// also panics if two such files have the same key and both versions are newer than an open snapshot. Stores
+/// that older releases created still have it turned on (see [`Moments::spare_files`]).
 const NEVER_STALE: f32 = 2.0;
 
 pub fn open_database(
@@ -73,11 +76,12 @@ pub fn rows_keyspace(database: &Database) -> Result<Keyspace, StorageError> {
         KeyspaceCreateOptions::default()
             .with_kv_separation(Some(separation.clone()))
             .compaction_strategy(strategy.clone())
-            // The writer of an undivided index keeps every block that it has copied a key from, until the
-            // table ends: hundreds of megabytes.
+            // The writer of an unpartitioned index keeps every block from which it copied a key until the
+            // table is complete. That can take hundreds of megabytes.
             .index_block_partitioning_policy(PartitioningPolicy::all(true))
-            // A filter that is larger than a shard of the block cache is never kept there: with 2 M keys in a
-            // table every read of it loaded 4 MB. The tables of ingestions, in level 0, are small.
+            // The block cache never keeps a filter that is larger than one of its shards. With 2 million keys
+            // in a table, every read would load 4 MB. Level 0 needs no partitioning, because its tables are
+            // small.
             .filter_block_partitioning_policy(PartitioningPolicy::new([false, true]))
     };
     let opened = database.keyspace(ROWS_KEYSPACE, options).and_then(|rows| {
@@ -87,22 +91,23 @@ pub fn rows_keyspace(database: &Database) -> Result<Keyspace, StorageError> {
     opened.map_err(StorageError::engine("open a keyspace"))
 }
 
-/// While somebody reads the moment before the first row, fjall 3.1.13 loses count of who reads the ones after
-/// it (`SnapshotTracker::gc` takes 0 for "nobody"), removes what they read, and ends the process when they go
-/// on. So nobody ever reads that moment.
+/// Writes a placeholder row into an empty store, so that no snapshot ever has sequence number 0.
+///
+/// `SnapshotTracker::gc` in fjall 3.1.13 takes 0 to mean that no snapshot is open. While such a snapshot
+/// exists, the engine loses track of later snapshots, removes their data, and panics when they read again.
 fn leave_first_moment(rows: &Keyspace) -> fjall::Result<()> {
-    // The moment that a store is opened at again is that of its newest row.
+    // A reopened store continues at the sequence number of its newest row.
     if rows.tree.get_highest_seqno().is_some() {
         return Ok(());
     }
     let mut ingestion = rows.start_ingestion()?;
-    // Shorter than any row's key. It stays, unlike a tombstone: whoever opens the store on a full disk must
-    // not have to write.
+    // This key is shorter than any row's key. Unlike a tombstone it survives compaction, so reopening the
+    // store needs no write and works on a full disk.
     ingestion.write([0], [])?;
     ingestion.finish()
 }
 
-/// Whether the engine empties half-dead files of a store by itself.
+/// Returns whether this store was created with the engine's own rewriting of blob files turned on.
 pub fn empties_files(rows: &Keyspace) -> bool {
     rows.config.kv_separation_opts.as_ref().is_some_and(|options| options.staleness_threshold < NEVER_STALE)
 }
@@ -116,14 +121,14 @@ pub fn read_catalog(directory: &Path) -> Result<Option<String>, StorageError> {
     }
 }
 
-/// Durable when it returns.
+/// Replaces the catalog file atomically and durably.
 pub fn write_catalog(directory: &Path, text: &str) -> Result<(), StorageError> {
     let path = directory.join(CATALOG_FILE);
     dkc_platform::durable_file::replace(&path, text.as_bytes(), CATALOG_MODE)
         .map_err(StorageError::io("write", path.clone()))
 }
 
-/// Drops rows of incarnations that are not kept, during compaction.
+/// Creates the compaction filters, which drop the rows of incarnations that are no longer in use.
 pub struct CompactionRules {
     pub incarnations: Arc<Incarnations>,
     pub moments: Arc<Moments>,
@@ -136,7 +141,7 @@ impl Factory for CompactionRules {
         "incarnations"
     }
 
-    /// Called at the beginning of each compaction, on its thread.
+    /// The engine calls this at the start of each compaction, on the compaction's thread.
     fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
         if self.moments.is_large() {
             step_back();
@@ -148,12 +153,12 @@ impl Factory for CompactionRules {
 
 thread_local!(static HAS_STEPPED_BACK: Cell<bool> = const { Cell::new(false) });
 
-/// Compactions of this thread do not lower its priority.
+/// Prevents compactions on the calling thread from lowering its priority.
 pub fn keep_priority() {
     HAS_STEPPED_BACK.set(true);
 }
 
-/// Lowers the priority of this thread, once. Linux keeps it for each thread.
+/// Lowers the priority of the calling thread, once. On Linux each thread has its own nice value.
 fn step_back() {
     if !HAS_STEPPED_BACK.replace(true)
         && let Err(error) = rustix::process::nice(COMPACTION_NICENESS)
@@ -165,7 +170,8 @@ fn step_back() {
 struct Filter {
     incarnations: Arc<Incarnations>,
     keeps_all: bool,
-    /// Rows come in order, so that an incarnation that is not shared is asked for once or twice.
+    /// The decision for the previous row's incarnation. Rows arrive in order, so this saves nearly all
+    /// lookups for incarnations that are not shared.
     last: Option<(u64, bool)>,
 }
 
@@ -183,8 +189,8 @@ impl CompactionFilter for Filter {
                 None => self.incarnations.is_kept(key),
             },
         };
-        // Without a tombstone: older rows of the same incarnation, and of the same slots in it, go the same
-        // way; no number and no slot of it is given twice.
+        // No tombstone is needed, because the filter also drops all older versions of the row. An incarnation
+        // number, or a slot within it, is never used again once it is released.
         Ok(if is_kept { Verdict::Keep } else { Verdict::Destroy })
     }
 }

@@ -21,7 +21,7 @@ const TOMBSTONES_DIVISOR: u64 = 3;
 pub struct DeadEntries {
     /// Steps that slowed scans have wasted in the memtable since the last flush.
     wasted_in_memory: AtomicU64,
-    /// Steps that they have wasted in the engine since the last merge.
+    /// Steps that slowed scans have wasted in the engine since the last merge.
     wasted_in_engine: AtomicU64,
     /// Tombstones that the last merge could not remove.
     tombstones_left: AtomicU64,
@@ -66,8 +66,8 @@ impl DeadEntries {
             || self.wasted_in_engine.load(Ordering::Relaxed) >= merge_steps
     }
 
-    /// A merge of a large store does only a part of the work. Its tombstones count as new for as long as
-    /// merges remove some of them.
+    /// Records the result of a merge. A merge of a large store does only a part of the work, so the remaining
+    /// tombstones count as new for as long as merges remove some of them.
     pub fn note_merge(&self, before: EntryCounts, after: EntryCounts) {
         self.wasted_in_engine.store(0, Ordering::Relaxed);
         if after.tombstones >= before.tombstones {

@@ -1,11 +1,14 @@
-//! fjall as the engine: one keyspace, filled by ingestion only, so that its journal stays empty. Beside its
-//! directory lies the catalog, a small file that is replaced by rename.
+//! Implements [`Engine`] with fjall. There is one keyspace, which is filled only by ingestion, so fjall's
+//! journal stays empty. The catalog is a small file next to fjall's directory, and is replaced by a rename.
 //!
-//! Relied on, and verified in fjall 3.1.13 and lsm-tree 3.1.10: an ingestion writes tables and blob files,
-//! syncs each, and registers all of them in one new version of the manifest, which is synced too before
-//! `finish` returns; what was not registered is removed when the tree is opened. Rows of an ingestion have
-//! one sequence number, so that the later ingestion wins and a snapshot sees all of it or nothing. Keys must
-//! ascend, or the process ends.
+//! The code relies on this behaviour, verified in fjall 3.1.13 and lsm-tree 3.1.10:
+//!
+//! - An ingestion writes tables and blob files, and syncs each of them. It then registers them all in one new
+//!   version of the manifest, which is synced before `finish` returns.
+//! - Files that were not registered are removed when the tree is opened.
+//! - All rows of an ingestion have one sequence number. So a later ingestion wins, and a snapshot sees all of
+//!   an ingestion or none of it.
+//! - Keys must be written in ascending order. Otherwise the engine panics.
 
 use std::fs::{self, File};
 use std::ops::Bound;
@@ -27,19 +30,19 @@ use crate::incarnation::Incarnations;
 use crate::merging::{Moments, VALUES_DIRECTORY};
 use crate::{StorageError, StorageOptions, entries, merging, takeover};
 
-/// The engine panics on a longer key, also in a read.
+/// The longest key. The engine panics on a longer one, even in a read.
 const KEY_MAX_BYTES: usize = u16::MAX as usize;
-/// From here on a value read keeps the engine's memory instead of being copied.
+/// Values below this size are copied when they are read. Larger values share the engine's buffer.
 const COPY_BELOW_BYTES: usize = 4096;
-/// An ingestion waits while this many runs await compaction: each makes every read slower.
+/// An ingestion waits while level 0 has this many runs, because each run makes every read slower.
 const WAITING_RUNS_MAX: usize = 20;
-/// Then it proceeds regardless.
+/// The longest time that an ingestion waits for compaction before it proceeds anyway.
 const COMPACTION_WAIT_MAX: Duration = Duration::from_secs(20);
 const COMPACTION_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// Queue of pieces for the loader: one written, one waiting, to bound memory.
+/// The length of the loader thread's queue. To bound memory, only one piece waits while another is written.
 const PIECES_WAITING: usize = 1;
 
-/// Brings the directory to this release's format; returns the catalog's text.
+/// Creates the directory, or converts it from format 1 if necessary. Returns the text of the catalog.
 pub fn prepare(directory: &Path, options: &StorageOptions) -> Result<String, StorageError> {
     fs::create_dir_all(directory).map_err(StorageError::io("make", directory))?;
     if let Some(text) = read_catalog(directory)? {
@@ -49,7 +52,8 @@ pub fn prepare(directory: &Path, options: &StorageOptions) -> Result<String, Sto
         let why = "there are rows but no catalog that says whose they are".to_owned();
         return Err(StorageError::Damaged { path: directory.into(), why });
     }
-    // Before the engine's directory is made, so that a crash here is not taken for damage.
+    // Write the catalog before the engine's directory exists, so that a crash here is not mistaken for
+    // damage.
     let text = crate::Catalog::default().render();
     write_catalog(directory, &text)?;
     Ok(text)
@@ -63,7 +67,7 @@ pub fn open(
     let moments = Arc::new(Moments::default());
     let rules = CompactionRules { incarnations, moments: moments.clone() };
     let database = open_database(directory, options, Some(rules))?;
-    // The release before had some; a crash may have kept them.
+    // A crash during the conversion from format 1 may have left old keyspaces.
     takeover::remove_keyspaces(&database, |name| name != ROWS_KEYSPACE)?;
     let rows = rows_keyspace(&database)?;
     if empties_files(&rows) {
@@ -77,7 +81,8 @@ struct Fjall {
     rows: Keyspace,
     directory: PathBuf,
     moments: Arc<Moments>,
-    /// Cloned while we have the engine change its manifest: it holds the lock of all reads over those syncs.
+    /// A clone of this exists while we make the engine change its manifest. The engine holds a lock that
+    /// blocks all reads while it syncs the manifest. See [`Engine::may_block`].
     changing: Arc<()>,
 }
 
@@ -95,6 +100,7 @@ impl View for Fjall {
     }
 }
 
+/// A snapshot of the engine, registered so that compactions keep the rows that it reads.
 struct Moment {
     snapshot: fjall::Snapshot,
     rows: Keyspace,
@@ -117,7 +123,8 @@ impl View for Moment {
     }
 }
 
-/// A key that is too long to be stored is not there. The engine would panic if it were asked.
+/// Looks up a key. A key that is too long to be stored is reported as absent, because the engine would panic
+/// on it.
 fn look_up(
     key: &[u8],
     get: impl FnOnce(&[u8]) -> fjall::Result<Option<fjall::Slice>>,
@@ -128,8 +135,8 @@ fn look_up(
     Ok(get(key).map_err(StorageError::engine("read a row"))?.map(to_bytes))
 }
 
-/// Bounds that the engine accepts and that select the same rows as `from..to`. No stored key lies between an
-/// overlong key and its longest storable prefix.
+/// Returns bounds that the engine accepts and that select the same rows as `from..to`. No stored key sorts
+/// between an overlong key and its longest storable prefix.
 fn bounds<'k>(from: &'k [u8], to: &'k [u8]) -> (Bound<&'k [u8]>, Bound<&'k [u8]>) {
     let prefix = |key: &'k [u8]| (key.len() > KEY_MAX_BYTES).then(|| &key[..KEY_MAX_BYTES]);
     let start = prefix(from).map_or(Bound::Included(from), Bound::Excluded);
@@ -146,7 +153,7 @@ fn visit_all(rows: fjall::Iter, visit: Visit<'_>) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// A small value is a part of a larger block: a copy lets the block go.
+/// Converts a value. A small value is a slice of a larger block, so it is copied to let the block be freed.
 fn to_bytes(value: fjall::Slice) -> Bytes {
     if value.len() < COPY_BELOW_BYTES { Bytes::copy_from_slice(&value) } else { Bytes::from_owner(value) }
 }
@@ -221,7 +228,8 @@ impl Engine for Fjall {
 }
 
 impl Fjall {
-    /// On a thread of its own, whose priority the compaction lowers.
+    /// Runs a compaction on a new thread and waits for it. The compaction may lower its thread's priority,
+    /// which must not affect a pooled thread.
     fn compact_apart(&self, compact: impl FnOnce() -> fjall::Result<()> + Send) -> Result<(), StorageError> {
         let _changing = self.changing.clone();
         std::thread::scope(|scope| {
@@ -234,7 +242,7 @@ impl Fjall {
     fn wait_for_compaction(&self) -> Result<(), StorageError> {
         let until = Instant::now() + COMPACTION_WAIT_MAX;
         loop {
-            // Its journal is empty: this only says whether a compaction has failed.
+            // The journal is empty, so this call only reports whether a background compaction has failed.
             self.database.persist(PersistMode::Buffer).map_err(StorageError::engine("compact"))?;
             if self.rows.tree.l0_run_count() < WAITING_RUNS_MAX || Instant::now() >= until {
                 return Ok(());
@@ -244,14 +252,15 @@ impl Fjall {
     }
 }
 
-/// Messages for the loader. Without `End` nothing is registered: the unfinished tables have no owner and are
-/// removed when the engine is next opened.
+/// A message for the loader thread. Without `End`, the tables are not registered, and the engine removes them
+/// when it is next opened.
 enum Piece {
     Rows(Vec<IngestedRow>),
     End,
 }
 
-/// The engine's ingestion borrows the keyspace, so it lives on a thread of its own.
+/// An ingestion in progress. fjall's ingestion borrows the keyspace, so it runs on a loader thread that owns
+/// a handle to the keyspace.
 struct Loading {
     pieces: Option<SyncSender<Piece>>,
     loader: Option<JoinHandle<Result<(), StorageError>>>,
@@ -269,7 +278,7 @@ impl Loading {
 
     fn tell(&mut self, piece: Piece) -> Result<(), StorageError> {
         let is_taken = self.pieces.as_ref().is_some_and(|pieces| pieces.send(piece).is_ok());
-        // The loader ends before its time only with an error.
+        // The loader thread only ends early after an error.
         if is_taken { Ok(()) } else { self.join().and(Err(gave_up())) }
     }
 
@@ -300,8 +309,8 @@ fn load(rows: &Keyspace, pieces: &Receiver<Piece>, changing: &Weak<()>) -> Resul
             Err(_) => return Ok(()),
         }
     }
-    // The engine syncs blob files, but not the directory that names them: done before the manifest names the
-    // files.
+    // The engine syncs its blob files, but not their directory. Sync the directory before the manifest refers
+    // to the files.
     let blobs = rows.path().join(VALUES_DIRECTORY);
     let synced = File::open(&blobs).and_then(|directory| directory.sync_all());
     synced.map_err(StorageError::io("sync", blobs))?;
@@ -361,7 +370,7 @@ mod tests {
     }
 
     impl Place {
-        /// One ingestion of all of them; every tenth value is large.
+        /// Writes rows for all these incarnations in one ingestion. Every tenth value is large.
         fn ingest(&self, incarnations: &[Arc<Incarnation>]) {
             let mut ingestion = self.engine.begin().unwrap();
             for incarnation in incarnations {
@@ -381,7 +390,7 @@ mod tests {
         }
     }
 
-    /// How many rows each incarnation has.
+    /// Returns the number of rows of each incarnation.
     fn counted(view: &dyn View) -> Vec<(u64, u32)> {
         let mut counts = BTreeMap::new();
         view.scan(&prefix(0), &[0xFF], &mut |key, value| {
@@ -409,7 +418,7 @@ mod tests {
 
     #[test]
     fn every_moment_from_the_first_on_can_be_read_for_as_long_as_somebody_does() {
-        // A store that was closed without a row begins at the very first moment.
+        // A store that was closed without a row reopens at the lowest sequence number.
         let Place { _directory: directory, engine, .. } = open_new();
         drop(engine);
         let place = open_at(directory);
@@ -420,7 +429,7 @@ mod tests {
             views.push((count, place.engine.view()));
         }
         while views.len() > 1 {
-            // The engine looks who reads what whenever something was ingested.
+            // The engine checks which snapshots are open after every ingestion.
             place.ingest(&held[..1]);
             place.engine.rows.major_compact().unwrap();
             for (count, view) in &views {

@@ -1,24 +1,25 @@
-//! The interface of the state store to the engine that keeps its rows on disk: fjall in the daemon
-//! (`disk.rs`), a simulated disk that loses power in the simulation (`simulation/engine.rs`). Freezing,
-//! ingesting and reading are the same code over both.
+//! Defines the interface between the state store and the engine that keeps its rows on disk. The daemon uses
+//! fjall (`disk.rs`), and the simulation uses a simulated disk (`simulated_disk.rs`). Freezing, ingesting and
+//! reading use the same code on both.
 //!
-//! *Invariant (D5):* an ingestion is atomic, and durable when `finish` has returned.
-//! *Invariant:* of two ingestions that hold the same key, the one that finished later wins.
+//! *Invariant (D5):* an ingestion is atomic, and is durable once [`Ingestion::finish`] has returned.
+//!
+//! *Invariant:* if two ingestions contain the same key, the one that finished later wins.
 
 use bytes::Bytes;
 
 use crate::StorageError;
 
-/// Returns whether to continue.
+/// A scan callback that receives a key and its value. Returns whether to continue.
 pub type Visit<'v> = &'v mut dyn FnMut(&[u8], &[u8]) -> bool;
 /// Receives a key with its value, or with `None` for a tombstone or a replaced version. Returns whether to
 /// continue.
 pub type VisitEntry<'v> = &'v mut dyn FnMut(&[u8], Option<&[u8]>) -> bool;
 
-/// Rows to read: the newest of an engine, or those of one moment.
+/// Read access to either the newest rows of an engine or a snapshot of them.
 pub trait View: Send + Sync {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError>;
-    /// Rows from `from` up to, without, `to`, in order.
+    /// Visits the rows in `from..to`, in key order.
     fn scan(&self, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<(), StorageError>;
 
     /// Like `scan`, but also reports the dead entries that it steps over, if the engine can show them. A row
@@ -28,52 +29,56 @@ pub trait View: Send + Sync {
     }
 }
 
-/// A handle; whoever holds one may read and ingest.
+/// A shared handle to an ordered key-value store that is written only by ingestion.
 pub trait Engine: View {
-    /// The rows of this moment, for as long as it is held.
+    /// Returns a snapshot of the current rows, which stays readable until it is dropped.
     fn view(&self) -> Box<dyn View>;
+    /// Starts an ingestion. May block while compaction catches up.
     fn begin(&self) -> Result<Box<dyn Ingestion>, StorageError>;
-    /// Frees the space of unreferenced rows between two keys where that is cheap; compaction removes the rest
-    /// (`Incarnations::is_kept`).
+    /// Frees the space of the abandoned rows in `from..to`, as far as that is cheap. Compaction removes the
+    /// rest (see [`crate::incarnation::Incarnations::is_kept`]).
     fn forget(&self, from: &[u8], to: &[u8]) -> Result<(), StorageError>;
     /// Replaces the catalog, durably and as a whole.
     fn write_catalog(&self, text: &str) -> Result<(), StorageError>;
-    /// Whether a read may have to wait for a sync.
+    /// Returns whether a read could currently have to wait for a sync.
     fn may_block(&self) -> bool {
         false
     }
 
-    /// Free bytes on the disk.
+    /// Returns the free bytes on the disk.
     fn free_bytes(&self) -> Result<u64, StorageError>;
     fn sizes(&self) -> Result<Sizes, StorageError>;
-    /// An engine that keeps no tombstones need not count.
+    /// Returns the number of entries and tombstones. An engine without tombstones may return zeros.
     fn entry_counts(&self) -> EntryCounts {
         EntryCounts::default()
     }
 
-    /// Whether somebody holds a `view`: what was replaced since stays.
+    /// Returns whether a snapshot from [`Engine::view`] is open. Rows that were replaced since then cannot be
+    /// freed.
     fn is_pinned(&self) -> bool;
-    /// Brings rows together with what replaced them, so that the older ones go, and releases what is not
-    /// needed then. Blocks for seconds; rows are read and ingested meanwhile. Everything else comes first
-    /// unless somebody waits for it.
+    /// Compacts tables so that replaced and deleted rows are dropped, then removes unneeded files.
+    ///
+    /// Blocks for seconds, while reads and ingestions continue. May run at a low priority unless `is_awaited`
+    /// is true.
     fn merge(&self, is_awaited: bool) -> Result<(), StorageError>;
-    /// Does the engine's next compaction ahead of it, where that writes much less. Blocks as `merge` does.
+    /// Compacts recent ingestions before the engine would, if that writes much less data. Blocks like
+    /// [`Engine::merge`].
     fn compact_early(&self) -> Result<(), StorageError> {
         Ok(())
     }
 
-    /// Removes files that are not needed any more.
+    /// Removes files that are no longer needed.
     fn release(&self) -> Result<(), StorageError>;
 }
 
-/// Bytes on the disk.
+/// The disk usage of an engine, in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Sizes {
-    /// All files, also those that are not needed any more.
+    /// The size of all files, including obsolete files that are not removed yet.
     pub files_bytes: u64,
-    /// The tables of now: keys, and the values that lie beside them.
+    /// The size of the current tables, which hold the keys and the small values.
     pub tables_bytes: u64,
-    /// The files of now that have values apart from their keys, dead ones among them.
+    /// The size of the current blob files, which hold the separated values. Includes dead values.
     pub values_bytes: u64,
 }
 
@@ -85,12 +90,13 @@ pub struct EntryCounts {
     pub tombstones: u64,
 }
 
-/// A row to ingest; `None` removes it.
+/// A key and its value, ready to be ingested. A value of `None` removes the row.
 pub type IngestedRow = (Vec<u8>, Option<Bytes>);
 
-/// An ingestion. Dropped before `finish`, it has no effect.
+/// An atomic bulk write of sorted rows. It has no effect if it is dropped before [`Ingestion::finish`].
 pub trait Ingestion: Send {
-    /// In ascending order, across all calls. Blocks while the disk is behind.
+    /// Adds rows, whose keys must ascend across all calls. Blocks while the disk catches up.
     fn write(&mut self, rows: Vec<IngestedRow>) -> Result<(), StorageError>;
+    /// Makes all the rows visible and durable in one step.
     fn finish(self: Box<Self>) -> Result<(), StorageError>;
 }

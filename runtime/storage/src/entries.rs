@@ -1,10 +1,9 @@
-//! A scan of the engine's tables that also reports tombstones and replaced versions. fjall's own iterator
-//! skips them inside one call, however many there are, so its caller can neither stop among them nor count
-//! them.
+//! Scans the engine's tables and also reports tombstones and replaced versions. fjall's own iterator skips
+//! any number of them inside one call, so its caller can neither stop among them nor count them.
 //!
-//! Relied on, and verified in fjall 3.1.13 and lsm-tree 3.1.10: `Keyspace::range` merges the tables of the
-//! current version in the same way (`TreeIter::create_range`), and a version keeps the files of its tables.
-//! The engine's own memtable is always empty, because all rows are ingested.
+//! The code relies on this behaviour, verified in fjall 3.1.13 and lsm-tree 3.1.10: `Keyspace::range` merges
+//! the tables of the current version in the same way (`TreeIter::create_range`), and a version keeps the
+//! files of its tables. The engine's own memtable is always empty, because all rows are ingested.
 
 use std::ops::Bound;
 
@@ -16,7 +15,7 @@ use crate::engine::VisitEntry;
 
 type Bounds<'k> = (Bound<&'k [u8]>, Bound<&'k [u8]>);
 
-/// See `View::scan_entries`.
+/// Implements [`crate::engine::View::scan_entries`].
 pub fn scan(rows: &Keyspace, bounds: Bounds<'_>, visit: VisitEntry<'_>) -> fjall::Result<()> {
     let version = rows.tree.current_version();
     let range = &(bounds.0.map(Slice::from), bounds.1.map(Slice::from));
@@ -44,8 +43,8 @@ pub fn scan(rows: &Keyspace, bounds: Bounds<'_>, visit: VisitEntry<'_>) -> fjall
     Ok(())
 }
 
-/// Reads the values that are stored in separate files. Only fjall's iterator can do that, so one follows the
-/// scan from the first such value on.
+/// Reads the values that are stored in blob files. Only fjall's iterator can do that, so such an iterator
+/// follows the scan from the first separated value on.
 struct SeparateValues<'r> {
     rows: &'r Keyspace,
     end: Bound<&'r [u8]>,
@@ -53,7 +52,8 @@ struct SeparateValues<'r> {
 }
 
 impl SeparateValues<'_> {
-    /// Keys must ascend. `None` if an ingestion has removed the key since the scan began.
+    /// Returns the value of `key`, or `None` if an ingestion has removed it since the scan began. Keys must
+    /// ascend from call to call.
     fn get(&mut self, key: &Slice) -> fjall::Result<Option<Slice>> {
         let range = (Bound::Included(&key[..]), self.end);
         for entry in self.cursor.get_or_insert_with(|| self.rows.range::<&[u8], _>(range)) {

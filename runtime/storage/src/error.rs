@@ -1,11 +1,12 @@
-//! Errors of the state store. After an error of the engine none of its answers can be trusted: the daemon
-//! exits (`is_fatal`), and a restart reads what is really on disk.
+//! Defines the errors of the state store. After an engine error no result of the engine can be trusted. The
+//! daemon then exits ([`StorageError::is_fatal`]), and the next start reads what is really on disk.
 
 use std::io;
 use std::path::PathBuf;
 
 use dkc_kv::codec::BadBytes;
 
+/// An error of the state store.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     #[error("cannot {step} {}: {source}", path.display())]
@@ -36,13 +37,14 @@ pub enum StorageError {
 }
 
 impl StorageError {
-    /// Whether the process must end (exit status 74): the engine takes no more writes after such an error.
+    /// Returns whether the process must end with exit status 74. The engine accepts no more writes after such
+    /// an error. A caller that can wait for space should check [`StorageError::is_disk_full`] first.
     pub fn is_fatal(&self) -> bool {
         matches!(self, StorageError::Io { .. } | StorageError::Engine { .. } | StorageError::BadBytes(_))
     }
 
-    /// What is on the disk is not what was written, and reading it again changes nothing. A disk that is
-    /// full, gone or in use is no damage.
+    /// Returns whether the data on disk is corrupt, so that a retry cannot help. A disk that is full, missing
+    /// or locked does not count as damaged.
     pub fn is_damage(&self) -> bool {
         use fjall::Error::{InvalidVersion, Io, Locked, Poisoned};
         match self {
@@ -55,8 +57,9 @@ impl StorageError {
         }
     }
 
-    /// The disk is full. Nothing was changed; the operation can be retried once there is space.
-    /// (The engine differs: after a full disk it takes no more writes.)
+    /// Returns whether the disk is full and the operation can be retried once there is space.
+    ///
+    /// This is false if the engine itself ran out of space, because the engine then accepts no more writes.
     pub fn is_disk_full(&self) -> bool {
         matches!(self, StorageError::Io { source, .. } if dkc_platform::durable_file::is_disk_full(source))
     }

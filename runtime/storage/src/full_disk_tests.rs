@@ -1,4 +1,4 @@
-//! The state store on a disk that is full.
+//! Tests the state store on a full disk.
 
 use bytes::Bytes;
 use dkc_platform::small_disk::SmallDisk;
@@ -29,7 +29,7 @@ fn count(store: &TabletStore) -> usize {
 async fn a_store_opens_on_a_full_disk_and_takes_rows_when_it_is_opened_with_space() {
     let disk = SmallDisk::mount(32 << 20, 1 << 20);
     let open = || Storage::open(disk.path(), StorageOptions::default()).unwrap();
-    // As it was made, and then with a row.
+    // Test an empty store first, and then a store with one row.
     for rows in 0..2 {
         let storage = open();
         let store = storage.tablet(TABLET).unwrap();
@@ -48,7 +48,7 @@ async fn a_store_opens_on_a_full_disk_and_takes_rows_when_it_is_opened_with_spac
             storage.reclaim(0).await.unwrap();
         }
         assert_eq!(count(&store), rows + 1, "read from memory");
-        // A compaction of the engine may have failed meanwhile: it takes rows only when it is opened again.
+        // A compaction may have failed meanwhile. The engine then accepts rows only after it is reopened.
         drop((store, storage));
         disk.make_space();
         let storage = open();

@@ -119,7 +119,7 @@ impl Node {
         self.storage.wait_until_full().now_or_never().is_some()
     }
 
-    /// Does what the daemon's background tasks would do now.
+    /// Runs the work that the daemon's background tasks would do now.
     async fn maintain(&self) {
         if self.is_flush_due() {
             self.flush().await;

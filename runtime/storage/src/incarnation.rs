@@ -1,10 +1,10 @@
-//! Incarnations: the number that prefixes every row and names the state of the replica that it belongs to. A
-//! new number is allocated for a created replica and for an incoming snapshot, durably before the first row
-//! is written under it, and never reused.
+//! Tracks which incarnations are in use. An incarnation is a number that prefixes every row and identifies
+//! one state of one replica. A new replica and an incoming snapshot each get a new number. The allocation is
+//! durable before the first row is written, and a number is never reused.
 //!
-//! *Invariant:* an incarnation is released only when the catalog durably no longer names it and no store,
-//! snapshot or ingestion holds it. Compaction removes rows of released incarnations, and of slots that nobody
-//! holds in a shared one, so garbage is decided here alone.
+//! *Invariant:* an incarnation is released only when the catalog on disk no longer names it, and no store,
+//! snapshot or ingestion holds it. Compaction removes the rows of released incarnations, and the unclaimed
+//! slots of shared ones. This module alone decides which rows are abandoned.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -17,15 +17,16 @@ use dkc_cluster::ring::SlotId;
 use dkc_tablet::slot_in;
 use parking_lot::Mutex;
 
+/// The length of the incarnation number in front of every row.
 pub const PREFIX_BYTES: usize = 8;
 
-/// What of an incarnation somebody needs.
+/// The part of an incarnation that one holder needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Part {
     Whole,
-    /// What is no row of a slot.
+    /// The rows that belong to no slot, such as sessions and the applied position.
     Own,
-    /// The rows of these slots: tablets that were one before a split share an incarnation.
+    /// The rows of these slots. After a split, both tablets keep their slots in the parent's incarnation.
     Slots(RangeInclusive<SlotId>),
 }
 
@@ -47,19 +48,19 @@ pub struct Incarnations {
 
 #[derive(Default)]
 struct Inner {
-    /// By number, what of it is needed: one for each holder.
+    /// The parts of each incarnation that are needed, with one element for each holder.
     kept: BTreeMap<u64, Vec<Part>>,
-    /// Released, their space not yet freed: the first and the last of each range.
+    /// Inclusive ranges of released incarnations whose space is not freed yet.
     ended: Vec<(u64, u64)>,
 }
 
 impl Incarnations {
-    /// Keeps all rows of `number` from now on.
+    /// Protects all rows of incarnation `number` from removal by compaction.
     pub fn keep(self: &Arc<Self>, number: u64) -> Arc<Incarnation> {
         self.keep_part(number, Part::Whole)
     }
 
-    /// Keeps these rows of `number` from now on.
+    /// Protects one part of incarnation `number` from removal by compaction.
     pub fn keep_part(self: &Arc<Self>, number: u64, part: Part) -> Arc<Incarnation> {
         if !mutant::is_active(Mutant::LiveIncarnationsEnded) {
             self.inner.lock().kept.entry(number).or_default().push(part.clone());
@@ -67,14 +68,15 @@ impl Incarnations {
         Arc::new(Incarnation { number, part, is_forgotten: AtomicBool::new(false), all: self.clone() })
     }
 
-    /// Whether a compaction must keep a row.
+    /// Returns whether a compaction must keep the row with this engine key.
     pub fn is_kept(&self, key: &[u8]) -> bool {
         let Some(number) = number_of(key) else { return true };
         let inner = self.inner.lock();
         inner.kept.get(&number).is_some_and(|parts| parts.iter().any(|part| part.holds(&key[PREFIX_BYTES..])))
     }
 
-    /// Whether all rows of an incarnation, or none, must be kept; `None` if each row has to be asked for.
+    /// Returns `Some(true)` if all rows of an incarnation must be kept, and `Some(false)` if none must.
+    /// Returns `None` if the caller must check each row with [`Incarnations::is_kept`].
     pub fn keeps_all(&self, number: u64) -> Option<bool> {
         match self.inner.lock().kept.get(&number) {
             None => Some(false),
@@ -82,19 +84,21 @@ impl Incarnations {
         }
     }
 
-    /// For a mutant: as if nobody held it.
+    /// Removes the protection of `held` although it is still in use. Only a mutant (a bug that the simulation
+    /// injects on purpose) calls this.
     pub fn let_go_of(&self, held: &Incarnation) {
         if let Some(parts) = self.inner.lock().kept.get_mut(&held.number) {
             parts.retain(|part| *part != held.part);
         }
     }
 
-    /// Those released since the last call: the first and the last of each range.
+    /// Returns the incarnations that were released since the last call, as inclusive ranges.
     pub fn take_ended(&self) -> Vec<(u64, u64)> {
         std::mem::take(&mut self.inner.lock().ended)
     }
 
-    /// Releases all up to `last` that are not in use: left over from earlier processes.
+    /// Releases all incarnations up to `last` that are not in use. Earlier processes may have left rows under
+    /// them.
     pub fn end_gaps(&self, last: u64) {
         let mut inner = self.inner.lock();
         let (mut gaps, mut from) = (Vec::new(), 0);
@@ -107,7 +111,8 @@ impl Incarnations {
     }
 }
 
-/// One state of one replica, or the part of it that somebody needs.
+/// A claim on the rows of an incarnation, or on a part of them. The claim ends when it is dropped after
+/// [`Incarnation::forget`].
 pub struct Incarnation {
     number: u64,
     part: Part,
@@ -124,12 +129,12 @@ impl Incarnation {
         &self.part
     }
 
-    /// The key of a row.
+    /// Returns the engine's key for `row`.
     pub fn key(&self, row: &[u8]) -> Vec<u8> {
         [&prefix(self.number)[..], row].concat()
     }
 
-    /// Call this once the catalog does not name it any more.
+    /// Allows the claim to end when it is dropped. Call this once the catalog no longer names these rows.
     pub fn forget(&self) {
         self.is_forgotten.store(true, Ordering::Relaxed);
     }
@@ -137,7 +142,7 @@ impl Incarnation {
 
 impl Drop for Incarnation {
     fn drop(&mut self) {
-        // One that only ends with its process is kept: the catalog names it.
+        // Without `forget`, the catalog still names the rows, so they must be kept. This happens at shutdown.
         if !self.is_forgotten.load(Ordering::Relaxed) {
             return;
         }

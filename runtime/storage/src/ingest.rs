@@ -1,11 +1,13 @@
-//! Freezing and ingesting: recently applied rows become rows of the engine, in one ingestion for all groups
-//! of the node. It runs in short steps, and a crash between any two of them is safe.
+//! Freezes the recently applied rows of all groups and writes them to the engine in one ingestion. The work
+//! runs in short steps, and a crash between any two steps is safe.
 //!
-//! *Invariant (D1, D5, and the rule for the log):* the rows of a group and its position and membership, as of
-//! the same commit, are in one ingestion. `durable_applied` advances only once it is durable, and the Raft
-//! log is purged no further than that.
+//! *Invariant (D1, D5):* a group's rows, position and membership are ingested together, as of the same
+//! commit. [`TabletStore::durable_applied`] advances only when the ingestion is durable, and the Raft log is
+//! purged no further than that.
+//!
 //! *Invariant:* a frozen generation is read from memory until the engine has it.
-//! *Invariant (D3):* the catalog says how many commits of a group are durable at least.
+//!
+//! *Invariant (D3):* the catalog records a lower bound on each group's durable commits.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -22,38 +24,40 @@ use crate::row_prefix::{SharedRows, Stretch};
 use crate::split::Birth;
 use crate::{Storage, StorageError, TabletStore, incarnation};
 
-/// Rows of one step.
+/// The bytes of rows that one step writes.
 const STEP_BYTES: usize = if cfg!(feature = "simulation") { 512 } else { 1 << 20 };
-/// Free space that each change of the engine's files takes beside its rows: the manifest.
+/// The free space that every change to the engine's files needs for the manifest, in addition to the rows.
 pub(super) const MANIFEST_ROOM_BYTES: u64 = 4 << 20;
 
 /// The frozen rows of all groups, each as of one commit.
 pub struct Generation {
     pub tablets: Vec<(TabletStore, Arc<Frozen>)>,
-    /// What is written, in the order of keys.
+    /// The parts to write, in key order.
     parts: Vec<GenerationPart>,
 }
 
-/// Rows that follow each other in the engine.
+/// A set of rows that are adjacent in the engine's key order.
 enum GenerationPart {
-    /// Of one stretch, by several tablets where they share it.
+    /// The rows of one key range. Several tablets contribute if they share the range after a split.
     Rows { stretch: Stretch, tablets: Vec<usize> },
-    /// The position of a tablet, behind its rows.
+    /// The applied position and membership of a tablet, which sort after its other rows.
     Position { tablet: usize },
-    /// The own rows and the position of a tablet that a split begins.
+    /// The private rows and the position of a tablet that a split creates.
     Birth(Arc<Birth>),
 }
 
-/// An ingestion under way.
+/// The ingestion of a frozen generation, which [`Ingesting::step`] advances.
 pub struct Ingesting {
-    /// Held until every step has ended: an abandoned ingestion that registers late would put older rows over
-    /// newer ones.
+    /// The ingestion lock, held until the last step has ended. Otherwise an abandoned ingestion could
+    /// register late and put older rows over newer ones.
     _turn: Turn,
     storage: Storage,
     generation: Arc<Generation>,
     stage: Stage,
 }
 
+/// The next step of an ingestion. In order: write the rows, add new tablets to the catalog, register the
+/// files with the engine, count the commits in the catalog, and free the memory.
 enum Stage {
     Rows { ingestion: Box<dyn Ingestion>, part: usize, after: Option<Vec<u8>> },
     Name(Box<dyn Ingestion>),
@@ -63,12 +67,15 @@ enum Stage {
     Done,
 }
 
-/// The lock for ingesting; one task holds it at a time.
+/// The guard of the ingestion lock.
 pub type Turn = tokio::sync::OwnedMutexGuard<()>;
 
 impl Storage {
-    /// Makes everything applied so far durable, concurrently with applying. On a disk without room for it
-    /// nothing is begun (`StorageError::is_disk_full`).
+    /// Makes applied rows durable, while commits continue. If an earlier call left a frozen generation
+    /// unfinished, this call ingests only that generation.
+    ///
+    /// If the disk has too little room, it fails before it writes anything (see
+    /// [`StorageError::is_disk_full`]).
     pub async fn ingest(&self) -> Result<(), StorageError> {
         let turn = self.shared.turn.clone().lock_owned().await;
         let is_new = self.generation.lock().is_none();
@@ -78,7 +85,7 @@ impl Storage {
             storage.forget_ended()?;
             storage.begin_ingesting(turn)
         });
-        // The step did not run: the runtime is shutting down, and nothing is reported as durable.
+        // The runtime is shutting down, so the step did not run. The durable position stays as it was.
         let Ok(begun) = beginning.await else { return Ok(()) };
         let Some(mut ingesting) = begun? else { return Ok(()) };
         if is_new && mutant::is_active(Mutant::PurgeBeyondPersisted) {
@@ -103,7 +110,8 @@ impl Storage {
         }
     }
 
-    /// The engine takes no more writes after one that found no space, so that the process would have to end.
+    /// Fails if the disk has no room for the rows in memory. If the engine itself ran out of space, it would
+    /// accept no more writes and the process would have to end.
     fn check_room(&self) -> Result<(), StorageError> {
         let usage = self.usage();
         let needed_bytes = usage.growing_bytes + usage.frozen_bytes + MANIFEST_ROOM_BYTES;
@@ -122,8 +130,8 @@ impl Storage {
         Ok(())
     }
 
-    /// Freezes what has grown, unless an earlier generation was not ingested to its end. `None` if nothing
-    /// has.
+    /// Starts an ingestion. Freezes the growing generation, unless an earlier generation is still frozen.
+    /// Returns `None` if there is nothing to ingest.
     pub fn begin_ingesting(&self, turn: Turn) -> Result<Option<Ingesting>, StorageError> {
         let generation = {
             let mut current = self.generation.lock();
@@ -148,7 +156,7 @@ impl Storage {
     }
 
     fn freeze(&self) -> Option<Generation> {
-        // Held, so that no tablet begins or ends meanwhile.
+        // Hold this lock so that no tablet is created or dropped meanwhile.
         let stores = self.stores.lock();
         let mut bytes = 0;
         let mut tablets = Vec::new();
@@ -171,8 +179,8 @@ impl Storage {
 }
 
 impl Ingesting {
-    /// Runs one step; returns whether more remain. After an error the generation stays frozen and readable,
-    /// and the next ingestion starts over.
+    /// Runs one step and returns whether more remain. After an error the generation stays frozen and
+    /// readable, and the next ingestion starts over.
     pub fn step(&mut self) -> Result<bool, StorageError> {
         self.stage = match std::mem::replace(&mut self.stage, Stage::Done) {
             Stage::Rows { ingestion, part, after } => self.write_some(ingestion, part, after)?,
@@ -230,8 +238,8 @@ impl Ingesting {
         }
     }
 
-    /// Before the ingestion is registered: from then on nothing else would lead to the tablets that it
-    /// begins.
+    /// Adds the tablets that splits create to the catalog. This must precede the registration of the files.
+    /// After that, the parent does not replay the split, so only the catalog can lead to the new tablets.
     fn name_births(&self) -> Result<(), StorageError> {
         if mutant::is_active(Mutant::BirthNotNamed) {
             return Ok(());
@@ -247,7 +255,8 @@ impl Ingesting {
         self.generation.tablets.iter().flat_map(|(_, frozen)| &frozen.births)
     }
 
-    /// A failure here (a full disk) is harmless: the catalog names a lower bound, which stays true.
+    /// Records the durable commits and the results of splits in the catalog. A failure, such as a full disk,
+    /// is harmless, because the old counts remain valid lower bounds.
     fn count_in_catalog(&self) -> Result<(), StorageError> {
         self.storage.shared.change_catalog(|catalog| {
             for (_, frozen) in &self.generation.tablets {
@@ -290,8 +299,8 @@ impl Ingesting {
     }
 }
 
-/// In the order of keys: by incarnation, and within one by kind. Tablets that were one before a split have a
-/// stretch in common.
+/// Returns the parts of a generation in key order, which is by incarnation and then by row kind. Tablets that
+/// result from a split share one part for the rows of their slots.
 fn parts_of(tablets: &[(TabletStore, Arc<Frozen>)]) -> Vec<GenerationPart> {
     let mut ordered: BTreeMap<(u64, u8, u8), GenerationPart> = BTreeMap::new();
     for (tablet, (_, frozen)) in tablets.iter().enumerate() {
@@ -310,7 +319,8 @@ fn parts_of(tablets: &[(TabletStore, Arc<Frozen>)]) -> Vec<GenerationPart> {
     ordered.into_values().collect()
 }
 
-/// Rows of a stretch behind `after`, as many as fill a step, and the last of them if there are more.
+/// Returns the next rows of `stretch` after `after`, as many as fill one step. If the step is full, also
+/// returns the last row, after which the next step continues.
 fn some_rows(
     generation: &Generation,
     stretch: &Stretch,
@@ -327,8 +337,8 @@ fn some_rows(
     while bytes < STEP_BYTES {
         let smallest = layers.iter_mut().filter_map(|layer| layer.peek().map(|(row, _)| *row)).min();
         let Some(smallest) = smallest.filter(|row| stretch.holds(row)) else { return (rows, None) };
-        // Two tablets have a row in common only where a parent's generation still has what it gave away: it
-        // is not newer.
+        // Two tablets have the same row only if the parent's generation still has a row that it gave to the
+        // child. The parent's version is never the newer one.
         let found: Vec<_> =
             layers.iter_mut().filter_map(|layer| layer.next_if(|(row, _)| *row == smallest)).collect();
         let Some((row, value)) = found.last() else { return (rows, None) };

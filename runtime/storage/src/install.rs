@@ -1,8 +1,9 @@
-//! Installing a snapshot: rows are ingested under a new incarnation, and one line of the catalog makes it the
-//! state.
+//! Installs an incoming snapshot. Its rows are ingested under a new incarnation, and one change of the
+//! catalog makes them the group's state.
 //!
-//! *Invariant (D6):* until `finish` has returned, the old state serves; a crash before that leaves rows of an
-//! incarnation that the catalog does not name, which are never read and which compaction removes.
+//! *Invariant (D6):* the old state serves reads until [`Install::finish`] has changed the catalog. An earlier
+//! crash leaves rows of an incarnation that the catalog does not name. They are never read, and compaction
+//! removes them.
 
 use bytes::Bytes;
 use dkc_base::mutant;
@@ -15,7 +16,7 @@ use crate::row::check_row;
 use crate::row_prefix::Home;
 use crate::tablet::TabletStore;
 
-/// An incoming snapshot. Dropped before `finish`, it has no effect.
+/// The installation of an incoming snapshot. It has no effect if it is dropped before [`Install::finish`].
 pub struct Install {
     store: TabletStore,
     home: Home,
@@ -25,7 +26,7 @@ pub struct Install {
 }
 
 impl Install {
-    /// Begins to install a snapshot of another replica.
+    /// Starts to install a snapshot of another replica.
     pub fn begin(store: TabletStore) -> Result<Install, StorageError> {
         let old = store.home()?;
         let home = if mutant::is_active(Mutant::InstallUnderOldIncarnation) {
@@ -37,7 +38,7 @@ impl Install {
         Ok(Install { store, home, ingestion, last_row: None, is_state: false })
     }
 
-    /// The next rows, in ascending order across all chunks. Blocks while the disk is behind.
+    /// Adds rows, which must ascend across all chunks. Blocks while the disk catches up.
     pub fn add_chunk(&mut self, rows: Vec<(Bytes, Bytes)>) -> Result<(), StorageError> {
         for (row, value) in &rows {
             check_row(row, Some(value))?;
@@ -64,7 +65,7 @@ impl Install {
         Ok(())
     }
 
-    /// The rows are on disk, and not the state yet.
+    /// Makes the rows durable, without making them the group's state yet.
     pub(super) fn register(&mut self, position: &Position) -> Result<(), StorageError> {
         let mut ingestion = self.ingestion.take().ok_or_else(ended)?;
         ingestion.write(self.home.position_rows(position))?;
@@ -77,8 +78,8 @@ impl Drop for Install {
         if self.is_state {
             return;
         }
-        // An ingestion that was begun is registered, so that its files have an owner that can give them back.
-        // An error changes nothing: the catalog does not name the incarnation.
+        // Register the unfinished ingestion, so that the engine owns its files and can delete them. An error
+        // is harmless, because the catalog does not name the incarnation.
         if let Some(Err(error)) = self.ingestion.take().map(|ingestion| ingestion.finish()) {
             tracing::warn!(%error, "a snapshot that was given up leaves files until the next start");
         }

@@ -1,8 +1,8 @@
-//! An ordered map of rows in memory. A look-up compares the first bytes of rows, which lie in the map itself,
-//! and follows a pointer only where those are equal: rows begin with kind and slot, so that is where the
-//! search ends.
+//! Implements an ordered map of rows in memory. The map stores the first eight bytes of each row inline, and
+//! a lookup follows the pointer to the rest only if those bytes are equal. Rows begin with their kind and
+//! slot, so most comparisons need no pointer.
 //!
-//! *Invariant:* the order is that of the bytes, as in the engine.
+//! *Invariant:* rows are ordered bytewise, as in the engine.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -11,7 +11,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 
-/// Rows with their values; `None` says that a row was removed.
+/// Rows with their values. A value of `None` is a tombstone.
 #[derive(Debug, Default)]
 pub struct Layer {
     rows: BTreeMap<Row, Entry>,
@@ -35,7 +35,7 @@ pub enum WriteEffect {
     Dropped(Row, Option<Bytes>),
 }
 
-/// The rows of a layer from one on, in order.
+/// An iterator over a range of a layer's rows, in order.
 pub struct LayerRows<'l>(btree_map::Range<'l, Row, Entry>);
 
 impl<'l> Iterator for LayerRows<'l> {
@@ -83,7 +83,7 @@ impl Layer {
         LayerRows(self.rows.range::<dyn Ordered, _>((from, Bound::Unbounded)))
     }
 
-    /// The live rows that were written more than once in this layer.
+    /// Returns the live rows that were written more than once in this layer.
     pub fn rewritten_rows(&self) -> impl Iterator<Item = &Row> {
         self.rows.iter().filter(|(_, entry)| entry.is_rewritten && entry.value.is_some()).map(|(row, _)| row)
     }
@@ -101,7 +101,7 @@ impl<'r> FromIterator<(&'r Row, &'r Option<Bytes>)> for Layer {
     }
 }
 
-/// A row as it lies in the map.
+/// The key of a row, with a copy of its first eight bytes for fast comparison.
 #[derive(Debug, Clone)]
 pub struct Row {
     head: u64,
@@ -122,7 +122,7 @@ impl std::ops::Deref for Row {
     }
 }
 
-/// A row to be found.
+/// A borrowed key for lookups.
 struct Sought<'r> {
     head: u64,
     bytes: &'r [u8],
@@ -134,8 +134,8 @@ impl Sought<'_> {
     }
 }
 
-/// The first eight bytes, a shorter row filled up with zeros: where two heads differ, they are in the order
-/// of their rows.
+/// Returns the first eight bytes of a row as a number, padded with zeros. If two rows have different heads,
+/// the heads compare as the rows do.
 fn head_of(row: &[u8]) -> u64 {
     match row.first_chunk() {
         Some(head) => u64::from_be_bytes(*head),
@@ -147,7 +147,7 @@ fn head_of(row: &[u8]) -> u64 {
     }
 }
 
-/// What both are ordered by, so that a row is found without being copied.
+/// The ordering that [`Row`] and [`Sought`] share, so that a lookup does not have to copy its key.
 trait Ordered {
     fn head(&self) -> u64;
     fn bytes(&self) -> &[u8];
@@ -230,14 +230,13 @@ mod tests {
 
     use super::*;
 
-    /// Few bytes and many lengths around that of a head, so that rows begin alike and end within and behind
-    /// it.
+    /// Generates rows from few byte values, with lengths around eight, so that many rows share a prefix.
     fn row() -> impl Strategy<Value = Vec<u8>> {
         proptest::collection::vec(prop_oneof![Just(0_u8), Just(1), Just(255)], 0..12)
     }
 
     proptest! {
-        /// A layer holds and finds what a map of plain bytes does, in the same order.
+        /// A layer behaves like a map with plain byte keys, including its order.
         #[test]
         fn a_layer_is_a_map_in_the_order_of_bytes(
             rows in proptest::collection::vec((row(), proptest::option::of(any::<u8>())), 0..60),

@@ -1,20 +1,52 @@
-//! The state store of a node. The Raft log is its journal: applied rows stay in memory (`memtable`) until the
-//! generation reaches its size or age limit; it is then frozen and ingested, sorted, into the engine
-//! (`ingest`). One keyspace holds the rows of all groups, each row prefixed by the incarnation of its replica
-//! (`incarnation`).
+//! The state store, which holds the applied rows of all replicas of a server.
 //!
-//! Invariants across crashes and power cuts, and where the code keeps them:
-//! - *D1* no acknowledged write is lost: whatever is not yet ingested durably is in the Raft log, which is
-//!   purged only up to `TabletStore::durable_applied`; that advances once `Ingestion::finish` has returned
-//!   (`Ingesting::step`).
-//! - *D3* a directory opens only if it has every commit that the catalog counts (`open_stores`).
-//! - *D5* rows, applied position, sessions, clock and membership are frozen under one lock and written in one
-//!   atomic ingestion (`Overlay::freeze`, `position_rows`, `Engine`).
-//! - *D6* an installed snapshot replaces the state by one change of the catalog (`TabletStore::switch_to`).
-//! - A tablet that a split begins is there as a whole or not at all (`split`).
-//! - Recovery opens the tables and replays the log from the ingested position: at most two generations.
+//! The store is an LSM tree (fjall) without a write-ahead log of its own, because the Raft log already has
+//! every write. Applied rows stay in memtables, one for each group. Together these form a *generation*. When
+//! the generation is full, or the caller asks, it is frozen and *ingested*: written in key order to new table
+//! files, which the engine adds in one atomic step.
 //!
-//! The store does not interpret rows; `dkc_tablet` does.
+//! All groups share one keyspace. Every key starts with an *incarnation*, a number that identifies one
+//! replica's state. A small file, the *catalog*, names each group's current incarnation. Installing a
+//! snapshot or dropping a replica therefore only changes the catalog, and compaction removes the old rows
+//! later.
+//!
+//! `dkc-raft` commits and reads through a [`TabletStore`], and `dkc-server` runs the loops that call
+//! [`Storage::ingest`] and [`Storage::reclaim`]. The store does not interpret rows, apart from their kind and
+//! slot. That is left to [`dkc_tablet`].
+//!
+//! ```text
+//! commit --> growing memtable        a read tries, in this order:
+//!                  | freeze            1. the growing memtable
+//!                  v                   2. the frozen memtable
+//!            frozen memtable           3. the row cache
+//!                  | ingest            4. the engine
+//!                  v
+//!            engine: incarnation + row -> value   <-- Install (an incoming snapshot)
+//!            catalog: group -> incarnation, durable commits
+//! ```
+//!
+//! # Invariants
+//!
+//! These hold across crashes and power cuts.
+//!
+//! - *D1:* no acknowledged write is lost. A write that is not yet ingested is in the Raft log, which is
+//!   purged only up to [`TabletStore::durable_applied`]. That position advances only after the ingestion is
+//!   durable (`Ingesting::step`).
+//! - *D3:* a directory opens only if it has every commit that the catalog counts (`open_stores`).
+//! - *D5:* a group's rows (including its sessions and clock), applied position and membership are frozen
+//!   under one lock and written in one atomic ingestion (`TabletStore::freeze`).
+//! - *D6:* an installed snapshot replaces the state by one change of the catalog (`TabletStore::switch_to`).
+//! - A tablet that a split creates exists either completely or not at all (`split.rs`).
+//! - Recovery opens the tables and replays the log from the ingested position. The memory budget bounds that
+//!   replay (`budget.rs`).
+//!
+//! # Where to start reading
+//!
+//! 1. `tablet.rs` has the commit and read paths of one group.
+//! 2. `ingest.rs` makes a generation durable, in steps that are each safe against a crash.
+//! 3. [`incarnation`] and [`catalog`] decide which rows on disk are live.
+//! 4. [`engine`] lists what the store needs from the LSM tree. `disk.rs` implements it with fjall.
+//! 5. `reclaim.rs` decides when to compact tables and move values to free disk space.
 
 #![cfg_attr(feature = "simulation", allow(dead_code, reason = "the simulated engine has no files"))]
 
@@ -93,21 +125,23 @@ pub use split::NewTablet;
 pub use tablet::TabletStore;
 pub use timed::{TimedRows, WhenLong};
 
-/// Limit on replay after a crash, as a multiple of a generation's memory limit: a row that is overwritten
-/// takes memory once but is replayed each time.
+/// A generation is also full when its replay cost reaches this multiple of its memory limit. A row that is
+/// overwritten takes memory only once, but each write must be replayed after a crash.
 const REPLAY_PER_GENERATION: u64 = 2;
 
+/// The memory limits of the store, in bytes.
 #[derive(Debug, Clone)]
 pub struct StorageOptions {
-    /// Memory for blocks of tables.
+    /// Memory for the engine's block cache.
     pub cache_bytes: u64,
     /// Memory for the row cache. All groups share it, and a single group may use all of it.
     pub group_row_cache_bytes: u64,
-    /// Memory for rows that are not ingested yet: two generations.
+    /// Memory for rows that are not ingested yet. The growing and the frozen generation each get half.
     pub memtable_bytes: u64,
 }
 
-/// Two generations share the memory. A simulation freezes after every few entries: at 6 KiB by default.
+/// The divisor that gives a generation's share of `memtable_bytes`. The simulation uses a tiny share, so that
+/// it freezes after every few entries.
 const GENERATION_PART: u64 = if cfg!(feature = "simulation") { 1 << 14 } else { 2 };
 
 impl Default for StorageOptions {
@@ -116,12 +150,12 @@ impl Default for StorageOptions {
     }
 }
 
-/// The state of all groups of a node. A handle.
+/// A handle to the state of all groups of a server.
 #[derive(Clone)]
 pub struct Storage {
     shared: Arc<Shared>,
     stores: Arc<LongMutex<BTreeMap<GroupId, TabletStore>>>,
-    /// Frozen, and not yet fully ingested.
+    /// The frozen generation, until it is fully ingested.
     generation: Arc<Mutex<Option<Arc<Generation>>>>,
 }
 
@@ -133,21 +167,22 @@ struct Shared {
     budget: Budget,
     row_cache: Arc<NodeCache>,
     dead_entries: DeadEntries,
-    /// Tablets that come of splits, until their beginning is durable.
+    /// The tablets that splits have created and that are not durable yet.
     being_born: Mutex<BTreeSet<GroupId>>,
-    /// Counts those that have been born.
+    /// The number of tablets from splits that have become durable.
     born: tokio::sync::watch::Sender<u64>,
-    /// Held by the task that ingests.
+    /// The ingestion lock, which keeps older rows from being ingested over newer ones.
     turn: Arc<tokio::sync::Mutex<()>>,
     /// Signals that there may be space to reclaim.
     ingested: tokio::sync::Notify,
     reclaiming: Mutex<reclaim::Run>,
-    /// Of all files of the engine, as `reclaim` has seen them last.
+    /// The size of all engine files when [`Storage::reclaim`] last measured it.
     files_bytes: AtomicU64,
     tables_bytes: AtomicU64,
 }
 
-/// Refuses a state in a format that this program does not know, without opening it: nothing is changed.
+/// Fails if the state has a format that this program does not know. Reads only the catalog and changes
+/// nothing.
 #[cfg(not(feature = "simulation"))]
 pub fn check_format(directory: &Path) -> Result<(), StorageError> {
     let Some(text) = database::read_catalog(directory)? else { return Ok(()) };
@@ -160,11 +195,12 @@ pub fn check_format(directory: &Path) -> Result<(), StorageError> {
 }
 
 impl Storage {
-    /// Opens the state in `directory`, or makes an empty one there. Blocks while the engine opens its tables.
+    /// Opens the state in `directory`, or creates an empty one there. Blocks while the engine opens its
+    /// tables.
     pub fn open(directory: &Path, options: StorageOptions) -> Result<Storage, StorageError> {
         let catalog = Catalog::parse(&disk::prepare(directory, &options)?, directory)?;
         let incarnations = Arc::new(Incarnations::default());
-        // Before the engine opens, because it may begin to compact at once.
+        // Register the live incarnations before the engine opens, because it may start to compact at once.
         let kept: Vec<(GroupId, Home)> =
             catalog.groups.iter().map(|(group, entry)| (*group, home_of(entry, &incarnations))).collect();
         incarnations.end_gaps(catalog.incarnations);
@@ -189,17 +225,17 @@ impl Storage {
         Ok(Storage { stores: Arc::new(LongMutex::new(stores)), generation: Arc::default(), shared })
     }
 
-    /// The state of a tablet, made empty if this node has none.
+    /// Returns the state of a tablet, and creates an empty one if this server has none.
     pub fn tablet(&self, tablet: TabletId) -> Result<TabletStore, StorageError> {
         self.group(tablet.group())
     }
 
-    /// The state of the meta group.
+    /// Returns the state of the meta group, and creates an empty one if necessary.
     pub fn meta(&self) -> Result<TabletStore, StorageError> {
         self.group(GroupId::META)
     }
 
-    /// The state of any group, made empty if this node has none.
+    /// Returns the state of a group, and creates an empty one if this server has none.
     pub fn group(&self, group: GroupId) -> Result<TabletStore, StorageError> {
         let mut stores = self.stores.lock();
         if let Some(store) = stores.get(&group) {
@@ -212,29 +248,30 @@ impl Storage {
         Ok(store)
     }
 
-    /// The tablets that have a state here.
+    /// Returns the tablets that have a state on this server.
     pub fn tablets(&self) -> Vec<TabletId> {
         self.stores.lock().keys().filter_map(|group| group.tablet()).collect()
     }
 
-    /// Whether this tablet has a state here.
+    /// Returns whether the tablet has a state on this server.
     pub fn has_tablet(&self, tablet: TabletId) -> bool {
         self.has_group(tablet.group())
     }
 
-    /// Whether this group has a state here.
+    /// Returns whether the group has a state on this server.
     pub fn has_group(&self, group: GroupId) -> bool {
         self.stores.lock().contains_key(&group)
     }
 
-    /// The vote floor that this node recorded when it left a tablet, if it did.
+    /// Returns the vote floor that this server recorded when it dropped its replica of the tablet.
     pub fn vote_floor(&self, tablet: TabletId) -> Option<Bytes> {
         self.shared.catalog.lock().vote_floors.get(&tablet.group()).cloned()
     }
 
-    /// Forgets a tablet's state and keeps `vote_floor` in its place, durably and in one step. Remaining
-    /// handles answer `Dropped`; snapshots stay valid. Rows are not deleted one by one: compaction removes
-    /// them.
+    /// Drops a tablet's state and records `vote_floor` in its place, in one durable step.
+    ///
+    /// Existing handles then return [`StorageError::Dropped`], while snapshots stay valid. Compaction removes
+    /// the rows later.
     pub fn drop_tablet(&self, tablet: TabletId, vote_floor: Bytes) -> Result<(), StorageError> {
         let mut stores = self.stores.lock();
         let Some(store) = stores.get(&tablet.group()) else { return Ok(()) };
@@ -247,27 +284,29 @@ impl Storage {
         Ok(())
     }
 
-    /// Whether a split has begun this tablet here, and its beginning is not durable yet.
+    /// Returns whether a split has created this tablet here, but the tablet is not durable yet.
     pub fn is_being_born(&self, tablet: TabletId) -> bool {
         self.shared.being_born.lock().contains(&tablet.group())
     }
 
-    /// Signals each tablet that a split has begun here.
+    /// Returns a counter that increases whenever a tablet from a split becomes durable and can be opened.
     pub fn births(&self) -> tokio::sync::watch::Receiver<u64> {
         self.shared.born.subscribe()
     }
 
-    /// Returns when a generation is full and `ingest` has something to do.
+    /// Waits until the growing generation is full or an early ingestion is requested. The caller must then
+    /// call [`Storage::ingest`].
     pub async fn wait_until_full(&self) {
         self.shared.budget.wait_until_full().await;
     }
 
-    /// Returns when rows have been ingested since the last call, or when scans have met many dead entries.
+    /// Waits until rows have been ingested since the last call, or until scans have met many dead entries.
     pub async fn wait_until_ingested(&self) {
         self.shared.ingested.notified().await;
     }
 
-    /// For shutdown: releases all who wait for room, because no ingestion will make any.
+    /// Wakes all tasks that wait in [`TabletStore::room`]. Call it at shutdown, when no ingestion will make
+    /// room.
     pub fn stop_waiting(&self) {
         self.shared.budget.close();
     }
@@ -276,23 +315,24 @@ impl Storage {
         self.shared.budget.usage()
     }
 
-    /// The format of the catalog as it is on disk.
+    /// Returns the format version of the catalog on disk.
     pub fn format_version(&self) -> u32 {
         self.shared.catalog.lock().format_version()
     }
 
-    /// Bytes of all files of the engine when `reclaim` last looked at them: that takes long where there are
-    /// many.
+    /// Returns the size of all engine files when [`Storage::reclaim`] last measured it. The value is cached,
+    /// because measuring many files is slow.
     pub fn disk_bytes(&self) -> u64 {
         self.shared.files_bytes.load(Ordering::Relaxed)
     }
 
-    /// Free bytes on the disk. The daemon stops acknowledging well before they run out.
+    /// Returns the free bytes on the disk. The server stops acknowledging writes well before they run out.
     pub fn free_bytes(&self) -> Result<u64, StorageError> {
         self.shared.engine.free_bytes()
     }
 }
 
+/// Opens every group in the catalog, and fails if one has fewer commits than the catalog counts (D3).
 fn open_stores(
     shared: &Arc<Shared>,
     kept: Vec<(GroupId, Home)>,
@@ -303,8 +343,8 @@ fn open_stores(
         let is_shared = home.shared_rows().is_some();
         let store = TabletStore::open(Arc::clone(shared), group, home)?;
         if is_shared && store.applied().is_none() {
-            // It was named, and then a crash came before its beginning was durable: the parent's log has the
-            // split.
+            // A split added this tablet to the catalog, but the process crashed before its rows were durable.
+            // Replaying the parent's log repeats the split.
             shared.change_catalog(|catalog| {
                 catalog.groups.remove(&group);
             })?;
@@ -332,8 +372,8 @@ fn home_of(entry: &CatalogEntry, incarnations: &Arc<Incarnations>) -> Home {
 }
 
 impl Shared {
-    /// A number never used before, durable before any row is written under it: rows of an interrupted install
-    /// must not be mistaken for rows of the next one.
+    /// Allocates an incarnation number that was never used. The allocation is durable before any row is
+    /// written under it, so that rows of an interrupted install cannot be mistaken for rows of the next one.
     fn new_incarnation(&self) -> Result<Arc<Incarnation>, StorageError> {
         let mut number = 0;
         self.change_catalog(|catalog| {
@@ -349,7 +389,7 @@ impl Shared {
         })
     }
 
-    /// Durable when it returns; on an error the catalog is as before.
+    /// Applies `change` to the catalog, durably. After an error, the catalog in memory is unchanged.
     fn change_catalog(&self, change: impl FnOnce(&mut Catalog)) -> Result<(), StorageError> {
         let mut catalog = self.catalog.lock();
         let mut changed = catalog.clone();

@@ -1,9 +1,10 @@
-//! The recently applied rows of one tablet, in ordered maps that are read before the engine. A generation
-//! grows until it is frozen; a frozen one stays readable here until the engine has ingested it.
+//! Holds the recently applied rows of one group, in ordered maps that are read before the engine. A
+//! generation grows until it is frozen. It then stays readable here until the engine has ingested it.
 //!
 //! *Invariant (D5):* a frozen generation has the rows and the position of one moment between two commits.
-//! *Invariant:* a removed row stays here as a tombstone, or an older value in the engine would reappear. The
-//! exception is a row that the cache knew to be absent when it entered the growing layer.
+//!
+//! *Invariant:* a removed row stays here as a tombstone, because otherwise an older value in the engine would
+//! reappear. The exception is a row that the cache knew to be absent when it entered the growing layer.
 
 use std::iter::Peekable;
 use std::ops::{Bound, RangeInclusive};
@@ -22,46 +23,48 @@ use crate::position::Position;
 use crate::row_prefix::Home;
 use crate::split::Birth;
 
-/// What a row takes beside its bytes: its place in the map and the heads of two allocations.
+/// The memory of a row apart from its bytes: its entry in the map and the headers of two allocations.
 const ROW_OVERHEAD_BYTES: usize = 128;
 /// Replay reads a log entry from the disk, but builds the values of its rows by copying memory. A small
 /// command that rewrites a few pages is therefore charged for its entry and its rows, and for this fraction
 /// of the pages.
 const VALUE_REPLAY_DIVISOR: usize = 16;
-/// A snapshot seals what has grown so far. More seals than this in one generation are merged into one.
+/// The most sealed layers in one generation, beyond which they are merged into one. Each snapshot seals the
+/// growing layer.
 const SEALED_MAX: usize = 4;
 
-/// What a generation has to carry out beside its rows.
+/// The effects of splits that take place when their generation is ingested.
 #[derive(Default)]
 pub struct SplitHere {
     pub narrowed_to: Option<RangeInclusive<SlotId>>,
     pub births: Vec<Arc<Birth>>,
 }
 
-/// The frozen generation of one tablet: nothing of it changes any more.
+/// The immutable, frozen generation of one group.
 pub struct Frozen {
     pub group: GroupId,
     pub home: Home,
     pub position: Position,
-    /// The tablet was split: it keeps these slots.
+    /// The slots that the tablet keeps, if it was split in this generation.
     pub narrowed_to: Option<RangeInclusive<SlotId>>,
-    /// The tablets that came of it on this node.
+    /// The tablets that those splits create on this server.
     pub births: Vec<Arc<Birth>>,
     layers: Vec<Arc<Layer>>,
 }
 
 impl Frozen {
-    /// Rows from there on, in order.
+    /// Returns the rows from `from` on, in order.
     pub fn rows_after(&self, from: Bound<&[u8]>) -> Merged<'_> {
         Merged::new(&self.layers, from)
     }
 
-    /// The rows that were written repeatedly, and so are likely to be read again soon.
+    /// Returns the rows that were written repeatedly, and so are likely to be read again soon.
     pub fn rewritten_rows(&self) -> impl Iterator<Item = &Row> {
         self.layers.iter().flat_map(|layer| layer.rewritten_rows())
     }
 }
 
+/// All rows of one group that are not ingested yet.
 #[derive(Default)]
 pub struct Memtables {
     growing: Layer,
@@ -71,18 +74,18 @@ pub struct Memtables {
     growing_bytes: u64,
 }
 
-/// What a commit adds.
+/// The amount that a commit charges to the memory budget.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Growth {
-    /// Memory; a row that is written again takes none.
+    /// The change in memory use. Overwriting a row only adds the difference in size.
     pub memory_bytes: i64,
-    /// The cost of applying it again after a crash. A row counts each time it is written.
+    /// The cost of applying the commit again after a crash. A row counts each time it is written.
     pub replay_bytes: u64,
 }
 
 impl Memtables {
-    /// Takes the changes and keeps the cache consistent with them. `entry_bytes` is the size of the log entry
-    /// that caused them, if it is known.
+    /// Stores the changes and keeps the cache consistent with them. `entry_bytes` is the size of the log
+    /// entry that caused them, if it is known.
     pub fn commit(&mut self, changes: Changes, entry_bytes: Option<usize>, cache: &mut RowCache) -> Growth {
         let mut growth = Growth { memory_bytes: 0, replay_bytes: entry_bytes.unwrap_or(0) as u64 };
         let divisor = if entry_bytes.is_some() { VALUE_REPLAY_DIVISOR } else { 1 };
@@ -105,28 +108,28 @@ impl Memtables {
         growth
     }
 
-    /// `Some(None)` says that the row was removed, `None` that the engine has to be asked.
+    /// Looks up a row. Returns `Some(None)` if it was removed, and `None` if the caller must ask the engine.
     pub fn get(&self, row: &[u8]) -> Option<Option<Bytes>> {
         let older = self.sealed.iter().chain(self.frozen.iter().flat_map(|frozen| &frozen.layers));
         let found = self.growing.get(row).or_else(|| older.into_iter().find_map(|layer| layer.get(row)));
         found.cloned()
     }
 
-    /// The value of a row in the frozen generation, unless the row was written again since.
+    /// Returns the value of a row in the frozen generation, unless the row was written again since.
     pub fn get_if_frozen(&self, row: &[u8]) -> Option<&Option<Bytes>> {
         let mut newer = std::iter::once(&self.growing).chain(self.sealed.iter().map(Arc::as_ref));
         let frozen = self.frozen.as_ref().filter(|_| newer.all(|layer| layer.get(row).is_none()))?;
         frozen.layers.iter().find_map(|layer| layer.get(row))
     }
 
-    /// All rows that are here from `from` on, in order.
+    /// Returns the rows and tombstones of all layers from `from` on, in order.
     pub fn rows_from(&self, from: &[u8]) -> Merged<'_> {
         let older = self.sealed.iter().chain(self.frozen.iter().flat_map(|frozen| &frozen.layers));
         let layers = std::iter::once(&self.growing).chain(older.map(Arc::as_ref));
         Merged::of(layers, Bound::Included(from))
     }
 
-    /// All rows that are here at this moment, as layers that never change, the newest first.
+    /// Returns the current rows as immutable layers, the newest first.
     pub fn snapshot(&mut self) -> Vec<Arc<Layer>> {
         self.seal();
         let frozen = self.frozen.iter().flat_map(|frozen| &frozen.layers);
@@ -142,7 +145,8 @@ impl Memtables {
         }
     }
 
-    /// Begins a new generation. The one before must have been thawed.
+    /// Freezes the growing generation and starts a new one. The previous frozen generation must have been
+    /// dropped with [`Memtables::thaw`].
     pub fn freeze(
         &mut self,
         group: GroupId,
@@ -166,14 +170,14 @@ impl Memtables {
         frozen
     }
 
-    /// Drops a frozen generation that the engine has.
+    /// Drops a frozen generation after it was ingested.
     pub fn thaw(&mut self, frozen: &Arc<Frozen>) {
         if self.frozen.as_ref().is_some_and(|held| Arc::ptr_eq(held, frozen)) {
             self.frozen = None;
         }
     }
 
-    /// Memory of the growing generation.
+    /// Returns the memory use of the growing generation.
     pub fn growing_bytes(&self) -> u64 {
         self.growing_bytes
     }
@@ -183,13 +187,14 @@ fn size_of_value(value: &Option<Bytes>) -> usize {
     value.as_ref().map_or(0, Bytes::len)
 }
 
-/// Layers as one: rows in order, each with the value of the newest layer that has it.
+/// An iterator that merges layers. It yields rows in order, each with its value from the newest layer that
+/// has it.
 pub struct Merged<'l> {
     layers: Vec<Peekable<LayerRows<'l>>>,
 }
 
 impl<'l> Merged<'l> {
-    /// The newest layer first.
+    /// Merges `layers`, which must be ordered newest first.
     pub fn new(layers: &'l [Arc<Layer>], from: Bound<&[u8]>) -> Merged<'l> {
         Merged::of(layers.iter().map(Arc::as_ref), from)
     }

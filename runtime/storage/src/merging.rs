@@ -1,13 +1,15 @@
-//! Merges of the engine's tables that are asked for, beside those that it does by itself; and what its files
-//! take.
+//! Runs the compactions that the store requests in addition to the engine's own, and measures the engine's
+//! files.
 //!
-//! Relied on, and verified in lsm-tree 3.1.10: a compaction leaves the files that it replaced to the version
-//! of the manifest before it, so that whoever reads an older moment finds them; a version goes with the next
-//! compaction that is given a later moment. A file of values that has none alive goes with the compaction
-//! after the one that has found that out.
+//! The code relies on this behaviour, verified in lsm-tree 3.1.10:
 //!
-//! *Invariant:* no compaction is given a moment later than the earliest that somebody reads: the engine ends
-//! the process when the version of a moment is gone.
+//! - The files that a compaction replaced still belong to the previous version of the manifest, so that older
+//!   snapshots can read them.
+//! - A version is dropped by the next compaction that is given a later sequence number.
+//! - When a compaction finds that a blob file has no live value, the following compaction drops the file.
+//!
+//! *Invariant:* no compaction is given a sequence number that is later than the oldest open snapshot. The
+//! engine panics if a snapshot's version is gone.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -22,29 +24,28 @@ use crate::StorageError;
 use crate::moving::SMALLER;
 use crate::reclaim::MERGED_AT_ONCE_BYTES;
 
-/// The engine's directories inside that of a keyspace: of tables, and of values that lie apart from their
-/// keys.
+/// The engine's subdirectories of a keyspace, for tables and for blob files (separated values).
 const TABLES_DIRECTORY: &str = "tables";
 pub const VALUES_DIRECTORY: &str = "blobs";
 const TABLE_BYTES: u64 = 16 << 20;
-/// Steps of one merge of larger tables: each takes a few tables of a level to the next one.
+/// The most compactions in one merge of a large store. Each one moves a few tables to the next level.
 const STEPS_MAX: usize = 8;
-/// Compaction begins with so many tables of ingestions: each time it writes the first level anew, however few
-/// rows they have, as after a split.
+/// The engine compacts level 0 when it has this many tables. Each such compaction rewrites the next level,
+/// even if the new tables have few rows, as after a split.
 pub const INGESTED_TABLES: u8 = 8;
-/// The level that takes small ingestions has two tables of this size, and the one behind it what the engine
-/// gives its first.
+/// The table size of the *front* level, a small level that absorbs small ingestions. It has two such tables.
+/// The level after it gets the size that the engine gives its first level.
 const FRONT_TABLE_BYTES: u64 = TABLE_BYTES / SMALLER;
 const FRONT_TABLES: u8 = 2;
 const FRONT_BYTES: u64 = FRONT_TABLES as u64 * FRONT_TABLE_BYTES;
 const FRONT_RATIOS: [f32; 2] = [16.0, 10.0];
-/// Levels that hardly ever have tables, so that a compaction of them only ends versions.
+/// Two levels that almost never have tables. Compacting them only drops old manifest versions.
 const EMPTY_LEVELS: (u8, u8) = (1, 2);
 
-/// The moments that are being read. Every other read is of the newest rows.
+/// The registry of open engine snapshots, which the code calls moments. All other reads see the newest rows.
 #[derive(Default)]
 pub struct Moments {
-    /// By the engine's sequence number.
+    /// The number of open snapshots at each sequence number.
     open: Mutex<BTreeMap<u64, usize>>,
     spares_files: AtomicBool,
     is_large: AtomicBool,
@@ -52,7 +53,8 @@ pub struct Moments {
 
 impl Moments {
     pub fn open(&self, database: &Database) -> fjall::Snapshot {
-        // Held, so that `earliest` is not later than a moment that is about to be read.
+        // Take the lock first, so that `earliest` cannot return a later number than a snapshot that is being
+        // opened.
         let mut open = self.open.lock();
         let snapshot = database.snapshot();
         *open.entry(snapshot.seqno()).or_default() += 1;
@@ -73,13 +75,14 @@ impl Moments {
         !self.open.lock().is_empty()
     }
 
-    /// From now on no file becomes half-dead while a moment is read: rows that nobody keeps stay in
-    /// compactions.
+    /// Makes compactions keep abandoned rows whenever a snapshot is open, so that dropping them cannot make a
+    /// blob file partly dead. This protects stores in which the engine rewrites such files.
     pub fn spare_files(&self) {
         self.spares_files.store(true, Ordering::Relaxed);
     }
 
-    /// The compactions of a small store take no processor for long, and an ingestion may wait for them.
+    /// Records the size of the tables. Only a large store compacts at a low priority. The compactions of a
+    /// small store are short, and an ingestion may be waiting for them.
     pub fn note_size(&self, tables_bytes: u64) {
         self.is_large.store(tables_bytes > MERGED_AT_ONCE_BYTES, Ordering::Relaxed);
     }
@@ -92,14 +95,14 @@ impl Moments {
         self.spares_files.load(Ordering::Relaxed) && self.is_any_open()
     }
 
-    /// No snapshot reads an earlier moment, or will.
+    /// Returns the lowest sequence number that any current or future snapshot reads.
     fn earliest(&self, database: &Database) -> u64 {
         let open = self.open.lock();
         open.keys().next().copied().unwrap_or_else(|| database.snapshot().seqno())
     }
 }
 
-/// Of tables, without the values that lie apart from their keys.
+/// Returns the size of the tables, without the blob files.
 pub fn table_bytes(rows: &Keyspace) -> u64 {
     match &rows.tree {
         lsm_tree::AnyTree::Blob(tree) => tree.index.disk_space(),
@@ -107,26 +110,27 @@ pub fn table_bytes(rows: &Keyspace) -> u64 {
     }
 }
 
-/// Of all files, also those that belong to earlier versions only.
+/// Returns the size of all table and blob files, including files that belong only to earlier manifest
+/// versions.
 pub fn files_bytes(rows: &Keyspace) -> Result<u64, StorageError> {
     let mut bytes = 0;
     for directory in [TABLES_DIRECTORY, VALUES_DIRECTORY].map(|name| rows.path().join(name)) {
         let fail = || StorageError::io("look at", &directory);
         for file in fs::read_dir(&directory).map_err(fail())? {
-            // It may just have been removed.
+            // The engine may have just removed the file.
             bytes += file.map_err(fail())?.metadata().map_or(0, |metadata| metadata.len());
         }
     }
     Ok(bytes)
 }
 
-/// Brings keys together with what replaced them.
+/// Compacts tables, so that replaced and deleted rows are dropped.
 pub fn merge(database: &Database, rows: &Keyspace, moments: &Moments) -> fjall::Result<()> {
     if table_bytes(rows) <= MERGED_AT_ONCE_BYTES {
         rows.tree.major_compact(TABLE_BYTES, moments.earliest(database))?;
         return Ok(());
     }
-    // No level but the last may have more than a table's worth.
+    // With these settings, every level except the last is limited to the size of one table.
     let strategy = Leveled::default()
         .with_l0_threshold(1)
         .with_table_target_size(TABLE_BYTES)
@@ -134,8 +138,9 @@ pub fn merge(database: &Database, rows: &Keyspace, moments: &Moments) -> fjall::
     compact_by(strategy, database, rows, moments)
 }
 
-/// Whether the engine is one ingestion short of writing a large level anew for few rows. Its first level has
-/// up to 512 MB, whereas ingestions have a megabyte or two where values lie apart, or writes are rare.
+/// Returns whether the next ingestion would make the engine rewrite a large level for only a few rows. The
+/// engine's first level holds up to 512 MB. An ingestion's tables may have only a megabyte or two if values
+/// are separated or writes are rare.
 pub fn is_front_due(rows: &Keyspace) -> bool {
     let version = rows.tree.current_version();
     let ingested = version.l0();
@@ -144,19 +149,21 @@ pub fn is_front_due(rows: &Keyspace) -> bool {
         && table_bytes(rows) > 2 * FRONT_BYTES + ingested.size()
 }
 
-/// Compacts the ingestions into a small level in front of the others, and the excess of that into the next.
+/// Compacts level 0 into the small front level, and moves that level's excess into the next one.
 pub fn compact_front(database: &Database, rows: &Keyspace, moments: &Moments) -> fjall::Result<()> {
     let strategy = Leveled::default()
         .with_l0_threshold(FRONT_TABLES)
         .with_table_target_size(FRONT_TABLE_BYTES)
         .with_level_ratio_policy(FRONT_RATIOS.to_vec());
     compact_by(strategy, database, rows, moments)?;
-    // The engine tries once for each ingestion, and has given up where it found the levels busy.
+    // The engine attempts one compaction for each ingestion, and skips it if the levels are busy. Make up for
+    // that.
     rows.tree.compact(rows.config.compaction_strategy.clone(), moments.earliest(database))?;
     Ok(())
 }
 
-/// The strategy chooses its tables under the engine's lock, so it may run beside the engine's own.
+/// Compacts with `strategy` until it has nothing to do, at most `STEPS_MAX` times. The strategy picks its
+/// tables under the engine's lock, so this can run alongside the engine's own compactions.
 fn compact_by(
     strategy: Leveled,
     database: &Database,
@@ -174,9 +181,8 @@ fn compact_by(
     Ok(())
 }
 
-/// Removes the files that are not needed any more. The first compaction of nothing ends the versions before
-/// it and takes the dead files of values out of the manifest, the second ends the version that still had
-/// them.
+/// Removes obsolete files by running two empty compactions. The first drops the old manifest versions and
+/// takes dead blob files out of the manifest. The second drops the version that still listed those files.
 pub fn release(database: &Database, rows: &Keyspace, moments: &Moments) -> fjall::Result<()> {
     for _ in 0..2 {
         let nothing = Arc::new(PullDown(EMPTY_LEVELS.0, EMPTY_LEVELS.1));

@@ -1,6 +1,6 @@
-//! The store against a map: whatever is committed, frozen, half ingested, snapshotted, installed, dropped and
-//! opened again, what is read is the state after one commit, and after a restart it is none before the last
-//! that was durable.
+//! Tests the store against a map, with random commits, partial ingestions, snapshots, installs, drops and
+//! restarts. Every read must see the state after one commit. After a restart, that commit must not be older
+//! than the last durable one.
 
 use std::collections::BTreeMap;
 
@@ -18,12 +18,12 @@ const TABLETS: u16 = 2;
 
 #[derive(Debug, Clone)]
 enum Step {
-    /// Of a tablet: rows, and the length of their value; none removes.
+    /// Commits rows to a tablet. Each row has the length of its value, or `None` to remove it.
     Commit(u16, Vec<(u8, Option<u16>)>),
     Ingest(u8),
     Snapshot(u16),
     Install(u16, Vec<u8>),
-    /// As after a crash: what is under way is lost.
+    /// Reopens the store as after a crash, which loses all work in progress.
     Reopen,
     Drop(u16),
 }
@@ -44,7 +44,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 1..80)
 }
 
-/// A tablet and all that it has been: `states[n]` after commit n.
+/// A tablet with its history. `states[n]` is the state after commit n.
 struct Known {
     store: TabletStore,
     states: Vec<Model>,

@@ -1,10 +1,10 @@
-//! Moves values that lie apart from their keys: the living ones of a stretch of keys are ingested again as
-//! they are, side by side in a new file, so that the files that they were in have no living value left and
-//! go.
+//! Collects garbage in blob files, which hold large values separately from their keys. Each step ingests the
+//! live values of one key range again, unchanged, into new files. The old files then have no live value left
+//! and can be deleted.
 //!
-//! *Invariant:* nobody else ingests from reading the rows until they are registered (`Turn`): older rows
-//! would lie over newer ones. Nothing but the place of the rows changes, so a crash at any point loses
-//! nothing.
+//! *Invariant:* the ingestion lock ([`Turn`]) is held from reading the rows until they are registered.
+//! Otherwise older rows could be written over newer ones. Only the location of rows changes, so a crash at
+//! any point loses nothing.
 
 use bytes::Bytes;
 use dkc_base::mutant;
@@ -15,37 +15,38 @@ use crate::incarnation::PREFIX_BYTES;
 use crate::ingest::Turn;
 use crate::{Shared, Storage, StorageError};
 
-/// Values from here on lie apart from their keys, in files that a compaction of the keys does not copy. With
-/// values of 1,000 bytes over 5 M keys half as much is written as from 4096 bytes on, and a read takes half
-/// the processor time; a scan takes 1.5 times as much. A store keeps the border that it was made with.
+/// Values of at least this size go into blob files, which a compaction of the keys does not copy. A store
+/// keeps the threshold that it was created with.
+///
+/// With 5 million values of 1,000 bytes, separation halves both the bytes written and the processor time of a
+/// read. A scan takes 1.5 times as much processor time.
 pub const SEPARATE_FROM_BYTES: u32 = if cfg!(feature = "simulation") { 1 } else { 512 };
-/// Tests of space have a sixteenth of everything, so that they take seconds.
+/// The factor by which unit tests scale down all sizes, so that the space tests take only seconds.
 pub const SMALLER: u64 = if cfg!(test) { 16 } else { 1 };
-/// Of one step. An ingestion of new rows waits for no more than this.
+/// The bytes of values that one step moves. This bounds how long a step delays the ingestion of new rows.
 pub const STEP_BYTES: u64 = if cfg!(feature = "simulation") { 1 << 10 } else { (32 << 20) / SMALLER };
-/// Rows that a step looks at, most of which may be small.
+/// The most rows that one step examines. Many of them may be too small to be moved.
 const STEP_ROWS: usize = 200_000;
-/// What is handed to the engine at once.
+/// The bytes of values that are passed to the engine in one write.
 const PIECE_BYTES: usize = 1 << 20;
-/// Behind every key.
+/// A key that sorts after every stored key.
 const END: [u8; PREFIX_BYTES] = [0xFF; PREFIX_BYTES];
 
-/// What a step has written.
+/// The result of writing one step's values.
 struct StepOutput {
-    /// Not registered yet.
+    /// The unfinished ingestion, or `None` if there was no value to move.
     ingestion: Option<Box<dyn Ingestion>>,
     bytes: u64,
-    /// The next step goes on behind this key; `None` after the last one.
+    /// The key after which the next step continues, or `None` if this step reached the end.
     last: Option<Vec<u8>>,
 }
 
 impl Storage {
-    /// Moves some of the values behind the last that has moved. Gives the turn back, unless the runtime is
-    /// shutting down.
+    /// Moves the next batch of values. Returns the ingestion lock, unless the runtime is shutting down.
     pub(super) async fn move_values(&self, turn: Option<Turn>) -> Result<Option<Turn>, StorageError> {
         let turn = turn.filter(|_| !mutant::is_active(Mutant::ValuesMovedOutOfTurn));
         let shared = self.shared.clone();
-        // The turn goes with each step, which is not over when somebody drops this future.
+        // The blocking task owns the lock, because the task keeps running if this future is dropped.
         let writing = dkc_platform::task::spawn_blocking(move || (shared.write_again(), turn));
         let Ok((written, turn)) = writing.await else { return Ok(None) };
         let StepOutput { ingestion, bytes, last } = written?;
@@ -62,7 +63,7 @@ impl Storage {
 
 impl Shared {
     fn write_again(&self) -> Result<StepOutput, StorageError> {
-        // The smallest key behind another one is that with a zero byte.
+        // Appending a zero byte gives the next larger key.
         let from = self.reclaiming.lock().after().map_or_else(Vec::new, |after| [after, &[0]].concat());
         let (mut writer, mut bytes, mut looked_at, mut last) = (Writer::default(), 0, 0, Vec::new());
         let mut written = Ok(());
@@ -75,7 +76,7 @@ impl Shared {
             looked_at += 1;
             last.clear();
             last.extend_from_slice(key);
-            // What nobody keeps goes with the next compaction.
+            // Skip abandoned rows, which the next compaction removes.
             if value.len() >= SEPARATE_FROM_BYTES as usize && self.incarnations.is_kept(key) {
                 bytes += value.len() as u64;
                 written = writer.add(self, key, value);
@@ -87,7 +88,7 @@ impl Shared {
     }
 }
 
-/// Begins an ingestion with the first rows that there are.
+/// Buffers rows for an ingestion, which it starts only when there are rows to write.
 #[derive(Default)]
 struct Writer {
     ingestion: Option<Box<dyn Ingestion>>,

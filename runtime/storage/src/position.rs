@@ -1,11 +1,11 @@
-//! How far a group's state is.
+//! Defines the position that a group's state has reached.
 
 use bytes::Bytes;
 
-/// What has been applied to a group.
+/// The applied position and membership of a group. Both are opaque bytes from the Raft layer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Position {
-    /// Counts the commits, so that a loss is noticed.
+    /// The number of commits so far. Comparing it with the catalog detects lost data.
     pub commits: u64,
     pub applied: Option<Bytes>,
     pub membership: Option<Bytes>,

@@ -1,12 +1,16 @@
-//! Gives the disk back what was overwritten, deleted or has expired. The engine drops an old row when a
-//! compaction brings it together with a newer one, and a file of separated values when the last of them is
-//! dead. For a small state both come late, and with random writes such a file keeps some living values for
-//! ten rounds over all keys. So when the files have grown to a multiple of what lives, the tables are merged;
-//! and if that does not do, the living values move into new files, a stretch of keys at a time, until it does
-//! (`moving`). Tables are also merged when they hold many tombstones (`dead_entries`).
+//! Frees the disk space of rows that were overwritten, deleted or expired.
 //!
-//! *Invariant:* one short task at a time, with pauses between them; none while an older moment is read, whose
-//! files would stay anyway, and none on a disk that has no room for it.
+//! The engine drops an old row only when a compaction meets it together with a newer version. It deletes a
+//! blob file only when all its values are dead. In a small store both happen late, and under random writes a
+//! blob file keeps some live values until all keys have been rewritten about ten times.
+//!
+//! So a reclaim run starts when the files have grown to a multiple of the live data. It first merges the
+//! tables. If that is not enough, it moves live values into new blob files, one key range at a time
+//! (`moving.rs`). Tables are also merged when they hold many tombstones (`dead_entries.rs`).
+//!
+//! *Invariant:* only one short task runs at a time, and the caller can pause between tasks. No task starts
+//! while a snapshot is open, because the snapshot would keep the old files. No task starts on a disk that has
+//! no room for it.
 
 use std::sync::atomic::Ordering;
 
@@ -15,60 +19,65 @@ use crate::ingest::{MANIFEST_ROOM_BYTES, Turn};
 use crate::moving::{SMALLER, STEP_BYTES};
 use crate::{Storage, StorageError};
 
-/// A run begins when the files have so many percent of what lives, and some more that does not matter; and it
-/// ends at so many.
+/// A run starts when the files exceed this percentage of the live data, plus `SPARED_BYTES`.
 const BEGIN_PERCENT: u64 = 175;
+/// A run ends when the files have shrunk to this percentage of the live data.
 const END_PERCENT: u64 = 160;
+/// An amount of wasted space that is too small to be worth a run.
 const SPARED_BYTES: u64 = if cfg!(feature = "simulation") { 1 << 10 } else { (16 << 20) / SMALLER };
-/// From here on it does not pause, nor step back behind everything else.
+/// Above this percentage, a run continues without pauses and at normal priority.
 const URGENT_PERCENT: u64 = 200;
-/// Tables are merged whenever such a part of what lives has moved: until then it lies there twice.
+/// Tables are merged each time this fraction (1/n) of the live data has moved. Until then, the moved values
+/// take up space twice.
 const PARTS: u64 = 4;
-/// So many times over all keys, and what is still there is needed: rows have a size beside that of their
-/// records.
+/// A run gives up after this many passes over all keys. The remaining excess is overhead, because a row takes
+/// more space than the live data counts for it.
 const ROUNDS_MAX: u8 = 2;
-/// Moving does not help if values have less than this part of the files.
+/// Moving values is pointless if blob files make up less than this fraction (1/n) of all files.
 const VALUES_PART: u64 = 4;
-/// Free space that is left for everything else.
+/// The free space that reclaiming leaves for other writers.
 const ROOM_KEPT_BYTES: u64 = 64 << 20;
-/// With less room than a task needs and this, the disk is as good as full: a sixth of waste is worth a run.
+/// The disk counts as nearly full if it has less than this much free space beyond a task's needs. A run then
+/// starts as soon as about a sixth is wasted.
 const PRESSED_BYTES: u64 = 256 << 20;
 
-/// Tables of up to so many bytes in all are merged into one level at once, which takes a second or so.
+/// Tables up to this total size are merged into one level in a single compaction, which takes about a second.
 pub const MERGED_AT_ONCE_BYTES: u64 = 128 << 20;
-/// A merge writes no more at once: the engine takes fifty tables at most.
+/// The most that one merge writes at once, because the engine compacts at most fifty tables together.
 const MERGE_BYTES_MAX: u64 = 50 * (64 << 20);
 
-/// What a call of `reclaim` has come to.
+/// The outcome of one call of [`Storage::reclaim`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reclaimed {
     /// There is nothing to do for now.
     Enough,
-    /// There is more; the disk may rest meanwhile unless that is urgent.
+    /// A task ran, and more work may remain. The caller should pause before the next call, unless `is_urgent`
+    /// is true.
     Some { is_urgent: bool },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Task {
-    /// Brings rows together with what replaced them.
+    /// Compacts tables, so that replaced and deleted rows are dropped.
     Merge,
-    /// Moves some living values out of the files that they are in.
+    /// Moves some live values into new blob files.
     Move,
 }
 
-/// How far a run is.
+/// The progress of a reclaim run.
 #[derive(Debug, Default)]
 pub struct Run {
     is_on: bool,
-    /// Moved since the last merge; `None` if nothing was.
+    /// The bytes moved since the last merge, or `None` if no move has run since.
     moved_bytes: Option<u64>,
-    /// So much moves before the next one.
+    /// The bytes to move before the next merge.
     part_bytes: u64,
-    /// Where values move next: behind this key.
+    /// The key after which the next move starts.
     after: Option<Vec<u8>>,
-    /// How often the end of all keys was reached.
+    /// The number of times that moving has reached the last key.
     rounds: u8,
-    /// What the files still had, in percent of what lives, when a run had done all it could.
+    /// The size of the files, in percent of the live data, that a run could not reduce further. The next run
+    /// starts only at a quarter more than this.
     needed_percent: Option<u64>,
 }
 
@@ -82,7 +91,7 @@ impl Run {
         self.is_on || sizes.files_bytes > part_of(live_bytes, percent) + SPARED_BYTES
     }
 
-    /// Whether more has to be done, and what.
+    /// Returns the next task, or `None` if the run is over.
     fn next(&mut self, live_bytes: u64, sizes: Sizes, room_bytes: u64) -> Option<Task> {
         let percent = sizes.files_bytes.saturating_mul(100) / live_bytes.max(1);
         self.needed_percent = self.needed_percent.map(|needed_percent| needed_percent.min(percent));
@@ -108,17 +117,18 @@ impl Run {
         self.moved_bytes.is_some_and(|moved_bytes| is_part(moved_bytes) || self.rounds >= ROUNDS_MAX)
     }
 
-    /// There are new rows, and so perhaps more to reclaim.
+    /// Resets the count of passes, because newly ingested rows may have left more to reclaim.
     pub fn ingested(&mut self) {
         self.rounds = 0;
     }
 
-    /// Where the next step begins.
+    /// Returns the key after which the next move starts.
     pub fn after(&self) -> Option<&[u8]> {
         self.after.as_deref()
     }
 
-    /// Values of so many bytes have moved, up to this key or to the end.
+    /// Records that a step has moved `bytes` of values up to the key `last`, or up to the end if that is
+    /// `None`.
     pub fn moved(&mut self, bytes: u64, last: Option<Vec<u8>>) {
         self.rounds += u8::from(last.is_none());
         self.after = last;
@@ -126,7 +136,7 @@ impl Run {
     }
 }
 
-/// What is to be done, and why.
+/// The next task, with the measurements that led to it.
 #[derive(Debug, Clone, Copy)]
 struct Chosen {
     task: Task,
@@ -135,8 +145,8 @@ struct Chosen {
 }
 
 impl Storage {
-    /// Does one task, if the files have grown too far beyond what lives or hold too many tombstones. For one
-    /// caller.
+    /// Runs one task if the files are much larger than `live_bytes`, or hold too many tombstones. Only one
+    /// task may call this at a time.
     pub async fn reclaim(&self, live_bytes: u64) -> Result<Reclaimed, StorageError> {
         let mut turn = None;
         loop {
@@ -153,7 +163,8 @@ impl Storage {
             let Ok(chosen) = choosing.await else { return Ok(Reclaimed::Enough) };
             let Some(Chosen { task, sizes, is_urgent }) = chosen? else { return Ok(Reclaimed::Enough) };
             let since = tokio::time::Instant::now();
-            // The next ingestion waits for a short merge: writers of a small state would always be ahead.
+            // Make the next ingestion wait for a short merge. Otherwise the writers of a small store would
+            // create garbage faster than it is reclaimed.
             let is_short = sizes.tables_bytes <= MERGED_AT_ONCE_BYTES;
             if turn.is_none() && (is_short || task == Task::Move) {
                 turn = Some(self.shared.turn.clone().lock_owned().await);
@@ -189,7 +200,7 @@ impl Storage {
         Ok(())
     }
 
-    /// The free space that a task may need, as of the last look at the files.
+    /// Returns the free space that a task may need, based on the last measurement of the files.
     pub fn reclaim_room_bytes(&self) -> u64 {
         self.shared.tables_bytes.load(Ordering::Relaxed).clamp(2 * STEP_BYTES, MERGE_BYTES_MAX)
     }
@@ -206,7 +217,7 @@ impl Storage {
         if has_room { self.shared.engine.compact_early() } else { Ok(()) }
     }
 
-    /// A merge that frees little space, but removes dead entries from the way of scans.
+    /// Chooses a merge if dead entries slow down scans, even though the merge frees little space.
     fn choose_for_scans(&self) -> Result<Option<Chosen>, StorageError> {
         let engine = &self.shared.engine;
         let is_due = self.shared.dead_entries.is_merge_due(engine.entry_counts())
@@ -281,11 +292,11 @@ mod tests {
 
     #[test]
     fn what_does_not_go_is_not_tried_for_again_until_there_is_more() {
-        // Small rows, which are in tables: merged once.
+        // Small rows are stored in tables, so one merge is all that can be done.
         let mut small = Run::default();
         assert_eq!(small.next(LIVE_BYTES, sizes(300, 0), ROOM_BYTES), Some(Task::Merge));
         assert_eq!(small.next(LIVE_BYTES, sizes(300, 0), ROOM_BYTES), None);
-        // Values: moved twice, unless new ones come meanwhile.
+        // Large values are moved in two passes, unless new rows arrive meanwhile.
         let mut large = Run::default();
         let next = |run: &mut Run| run.next(LIVE_BYTES, sizes(300, 2 * LIVE_BYTES), ROOM_BYTES);
         assert_eq!(next(&mut large), Some(Task::Merge));
@@ -299,7 +310,7 @@ mod tests {
         assert_eq!(next(&mut large), None);
         for run in [&mut small, &mut large] {
             assert!(!is_due(run, 370) && is_due(run, 380));
-            // As soon as it was less, less is expected.
+            // Once the files were smaller, the threshold drops too.
             run.is_on = true;
             run.next(LIVE_BYTES, sizes(150, 0), ROOM_BYTES);
             assert!(is_due(run, 190));

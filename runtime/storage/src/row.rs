@@ -1,19 +1,19 @@
-//! Which rows may be stored, and the storage's own: the applied position and the membership of a group,
-//! behind all others of their incarnation.
+//! Checks which rows may be stored, and defines the store's own rows. These hold a group's applied position
+//! and membership, and sort after all other rows of their incarnation.
 
 use bytes::Bytes;
 
 use crate::StorageError;
 use crate::incarnation::PREFIX_BYTES;
 
-/// Rows of the storage itself begin with this byte, which `dkc_tablet` does not use.
+/// The first byte of the store's own rows. [`dkc_tablet`] does not use this kind.
 pub const SYSTEM_KIND: u8 = 0xFF;
 pub const APPLIED_ROW: &[u8] = &[SYSTEM_KIND, b'a'];
 pub const MEMBERSHIP_ROW: &[u8] = &[SYSTEM_KIND, b'm'];
-/// The engine's limit on a key, less the incarnation in front.
+/// The longest row key, which is the engine's key limit minus the incarnation prefix.
 pub const ROW_MAX_BYTES: usize = u16::MAX as usize - PREFIX_BYTES;
 
-/// What the engine would end the process for.
+/// Rejects rows that are empty, use the store's own kind, or are so large that the engine would panic.
 pub fn check_row(row: &[u8], value: Option<&Bytes>) -> Result<(), StorageError> {
     match row.first() {
         None => Err(StorageError::BadRow("its key is empty")),
@@ -26,7 +26,8 @@ pub fn check_row(row: &[u8], value: Option<&Bytes>) -> Result<(), StorageError> 
     }
 }
 
-/// The applied row: how many commits there were (8 bytes, little endian), then the caller's position.
+/// Encodes the value of the applied row: the number of commits (8 bytes, little endian), then the caller's
+/// position.
 pub fn encode_applied(commits: u64, applied: &[u8]) -> Bytes {
     Bytes::from([&commits.to_le_bytes(), applied].concat())
 }

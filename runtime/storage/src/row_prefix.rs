@@ -1,6 +1,6 @@
-//! Where the rows of a group lie: under one incarnation, or, after a split, the rows of its slots under one
-//! that it shares with the tablets that it was one with, and its own (clock, counters, sessions, position)
-//! under one of its own.
+//! Maps a group's rows to engine keys. Normally all rows are under one incarnation. After a split, the rows
+//! of its slots stay in an incarnation that it shares with the other tablets of the split. A new tablet keeps
+//! its private rows (clock, counters, sessions, position) in an incarnation of its own.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -14,26 +14,27 @@ use crate::position::Position;
 use crate::row::{APPLIED_ROW, MEMBERSHIP_ROW, SYSTEM_KIND, encode_applied};
 use crate::{StorageError, incarnation};
 
-/// Kinds of rows that belong to slots.
+/// The row kinds `FIRST_OF_SLOTS..BEHIND_SLOTS` belong to slots. All other kinds are private to a group.
 const FIRST_OF_SLOTS: u8 = KIND_EXPIRY;
 const BEHIND_SLOTS: u8 = KIND_GARBAGE + 1;
 
-/// While it is held, the rows stay.
+/// The incarnations that hold a group's rows. Compaction keeps those rows for as long as this value exists.
 #[derive(Clone)]
 pub struct Home {
     own: Arc<Incarnation>,
-    /// Of the rows of slots; the same unless they are shared.
+    /// The incarnation with the rows of the group's slots. It is the same as `own` unless those rows are
+    /// shared.
     slots: Arc<Incarnation>,
 }
 
-/// As the catalog has it.
+/// The catalog's record of a tablet's slots within a shared incarnation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SharedRows {
     pub incarnation: u64,
     pub slots: RangeInclusive<SlotId>,
 }
 
-/// One of the three stretches in which the rows of a group lie, in their order.
+/// A range of row kinds, `from..to`, within one incarnation. A group's rows consist of three such ranges.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stretch {
     pub incarnation: u64,
@@ -50,7 +51,8 @@ impl Home {
         Home { own, slots }
     }
 
-    /// Names the home among all that the group ever had.
+    /// Returns the group's own incarnation number, which distinguishes this state from its earlier and later
+    /// states.
     pub fn number(&self) -> u64 {
         self.own.number()
     }
@@ -59,7 +61,7 @@ impl Home {
         self.slots.number()
     }
 
-    /// The slots whose rows are shared with others.
+    /// Returns the group's slots and their incarnation, if it holds only a part of that incarnation.
     pub fn shared_rows(&self) -> Option<SharedRows> {
         match self.slots.part() {
             Part::Slots(slots) => Some(SharedRows { incarnation: self.slots.number(), slots: slots.clone() }),
@@ -79,7 +81,7 @@ impl Home {
         self.slots.forget();
     }
 
-    /// The rows of a position. They come behind all others of their incarnation.
+    /// Returns the rows that store `position`. They sort after all other rows of their incarnation.
     pub fn position_rows(&self, position: &Position) -> Vec<IngestedRow> {
         let Some(applied) = &position.applied else { return Vec::new() };
         let mut rows = vec![(self.key(APPLIED_ROW), Some(encode_applied(position.commits, applied)))];
@@ -88,6 +90,8 @@ impl Home {
         rows
     }
 
+    /// Returns the group's key ranges in row order: private rows, rows of slots, and the remaining private
+    /// rows.
     pub fn stretches(&self) -> [Stretch; 3] {
         let (own, slots) = (self.own.number(), self.slots.number());
         [
@@ -97,7 +101,7 @@ impl Home {
         ]
     }
 
-    /// The engine's entries for the rows `from..to`, in order, without the storage's own rows.
+    /// Visits the engine's entries for the rows `from..to`, in order, without the store's own rows.
     pub fn scan(
         &self,
         engine: &dyn View,
@@ -123,7 +127,7 @@ impl Home {
 }
 
 impl Stretch {
-    /// Whether the row lies in it, if it is one of the group.
+    /// Returns whether a row of the group belongs to this range.
     pub fn holds(&self, row: &[u8]) -> bool {
         row.first().is_some_and(|kind| (self.from..self.to).contains(kind))
     }

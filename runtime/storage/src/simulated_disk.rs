@@ -1,6 +1,5 @@
-//! The state store's engine on a simulated disk: an ordered map that an ingestion changes in one step.
-//! Everything above it is the daemon's own code: freezing, the steps of an ingestion, reading, installing and
-//! the catalog.
+//! Implements the engine on a simulated disk, as an ordered map that an ingestion changes in one step.
+//! Freezing, ingesting, reading, installing and the catalog all use the daemon's real code on top of it.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -42,7 +41,7 @@ pub fn open(
     Ok(Arc::new(Simulated { process, disk, incarnations, replaced_bytes: Arc::default() }))
 }
 
-/// Whether a disk has rows of a group, with their position.
+/// Returns whether the disk has an ingested position for the group.
 pub fn has_position_of(state: &StateDisk, group: GroupId) -> bool {
     let catalog = state.catalog.as_deref().map(|text| Catalog::parse(text, Path::new("catalog")));
     let Some(Ok(catalog)) = catalog else { return false };
@@ -55,7 +54,7 @@ struct Simulated {
     process: Arc<Process>,
     disk: Arc<Disk>,
     incarnations: Arc<Incarnations>,
-    /// What was replaced and would still lie in files.
+    /// The bytes of replaced values that a real engine would still have in its files.
     replaced_bytes: Arc<AtomicU64>,
 }
 
@@ -132,7 +131,7 @@ impl Engine for Simulated {
         false
     }
 
-    /// Removes half of what was replaced: values have to move for the rest.
+    /// Frees only half of the replaced bytes, so that the store also has to move values.
     fn merge(&self, _: bool) -> Result<(), StorageError> {
         if self.process.is_alive() {
             let mut disk = self.disk.lock();

@@ -1,5 +1,5 @@
-//! The state of a group at one moment, read while commits, freezing and ingestions go on; and how rows in
-//! memory and rows of the engine become one.
+//! Provides snapshots of a group's state, which stay readable while commits and ingestions continue. Also
+//! implements the scan that merges rows in memory with the rows of the engine.
 
 use std::ops::{Bound, RangeInclusive};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::position::Position;
 use crate::row::SYSTEM_KIND;
 use crate::row_prefix::Home;
 
-/// Memory that a chunk takes at once.
+/// The limit on the buffer size that is reserved for a chunk in advance.
 const RESERVED_MAX_BYTES: usize = 1 << 20;
 
 /// The state of a group at one applied position. Cheap to clone.
@@ -26,7 +26,7 @@ pub struct TabletSnapshot {
 }
 
 struct Inner {
-    /// While it is held its rows stay, whatever becomes of the group.
+    /// Keeps the rows from being removed, even if the group is dropped or replaced.
     home: Home,
     layers: Vec<Arc<Layer>>,
     view: Box<dyn View>,
@@ -37,7 +37,8 @@ struct Inner {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Chunk {
     pub rows: Vec<(Bytes, Bytes)>,
-    /// Give this to `TabletSnapshot::chunk` for the next piece; `None` after the last one.
+    /// The `after` argument for the next call of [`TabletSnapshot::chunk`], or `None` if this is the last
+    /// chunk.
     pub next: Option<Bytes>,
 }
 
@@ -59,17 +60,19 @@ impl TabletSnapshot {
         self.inner.position.membership.clone()
     }
 
-    /// The rows behind `after` (from the beginning with `None`): as many as reach `bytes_max`, at least one.
-    /// With `slots`, no rows of other slots. The storage's own rows are not among them.
+    /// Returns the rows after `after`, or from the start if it is `None`. The chunk ends with the row that
+    /// brings its size to `bytes_max`.
+    ///
+    /// If `slots` is given, rows of other slots are left out. The store's own rows are never included.
     pub fn chunk(
         &self,
         after: Option<&[u8]>,
         bytes_max: usize,
         slots: Option<RangeInclusive<SlotId>>,
     ) -> Result<Chunk, StorageError> {
-        // All rows lie in one piece of memory.
+        // All rows of the chunk share one buffer.
         let (mut bytes, mut ends, mut is_full) = (BytesMut::new(), Vec::new(), false);
-        // The smallest row behind `after` is `after` with a zero byte.
+        // Appending a zero byte gives the next larger row key.
         let from = after.map_or_else(Vec::new, |after| [after, &[0]].concat());
         OwnRows::new(self, slots).scan(&from, &mut |row, value| {
             is_full = bytes.len() >= bytes_max;
@@ -77,7 +80,8 @@ impl TabletSnapshot {
                 return false;
             }
             if ends.is_empty() {
-                // The last row goes beyond `bytes_max`, and most have one size.
+                // Reserve one extra row, because the last row exceeds `bytes_max` and most rows have a
+                // similar size.
                 bytes.reserve(bytes_max.min(RESERVED_MAX_BYTES) + row.len() + value.len());
             }
             bytes.extend_from_slice(row);

@@ -1,5 +1,5 @@
-//! How much of the disk the state takes, beside what lives: whatever is written over and over, is deleted or
-//! has expired.
+//! Tests how much disk space the store uses compared with its live data, when rows are overwritten, deleted
+//! or expired.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -11,22 +11,22 @@ use dkc_tablet::{Changes, Rows};
 use crate::*;
 
 const TABLET: TabletId = TabletId(1);
-/// Files may have so many percent of what lives, at every moment, and what does not matter beside it.
+/// The limit on the size of the files at any time, in percent of the live data, plus a fixed allowance.
 const FILES_MAX_PERCENT: u64 = 250;
 const REST_BYTES: u64 = 1 << 20;
-/// An ingestion has such a part of all keys.
+/// One ingestion writes this fraction (1/n) of all keys.
 const GENERATIONS: u64 = 4;
 
-/// A tablet's rows, and what is written to it.
+/// A tablet under test, with the rows that were written to it.
 struct Load {
     storage: Storage,
     store: TabletStore,
     live: BTreeMap<Vec<u8>, u64>,
     random: u64,
-    /// Nothing in it can be compressed.
+    /// Incompressible bytes.
     noise: Bytes,
     commits: u64,
-    /// The most that was on the disk, in percent of what lived then.
+    /// The peak size of the files, in percent of the live data at that time.
     worst_percent: u64,
     directory: tempfile::TempDir,
 }
@@ -75,8 +75,8 @@ impl Load {
         self.noise.slice(from..from + bytes)
     }
 
-    /// Writes these keys, or removes those without a length, in one ingestion; then what the daemon does
-    /// afterwards.
+    /// Writes these keys in one ingestion, or removes those without a length. Then reclaims space as the
+    /// daemon does.
     async fn write(&mut self, keys: impl Iterator<Item = (u64, Option<usize>)>) {
         let mut changes = Changes::new();
         for (key, bytes) in keys {
@@ -115,7 +115,7 @@ impl Load {
         }
     }
 
-    /// All that lives is there, and nothing else.
+    /// Checks that the store has exactly the live rows.
     fn check(&self) {
         let mut found = 0;
         let view = self.store.snapshot().unwrap();
@@ -176,7 +176,7 @@ async fn few_keys_that_are_written_often_leave_no_trail() {
     assert!(load.worst_percent <= FILES_MAX_PERCENT, "{} %", load.worst_percent);
 }
 
-/// The tables that there are, with their sizes.
+/// Returns the current table files with their sizes.
 fn tables(directory: &Path) -> Vec<(PathBuf, u64)> {
     let files = |directory: &Path| std::fs::read_dir(directory).unwrap().map(Result::unwrap);
     files(&directory.join(database::ENGINE_DIRECTORY).join("keyspaces"))
@@ -185,7 +185,7 @@ fn tables(directory: &Path) -> Vec<(PathBuf, u64)> {
         .collect()
 }
 
-/// The engine by itself writes all rows anew for every eighth ingestion.
+/// Without early compaction, the engine rewrites all rows at every eighth ingestion.
 #[tokio::test]
 async fn small_ingestions_do_not_have_a_large_store_written_again_and_again() {
     const KEYS: u64 = 40_000;
@@ -194,7 +194,7 @@ async fn small_ingestions_do_not_have_a_large_store_written_again_and_again() {
     let mut seen: BTreeMap<PathBuf, u64> = tables(load.directory.path()).into_iter().collect();
     let store_bytes: u64 = seen.values().sum();
     for round in 0..70 {
-        // Another length each time, so that an older row is told from a newer one; and some go.
+        // Use a different length each time, to distinguish older rows from newer ones. Some rows are deleted.
         let chosen: Vec<u64> = (0..150).map(|_| load.random() % KEYS).collect();
         load.write(
             chosen.into_iter().map(|key| (key, (key % 7 != round % 7).then_some(300 + round as usize))),
@@ -211,7 +211,7 @@ async fn small_ingestions_do_not_have_a_large_store_written_again_and_again() {
     assert!(written_bytes < 3 * store_bytes, "{written_bytes} bytes written into a store of {store_bytes}");
 }
 
-/// What has expired is removed by a write, too.
+/// Expired rows are removed by ordinary writes too.
 #[tokio::test]
 async fn what_is_deleted_leaves_the_disk() {
     let mut load = Load::new();
@@ -227,7 +227,7 @@ async fn what_is_deleted_leaves_the_disk() {
     assert!(load.disk_bytes() <= REST_BYTES, "{} bytes for nothing", load.disk_bytes());
 }
 
-/// As a transfer to a new replica or a cut does.
+/// A transfer to a new replica and a backup both hold a snapshot like this.
 #[tokio::test]
 async fn an_older_moment_is_read_while_space_is_reclaimed_and_pauses_that() {
     let mut load = Load::new();
@@ -253,7 +253,7 @@ async fn an_older_moment_is_read_while_space_is_reclaimed_and_pauses_that() {
     assert!(disk <= live * FILES_MAX_PERCENT / 100, "{disk} bytes on the disk, {live} live");
 }
 
-/// The engine's own way to empty half-dead files would end the process.
+/// The engine's own rewriting of partly dead blob files would panic here.
 async fn check_half_dead_files(directory: &Path) {
     let storage = Storage::open(directory, StorageOptions::default()).unwrap();
     let stores = [TABLET, TabletId(2)].map(|tablet| storage.tablet(tablet).unwrap());
@@ -292,12 +292,12 @@ async fn a_tablet_goes_while_an_older_moment_is_read_in_a_store_of_an_earlier_re
     check_half_dead_files(directory.path()).await;
 }
 
-/// Says to the test binary, started again as a child, which directory to write in.
+/// The environment variable that passes the store's directory to the child process.
 const CHILD_DIRECTORY: &str = "DKCD_TEST_SPACE_DIRECTORY";
 const CHILD_KEYS: u64 = 500;
 const CHILD_VALUE_BYTES: usize = 2_000;
 
-/// All keys with a value of the commit.
+/// Returns all keys, with values that identify the commit.
 fn of_commit(noise: &Bytes, number: usize) -> Changes {
     let value = |key: u64| noise.slice(number * 100 + key as usize..).slice(..CHILD_VALUE_BYTES);
     (0..CHILD_KEYS).map(|key| (row(key), Some(value(key)))).collect()
@@ -307,7 +307,7 @@ fn applied(store: &TabletStore) -> usize {
     store.applied().map_or(0, |applied| String::from_utf8(applied.to_vec()).unwrap().parse().unwrap())
 }
 
-/// Not a test of its own: the other half of the next one.
+/// The body of the child process that the next test kills.
 #[tokio::test]
 async fn the_child_that_reclaims() {
     let Ok(directory) = std::env::var(CHILD_DIRECTORY) else { return };
@@ -336,7 +336,7 @@ fn kill_9_while_space_is_reclaimed_loses_nothing() {
             .spawn()
             .unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines().map(|line| line.unwrap());
-        // Each time it dies a little later, in the middle of what comes then.
+        // Kill the child a little later each time, in the middle of its next step.
         let mut ingested = 0;
         let mut reclaimed = 0;
         for line in lines {

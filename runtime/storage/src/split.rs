@@ -1,10 +1,10 @@
-//! The birth of a tablet by a split: the rows of its slots stay where they are, under the parent's
-//! incarnation; its own rows and its first position reach the disk in the same ingestion as the parent's
-//! position behind the split.
+//! Creates the state of a new tablet in a split. The rows of its slots stay where they are, under the
+//! parent's incarnation. Its private rows and its first position are written in the same ingestion as the
+//! parent's position after the split.
 //!
-//! *Invariant:* the new tablet is opened only once that ingestion is durable. A crash before it leaves the
-//! parent before the split, whose log entry is applied again; a crash after it finds both. Nothing in between
-//! can have voted or acknowledged.
+//! *Invariant:* the new tablet is opened only when that ingestion is durable, so it cannot vote or
+//! acknowledge earlier. After a crash before that point, the parent applies the split's log entry again.
+//! After a later crash, both tablets exist.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -22,17 +22,17 @@ use crate::position::Position;
 use crate::row_prefix::Home;
 use crate::{Shared, StorageError, TabletStore};
 
-/// A tablet that begins.
+/// The initial state of a tablet that a split creates.
 pub struct NewTablet {
     pub group: GroupId,
     pub slots: RangeInclusive<SlotId>,
-    /// Of the tablet itself.
+    /// The tablet's private rows, which belong to no slot.
     pub rows: Changes,
     pub applied: Bytes,
     pub membership: Bytes,
 }
 
-/// The same with its place, on its way to the disk.
+/// A new tablet that has its incarnation, but is not durable yet.
 pub struct Birth {
     pub group: GroupId,
     pub home: Home,
@@ -42,7 +42,8 @@ pub struct Birth {
 }
 
 impl Birth {
-    /// `None` if this node has a replica of that tablet already, or had one.
+    /// Allocates an incarnation for the new tablet and claims its slots. Returns `None` if this server
+    /// already has a replica of that tablet, or had one before.
     pub(super) fn begin(
         shared: &Arc<Shared>,
         parent: &Home,
@@ -68,17 +69,18 @@ impl Birth {
         Ok(Some(Arc::new(Birth { group, home, rows, position, shared: shared.clone() })))
     }
 
-    /// In the catalog before its rows are: from the ingestion on, the tablet is there.
+    /// Returns the tablet's catalog entry. The entry is written before the rows, so that the tablet exists as
+    /// soon as the ingestion is durable.
     pub(super) fn catalog_entry(&self, commits: u64) -> CatalogEntry {
         CatalogEntry { incarnation: self.home.number(), commits, rows: self.home.shared_rows() }
     }
 
-    /// Its rows are durable.
+    /// Opens the new tablet. Its rows must be durable.
     pub(super) fn store(&self) -> Result<TabletStore, StorageError> {
         TabletStore::open(self.shared.clone(), self.group, self.home.clone())
     }
 
-    /// The split has no effect here: a snapshot replaced the parent.
+    /// Abandons the new tablet, because the parent was replaced by a snapshot or dropped.
     pub(super) fn give_up(&self) {
         self.home.forget();
         self.shared.being_born.lock().remove(&self.group);

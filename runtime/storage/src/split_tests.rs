@@ -1,5 +1,5 @@
-//! Splits in the state store: both tablets read their rows before and after the ingestion, across a crash at
-//! any step of it and across a second split; what is given up goes with compaction.
+//! Tests splits in the state store. Both tablets must read their rows before and after the ingestion, across
+//! a crash at any step and across a second split. Compaction must remove the rows that no tablet claims.
 
 use bytes::Bytes;
 use dkc_cluster::ring::SlotId;
@@ -72,7 +72,7 @@ fn want(system: &str, from: u8, to: u8, value: &str) -> String {
         .join(" ")
 }
 
-/// So many steps of an ingestion; true if it has ended.
+/// Runs the given number of steps of an ingestion. Returns true if it has ended.
 fn steps(storage: &Storage, count: usize) -> bool {
     storage.forget_ended().unwrap();
     let turn = storage.shared.turn.clone().try_lock_owned().unwrap();
@@ -113,7 +113,7 @@ fn both_tablets_have_their_rows_in_memory_on_disk_and_after_reopening() {
     let upper = "born 10=b 11=b 12=b 13=b 14=b 15=a 16=a 17=a 18=a 19=a";
     let lower = "c 0=c 1=c 2=c 3=a 4=a 5=b 6=b 7=b 8=b 9=b";
     assert_eq!((parent_seen(&storage), child_seen(&storage)), (lower.into(), upper.into()));
-    // Both write into the place that they share, in one generation.
+    // Both tablets write into their shared incarnation, in one generation.
     let snapshot = child.snapshot().unwrap();
     store.commit(rows_of(0, CUT, "d"), text("at 4"), None).unwrap();
     child.commit(rows_of(CUT, SLOTS_HERE, "e"), text("second"), None).unwrap();
@@ -154,7 +154,7 @@ fn a_crash_at_any_step_of_the_ingestion_finds_one_tablet_or_two() {
             split(&store);
             ingest(&storage);
         }
-        // What a crash between the two left undone.
+        // A crash may have left the parent with a claim on the slots of the child.
         store.keep_slots(slots(0, CUT - 1)).unwrap();
         assert_eq!(parent_seen(&storage), want("split", 0, CUT, "a"));
         assert_eq!(child_seen(&storage), want("born", CUT, SLOTS_HERE, "a"));

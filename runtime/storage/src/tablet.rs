@@ -1,9 +1,11 @@
-//! The state of one group: its rows, what was applied last, and its membership.
+//! Commits to and reads from the state of one group, which consists of its rows, its applied position and its
+//! membership.
 //!
-//! *Invariant (D5):* rows, applied position and membership change in memory under one lock, are frozen under
-//! that lock, and reach the disk in one ingestion (`ingest`).
-//! *Invariant:* one task commits; any number of others read, each from a snapshot, and see whole batches
-//! only.
+//! *Invariant (D5):* rows, applied position and membership change in memory under one lock. They are frozen
+//! under that lock, and reach the disk in one ingestion (`ingest.rs`).
+//!
+//! *Invariant:* only one task commits. Other tasks read from snapshots, or the caller keeps them out during a
+//! commit, so they see only whole batches.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -38,23 +40,23 @@ struct Inner {
     group: GroupId,
     shared: Arc<Shared>,
     state: LongRwLock<State>,
-    /// Of rows of the engine. Taken after `state`, if both are.
+    /// The cache of rows that were read from the engine. Code that needs both locks takes `state` first.
     cache: Mutex<RowCache>,
     rows_visited: AtomicU64,
 }
 
 struct State {
-    /// `None` once the group is dropped.
+    /// The location of the group's rows, or `None` once the group is dropped.
     home: Option<Home>,
     memtable: Memtables,
     position: Position,
     durable: Position,
-    /// Of splits that were applied in this generation.
+    /// The effects of the splits that were applied in the growing generation.
     split: SplitHere,
 }
 
 impl TabletStore {
-    /// Opens what the engine has.
+    /// Opens the group's state as it was last ingested.
     pub(super) fn open(shared: Arc<Shared>, group: GroupId, home: Home) -> Result<TabletStore, StorageError> {
         let read = |row| shared.engine.get(&home.key(row));
         let (commits, applied) = match read(APPLIED_ROW)? {
@@ -80,15 +82,15 @@ impl TabletStore {
         self.inner.group
     }
 
-    /// The work of all reads of the newest rows so far: one for each point lookup and each scan, and one for
-    /// each row, tombstone or replaced version that a scan stepped over, in the memtable or in the engine.
-    /// Reads of snapshots are not counted.
+    /// Returns the total work of all reads of the newest rows. Each point lookup and each scan counts as one.
+    /// So does each row, tombstone or replaced version that a scan stepped over, in the memtable or in the
+    /// engine. Reads of snapshots are not counted.
     pub fn rows_visited(&self) -> u64 {
         self.inner.rows_visited.load(Ordering::Relaxed)
     }
 
-    /// Takes rows, applied position and (where given) membership in one step, in memory. A reader of the
-    /// newest rows must be kept out meanwhile.
+    /// Stores row changes, the applied position and optionally a new membership, in one step and only in
+    /// memory. The caller must keep readers of the newest rows out meanwhile.
     pub fn commit(
         &self,
         changes: Changes,
@@ -114,8 +116,11 @@ impl TabletStore {
         Ok(())
     }
 
-    /// The same for the split of a tablet, which keeps `slots`. The new tablet, if this node gets a replica
-    /// of it, is there once all this has been ingested, which happens at once.
+    /// Like [`TabletStore::commit`], for a split after which this tablet keeps only `slots`. Requests an
+    /// immediate ingestion.
+    ///
+    /// `new` is the new tablet, if this server gets a replica of it. It becomes available when that ingestion
+    /// is durable.
     pub fn commit_split(
         &self,
         changes: Changes,
@@ -151,7 +156,8 @@ impl TabletStore {
         self.inner.shared.budget.grow(growth);
     }
 
-    /// Log or state have such writes: from now on a release that does not know them refuses the directory.
+    /// Records in the catalog that the log or the state uses `feature`. From then on, a release that does not
+    /// know the feature refuses to open the directory.
     pub fn note_feature(&self, feature: Feature) -> Result<(), StorageError> {
         let shared = &self.inner.shared;
         let is_noted = shared.catalog.lock().feature >= feature;
@@ -162,11 +168,12 @@ impl TabletStore {
         }
     }
 
-    /// Gives up the rows of all other slots, if they are kept only for this group: what a crash in the middle
-    /// of a split left.
+    /// Releases this group's claim on all rows outside `slots`. A crash in the middle of a split can leave
+    /// the parent with a claim on the child's slots.
     pub fn keep_slots(&self, slots: RangeInclusive<SlotId>) -> Result<(), StorageError> {
         let is_wider = self.live(&self.read())?.shared_rows().is_none_or(|rows| rows.slots != slots);
-        // An own incarnation has no rows of others; a split that is not durable is not to be anticipated.
+        // An unshared incarnation has no rows of other tablets. A split that is not durable yet must not take
+        // effect early.
         let is_waiting = self.read().split.narrowed_to.is_some();
         if !is_wider || is_waiting || !self.is_shared()? {
             return Ok(());
@@ -184,7 +191,8 @@ impl TabletStore {
         })
     }
 
-    /// Whether tablets that came of this one lie under the same incarnation.
+    /// Returns whether another tablet has its slots in the same incarnation as this one, as a result of a
+    /// split.
     fn is_shared(&self) -> Result<bool, StorageError> {
         let number = self.live(&self.read())?.slots_number();
         let catalog = self.inner.shared.catalog.lock();
@@ -194,7 +202,8 @@ impl TabletStore {
             .any(|(_, entry)| entry.rows.as_ref().is_some_and(|rows| rows.incarnation == number)))
     }
 
-    /// From now on these slots are what it has in its incarnation, if that is still the same.
+    /// Restricts the group's claim on its rows to `slots`. Does nothing if the group no longer has
+    /// incarnation `number`.
     pub(super) fn narrow(&self, number: u64, slots: RangeInclusive<SlotId>) {
         let mut state = self.write();
         let Some(old) = state.home.take() else { return };
@@ -209,7 +218,8 @@ impl TabletStore {
         state.home = Some(Home::shared(own, data));
     }
 
-    /// Returns when more may be committed: not while two generations are full. Hold no lock meanwhile.
+    /// Waits until the memory budget allows more commits, which it does not while two generations are full.
+    /// Do not hold a lock while waiting.
     pub async fn room(&self) {
         self.inner.shared.budget.wait_for_room().await;
     }
@@ -222,13 +232,14 @@ impl TabletStore {
         self.read().position.membership.clone()
     }
 
-    /// The applied position that survives a power cut: the Raft log may be purged up to here.
+    /// Returns the applied position that survives a power cut. The Raft log may be purged up to this
+    /// position.
     pub fn durable_applied(&self) -> Option<Bytes> {
         self.read().durable.applied.clone()
     }
 
-    /// The current state, without copying it. The engine retains its rows while the snapshot exists, so do
-    /// not hold one for hours.
+    /// Returns a snapshot of the current state, without copying the rows. The engine cannot free replaced
+    /// rows while a snapshot exists, so do not hold one for hours.
     pub fn snapshot(&self) -> Result<TabletSnapshot, StorageError> {
         let mut state = self.write();
         let home = self.live(&state)?.clone();
@@ -252,8 +263,8 @@ impl TabletStore {
         self.live(&self.read()).cloned()
     }
 
-    /// Begins a new generation, if anything was committed since the last one: what was frozen, and its
-    /// memory.
+    /// Freezes the group's growing memtable. Returns the frozen rows and their memory in bytes, or `None` if
+    /// the group is dropped or has no commits that are not durable.
     pub(super) fn freeze(&self) -> Option<(Arc<Frozen>, u64)> {
         let mut state = self.write();
         let home = state.home.clone().filter(|_| state.position != state.durable)?;
@@ -262,10 +273,11 @@ impl TabletStore {
         Some((state.memtable.freeze(self.inner.group, home, position, split), bytes))
     }
 
-    /// Drops a frozen generation that the engine has. Its busy rows move into the cache.
+    /// Drops a frozen generation after it was ingested. Rows that were written repeatedly move into the
+    /// cache.
     pub(super) fn thaw(&self, frozen: &Arc<Frozen>) {
         for row in frozen.rewritten_rows() {
-            // The lock is taken for each row, so that commits go on meanwhile.
+            // Take the lock for each row, so that commits can continue meanwhile.
             let state = self.read();
             if let Some(value) = state.memtable.get_if_frozen(row) {
                 self.inner.cache.lock().keep(row, value.as_deref());
@@ -274,7 +286,8 @@ impl TabletStore {
         self.write().memtable.thaw(frozen);
     }
 
-    /// The Raft log may go up to what was frozen.
+    /// Records that `frozen` is durable, so that the Raft log may be purged up to its position. Does nothing
+    /// if a snapshot has replaced the state meanwhile.
     pub(super) fn durable(&self, frozen: &Frozen) {
         let mut state = self.write();
         if state.home.as_ref().is_some_and(|home| home.number() == frozen.home.number()) {
@@ -282,7 +295,7 @@ impl TabletStore {
         }
     }
 
-    /// Makes the rows of a finished install the state, in the catalog first: that is the one moment.
+    /// Makes the rows of a finished install the group's state. The write to the catalog is the commit point.
     pub(super) fn switch_to(&self, home: Home, position: Position) -> Result<(), StorageError> {
         let mut state = self.write();
         self.live(&state)?;
@@ -293,7 +306,8 @@ impl TabletStore {
         Ok(())
     }
 
-    /// Every handle answers `Dropped` from now on. The catalog does not name the group any more.
+    /// Discards the state, after which every handle returns [`StorageError::Dropped`]. The group must already
+    /// be removed from the catalog.
     pub(super) fn end(&self) {
         self.let_go(&mut self.write());
     }
@@ -306,7 +320,8 @@ impl TabletStore {
         state.home.take().into_iter().for_each(|old| old.forget());
     }
 
-    /// `before_engine` is called if the row is not in memory.
+    /// Reads a row. If neither the memtable nor the cache has it, calls `before_engine` and then reads from
+    /// the engine.
     pub(super) fn get_with(
         &self,
         row: &[u8],
@@ -326,8 +341,8 @@ impl TabletStore {
             }
         };
         before_engine()?;
-        // No task commits meanwhile, so the row can only have moved from memory into the engine: then it was
-        // here.
+        // The lock can be released here, because no task commits during this read. An ingestion cannot change
+        // the row either, since it only writes rows that were in the memtable.
         let value = self.inner.shared.engine.get(&key)?;
         self.inner.cache.lock().looked_up(changes, row, &value);
         Ok(value)
@@ -351,7 +366,8 @@ impl TabletStore {
     }
 }
 
-/// The newest rows, for the committing task and those it admits. All others read from a snapshot.
+/// Reads the newest rows. This is for the committing task, and for readers that are kept out during commits.
+/// All other readers must use a snapshot.
 impl Rows for TabletStore {
     type Error = StorageError;
 

@@ -1,10 +1,9 @@
-//! Migration of a directory of the previous release, which had a keyspace for each group: its rows are
-//! ingested under the incarnation of their group, the catalog of this release is written, and the old
-//! keyspaces are removed, at every opening that still finds one.
+//! Converts a directory from state format 1, which had a keyspace for each group. The rows are ingested under
+//! the incarnation of their group, and then the new catalog is written. `disk::open` removes the old
+//! keyspaces whenever it still finds any.
 //!
-//! *Invariant:* until the new catalog is written, the old state is untouched and the next start begins again.
-//! Afterwards the previous release refuses the directory, because it does not know the catalog's format
-//! version.
+//! *Invariant:* until the new catalog is written, the old state is untouched and the next start repeats the
+//! conversion. Afterwards a release that knows only format 1 refuses the directory.
 
 use std::path::Path;
 
@@ -16,8 +15,8 @@ use crate::{StorageError, StorageOptions, incarnation};
 
 const VERSION_BEFORE: &str = "1";
 
-/// The catalog of this release's format: `text` itself, unless it is of the one before. Any other is refused
-/// by whoever reads it.
+/// Converts the directory if the catalog `text` has format 1, and returns the new catalog's text. Returns any
+/// other `text` unchanged, and leaves it to the caller to reject an unknown format.
 pub fn take_over(directory: &Path, text: String, options: &StorageOptions) -> Result<String, StorageError> {
     if version_of(&text, directory)? != VERSION_BEFORE {
         return Ok(text);
@@ -25,7 +24,7 @@ pub fn take_over(directory: &Path, text: String, options: &StorageOptions) -> Re
     let catalog = Catalog::parse_any(&text, directory)?;
     tracing::info!(groups = catalog.groups.len(), "taking over the state of the release before");
     let database = open_database(directory, options, None)?;
-    // What an earlier try left.
+    // Remove the rows that an interrupted conversion left.
     remove_keyspaces(&database, |name| name == ROWS_KEYSPACE)?;
     copy_rows(&database, &catalog, directory)?;
     let text = catalog.render();

@@ -1,4 +1,4 @@
-//! The state store across reopening, `kill -9`, interrupted installs and damage.
+//! Tests the state store across reopening, `kill -9`, interrupted installs and damage.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -13,7 +13,7 @@ use crate::*;
 const TABLET: TabletId = TabletId(4);
 /// Rows that a test batch writes, all with the same number.
 const ROWS: u64 = 10;
-/// Says to the test binary, started again as a child, which directory to work in and what to do.
+/// The environment variables that pass the directory and the step to the child process.
 const CHILD_DIRECTORY: &str = "DKCD_TEST_STORAGE_DIRECTORY";
 const CHILD_STEP: &str = "DKCD_TEST_STORAGE_STEP";
 
@@ -29,7 +29,7 @@ fn numbered(number: u64) -> Changes {
     (0..ROWS).map(|row| (format!("row{row:02}").into_bytes(), Some(text(number)))).collect()
 }
 
-/// All the steps of an ingestion.
+/// Runs all steps of an ingestion.
 fn ingest(storage: &Storage) {
     storage.forget_ended().unwrap();
     let turn = storage.shared.turn.clone().try_lock_owned().unwrap();
@@ -74,7 +74,7 @@ fn rows_position_and_membership_are_there_after_reopening() {
     let storage = open(directory.path());
     assert_eq!(storage.tablets(), [TABLET]);
     let store = storage.tablet(TABLET).unwrap();
-    // What was not ingested is for the log to bring back.
+    // The Raft log restores the commits that were not ingested.
     assert_eq!((store.applied(), store.membership()), (Some(text("at 2")), Some(text("members"))));
     assert_eq!(dump(&store), want(1).replace("row03=1 ", ""));
     assert_eq!((store.get(b"x").unwrap(), store.get(b"row04").unwrap()), (None, Some(text(1))));
@@ -208,7 +208,7 @@ fn an_install_replaces_the_state_when_it_is_finished_and_not_before() {
     ingest(&storage);
     assert_eq!(dump(&before), want(2));
     drop((before, store));
-    // The rows before, and those of the two that were given up, are in no table any more.
+    // No table contains the earlier rows, or the rows of the two abandoned installs.
     ingest(&storage);
     let mut incarnations = std::collections::BTreeSet::new();
     storage
@@ -229,7 +229,7 @@ fn an_install_replaces_the_state_when_it_is_finished_and_not_before() {
 fn the_number_of_an_incarnation_is_given_once_whatever_ends_the_process() {
     let directory = tempfile::tempdir().unwrap();
     let given = |storage: &Storage| storage.shared.new_incarnation().unwrap().number();
-    // Nothing names it: only the count of those that were given is in the catalog.
+    // The catalog does not name this incarnation. It only counts it as allocated.
     let first = given(&open(directory.path()));
     let second = given(&open(directory.path()));
     assert_eq!(second, first + 1);
@@ -260,7 +260,7 @@ fn tables_that_lost_ingested_commits_are_refused() {
     (51..=100).for_each(|number| commit(&storage.tablet(TABLET).unwrap(), number));
     ingest(&storage);
     drop(storage);
-    // An older image of the tables under the catalog of now.
+    // Combine an older image of the tables with the current catalog.
     fs::remove_dir_all(&engine).unwrap();
     fs::rename(&image, &engine).unwrap();
     let message = Storage::open(directory.path(), StorageOptions::default()).err().unwrap().to_string();
@@ -279,8 +279,8 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// A copy of the kept state of the release before. Its engine makes a journal at its full length; kept is
-/// what was written.
+/// Copies the stored state of format 1. Its engine allocates the journal at full length, but the fixture has
+/// only the written part.
 fn copy_of_state_1(to: &Path) -> PathBuf {
     const JOURNAL_BYTES: u64 = 64 << 20;
     copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/formats/state-1"), to);
@@ -312,13 +312,13 @@ fn a_directory_of_the_release_before_is_taken_over() {
     copy(&kept, &state);
     check(&state);
     check(&state);
-    // A try that ended before the catalog was written begins again.
+    // A conversion that ended before the catalog was written starts over.
     let again = directory.path().join("again");
     copy(&state, &again);
     fs::copy(kept.join("catalog"), again.join("catalog")).unwrap();
     let message = Storage::open(&again, StorageOptions::default()).err().unwrap().to_string();
     assert!(message.contains("the rows of group 0 are missing"), "{message}");
-    // One that is damaged is refused, and stays as it is.
+    // A damaged state is refused and left unchanged.
     let damaged = directory.path().join("damaged");
     copy(&kept, &damaged);
     let text = fs::read_to_string(kept.join("catalog")).unwrap().replace("commits 1", "commits 8");
@@ -348,7 +348,7 @@ fn a_directory_that_is_not_whole_or_of_another_version_is_refused() {
 /// Commits of the child between two persists.
 const PERSIST_EVERY: u64 = 100;
 
-/// Starts this test binary again; it runs only `the_child`, which does the step.
+/// Starts this test executable as a child process that runs only `the_child`, with the given step.
 fn start_child(directory: &Path, step: &str) -> Child {
     Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "storage::tests::the_child", "--nocapture", "--test-threads=1"])
@@ -359,7 +359,7 @@ fn start_child(directory: &Path, step: &str) -> Child {
         .unwrap()
 }
 
-/// Not a test of its own: the other half of those that kill a process.
+/// The body of the child process for the tests that kill a process.
 #[test]
 fn the_child() {
     let Ok(directory) = std::env::var(CHILD_DIRECTORY) else { return };
@@ -394,7 +394,7 @@ fn the_child() {
     die_at("finished");
 }
 
-/// What is not persisted may be lost: the Raft log has it.
+/// Commits that are not persisted may be lost, because the Raft log has them.
 #[test]
 fn kill_9_loses_nothing_persisted_and_splits_no_batch() {
     let directory = tempfile::tempdir().unwrap();
@@ -422,7 +422,7 @@ fn an_install_that_dies_leaves_the_old_state_until_it_was_finished() {
         let storage = open(directory.path());
         let store = storage.tablet(TABLET).unwrap();
         assert_eq!((dump(&store), store.applied()), (want(want_number), Some(text(want_number))), "{step}");
-        // What it left is not read by whoever comes next, nor kept.
+        // The next tablet must not see the rows of the interrupted install.
         assert_eq!(dump(&storage.tablet(TabletId(5)).unwrap()), "", "{step}");
     };
     check("begun", 1);
@@ -459,7 +459,7 @@ async fn work_on_a_million_rows_leaves_the_thread_of_the_runtime() {
         let reading = TimedRows::new(&store, WhenLong::GiveUp);
         assert!(matches!((0..1_000_000).find_map(|_| reading.get(&row).err()), Some(StorageError::TooLong)));
         let heartbeat = tokio::spawn(async {});
-        // Again, for a machine so busy that no thread took over in time.
+        // Repeat, in case the machine is so busy that no thread took over in time.
         (0..20).any(|_| {
             let applying = TimedRows::new(&store, WhenLong::LeaveRuntime);
             (0..1_000_000).any(|_| applying.get(&row).is_ok() && heartbeat.is_finished())

@@ -1,5 +1,5 @@
-//! The rows of a tablet for work that begins on the runtime's thread (`blocking`). It is long once it has
-//! taken `SHORT`, or needs the engine while that may be syncing.
+//! Wraps a tablet's rows for work that starts on a runtime thread (see [`dkc_platform::blocking`]). The work
+//! counts as long once it has taken [`SHORT`], or when it needs the engine while the engine may be syncing.
 
 use std::cell::Cell;
 use std::time::Instant;
@@ -10,19 +10,20 @@ use dkc_tablet::Rows;
 
 use crate::{SYSTEM_KIND, StorageError, TabletStore};
 
-/// Rows in memory between two looks at the clock.
+/// The number of rows that are read from memory between two checks of the clock.
 const ROWS_UNTIMED: u32 = 64;
 
-/// What becomes of long work.
+/// The action to take when work turns out to be long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WhenLong {
-    /// With `StorageError::TooLong`: for a task that has other work, too.
+    /// Fail with [`StorageError::TooLong`]. This suits a task that has other work too.
     GiveUp,
     LeaveRuntime,
-    /// It has a thread to itself.
+    /// Continue, because the work already has a thread to itself.
     GoOn,
 }
 
+/// A view of a tablet's newest rows that applies a [`WhenLong`] action when reading takes too long.
 pub struct TimedRows<'s> {
     store: &'s TabletStore,
     when_long: Cell<WhenLong>,

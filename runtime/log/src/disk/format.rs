@@ -1,31 +1,33 @@
-//! The format of a log segment: a header, then consecutive records. Pure: no file access.
+//! Encodes and decodes log segments, without accessing files. A segment is a header followed by consecutive
+//! records. All numbers are little endian.
 //!
-//! *Invariant:* a record is valid only if its checksum matches, and the checksum covers the segment's salt
-//! (new at every reuse of the file) and the record's own offset. So neither a record of the file's earlier
-//! use nor bytes inside a client's value can pass as a record of this segment.
+//! *Invariant:* a record is valid only if its checksum matches. The checksum covers the record's offset and
+//! the segment's salt, which changes each time the file is reused. So neither a record from the file's
+//! earlier use nor bytes inside a client's value can pass as a record of this segment.
 //!
-//! *Invariant:* every record carries the offset at which its round (one write, one fdatasync) began.
-//! Everything before that was durable when the record was written, which distinguishes damage from a torn
-//! last round.
+//! *Invariant:* every record carries the offset at which its round (the writes before one fdatasync) began.
+//! Everything before that offset was durable when the record was written. This distinguishes damage from a
+//! torn last round.
 
-/// Little endian throughout.
+/// The first bytes of every segment.
 const MAGIC: [u8; 8] = *b"dkcdlog\n";
 pub const FORMAT_VERSION: u16 = dkc_cluster::versions::LOG_FORMAT as u16;
-/// A separate page, so that writing records never rewrites the header.
+/// The header has a page to itself, so that writing records never rewrites it.
 pub const HEADER_BYTES: usize = 4096;
 const HEADER_USED_BYTES: usize = 40;
-/// checksum 4, payload length 4, generation (low half) 4, round 4, index 8, group 2, kind 1, zero 5.
+/// The size of a record's header. Its fields, with their sizes in bytes, are: checksum (4), payload length
+/// (4), low half of the generation (4), round (4), index (8), group (2), kind (1) and zeros (5).
 pub const RECORD_HEADER_BYTES: usize = 32;
-/// Records are aligned to this, which narrows the search for surviving records.
+/// The alignment of records, which limits the offsets that recovery must search for surviving records.
 const ALIGN_BYTES: usize = 8;
-/// Space that every segment reserves for its last record.
+/// The space that every segment reserves for its last record, the seal.
 pub const SEAL_BYTES: usize = RECORD_HEADER_BYTES;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SegmentHeader {
-    /// Increments with each segment: the order of the log.
+    /// The segment's sequence number in the log.
     pub generation: u64,
-    /// Random, new for each use of the file.
+    /// A random number that changes each time the file is reused.
     pub salt: u64,
     pub segment_bytes: u64,
 }
@@ -39,21 +41,21 @@ pub enum BadHeader {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum RecordKind {
-    /// An entry; truncates earlier ones from its index on.
+    /// A log entry. It also truncates all existing entries from its index on.
     Entry = 1,
-    /// A copy of a live entry from a segment about to be dropped; truncates nothing.
+    /// A copy of a live entry from a segment that is about to be retired. It truncates nothing.
     Rewritten = 2,
     Vote = 3,
     Committed = 4,
     /// Truncates all entries from the index on.
     Truncate = 5,
-    /// Purges all entries up to the index; the payload is the caller's name of the last one.
+    /// Purges all entries up to and including the index. The payload is the caller's marker for that entry.
     Purge = 6,
-    /// The group has left this node: records before this one are obsolete.
+    /// The group has left this server, so all its earlier records are obsolete.
     Drop = 7,
-    /// At the head of a segment: the group's first live index at that time.
+    /// The group's first live index. Written at the start of each segment, and after the log is opened.
     First = 8,
-    /// Records only that everything before its round is durable.
+    /// An empty record that proves that everything before its round is durable.
     Mark = 9,
     /// The last record of a segment that has a successor.
     Seal = 10,
@@ -73,11 +75,12 @@ pub struct LogRecord<'a> {
     pub kind: RecordKind,
     pub group: u16,
     pub index: u64,
+    /// The offset at which this record's round began.
     pub round: u32,
     pub payload: &'a [u8],
 }
 
-/// The space of a record with a payload of this length.
+/// Returns the size on disk of a record with this payload length, including header and padding.
 pub fn record_bytes(payload_length: usize) -> usize {
     (RECORD_HEADER_BYTES + payload_length).next_multiple_of(ALIGN_BYTES)
 }
@@ -94,7 +97,8 @@ pub fn encode_header(header: &SegmentHeader) -> [u8; HEADER_BYTES] {
     page
 }
 
-/// The version is checked before the checksum: a later format may place its checksum elsewhere.
+/// Decodes a segment header. The version is checked before the checksum, because a later format may place its
+/// checksum elsewhere.
 pub fn decode_header(page: &[u8]) -> Result<SegmentHeader, BadHeader> {
     if page.len() < HEADER_BYTES {
         return Err(BadHeader::Damaged("the file is shorter than a header"));
@@ -116,7 +120,7 @@ pub fn decode_header(page: &[u8]) -> Result<SegmentHeader, BadHeader> {
     })
 }
 
-/// Appends the record to `buffer`; `offset` is its position in the segment.
+/// Appends the record to `buffer`. `offset` is the record's position in the segment.
 pub fn encode(buffer: &mut Vec<u8>, segment: &SegmentHeader, offset: u32, record: &LogRecord<'_>) {
     let start = buffer.len();
     buffer.extend_from_slice(&[0; 4]);
@@ -133,7 +137,8 @@ pub fn encode(buffer: &mut Vec<u8>, segment: &SegmentHeader, offset: u32, record
     buffer.resize(start + record_bytes(record.payload.len()), 0);
 }
 
-/// The record that begins at `bytes[0]`, at `offset` of the segment; `None` if there is none.
+/// Decodes the record at the start of `bytes`, which is at `offset` in the segment. Returns `None` if there
+/// is no valid record.
 pub fn decode<'a>(bytes: &'a [u8], segment: &SegmentHeader, offset: u32) -> Option<LogRecord<'a>> {
     let header = bytes.get(..RECORD_HEADER_BYTES)?;
     if u32_at(header, 8) != segment.generation as u32 {
@@ -153,14 +158,15 @@ pub fn decode<'a>(bytes: &'a [u8], segment: &SegmentHeader, offset: u32) -> Opti
     })
 }
 
-/// The end of a segment's chain of records.
+/// How a segment's sequence of valid records ends.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// Sealed: there is a later segment.
+    /// The last record is a seal, so the log continues in the next segment.
     Sealed,
-    /// At this offset; `has_leftovers` if whole records of a torn round follow it.
+    /// The records end at offset `at`. `has_leftovers` is true if intact records of a torn round follow.
     Open { at: u32, has_leftovers: bool },
-    /// At this offset, though a record further on was written when this place was already durable.
+    /// The record at offset `at` is invalid, although the later record at `witness` proves that it was
+    /// durable.
     Damaged { at: u32, witness: u32 },
 }
 
@@ -181,6 +187,7 @@ pub fn scan<E>(
     Ok(judge_end(bytes, segment, at))
 }
 
+/// Searches the bytes after the last valid record, to distinguish a torn last round from damage.
 fn judge_end(bytes: &[u8], segment: &SegmentHeader, at: usize) -> Ending {
     let mut has_leftovers = false;
     let mut place = at + ALIGN_BYTES;
@@ -228,7 +235,7 @@ mod tests {
         LogRecord { kind: RecordKind::Entry, group: 3, index, round, payload }
     }
 
-    /// A segment with these records, and where each begins.
+    /// Returns a segment with these records, and the offset of each.
     fn segment_of(records: &[LogRecord<'_>]) -> (Vec<u8>, Vec<u32>) {
         let mut bytes = encode_header(&SEGMENT).to_vec();
         let mut places = Vec::new();

@@ -1,8 +1,8 @@
-//! The index of one group: `Tail` is the state that callers see immediately; `RecordIndex` has the positions
-//! of its records in the segments, as far as the writer has written.
+//! Keeps the in-memory state of one group. [`Tail`] is the state that callers see, including queued changes.
+//! [`RecordIndex`] has the positions of the entries that the writer has written to segments.
 //!
-//! *Invariant:* an entry whose payload `Tail` has released has been written, and `RecordIndex` has its
-//! position. Nothing unwritten is ever released.
+//! *Invariant:* `Tail` releases an entry's payload only after the entry has been written and `RecordIndex`
+//! has its position.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use crate::GroupState;
 
-/// The position of a record.
+/// The location of a record: its segment, and its offset and payload length in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct RecordPosition {
     pub generation: u64,
@@ -19,6 +19,8 @@ pub(super) struct RecordPosition {
     pub payload_length: u32,
 }
 
+/// A group's log as callers see it. It has a slot for every live entry, but only recent entries have their
+/// payload in memory.
 #[derive(Debug, Default)]
 pub(super) struct Tail {
     pub vote: Option<Bytes>,
@@ -27,17 +29,18 @@ pub(super) struct Tail {
     /// The index of `payloads[0]`.
     first: u64,
     payloads: VecDeque<Option<Bytes>>,
-    /// Entries below this have released their payload.
+    /// The first index whose payload is still in memory.
     cached_from: u64,
     cached_bytes: usize,
-    /// Entries below this have been written.
+    /// The first index that the writer has not written yet.
     written_below: u64,
-    /// Counts truncations, so that the writer's reports about entries truncated meanwhile are ignored.
+    /// The number of truncations so far. It identifies outdated reports from the writer, whose entries may
+    /// have been truncated meanwhile.
     pub truncations: u64,
 }
 
 impl Tail {
-    /// After a restart: every entry is on disk and none is in memory.
+    /// Returns the state after a restart, when every entry is on disk and no payload is in memory.
     pub fn recovered(group_index: &RecordIndex) -> Tail {
         let next = group_index.first + group_index.positions.len() as u64;
         Tail {
@@ -53,7 +56,7 @@ impl Tail {
         }
     }
 
-    /// Clears it: the group has left.
+    /// Clears the state, because the group has left this server.
     pub fn forget(&mut self) {
         *self = Tail { truncations: self.truncations + 1, ..Tail::default() };
     }
@@ -70,7 +73,7 @@ impl Tail {
         self.payloads.is_empty() && self.vote.is_none() && self.purged.is_none() && self.committed.is_none()
     }
 
-    /// The index that the next entry must have; `None` if any will do.
+    /// Returns the index that the next entry must have, or `None` if any index is allowed.
     fn expected(&self) -> Option<u64> {
         match (&self.purged, self.payloads.is_empty()) {
             (_, false) => Some(self.next()),
@@ -142,7 +145,8 @@ impl Tail {
         self.assert_order();
     }
 
-    /// The writer has written everything up to `index`: releases the oldest payloads above `cache_bytes`.
+    /// Records that the writer has written all entries up to `index`, unless the log was truncated since they
+    /// were queued. Then releases the oldest written payloads until at most `cache_bytes` remain.
     pub fn written(&mut self, truncations: u64, index: u64, cache_bytes: usize) {
         if truncations == self.truncations {
             self.written_below = self.written_below.max(index + 1).min(self.next());
@@ -155,7 +159,7 @@ impl Tail {
         self.assert_order();
     }
 
-    /// The entries of the range that exist, with their payloads where they are in memory.
+    /// Returns the existing entries in `range`, each with its payload if that is in memory.
     pub fn read(&self, range: Range<u64>) -> Vec<(u64, Option<Bytes>)> {
         let (from, to) = (range.start.max(self.first), range.end.min(self.next()));
         (from..to).map(|index| (index, self.payloads[(index - self.first) as usize].clone())).collect()
@@ -173,6 +177,7 @@ impl Tail {
     }
 }
 
+/// A group's log as far as the writer has written it, with the position of each live entry.
 #[derive(Debug, Default)]
 pub(super) struct RecordIndex {
     pub vote: Option<Bytes>,
@@ -217,13 +222,13 @@ impl RecordIndex {
         self.positions.iter().enumerate().map(|(at, position)| (self.first + at as u64, *position))
     }
 
-    /// Removes entries from `index` on; returns their positions.
+    /// Removes the entries from `index` on, and returns their positions.
     pub fn truncate_from(&mut self, index: u64) -> VecDeque<RecordPosition> {
         let keep = (index.saturating_sub(self.first) as usize).min(self.positions.len());
         self.positions.split_off(keep)
     }
 
-    /// Removes entries up to `index`; returns their positions.
+    /// Removes the entries up to and including `index`, and returns their positions.
     pub fn purge_to(&mut self, index: u64) -> VecDeque<RecordPosition> {
         let gone = (index.saturating_add(1).saturating_sub(self.first) as usize).min(self.positions.len());
         let rest = self.positions.split_off(gone);

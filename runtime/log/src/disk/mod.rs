@@ -1,4 +1,5 @@
-//! The log on a real disk: the handles that callers hold, and the state that they share with the writer thread.
+//! Implements the log on a real disk. This file has the handles that callers hold, and the state that they
+//! share with the writer thread.
 
 mod format;
 mod group;
@@ -27,16 +28,17 @@ use segment::{SegmentFile, SegmentPool};
 
 use crate::{Done, GroupState, LogError, LogOptions, LogUsage, SyncTimes};
 
-/// Largest payload: record offsets must fit into 32 bits.
+/// The largest payload, chosen so that record offsets fit into 32 bits.
 const PAYLOAD_MAX_BYTES: usize = 1 << 30;
 
-/// The log of a node. A handle: the log closes when `close` is called or the last handle is dropped.
+/// A handle to the log of a server. The log closes when [`SharedLog::close`] is called or the last handle is
+/// dropped.
 #[derive(Clone)]
 pub struct SharedLog {
     open: Arc<Open>,
 }
 
-/// The log of one group in it.
+/// A handle to one group's part of the shared log.
 #[derive(Clone)]
 pub struct GroupLog {
     group: GroupId,
@@ -44,16 +46,19 @@ pub struct GroupLog {
     open: Arc<Open>,
 }
 
+/// An open log with its threads. Dropping it closes the log.
 struct Open {
     shared: Arc<Shared>,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
-/// Refuses a log in a format that this program does not know, without opening it: nothing is changed.
+/// Fails if a segment has a format that this program does not know. Reads only the headers and changes
+/// nothing.
 pub fn check_format(directory: &Path) -> Result<(), LogError> {
     segment::check_formats(directory)
 }
 
+/// The state that the handles and the writer thread share.
 struct Shared {
     options: LogOptions,
     pool: Arc<SegmentPool>,
@@ -62,12 +67,12 @@ struct Shared {
     has_room: tokio::sync::Notify,
     tails: Mutex<BTreeMap<GroupId, Arc<Mutex<Tail>>>>,
     locations: Mutex<Locations>,
-    /// See `SharedLog::synced_end`.
+    /// The value of [`SharedLog::synced_end`].
     synced_end: AtomicU64,
     rounds: AtomicU64,
     entries: AtomicU64,
     syncs: SyncTimes,
-    /// The file that `SharedLog::measure` writes to.
+    /// The file that [`SharedLog::measure`] writes to.
     measured: PathBuf,
 }
 
@@ -75,7 +80,8 @@ struct Shared {
 struct Queue {
     requests: Vec<Request>,
     bytes: usize,
-    /// The newest committed position of each group: written with the next round, never the cause of one.
+    /// The newest commit position of each group. The next round writes these positions, but they do not start
+    /// a round unless the log is closing.
     committed: BTreeMap<GroupId, Bytes>,
     is_closing: bool,
 }
@@ -95,12 +101,12 @@ enum Submission {
     Drop,
 }
 
-/// Offsets take 32 bits: see `PAYLOAD_MAX_BYTES`.
+/// Packs a position in the log into one ordered number. Offsets fit into 32 bits (see [`PAYLOAD_MAX_BYTES`]).
 fn end_of(generation: u64, offset: u32) -> u64 {
     generation << 32 | u64::from(offset)
 }
 
-/// The positions of everything written.
+/// The segments in use, and the position of every live entry in them.
 #[derive(Default)]
 struct Locations {
     indexes: BTreeMap<GroupId, RecordIndex>,
@@ -109,7 +115,7 @@ struct Locations {
 
 struct LiveSegment {
     file: Arc<SegmentFile>,
-    /// Bytes of live entries in it.
+    /// The bytes of the live entries in this segment. At zero, the oldest segment can be retired.
     live_bytes: u64,
 }
 
@@ -131,36 +137,40 @@ impl SharedLog {
         Ok(SharedLog { open: Arc::new(Open { shared, threads: Mutex::new(threads) }) })
     }
 
+    /// Returns the handle of a group. A group without records has an empty log.
     pub fn group(&self, group: GroupId) -> GroupLog {
         let tail = Arc::clone(self.open.shared.tails.lock().entry(group).or_default());
         GroupLog { group, tail, open: Arc::clone(&self.open) }
     }
 
-    /// The groups with records in the log.
+    /// Returns the groups that have records in the log.
     pub fn groups(&self) -> Vec<GroupId> {
         let tails = self.open.shared.tails.lock();
         tails.iter().filter(|(_, tail)| !tail.lock().is_empty()).map(|(group, _)| *group).collect()
     }
 
-    /// The end of what is synced: the segment's generation and the offset in it. It only grows, also over
-    /// restarts, crashes and power cuts, whatever is truncated or purged; a copy that lacks something written
-    /// since has a smaller one.
+    /// Returns the position up to which the log is synced, as a segment generation and an offset.
+    ///
+    /// The position never decreases, even across crashes, truncations and purges. An older copy of the
+    /// directory that lacks some writes therefore has a smaller position, which is how a rollback is
+    /// detected.
     pub fn synced_end(&self) -> LogEnd {
         LogEnd(self.open.shared.synced_end.load(Ordering::Acquire))
     }
 
-    /// Why nothing is acknowledged now or soon: a full disk.
+    /// Returns a description of the problem, usually a full disk, that blocks writes now or will block them
+    /// soon.
     pub fn trouble(&self) -> Option<String> {
         self.open.shared.pool.trouble()
     }
 
-    /// How long its disk takes to sync.
+    /// Returns the measured durations of recent syncs.
     pub fn syncs(&self) -> &SyncTimes {
         &self.open.shared.syncs
     }
 
-    /// Makes one byte durable beside the segments, so that the disk of an idle log is measured, too. Blocks
-    /// meanwhile.
+    /// Writes and syncs one byte in the lock file, so that the disk's latency is also known while the log is
+    /// idle. Blocks until the sync ends.
     pub fn measure(&self) -> io::Result<()> {
         let shared = &self.open.shared;
         let file = OpenOptions::new().write(true).open(&shared.measured)?;
@@ -169,7 +179,7 @@ impl SharedLog {
         file.sync_data()
     }
 
-    /// The size of segments from the next one on.
+    /// Sets the size of future segments.
     pub fn set_segment_bytes(&self, bytes: u64) {
         self.open.shared.pool.set_segment_bytes(bytes);
     }
@@ -186,8 +196,8 @@ impl SharedLog {
         }
     }
 
-    /// Writes and syncs everything queued, then releases the directory. Blocks meanwhile. Requests that
-    /// wait for space on a full disk fail.
+    /// Writes and syncs all queued requests, then releases the directory. Blocks until that is done. Requests
+    /// that are waiting for space on a full disk fail.
     pub fn close(self) {
         self.open.close();
     }
@@ -198,8 +208,8 @@ impl GroupLog {
         self.group
     }
 
-    /// Waits until the queue for the disk has room. Call it before `append`: it bounds memory if
-    /// the disk is slower than the writers, or full.
+    /// Waits until the writer's queue has room. Call it before [`GroupLog::append`], to bound memory when the
+    /// disk is slow or full.
     pub async fn room(&self) {
         let shared = &self.open.shared;
         loop {
@@ -215,7 +225,8 @@ impl GroupLog {
         }
     }
 
-    /// Queues entries and returns at once; they are readable immediately. Their indexes must be consecutive.
+    /// Queues entries and returns at once. The entries are readable immediately, and `done` is called when
+    /// they are durable. Their indexes must continue the group's log without a gap.
     pub fn append(&self, entries: Vec<(u64, Bytes)>, done: Done) {
         let mut tail = self.tail.lock();
         let is_too_large = entries.iter().any(|(_, payload)| payload.len() > PAYLOAD_MAX_BYTES);
@@ -239,13 +250,14 @@ impl GroupLog {
         }
     }
 
+    /// Replaces the group's vote, and calls `done` when the new vote is durable.
     pub fn save_vote(&self, vote: Bytes, done: Done) {
         let mut tail = self.tail.lock();
         tail.vote = Some(vote.clone());
         self.enqueue(tail, Submission::Vote(vote), done);
     }
 
-    /// Kept in memory, written with the next round, never synced on its own.
+    /// Records the commit position. The next round writes it, so it never costs a sync of its own.
     pub fn save_committed(&self, committed: Bytes) {
         let mut tail = self.tail.lock();
         tail.committed = Some(committed.clone());
@@ -259,14 +271,16 @@ impl GroupLog {
         self.enqueue(tail, Submission::Truncate(index), done);
     }
 
-    /// Removes the entries up to `index`, which may be after the last one: then the log continues after it.
+    /// Removes the entries up to and including `index`, and stores `marker` to identify that entry. If
+    /// `index` is beyond the last entry, the log continues at `index + 1`.
     pub fn purge_to(&self, index: u64, marker: Bytes, done: Done) {
         let mut tail = self.tail.lock();
         tail.purge_to(index, marker.clone());
         self.enqueue(tail, Submission::Purge(index, marker), done);
     }
 
-    /// Drops the group: its replica has moved away. The handle may be reused for a new incarnation of it.
+    /// Removes all records of the group, after its replica has moved away. The handle may be reused for a
+    /// later replica of the same group.
     pub fn drop_group(&self, done: Done) {
         let mut tail = self.tail.lock();
         tail.forget();
@@ -274,13 +288,15 @@ impl GroupLog {
         self.enqueue(tail, Submission::Drop, done);
     }
 
-    /// The entries of the range that exist.
+    /// Returns the entries in `range` that the log has.
     pub fn read(&self, range: Range<u64>) -> io::Result<Vec<(u64, Bytes)>> {
         self.read_up_to(range, usize::MAX)
     }
 
-    /// The same, ending with the entry that reaches `bytes_max`. All are of one moment: a new leader may
-    /// truncate them meanwhile, and a purge may overtake a slow reader.
+    /// Like [`GroupLog::read`], but stops after the entry that brings the total size to `bytes_max`.
+    ///
+    /// The result is consistent. The read starts over if a truncation happens meanwhile, or if a purge
+    /// removes an entry before it is read.
     pub fn read_up_to(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<(u64, Bytes)>> {
         loop {
             let (found, truncations, purged) = {
@@ -312,12 +328,13 @@ impl GroupLog {
         Ok(entries)
     }
 
+    /// Returns the group's current state, including changes that are not durable yet.
     pub fn state(&self) -> GroupState {
         self.tail.lock().state()
     }
 
-    /// The caller holds the lock of `tail`, so that the queue has a group's requests in the order of its
-    /// state.
+    /// Queues a request for the writer. The caller passes the lock of `tail`, so that a group's requests are
+    /// queued in the order in which they changed its state.
     fn enqueue(&self, tail: MutexGuard<'_, Tail>, operation: Submission, done: Done) {
         let mut queue = self.open.shared.queue.lock();
         if queue.is_closing {
@@ -326,7 +343,7 @@ impl GroupLog {
         }
         queue.bytes += operation.bytes();
         queue.requests.push(Request { group: self.group, tail: Arc::clone(&self.tail), operation, done });
-        // The writer may run at once, and needs both.
+        // Release both locks first, because the writer needs them as soon as it wakes up.
         drop((queue, tail));
         self.open.shared.has_work.notify_one();
     }
@@ -390,8 +407,8 @@ impl Open {
         self.shared.has_room.notify_waiters();
         self.shared.pool.close();
         for thread in std::mem::take(&mut *self.threads.lock()) {
-            // The last handle may be dropped by a callback, which runs on the writer's own thread. A panic of
-            // the other thread has been reported by its own message.
+            // A thread cannot join itself, and a callback on the writer thread may drop the last handle. The
+            // result is ignored, because a thread that panicked has already printed its message.
             if thread.thread().id() != std::thread::current().id() {
                 let _ = thread.join();
             }

@@ -1,5 +1,5 @@
-//! Opens a log: reads every segment from the oldest to the newest, replays the records, and refuses
-//! any damage that a power cut in the last round cannot explain.
+//! Opens a log by replaying the records of every segment, from the oldest to the newest. Any damage that a
+//! torn last round cannot explain is an error.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -19,10 +19,11 @@ use super::writer::{Writer, new_salt};
 use super::{LiveSegment, Locations, Queue, Shared, end_of, format};
 use crate::{LogError, LogOptions, SyncTimes};
 
-/// It has no content that matters: `SharedLog::measure` writes to it.
+/// The file whose lock protects the directory. Its content is irrelevant, so `SharedLog::measure` writes to
+/// it.
 const LOCK_FILE: &str = "lock";
-/// Size of the first segment of a new log, and of the one after an interrupted segment change: small, because
-/// the caller waits while it is created.
+/// The size of a segment that is created while the log is opened, for a new log or after an interrupted
+/// segment switch. It is small, because the caller waits for it.
 const FIRST_SEGMENT_BYTES: u64 = 1 << 20;
 
 /// A group's state after the records read so far.
@@ -63,7 +64,7 @@ impl Replay {
         }
     }
 
-    /// The first gap between the first index and the last, if any.
+    /// Returns the first missing index between the group's first index and its last entry.
     fn gap(&self) -> Option<u64> {
         let (last, _) = self.entries.last_key_value()?;
         let first = self.purged.as_ref().map(|(purged, _)| purged + 1).or(self.first).unwrap_or(0);
@@ -71,7 +72,7 @@ impl Replay {
     }
 }
 
-/// Opens the directory: returns the shared state, and the writer to run on it.
+/// Opens the log in `directory`. Returns the shared state, and the writer that the caller must run.
 pub(super) fn open(directory: &Path, options: LogOptions) -> Result<(Arc<Shared>, Writer), LogError> {
     fs::create_dir_all(directory).map_err(LogError::io("make", directory))?;
     let directory_lock = lock_directory(directory)?;
@@ -125,7 +126,8 @@ fn first_segment(
 }
 
 type Replays = BTreeMap<GroupId, Replay>;
-/// The newest segment and where writing continues; `None` if it is sealed.
+/// The newest segment, if any, and the offset at which writing continues. The offset is `None` if the segment
+/// is sealed.
 type Last = Option<(Arc<SegmentFile>, Option<u32>)>;
 
 fn read_segments(paths: &[(u64, PathBuf)]) -> Result<(Locations, Replays, Last), LogError> {
@@ -161,7 +163,7 @@ fn check_generation(
     }
 }
 
-/// Replays a segment; returns where writing continues, or `None` if it is sealed.
+/// Replays a segment. Returns the offset at which writing continues, or `None` if the segment is sealed.
 fn read_segment(
     file: &SegmentFile,
     bytes: &mut Vec<u8>,
@@ -202,13 +204,14 @@ fn read_segment(
     }
 }
 
-/// A process that was killed may have written the last records and not synced them. From now on they count as
-/// durable.
+/// Syncs the newest segment. A killed process may have left its last records unsynced in the page cache, and
+/// from now on they count as durable.
 fn sync(file: &SegmentFile) -> Result<(), LogError> {
     file.sync().map_err(LogError::io("sync", &file.path))
 }
 
-/// Converts the replayed state into the one that callers and the writer continue with.
+/// Checks that no group has a gap. Then fills `locations` from the replayed state and returns the tail of
+/// each group.
 fn finish_replay(
     replays: Replays,
     locations: &mut Locations,

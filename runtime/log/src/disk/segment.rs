@@ -1,8 +1,8 @@
-//! The files of the log: segments `<generation>.seg` in use, and spare files `spare-<n>.seg`, zero-filled or
-//! recycled, ready to become the next segment.
+//! Manages the files of the log. Segments in use are named `<generation>.seg`. Spare files, named
+//! `spare-<n>.seg`, are zero-filled or recycled files that are ready to become the next segment.
 //!
-//! *Invariant:* a file has a segment's name only with a durable header of that generation, and gets that
-//! name by a rename after which the directory is synced. A spare's bytes are never read.
+//! *Invariant:* a file gets a segment's name only after a header of that generation is durable. It gets the
+//! name by a rename, after which the directory is synced. The content of a spare file is never read.
 
 use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
@@ -19,24 +19,26 @@ use super::format;
 use super::format::{HEADER_BYTES, SegmentHeader};
 use crate::LogError;
 
-/// Spare files kept after a purge: one for the next segment and one for a burst. The others are deleted.
+/// The number of retired segments that are kept as spares: one for the next segment and one for a burst. Any
+/// others are deleted.
 const SPARES_MAX: usize = 2;
-/// Retry interval for creating a segment on a full disk: short enough to look immediate to an operator.
+/// The retry interval on a full disk. It is short, so that writes resume as soon as an operator frees space.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
-/// Chunk size when writing zeros.
+/// The amount of zeros that is written to a new spare between two syncs.
 const ZERO_BYTES: usize = 1024 * 1024;
-/// Linux caches a file in pieces as large as its writes, and goes through the whole piece at every later
-/// sync.
+/// The size of one write of zeros. Linux caches a file in pieces (folios) as large as the writes that created
+/// them, and every later sync processes a whole piece.
 const ZERO_WRITE_BYTES: usize = 32 * 1024;
-/// Smaller segments could not hold the state of the groups; larger ones no longer fit 32-bit offsets.
+/// The allowed segment sizes. A smaller segment could not hold the state of all groups, and a larger one
+/// could overflow 32-bit offsets.
 const SEGMENT_BYTES: std::ops::RangeInclusive<u64> = 16 << 10..=1 << 30;
-/// No segment is larger than this part of its disk.
+/// The disk must have room for this many segments, which limits the segment size on a small disk.
 const SEGMENTS_OF_DISK_MIN: u64 = 16;
 const SPARE_PREFIX: &str = "spare-";
 const UNFINISHED_SUFFIX: &str = ".tmp";
 const SUFFIX: &str = ".seg";
 
-/// Looks at the header of every segment in use.
+/// Checks the header, and so the format version, of every segment in use.
 pub(super) fn check_formats(directory: &Path) -> Result<(), LogError> {
     let items = match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -47,7 +49,7 @@ pub(super) fn check_formats(directory: &Path) -> Result<(), LogError> {
         let name = path.file_name().and_then(|name| name.to_str()).and_then(|name| name.strip_suffix(SUFFIX));
         if name.is_some_and(|name| name.parse::<u64>().is_ok()) {
             match File::open(&path) {
-                // A running node has purged it meanwhile.
+                // A running server has retired the segment meanwhile.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 file => drop(read_header(&file.map_err(LogError::io("open", &path))?, &path)?),
             }
@@ -56,7 +58,7 @@ pub(super) fn check_formats(directory: &Path) -> Result<(), LogError> {
     Ok(())
 }
 
-/// The header, and the length of the file.
+/// Returns the header and the length of the file.
 fn read_header(file: &File, path: &Path) -> Result<(SegmentHeader, u64), LogError> {
     let mut page = vec![0; HEADER_BYTES];
     let length = file.metadata().map_err(LogError::io("read", path))?.len();
@@ -91,7 +93,7 @@ impl SegmentFile {
         Ok(SegmentFile { header, path: path.into(), file })
     }
 
-    /// Reads the whole file into `bytes`, whose memory is used again.
+    /// Reads the whole file into `bytes`, reusing that buffer's memory.
     pub fn read_all(&self, bytes: &mut Vec<u8>) -> io::Result<()> {
         bytes.resize(self.header.segment_bytes as usize, 0);
         self.file.read_exact_at(bytes, 0)
@@ -122,14 +124,15 @@ pub(super) fn corrupt(path: &Path, offset: u64, why: impl Into<String>) -> LogEr
     LogError::Corrupt { segment: path.into(), offset, why: why.into() }
 }
 
-/// A log always has a segment in use, one in reserve and some that are not purged yet: together they must
-/// leave most of the disk.
+/// Returns the segment size to use on a disk of this size. A log has one active segment, a spare and some
+/// segments that are not purged yet. Together they must leave most of the disk free.
 fn allowed(segment_bytes: u64, disk_bytes: u64) -> u64 {
     let of_disk = (disk_bytes / SEGMENTS_OF_DISK_MIN).next_multiple_of(HEADER_BYTES as u64);
     segment_bytes.min(of_disk).clamp(*SEGMENT_BYTES.start(), *SEGMENT_BYTES.end())
 }
 
-/// Without an answer every size is allowed.
+/// Returns the size of the file system. If it is unknown, returns a huge value that allows every segment
+/// size.
 fn disk_bytes(directory: &Path) -> u64 {
     let disk = nix::sys::statvfs::statvfs(directory);
     disk.map_or(u64::MAX / 2, |disk| disk.blocks() * disk.fragment_size())
@@ -138,8 +141,8 @@ fn disk_bytes(directory: &Path) -> u64 {
 /// The directory of the log with its spare files.
 pub(super) struct SegmentPool {
     directory: PathBuf,
-    /// May change at any time. A spare has the size that it was made with, and is used for a segment of that
-    /// size only.
+    /// The size of future segments, which may change at any time. A spare is only used for a segment of its
+    /// own size.
     segment_bytes: AtomicU64,
     state: Mutex<PoolState>,
     changed: Condvar,
@@ -151,7 +154,7 @@ struct Spare {
 }
 
 impl Spare {
-    /// One that stays is removed when the log is opened.
+    /// Deletes the file. An error is ignored, because the next opening of the log cleans up surplus spares.
     fn remove(self) {
         drop(fs::remove_file(self.path));
     }
@@ -162,14 +165,15 @@ struct PoolState {
     spares: VecDeque<Spare>,
     spares_made: u64,
     is_spare_wanted: bool,
-    /// Somebody waits until a spare is made.
+    /// True while a caller is blocked until a spare is ready. The spare is then filled without pauses.
     is_awaited: bool,
     is_closing: bool,
     trouble: Option<String>,
 }
 
 impl SegmentPool {
-    /// Finds the segments, in order, and the spares; removes unfinished files.
+    /// Lists the directory and removes unfinished files. Returns the pool of spares, and the segments in
+    /// order of generation.
     pub fn open(
         directory: &Path,
         segment_bytes: u64,
@@ -204,19 +208,19 @@ impl SegmentPool {
         Ok((pool, segments))
     }
 
-    /// Of segments to come.
+    /// Returns the size of future segments.
     pub fn segment_bytes(&self) -> u64 {
         self.segment_bytes.load(Ordering::Relaxed)
     }
 
-    /// The size of segments from the next one on.
+    /// Sets the size of future segments, and deletes the spares if the size changes.
     pub fn set_segment_bytes(&self, bytes: u64) {
         let bytes = allowed(bytes, disk_bytes(&self.directory));
         let mut state = self.state.lock();
         if self.segment_bytes.swap(bytes, Ordering::Relaxed) != bytes {
             state.spares.drain(..).for_each(Spare::remove);
         }
-        // The writer may be waiting for a spare of the size before.
+        // The writer may be waiting for a spare of the previous size.
         self.changed.notify_all();
     }
 
@@ -228,7 +232,7 @@ impl SegmentPool {
         self.state.lock().trouble = trouble;
     }
 
-    /// Asks the filler for a spare before it is needed.
+    /// Asks the filler thread to prepare a spare before it is needed.
     pub fn want_spare(&self) {
         let mut state = self.state.lock();
         if !state.is_spare_wanted && state.spares.is_empty() {
@@ -237,7 +241,7 @@ impl SegmentPool {
         }
     }
 
-    /// Pauses on a full disk. False if the log is being closed.
+    /// Pauses before a retry on a full disk. Returns false if the log is closing.
     pub fn wait_to_retry(&self) -> bool {
         let mut state = self.state.lock();
         if state.is_closing {
@@ -252,7 +256,7 @@ impl SegmentPool {
         self.changed.notify_all();
     }
 
-    /// The filler's thread: creates a spare whenever one is requested, until the log closes.
+    /// Runs the filler thread, which creates a spare whenever one is requested, until the log closes.
     pub fn fill(self: Arc<Self>) {
         loop {
             let mut state = self.state.lock();
@@ -288,16 +292,16 @@ impl SegmentPool {
         )
     }
 
-    /// The next segment, with its header durable. Waits for the filler while the log is open.
+    /// Returns the next segment, whose header is durable. Waits for the filler thread if no spare is ready.
     pub fn next_segment(&self, header: SegmentHeader) -> io::Result<SegmentFile> {
-        // One record that is larger than a segment gets a file of its own size.
+        // There is no spare for an unusual size, such as a segment that was enlarged for one huge record.
         match self.take_spare(header.segment_bytes) {
             Some(spare) => self.activate(&spare, header),
             None => self.new_segment(header),
         }
     }
 
-    /// Creates a segment of any size immediately.
+    /// Creates a segment of any size on the calling thread, without using a spare.
     pub fn new_segment(&self, header: SegmentHeader) -> io::Result<SegmentFile> {
         self.state.lock().is_awaited = true;
         let spare = self.make_spare(header.segment_bytes);
@@ -305,8 +309,8 @@ impl SegmentPool {
         self.activate(&spare?, header)
     }
 
-    /// `None` when no spare of this size is to be had: it is not the usual one, or is no longer, or the log
-    /// is being closed.
+    /// Waits for a spare of this size. Returns `None` if that is not, or is no longer, the configured size,
+    /// or if the log is closing.
     fn take_spare(&self, bytes: u64) -> Option<PathBuf> {
         let mut state = self.state.lock();
         while self.segment_bytes() == bytes {
@@ -342,16 +346,17 @@ impl SegmentPool {
             fill_with_zeros(&file, 0, bytes, || self.let_others_sync(&file))?;
             file.sync_all()
         });
-        // Frees a partly allocated file at once: others need the space more.
+        // Delete a partly written file at once, because other writers need the space more.
         filled.inspect_err(|_| drop(fs::remove_file(&unfinished)))?;
         fs::rename(&unfinished, &path)?;
         self.sync_directory()?;
         Ok(path)
     }
 
-    /// Called between the chunks of a new spare. A disk that is given a whole segment at once holds up every
-    /// log on it for as long as that takes. So each chunk goes to the disk by itself, and unless the spare is
-    /// awaited, the disk has as much time for others.
+    /// Throttles the filling of a new spare, and is called after each chunk.
+    ///
+    /// Flushing a whole segment at once would stall every log on the disk. So this syncs each chunk
+    /// separately. Unless a caller is waiting for the spare, it then pauses for as long as the sync took.
     fn let_others_sync(&self, file: &File) -> io::Result<()> {
         let began = Instant::now();
         file.sync_data()?;
@@ -368,8 +373,9 @@ impl SegmentPool {
         self.directory.join(format!("{SPARE_PREFIX}{}{SUFFIX}", state.spares_made))
     }
 
-    /// Removes an unneeded segment from the log: its file becomes a spare or is deleted. The directory is
-    /// synced before this returns, so that segments disappear oldest first also across a power cut.
+    /// Removes an unneeded segment from the log, by turning its file into a spare or deleting it. The
+    /// directory is synced before this returns, so that segments disappear oldest first even across a power
+    /// cut.
     pub fn retire(&self, segment: Arc<SegmentFile>) -> io::Result<()> {
         let path = segment.path.clone();
         let bytes = segment.header.segment_bytes;

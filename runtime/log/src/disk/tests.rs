@@ -1,4 +1,4 @@
-//! The log against a model, across reopening, damage, full disks and `kill -9`.
+//! Tests the log against a model, and across reopening, damage, full disks and `kill -9`.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write as _};
@@ -21,7 +21,7 @@ fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
-/// Hands something over and waits until it is durable.
+/// Submits a request and waits until it is durable.
 fn durably(enqueue: impl FnOnce(Done)) -> io::Result<()> {
     let (sender, receiver) = mpsc::channel();
     enqueue(Box::new(move |result| drop(sender.send(result))));
@@ -69,7 +69,7 @@ fn what_was_acknowledged_is_there_after_reopening() {
     assert_eq!(texts(&group, 4..5), [(4, "D".to_owned())]);
 }
 
-/// A new leader truncates what a task is still sending to a follower, and purges go on.
+/// A new leader truncates entries that a task is still sending to a follower, while purges continue.
 #[test]
 fn a_reader_sees_the_entries_of_one_moment_whatever_is_removed_meanwhile() {
     const ROUNDS: u64 = 400;
@@ -116,7 +116,7 @@ fn a_reader_sees_the_entries_of_one_moment_whatever_is_removed_meanwhile() {
     assert!(reader.join().expect("the reader saw no damage") > 1);
 }
 
-/// What a group should hold, kept in the simplest way.
+/// The model: the expected content of a group.
 #[derive(Debug, Clone, Default)]
 struct Model {
     vote: Option<Bytes>,
@@ -160,7 +160,7 @@ fn steps() -> impl Strategy<Value = Vec<LogStep>> {
         20 => (group(), prop::collection::vec(length, 1..12))
             .prop_map(|(group, payload_lengths)| LogStep::Append { group, payload_lengths }),
         3 => (group(), 0..6u64).prop_map(|(group, entries)| LogStep::Truncate { group, entries }),
-        // Group 0 is never purged: it is the one that would pin the log.
+        // Group 0 is never purged, so it would pin the oldest segment.
         6 => (1..3u16, 0..40u64).prop_map(|(group, forward)| LogStep::Purge { group, forward }),
         4 => (group(), any::<u64>()).prop_map(|(group, number)| LogStep::Vote { group, number }),
         4 => (group(), any::<u64>()).prop_map(|(group, number)| LogStep::Committed { group, number }),
@@ -170,7 +170,7 @@ fn steps() -> impl Strategy<Value = Vec<LogStep>> {
     prop::collection::vec(step, 1..60)
 }
 
-/// In memory where there is such a place: what the model says does not hang on the disk, only its speed does.
+/// Uses a file system in memory if there is one. The disk affects only the speed of the test.
 fn fast_directory() -> tempfile::TempDir {
     tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap()
 }
@@ -200,7 +200,7 @@ fn play(log: &GroupLog, model: &mut Model, step: LogStep, dones: &mpsc::Sender<i
         }
         LogStep::Purge { forward, .. } => {
             let to = model.purged.as_ref().map_or(0, |(index, _)| *index) + forward;
-            // What an installed snapshot does: a purge behind the last entry.
+            // Installing a snapshot purges beyond the last entry.
             model.entries.retain(|(index, _)| *index > to);
             model.purged = Some((to, bytes(&format!("marker {to}"))));
             log.purge_to(to, bytes(&format!("marker {to}")), done);
@@ -263,7 +263,7 @@ proptest! {
                 }
             }
             agrees(&log, &models);
-            // Whatever is truncated, purged, dropped or opened again.
+            // This must hold after every truncation, purge, drop and reopening.
             prop_assert!(log.synced_end() >= synced_end);
             synced_end = log.synced_end();
         }
@@ -299,7 +299,7 @@ fn segments_change_their_size_while_the_log_is_written_and_all_of_them_are_read(
     log.set_segment_bytes(16 << 10);
     let last = fill(100);
     assert_eq!(sizes().last(), Some(&(16 << 10)), "{:?}", sizes());
-    // Emptied ones become spares of their own size, or none.
+    // A retired segment becomes a spare of its own size, or is deleted.
     durably(|done| group.purge_to(last - 100, bytes("marker"), done)).unwrap();
     log.set_segment_bytes(32 << 10);
     let last = fill(100);
@@ -334,7 +334,7 @@ fn an_idle_group_does_not_pin_the_log_and_recycled_files_resurrect_nothing() {
     let (idle, busy) = (log.group(GroupId(1)), log.group(GroupId(2)));
     append(&idle, 1, &["first", "second", "third"]);
     durably(|done| idle.save_vote(bytes("vote"), done)).unwrap();
-    // Long enough that the newest segment is surely a recycled one at some moment; it is left at that.
+    // Write for long enough that the newest segment is a recycled file at some point, and stop there.
     let mut is_recycled = false;
     for index in 1..6000 {
         append(&busy, index, &["some text that fills the segments one after the other"]);
@@ -401,7 +401,8 @@ fn segments(directory: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// A log with the entries `a`, `b`, `c` in rounds of their own; its segment, and the place of each entry.
+/// Creates a log with the entries `a`, `b` and `c`, each in its own round. Returns its segment and the offset
+/// of each entry.
 fn three_rounds(directory: &Path) -> (PathBuf, Vec<u8>, Vec<Range<usize>>) {
     let log = SharedLog::open(directory, SMALL).unwrap();
     for (index, text) in (1..).zip(["a", "bb", "ccc"]) {
@@ -522,10 +523,10 @@ fn a_log_that_lacks_a_segment_or_the_end_of_one_is_refused() {
     assert!(SharedLog::open(directory.path(), SMALL).is_ok());
 }
 
-/// Says to the test binary, started again as a child, which directory to append in.
+/// The environment variable that passes the log directory to the child process.
 const CHILD_DIRECTORY: &str = "DKCD_TEST_LOG_DIRECTORY";
 
-/// Not a test of its own: the other half of the next one.
+/// The body of the child process that the next test kills.
 #[test]
 fn the_child() {
     let Ok(directory) = std::env::var(CHILD_DIRECTORY) else { return };
@@ -575,7 +576,7 @@ fn kill_9_loses_nothing_that_was_acknowledged() {
     }
 }
 
-/// Two megabytes, half of them taken.
+/// Mounts a disk of two megabytes, half of which is already used.
 fn small_disk() -> SmallDisk {
     SmallDisk::mount(2 << 20, 1 << 20)
 }
@@ -588,7 +589,7 @@ fn wait_for(what: &str, mut is_so: impl FnMut() -> bool) {
     }
 }
 
-/// Appends entries of 4 KiB, more than fit on the disk, and waits for the trouble.
+/// Appends more entries of 4 KiB than fit on the disk, and waits until the log reports the problem.
 fn fill(log: &SharedLog, entries: u64) -> mpsc::Receiver<(u64, io::Result<()>)> {
     let (sender, receiver) = mpsc::channel();
     let group = log.group(GroupId(1));

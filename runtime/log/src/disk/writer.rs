@@ -1,10 +1,11 @@
-//! The only writing thread: takes everything queued, writes it, syncs once, calls back in order. It also
-//! switches to the next segment, copies live entries of slow groups out of the oldest one, and retires
-//! segments that are no longer needed.
+//! Implements the only thread that writes records. In each round it takes all queued requests, writes them,
+//! syncs once and calls their callbacks in order. It also switches to the next segment, copies the live
+//! entries of slow groups out of the oldest segment, and retires segments that are no longer needed.
 //!
 //! *Invariant:* a segment gets a successor only after its last record, the seal, is durable.
-//! *Invariant:* every segment begins with the state of all groups (vote, purged, committed, first index), so
-//! that dropping the oldest segment loses only obsolete entries.
+//!
+//! *Invariant:* every segment begins with the state of all groups (vote, purged index, commit position and
+//! first index). Retiring the oldest segment therefore loses only obsolete records.
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
@@ -23,32 +24,34 @@ use super::segment::SegmentFile;
 use super::{LiveSegment, Request, Shared, Submission, closed, end_of, format};
 use crate::Done;
 
-/// The newest unwritten commit mark of each group.
+/// The newest unwritten commit position of each group.
 type Committed = Vec<(GroupId, Bytes)>;
 
-/// Flush size of the buffer: larger writes are not faster.
+/// The size above which the buffer is written to the file. Larger writes are not faster.
 const BUFFER_BYTES: usize = 4 << 20;
-/// Nothing is copied with fewer segments than this: purges usually free them.
+/// Live entries are copied only if the log has more segments than this. Until then, purges usually free the
+/// old segments.
 const SEGMENTS_BEFORE_REWRITE: usize = 3;
-/// Most bytes copied in one round, so that acknowledgements wait a few milliseconds and not for a whole
-/// segment.
+/// The limit on the bytes copied in one round, so that copying delays acknowledgements by only a few
+/// milliseconds.
 const REWRITE_BYTES_PER_ROUND: usize = 1 << 20;
-/// Idle time after a round before an empty record marks it as durable: under load the next round does.
+/// The idle time after a round before the writer appends a `Mark` record. Under load, the next round's
+/// records serve the same purpose.
 const MARK_AFTER: Duration = Duration::from_millis(5);
 /// The exit status for a disk that cannot be trusted.
 const EXIT_DISK: i32 = 74;
 
 enum Work {
     Round(Vec<Request>, Committed),
-    /// No request has followed for a while.
+    /// The last round has no successor, so it needs a `Mark` record.
     Quiet,
     End,
 }
 
-/// The log is being closed while it waits for space.
+/// The error for a log that was closed while the writer waited for disk space.
 struct Closed;
 
-/// A live entry that has been copied.
+/// A live entry that has been copied to the newest segment.
 struct Move {
     group: GroupId,
     index: u64,
@@ -61,13 +64,13 @@ pub(super) struct Writer {
     file: Arc<SegmentFile>,
     /// Offset of the next record.
     at: u32,
-    /// Where the current round began: everything before it is durable.
+    /// The offset at which the current round began. Everything before it is durable.
     round: u32,
-    /// The unwritten bytes before `at`.
+    /// Encoded records that are not written yet. They end at offset `at`.
     buffer: Vec<u8>,
     /// Whether a record on disk marks the last round as durable.
     is_marked: bool,
-    /// Entries to copy out of the oldest segment, this one.
+    /// The generation of the segment that is being emptied, and the entries that remain to be copied.
     rewriting: Option<(u64, VecDeque<(GroupId, u64)>)>,
     /// Held as long as the writer exists, so that no other process uses the directory.
     _directory_lock: nix::fcntl::Flock<std::fs::File>,
@@ -93,7 +96,7 @@ impl Writer {
     }
 
     pub fn run(mut self) {
-        // The last run may have been interrupted while it wrote the state at the head of the segment.
+        // The previous process may have crashed while it wrote this state at the start of the segment.
         let mut is_open = self.put_state_of_groups().is_ok();
         loop {
             match self.wait_for_work() {
@@ -306,7 +309,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Waits on a full disk; after any other write error the disk can no longer be trusted.
+    /// Runs `work`, and retries for as long as the disk is full. Any other error ends the process, because
+    /// the disk can no longer be trusted.
     fn until_there_is_space<T>(&self, step: &str, work: impl Fn() -> io::Result<T>) -> Result<T, Closed> {
         let pool = &self.shared.pool;
         let mut has_waited = false;
@@ -339,8 +343,9 @@ impl Writer {
         self.shared.synced_end.store(end_of(self.file.header.generation, self.at), Ordering::Release);
     }
 
-    /// If no round follows, an empty record marks everything before it as durable: otherwise damage to the
-    /// last round could not be distinguished from a torn one. The next round begins with it.
+    /// Writes an empty record which proves that the last round is durable. Without it, recovery could not
+    /// distinguish damage to that round from a torn write. The record is not synced here, and counts as the
+    /// first record of the next round.
     fn mark(&mut self) -> Result<(), Closed> {
         self.is_marked = true;
         if u64::from(self.at) + 2 * SEAL_BYTES as u64 <= self.file.header.segment_bytes {
@@ -350,8 +355,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Copies live entries out of the oldest segment, if it pins much more than their size. Readers use the
-    /// old positions until the copies are readable.
+    /// Copies some live entries out of the oldest segment, if that is worthwhile. Readers keep using the old
+    /// positions until [`Writer::carry_out`] switches them.
     fn rewrite_some(&mut self) -> Result<Vec<Move>, Closed> {
         let mut moves = Vec::new();
         let Some(oldest) = self.segment_to_rewrite() else { return Ok(moves) };
@@ -377,6 +382,7 @@ impl Writer {
         Ok(moves)
     }
 
+    /// Points the index at the copied entries. The copies must have been written.
     fn carry_out(&self, moves: Vec<Move>) {
         let mut locations = self.shared.locations.lock();
         for Move { group, index, from, to } in moves {
@@ -386,8 +392,8 @@ impl Writer {
         }
     }
 
-    /// The oldest segment, if less than half of the whole log is live: then each copied byte
-    /// frees at least one more.
+    /// Returns the oldest segment if less than half of the whole log is live. On average, each copied byte
+    /// then frees at least one other byte.
     fn segment_to_rewrite(&self) -> Option<u64> {
         let locations = self.shared.locations.lock();
         let bytes: u64 = locations.segments.values().map(|segment| segment.file.header.segment_bytes).sum();
@@ -450,14 +456,15 @@ pub(super) fn read_entry(
     Ok(Bytes::from(bytes).slice(format::RECORD_HEADER_BYTES..end))
 }
 
-/// After a failed fdatasync the kernel may have dropped the pages and report success the next time, so the
-/// only safe answer is to stop at once; what was not acknowledged comes back from the other replicas.
+/// Ends the process after a disk error. After a failed fdatasync the kernel may drop the dirty pages and
+/// report success the next time, so a retry is unsafe. The other replicas supply the entries that this server
+/// did not acknowledge.
 fn stop_process(step: &str, path: &Path, error: &io::Error) -> ! {
     let version = env!("CARGO_PKG_VERSION");
     let message =
         format!("dkcd {version}: cannot {step} {}: {error}; stopping without acknowledging", path.display());
     tracing::error!("{message}");
-    // Standard error may be a file on that very disk.
+    // Ignore errors, because standard error may be a file on the failed disk.
     let _ = writeln!(io::stderr(), "{message}");
     std::process::exit(EXIT_DISK)
 }

@@ -1,12 +1,17 @@
-//! What time it is, by the clocks of all servers together. The time that a leader writes into a log can never
-//! be taken back: with a clock that is ahead by years, everything with a time to live would be gone for good.
+//! Derives an agreed time of day from the clocks of all servers. The time that a leader writes into a log can
+//! never be taken back. If the leader's clock were years ahead, every key with a time to live would expire
+//! permanently.
 //!
-//! *Invariant:* a clock that is far from the others' moves no log, whichever way it is off and whoever leads:
-//! the median counts. Between two clocks it is the earlier one, unless the logs have been further already and
-//! are nearer to the later one.
-//! *Invariant:* once another clock has agreed, clocks that are off by more than `LEAP_MIN_MS` one after the
-//! other are no majority: what a server has told before the median leapt does not count for that leap.
-//! *Invariant:* a server that hears nobody, and servers that are all off together, go by what they have.
+//! *Invariant:* a clock that is far from the others moves no log, in either direction and on any leader,
+//! because the median decides. Of two middle clocks the earlier one is used, unless the logs are already past
+//! it and closer to the later one.
+//!
+//! *Invariant:* once another clock has confirmed the agreed time, a jump of more than `LEAP_MIN_MS` needs a
+//! majority of clocks that are off at the same time. Reports from before the median jumped do not count
+//! towards that jump.
+//!
+//! *Invariant:* a server that hears no other server uses the clocks that it knows. If all clocks are off
+//! together, the agreed time is off too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -19,12 +24,13 @@ use tokio::time::Instant;
 
 use super::now_ms;
 
-/// A clock that is off by less is used as it is.
+/// This host's clock is used unchanged while it is within this distance of the agreed time.
 const OFF_MAX_MS: u64 = 1_000;
-/// The median has leapt if it is further than this from the agreed time.
+/// The median counts as having jumped if it is further than this from the agreed time.
 const LEAP_MIN_MS: u64 = 60_000;
 
-/// What a server has told.
+/// The time that another server reported. `at_beginning_ms` is that time converted to the start of this
+/// [`AgreedClock`], and `passed_ms` says how long after that start the report arrived.
 #[derive(Clone, Copy)]
 struct Told {
     at_beginning_ms: i64,
@@ -33,16 +39,18 @@ struct Told {
 
 #[derive(Default)]
 struct Others {
-    /// `None`: a server of a release that does not tell its time.
+    /// The last report of each server. `None` means that its release does not report the time.
     told: BTreeMap<NodeId, Option<Told>>,
-    /// Until one of them has had the agreed time, that is only this host's guess.
+    /// True once another server's clock has been near the agreed time. Until then, the agreed time is only
+    /// this host's guess.
     has_confirmed: bool,
-    /// When the median began to be far from the agreed time.
+    /// When the median jumped away from the agreed time, in milliseconds since the start.
     leapt_at_ms: Option<i64>,
 }
 
 impl Others {
-    /// The agreed time, from what it would be if nothing had been told. All times are those of now.
+    /// Returns the new agreed time. `before_ms` is the previous agreed time, advanced to the present.
+    /// `own_ms` is this host's clock, and `passed_ms` is the monotonic time since the start.
     fn agree(&mut self, own_ms: i64, before_ms: i64, logged_ms: i64, passed_ms: i64) -> i64 {
         let is_far = |one_ms: i64, other_ms: i64| one_ms.abs_diff(other_ms) > LEAP_MIN_MS;
         let told = self.told.values().flatten();
@@ -63,13 +71,15 @@ impl Others {
     }
 }
 
-/// Clocks are kept as what they showed when this began, so that one that is set does not change what is known
-/// of the others.
+/// The time of day on which the servers agree.
+///
+/// Every clock is stored as its value at the moment when this object was created, and is advanced with the
+/// monotonic clock. Setting this host's clock therefore does not change what is known about the others.
 pub struct AgreedClock {
     began: Instant,
     others: Mutex<Others>,
     agreed_ms: AtomicI64,
-    /// The latest time that a log of this server has had.
+    /// The latest time that any log of this server has reached.
     logged_ms: AtomicI64,
     is_off: AtomicBool,
 }
@@ -91,7 +101,8 @@ impl AgreedClock {
         self.began.elapsed().as_millis() as i64
     }
 
-    /// Milliseconds since the Unix epoch: this host's clock, unless that is off.
+    /// Returns milliseconds since the Unix epoch. This is the host's clock if that is within a second of the
+    /// agreed time, and the agreed time otherwise.
     pub fn now_ms(&self) -> u64 {
         let own_ms = now_ms();
         let agreed_ms = (self.agreed_ms.load(Ordering::Relaxed) + self.passed_ms()).max(0) as u64;
@@ -99,12 +110,12 @@ impl AgreedClock {
         if is_near || mutant::is_active(Mutant::OneClockDecides) { own_ms } else { agreed_ms }
     }
 
-    /// How far this host's clock is ahead of the agreed one.
+    /// Returns how far this host's clock is ahead of the agreed time.
     pub fn ahead_ms(&self) -> i64 {
         now_ms() as i64 - self.agreed_ms.load(Ordering::Relaxed) - self.passed_ms()
     }
 
-    /// Another server has told its time.
+    /// Records the time that another server has reported, and updates the agreed time.
     pub fn hear(&self, node: NodeId, now_ms: Option<u64>) {
         let (mut others, passed_ms) = (self.others.lock(), self.passed_ms());
         let told =
@@ -113,23 +124,24 @@ impl AgreedClock {
         self.compare_at(&mut others, passed_ms);
     }
 
-    /// A log of this server has reached this time.
+    /// Records that a log of this server has reached this time.
     pub fn note_logged(&self, logged_ms: u64) {
         self.logged_ms.fetch_max(logged_ms.min(i64::MAX as u64) as i64, Ordering::Relaxed);
     }
 
-    /// Whether a majority of the voters has been asked for its time, this server counted as one of them.
+    /// Returns whether enough voters have answered to form a majority together with this server.
     pub fn has_heard_majority(&self, own: NodeId, voters: &BTreeSet<NodeId>) -> bool {
         let others = self.others.lock();
         let heard = voters.iter().filter(|voter| **voter != own && others.told.contains_key(voter));
         heard.count() >= voters.len() / 2
     }
 
+    /// Forgets the reports of all servers for which `is_kept` returns false.
     pub fn retain(&self, is_kept: impl Fn(NodeId) -> bool) {
         self.others.lock().told.retain(|node, _| is_kept(*node));
     }
 
-    /// Compares all clocks as they are now.
+    /// Recomputes the agreed time from the current values of all clocks.
     pub fn compare(&self) {
         self.compare_at(&mut self.others.lock(), self.passed_ms());
     }
@@ -150,7 +162,8 @@ impl AgreedClock {
     }
 }
 
-/// Of an even number of clocks there are two in the middle.
+/// Returns the median. An even number of clocks has two middle values. The earlier one wins, unless the logs
+/// are already past it and closer to the later one.
 fn median(mut clocks: Vec<i64>, logged_ms: i64) -> i64 {
     clocks.sort_unstable();
     let (lower, upper) = (clocks[(clocks.len() - 1) / 2], clocks[clocks.len() / 2]);
@@ -175,7 +188,7 @@ mod tests {
         check(&[NOW + YEARS, NOW, NOW + 5], NOW, NOW + 5);
         check(&[NOW - YEARS, NOW, NOW + 5], NOW, NOW);
         check(&[NOW + YEARS, NOW + YEARS, NOW + YEARS + 1], NOW, NOW + YEARS);
-        // Of two the earlier one, unless it is behind what the logs have had.
+        // The earlier of two clocks wins, unless it is behind the logs.
         check(&[NOW + YEARS, NOW], NOW - 60_000, NOW);
         check(&[NOW - YEARS, NOW], NOW - 60_000, NOW);
         check(&[NOW - 10, NOW], NOW, NOW - 10);
@@ -186,7 +199,8 @@ mod tests {
     #[test]
     fn a_leap_takes_a_majority_that_is_off_at_one_time() {
         let (mut others, mut agreed_ms, mut passed_ms) = (Others::default(), NOW, 0);
-        // A second later a server tells its time, and this host's clock is off by so much.
+        // Each call is a second later. A server reports its time, while this host's clock is off by
+        // `own_error`.
         let mut check = |node: u64, its_error: i64, own_error: i64, want_error: i64| {
             passed_ms += 1_000;
             others.told.insert(NodeId(node), Some(Told { at_beginning_ms: NOW + its_error, passed_ms }));
@@ -195,7 +209,7 @@ mod tests {
         };
         check(2, 0, 0, 0);
         check(3, YEARS, 0, 0);
-        // The third one is put right, or shut down, and not heard since.
+        // The third server is corrected or shut down, and has not reported since.
         check(2, 0, YEARS, 0);
         check(2, 0, 0, 0);
         check(2, YEARS, 0, 0);

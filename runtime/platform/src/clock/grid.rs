@@ -1,8 +1,8 @@
-//! Moments that the periodic work of a process shares. An idle server spends its time on waking up, not on
-//! what it does then: a thousand connections that look at their peers together cost one wake-up.
+//! Aligns the periodic timers of a process to common ticks. An idle server spends most of its processor time
+//! on waking up. With aligned timers, a thousand connections check their peers in one wake-up.
 //!
-//! The simulation has many nodes in a process and pays nothing for waking, so there each timer keeps its own
-//! phase.
+//! In a simulation each timer keeps its own phase, because many nodes share the process and waking up is
+//! free.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior};
 
 static BEGAN: LazyLock<Instant> = LazyLock::new(|| std::time::Instant::now().into());
 
-/// The last shared moment up to `at`.
+/// Returns the last common tick at or before `at`.
 fn last(period: Duration, at: Instant) -> Instant {
     if cfg!(feature = "simulation") {
         return at;
@@ -20,19 +20,19 @@ fn last(period: Duration, at: Instant) -> Instant {
     at - Duration::from_nanos(beyond_ns as u64)
 }
 
-/// The first shared moment that is three quarters of a period away or more: a period after the last one for a
-/// caller that is on time.
+/// Returns the first common tick that is at least three quarters of a period away. For a caller that has just
+/// woken up on a tick, that is the next tick.
 pub fn next(period: Duration) -> Instant {
     let slack = if cfg!(feature = "simulation") { Duration::ZERO } else { period * 3 / 4 };
     last(period, Instant::now() + slack) + period
 }
 
-/// Sleeps until `next`.
+/// Sleeps until the tick that [`next`] returns.
 pub async fn pause(period: Duration) {
     tokio::time::sleep_until(next(period)).await;
 }
 
-/// Ticks at once, and then at every shared moment that is not missed.
+/// Returns an interval that fires at once and then on every common tick. Missed ticks are skipped.
 pub fn interval(period: Duration) -> Interval {
     let mut ticks = tokio::time::interval_at(last(period, Instant::now()), period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);

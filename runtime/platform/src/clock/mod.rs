@@ -1,12 +1,12 @@
-//! The only place where the daemon reads the time of day. Only proposals carry it; applying and reading never
-//! depend on it directly. Durations are measured with `tokio::time::Instant` everywhere, so that a simulation
-//! controls them too.
+//! Provides the time of day to the daemon. The time reaches a tablet's state only through proposals, so
+//! applying and reading never depend on it directly. Durations are measured with `tokio::time::Instant`
+//! everywhere, so that a simulation controls them too.
 
 pub mod agreed;
 pub mod grid;
 pub mod standstill;
 
-/// Milliseconds since the Unix epoch; 0 if the host's clock is before it.
+/// Returns milliseconds since the Unix epoch, or 0 if the host's clock is before it.
 #[cfg(not(feature = "simulation"))]
 pub fn now_ms() -> u64 {
     use std::time::{SystemTime, UNIX_EPOCH};
@@ -16,13 +16,13 @@ pub fn now_ms() -> u64 {
     shown_ms
 }
 
-/// How far the time of day is ahead of the clock that `Instant` has, in microseconds from an arbitrary
-/// beginning.
+/// Returns the offset of the time of day from the monotonic clock, in microseconds. The origin is arbitrary,
+/// so only changes of the value have a meaning.
 #[cfg(not(feature = "simulation"))]
 pub fn ahead_us() -> i64 {
     use std::sync::LazyLock;
     use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-    /// A look that took longer was interrupted between the two clocks.
+    /// A reading that takes longer than this was interrupted between the two clocks, and is repeated.
     const READING_MAX: Duration = Duration::from_millis(1);
     const READINGS_MAX: u32 = 100;
     static BEGAN: LazyLock<Instant> = LazyLock::new(Instant::now);
@@ -44,8 +44,8 @@ pub fn ahead_us() -> i64 {
 #[cfg(feature = "simulation")]
 pub use crate::simulation::{ahead_us, now_ms};
 
-/// Seconds since the Unix epoch, for certificates only. A build with assertions (never a release) adds the
-/// seconds in the file named by `TEST_CLOCK_AHEAD`: tests let days pass with it.
+/// Returns seconds since the Unix epoch, for certificates only. A build with debug assertions (never a
+/// release) adds the seconds in the file that [`TEST_CLOCK_AHEAD`] names, so that tests can let days pass.
 pub fn certificate_now_s() -> i64 {
     #[cfg(all(debug_assertions, not(feature = "simulation")))]
     let ahead_s = ahead_s();
@@ -54,7 +54,7 @@ pub fn certificate_now_s() -> i64 {
     (now_ms() / 1000) as i64 + ahead_s
 }
 
-/// Environment variable with the path of that file.
+/// The environment variable with the path of the file that [`certificate_now_s`] reads in tests.
 pub const TEST_CLOCK_AHEAD: &str = "DKCD_TEST_CLOCK_AHEAD";
 
 #[cfg(all(debug_assertions, not(feature = "simulation")))]
@@ -62,8 +62,9 @@ fn ahead_s() -> i64 {
     seconds_in(std::env::var_os(TEST_CLOCK_AHEAD))
 }
 
-/// Environment variable with the path of a file, by whose seconds the whole clock of this process is off, in
-/// a build with assertions: hosts of a test share one clock.
+/// The environment variable with the path of a file whose number of seconds is added to this process's time
+/// of day. Tests need it because all their hosts share one real clock. Only builds with debug assertions read
+/// it.
 #[cfg(all(debug_assertions, not(feature = "simulation")))]
 const TEST_CLOCK_OFF: &str = "DKCD_TEST_CLOCK_OFF";
 

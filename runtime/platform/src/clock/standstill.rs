@@ -1,12 +1,12 @@
-//! Notices that this host may have stood still: it was suspended, or its virtual machine was paused.
-//! `Instant` does not count that time, so a lease that was measured with it may have ended for everybody
-//! else.
+//! Detects that this host may have been suspended, or its virtual machine paused. `Instant` does not count
+//! that time, so a lease that looks valid here may have expired on all other servers.
 //!
-//! The kernel adds a suspend to the time of day when the host wakes up; after a pause by the hypervisor its
-//! agent, or a time service, sets it. Either way the time of day gains on `Instant`. Nothing in a guest shows
-//! a pause before its clock has been set: there only `read: index` helps.
+//! After a suspend, the kernel advances the time of day. After a pause by the hypervisor, a guest agent or a
+//! time service does so. In both cases the time of day jumps relative to `Instant`. A guest cannot detect a
+//! pause before its clock has been set, and only `read: index` protects against that case.
 //!
-//! *Invariant:* whoever relies on a time that `Instant` has measured looks here after that.
+//! *Invariant:* code that relies on a duration measured with `Instant` checks for a standstill after
+//! measuring it.
 
 use std::time::Duration;
 
@@ -15,14 +15,16 @@ use tokio::time::Instant;
 
 use super::ahead_us;
 
-/// What two looks may differ by without a standstill. Shorter ones are covered by the margin of every lease.
+/// The difference between two readings that still counts as noise. The margin of every lease covers a shorter
+/// standstill.
 const NOISE_US: u64 = 5_000;
 
+/// Watches the offset between the time of day and the monotonic clock.
 pub struct Standstill(Mutex<Seen>);
 
 struct Seen {
     ahead_us: i64,
-    /// The last look that differed from the one before; a standstill was before it.
+    /// When a change of the offset was last noticed. The standstill happened before that.
     noticed_at: Option<Instant>,
 }
 
@@ -33,8 +35,8 @@ impl Default for Standstill {
 }
 
 impl Standstill {
-    /// Whether the host may have stood still since `Instant` was this much earlier. A clock that is set
-    /// counts, too, whichever way.
+    /// Returns whether the host may have been suspended within the `last` period, as measured by `Instant`.
+    /// Setting the clock in either direction counts too.
     pub fn is_possible_within(&self, last: Duration) -> bool {
         let ahead_us = ahead_us();
         let mut seen = self.0.lock();
@@ -44,7 +46,7 @@ impl Standstill {
         seen.noticed_at.is_some_and(|at| at.elapsed() <= last)
     }
 
-    /// As if this host had stood still until now.
+    /// Records a standstill that has just ended, for tests.
     #[cfg(any(test, feature = "testing"))]
     pub fn pretend(&self) {
         self.0.lock().noticed_at = Some(Instant::now());

@@ -1,5 +1,5 @@
-//! A simulated host's disk: synced bytes, unsynced bytes, and its current slowness. It carries a log and a
-//! state store, as `log` and `storage` use them.
+//! Simulates a host's disk, with synced data, unsynced data and a variable sync latency. The disk holds the
+//! data of the simulated versions of `dkc-log` and `dkc-storage`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -13,12 +13,13 @@ use tokio::time::Instant;
 use super::process::{CrashKind, Process};
 use super::world;
 
-/// Longest sync, in milliseconds: usually, and of a slow one.
+/// The longest duration of a normal sync, in milliseconds.
 const SYNC_MAX_MS: u64 = 2;
+/// The longest duration of a slow sync, in milliseconds.
 pub const SYNC_SLOW_MAX_MS: u64 = 40;
 /// Percentage of syncs that are slow.
 const SYNC_SLOW_PERCENT: u64 = 3;
-/// How often and how long a store is full.
+/// The probability in percent, and the longest duration, of a stall from [`fill_now_and_then`].
 const FULL_PERCENT: u64 = 30;
 const FULL_MAX_MS: u64 = 2_000;
 
@@ -31,20 +32,20 @@ pub struct Disk {
 pub struct DiskState {
     pub log: LogDisk,
     pub state: StateDisk,
-    /// A small file, replaced as a whole.
+    /// The content of the lineage file, which is replaced atomically.
     pub lineage: Option<String>,
-    /// Added to every sync.
+    /// The upper bound of an extra random delay for every sync.
     pub slowness_ms: u64,
-    /// No sync is slow by chance.
+    /// Turns off the occasional slow syncs.
     pub is_steady: bool,
-    /// Until then applying waits, as it does while an ingestion makes room.
+    /// The time until which applying waits, as it does while an ingestion frees memory.
     pub full_until: Option<Instant>,
-    /// For worlds that look at pauses.
+    /// Turns off those stalls, for scenarios that measure pauses.
     pub is_never_full: bool,
 }
 
 impl DiskState {
-    /// Whether a group has durable entries.
+    /// Returns whether the group has durable entries or a durable purge record.
     pub fn has_log_of(&self, group: GroupId) -> bool {
         let has_log = |image: &GroupImage| !image.entries.is_empty() || image.purged.is_some();
         self.log.synced.get(&group).is_some_and(has_log)
@@ -56,7 +57,7 @@ impl Disk {
         self.inner.lock()
     }
 
-    /// Duration of the next sync.
+    /// Draws the duration of the next sync.
     pub fn sync_time(&self) -> Duration {
         let world = world();
         let is_slow = world.chance(SYNC_SLOW_PERCENT) && !self.lock().is_steady;
@@ -73,7 +74,7 @@ impl Disk {
         disk.log.crash(how);
     }
 
-    /// What is durable now, as a snapshot of the disk has it.
+    /// Returns a copy of the durable data, like a disk image.
     pub fn copy(&self) -> DiskState {
         let disk = self.lock();
         let log = LogDisk { written: Vec::new(), ..disk.log.clone() };
@@ -88,13 +89,13 @@ impl Disk {
         }
     }
 
-    /// Puts an earlier copy in the place of what is there.
+    /// Rolls the disk back to an earlier copy.
     pub fn put_back(&self, copy: DiskState) {
         *self.lock() = copy;
     }
 }
 
-/// Waits for as long as the store of this host is full.
+/// Waits for as long as this host's state store is stalled.
 pub async fn wait_for_room() {
     let Some(process) = Process::current() else { return };
     let full_until = world().disk(&process.host).lock().full_until;
@@ -103,8 +104,8 @@ pub async fn wait_for_room() {
     }
 }
 
-/// Fills the store of this host for a while, now and then: what was proposed here before is committed and
-/// applied by others long before it is applied here.
+/// Sometimes stalls this host's state store for a while. Other replicas then apply the entries that this host
+/// has proposed long before it applies them itself.
 pub fn fill_now_and_then() {
     if let Some(process) = Process::current()
         && !world().disk(&process.host).lock().is_never_full
@@ -115,7 +116,7 @@ pub fn fill_now_and_then() {
     }
 }
 
-/// How many unsynced writes survive: all, none, or a prefix.
+/// Draws how many unsynced writes survive a crash: all, none or a prefix.
 fn surviving(count: usize) -> usize {
     let world = world();
     match world.draw(3) {
@@ -155,7 +156,7 @@ impl GroupImage {
         *self == GroupImage { first: self.first, ..GroupImage::default() }
     }
 
-    /// The index that the next entry must have; `None` if any will do.
+    /// Returns the index that the next entry must have, or `None` if any index is allowed.
     pub fn expected(&self) -> Option<u64> {
         match (&self.purged, self.entries.is_empty()) {
             (_, false) => Some(self.next()),
@@ -192,9 +193,9 @@ impl GroupImage {
 #[derive(Default, Clone)]
 pub struct LogDisk {
     pub synced: BTreeMap<GroupId, GroupImage>,
-    /// Records that were ever synced.
+    /// The total number of records that were ever synced.
     pub synced_count: u64,
-    /// Written, and not synced yet: the page cache.
+    /// The records that are written but not synced yet, as in the page cache.
     pub written: Vec<(GroupId, Record)>,
 }
 
@@ -206,7 +207,8 @@ impl LogDisk {
         }
     }
 
-    /// A kill may interrupt a write, but what was written stays in the page cache until the power is cut.
+    /// Simulates a crash. A kill may interrupt a write, but the written records stay in the page cache. A
+    /// power cut empties the page cache, and only a prefix of it reaches the disk.
     fn crash(&mut self, how: CrashKind) {
         let surviving = surviving(self.written.len());
         match how {
@@ -219,8 +221,8 @@ impl LogDisk {
     }
 }
 
-/// The contents of the state store's engine, all durable: a finished ingestion is, and an unfinished one
-/// leaves nothing.
+/// The contents of the state store. Everything here is durable, because an ingestion takes effect only when
+/// it finishes.
 #[derive(Default, Clone)]
 pub struct StateDisk {
     pub rows: Arc<BTreeMap<Vec<u8>, Bytes>>,

@@ -1,24 +1,23 @@
-//! One seed's world, for builds with the feature `simulation` only: several nodes run their real code on one
-//! thread under tokio's paused clock. This folder replaces the spawning of tasks (`task`), the stream below
-//! the frames (`stream`), the disks of the log and of the state store's engine (`log`, `engine`), the time of
-//! day and chance.
+//! Simulates the world of one seed, in builds with the feature `simulation`. Several nodes run their real
+//! code on one thread, under tokio's paused clock. The table lists the parts that are replaced.
 //!
-//! *Invariant:* a run is determined by its seed: no other clock, thread or random number is used.
-//! *Invariant:* an ended process has no further effect: none of its tasks is polled, none of its bytes is
+//! *Invariant:* a run is determined by its seed. It uses no other clock, thread or source of random numbers.
+//!
+//! *Invariant:* an ended process has no further effect. None of its tasks is polled, and none of its bytes is
 //! sent or stored.
 //!
-//! | edge | in the daemon | in a simulation |
+//! | part | in the daemon | in a simulation |
 //! |---|---|---|
-//! | spawning tasks | `task` | tasks belong to a process that can be paused and killed at any moment |
-//! | time | `tokio::time::Instant`, `clock` | tokio's paused clock; each host's time of day is off and jumps, one by ten years; the clock of leases stands still while its host does |
-//! | randomness | `chance`, openraft's random numbers | derived from the seed |
-//! | TCP and TLS | `net/stream.rs` | delays, in order within a connection, partitions one way or both; identities are claimed, not proved |
-//! | the log's disk | `log` | unsynced bytes are lost, all or in part, when the power is cut; a killed process leaves them in the page cache |
-//! | the lineage | `daemon/disk/lineage_file.rs` | there as a whole or as before |
-//! | fjall | `storage/disk.rs` | an ingestion is there when it has finished, a power cut before that leaves nothing of it, and now and then everything is compacted |
+//! | spawning tasks | [`crate::task`] | Each task belongs to a process, which can be paused or killed at any moment. |
+//! | time | `tokio::time::Instant`, [`crate::clock`] | Each host's time of day has an offset and can jump, even by ten years. The clock for leases stops while its host is suspended. |
+//! | random numbers | [`crate::random`], openraft | They are derived from the seed. |
+//! | TCP and TLS | `runtime/net/src/stream.rs` | Bytes are delayed, but stay in order within a connection. Links can be cut in one or both directions. Identities are claimed without proof. |
+//! | the log's disk | `runtime/log/src/disk/` | A power cut loses some or all unsynced records. A killed process leaves them in the page cache. |
+//! | the lineage | `runtime/server/src/disk/lineage_file.rs` | The file is replaced atomically. |
+//! | fjall | `runtime/storage/src/disk.rs` | An ingestion takes effect when it finishes, and leaves nothing after an earlier crash. Full compactions happen at random. |
 //!
-//! Not simulated: certificates, the control socket, the recovery of log and fjall, full disks, threads. Those
-//! are tested as whole programs and by the chaos run.
+//! Certificates, the control socket, full disks, threads and the recovery code of the log and of fjall are
+//! not simulated. Whole-program tests and the chaos run cover them.
 
 pub mod disk;
 pub mod network;
@@ -56,12 +55,12 @@ thread_local! {
     static WORLD: RefCell<Option<Arc<World>>> = const { RefCell::new(None) };
 }
 
-/// The world of this thread. Only code that runs inside `run` may ask for it.
+/// Returns the world of this thread. Panics outside [`run`].
 pub fn world() -> Arc<World> {
     WORLD.with_borrow(|world| world.clone()).expect("nothing runs here outside a simulated world")
 }
 
-/// Runs one world from its beginning to the end of `scenario`.
+/// Creates a world from `seed` and runs `scenario` in it.
 pub fn run<F: Future>(seed: u64, scenario: impl FnOnce() -> F) -> F::Output {
     process::catch_panics();
     let mut builder = tokio::runtime::Builder::new_current_thread();
@@ -93,7 +92,7 @@ impl World {
         &self.network
     }
 
-    /// The disk of a host; it outlives its processes.
+    /// Returns the disk of a host, which outlives the host's processes.
     pub fn disk(&self, host: &str) -> Arc<Disk> {
         self.disks.lock().entry(host.to_owned()).or_default().clone()
     }
@@ -102,17 +101,17 @@ impl World {
         self.began.elapsed()
     }
 
-    /// A number below `bound`.
+    /// Returns a random number below `bound`.
     pub fn draw(&self, bound: u64) -> u64 {
         self.chance.lock().below(bound)
     }
 
-    /// True with this probability, in percent.
+    /// Returns true with the given probability, in percent.
     pub fn chance(&self, percent: u64) -> bool {
         self.draw(100) < percent
     }
 
-    /// Records a violation; the first one counts.
+    /// Records a violation. Only the first one is kept.
     pub fn fail(&self, what: String) {
         self.failure.lock().get_or_insert(what);
     }
@@ -122,14 +121,14 @@ impl World {
     }
 }
 
-/// The time of day on the calling host.
+/// Returns the time of day on the calling host.
 pub fn now_ms() -> u64 {
     let offset_ms = Process::current().map_or(0, |process| process.clock_offset_ms());
     let true_ms = BEGINNING_MS + world().elapsed().as_millis() as u64;
     true_ms.saturating_add_signed(offset_ms)
 }
 
-/// How far the time of day on the calling host is ahead of its clock for durations.
+/// Returns how far the time of day on the calling host is ahead of its monotonic clock.
 pub fn ahead_us() -> i64 {
     let ahead_us =
         |process: Arc<Process>| process.clock_offset_ms() * 1_000 + process.stood_still().as_micros() as i64;

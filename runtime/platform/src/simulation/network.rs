@@ -1,5 +1,5 @@
-//! The network between simulated hosts: who listens where, latencies, and which links are cut. Bytes of one
-//! connection arrive in order, as with TCP; those of different connections do not.
+//! Simulates the network between hosts: listeners, latencies and cut links. As with TCP, the bytes of one
+//! connection arrive in order. Different connections are not ordered.
 
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,10 +12,11 @@ use parking_lot::Mutex;
 use super::process::Process;
 use super::world;
 
-/// Latency in milliseconds, unless a link is slow.
+/// The largest latency in milliseconds, unless a link is slow.
 const DELAY_MAX_MS: u64 = 2;
 
-/// Accepts connections at an address; the streams belong to the layer above.
+/// The object that accepts connections at an address. Its type is erased, because `dkc-net` defines the
+/// streams.
 pub(crate) type Acceptor = Arc<dyn Any + Send + Sync>;
 
 struct Listening {
@@ -49,18 +50,18 @@ struct State {
     listening: BTreeMap<String, Listening>,
     /// The newest process of each host.
     processes: BTreeMap<String, Arc<Process>>,
-    /// Links that are cut, from the first to the second.
+    /// The links that are cut, as pairs of sender and receiver.
     cuts: BTreeSet<(String, String)>,
-    /// Largest extra delay of slow links, in milliseconds.
+    /// The largest delay of each slow link, in milliseconds.
     slow: BTreeMap<(String, String), u64>,
-    /// What every byte between two servers' hosts takes, beside that, if they are in different regions.
+    /// The additional latency between the hosts of servers in different regions.
     distance: Option<Distance>,
     /// Readers and writers that wait for a link to be healed.
     waiting: Vec<Waker>,
     heals: u64,
 }
 
-/// What answers at an address.
+/// The result of trying to connect to an address.
 pub enum Found {
     Listening(Acceptor),
     /// The host refuses the connection.
@@ -74,7 +75,7 @@ impl Network {
         self.state.lock().processes.insert(process.host.clone(), process.clone());
     }
 
-    /// The newest process on a host.
+    /// Returns the newest process on a host.
     pub fn process(&self, host: &str) -> Option<Arc<Process>> {
         self.state.lock().processes.get(host).cloned()
     }
@@ -99,7 +100,7 @@ impl Network {
         !state.cuts.is_empty() && state.cuts.contains(&(from.to_owned(), to.to_owned()))
     }
 
-    /// Cuts a link until `heal`; bytes sent meanwhile wait.
+    /// Cuts a link in one direction until [`Network::heal`]. Bytes that are sent meanwhile arrive afterwards.
     pub fn cut(&self, from: &str, to: &str) {
         self.state.lock().cuts.insert((from.to_owned(), to.to_owned()));
     }
@@ -108,8 +109,8 @@ impl Network {
         self.state.lock().slow.insert((from.to_owned(), to.to_owned()), delay_max_ms);
     }
 
-    /// Puts the hosts of servers, by their numbers, into so many regions with this round trip between them,
-    /// for good.
+    /// Spreads the hosts of servers over `count` regions by host number, with this round trip between
+    /// regions. Healing does not undo this.
     pub fn set_regions(&self, count: u32, round_trip: Duration) {
         self.state.lock().distance = Some(Distance { regions: count, one_way: round_trip / 2 });
     }
@@ -124,7 +125,7 @@ impl Network {
         self.wake_all();
     }
 
-    /// How often all links were healed so far.
+    /// Returns the number of calls of [`Network::heal`] so far.
     pub fn heals(&self) -> u64 {
         self.state.lock().heals
     }
@@ -138,7 +139,7 @@ impl Network {
         self.state.lock().waiting.push(waker.clone());
     }
 
-    /// Latency of bytes sent now.
+    /// Draws the latency of bytes that are sent now.
     pub fn delay(&self, from: &str, to: &str) -> Duration {
         let (max_ms, distance) = {
             let state = self.state.lock();

@@ -1,5 +1,5 @@
-//! A process on a simulated host: the tasks that began in it, whether it runs, is paused or has ended, and
-//! how far its clock is off.
+//! Simulates a process on a host. A process owns the tasks that it spawned and has its own clock offset. It
+//! can be paused, resumed and ended.
 
 use std::cell::RefCell;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering};
@@ -16,9 +16,9 @@ use super::{WORLD, world};
 /// How a process ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CrashKind {
-    /// `kill -9`: the page cache survives, and its peers see the connections close.
+    /// As with `kill -9`, the page cache survives and peers see the connections close.
     Kill,
-    /// A power cut: peers see nothing, and what was not synced is lost, all or in part.
+    /// Peers see nothing, and some or all unsynced data is lost.
     PowerCut,
 }
 
@@ -32,9 +32,9 @@ pub struct Process {
     state: AtomicU8,
     is_paused: AtomicBool,
     clock_offset_ms: AtomicI64,
-    /// When the whole host began to stand still, if it does.
+    /// The start of the host's current suspension, if it is suspended.
     still_since: Mutex<Option<Instant>>,
-    /// For how long it has stood still.
+    /// The total duration of the host's past suspensions.
     stood_still: Mutex<Duration>,
     /// Tasks that were ready while the process was paused.
     parked: Mutex<Vec<Waker>>,
@@ -42,10 +42,10 @@ pub struct Process {
     traffic: Mutex<Traffic>,
 }
 
-/// What a process has given to the network, and what was sent to it.
+/// The network traffic that a process has sent and received.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Traffic {
-    /// Writes to a connection; one may carry several frames.
+    /// The number of writes to connections. One write may carry several frames.
     pub messages: u64,
     pub bytes: u64,
     pub received_bytes: u64,
@@ -54,7 +54,7 @@ pub struct Traffic {
 #[derive(Default)]
 struct Tasks {
     handles: Vec<AbortHandle>,
-    /// At this length ended ones are removed.
+    /// The length at which finished tasks are removed from `handles`.
     sweep_at: usize,
 }
 
@@ -62,7 +62,7 @@ thread_local! {
     static CURRENT: RefCell<Option<Arc<Process>>> = const { RefCell::new(None) };
 }
 
-/// While it exists, running code belongs to a process.
+/// A guard that makes a process the current one until the guard is dropped.
 pub struct ProcessGuard(Option<Arc<Process>>);
 
 impl Drop for ProcessGuard {
@@ -72,7 +72,7 @@ impl Drop for ProcessGuard {
 }
 
 impl Process {
-    /// A new process on a host. What ran there before must have ended.
+    /// Starts a new process on a host. The host's previous process must have ended.
     pub fn begin(host: &str, clock_offset_ms: i64) -> Arc<Process> {
         let process = Arc::new(Process {
             host: host.to_owned(),
@@ -89,7 +89,7 @@ impl Process {
         process
     }
 
-    /// The process whose code runs now.
+    /// Returns the process whose code is running now.
     pub fn current() -> Option<Arc<Process>> {
         CURRENT.with_borrow(|current| current.clone())
     }
@@ -141,19 +141,19 @@ impl Process {
         tasks.handles.push(task);
     }
 
-    /// Paused, as by a signal: time passes, no task runs.
+    /// Pauses the process as `SIGSTOP` would. Time passes, but none of its tasks runs.
     pub fn pause(&self) {
         self.is_paused.store(true, Ordering::Relaxed);
     }
 
-    /// The host is suspended, or its virtual machine paused: besides, its clock for durations stands still.
-    /// The time of day is right again when it resumes.
+    /// Suspends the whole host, like a paused virtual machine. Unlike [`Process::pause`], this also stops its
+    /// monotonic clock. The time of day is correct again when the host resumes.
     pub fn suspend(&self) {
         self.pause();
         *self.still_since.lock() = Some(Instant::now());
     }
 
-    /// The time that the host's clock for durations lacks.
+    /// Returns the time that the host's monotonic clock has lost through suspensions.
     pub fn stood_still(&self) -> Duration {
         *self.stood_still.lock()
     }
@@ -166,7 +166,7 @@ impl Process {
         self.parked.lock().drain(..).for_each(Waker::wake);
     }
 
-    /// Ends it immediately. Its disk decides what survives.
+    /// Ends the process immediately. Its disk decides which unsynced data survives.
     pub fn end(&self, how: CrashKind) {
         let state = if how == CrashKind::Kill { KILLED } else { WITHOUT_POWER };
         self.state.store(state, Ordering::Relaxed);
@@ -186,7 +186,7 @@ pub fn exit(is_orderly: bool, words: &str) -> ! {
     panic!("{words}");
 }
 
-/// A panic inside a world is a violation, even when a task catches it.
+/// Installs a panic hook that records a panic in a live process as a violation, even if a task catches it.
 pub(super) fn catch_panics() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -194,7 +194,7 @@ pub(super) fn catch_panics() {
         std::panic::set_hook(Box::new(move |info| {
             let world = WORLD.with(|world| world.try_borrow().ok().and_then(|world| world.clone()));
             match (world, Process::current()) {
-                // A clean end goes this way too, when the process has ended already.
+                // A clean exit also panics, but only after it has ended the process.
                 (Some(_), Some(process)) if !process.is_alive() => {}
                 (Some(world), Some(process)) => world.fail(format!("{} panicked: {info}", process.host)),
                 _ => before(info),

@@ -1,11 +1,11 @@
-//! Random numbers that follow from a seed (SplitMix64, Steele et al. 2014).
+//! Generates random numbers from a seed (SplitMix64, Steele et al. 2014).
 
 #[derive(Debug, Clone)]
 pub struct Chance(u64);
 
 impl Chance {
     pub fn new(seed: u64) -> Chance {
-        // So that small seeds do not start alike.
+        // Mix the seed, so that small seeds do not start with similar numbers.
         let mut chance = Chance(seed ^ 0x5DEE_CE66_D1CE_4E5B);
         chance.next();
         chance
@@ -19,7 +19,7 @@ impl Chance {
         z ^ (z >> 31)
     }
 
-    /// A number below `bound`; 0 when there is none.
+    /// Returns a number below `bound`, or 0 if `bound` is 0.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.next() % bound.max(1)
     }

@@ -1,4 +1,4 @@
-//! Where openraft may draw random numbers: inside a task's own scope, so that they follow from the seed.
+//! Gives each task a scope from which openraft draws its random numbers, so that they follow from the seed.
 
 use std::cell::Cell;
 
@@ -16,7 +16,7 @@ pub fn scope<F: Future>(seed: u64, future: F) -> Scoped<F> {
     Seeded::scope(seed, future)
 }
 
-/// A scope for a new task.
+/// Wraps the future of a new task in a scope that is seeded from the world.
 pub fn child_scope<F: Future>(future: F) -> Scoped<F> {
     scope(unique_u64(), future)
 }

@@ -1,4 +1,4 @@
-//! Tasks that belong to a process.
+//! Spawns tasks that belong to a simulated process, so that they pause and end with it.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use super::world;
 /// Longest duration of blocking work, in milliseconds.
 const BLOCKING_MAX_MS: u64 = 3;
 
-/// A future that belongs to a process and is polled only while that runs.
+/// A future that belongs to a process, and is polled only while that process runs.
 pub struct OfProcess<F: Future> {
     process: Option<Arc<Process>>,
     future: Option<Pin<Box<Scoped<F>>>>,
@@ -66,7 +66,7 @@ where
     task
 }
 
-/// Spawns a task of another process than the current one.
+/// Spawns a task in `process` instead of the current process.
 pub fn spawn_in<F>(process: &Arc<Process>, future: F) -> JoinHandle<F::Output>
 where
     F: Future + Send + 'static,
@@ -76,7 +76,7 @@ where
     spawn(future)
 }
 
-/// Runs on the only thread, after a short delay.
+/// Runs `work` on the simulation's only thread, after a short random delay.
 pub fn spawn_blocking<F, T>(work: F) -> JoinHandle<T>
 where
     F: FnOnce() -> T + Send + 'static,
