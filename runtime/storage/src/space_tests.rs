@@ -309,6 +309,7 @@ fn applied(store: &TabletStore) -> usize {
 
 /// The body of the child process that the next test kills.
 #[tokio::test]
+#[ignore = "runs only as the child process of another test"]
 async fn the_child_that_reclaims() {
     let Ok(directory) = std::env::var(CHILD_DIRECTORY) else { return };
     let storage = Storage::open(Path::new(&directory), StorageOptions::default()).unwrap();
@@ -330,7 +331,7 @@ fn kill_9_while_space_is_reclaimed_loses_nothing() {
     let (directory, noise) = (tempfile::tempdir().unwrap(), noise());
     for kill in 1..=8 {
         let mut child = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "storage::space_tests::the_child_that_reclaims", "--nocapture"])
+            .args(["--exact", "space_tests::the_child_that_reclaims", "--ignored", "--nocapture"])
             .env(CHILD_DIRECTORY, directory.path())
             .stdout(Stdio::piped())
             .spawn()

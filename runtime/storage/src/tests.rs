@@ -351,7 +351,7 @@ const PERSIST_EVERY: u64 = 100;
 /// Starts this test executable as a child process that runs only `the_child`, with the given step.
 fn start_child(directory: &Path, step: &str) -> Child {
     Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "storage::tests::the_child", "--nocapture", "--test-threads=1"])
+        .args(["--exact", "tests::the_child", "--ignored", "--nocapture", "--test-threads=1"])
         .env(CHILD_DIRECTORY, directory)
         .env(CHILD_STEP, step)
         .stdout(Stdio::piped())
@@ -361,6 +361,7 @@ fn start_child(directory: &Path, step: &str) -> Child {
 
 /// The body of the child process for the tests that kill a process.
 #[test]
+#[ignore = "runs only as the child process of another test"]
 fn the_child() {
     let Ok(directory) = std::env::var(CHILD_DIRECTORY) else { return };
     let storage = open(Path::new(&directory));

@@ -528,6 +528,7 @@ const CHILD_DIRECTORY: &str = "DKCD_TEST_LOG_DIRECTORY";
 
 /// The body of the child process that the next test kills.
 #[test]
+#[ignore = "runs only as the child process of another test"]
 fn the_child() {
     let Ok(directory) = std::env::var(CHILD_DIRECTORY) else { return };
     let log = SharedLog::open(Path::new(&directory), SMALL).unwrap();
@@ -554,7 +555,7 @@ fn the_child() {
 fn kill_9_loses_nothing_that_was_acknowledged() {
     let directory = tempfile::tempdir().unwrap();
     let mut child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "log::tests::the_child", "--nocapture", "--test-threads=1"])
+        .args(["--exact", "disk::tests::the_child", "--ignored", "--nocapture", "--test-threads=1"])
         .env(CHILD_DIRECTORY, directory.path())
         .stdout(Stdio::piped())
         .spawn()
