@@ -13,7 +13,7 @@ pub const MEMBERSHIP_ROW: &[u8] = &[SYSTEM_KIND, b'm'];
 /// The longest row key, which is the engine's key limit minus the incarnation prefix.
 pub const ROW_MAX_BYTES: usize = u16::MAX as usize - PREFIX_BYTES;
 
-/// Rejects rows that are empty, use the store's own kind, or are so large that the engine would panic.
+/// Rejects rows that are empty, use the store's own kind, or exceed the limits at which the engine panics.
 pub fn check_row(row: &[u8], value: Option<&Bytes>) -> Result<(), StorageError> {
     match row.first() {
         None => Err(StorageError::BadRow("its key is empty")),
