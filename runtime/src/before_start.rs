@@ -1,9 +1,10 @@
-//! What precedes the start of a node, by its parameters: a pause, another service's process, a pause after
-//! it, a command. It is the daemon itself that waits, so that it is the same under systemd, under own
-//! supervision and in the foreground.
+//! Runs the steps that the `before_start_*` parameters configure. In order, these are a pause, a wait for
+//! another service's process, a second pause, and a command.
 //!
-//! *Invariant:* every wait has an end, and whoever stops the node meanwhile ends it at once, with the
-//! command.
+//! The daemon runs these steps itself, so they behave the same under systemd, under the built-in supervisor
+//! and in the foreground.
+//!
+//! *Invariant:* every wait has a time limit. Stopping the node ends the wait at once and kills the command.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -22,45 +23,45 @@ use tokio::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{interval, sleep, timeout};
 
-/// How long another service's process is waited for; then the node ends, and is started again.
+/// The longest wait for another service's process. The node then exits and is restarted.
 const PROCESS_MAX: Duration = Duration::from_secs(300);
 /// How long the command may run.
 const COMMAND_MAX: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// systemd is told this often that the start goes on, and to wait for three times as long.
+/// The interval at which the start timeout of systemd is extended, each time by three intervals.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Why a node does not start.
+/// The reason why a step before the start failed.
 #[derive(Debug, thiserror::Error)]
 pub enum BeforeStartError {
-    /// The other service did not come.
+    /// The other service's process did not appear in time.
     #[error("no process of {path} after {limit} s", limit = PROCESS_MAX.as_secs())]
     NoProcess {
-        /// `before_start_pid_file`.
+        /// The value of `before_start_pid_file`.
         path: PathBuf,
     },
-    /// The command refused.
+    /// The command exited unsuccessfully.
     #[error("before_start_command ended with {0}")]
     CommandFailed(ExitStatus),
-    /// The command did not end.
+    /// The command ran into its timeout.
     #[error("before_start_command did not end within {} s and was killed", COMMAND_MAX.as_secs())]
     CommandTooLong,
-    /// The system refused.
+    /// A system call failed.
     #[error("{step}: {source}")]
     Step {
-        /// What was tried.
+        /// A description of the failed step.
         step: &'static str,
-        /// Why not.
+        /// The error from the operating system.
         source: io::Error,
     },
 }
 
-/// Whether the node starts.
+/// Whether the node should start after the steps.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// All that precedes it is done.
+    /// All steps succeeded.
     Start,
-    /// It was stopped meanwhile.
+    /// A signal stopped the node during the steps.
     Stopped,
 }
 
@@ -68,7 +69,7 @@ fn step(step: &'static str) -> impl FnOnce(io::Error) -> BeforeStartError {
     move |source| BeforeStartError::Step { step, source }
 }
 
-/// Waits and runs as the parameters say. With the defaults it does nothing.
+/// Runs the configured steps and blocks until they end. With the default parameters there are no steps.
 pub fn carry_out(directory: &Path, parameters: &Parameters) -> Result<Verdict, BeforeStartError> {
     if is_nothing(parameters) {
         clear(directory);
@@ -82,7 +83,7 @@ pub fn carry_out(directory: &Path, parameters: &Parameters) -> Result<Verdict, B
 }
 
 fn clear(directory: &Path) {
-    // It is not there in most cases; one that stays is only words for people.
+    // The file usually does not exist. It is only informational, so a leftover is harmless.
     let _ = fs::remove_file(directory.join(layout::WAITING));
 }
 
@@ -105,7 +106,7 @@ async fn until_stopped(directory: &Path, parameters: &Parameters) -> Result<Verd
     }
 }
 
-/// Never ends.
+/// Keeps extending the start timeout of systemd. Never returns.
 async fn keep_telling() {
     let mut turns = interval(REPORT_INTERVAL);
     loop {
@@ -137,35 +138,35 @@ async fn pause(directory: &Path, words: &str, pause_s: u64) {
     }
 }
 
-/// For the log, for systemd, and for whoever waits in the shell.
+/// Reports the current wait to the log, to systemd, and in a file that the shell reads.
 fn say(directory: &Path, words: &str) {
     tracing::info!("waiting for {words}");
     notify(NotifyState::Status(&format!("waiting for {words}")));
     let path = directory.join(layout::WAITING);
-    // Only words for people: a full disk must not keep the node from starting. The unit's umask would hide
-    // them from the operator.
+    // Errors are ignored, because a full disk must not keep the node from starting. The mode is set
+    // explicitly, because the unit's umask would hide the file from the operator.
     let written = durable_file::replace(&path, format!("{words}\n").as_bytes(), 0o644);
     let _ = written.and_then(|()| fs::set_permissions(&path, fs::Permissions::from_mode(0o644)));
 }
 
-/// Until the process of a PID file runs.
+/// Waits until the PID file names a running process.
 async fn process_of(path: &Path) {
     while !fs::read_to_string(path).is_ok_and(|text| is_running(&text)) {
         sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Another user's process says that it may not be signalled.
+/// Returns whether `pid` is a running process. `EPERM` means that it runs as another user.
 fn is_running(pid: &str) -> bool {
     let pid = pid.trim().parse().ok().filter(|pid| *pid > 0).map(Pid::from_raw);
     pid.is_some_and(|pid| matches!(kill(pid, None), Ok(()) | Err(Errno::EPERM)))
 }
 
-/// Ends the command and what it has started, however it is left.
+/// A guard that kills the command's process group when it is dropped.
 struct Group(Pid);
 impl Drop for Group {
     fn drop(&mut self) {
-        // No process is left in it in most cases.
+        // This usually fails, because the group is already empty.
         let _ = killpg(self.0, Signal::SIGKILL);
     }
 }
@@ -175,7 +176,7 @@ async fn run(directory: &Path, command: &str) -> Result<(), BeforeStartError> {
     let mut child = Command::new("/bin/sh")
         .args(["-c", command])
         .env("DKC_DIR", directory)
-        // It is no part of what systemd is told.
+        // The command must not send notifications to systemd in the daemon's name.
         .env_remove("NOTIFY_SOCKET")
         .stdin(Stdio::null())
         .process_group(0)

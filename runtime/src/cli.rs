@@ -1,5 +1,5 @@
-//! The command line of `dkcd`, and its exit statuses: 0 done, 1 failed, 2 invalid usage, 70 a bug, 74 disk
-//! error, 78 invalid configuration.
+//! Parses the command line of `dkcd` and runs its subcommands. The exit status is 0 for success, 1 for a
+//! failure, 2 for invalid usage, 70 for a bug, 74 for a disk error and 78 for an invalid configuration.
 
 use std::ffi::OsString;
 use std::io::Write;

@@ -1,4 +1,5 @@
-//! `dkcd` alone, for the tests of this crate. Hosts get `dkc`, which contains the same daemon.
+//! Builds `dkcd` as a separate executable for the tests of this crate. Hosts get `dkc`, which contains the
+//! same daemon.
 
 use std::process::ExitCode;
 

@@ -1,5 +1,5 @@
-//! Starts a node of either role. It locks the directory, checks that the data belongs to this node, installs the
-//! signal handlers, and runs the server or the slave until a stop is requested.
+//! Starts a node of either role. It locks the directory, checks that the data belongs to this node, installs
+//! the signal handlers, and runs the server or the slave until a stop is requested.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,10 +12,11 @@ use dkc_server::{ServerProcess, StartError};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-/// It is no secret, and the directories above decide who may see it.
+/// The identity file is not secret. The parent directories control access to it.
 const IDENTITY_MODE: u32 = 0o644;
 
-/// Makes the data directory of a new node. The same UUID again changes nothing; another one is refused.
+/// Creates the data directory of a new node. Returns false if it already exists with this UUID, and fails if
+/// it has another UUID.
 pub fn initialise(directory: &Path, uuid: NodeUuid) -> Result<bool, StartError> {
     use std::os::unix::fs::DirBuilderExt;
     match check_identity(directory, uuid) {
@@ -35,8 +36,8 @@ pub fn initialise(directory: &Path, uuid: NodeUuid) -> Result<bool, StartError> 
     Ok(true)
 }
 
-/// Replaces an identity that a power cut left empty before there was any data: a node starts only with a
-/// whole one.
+/// Returns whether a power cut left the identity file empty before any data was written. Such a file counts
+/// as missing, so [`initialise`] can replace it.
 fn is_torn(directory: &Path, identity: &str) -> bool {
     let has_data = [layout::RAFT_LOG_DIR, layout::STATE_DIR].iter().any(|name| directory.join(name).exists());
     identity.trim_matches(['\0', '\n', ' ']).is_empty() && !has_data
@@ -56,7 +57,8 @@ fn check_identity(directory: &Path, wanted: NodeUuid) -> Result<(), StartError> 
     }
 }
 
-/// Before the port is taken: the node that has this one's place may need it.
+/// Fails if the node is marked as removed or rolled back. This runs before the port is bound, because the
+/// node's replacement may need that port.
 fn check_not_removed(directory: &Path) -> Result<(), StartError> {
     let removed = |path, words| StartError::Removed { path, words };
     let put_back = |path, words| StartError::PutBack { path, words };
@@ -91,7 +93,7 @@ async fn run_locked(
     check_not_removed(&directory)?;
     let (stop, mut stopped) = watch::channel(false);
     let warnings = config.warnings();
-    // Not logged for a refused start: a refusal is one clear line.
+    // Log the warnings only after a successful start, so that a failed start prints one clear line.
     let ready = move || {
         warnings.iter().for_each(|warning| tracing::warn!("{}: {warning}", layout::CONFIG));
         notify::notify(notify::READY);
@@ -126,7 +128,7 @@ async fn run_locked(
     }
 }
 
-/// SIGTERM and SIGINT request a clean shutdown.
+/// Requests a clean shutdown on SIGTERM or SIGINT.
 async fn watch_signals(stop: watch::Sender<bool>) {
     let (Ok(mut terminate), Ok(mut interrupt)) =
         (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))

@@ -1,8 +1,12 @@
-//! The built-in supervisor for hosts without systemd: a process in its own session that keeps the daemon
-//! running and writes its log with rotation. *Invariant:* it exits only on request, or when the daemon's exit
-//! status says that its configuration is refused or that it was removed from its cluster; after any other
-//! exit it restarts the daemon, as systemd does. The next supervisor stops a daemon whose supervisor died and
-//! starts another: its log output had no reader.
+//! Implements the built-in supervisor for hosts without systemd. It runs in its own session, restarts the
+//! daemon, and writes and rotates the daemon's log.
+//!
+//! If a supervisor dies, its daemon's log output has no reader. The next supervisor therefore stops that
+//! daemon and starts a new one.
+//!
+//! *Invariant:* the supervisor exits on request, after a clean exit of the daemon, or when the daemon's exit
+//! status reports an invalid configuration or its removal from the cluster. After any other exit it restarts
+//! the daemon, as systemd does.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -22,21 +26,22 @@ use dkc_platform::{background, durable_file, fatal};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-/// The log file is rotated at this size; the last ones are kept.
+/// The size at which the log file is rotated. `LOG_FILES_MAX` old files are kept.
 const LOG_BYTES_MAX: u64 = 16 * 1024 * 1024;
 const LOG_FILES_MAX: u32 = 4;
-/// Pause before a restart of the daemon: the first, and the maximum. A cluster whose servers were all killed
-/// should serve again within three seconds, so the first is short.
+/// The first pause before a restart, which doubles up to `PAUSE_MAX`. It is short, because a cluster whose
+/// servers were all killed should serve again within three seconds.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-/// A daemon that ran this long counts as well started, and is restarted after the first pause.
+/// A daemon that ran for this long has started successfully, which resets the pause to `PAUSE_MIN`.
 const RAN_WELL: Duration = Duration::from_secs(3);
-/// Timeout of a clean stop of the daemon; after that it is killed, which loses nothing that was acknowledged.
+/// The timeout for a clean stop. The daemon is then killed, which loses no acknowledged write.
 const STOP_MAX: Duration = Duration::from_secs(20);
 /// Timeout of `stop`, which waits for the supervisor, which waits for the daemon.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
-/// Without a signal the daemon is polled this often: a longer-lived process may have inherited its output.
+/// The poll interval for the daemon's exit while nothing wakes the supervisor. Polling is needed because
+/// another process may have inherited the daemon's output and keep it open.
 const POLL_RARELY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, thiserror::Error)]
@@ -67,7 +72,8 @@ pub fn start(directory: &Path) -> Result<(), SuperviseError> {
     })
 }
 
-/// Keeps the daemon running until asked to stop. In its own session if `start` requested it.
+/// Keeps the daemon running until a stop is requested. If [`start`] launched this process, it first moves to
+/// its own session.
 pub fn run(directory: &Path) -> Result<(), SuperviseError> {
     let detached = Detached::begin()?;
     let _lock = DirectoryLock::take(&directory.join(layout::PID_FILE))?;
@@ -97,7 +103,7 @@ fn remove_if_there(path: &Path) -> io::Result<()> {
     }
 }
 
-/// A thread that only waits for SIGTERM or SIGINT.
+/// Starts a thread that waits for SIGTERM or SIGINT.
 fn watch_signals(is_told_to_stop: Arc<AtomicBool>, wake: Sender<()>) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     thread::Builder::new().name("signals".into()).spawn(move || {
@@ -119,8 +125,8 @@ fn watch_signals(is_told_to_stop: Arc<AtomicBool>, wake: Sender<()>) -> io::Resu
     Ok(())
 }
 
-/// A daemon that an earlier supervisor left behind: it serves, but would not be restarted, and its log has no
-/// reader.
+/// Stops a daemon that an earlier supervisor left behind. That daemon would not be restarted after a failure,
+/// and its log has no reader.
 fn end_orphan(directory: &Path) -> Result<(), SuperviseError> {
     end_holder(&directory.join(layout::DAEMON_LOCK), Instant::now() + STOP_WAIT_MAX)
 }
@@ -128,7 +134,7 @@ fn end_orphan(directory: &Path) -> Result<(), SuperviseError> {
 struct Supervisor<'a> {
     directory: &'a Path,
     is_told_to_stop: &'a AtomicBool,
-    /// Receives a message when the daemon has closed its output or a signal has arrived.
+    /// Wakes the supervisor when the daemon has closed its output or a signal has arrived.
     wake: Sender<()>,
     woken: Receiver<()>,
     restarts: u64,
@@ -169,7 +175,8 @@ impl Supervisor<'_> {
         self.is_told_to_stop.load(Ordering::Relaxed)
     }
 
-    /// For `status`. Appears whole or not at all; a disk without room for it must not end the supervisor.
+    /// Records the restart count and reason in a file for `status`. Errors are ignored, because a full disk
+    /// must not end the supervisor.
     fn note_restart(&mut self, why: &str) {
         self.restarts += 1;
         let path = self.directory.join(layout::RESTARTS);
@@ -177,7 +184,7 @@ impl Supervisor<'_> {
         let _ = durable_file::replace(&path, text.as_bytes(), 0o644);
     }
 
-    /// Waits for the daemon; forwards a stop request, and kills a daemon that ignores it.
+    /// Waits for the daemon to exit. Forwards a stop request, and kills a daemon that ignores it.
     fn wait_for(&self, child: &mut Child) -> io::Result<ExitStatus> {
         let mut told: Option<Instant> = None;
         let mut look = POLL_RARELY;
@@ -196,7 +203,7 @@ impl Supervisor<'_> {
                     Some(_) => {}
                 }
             }
-            // The message announces the exit: a process closes its output shortly before it has exited.
+            // A process closes its output shortly before it exits, so poll quickly after a wake-up.
             if self.woken.recv_timeout(look).is_ok() {
                 look = POLL_INTERVAL;
             }
@@ -211,12 +218,12 @@ impl Supervisor<'_> {
     }
 }
 
-/// Exits after which a restart is useless: the configuration was refused, or the node was removed.
+/// Returns whether a restart is useless, because the configuration is invalid or the node was removed.
 fn is_final(status: ExitStatus) -> bool {
     status.code() == Some(fatal::EXIT_CONFIG)
 }
 
-/// The pause before the next start: doubles as long as the daemon does not start well.
+/// The exponential backoff between restarts. It holds the next pause.
 struct Pauses(Duration);
 impl Pauses {
     fn after(&mut self, ran: Duration) -> Duration {
@@ -241,8 +248,8 @@ pub fn stop(directory: &Path) -> Result<(), SuperviseError> {
         .try_for_each(|name| end_holder(&directory.join(name), until))
 }
 
-/// Asks the holder of this lock to exit, and waits for it. The lock counts, not the process table: a process
-/// that has exited holds no lock, even as a zombie.
+/// Sends SIGTERM to the holder of this lock and waits until the lock is free. Checking the lock is more
+/// reliable than the process table, which also lists zombies.
 fn end_holder(lock: &Path, until: Instant) -> Result<(), SuperviseError> {
     let holder =
         || DirectoryLock::holder(lock).map_err(step("cannot check which process holds the directory"));
@@ -258,7 +265,7 @@ fn end_holder(lock: &Path, until: Instant) -> Result<(), SuperviseError> {
     Ok(())
 }
 
-/// The log file: `dkcd.log`, and older ones as `dkcd.log.1` and so on.
+/// The rotating log file `dkcd.log`. Older files are named `dkcd.log.1` and so on.
 struct Log {
     path: PathBuf,
     file: File,
@@ -275,8 +282,8 @@ impl Log {
         Ok(Log { path: path.to_owned(), file, bytes })
     }
 
-    /// Writes everything until the end of `output`; returns the last line. A line that cannot be written is
-    /// lost: the daemon must not stop because its log's disk is full.
+    /// Copies `output` to the log until it ends, and returns the last non-empty line. Write errors are
+    /// ignored, because the daemon must not stop when the log's disk is full.
     fn take_all(&mut self, output: impl Read) -> String {
         let mut last = String::new();
         let mut reader = BufReader::new(output);
@@ -294,7 +301,7 @@ impl Log {
 
     fn line(&mut self, line: &str) {
         if self.bytes >= LOG_BYTES_MAX {
-            // Without space for another file this one keeps growing.
+            // If the rotation fails, the current file keeps growing.
             let _ = self.rotate();
         }
         if writeln!(self.file, "{line}").is_ok() {

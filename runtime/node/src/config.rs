@@ -1,8 +1,7 @@
-//! A node's configuration: reading `node.yaml`, the configuration in use, and reloading it while the node
-//! runs.
+//! Reads `node.yaml`, holds the configuration in use, and reloads it while the node runs.
 //!
-//! *Invariant:* a reload applies completely or not at all. What needs a restart never changes while a node
-//! runs.
+//! *Invariant:* a reload applies completely or not at all. A setting that needs a restart never changes while
+//! the node runs.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -37,7 +36,7 @@ pub struct InUse(Arc<Inner>);
 struct Inner {
     directory: PathBuf,
     config: watch::Sender<Arc<NodeConfig>>,
-    /// Held during a reload: of two concurrent reloads the second reads the file later.
+    /// Serialises reloads, so that an older version of the file cannot replace a newer one.
     reloading: Mutex<()>,
 }
 
@@ -49,7 +48,7 @@ pub enum ReloadError {
     RestartNeeded(Vec<&'static str>),
     #[error("invalid log_level '{0}'; nothing was changed")]
     LogLevel(String),
-    /// A part of the node cannot take it over.
+    /// A component of the node rejected the new configuration.
     #[error("{0}; nothing was changed")]
     Refused(String),
     #[error("the node is stopping")]
@@ -58,7 +57,7 @@ pub enum ReloadError {
 
 impl InUse {
     pub fn new(directory: &Path, mut config: NodeConfig) -> InUse {
-        // What has no effect needs no restart to go.
+        // This retired parameter has no effect. Ignore it, so that changing it does not require a restart.
         config.parameters.retired_cache_bytes = None;
         InUse(Arc::new(Inner {
             directory: directory.to_owned(),
@@ -71,17 +70,17 @@ impl InUse {
         self.0.config.borrow().clone()
     }
 
-    /// For what has to act when a reload changes something.
+    /// Returns a receiver that is notified after each successful reload.
     pub fn subscribe(&self) -> watch::Receiver<Arc<NodeConfig>> {
         self.0.config.subscribe()
     }
 
-    /// The text for status.
+    /// Returns the configuration in use as YAML, for the status report.
     pub fn text(&self) -> Option<String> {
         Some(self.config().to_yaml())
     }
 
-    /// Reads the file again, and refuses what needs a restart. Nothing is changed yet.
+    /// Reads the file again without applying it. Fails if a changed setting needs a restart.
     pub async fn read_again(&self) -> Result<Reload<'_>, ReloadError> {
         let alone = self.0.reloading.lock().await;
         let directory = self.0.directory.clone();
@@ -97,7 +96,7 @@ impl InUse {
     }
 }
 
-/// A file that was read again and can be taken over. While it is there no other reload begins.
+/// A new configuration that was validated and can be applied. No other reload starts while this value exists.
 pub struct Reload<'a> {
     in_use: &'a InUse,
     pub wanted: Arc<NodeConfig>,
@@ -106,10 +105,11 @@ pub struct Reload<'a> {
 }
 
 impl Reload<'_> {
-    /// `apply` gives new values to the parts that keep their own copies; it cannot fail.
+    /// Makes the new configuration the one in use. `apply` must update the components that keep their own
+    /// copies of parameters, and cannot fail.
     pub fn take_over<T>(&self, apply: impl FnOnce(&NodeConfig) -> T) -> Result<T, ReloadError> {
         let Parameters { log_level, log_format, .. } = &self.wanted.parameters;
-        // The only one that may still be invalid, so it comes first.
+        // The log level is the only value that can still be invalid, so it is applied first.
         logging::set_level(log_level).map_err(|_| ReloadError::LogLevel(log_level.clone()))?;
         logging::set_format(*log_format);
         let applied = apply(&self.wanted);
@@ -119,7 +119,7 @@ impl Reload<'_> {
     }
 }
 
-/// Answers the control request with what was taken over.
+/// Builds the control reply to a reload, which lists the changed settings.
 pub fn reloaded(outcome: Result<ConfigChange, ReloadError>) -> ControlReply {
     match outcome {
         Ok(change) => {

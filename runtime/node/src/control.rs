@@ -1,6 +1,8 @@
-//! The control socket of a node, for both roles: a Unix socket that only the node's user may open. A line
-//! that begins with `{` is a structured request and is answered with one JSON line; any other line is a CHMPX
-//! word and is answered with text, after which the connection is closed, so that `nc -U` ends by itself.
+//! Serves the control socket of a node, a Unix socket that by default only the node's user can open.
+//!
+//! A line that begins with `{` is a JSON request and gets one line of JSON in reply. Any other line is a text
+//! command of CHMPX (a "word") and gets a text reply. The node then closes the connection, so that `nc -U`
+//! exits.
 
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -15,7 +17,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::Semaphore;
 
-/// Concurrent connections: operators and the shell need a handful; bounds the memory that callers can use.
+/// The limit on concurrent connections, which bounds memory use. Operators and the shell need only a few.
 const CONNECTIONS_MAX: usize = 32;
 /// Idle timeout of a connection.
 const IDLE_MAX: Duration = Duration::from_secs(600);
@@ -35,12 +37,12 @@ pub enum ControlError {
     Open { path: PathBuf, source: io::Error },
 }
 
-/// A directory that gives what is made in it to its own group (setgid), which may look into it and not write.
+/// The mode of a directory that is set up for a group: setgid, and readable but not writable by the group.
 const OPEN_TO_GROUP: u32 = 0o2750;
 const MODE_BITS: u32 = 0o7777;
 
-/// Opens the socket. A stale socket file is removed only if no process answers on it. It is the own user's
-/// alone, unless the directory was made for a group: then that group may ask as well.
+/// Opens the socket. A stale socket file is removed only if no process answers on it. Only the node's user
+/// can connect, unless the directory has mode 2750. In that case the directory's group can connect too.
 pub fn open(path: &Path) -> Result<UnixListener, ControlError> {
     let fail = |source| ControlError::Open { path: path.to_owned(), source };
     let mut mode = 0o600;
@@ -59,7 +61,7 @@ pub fn open(path: &Path) -> Result<UnixListener, ControlError> {
     })
 }
 
-/// Accepts and answers until the task is dropped.
+/// Accepts connections and answers their requests until the task is dropped.
 pub async fn serve(listener: UnixListener, handler: Arc<dyn Handler>) {
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
@@ -82,7 +84,7 @@ pub async fn serve(listener: UnixListener, handler: Arc<dyn Handler>) {
     }
 }
 
-/// One connection: lines in, answers out, in order.
+/// Answers the requests of one connection in order.
 async fn serve_connection(stream: UnixStream, handler: &dyn Handler) -> io::Result<()> {
     let (read, mut write) = stream.into_split();
     let mut reader = BufReader::new(read);
@@ -106,7 +108,7 @@ async fn serve_connection(stream: UnixStream, handler: &dyn Handler) -> io::Resu
     }
 }
 
-/// The next line without its end, or `None` at the end of the stream.
+/// Returns the next line without its terminator, or `None` at the end of the stream.
 async fn read_line(reader: &mut (impl AsyncBufReadExt + Unpin)) -> io::Result<Option<String>> {
     let mut line = Vec::new();
     let count = reader.take(CONTROL_LINE_MAX_BYTES as u64 + 1).read_until(b'\n', &mut line).await?;
@@ -141,7 +143,7 @@ async fn answer_json(line: &str, handler: &dyn Handler) -> Vec<u8> {
         .unwrap_or_else(|e| format!("{{\"error\":{{\"message\":\"{e}\"}}}}").into_bytes())
 }
 
-/// The reply to a request to reload certificates.
+/// Builds the reply to a request to reload the certificates.
 pub fn reloaded(outcome: Result<bool, dkc_net::TlsError>) -> ControlReply {
     match outcome {
         Ok(_) => ControlReply::Ok,

@@ -1,5 +1,5 @@
-//! One process per directory: a file with the process's pid and an advisory lock, which the kernel releases
-//! when the process ends, however it ends.
+//! Ensures that only one process uses a directory. The holder writes its pid to a file and takes an advisory
+//! lock on it, which the kernel releases even after a crash.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, Write};
@@ -10,13 +10,13 @@ use std::time::Duration;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 
-/// Replaces the pid on a clean release: the process may exist for a moment longer, and a
-/// reader of the file must not take it for a running node.
+/// Replaces the pid on a clean release. The process may exist a moment longer, and a reader of the file must
+/// not mistake it for a running node.
 const LET_GO: &[u8] = b"-\n";
-/// The same if the holder ends with an error.
+/// Replaces the pid if the holder exits with an error.
 const FAILED: &[u8] = b"!\n";
-/// Longest time without a pid in a locked file: between locking and writing it, or between clearing it and
-/// unlocking.
+/// A locked file briefly contains no pid, just after locking and just before unlocking. A reader then retries
+/// at this interval, at most `POLLS_MAX` times.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 const POLLS_MAX: u32 = 1000;
 
@@ -28,7 +28,7 @@ pub enum LockError {
     Io { path: PathBuf, source: io::Error },
 }
 
-/// Held as long as this lives.
+/// A guard that holds the lock until it is dropped.
 pub struct DirectoryLock {
     file: Flock<File>,
     follows_failure: bool,
@@ -37,7 +37,8 @@ pub struct DirectoryLock {
 
 impl Drop for DirectoryLock {
     fn drop(&mut self) {
-        // If this fails the pid stays, as after a crash: readers then check whether the process exists.
+        // If this fails, the pid stays in the file, as after a crash. Readers then check whether the process
+        // exists.
         let rewound = self.file.seek(io::SeekFrom::Start(0));
         let _ = rewound
             .and_then(|_| self.file.write_all(self.last_line))
@@ -63,23 +64,23 @@ impl DirectoryLock {
         };
         let mut before = Vec::new();
         file.read_to_end(&mut before).and_then(|_| file.rewind()).map_err(fail)?;
-        // In place: on a full disk a truncated file could not be written again.
+        // Overwrite in place. On a full disk, a truncated file could not be written again.
         let line = format!("{}\n", std::process::id());
         file.write_all(line.as_bytes()).and_then(|()| file.set_len(line.len() as u64)).map_err(fail)?;
         Ok(DirectoryLock { file, follows_failure: !before.is_empty() && before != LET_GO, last_line: LET_GO })
     }
 
-    /// The holder before this one crashed, was killed, or noted a failure.
+    /// Returns whether the previous holder crashed, was killed, or called [`Self::note_failure`].
     pub fn follows_failure(&self) -> bool {
         self.follows_failure
     }
 
-    /// For the next holder.
+    /// Makes the release record a failure, which the next holder sees in [`Self::follows_failure`].
     pub fn note_failure(&mut self) {
         self.last_line = FAILED;
     }
 
-    /// The process that holds the lock now.
+    /// Returns the pid of the process that holds the lock, if any.
     pub fn holder(path: &Path) -> io::Result<Option<u32>> {
         for _ in 0..POLLS_MAX {
             match look(path) {

@@ -1,4 +1,4 @@
-//! Logging: one line per event on stderr, which goes to journald or the supervisor's log file.
+//! Sets up logging. Each event is one line on stderr, which goes to journald or to the supervisor's log file.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,14 +11,14 @@ use tracing_subscriber::fmt::format::{Format, Full, Json, Writer, format};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
-/// Replaces the filter. One per process; empty until logging has started.
+/// A callback that replaces the filter of the process-wide logger. It is unset until logging has started.
 static EXCHANGE: OnceLock<Box<dyn Fn(EnvFilter) + Send + Sync>> = OnceLock::new();
 
-/// What `log_format` says. One per process.
+/// Whether the parameter `log_format` selects JSON.
 static IS_JSON: AtomicBool = AtomicBool::new(false);
 
-/// The part names that `log_level` accepts from releases up to 0.2.0, when the daemon was one crate, and the
-/// prefixes of today's targets for each.
+/// The module names that `log_level` accepts from releases up to 0.2.0, when the daemon was one crate. Each
+/// is paired with the prefixes of its current log targets.
 const RELEASED_PARTS: &[(&str, &[&str])] = &[
     ("dkcd", &["dkc_"]),
     ("dkcd::raft", &["dkc_raft", "dkc_services"]),
@@ -33,15 +33,15 @@ const RELEASED_PARTS: &[(&str, &[&str])] = &[
     ("dkcd::storage", &["dkc_storage"]),
 ];
 
-/// Builds the filter for the parameter `log_level`. openraft logs each round at `info`, so it gets a level of its
-/// own.
+/// Builds the filter for the parameter `log_level`. openraft logs each round at `info`, so it gets a level of
+/// its own.
 fn filter(level: &str, openraft_level: &str) -> Result<EnvFilter, ParseError> {
     let translated: String = level.split(',').flat_map(with_current_targets).collect();
     EnvFilter::try_new(format!("{level},{translated}openraft={openraft_level}"))
 }
 
-/// Repeats a directive such as `dkcd::raft=debug` for the crates that now hold that part, each with a comma after
-/// it. Returns nothing for other directives.
+/// Translates a directive such as `dkcd::raft=debug` into one directive for each crate that now holds that
+/// module. Each result ends with a comma. Returns nothing for other directives.
 fn with_current_targets(directive: &str) -> Vec<String> {
     let Some((part, level)) = directive.trim().split_once('=') else { return Vec::new() };
     let matches = RELEASED_PARTS.iter().filter_map(|(old, new)| {
@@ -61,6 +61,7 @@ fn replace_filter(level: &str, openraft_level: &str) -> Result<(), ParseError> {
     Ok(())
 }
 
+/// Installs the process-wide logger. An invalid `log_level` falls back to `info`.
 pub fn begin(parameters: &Parameters) {
     let filter =
         filter(&parameters.log_level, "error").unwrap_or_else(|_| EnvFilter::new("info,openraft=error"));
@@ -69,18 +70,18 @@ pub fn begin(parameters: &Parameters) {
         .with_env_filter(filter)
         .with_writer(std::io::stderr)
         .with_ansi(false)
-        // A line that cannot be written is dropped. Reporting that on standard error would panic: the
-        // supervisor that read it may have been killed.
+        // Drop a line that cannot be written. The supervisor that reads stderr may have been killed, and
+        // reporting the failure on stderr would then panic.
         .log_internal_errors(false)
         .event_format(TextOrJson::default())
         .with_filter_reloading();
     let handle = builder.reload_handle();
     let _ = EXCHANGE.set(Box::new(move |filter| drop(handle.reload(filter))));
-    // Already initialised: only in tests with several daemons in one process.
+    // This fails only in tests that run several daemons in one process.
     let _begun = builder.try_init();
 }
 
-/// Writes an event in the format that `log_format` asks for at that moment.
+/// Formats each event according to the current value of `log_format`.
 struct TextOrJson {
     text: Format<Full>,
     json: Format<Json>,
@@ -88,7 +89,8 @@ struct TextOrJson {
 
 impl Default for TextOrJson {
     fn default() -> TextOrJson {
-        // Events of ours stand in no spans; the fields of others' spans would be text where JSON is expected.
+        // dkc uses no spans. The spans of libraries are left out, because their fields are formatted as text
+        // and not as JSON.
         let json = format().with_target(false).json().with_current_span(false).with_span_list(false);
         TextOrJson { text: format().with_target(false), json }
     }
@@ -113,12 +115,13 @@ where
     }
 }
 
-/// Changes the format of the lines to come.
+/// Changes the format of all later log lines.
 pub fn set_format(format: LogFormat) {
     IS_JSON.store(format == LogFormat::Json, Ordering::Relaxed);
 }
 
-/// Before the groups are closed: the consensus library calls each message to a closed one an error.
+/// Silences openraft. Call this before closing the Raft groups, because openraft logs an error for each
+/// message to a closed group.
 pub fn end_of_groups(level: &str) {
     let _ = replace_filter(level, "off");
 }

@@ -1,8 +1,8 @@
-//! Tells a node's metrics to Prometheus over HTTP, on 127.0.0.1 only. One request for each connection, one
-//! path.
+//! Serves a node's metrics to Prometheus over HTTP, on 127.0.0.1 only. Each connection carries one request,
+//! and the only path is `/metrics`.
 //!
-//! *Invariant:* it serves nothing but metrics, which hold no keys or values, and can use only a little memory
-//! whatever is sent to it.
+//! *Invariant:* the port serves only metrics, which contain no keys or values. Its memory use is bounded for
+//! any input.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -17,17 +17,17 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::control::Handler;
 
-/// Requests that are served at once; others wait.
+/// The limit on concurrent requests. Further connections wait to be accepted.
 const CONNECTIONS_MAX: usize = 4;
 /// A longer request head is refused.
 const HEAD_MAX_BYTES: usize = 8 * 1024;
-/// For a whole request and its answer.
+/// The timeout for reading a request and writing its response.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Until a port in use is retried, and after a failed accept.
+/// The pause after a failed bind or accept.
 const PAUSE: Duration = Duration::from_secs(10);
 
-/// Serves on the port of the configuration in use for as long as it is polled, and on another one as soon as
-/// that names it.
+/// Serves metrics on the configured port, and moves to the new port when a reload changes it. `port_of`
+/// selects the role's port parameter.
 pub async fn serve(
     mut config: watch::Receiver<Arc<NodeConfig>>,
     port_of: fn(&Parameters) -> u16,
@@ -47,7 +47,8 @@ pub async fn serve(
     }
 }
 
-/// On none if it is 0. A port in use is no reason to keep a node from serving.
+/// Serves on `port`, or waits forever if it is 0. Binding is retried, because a busy metrics port must not
+/// stop the node.
 async fn serve_at(port: u16, permits: &Arc<Semaphore>, handler: &Arc<dyn Handler>) {
     if port == 0 {
         return std::future::pending().await;
@@ -60,7 +61,7 @@ async fn serve_at(port: u16, permits: &Arc<Semaphore>, handler: &Arc<dyn Handler
             Ok((stream, _)) => {
                 let handler = handler.clone();
                 dkc_platform::task::spawn(async move {
-                    // Who asked and went away, or was too slow, can ask again.
+                    // Errors are ignored. A client that disconnected or was too slow can retry.
                     let _ = tokio::time::timeout(TIMEOUT, answer(stream, &*handler)).await;
                     drop(permit);
                 });
@@ -139,7 +140,7 @@ mod tests {
     async fn check(request: &[u8], want_status: &str, want_body: &str) {
         let (mut client, server) = tokio::io::duplex(HEAD_MAX_BYTES * 4);
         client.write_all(request).await.unwrap();
-        // So that a request without an end is seen as one.
+        // Signal the end of the stream, so that an unterminated request does not block.
         client.shutdown().await.unwrap();
         answer(server, &Said).await.unwrap();
         let mut said = String::new();

@@ -1,12 +1,12 @@
-//! Prometheus' text format, version 0.0.4.
+//! Writes metrics in Prometheus' text format, version 0.0.4.
 
 use std::fmt::Write;
 
 use dkc_cluster::control::{LATENCY_BOUNDS_US, Latency};
 use dkc_cluster::metrics::{Kind, Metric};
 
-/// Collects samples; the head of a name is written once, before its first sample, so samples of one name
-/// follow each other.
+/// A builder for the response text. It writes the `HELP` and `TYPE` lines whenever the metric name changes,
+/// so add all samples of one metric consecutively.
 #[derive(Default)]
 pub struct Text {
     out: String,
@@ -14,31 +14,31 @@ pub struct Text {
 }
 
 impl Text {
-    /// `labels` is empty or has its braces.
+    /// Adds an integer sample. `labels` is either empty or includes its braces.
     pub fn sample(&mut self, metric: &Metric, labels: &str, value: u64) {
         self.head(metric.name, metric.kind, metric.help);
         self.line(format_args!("{}{labels} {value}", metric.name));
     }
 
-    /// Of a metric that no table names.
+    /// Adds a counter that has no entry in the table of metrics.
     pub fn counter(&mut self, name: &str, help: &str, value: u64) {
         self.head(name, Kind::Counter, help);
         self.line(format_args!("{name} {value}"));
     }
 
-    /// Prometheus counts time in seconds.
+    /// Adds a duration, converted to seconds as Prometheus expects.
     pub fn seconds(&mut self, metric: &Metric, value_ms: u64) {
         self.head(metric.name, metric.kind, metric.help);
         self.line(format_args!("{} {}", metric.name, value_ms as f64 / 1e3));
     }
 
-    /// Any number.
+    /// Adds a floating-point sample.
     pub fn gauge(&mut self, metric: &Metric, labels: &str, value: f64) {
         self.head(metric.name, metric.kind, metric.help);
         self.line(format_args!("{}{labels} {value}", metric.name));
     }
 
-    /// In seconds, too.
+    /// Adds a latency histogram with cumulative buckets, in seconds.
     pub fn latency(&mut self, metric: &Metric, latency: &Latency) {
         let name = metric.name;
         self.head(name, metric.kind, metric.help);

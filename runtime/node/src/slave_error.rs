@@ -1,5 +1,5 @@
-//! The reasons why a slave cannot start. They are defined here, so that the start error of the daemon can include
-//! them without making the server depend on the slave.
+//! Defines the errors with which a slave can fail to start. They are in this crate so that `StartError` in
+//! `dkc-server` can include them without depending on `dkc-slave`.
 
 use dkc_net::TlsError;
 

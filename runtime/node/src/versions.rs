@@ -1,13 +1,13 @@
-//! What this program speaks and reads, told in its own file, and which program it is by the directory that it
-//! lies in.
+//! Reports the wire and disk format versions that this executable supports, and its digest. The versions are
+//! embedded in the executable as text.
 
 use std::path::Path;
 
 use dkc_cluster::control::RunningProgram;
 use dkc_cluster::versions::{DiskFormats, ProgramVersions};
 
-/// Found in the file by `ProgramVersions::told_by`, which needs neither this machine nor a start. A test
-/// holds it to the code.
+/// The embedded versions. `ProgramVersions::told_by` finds this text in the executable without running it, so
+/// that also works for another architecture. A test checks the numbers against the code.
 #[used]
 static TOLD: &str = concat!(
     "dkc-program-versions: ",
@@ -18,20 +18,20 @@ static TOLD: &str = concat!(
 /// Hex digits in the name of a deployed program's directory.
 const DIGEST_DIGITS: usize = 16;
 
-/// What is told, read from there.
+/// Returns the versions that are embedded in this executable.
 pub fn own() -> ProgramVersions {
     let told = std::hint::black_box(TOLD);
     ProgramVersions::told_by(told.as_bytes())
         .unwrap_or_else(|| ProgramVersions::own(env!("CARGO_PKG_VERSION")))
 }
 
-/// The program of this process, with what is on its disk.
+/// Describes the running executable for the status report. `disk` lists the formats of a server's data.
 pub fn running(disk: Option<DiskFormats>) -> RunningProgram {
     let path = std::env::current_exe().ok();
     RunningProgram { digest: path.as_deref().and_then(digest_of_path), versions: own(), disk }
 }
 
-/// `/root/bin/<digest>/dkc`
+/// Extracts the digest from the path of a deployed executable, such as `/root/bin/<digest>/dkc`.
 fn digest_of_path(path: &Path) -> Option<String> {
     let folder = path.parent()?.file_name()?.to_str()?;
     let is_digest = folder.len() == DIGEST_DIGITS && folder.bytes().all(|byte| byte.is_ascii_hexdigit());

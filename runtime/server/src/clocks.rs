@@ -1,4 +1,5 @@
-//! Servers that are near each other (`raft::circle`) tell what time it is (`clock::agreed`).
+//! Exchanges clock readings with this server's partners and the voters of the meta group. The readings feed
+//! the [`AgreedClock`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,12 +16,11 @@ use tokio::time::Instant;
 
 use crate::state::replicas::Replicas;
 
-/// Body of a `PeerControl`, and of its answer before a u64. A release that does not know it answers
-/// differently.
+/// The body of a `PeerControl` request for the time. The reply repeats it and appends a u64. A release that
+/// does not know this request replies with other bytes.
 const TIME: &[u8] = b"\x01time";
 
-/// How often it is looked who has to be asked: a server that was not heard yet, or longer ago than
-/// `ASK_AGAIN`.
+/// The interval at which the loop looks for servers whose reading is missing or older than `ASK_AGAIN`.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const ASK_AGAIN: Duration = Duration::from_secs(5);
 const ASK_MAX: Duration = Duration::from_millis(1_000);
@@ -36,7 +36,7 @@ impl Clocks {
         Clocks { agreed, transport, heard: Mutex::default() }
     }
 
-    /// Keeps asking and comparing, for as long as it is polled.
+    /// Keeps collecting readings and comparing them with the local clock. Never returns.
     pub async fn run(self: Arc<Self>, replicas: Arc<Replicas>) {
         loop {
             let circle = self.transport.circle();
@@ -55,7 +55,7 @@ impl Clocks {
         is_connected && self.heard.lock().get(&node).is_none_or(|at| at.elapsed() >= ASK_AGAIN)
     }
 
-    /// Asks a server what time it is. What comes late is taken for earlier than it was, never for later.
+    /// Asks a server for its time. A delayed reply makes that clock appear behind, never ahead.
     pub async fn ask(&self, node: NodeId, timeout: Duration) {
         let asking = self.transport.ask(node, Kind::PeerControl, GroupId::META, TIME.into(), timeout);
         let Ok(Ok(answer)) = tokio::time::timeout(timeout, asking).await else { return };
@@ -64,7 +64,7 @@ impl Clocks {
         self.heard.lock().insert(node, Instant::now());
     }
 
-    /// Answers another server by this host's own clock; `None` for other messages.
+    /// Answers a request for the time with this host's own clock. Returns `None` for other messages.
     pub fn answer(&self, body: &[u8]) -> Option<Bytes> {
         (body == TIME).then(|| [TIME, &now_ms().to_be_bytes()].concat().into())
     }

@@ -1,7 +1,7 @@
-//! Whether this program can open a server's directory: asked before a node is stopped for it, while the node
-//! runs.
+//! Checks whether this executable can open a server's directory. An upgrade runs the check before it stops
+//! the node.
 //!
-//! *Invariant:* nothing is opened for writing and no lock is taken.
+//! *Invariant:* the check opens nothing for writing and takes no lock, so it is safe beside a running node.
 
 use std::path::Path;
 
@@ -9,7 +9,8 @@ use dkc_cluster::config::layout;
 
 use crate::disk::DiskError;
 
-/// Refuses formats that only another program reads. What is not there yet is fine.
+/// Fails if the log or the state store has a format that this executable cannot read. Missing files are
+/// accepted.
 pub fn check_formats(directory: &Path) -> Result<(), DiskError> {
     dkc_storage::check_format(&directory.join(layout::STATE_DIR))?;
     dkc_log::check_format(&directory.join(layout::RAFT_LOG_DIR))?;

@@ -1,23 +1,60 @@
-//! The daemon: from a node's directory to a running node of either role, and its clean shutdown.
+//! The server role of dkc, which holds replicas, answers requests for them, and carries out changes of the
+//! ring.
 //!
-//! `server` puts the parts of a server together and begins their loops. Each knows only the parts above it in
-//! this table:
+//! `dkcd` starts a server through [`ServerProcess`], and the simulation starts the same code through
+//! [`Running`]. The crate connects the lower crates and runs the background loops. It leaves consensus to
+//! `dkc-raft`, the execution of commands to `dkc-tablet`, and the placement of data to `dkc-cluster`.
 //!
-//! | part | owns |
+//! ```text
+//!    slaves, other servers            shell                  meta state, timers
+//!             | TLS                     | Unix socket                |
+//!             v                         v                            v
+//!         node_port/                control/                     drivers/
+//!    requests, Raft messages    status, membership,     merges, splits, persistence, ...
+//!             |                  export, backup                      |
+//!             +-------------------------+----------------------------+
+//!                                       v
+//!             state/   ring map, liveness, meta group, replicas (one Raft group each)
+//!                                       v
+//!             disk/    shared Raft log, state store, lineage
+//! ```
+//!
+//! [`server::Server`] creates the following parts. Each uses only parts from earlier rows or its own row.
+//!
+//! | part | responsibility |
 //! |---|---|
-//! | `LocalNode` | who this node is, its role, the parameters in use |
-//! | `Disk` | the shared log, the state store, the lineage, and whether there is room left |
-//! | `KnownRing` | the newest ring map heard of |
-//! | `Liveness` | which servers are up, which decline leadership |
-//! | `ServerLoads` | the operations a second of the other servers |
-//! | `Clocks` | what time it is for the other servers |
-//! | `Standing` | what others remember of this server, and whether it may take part |
-//! | `MetaGroup` | the meta group's replica, and how a command gets into it from here |
-//! | `Replicas` | the open groups: opening, looking up, giving up |
-//! | `Leadership` | who should lead what, and whether this node is willing to |
-//! | `Hibernator`, `Founding`, `MergeDriver`, `SplitDriver`, `MetaFollower`, `Persister`, `keep_reclaiming`, `Measuring` | one loop or one request each |
-//! | `OwnProgram` | the digest of the program that runs, and who may fetch it |
-//! | `Requests`, `NodePort`, `Admission` | what comes in at the node port |
+//! | `LocalNode`, `KnownRing` | this node's identity and parameters, and the newest ring map it has seen |
+//! | `Disk` | the shared log, the state store, the lineage and the free space |
+//! | `MetaGroup`, `Replicas` | the open Raft groups, and proposals to the meta group |
+//! | `Liveness`, `ServerLoads`, `Gossip` | which other servers are up, and their load |
+//! | `Clocks`, `Measuring` | the clocks of other servers, and disk and network health |
+//! | `Standing` | the rollback check, which decides when this server may participate in Raft |
+//! | `Leadership` | leadership transfers, for balance and before a stop |
+//! | `Founding`, `MetaFollower` | bootstrap, and opening and dropping replicas to match the ring map |
+//! | `MergeDriver`, `SplitDriver` | moving replicas and splitting tablets |
+//! | `Persister`, `Hibernator`, `ReplicaChecks` | log purging, idle groups and replica comparison |
+//! | `Cuts` | consistent snapshots for backups and exports |
+//! | `Holders`, `OwnProgram` | heartbeats of the lock holder, and the executable for joining slaves |
+//! | `Admission`, `Requests`, `Relays`, `NodePort` | connections and requests at the node port |
+//!
+//! # Invariants
+//!
+//! - D1: the log is purged only up to entries that the state store has made durable.
+//! - D2: a server refuses writes before its disk is full.
+//! - D4: a server that was restored from an old disk image exits as soon as a peer reports a later state of
+//!   it. A dropped replica leaves a vote floor behind.
+//! - M6: a replica is dropped only after the meta group has confirmed that it is no longer needed.
+//! - B1: a backup reads all tablets as they were at one moment.
+//! - Raft messages reach their group in the order in which they arrived on the connection.
+//! - Progress of merges and splits is stored in Raft groups, so another leader can continue after a crash.
+//!
+//! # Where to start reading
+//!
+//! 1. `start.rs` gives the order of startup and shutdown.
+//! 2. `server/mod.rs` creates the parts and lists the background loops.
+//! 3. `node_port/mod.rs` and `node_port/requests.rs` take a request from the connection to its Raft group.
+//! 4. `drivers/follow_meta.rs` shows how a server follows the meta state, as most drivers do.
+//! 5. `drivers/merge_driver.rs` moves replicas between servers.
 
 // The futures of the export nest deeper than the default limit of 128 allows in an optimised build.
 #![recursion_limit = "256"]

@@ -1,6 +1,8 @@
-//! Who holds the ring's lock says at every server that it lives. Only this node's memory of it is here: the
-//! lock itself is of the meta group, which reads no clock. *Invariant:* a holder is called silent only if
-//! this process would have heard it.
+//! Tracks the heartbeats of the shell that holds the ring's operation lock. The shell sends them to every
+//! server. The lock itself is part of the meta state, which cannot read a clock, so each server keeps the
+//! heartbeat times in memory.
+//!
+//! *Invariant:* a holder is reported as silent only if this process would have received its heartbeats.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,15 +11,16 @@ use dkc_cluster::meta::{HOLDER_SILENT_MS, OperationId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Operations remembered. One holds the lock; others are of shells that are about to learn that it is taken.
+/// The limit on tracked operations. Only one holds the lock. The others belong to shells that will find it
+/// taken.
 const HEARD_MAX: usize = 16;
 
-/// When each holder was heard last.
+/// The time of the last heartbeat for each operation.
 #[derive(Default)]
 pub struct Holders(Mutex<BTreeMap<OperationId, Instant>>);
 
 impl Holders {
-    /// The holder of this operation, or who is about to begin it, has just said that it lives.
+    /// Records a heartbeat from the shell that runs this operation or is about to begin it.
     pub fn speaks(&self, id: OperationId) {
         let mut heard = self.0.lock();
         heard.insert(id, Instant::now());
@@ -27,8 +30,8 @@ impl Holders {
         }
     }
 
-    /// `None` where silence means nothing: the holder is of an earlier release, or this process is too young
-    /// to have heard it.
+    /// Returns the time since the holder's last heartbeat. Returns `None` if the holder's release sends no
+    /// heartbeats, or if this process started too recently to have received one.
     pub fn silent_for(&self, id: OperationId, uptime: Duration) -> Option<Duration> {
         if !id.has_speaking_holder() {
             return None;

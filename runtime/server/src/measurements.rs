@@ -1,5 +1,5 @@
-//! What this server measures of its disk, its clock and the ways to the others (`dkc_cluster::control::Health`).
-//! Nearly all of it comes from what happens anyway; only an idle disk is given something to do.
+//! Measures the health of this server's disk, clock and links to other servers ([`Health`]). Nearly all
+//! figures come from normal traffic. Only an idle disk is probed actively.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,9 +17,9 @@ use parking_lot::Mutex;
 use crate::disk::Disk;
 use crate::state::local_node::LocalNode;
 
-/// A disk that had nothing to sync for so long is measured.
+/// A disk that has had no sync for this long is probed.
 const DISK_IDLE: Duration = Duration::from_secs(5);
-/// How often it is looked who cannot be reached.
+/// The interval of the check for unreachable servers.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 pub struct Measuring {
@@ -27,7 +27,8 @@ pub struct Measuring {
     disk: Arc<Disk>,
     transport: Arc<Transport>,
     clock: Arc<AgreedClock>,
-    /// Servers that ask for a connection and do not get this one's answer.
+    /// The servers that try to connect to this one but do not receive its replies. They appear as half-open
+    /// TCP connections.
     deaf: Mutex<BTreeSet<NodeId>>,
 }
 
@@ -41,7 +42,7 @@ impl Measuring {
         Measuring { local, disk, transport, clock, deaf: Mutex::default() }
     }
 
-    /// For as long as it is polled.
+    /// Runs the disk probe and the check for one-way links. Never returns.
     pub async fn run(self: Arc<Self>) {
         futures::future::join(self.keep_disk_measured(), self.keep_looking_for_the_deaf()).await;
     }
@@ -53,7 +54,7 @@ impl Measuring {
                 continue;
             }
             let log = self.disk.log().clone();
-            // A full disk says so elsewhere.
+            // A full disk is reported elsewhere, so this is only a debug message.
             if let Ok(Err(error)) = dkc_platform::task::spawn_blocking(move || log.measure()).await {
                 tracing::debug!(%error, "the disk was not measured");
             }

@@ -1,5 +1,5 @@
-//! The router through which a server sends requests of its own: those of the control socket, evictions and key
-//! events.
+//! Sets up the router for a server's own requests, which come from the control socket, from eviction and from
+//! keyspace events.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,8 +28,8 @@ pub fn start(server: &Arc<Server>, tls: Arc<Tls>, tasks: &mut JoinSet<()>) -> Ro
     router
 }
 
-/// Passes every new ring map to the router; a large one from its first request on, which at most servers
-/// never comes: a router keeps something for every server and tablet.
+/// Passes every new ring map to the router. A large map is passed only after the router's first request,
+/// because the router keeps state for every server and tablet, and most servers never use it.
 async fn follow_ring(server: Arc<Server>, router: Router) {
     let mut ring = server.ring().subscribe();
     tokio::select! {

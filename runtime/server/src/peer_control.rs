@@ -1,5 +1,5 @@
-//! Messages between servers apart from Raft: initialise the meta group, decline leadership, hibernate
-//! groups, take cuts, tell the time, what is remembered and who is down, answer a roll call, check replicas.
+//! Dispatches `PeerControl` messages, which carry the coordination between servers outside Raft. Each message
+//! starts with a prefix that one component recognises. Unknown messages get the generic reply `DONE`.
 
 use std::sync::Arc;
 
@@ -33,12 +33,12 @@ pub struct PeerControl {
 }
 
 impl PeerControl {
-    /// Another server has connected. True if this node is connected to it, too.
+    /// Handles a new connection from another server. Returns whether this server is also connected to it.
     pub async fn has_come_back(&self, node: NodeId) -> bool {
         self.liveness.has_come_back(node).await
     }
 
-    /// Answers another server.
+    /// Passes the message to the component that recognises it, and returns the reply.
     pub async fn answer(&self, from: NodeUuid, body: &[u8]) -> Bytes {
         if let Some(answer) = self.standing.answer(from, body).await {
             return answer;

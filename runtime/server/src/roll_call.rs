@@ -1,8 +1,8 @@
-//! The roll call: a server that is connected to all others asks them for their status, so that the shell need
-//! not log in to a thousand hosts.
+//! Implements the roll call, in which one server collects the status of others. It saves the shell from
+//! logging in to every host of a large cluster.
 //!
-//! *Invariant:* a server says nothing if a look at its host could show more than it knows itself. The shell
-//! then takes that look.
+//! *Invariant:* a server gives no status if inspecting its host could reveal more than the server knows. The
+//! shell then inspects that host itself.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -17,15 +17,16 @@ use dkc_raft::Transport;
 use futures::future::BoxFuture;
 use sha2::{Digest, Sha256};
 
-/// Body of a `PeerControl`. The answer is a `Present` in JSON, or anything else.
+/// The body of the `PeerControl` request. The reply is a `Present` in JSON, and any other reply counts as
+/// absent.
 pub const ROLL_CALL: &[u8] = b"\x01roll-call";
-/// A server that takes longer is left to the shell.
+/// The timeout for a reply. The shell contacts slower servers directly.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 
-/// What this server answers.
+/// A callback that produces this server's reply to a roll call.
 pub type Answering = Box<dyn Fn() -> BoxFuture<'static, Option<Present>> + Send + Sync>;
 
-/// Asks those of these servers that are connected.
+/// Collects the status of the given servers. Servers that are not connected are skipped.
 pub async fn call(transport: &Transport, nodes: &[NodeId]) -> ControlReply {
     if nodes.len() > ROLL_CALL_MAX {
         return ControlReply::refusal(format!("a roll call names {ROLL_CALL_MAX} servers at most"));
@@ -43,12 +44,13 @@ pub async fn call(transport: &Transport, nodes: &[NodeId]) -> ControlReply {
 #[derive(Clone)]
 pub struct Home {
     pub directory: PathBuf,
-    /// Only its supervisor or systemd knows how often.
+    /// Whether the previous process failed. Only the supervisor or systemd knows the number of failures.
     pub has_failed_before: bool,
 }
 
 impl Home {
-    /// Of `node.yaml` as it is now; `None` where the host has to be looked at. Reads files.
+    /// Reads `node.yaml` and returns its digest. Returns `None` if the shell should inspect the host, for
+    /// example after a crash. This blocks.
     pub fn config_digest(&self) -> Option<String> {
         if self.has_failed_before || !is_kept(&self.directory) {
             return None;
@@ -57,7 +59,8 @@ impl Home {
     }
 }
 
-/// Its supervisor lives, or it has none and systemd has started it.
+/// Returns whether this process would be restarted after a failure. Its parent must be the supervisor, or it
+/// must run under systemd.
 fn is_kept(directory: &Path) -> bool {
     match read_pid(&directory.join(layout::PID_FILE)) {
         Ok(supervisor) => supervisor == std::os::unix::process::parent_id(),

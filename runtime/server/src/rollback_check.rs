@@ -1,11 +1,12 @@
-//! Whether this server may take part. Before it votes, campaigns or acknowledges anything after a start, it
-//! asks its partners and the voters of the meta group (`raft::circle`; in a small ring, everybody) what they
-//! remember of it (`dkc_cluster::lineage`); whoever remembers more ends it. Later it tells them how far its log
-//! has come.
+//! Detects that this server's data directory was rolled back, for example restored from an old disk image.
 //!
-//! *Invariant (D4):* a server that was put back from an older copy of its directory does not take part once a
-//! server that remembers more has answered, and one that answers within `ANSWERS_MAX` of the start has
-//! answered before it does.
+//! After a start, the server does not vote, campaign or acknowledge until it has asked its partners and the
+//! voters of the meta group what they remember of it (`dkc_cluster::lineage`). In a small ring it asks all
+//! servers. If one remembers a later run or a longer log, this server exits. While it runs, it keeps
+//! reporting the end of its log.
+//!
+//! *Invariant (D4):* a rolled-back server stops participating in Raft as soon as a server with a later record
+//! of it answers. If that answer arrives within `ANSWERS_MAX` of the start, it never participates.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,26 +28,28 @@ use crate::disk::Disk;
 use crate::state::known_ring::KnownRing;
 use crate::state::local_node::LocalNode;
 
-/// How long a server that has started waits for those that do not answer. A healthy one answers within
-/// milliseconds; after a power cut of all, this is also how much later than this one another may boot and
-/// still be asked in time.
+/// The longest wait for answers after a start. A healthy server answers within milliseconds. After a
+/// cluster-wide power cut, a server that boots at most this much later is still asked in time.
 const ANSWERS_MAX: Duration = Duration::from_millis(1_000);
 const ASK_AGAIN: Duration = Duration::from_millis(50);
-/// How far the log has come is told so often, if it has come any further: a copy that is older than this is
-/// noticed.
+/// The interval at which a grown log end is reported to partners. A disk image that is older than this is
+/// detected.
 const REPORT_INTERVAL: Duration = Duration::from_millis(if cfg!(feature = "simulation") { 100 } else { 250 });
-/// The same for voters that are no partners, who hear from all servers. They are told at once when the circle
-/// changes, so they notice a copy that would not know whom to ask.
+/// The report interval for voters that are not partners. It is longer, because voters hear from all servers.
+/// They also get a report as soon as the peer set changes, so they can detect an image that would ask the
+/// wrong partners.
 const VOTERS_REPORT_INTERVAL: Duration = Duration::from_secs(5);
 const REPORT_TIMEOUT: Duration = Duration::from_millis(1_000);
-/// What others told is written so often, if it has changed.
+/// The interval at which changed reports of other servers are written to disk.
 const PERSIST: Duration = Duration::from_millis(if cfg!(feature = "simulation") { 500 } else { 5_000 });
 
-/// Body of a `PeerControl`, before a `Tell`, and the beginning of its answer, before a `Mark` or none. A
-/// release that does not know it answers differently, and remembers nothing.
+/// The prefix of the `PeerControl` request, followed by a `Tell`.
 const RUNS: &[u8] = b"\x01runs";
+/// The prefix of the reply, followed by an optional `Mark`. A release without this check replies with other
+/// bytes and remembers nothing.
 const REMEMBERED: &[u8] = b"\x01remembered";
 
+/// Runs the rollback check for this server, and answers the checks of other servers.
 pub struct Standing {
     local: Arc<LocalNode>,
     disk: Arc<Disk>,
@@ -54,12 +57,12 @@ pub struct Standing {
     transport: Arc<Transport>,
     clocks: Arc<Clocks>,
     takes_part: watch::Sender<bool>,
-    /// What each server was told last, and when.
+    /// The log end that was last reported to each server, and the time of that report.
     told: Mutex<BTreeMap<NodeId, (LogEnd, Instant)>>,
 }
 
 impl Standing {
-    /// `takes_part` becomes true once this server may take part.
+    /// Creates the check, which sets `takes_part` to true once this server may participate in Raft.
     pub fn new(
         local: Arc<LocalNode>,
         disk: Arc<Disk>,
@@ -75,7 +78,7 @@ impl Standing {
         *self.takes_part.borrow()
     }
 
-    /// Why this server does not take part yet, for status.
+    /// Returns the reason why this server does not participate in Raft yet, for the status report.
     pub fn trouble(&self) -> Option<String> {
         let words = "it has just started and asks the other servers what they remember of it";
         (!self.takes_part()).then(|| words.into())
@@ -85,7 +88,7 @@ impl Standing {
         self.takes_part.subscribe()
     }
 
-    /// Asks everybody, begins to take part, and keeps telling, for as long as it is polled.
+    /// Runs the initial check, enables participation in Raft, and then keeps reporting. Never returns.
     pub async fn run(self: Arc<Self>) {
         if !mutant::is_active(Mutant::TakesPartUntold) {
             self.ask_everybody().await;
@@ -119,7 +122,7 @@ impl Standing {
         }
     }
 
-    /// The server, if it has not answered until then.
+    /// Asks `node` repeatedly. Returns `node` if it has not answered by the deadline.
     async fn ask_until(&self, node: NodeId, until: Instant) -> Option<NodeId> {
         loop {
             let left = until.saturating_duration_since(Instant::now());
@@ -127,7 +130,7 @@ impl Standing {
                 return Some(node);
             }
             if self.tell(node, left).await {
-                // Before this server may lead and write the time into a log.
+                // Read the peer's clock now, before this server can lead and write timestamps to a log.
                 self.clocks.ask(node, until.saturating_duration_since(Instant::now())).await;
                 return None;
             }
@@ -135,7 +138,7 @@ impl Standing {
         }
     }
 
-    /// Whether the log has come further since the server was told, or the connection to it is another one.
+    /// Returns whether `node` needs a report, because the log has grown or the connection is new.
     fn is_due(&self, node: NodeId, is_partner: bool) -> bool {
         let Some(connected_for) = self.transport.link(node).and_then(|link| link.connected_for()) else {
             return false;
@@ -149,7 +152,8 @@ impl Standing {
         }
     }
 
-    /// Tells a server the runs and the end of the log, and hears what that remembers. Whether it answered.
+    /// Reports this server's runs and log end to `node`, and checks the record in its reply. Returns whether
+    /// it answered.
     async fn tell(&self, node: NodeId, timeout: Duration) -> bool {
         let (end, at) = (self.disk.log().synced_end(), Instant::now());
         let body: Bytes = [RUNS, &self.disk.lineage().tell(end).encode()].concat().into();
@@ -167,7 +171,7 @@ impl Standing {
         true
     }
 
-    /// Ends this server if another one remembers more of it than is here.
+    /// Ends the process if another server remembers a run or log position that is missing here.
     fn compare(&self, node: NodeId, remembered: &Mark) {
         if let Err(what) = self.disk.lineage().check(remembered, self.disk.log().synced_end()) {
             let (cluster, number) = (&self.local.config().cluster, self.local.role().number);
@@ -180,7 +184,8 @@ impl Standing {
         }
     }
 
-    /// Answers another server; `None` for other messages.
+    /// Records another server's report, and replies with the previous record of that server. Returns `None`
+    /// for other messages.
     pub async fn answer(&self, from: NodeUuid, body: &[u8]) -> Option<Bytes> {
         let body = body.strip_prefix(RUNS)?;
         let remembered = match Tell::decode(body) {
@@ -193,7 +198,8 @@ impl Standing {
         Some([REMEMBERED, &Mark::encode_answer(remembered)].concat().into())
     }
 
-    /// A removed server never returns.
+    /// Forgets the servers that are not in the ring map. This is safe, because a removed server never
+    /// returns.
     fn forget_strangers(&self) {
         let Some(ring) = self.ring.map() else { return };
         let members: BTreeSet<NodeUuid> = ring.nodes.iter().map(|member| member.uuid).collect();

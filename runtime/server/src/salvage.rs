@@ -1,10 +1,10 @@
-//! `dkcd salvage`: a process that reads the directory of a stopped server for a recovery, and answers at the
-//! server's control socket: what is there, and pages of it. It holds the server's lock, so that the server
-//! does not start meanwhile.
+//! Implements `dkcd salvage`, which reads the directory of a stopped server for a recovery. The process
+//! listens on the server's control socket, where it lists the tablets and returns pages of their records. It
+//! holds the directory lock, so that the server cannot start meanwhile.
 //!
-//! *Invariant:* it takes no part in its cluster, and what it applies stays in memory: the directory remains
-//! that of the stopped server, to be read again or started. Log and state store are opened as a start does
-//! it, which keeps what they hold.
+//! *Invariant:* the process does not contact the cluster, and the entries that it applies stay in memory. The
+//! directory can be salvaged again or started afterwards. The log and the state store are opened as in a
+//! normal start, which preserves their contents.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -32,12 +32,12 @@ use tokio::sync::watch;
 use crate::control::page_of_salvaged;
 use crate::disk::{Disk, DiskError};
 
-/// It ends when nobody has asked anything for so long: the shell was killed, or lost its connection.
+/// The process exits after this time without a request, in case the shell was killed or disconnected.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-/// For one that ends at this moment.
+/// The limit on attempts to take the lock, which an exiting process may still hold.
 const LOCK_ATTEMPTS_MAX: u32 = 30;
 const LOCK_PAUSE: Duration = Duration::from_millis(100);
-/// A tablet that a split begins is read here, and gets no state: nobody is the node that would have it.
+/// A node id that no server has. Replaying a split under this id creates no stored state for the child.
 const NOBODY: NodeId = NodeId(u64::MAX);
 
 #[derive(Debug, thiserror::Error)]
@@ -58,7 +58,7 @@ pub enum SalvageFailed {
     Salvage(#[from] SalvageError),
 }
 
-/// Everything that a stopped server has.
+/// The opened data of a stopped server, and the handler of its control socket.
 pub struct Salvager {
     found: SalvagedServer,
     cuts: BTreeMap<TabletId, TabletCut>,
@@ -71,7 +71,7 @@ pub struct Salvager {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Demand {
-    /// So often.
+    /// The number of requests so far. Each change resets the idle timeout.
     Times(u64),
     ToEnd,
 }
@@ -84,7 +84,7 @@ impl Salvager {
             return Err(SalvageFailed::Slave(directory.display().to_string()));
         };
         for part in [layout::IDENTITY, layout::RAFT_LOG_DIR, layout::STATE_DIR] {
-            // Opening would make them, empty.
+            // Check first, because opening would create empty ones.
             if !directory.join(part).exists() {
                 return Err(SalvageFailed::NoData(directory.join(part).display().to_string()));
             }
@@ -117,7 +117,8 @@ impl Salvager {
     }
 }
 
-/// One that has just been asked to end may still hold it.
+/// Takes the directory lock. It retries, because a process that was just asked to stop may still hold the
+/// lock.
 fn take_lock(directory: &Path) -> Result<DirectoryLock, LockError> {
     let path = directory.join(layout::DAEMON_LOCK);
     for _ in 1..LOCK_ATTEMPTS_MAX {
@@ -191,7 +192,7 @@ impl Handler for Salvager {
     }
 }
 
-/// Answers until it is asked to end, or nobody asks any more. `ready` is called once it answers.
+/// Serves the control socket until `EndSalvage` or the idle timeout. Calls `ready` once the socket is open.
 pub async fn run(directory: &Path, ready: impl FnOnce()) -> Result<(), SalvageFailed> {
     let place = directory.to_owned();
     let opening = dkc_platform::task::spawn_blocking(move || Salvager::open(&place));
@@ -209,7 +210,7 @@ pub async fn run(directory: &Path, ready: impl FnOnce()) -> Result<(), SalvageFa
             _ => break,
         }
     }
-    // The answer to the last request leaves before the lock does.
+    // Remove the socket while the lock is still held.
     drop(std::fs::remove_file(&socket));
     answering.abort();
     Ok(())

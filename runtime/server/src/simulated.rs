@@ -1,5 +1,5 @@
-//! A server on a simulated host: the real one, assembled from its parts, without certificates, control socket
-//! and signals.
+//! Runs a server on a simulated host. It is the real server code without certificates, control socket and
+//! signals.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ impl Node {
         let main = spawn_in(&process, async move {
             match begin(config).await {
                 Ok(mut running) => {
-                    // It runs even if its starter has given up waiting.
+                    // The server keeps running even if the caller has stopped waiting for it.
                     let _ = started.send((running.server.clone(), running.router.clone()));
                     while running.tasks.join_next().await.is_some() {}
                 }

@@ -1,6 +1,6 @@
-//! Starts a server from its directory, and shuts it down cleanly. The certificates, the listeners, the disk and
-//! the groups are opened in this order, and each has its own error. A crash at any point does not affect the
-//! next start.
+//! Starts a server from its directory, and shuts it down cleanly. The certificates, the listeners, the disk
+//! and the groups are opened in this order, and each has its own error. A crash at any point does not affect
+//! the next start.
 
 use std::io;
 use std::path::PathBuf;
@@ -64,7 +64,7 @@ pub enum StartError {
 }
 
 impl StartError {
-    /// The data of this node is damaged: it does not start with it, however often it tries.
+    /// Returns whether the node's data is corrupt, so that every further start would fail too.
     pub fn is_damage(&self) -> bool {
         match self {
             StartError::Disk(error) => error.is_damage(),
@@ -116,7 +116,7 @@ impl ServerProcess {
         Box::pin(start(directory, config, role, has_failed_before, stopped))
     }
 
-    /// Hands leadership away, closes the groups, makes everything durable and removes the control socket.
+    /// Transfers leadership, closes the groups, makes everything durable and removes the control socket.
     pub fn stop(self) -> BoxFuture<'static, Result<(), StartError>> {
         let ServerProcess { server, mut tasks, history, socket } = self;
         Box::pin(async move {
@@ -143,7 +143,7 @@ async fn start(
 ) -> Result<ServerProcess, StartError> {
     let identity = Identity { cluster: config.cluster_id, role: NodeRole::Server, node: config.node_uuid };
     let tls = Tls::load(&directory, identity)?;
-    // Before the disk is touched, so that a port in use is reported at once.
+    // Bind before opening the disk, so that a port in use is reported at once.
     let parameters = &config.parameters;
     let listening = Listener::bind(&role.listen, tls.clone(), parameters.connections_max).await;
     let listener =
@@ -165,7 +165,8 @@ async fn start(
     };
     let damaged = parts.directory.join(layout::DAMAGED);
     let Running { server, router, mut tasks } = Running::start(parts).await?;
-    // What it said of an earlier start: the data was put back from an image since.
+    // The start succeeded, so a damage marker from an earlier start is obsolete. The data may have been
+    // restored since.
     let _ = std::fs::remove_file(damaged);
     tasks.spawn(server.certificates().clone().keep(Signer::Own));
     let handler = Arc::new(crate::control::ServerControl { server: server.clone(), router });
@@ -179,7 +180,7 @@ async fn start(
     Ok(ServerProcess { server, tasks, history, socket })
 }
 
-/// A running server; it ends when its tasks do.
+/// A running server with its router and background tasks. Dropping `tasks` aborts the tasks.
 pub struct Running {
     pub server: Arc<Server>,
     pub router: Router,

@@ -1,5 +1,5 @@
-//! A slave's directory, made from a token: under another name first, then renamed. It is there whole or not
-//! at all.
+//! Creates a slave's directory from a token. The directory is built under a temporary name and then renamed,
+//! so it appears atomically.
 //!
 //! ```text
 //! DIR.joining/   0700, until the join is complete: the key, then everything else
@@ -24,12 +24,12 @@ const PRIVATE_DIR_MODE: u32 = 0o700;
 const PRIVATE_MODE: u32 = 0o600;
 const PUBLIC_MODE: u32 = 0o644;
 const CONFIG_MODE: u32 = 0o640;
-/// In the directory of a join that is not complete.
+/// The name of the key file in the temporary directory.
 const KEY_FILE: &str = "join.key";
 const JOINING_SUFFIX: &str = ".joining";
 
-/// Makes the directory of a slave, unless it is there: then the token is not read. True if the machine has
-/// joined now.
+/// Enrols this machine and creates the slave's directory. Returns false, without reading the token, if the
+/// directory already contains a configuration.
 pub async fn join_directory(directory: &Path, token: &Path, wanted: &WantedPair) -> Result<bool, JoinError> {
     if directory.join(layout::CONFIG).exists() {
         return Ok(false);
@@ -38,7 +38,7 @@ pub async fn join_directory(directory: &Path, token: &Path, wanted: &WantedPair)
     let token = read_token(token)?;
     let staging = beside(directory);
     make_directory(&staging)?;
-    // It may have been there.
+    // The directory may have existed already, with another mode.
     fs::set_permissions(&staging, Permissions::from_mode(PRIVATE_DIR_MODE))
         .map_err(JoinError::file("protect", &staging))?;
     let _lock = DirectoryLock::take(&staging.join(layout::DAEMON_LOCK))?;
@@ -58,7 +58,7 @@ fn beside(directory: &Path) -> PathBuf {
     name.into()
 }
 
-/// Nothing is there, or an empty directory.
+/// Fails unless `directory` is missing or empty.
 fn check_free(directory: &Path) -> Result<(), JoinError> {
     match fs::read_dir(directory).map(|mut entries| entries.next().is_none()) {
         Ok(true) => Ok(()),
@@ -73,7 +73,8 @@ fn make_directory(path: &Path) -> Result<(), JoinError> {
     made.map_err(JoinError::file("make", path))
 }
 
-/// Everything but the program's link. Refused if the files do not fit together.
+/// Writes all files of a node except the link to the executable. Fails if the certificate, key and
+/// configuration do not match.
 fn write(directory: &Path, slave: &NewSlave) -> Result<(), JoinError> {
     let config = &slave.config;
     for name in [layout::TLS_DIR, layout::RUN_DIR, layout::LOG_DIR] {
@@ -104,7 +105,7 @@ fn remove(path: &Path) -> Result<(), JoinError> {
     fs::remove_file(path).map_err(JoinError::file("remove", path))
 }
 
-/// From now on the machine is a slave, also after a power cut.
+/// Renames the directory and syncs its parent, which makes the join durable.
 fn appear(staging: &Path, directory: &Path) -> Result<(), JoinError> {
     fs::rename(staging, directory).map_err(JoinError::file("rename to", directory))?;
     durable_file::sync_directory_of(directory).map_err(JoinError::file("sync", directory))

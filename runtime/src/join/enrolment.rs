@@ -1,6 +1,6 @@
-//! Enrols at whichever server of the token does it. A machine that has just booted may have no route or a
-//! wrong clock for a moment, and a cluster may be electing, so this tries again for a while; a refusal is
-//! final.
+//! Enrols this machine at one of the servers that the token lists. Temporary errors are retried, because a
+//! machine that has just booted may have no route or a wrong clock, and the cluster may be in an election. A
+//! refusal is final.
 
 use std::time::Duration;
 
@@ -10,13 +10,13 @@ use tokio::time::Instant;
 
 use super::{JoinError, StagedKey};
 
-/// How long a machine tries while no server answers.
+/// The time limit for retries.
 const TRY_MAX: Duration = Duration::from_secs(60);
 /// Pause after all servers were asked.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Asks one server after another. A server that lags behind may not know a token yet, so a refusal counts
-/// when all were asked.
+/// Asks the servers in turn. A refusal counts only after all servers were asked, because a lagging server may
+/// not know the token yet.
 pub async fn enrol_somewhere(token: &JoinToken, key: &StagedKey) -> Result<Enrolled, JoinError> {
     enrol_within(token, key, TRY_MAX).await
 }

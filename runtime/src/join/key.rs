@@ -1,4 +1,4 @@
-//! The key of a machine that joins, kept beside what it will be until the join is complete.
+//! Keeps the private key of a joining machine in a temporary file until the join is complete.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -10,13 +10,13 @@ use super::JoinError;
 
 const PRIVATE_MODE: u32 = 0o600;
 
-/// A key that is on the disk.
+/// A private key that is already durable on disk.
 pub struct StagedKey {
     key: KeyPair,
 }
 
 impl StagedKey {
-    /// The key in that file, or a new one that is written there first.
+    /// Reads the key from `path`. If the file does not exist, generates a key and writes it there.
     pub fn at(path: &Path) -> Result<StagedKey, JoinError> {
         let bad = |why: String| JoinError::Key { path: path.to_owned(), why };
         match fs::read_to_string(path) {
@@ -34,7 +34,7 @@ impl StagedKey {
         }
     }
 
-    /// A signing request (DER).
+    /// Returns a certificate signing request in DER encoding.
     pub fn request(&self) -> Result<Vec<u8>, JoinError> {
         let request = CertificateParams::default().serialize_request(&self.key);
         let request =
@@ -42,7 +42,7 @@ impl StagedKey {
         Ok(request.der().to_vec())
     }
 
-    /// The key: secret.
+    /// Returns the private key in PEM encoding. The result is secret.
     pub fn pem(&self) -> String {
         self.key.serialize_pem()
     }

@@ -1,11 +1,14 @@
-//! From a token to a slave: the machine makes a key, enrols it at one of the token's servers and gets all
-//! that a slave's directory holds. Which directory, and who runs it, is the caller's: `dkcd slave --join`
-//! writes one itself, `dkc join` installs it as a deploy does.
+//! Turns a machine into a slave with a join token. The machine generates a key, enrols it at one of the
+//! token's servers, and receives its certificate and configuration.
 //!
-//! *Invariant:* the key is on the disk before it is shown to a server, so that a machine that is killed at
-//! any moment enrols the same slave when it tries again, and takes no second use of the token.
-//! *Invariant:* the key never leaves the machine, and neither key nor token is ever an argument, logged or in
-//! an error.
+//! The caller decides where these files go. `dkcd slave --join` writes the directory itself, and `dkc join`
+//! installs it in the same way as a deploy.
+//!
+//! *Invariant:* the key is on disk before a server is contacted. A machine that is killed at any moment
+//! therefore enrols the same slave on its next attempt, and does not use the token twice.
+//!
+//! *Invariant:* the private key never leaves the machine. Neither the key nor the token appears in command
+//! line arguments, logs or errors.
 
 mod directory;
 mod enrolment;
@@ -39,7 +42,7 @@ pub enum JoinError {
     Occupied { path: PathBuf },
     #[error("the key in {}: {why}; remove the file to join with another one, which takes a use of the token", path.display())]
     Key { path: PathBuf, why: String },
-    /// Of one server; the others said the same or less.
+    /// The first final refusal. No other server enrolled the machine either.
     #[error("{0}")]
     Refused(EnrolError),
     #[error("no server of the token enrols: {}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
@@ -59,13 +62,13 @@ pub enum JoinError {
 }
 
 impl JoinError {
-    /// For `map_err` of what is done with a file.
+    /// Returns a function for `map_err` that adds the operation and the path to an I/O error.
     pub fn file(what: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> JoinError {
         let path = path.to_owned();
         move |source| JoinError::File { what, path, source }
     }
 
-    /// Trying again helps only where something may change by itself.
+    /// Returns the exit status of the process. It is `EXIT_CONFIG` if a restart would not help.
     pub fn exit_status(&self) -> i32 {
         match self {
             JoinError::NotNow(_) | JoinError::Lock(_) => 1,
@@ -83,25 +86,25 @@ fn words(namespaces: &[Namespace]) -> String {
 /// Where a new slave listens for applications.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WantedPair {
-    /// None = where clients of the protocol look by default.
+    /// The listen address. `None` selects the protocol's default.
     pub listen: Option<String>,
     pub protocol: Protocol,
-    /// None = the first of the token.
+    /// The namespace. `None` selects the token's first namespace.
     pub namespace: Option<Namespace>,
 }
 
 impl WantedPair {
-    /// What was asked for, or where clients of the protocol look by default.
+    /// Returns the requested address, or the protocol's default.
     pub fn listen(&self) -> String {
         self.listen.clone().unwrap_or_else(|| self.protocol.default_listen().to_owned())
     }
 }
 
-/// All that the directory of a new slave holds.
+/// The contents of a new slave's directory.
 #[derive(Debug)]
 pub struct NewSlave {
     pub config: NodeConfig,
-    /// Key and chain: secret.
+    /// The private key and the certificate chain. This is secret.
     pub node_pem: String,
     pub anchors_pem: String,
 }
@@ -143,11 +146,12 @@ fn config_of(token: &JoinToken, enrolment: Enrolment, wanted: &WantedPair) -> Re
         servers: enrolment.servers.iter().map(Into::into).collect(),
         parameters,
     };
-    // The same checks as of a file that somebody wrote.
+    // Apply the same validation as for a hand-written file.
     Ok(NodeConfig::parse(&config.to_yaml(), dkc_cluster::config::layout::CONFIG)?)
 }
 
-/// Reads a token from a file, or from standard input for `-`. Never more than a token can have.
+/// Reads a token from a file, or from standard input for `-`. The read is limited to the maximum size of a
+/// token.
 pub fn read_token(from: &Path) -> Result<JoinToken, JoinError> {
     let is_input = from.as_os_str() == "-";
     let place = if is_input { "standard input".to_owned() } else { from.display().to_string() };

@@ -1,6 +1,7 @@
-//! Samples on the disk: a line of JSON each, in two files of which the older one is replaced.
+//! Stores samples on disk as lines of JSON. When the current file is full, it replaces the older of the two
+//! files.
 //!
-//! *Invariant:* a node needs neither. They are not synced, and a line that is not whole is skipped.
+//! *Invariant:* a node works without these files. They are not synced, and incomplete lines are skipped.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Write};
@@ -8,10 +9,11 @@ use std::path::Path;
 
 use dkc_cluster::control::Sample;
 
-/// The number is that of the format.
+/// The current file. The number in its name is the format version.
 const NEWER: &str = "history-1.jsonl";
 const OLDER: &str = "history-1.old.jsonl";
-/// A day of samples of 2 kB; that of a busy server has less than one.
+/// The size at which the current file is rotated. It holds one day of 2 kB samples, and a busy server's
+/// samples are smaller than that.
 const FILE_MAX_BYTES: u64 = 3 << 20;
 
 pub fn append(directory: &Path, sample: &Sample) -> io::Result<()> {
@@ -19,7 +21,7 @@ pub fn append(directory: &Path, sample: &Sample) -> io::Result<()> {
     if fs::metadata(&path).is_ok_and(|file| file.len() >= FILE_MAX_BYTES) {
         fs::rename(&path, directory.join(OLDER))?;
     }
-    // The line before may have been cut off.
+    // Start with a newline, because a crash may have truncated the previous line.
     let line = format!("\n{}", serde_json::to_string(sample)?);
     OpenOptions::new().append(true).create(true).open(path)?.write_all(line.as_bytes())
 }

@@ -1,5 +1,4 @@
-//! The last day of a node, for both roles: a sample at its start, each minute, and at its stop. It stands in
-//! front of the role's handler of the control socket, whose status it samples.
+//! Records the last day of a node's activity, with a sample at the start, every minute, and at the stop.
 
 mod files;
 
@@ -16,17 +15,20 @@ use tokio::time::Instant;
 
 use crate::control::Handler;
 
-/// A disk that stands still must not hold up a stop.
+/// The timeout for saving the last sample. A hung disk must not delay a stop.
 const LAST_SAMPLE_MAX: Duration = Duration::from_secs(1);
 
+/// A control handler that wraps the handler of the role. It samples that handler's status, answers history
+/// requests itself, and forwards all other requests.
 pub struct History {
     directory: PathBuf,
     node: Arc<dyn Handler>,
-    /// Held while the files are used, so that no sample is read twice or not at all.
+    /// The counters at the last saved sample. The lock is held during file access, so that a reader sees each
+    /// sample exactly once.
     last: tokio::sync::Mutex<Totals>,
 }
 
-/// Since the start of the process.
+/// The cumulative counters of this process at one moment.
 struct Totals {
     at: Instant,
     at_s: u64,
@@ -51,6 +53,7 @@ impl History {
         })
     }
 
+    /// Saves a sample now and at the start of every minute. Never returns.
     pub async fn keep(self: Arc<Self>) {
         loop {
             self.save().await;
@@ -73,6 +76,7 @@ impl History {
         }
     }
 
+    /// Returns a sample for the time since `last`, together with the current counters.
     async fn since(&self, last: &Totals, activity: Sample) -> Option<(Sample, Totals)> {
         let ControlReply::Status(status) = self.node.handle(ControlRequest::STATUS).await else {
             return None;

@@ -1,19 +1,23 @@
-//! Cuts: the state of all tablets at one moment, kept by their leaders while a backup reads it.
+//! Takes consistent snapshots of the whole cluster for backups. The code calls such a snapshot a *cut*. The
+//! leader of each tablet keeps its part while the backup reads it.
 //!
-//! A server takes one in two rounds. First every leader holds its tablets' writes back and takes their
-//! states; once all have, every leader is asked whether its states are still the newest ones. If all are, the
-//! cut is the state of the whole cluster at any moment between the rounds: writes that were acknowledged
-//! before it are in it, writes that began after it are not, and if one write is in it, so is every write that
-//! its application had seen acknowledged. If not (a leader changed, a hold ended), the cut is taken again.
-//! Holds make that succeed; the question alone makes it right (`raft/cut.rs`).
+//! The coordinating server runs two rounds:
 //!
-//! Each attempt has its own id, so that a late message of an earlier one never replaces what a later one has
-//! confirmed.
+//! 1. Every leader pauses the writes of its tablets and takes a snapshot of each.
+//! 2. Every leader confirms that its snapshots are still current, and resumes the writes.
 //!
-//! *Invariant:* a node keeps one cut at most, and none that nobody has read for `IDLE_MAX`.
+//! If all tablets are confirmed, the result is the state of the cluster at a moment between the rounds. It
+//! contains the writes that were acknowledged before that moment and none that began after it. If it contains
+//! a write, it also contains every write that the same application had seen acknowledged.
 //!
-//! Rejected: a time that leaders stamp on entries, which is only as good as the clocks; and a barrier through
-//! the meta group, which writes to every log for what a read can prove.
+//! If a leader changed or a write pause expired, the coordinator tries again. Correctness depends only on the
+//! second round, and the pauses only make success likely (`read/consistent_snapshot.rs` in `dkc-raft`). Each
+//! attempt has its own id, so a late message from an earlier attempt cannot replace a confirmed snapshot.
+//!
+//! *Invariant:* a server keeps at most one consistent snapshot, and drops it after `IDLE_MAX` without a read.
+//!
+//! Timestamps on entries would be only as accurate as the clocks. A barrier through the meta group would
+//! write to every log, although a read is enough.
 
 pub mod snapshots;
 
@@ -36,28 +40,29 @@ use crate::state::known_ring::KnownRing;
 use crate::state::local_node::LocalNode;
 use crate::state::replicas::Replicas;
 
-/// Body of a `PeerControl`: then a step's byte and the cut's id. The answer begins with it, too.
+/// The prefix of the `PeerControl` request and of its reply. In the request, a step byte and the snapshot id
+/// follow.
 const CUT: &[u8] = b"\x01cut";
 /// Timeout of one round at one server.
 const ROUND_MAX: Duration = Duration::from_secs(4);
-/// A cut that fails is taken again so often: elections and moving leaders pass.
+/// The limit on attempts. Retrying helps because elections and leadership transfers are short.
 const ATTEMPTS_MAX: u32 = 10;
-/// The lowest bits of an id number the attempt.
+/// The number of low bits in a snapshot id that count the attempts.
 const ATTEMPT_BITS: u32 = 8;
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(300);
-/// A cut that was read within this time is in use: another one is refused.
+/// A snapshot that was read within this time is in use, and a request for another one is refused.
 const IN_USE: Duration = Duration::from_secs(20);
-/// A cut that nobody reads for so long is dropped. Until then an interrupted backup can be resumed.
+/// A snapshot is dropped after this time without a read. Until then, an interrupted backup can be resumed.
 pub const IDLE_MAX: Duration = Duration::from_secs(600);
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
-    /// Hold the writes of the tablets led here, and take their states.
+    /// Pause the writes of the tablets that this server leads, and take their snapshots.
     Take = 1,
-    /// Release them. Which states are still the newest?
+    /// Resume the writes, and report the snapshots that are still current.
     Confirm = 2,
-    /// The cut is not needed any more.
+    /// Drop the snapshots.
     Drop = 3,
 }
 
@@ -78,6 +83,7 @@ pub enum CutError {
     Storage(#[from] dkc_storage::StorageError),
 }
 
+/// This server's part of a consistent snapshot.
 struct Kept {
     id: u64,
     tablets: BTreeMap<TabletId, Arc<TabletCut>>,
@@ -86,6 +92,7 @@ struct Kept {
     used_at: Instant,
 }
 
+/// Coordinates consistent snapshots, and keeps this server's part of the current one.
 pub struct Cuts {
     local: Arc<LocalNode>,
     ring: Arc<KnownRing>,
@@ -106,12 +113,12 @@ impl Cuts {
         Cuts { local, ring, replicas, transport, kept: Mutex::default(), snapshots }
     }
 
-    /// Snapshots of single tablets, for exports.
+    /// Returns the snapshots of single tablets, which exports use.
     pub fn snapshots(&self) -> &Snapshots {
         &self.snapshots
     }
 
-    /// Takes a cut of the whole cluster: its id, and which node keeps which tablet.
+    /// Takes a consistent snapshot of the cluster. Returns its id and the server that keeps each tablet.
     pub async fn take(&self, request: u64) -> Result<(u64, Vec<CutPart>), CutError> {
         let mut why = String::new();
         for attempt in 0..ATTEMPTS_MAX {
@@ -157,7 +164,7 @@ impl Cuts {
         Ok(parts.into_iter().map(|(taken, node)| CutPart { tablet: taken.tablet, node }).collect())
     }
 
-    /// No backup needs the cut any more.
+    /// Asks all servers to drop the snapshot.
     pub async fn end(&self, id: u64) {
         if let Some(ring) = self.ring.map() {
             self.round(&ring, Step::Drop, id).await;
@@ -190,7 +197,8 @@ impl Cuts {
         }
     }
 
-    /// Answers another server.
+    /// Answers another server's request about a consistent snapshot or a single-tablet snapshot. Returns
+    /// `None` for other messages.
     pub async fn answer(self: &Arc<Cuts>, body: &[u8]) -> Option<Bytes> {
         let Some((step, id)) = decode(body) else { return self.snapshots.answer(body).await };
         Some(encode_answer(&self.carry_out(step, id).await))
@@ -249,7 +257,7 @@ impl Cuts {
         futures::future::join_all(each).await.into_iter().flatten().collect()
     }
 
-    /// A tablet of a cut that this node keeps.
+    /// Opens one tablet of the snapshot `id` for reading. This server must keep that tablet.
     pub fn open(&self, id: u64, tablet: TabletId) -> Result<Arc<OpenCut>, CutError> {
         let cut = {
             let mut kept = self.kept.lock();
@@ -267,7 +275,7 @@ impl Cuts {
         Ok(open)
     }
 
-    /// Drops the cut once nobody has read it for long.
+    /// Drops idle snapshots periodically, until `cuts` itself is dropped.
     pub async fn keep_tidy(cuts: Weak<Cuts>) {
         loop {
             tokio::time::sleep(IDLE_POLL_INTERVAL).await;
@@ -282,7 +290,7 @@ fn is_of_one_request(a: u64, b: u64) -> bool {
     a >> ATTEMPT_BITS == b >> ATTEMPT_BITS
 }
 
-/// A tablet of a cut and the slots that it had.
+/// A tablet and the slots that it had when its snapshot was taken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct CutRange {
     tablet: TabletId,
@@ -297,8 +305,8 @@ impl CutRange {
     }
 }
 
-/// The first slot that no tablet of a cut has, or that two have. It is the tablets themselves that say,
-/// because a ring map may not know yet that one was split.
+/// Returns the first slot that is covered by no tablet or by two. The ranges come from the tablets
+/// themselves, because the ring map may not show a recent split yet.
 fn first_slot_amiss(parts: &[(CutRange, NodeId)]) -> Option<u16> {
     let mut ranges: Vec<(u16, u16)> =
         parts.iter().map(|(taken, _)| (taken.first_slot, taken.last_slot)).collect();
@@ -313,7 +321,7 @@ fn first_slot_amiss(parts: &[(CutRange, NodeId)]) -> Option<u16> {
     (u32::from(next) != SLOTS).then_some(next)
 }
 
-/// Why an attempt at a cut failed.
+/// The reason why an attempt to take a snapshot failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Attempt {
     InUse,
@@ -333,7 +341,8 @@ fn decode(body: &[u8]) -> Option<(Step, u64)> {
     Some((step, u64::from_be_bytes(id.try_into().ok()?)))
 }
 
-/// Tablets with their slots, six bytes each; or nothing but a mark for a cut that is in use, or a reason.
+/// Encodes a reply. Tag 0 is followed by six bytes for each tablet and its slots. Tag 1 means that another
+/// snapshot is in use. Tag 2 is followed by an error message.
 fn encode_answer(answer: &Result<Vec<CutRange>, Attempt>) -> Bytes {
     let mut body = BytesMut::from(CUT);
     match answer {
@@ -354,7 +363,7 @@ fn encode_answer(answer: &Result<Vec<CutRange>, Attempt>) -> Bytes {
     body.freeze()
 }
 
-/// `None` for what an earlier release answers.
+/// Decodes a reply. Returns `None` if it is invalid, as the reply of a release without backups is.
 fn decode_answer(body: &[u8]) -> Option<Result<Vec<CutRange>, Attempt>> {
     let (tag, rest) = body.strip_prefix(CUT)?.split_first()?;
     match tag {
@@ -393,7 +402,7 @@ mod tests {
         check(&[], Some(0));
         check(&[(0, 7_999)], Some(8_000));
         check(&[(0, 7_999), (8_001, 16_383)], Some(8_000));
-        // A tablet and the one that was split off it, before and after.
+        // A parent from before its split, and the child from after it.
         check(&[(0, 16_383), (8_000, 16_383)], Some(8_000));
         check(&[(8_000, 16_383)], Some(0));
     }

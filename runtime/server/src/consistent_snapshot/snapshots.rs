@@ -1,7 +1,8 @@
-//! Snapshots of single tablets, from which an export reads a large collection while applications change it.
-//! The tablet's leader takes the snapshot and keeps it. The exporting server reads it through peer messages.
+//! Takes snapshots of single tablets, from which an export reads a large collection while applications change
+//! it. The tablet's leader keeps the snapshot, and the exporting server reads it through peer messages.
 //!
-//! Unlike a cut of the whole cluster, a snapshot pauses no writes and does not exclude a backup.
+//! Unlike a consistent snapshot of the whole cluster, this snapshot pauses no writes and can exist during a
+//! backup.
 //!
 //! *Invariant:* a server keeps at most `KEPT_MAX` snapshots, and drops those that are idle for `IDLE_MAX`.
 
@@ -23,16 +24,16 @@ use tokio::time::Instant;
 
 use crate::state::replicas::Replicas;
 
-/// Begins the body of a `PeerControl`, before a step, a snapshot id and the step's arguments. It also begins
-/// the answer of a step that succeeded.
+/// The prefix of the `PeerControl` request, followed by a step, a snapshot id and the step's arguments. A
+/// successful reply has the same prefix.
 const SNAPSHOT: &[u8] = b"\x01key-snapshot";
-/// The arguments are a tablet and a slot that it must have.
+/// The step that takes a snapshot. Its arguments are a tablet and a slot that the tablet must contain.
 const TAKE: u8 = 1;
-/// The argument is an encoded read, and the answer is its reply.
+/// The step that reads from a snapshot. Its argument is an encoded read command.
 const READ: u8 = 2;
 const RELEASE: u8 = 3;
 
-/// One more snapshot replaces the least recently used one.
+/// The limit on snapshots per server. At the limit, a new snapshot replaces the least recently used one.
 const KEPT_MAX: usize = 32;
 const IDLE_MAX: Duration = Duration::from_secs(120);
 /// Timeout for connecting, and for taking or releasing a snapshot.
@@ -49,7 +50,7 @@ pub struct SnapshotId {
 pub struct Snapshots {
     replicas: Arc<Replicas>,
     transport: Arc<Transport>,
-    /// By number, with the time of the last use.
+    /// The snapshots by number, each with the time of its last use.
     kept: Mutex<BTreeMap<u64, (Arc<OpenCut>, Instant)>>,
 }
 
@@ -81,7 +82,8 @@ impl Snapshots {
         decode_reply(&self.ask(id, READ, &arguments).await?).ok()
     }
 
-    /// A failure is harmless, because an idle snapshot is dropped anyway.
+    /// Asks the server to drop the snapshot. A failure is harmless, because idle snapshots are dropped
+    /// anyway.
     pub async fn release(&self, id: SnapshotId) {
         self.ask(id, RELEASE, &[]).await;
     }

@@ -1,5 +1,5 @@
-//! Pages of an export: keys with their contents, tablet by tablet. Each key is read at one moment, and
-//! different keys at different moments.
+//! Produces the pages of an export, which lists keys and their contents tablet by tablet. Each key is read
+//! atomically, but different keys are read at different moments.
 //!
 //! A collection that needs several pages is read from a snapshot of its tablet, so applications can keep
 //! changing it. If that snapshot is lost, the collection is sent again from its beginning. If no snapshot can
@@ -21,24 +21,26 @@ use super::ServerControl;
 use super::kv::{Cursor, Failed, SCANS_MAX, failed, not_given_out, shown};
 use crate::consistent_snapshot::snapshots::{SnapshotId, Snapshots};
 
-/// Keys of one page.
+/// The maximum number of keys in a page.
 pub(super) const PAGE_KEYS_MAX: u32 = 1000;
-/// A page ends with the record that reaches this.
+/// A page ends with the record that brings it to this size.
 const PAGE_BYTES: usize = 4 * 1024 * 1024;
-/// Keys that are read at once; as many of the largest values may stand in memory.
+/// The number of concurrent key reads. This many values of maximum size can be in memory at once.
 const READ_AT_ONCE: usize = 16;
-/// Elements of one part of a collection.
+/// The number of elements that are requested for one part of a collection.
 const PART_ELEMENTS: u32 = 10_000;
 /// Limit of restarts for one collection, after it changed or after its snapshot was lost.
 const ATTEMPTS_MAX: u32 = 20;
 
-/// Where an export goes on: behind a key, and within that key if it is a large collection. Opaque to callers.
+/// The position at which an export continues: after a key, or inside that key if it is a large collection.
+/// Callers see it as an opaque cursor.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Place {
     pub at: Cursor,
     pub within: Option<Within>,
 }
 
+/// The progress within a collection that is exported in several parts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Within {
     pub key: Vec<u8>,
@@ -52,15 +54,15 @@ pub(super) struct Within {
 /// Where a part of a collection begins.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Position {
-    /// Elements before it, or the cursor of a scan.
+    /// The number of preceding elements for a list, or the scan cursor for a hash, set or sorted set.
     number: u64,
-    /// Of a stream.
+    /// The row at which a stream continues. It is empty for other types.
     row: Bytes,
 }
 
 /// The result of reading a key, or the next part of a collection.
 pub(super) enum Found {
-    /// With the start of the next part, if there may be one.
+    /// The record, and the start of the next part if there may be one.
     Record(ExportedRecord, Option<Within>),
     /// The key does not exist.
     Nothing,
@@ -138,7 +140,8 @@ impl ServerControl {
     async fn next_part(&self, key: &Key, within: Within) -> Result<Found, Failed> {
         let Within { snapshot, attempts, .. } = within;
         match self.read_from(snapshot, attempts, key, Some(&within)).await? {
-            // The parts that were sent already must not pass for the whole collection.
+            // Start over, so that the reader does not mistake the parts already sent for the whole
+            // collection.
             Found::Changed => match self.first_part(key, attempts + 1).await? {
                 Found::Nothing => Err(Failed::Bad(format!(
                     "{} was deleted after a part of it was exported; run the export again",
@@ -179,7 +182,7 @@ impl ServerControl {
 }
 
 impl Found {
-    /// `at` is the cursor behind the key.
+    /// Builds a page from this result. `at` is the cursor after the key.
     pub fn into_page(self, at: Cursor) -> Page {
         match self {
             // A list whose length is a multiple of the part size ends with an empty part.
@@ -191,19 +194,19 @@ impl Found {
     }
 }
 
-/// Where keys are read.
+/// The source from which keys are read.
 pub(super) enum Keys<'a> {
-    /// In the cluster as it is.
+    /// The live cluster.
     Now(&'a Router),
-    /// In the state of a tablet at an earlier moment.
+    /// One tablet of a backup's consistent snapshot, or of a salvaged server.
     Cut(&'a OpenCut),
-    /// In a snapshot that this server or another one keeps.
+    /// A single-tablet snapshot on this or another server.
     Snapshot(&'a Snapshots, SnapshotId),
 }
 
 /// Why and where `Keys::read_all` stopped early.
 pub(super) struct End {
-    /// The cursor behind the last key that was looked at.
+    /// The cursor after the last key that was processed.
     pub at: Cursor,
     /// That key and its first part, if it is a collection that the caller has to read part by part.
     pub large: Option<(Key, Found)>,
@@ -312,7 +315,7 @@ impl Keys<'_> {
         }
     }
 
-    /// `None` if the key is of another type by now, or has gone.
+    /// Reads the part that begins at `position`. Returns `None` if the key was deleted or changed its type.
     async fn read_part(
         &self,
         key: &Key,
@@ -349,7 +352,8 @@ impl Keys<'_> {
         Ok(Some(PartRead { version: *version as u64, expires_at_ms, content, next }))
     }
 
-    /// `None` if some expire, and the hash has changed since it was read.
+    /// Reads the expiry times of hash fields. Returns `None` if some fields have an expiry time and the hash
+    /// has changed since `version`.
     async fn field_times(
         &self,
         key: &Key,
@@ -363,7 +367,7 @@ impl Keys<'_> {
             Act::Fields(fields, FieldAct::Time { is_absolute: true, in_seconds: false }),
         ];
         let answers = match self.read_operations(key, acts).await {
-            // A server that does not know the question has no such fields.
+            // A server that does not know this operation cannot have expiring fields.
             Err(Failed::Route(RouteError::Refused(_))) => return Ok(Some(Vec::new())),
             answers => answers?,
         };
@@ -402,7 +406,7 @@ enum Kind {
 }
 
 impl Kind {
-    /// `None` for a key that is no collection by now; it was one when it was scanned.
+    /// Parses the reply to `TYPE`. Returns `None` if the key is no longer a collection.
     fn of(word: &[u8]) -> Option<Kind> {
         match word {
             b"list" => Some(Kind::List),
@@ -428,7 +432,8 @@ impl Kind {
         }
     }
 
-    /// What an answer to `act` holds, and the position behind it if there may be more.
+    /// Converts the reply to [`Self::act`] into exported content. Also returns the next position if more
+    /// elements may follow.
     fn content(
         self,
         elements: &Value,
@@ -496,7 +501,7 @@ fn unexpected(key: &Key, answers: &[Value]) -> Failed {
 }
 
 impl Place {
-    /// The cursor, and behind it the place within a collection.
+    /// Formats the position as the key cursor, followed by the progress within a collection, if any.
     pub fn text(&self) -> String {
         let mut text = self.at.text();
         if let Some(Within { key, version, position, attempts, snapshot }) = &self.within {

@@ -1,5 +1,5 @@
-//! Records of an export, written back. Each is one write, or several if it is a large collection; records of
-//! one key keep their order.
+//! Imports the records of an export. A record becomes one write, or several if it is a large collection.
+//! Records of the same key are written in order.
 //!
 //! *Invariant:* importing the same records again leads to the same state, unless existing keys are kept.
 
@@ -16,7 +16,7 @@ use super::kv::{Failed, failed, shown};
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Imported {
     Stored,
-    /// The key exists, and stays as it is.
+    /// The key already existed and was left unchanged.
     Kept,
 }
 
@@ -35,7 +35,7 @@ impl ServerControl {
     ) -> ControlReply {
         let mut kept = Vec::new();
         for mut run in runs(records) {
-            // Nothing is added to a key that stays as it is.
+            // Skip the later parts of a collection whose existing key was kept.
             let rest: Vec<Blob> = run
                 .extract_if(.., |record| record.continues && kept.contains(&record.key))
                 .map(|record| record.key)
@@ -97,7 +97,8 @@ fn fault(answer: Value) -> Option<String> {
     }
 }
 
-/// Records that may be written at once: none of a run needs another of it to have been written before.
+/// Splits the records into batches in which no key repeats. The records of one batch can be written
+/// concurrently.
 fn runs(records: Vec<ExportedRecord>) -> Vec<Vec<ExportedRecord>> {
     let mut runs: Vec<Vec<ExportedRecord>> = Vec::new();
     let mut keys = HashSet::new();

@@ -1,4 +1,5 @@
-//! Key-value operations through the control socket: JSON in, JSON out, and the same routing as every slave's.
+//! Executes key-value requests from the control socket. They go through a router, like the requests of a
+//! slave.
 
 use bytes::Bytes;
 use dkc_base::ids::{Namespace, TabletId};
@@ -10,15 +11,15 @@ use dkc_router::RouteError;
 
 use super::ServerControl;
 
-/// Most keys in one reply; the caller continues with the cursor.
+/// The maximum number of keys in a reply. The caller continues with the cursor.
 const KEYS_MAX: u32 = 10_000;
-/// Most keys scanned for one reply when few have the wanted prefix: bounds the request.
+/// The maximum number of scans for one reply. It bounds the work when few keys have the requested prefix.
 pub(super) const SCANS_MAX: u32 = 64;
 
-/// Most commands of one request.
+/// The maximum number of commands in a request.
 const COMMANDS_MAX: usize = 1000;
 
-/// An error reply.
+/// The reason why a data request failed.
 pub(super) enum Failed {
     Bad(String),
     Route(RouteError),
@@ -66,7 +67,7 @@ impl ServerControl {
         Ok(Reply::Count { records, bytes })
     }
 
-    /// Keys tablet by tablet. The cursor names the tablet and the last key seen in it.
+    /// Lists keys tablet by tablet. The cursor names the tablet and the last key seen in it.
     async fn keys(
         &self,
         namespace: Namespace,
@@ -91,7 +92,7 @@ impl ServerControl {
         Ok(Reply::Keys { keys: found, next: (!is_end).then(|| at.text().into()) })
     }
 
-    /// A page of the keys after a cursor, all of one tablet. `None` after the last tablet.
+    /// Returns the next keys after the cursor, all from one tablet. Returns `None` after the last tablet.
     pub(super) async fn scan(
         &self,
         tablets: &[TabletId],
@@ -133,7 +134,8 @@ pub(super) fn failed(error: Failed) -> ControlReply {
     }
 }
 
-/// Commands of RESP as one entry or one read. Those on a connection, on all keys or with a wait are none.
+/// Combines Redis commands into one atomic read or write. Rejects commands that concern the connection or the
+/// whole key space, and commands that block.
 fn as_command(
     namespace: Namespace,
     commands: &[Vec<Bytes>],
@@ -173,7 +175,7 @@ fn check_key(command: &Command) -> Result<(), Failed> {
     check_key_bytes(command.key().map_or(&[], |key| &key.bytes))
 }
 
-/// The empty key is valid, as in Redis.
+/// Checks the length of a key. The empty key is valid, as in Redis.
 fn check_key_bytes(key: &[u8]) -> Result<(), Failed> {
     let bytes = key.len();
     match bytes {
@@ -182,7 +184,7 @@ fn check_key_bytes(key: &[u8]) -> Result<(), Failed> {
     }
 }
 
-/// `TABLET:HEX`, opaque to callers.
+/// The position of a key scan. Its text form is `TABLET:HEX`, which callers treat as opaque.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Cursor {
     pub tablet: TabletId,
@@ -209,7 +211,7 @@ pub(super) fn not_given_out(cursor: &str) -> Failed {
     Failed::Bad(format!("'{}' is not a cursor that was given out", shown(cursor.as_bytes())))
 }
 
-/// The beginning of a key or of what a caller sent, for an error.
+/// Shortens a key or other input for use in an error message.
 pub(super) fn shown(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).chars().take(80).collect()
 }

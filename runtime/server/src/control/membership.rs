@@ -1,5 +1,5 @@
-//! Membership requests: CHMPX words and structured requests of the control socket become commands
-//! of the meta group, from any server. The meta group decides; its refusals are returned unchanged.
+//! Turns membership requests from the control socket into commands of the meta group. Any server accepts
+//! them, as CHMPX words or as JSON. The meta group decides, and its refusals are returned unchanged.
 
 use std::time::Duration;
 
@@ -14,9 +14,9 @@ use tokio::time::Instant;
 
 use crate::state::meta_group::MetaGroup;
 
-/// How long a change is retried while the meta group has no leader: longer than an election.
+/// The time for which a change is retried while the meta group has no leader. It is longer than an election.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// While a leaving node still votes, or no other clock was heard.
+/// The poll interval while waiting for a leaving node to lose its vote, or for other servers' clock readings.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const SUCCEED: &str = "SUCCEED\n";
 
@@ -64,10 +64,10 @@ impl MetaGroup {
         self.propose_change(MetaCommand::Change { operation, change }).await
     }
 
-    /// Waits until a node that has left the ring no longer has a vote in the meta group.
+    /// Waits until a node that is out of service no longer votes in the meta group. Returns false on timeout.
     async fn votes_no_more(&self, node: NodeId) -> bool {
         let until = Instant::now() + CHANGE_TIMEOUT;
-        // The meta group itself refuses members in service.
+        // Do not wait for a member that is in service. The meta group refuses to remove it anyway.
         while self.state().node(node).is_some_and(|node| node.in_ring == InRing::ServiceOut)
             && self.group().membership().voters.contains(&node)
         {
@@ -96,7 +96,7 @@ impl MetaGroup {
         }
     }
 
-    /// A CHMPX word that changes members, answered in CHMPX's format.
+    /// Executes a CHMPX word that changes the membership, and replies in CHMPX's format.
     pub async fn carry_out(&self, word: &ControlWord) -> ControlReply {
         let change = match self.change_of(word) {
             Ok(Some(change)) => change,
@@ -114,7 +114,7 @@ impl MetaGroup {
         }
     }
 
-    /// `None` when nothing has to be changed.
+    /// Translates a word into a membership change. Returns `None` if the word requires no change.
     fn change_of(&self, word: &ControlWord) -> Result<Option<MemberChange>, ControlReply> {
         Ok(Some(match word {
             ControlWord::ServiceIn => MemberChange::ServiceIn { node: self.node() },
@@ -131,7 +131,7 @@ impl MetaGroup {
             ControlWord::AbortMerge => MemberChange::AbortMerge,
             ControlWord::SuspendMerge => MemberChange::SuspendMerge,
             ControlWord::NoSuspendMerge => MemberChange::NoSuspendMerge,
-            // Every state is pushed as soon as it changes; nothing to do.
+            // Servers send every state change at once, so there is nothing to update.
             ControlWord::UpdateStatus => return Ok(None),
             ControlWord::Version | ControlWord::SelfStatus | ControlWord::AllStatus | ControlWord::Dump => {
                 return Ok(None);

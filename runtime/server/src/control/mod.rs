@@ -1,4 +1,4 @@
-//! The control socket of a server: what each request and each CHMPX word does.
+//! Dispatches the JSON requests and CHMPX words that arrive at a server's control socket.
 
 mod export;
 mod import;

@@ -1,5 +1,5 @@
-//! Applies dynamic parameters to a running server. Code that reads them at each use (automerge, merges,
-//! persisting) asks `LocalNode::parameters`; code with a copy of its own gets the new value here.
+//! Applies reloaded parameters to a running server. Components that keep their own copy of a parameter are
+//! updated here. The others, such as merges and persistence, call `LocalNode::parameters` at each use.
 
 use std::time::Duration;
 

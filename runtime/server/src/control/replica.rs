@@ -1,4 +1,4 @@
-//! The requests of `repair` and `check --data`.
+//! Handles the control requests of `dkc repair` and `dkc check --data`, which concern a single replica.
 
 use dkc_base::ids::TabletId;
 use dkc_cluster::control::{ControlReply, ReplicaRequest};
@@ -19,7 +19,7 @@ impl ServerControl {
             }
             ReplicaRequest::Rebuild { from } => {
                 let bytes_per_s = self.server.local().parameters().merge_bytes_per_s;
-                // It has its own task, because a rebuild that is dropped would leave the replica paused.
+                // Run in a separate task, because a cancelled rebuild would leave the replica paused.
                 let rebuilding =
                     dkc_platform::task::spawn(async move { group.rebuild(from, bytes_per_s).await });
                 rebuilding.await.unwrap_or(Err(RepairError::Unconfirmed)).map(|()| ControlReply::Ok)

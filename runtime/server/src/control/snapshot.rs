@@ -1,5 +1,5 @@
-//! A backup's requests: take a cut of all tablets, read pages of the tablets that this node keeps of it, end
-//! it.
+//! Handles the control requests of a backup. They take a consistent snapshot, read pages of the tablets that
+//! this server keeps, and drop the snapshot.
 
 use dkc_base::ids::{Namespace, TabletId};
 use dkc_cluster::control::{ControlReply, CutPage, ExportedRecord};
@@ -53,7 +53,7 @@ impl ServerControl {
     }
 }
 
-/// The same for a tablet that nobody serves.
+/// Reads a page of a stopped server's tablet for a recovery. Only records in `slots` are returned.
 pub async fn page_of_salvaged(
     open: &OpenCut,
     tablet: TabletId,
@@ -61,7 +61,7 @@ pub async fn page_of_salvaged(
     cursor: Option<&str>,
 ) -> ControlReply {
     let is_wanted = |namespace: &Namespace, record: &ExportedRecord| {
-        // What was exported can be read back.
+        // This cannot fail, because this process has just encoded the key.
         let key = record.key.to_bytes().unwrap_or_default();
         slots.iter().any(|range| range.contains(slot_of(namespace, &key)))
     };
@@ -86,7 +86,7 @@ async fn page_of(open: &OpenCut, tablet: TabletId, cursor: Option<&str>) -> Resu
     Ok(CutPage { namespace: namespace.clone(), records, next })
 }
 
-/// The number of the namespace, and the place in it.
+/// Parses a cursor into the index of a namespace and the position within it.
 fn parse_cursor(cursor: Option<&str>, tablet: TabletId) -> Result<(usize, Place), Failed> {
     let Some(cursor) = cursor else { return Ok((0, begin(tablet))) };
     let (index, place) = cursor.split_once('/').ok_or_else(|| not_given_out(cursor))?;

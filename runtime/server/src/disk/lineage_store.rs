@@ -1,9 +1,10 @@
-//! The runs of this server and what it remembers of others, in memory and in a file of the data directory,
-//! which a copy of that directory takes along.
+//! Stores the lineage, which lists this server's runs (starts) and the latest run and log end that each other
+//! server has reported. The file is in the data directory, so restoring an old disk image also restores an
+//! old lineage.
 //!
-//! *Invariant:* a run is in the file before it is told to anybody, and another server's run before that is
-//! answered. How far another server's log has come is written later: a power cut here forgets the last
-//! seconds of it.
+//! *Invariant:* this server writes its own run to the file before reporting it, and another server's new run
+//! before answering that server. The log ends of other servers are written lazily, so a power cut loses the
+//! last seconds of them.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,14 +31,15 @@ pub enum LineageError {
 pub struct LineageStore {
     directory: PathBuf,
     lineage: Mutex<Lineage>,
-    /// What others told has changed since the file was written.
+    /// Whether reports from other servers have changed the lineage since the file was written.
     is_behind: AtomicBool,
-    /// One writes at a time, so that no older text replaces a newer one.
+    /// Serialises writes of the file, so that an older version cannot replace a newer one.
     turn: tokio::sync::Mutex<()>,
 }
 
 impl LineageStore {
-    /// Reads the file and begins a run. Blocks. On a full disk the last run goes on: its log does, too.
+    /// Reads the file and records a new run. This blocks. If the disk is full, the previous run continues
+    /// instead, which is safe because the log also continues.
     pub fn open(directory: &Path, log: &SharedLog) -> Result<LineageStore, LineageError> {
         let failed = |source| LineageError::Io { directory: directory.into(), source };
         let text = lineage_file::read(directory).map_err(failed)?;
@@ -60,16 +62,17 @@ impl LineageStore {
         })
     }
 
+    /// Builds the report of this server's runs and log end for another server.
     pub fn tell(&self, end: LogEnd) -> Tell {
         self.lineage.lock().tell(end)
     }
 
-    /// Compares what another server remembers of this one with what is here.
+    /// Fails if another server remembers a run or log position of this server that is missing here.
     pub fn check(&self, remembered: &Mark, end: LogEnd) -> Result<(), WentBack> {
         self.lineage.lock().check(remembered, end)
     }
 
-    /// Takes what another server tells. Returns what was remembered of it before.
+    /// Records another server's report. Returns the previous record of that server.
     pub async fn hear(&self, node: NodeUuid, told: &Tell) -> Option<Mark> {
         let (before, heard) = {
             let mut lineage = self.lineage.lock();
@@ -82,12 +85,12 @@ impl LineageStore {
         before
     }
 
-    /// Forgets servers that are no members any more.
+    /// Forgets the servers for which `is_kept` is false.
     pub fn retain(&self, is_kept: impl Fn(NodeUuid) -> bool) {
         self.lineage.lock().retain(is_kept);
     }
 
-    /// Writes the file, if it is behind.
+    /// Writes the file if the lineage has changed.
     pub async fn persist(&self) {
         let _turn = self.turn.lock().await;
         if !self.is_behind.swap(false, Ordering::Relaxed) || mutant::is_active(Mutant::OthersForgotten) {

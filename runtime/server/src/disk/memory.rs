@@ -1,32 +1,33 @@
-//! How a server's budget, `memory_bytes`, is divided. The remainder is for the program itself, its
-//! connections, running snapshots and compactions, and the allocator's overhead.
+//! Divides a server's memory budget, `memory_bytes`, among its caches and queues. The remainder is for the
+//! program itself, its connections, running snapshots and compactions, and the allocator's overhead.
 
 use dkc_cluster::config::{Parameters, ServerRole};
 
-/// Sixteenths of the budget.
+/// This and the following shares are in sixteenths of the budget.
 const MEMTABLE_SIXTEENTHS: u64 = 6;
 const BLOCK_CACHE_SIXTEENTHS: u64 = 2;
 const ROW_CACHE_SIXTEENTHS: u64 = 1;
 const LOG_CACHE_SIXTEENTHS: u64 = 1;
 const LOG_QUEUE_SIXTEENTHS: u64 = 2;
-/// A group keeps at least so much of its log in memory.
+/// The minimum size of a group's log cache.
 const GROUP_CACHE_BYTES_MIN: u64 = 64 * 1024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemorySplit {
-    /// Rows that are applied and not ingested yet: two generations.
+    /// The budget for applied rows that are not yet ingested. It covers both the growing and the frozen
+    /// memtable.
     pub memtable_bytes: u64,
-    /// Recently read blocks of tables.
+    /// The budget for recently read table blocks.
     pub block_cache_bytes: u64,
-    /// Recently looked up rows of tables, shared by all groups.
+    /// The budget for recently read rows, shared by all groups.
     pub row_cache_bytes: u64,
-    /// The end of each group's log, for followers that are a little behind.
+    /// The budget of each group for its newest log entries, which serve slightly lagging followers.
     pub group_cache_bytes: u64,
-    /// Entries that wait for the log's writer, and writes that wait for an entry.
+    /// The budget for entries that wait for the log writer, and for writes that wait for an entry.
     pub log_queue_bytes: u64,
 }
 
-/// What writes may take that wait for an entry or for its way to the disks.
+/// Returns the memory budget for writes that are not yet durable.
 pub fn queue_bytes(parameters: &Parameters) -> u64 {
     parameters.memory_bytes / 16 * LOG_QUEUE_SIXTEENTHS
 }

@@ -1,7 +1,7 @@
-//! This server's shared log, state store and lineage, and whether the disk has room for them.
+//! Owns this server's shared log, state store and lineage, and tracks the free disk space.
 //!
-//! A node stops acknowledging before the disk is full: after a full disk the state store takes no more writes
-//! until a restart.
+//! A server stops acknowledging writes before the disk is full. Once the state store has hit a full disk, it
+//! accepts no more writes until a restart.
 
 #[cfg(not(feature = "simulation"))]
 mod lineage_file;
@@ -20,12 +20,12 @@ use dkc_storage::{Storage, StorageError, StorageOptions};
 use lineage_store::{LineageError, LineageStore};
 use memory::MemorySplit;
 
-/// Reserve for the state store to ingest what it has accepted, and for one compaction.
+/// The free space that the state store needs to ingest the writes it has accepted, and for one compaction.
 const RESERVE_BYTES: u64 = 128 * 1024 * 1024;
-/// Free space at which the node resumes: more than the lower limit, so that it does not flap.
+/// The free space at which the server accepts entries again. It is above `RESERVE_BYTES` to avoid flapping.
 const ENOUGH_BYTES: u64 = RESERVE_BYTES + 64 * 1024 * 1024;
 
-/// The same between full and not.
+/// The extra free space that is needed to leave the `is_full` state, also to avoid flapping.
 const FULL_MARGIN_BYTES: u64 = 16 * 1024 * 1024;
 
 #[derive(Debug, thiserror::Error)]
@@ -39,7 +39,7 @@ pub enum DiskError {
 }
 
 impl DiskError {
-    /// As `StorageError::is_damage`.
+    /// Returns whether the data on disk is corrupt, so that retrying cannot help.
     pub fn is_damage(&self) -> bool {
         match self {
             DiskError::Log(error) => matches!(error, LogError::Corrupt { .. }),
@@ -53,13 +53,14 @@ pub struct Disk {
     log: SharedLog,
     store: Storage,
     lineage: LineageStore,
-    /// Only what frees space is taken from clients: the rest is needed to give that space back.
+    /// The first level of low space. Clients can only send writes that free space, because the remaining
+    /// space is needed for reclaiming.
     is_full: AtomicBool,
-    /// Even less is free: no entry is taken any more.
+    /// The second level, with even less space. The server accepts no log entries at all.
     is_short: AtomicBool,
 }
 
-/// Whether a node is short of space, given whether it was.
+/// Returns whether the server is short of space. The threshold depends on the previous state.
 fn is_short(was_short: bool, free_bytes: u64) -> bool {
     free_bytes < if was_short { ENOUGH_BYTES } else { RESERVE_BYTES }
 }
@@ -78,7 +79,7 @@ impl Disk {
         Ok(Disk { log, store, lineage, is_short: AtomicBool::new(false), is_full: AtomicBool::new(false) })
     }
 
-    /// What a server has on its disk, without beginning another run. Blocks.
+    /// Opens the log and the state store without recording a new run in the lineage. This blocks.
     pub fn open_log_and_store(
         directory: &Path,
         config: &NodeConfig,
@@ -116,15 +117,15 @@ impl Disk {
         self.log.usage()
     }
 
-    /// Everything durable, and no entry is taken any more.
+    /// Makes everything durable and closes the log.
     pub async fn close(&self) -> Result<(), StorageError> {
-        // The first may be what was frozen already.
+        // Ingest twice, because the first call may cover only a memtable that was already frozen.
         let ingested = self.store.ingest().await.and(self.store.ingest().await);
         self.lineage.persist().await;
         let log = self.log.clone();
         let closing = dkc_platform::task::spawn_blocking(move || log.close());
         closing.await.unwrap_or_else(|error| panic!("closing the log ended without a result: {error}"));
-        // Then the log still has it.
+        // A full disk is not an error here, because the log still contains the writes.
         if ingested.as_ref().is_err_and(StorageError::is_disk_full) { Ok(()) } else { ingested }
     }
 
@@ -132,7 +133,7 @@ impl Disk {
         self.store.free_bytes()
     }
 
-    /// Checks the free space.
+    /// Measures the free space and updates the `is_full` and `is_short` flags.
     pub fn look(&self) {
         match self.free_bytes() {
             Ok(free_bytes) => self.take_free_bytes(free_bytes),
@@ -155,7 +156,7 @@ impl Disk {
         }
     }
 
-    /// The free space below which the disk counts as full.
+    /// Returns the free space below which the disk counts as full.
     pub fn reserve_bytes(&self) -> u64 {
         ENOUGH_BYTES + self.store.reclaim_room_bytes() + if self.is_full() { FULL_MARGIN_BYTES } else { 0 }
     }
@@ -168,7 +169,7 @@ impl Disk {
         self.is_short.load(Ordering::Relaxed)
     }
 
-    /// Why nothing is acknowledged at the moment, for status.
+    /// Returns the reason why this server currently refuses writes, if any, for the status report.
     pub fn trouble(&self) -> Option<String> {
         let short = || {
             let free_bytes = self.free_bytes().unwrap_or(0);

@@ -1,4 +1,4 @@
-//! The lineage's file on a simulated disk: there as a whole, or as it was before.
+//! Stores the lineage file on a simulated disk. Each write is atomic.
 
 use std::io;
 use std::path::Path;

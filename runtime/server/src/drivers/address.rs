@@ -1,5 +1,6 @@
-//! A server whose address the operator has changed puts the new one into the ring map. Until then the leader
-//! of the meta group may not reach it, so that it does not know who leads: it asks every server.
+//! Puts this server's new address into the ring map after the operator has changed it. Until then, the leader
+//! of the meta group may be unable to reach this server. This server may therefore not know the leader, and
+//! sends the proposal to every server.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,13 +16,13 @@ use crate::state::meta_group::MetaGroup;
 const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 const PROPOSE_MAX: Duration = Duration::from_secs(2);
 
-/// Ends once the meta group has agreed. At every start, because this server's own copy of the map may be
-/// behind.
+/// Proposes the address until the meta group accepts it. A moved server does this at every start, because its
+/// own copy of the ring map may be stale.
 pub async fn announce_address(address: NodeAddress, meta: Arc<MetaGroup>, transport: Arc<Transport>) {
     let command = MetaCommand::Moved { node: meta.node(), address };
     loop {
         let others = transport.others();
-        // What a server speaks is known once it was connected.
+        // Connect first, because a server's wire version is known only after a handshake.
         let links: Vec<_> = others.iter().filter_map(|node| transport.link(*node)).collect();
         join_all(links.iter().map(|link| link.client())).await;
         if links.iter().filter_map(|link| link.wire_version()).all(|spoken| spoken >= WIRE_VERSION_MOVED) {

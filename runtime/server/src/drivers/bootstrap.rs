@@ -1,5 +1,6 @@
-//! Founding: the configured founders become a cluster. Any founder can run it, any number of times; it
-//! completes once every tablet has had a leader.
+//! Bootstraps a cluster from its configured initial members. The code calls this *founding*, and the members
+//! *founders*. Any initial member can run the bootstrap, any number of times. It completes once every tablet
+//! has had a leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,14 +17,15 @@ use crate::state::local_node::LocalNode;
 use crate::state::meta_group::MetaGroup;
 use crate::state::replicas::Replicas;
 
-/// Timeout of the whole founding; on three nodes it takes about a second.
+/// The timeout of the whole bootstrap, which takes about a second on three nodes.
 const FOUND_MAX: Duration = Duration::from_secs(60);
-/// Poll interval of the progress.
+/// The interval at which progress is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
-/// Timeout of the request to one founder to initialise the meta group.
+/// The timeout for asking another member to initialise the meta group.
 const BEGIN_MAX: Duration = Duration::from_secs(5);
 
-/// Body of a `PeerControl`: initialise the meta group, if you vote in it.
+/// The body of a `PeerControl` that asks the receiver to initialise the meta group if it is one of its
+/// voters.
 pub const BEGIN_META: &[u8] = b"\x01begin-meta";
 
 #[derive(Debug, thiserror::Error)]
@@ -38,6 +40,7 @@ pub enum FoundError {
     Slow { missing: String },
 }
 
+/// Runs the bootstrap: it initialises the meta group, proposes the first ring map, and waits for the tablets.
 pub struct Founding {
     local: Arc<LocalNode>,
     meta: Arc<MetaGroup>,
@@ -55,7 +58,7 @@ impl Founding {
         Founding { local, meta, replicas, transport }
     }
 
-    /// Founds the cluster unless it is founded already.
+    /// Bootstraps the cluster if it has no ring map yet, then waits until the tablets have leaders.
     pub async fn found(&self) -> Result<(), FoundError> {
         let until = Instant::now() + FOUND_MAX;
         if self.meta.state().ring().is_none() {
@@ -70,7 +73,7 @@ impl Founding {
     }
 
     fn founding(&self) -> MetaCommand {
-        // The wanted number of replicas may exceed the number of members: each then holds everything.
+        // The replication factor may exceed the number of members. Each member then holds every tablet.
         MetaCommand::Found {
             cluster: self.local.config().cluster_id,
             nodes: self.founders(),
@@ -79,7 +82,7 @@ impl Founding {
         }
     }
 
-    /// Those that the meta group begins with.
+    /// Returns the initial voters of the meta group.
     fn first_voters(&self) -> Result<Vec<NodeId>, FoundError> {
         let role = self.local.role();
         if !role.is_founder {
@@ -89,7 +92,8 @@ impl Founding {
         Ok(voters_of_meta(&nodes.map_err(|why| FoundError::BadFounders(why.to_string()))?))
     }
 
-    /// Initialises the meta group on one of its voters: here, or on the first that answers.
+    /// Initialises the meta group here if this server is a voter, and otherwise on the first voter that
+    /// answers.
     async fn begin_meta(&self, voters: &[NodeId], until: Instant) -> Result<(), FoundError> {
         while self.meta.group().leader().is_none() {
             if voters.contains(&self.local.id()) {
@@ -120,7 +124,7 @@ impl Founding {
         }
     }
 
-    /// Serves another founder's request: initialises the meta group if this node votes in it.
+    /// Handles [`BEGIN_META`] from another server.
     pub async fn begin_meta_if_voter(&self) -> Result<(), FoundError> {
         let voters = self.first_voters()?;
         if voters.contains(&self.local.id()) { self.begin_meta_here(&voters).await } else { Ok(()) }

@@ -1,5 +1,6 @@
-//! A node stops accepting data before its disk is full, and transfers its leadership. A tablet that has no
-//! majority without such nodes refuses at once what would add to it. Once there is space again, it resumes.
+//! Watches the free disk space. A server with an almost full disk stops accepting data and transfers its
+//! leadership. A tablet that has no quorum without such servers immediately refuses writes that add data.
+//! Both resume when space is available again.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,9 +14,10 @@ use crate::state::leadership::Leadership;
 use crate::state::liveness::Liveness;
 use crate::state::replicas::Replicas;
 
-/// At 1 GB/s the larger part of the reserve is left after one interval.
+/// The interval between checks. Even at 1 GB/s, most of the reserve is left after one interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Others forget it after 30 s, and nodes that were down must learn it too.
+/// The interval at which the announcement is repeated. It expires on other servers, and servers that were
+/// down have missed it.
 const DECLINE_AGAIN: Duration = Duration::from_secs(2);
 
 pub async fn watch_disk(
@@ -52,8 +54,11 @@ pub async fn watch_disk(
     }
 }
 
-/// Announces before it offers: each offer triggers elections, so nodes that are all short of space must not
-/// pass leadership back and forth. Returns the time of the last announcement.
+/// Announces that this server declines leadership, then transfers its groups. Returns the time of the last
+/// announcement.
+///
+/// The announcement comes first, because each transfer causes an election. Servers that are all short of
+/// space must not pass leadership back and forth.
 async fn decline_leadership(leadership: &Leadership, declined_at: Option<Instant>) -> Instant {
     let declined_at = match declined_at.filter(|at| at.elapsed() < DECLINE_AGAIN) {
         Some(at) => at,

@@ -1,9 +1,9 @@
-//! Drops replicas: once the ring map no longer lists this node for a tablet, closes its group, drops its
-//! state and its log, and notifies the meta group. After a crash between two of these steps the next round
-//! repeats them.
+//! Drops the replicas that the ring map no longer assigns to this server. It closes the group, deletes its
+//! state and log, and notifies the meta group. After a crash between these steps, the next round repeats
+//! them.
 //!
-//! *Invariant (M6):* nothing is dropped before the meta group has confirmed that the replica is no longer
-//! needed, and this node gets none again before the meta group has recorded that the old one is dropped.
+//! *Invariant (M6):* a replica is dropped only after the meta group has confirmed that it is no longer
+//! needed. This server gets a new replica of that tablet only after the meta group has recorded the drop.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use dkc_raft::Group;
 use crate::state::meta_group::MetaGroup;
 use crate::state::replicas::Replicas;
 
-/// Timeout of a report to the meta group; the next round retries.
+/// The timeout of a report to the meta group. The next round retries.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Drops the replicas that the ring map does not assign to this node, and reports them.
@@ -23,8 +23,9 @@ pub async fn drop_replicas(replicas: &Replicas, meta: &MetaGroup, state: &MetaSt
     let mut unwanted = replicas.on_disk();
     meta.own_places(ring).iter().for_each(|place| _ = unwanted.remove(&place.tablet));
     for place in unwanted.into_iter().filter_map(|tablet| ring.place_of(tablet)) {
-        // A leader that lost its vote transfers its leadership by itself, or hears of a later one: not while
-        // it hibernates, nor if its transfer was long ago, after which it sends nothing that is answered.
+        // Wait for a leader that is no longer a voter to transfer its leadership or to learn of a successor.
+        // It does neither while it hibernates, so wake it. Do not wait for a leader that has long had no
+        // replies from a quorum, because it may never learn of its successor.
         let leads = |group: &Arc<Group>| group.is_leader() && !group.is_deserted();
         if let Some(group) = replicas.get(place.tablet.group()).filter(leads) {
             group.hibernation.touch();

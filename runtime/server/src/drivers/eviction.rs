@@ -1,6 +1,8 @@
-//! Keeps the tablets that are led here within their shares of the quotas (`dkc_tablet::eviction`).
+//! Evicts keys to keep the tablets that this server leads within their shares of the quotas. The victims are
+//! chosen by `dkc_tablet::eviction`.
 //!
-//! *Invariant:* writers cannot outrun it. Beyond a margin they wait, and get half of what it frees.
+//! *Invariant:* writers cannot outrun eviction. Above a margin they must wait, and may add only half as many
+//! bytes as eviction frees.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,14 +20,15 @@ use tokio::time::Instant;
 
 use crate::state::replicas::Replicas;
 
-/// For what no write announces: a new leader, or the last write before a pause.
+/// The interval of checks for cases that no write signals, such as a new leader or the last write before an
+/// idle period.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// After a round in vain, so many times its duration.
+/// After a pass that found no victim, the sweep rests for this multiple of the pass's duration.
 const RESTS: u32 = 10;
-/// The margin is such a part of a share.
+/// The margin is the tablet's share of the quota divided by this number.
 const MARGIN_PART: u64 = 4;
 
-/// Of one namespace in one tablet.
+/// The eviction progress of one namespace in one tablet.
 #[derive(Default)]
 struct Sweep {
     hand: Hand,

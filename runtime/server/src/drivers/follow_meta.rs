@@ -1,5 +1,5 @@
-//! Follows the meta state: opens and closes tablet groups, connects to nodes, adds learners to the
-//! meta group, and initialises the tablets of the first ring.
+//! Keeps this server in line with the meta state. It adopts new ring maps, opens and drops replicas, updates
+//! the members of the meta group, and initialises the tablets during bootstrap.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,16 +25,17 @@ use crate::state::replicas::Replicas;
 
 /// Retry interval of failed steps.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Timeout of one report to the meta group; the next round retries.
+/// The timeout of a report to the meta group. The next round retries.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The epoch of a tablet with its founding voters. Only such a tablet may be initialised.
+/// The epoch of a tablet that still has its initial voters. Only such a tablet may be initialised.
 const FIRST_EPOCH: u32 = 1;
 
-/// Every node this one may connect to: the configured founders and the members of the ring map. The map wins.
+/// Returns the servers to which this server may connect. These are the members of the ring map, or the
+/// configured servers while there is no map.
 pub fn targets(config: &NodeConfig, ring: Option<&RingMap>, own: NodeId) -> BTreeMap<NodeId, Target> {
     let configured = config.servers.iter().map(|s| (s.node_id, s.node_uuid, &s.address));
     let known = ring.into_iter().flat_map(|ring| ring.nodes.iter().map(|n| (n.node_id, n.uuid, &n.address)));
-    // Once there is a map, founders that have left are no longer contacted.
+    // Ignore the configuration once there is a map, because it may list servers that have left.
     let configured = configured.filter(|_| ring.is_none());
     configured
         .chain(known)
@@ -50,7 +51,7 @@ pub struct MetaFollower {
     replicas: Arc<Replicas>,
     leadership: Arc<Leadership>,
     transport: Arc<Transport>,
-    /// Held while a ring map is adopted, so that an older one never follows.
+    /// Held while a ring map is adopted, so that an older map cannot replace a newer one.
     adopting: Mutex<()>,
 }
 
@@ -66,9 +67,9 @@ impl MetaFollower {
         MetaFollower { local, meta, ring, replicas, leadership, transport, adopting: Mutex::default() }
     }
 
-    /// Adopts every new ring map, for as long as it is polled. For a task of its own: a request is refused
-    /// while its tablet has another epoch in this node's map, and `keep_groups` waits for the disk and for
-    /// the meta group.
+    /// Adopts every new ring map. Run this in its own task, because [`Self::keep_groups`] can wait for the
+    /// disk or the meta group. Requests are refused while this server's map has an old epoch for their
+    /// tablet.
     pub async fn keep_ring_map(self: Arc<Self>) {
         let mut meta = self.meta.subscribe();
         while !mutant::is_active(Mutant::RingMapWaitsForDrops) {
@@ -80,7 +81,7 @@ impl MetaFollower {
         }
     }
 
-    /// Opens and drops groups as every new meta state asks, for as long as it is polled.
+    /// Opens and drops groups after every change of the meta state.
     pub async fn keep_groups(self: Arc<Self>) {
         let (mut meta, mut births) = (self.meta.subscribe(), self.replicas.births());
         loop {
@@ -90,7 +91,7 @@ impl MetaFollower {
             self.begin_tablets(&state).await;
             keep_meta_members(&self.meta, &self.leadership, &state).await;
             drop_replicas(&self.replicas, &self.meta, &state).await;
-            // Some steps depend on others (a leader, a reachable node), so they are retried without a change.
+            // Also retry without a change, because some steps wait for a leader or an unreachable server.
             tokio::select! {
                 biased;
                 changed = meta.changed() => if changed.is_err() { return },
@@ -114,7 +115,7 @@ impl MetaFollower {
         self.ring.replace(ring.clone());
     }
 
-    /// Adopts the ring map and opens the groups that it gives this node.
+    /// Adopts the ring map and opens the replicas that it assigns to this server.
     pub async fn open_groups(&self, state: &MetaState) {
         self.adopt_ring_map(state);
         let Some(ring) = state.ring() else { return };
@@ -123,11 +124,11 @@ impl MetaFollower {
         let wanted: BTreeMap<TabletId, SlotId> =
             closed.map(|place| (place.tablet, place.first_slot)).collect();
         self.open_kept(state, wanted.keys().copied()).await;
-        // In the order of their ids: a tablet comes before those that were split off it.
+        // Open in the order of ids, so that a parent comes before the tablets that were split off it.
         for (tablet, first_slot) in &wanted {
             self.open_tablet(state, *tablet, *first_slot).await;
         }
-        // Those that a split has begun, before the ring map names them.
+        // Open the children of running splits, which the ring map does not list yet.
         for split in state.splits() {
             let keeps_parent =
                 ring.place_of(split.tablet).is_some_and(|place| place.voters.contains(&self.local.id()));
@@ -140,8 +141,8 @@ impl MetaFollower {
         }
     }
 
-    /// Of these closed ones, opens those that this node has on its disk, all at once: each applies the rest
-    /// of its log, and so they share the processors.
+    /// Opens the given tablets if they have state on this disk. They open in parallel, because each must
+    /// apply the rest of its log.
     async fn open_kept(&self, state: &MetaState, tablets: impl Iterator<Item = TabletId>) {
         let opening: Vec<_> = tablets
             .filter(|tablet| self.replicas.is_on_disk(*tablet))
@@ -153,7 +154,7 @@ impl MetaFollower {
                 ))
             })
             .collect();
-        // An error means that this server ends.
+        // A task fails only when this server is shutting down.
         futures::future::join_all(opening).await;
     }
 
@@ -173,7 +174,8 @@ impl MetaFollower {
         TabletBounds { value_max_bytes, slots, node: self.local.id() }
     }
 
-    /// At founding, a tablet's preferred leader initialises its group, and reports once it leads.
+    /// During bootstrap, initialises the tablets whose preferred leader is this server. Each is reported to
+    /// the meta group once it has a leader.
     async fn begin_tablets(&self, state: &MetaState) {
         let Some(ring) = state.ring().filter(|_| !state.is_founded()) else { return };
         let is_unfounded = |place: &&TabletPlace| {
@@ -189,7 +191,7 @@ impl MetaFollower {
                 Err(error) => tracing::warn!(%tablet, %error, "tablet not initialised; will retry"),
             }
         }
-        // Together, so that every server stores the state once for many of them.
+        // Report concurrently, so that each server stores the meta state once for many reports.
         let report = async |tablet: TabletId| {
             if let Err(error) =
                 self.meta.propose(&MetaCommand::TabletFounded { tablet }, REPORT_TIMEOUT).await

@@ -1,5 +1,5 @@
-//! A server that is not connected to all others asks a voter of the meta group about them (`state::hearsay`),
-//! and answers such questions.
+//! Exchanges gossip. A server that is not connected to all others asks a voter of the meta group about them.
+//! The message is defined in [`crate::state::gossip`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,15 +15,15 @@ use crate::state::gossip::Hearsay;
 use crate::state::liveness::Liveness;
 use crate::state::load::ServerLoads;
 
-/// Body of a `PeerControl`, and of its answer before a `Hearsay`, or before nothing if that server does not
-/// watch everybody. A release that does not know it answers differently.
+/// The body of the `PeerControl` request. The reply repeats it and appends a `Hearsay`, unless the replying
+/// server does not watch all others. A release without gossip replies with other bytes.
 const SEEN: &[u8] = b"\x01seen";
 
 const ASK_INTERVAL: Duration = Duration::from_secs(2);
-/// While nobody answers.
+/// The retry interval while no voter answers.
 const ASK_AGAIN: Duration = Duration::from_millis(250);
 const ASK_MAX: Duration = Duration::from_secs(1);
-/// All who ask within this time get the same answer.
+/// The time for which a reply is cached.
 const ANSWER_KEPT: Duration = Duration::from_millis(250);
 
 pub struct Gossip {
@@ -44,9 +44,9 @@ impl Gossip {
         Gossip { node, liveness, loads, transport, answer: Mutex::default() }
     }
 
-    /// Keeps asking, for as long as it is polled.
+    /// Polls a voter whenever this server needs gossip. Never returns.
     pub async fn run(self: Arc<Self>) {
-        // Servers begin with different voters, and stay with one that answers.
+        // Servers start at different voters to spread the load, and stay with a voter that answers.
         let mut turn = self.node.0 as usize;
         loop {
             let circle = self.transport.circle();
@@ -67,7 +67,7 @@ impl Gossip {
         }
     }
 
-    /// False if another voter should be asked.
+    /// Asks one voter for gossip. Returns false if another voter should be tried.
     async fn ask(&self, voter: NodeId) -> bool {
         let asking = self.transport.ask(voter, Kind::PeerControl, GroupId::META, SEEN.into(), ASK_MAX);
         let Ok(Ok(answer)) = tokio::time::timeout(ASK_MAX, asking).await else { return false };
@@ -81,7 +81,7 @@ impl Gossip {
         true
     }
 
-    /// Answers another server; `None` for other messages.
+    /// Answers a request for gossip. Returns `None` for other messages.
     pub fn answer(&self, body: &[u8]) -> Option<Bytes> {
         if body != SEEN {
             return None;

@@ -1,4 +1,4 @@
-//! The beats received from other nodes, and the process number in this node's own.
+//! Tracks beats, the server-level heartbeats that replace the Raft heartbeats of hibernating groups.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,9 +8,9 @@ use dkc_raft::hibernate::Keeper;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The last beat of each peer.
+/// The process id and arrival time of each peer's last beat.
 pub struct Beats {
-    /// Process number in this node's own beats, drawn at random.
+    /// A random id of this process. It is sent in each beat, so that peers notice a restart.
     pub run: u64,
     heard: Mutex<BTreeMap<NodeId, (u64, Instant)>>,
 }
@@ -27,6 +27,7 @@ impl Beats {
         heard.insert(keeper.leader, (keeper.run, now));
     }
 
+    /// Returns whether the leader's last beat is missing, older than `timeout`, or from another process.
     pub fn is_missed(&self, keeper: Keeper, now: Instant, timeout: Duration) -> bool {
         let heard = self.heard.lock();
         heard.get(&keeper.leader).is_none_or(|(run, at)| *run != keeper.run || now > *at + timeout)

@@ -1,15 +1,16 @@
-//! Which groups of this node hibernate (`raft::hibernate`): the leader hibernates those that have been idle
-//! for a while, with the consent of every member; one beat to each peer replaces the heartbeats of all of
-//! them.
+//! Decides which groups hibernate (see `hibernate.rs` in `dkc-raft`). A leader hibernates a group that has
+//! been idle for a while, if every member agrees. One *beat* to each peer then replaces the heartbeats of all
+//! hibernating groups.
 //!
-//! *Invariant:* a group hibernates only when every member has agreed, so none is left whose election timer
-//! runs while the leader is silent. A follower that is unreachable, misses beats, or gets them from another
-//! process than the one that asked wakes up.
-//! *Invariant:* a leader's group hibernates with one process of each follower: when a server reconnects, the
-//! groups that it is a member of wake up (`node_port`).
+//! Nearly all servers are learners of the meta group. Learners have no election timer, so they get no beats.
+//! A learner that is down does not keep the meta group awake, and the group wakes when that learner returns.
 //!
-//! The learners of the meta group are nearly all servers, and have no election timer. They get no beats, and
-//! one that is down keeps nobody awake; the group wakes up when it is back.
+//! *Invariant:* a group hibernates only when every member has agreed, so no election timer runs while the
+//! leader is silent. A follower wakes if it misses beats, or if they come from another process than the one
+//! that asked it to hibernate.
+//!
+//! *Invariant:* the agreement holds only for the current process of each follower. When a server reconnects,
+//! the leader wakes the groups of which that server is a member (`node_port/mod.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,24 +34,27 @@ use crate::state::replicas::Replicas;
 
 /// Interval of the search for idle groups.
 const POLL_INTERVAL: Duration = Duration::from_millis(if cfg!(feature = "simulation") { 40 } else { 1_000 });
-/// A group hibernates after so many idle intervals; see `Idleness`.
+/// The number of idle intervals after which a group hibernates. See [`Idleness`].
 const IDLE_POLLS: u32 = if cfg!(feature = "simulation") { 2 } else { 5 };
-/// Their followers have one heartbeat to answer.
+/// The limit on groups that enter hibernation concurrently. Their followers must all answer within one
+/// heartbeat interval.
 const RESTS_AT_ONCE: usize = 32;
-/// Learners of the meta group are asked while it is awake, so they may take their time.
+/// The timeout for the meta group's learners. It can be long, because they are asked while the group is
+/// awake.
 const LEARNERS_MAX: Duration = Duration::from_secs(1);
 /// Timeout of a beat, in heartbeats.
 const BEAT_TIMEOUT_HEARTBEATS: u32 = 4;
-/// Answers only measure the round trip.
+/// Only one beat in this many asks for a reply, because replies only measure the round trip.
 const BEATS_PER_ANSWER: u32 = 4;
 
-/// Bodies of a `PeerControl`. A release that does not know them replies differently, and nothing hibernates.
+/// The prefix of a `PeerControl` that asks a follower to hibernate. A release without hibernation replies
+/// with other bytes, so the group stays awake.
 const REST: &[u8] = b"\x01rest";
 const BEAT: &[u8] = b"\x01beat";
 /// The reply of a hibernating replica.
 const RESTS: &[u8] = b"\x01rests";
 
-/// A leader's request to a follower.
+/// A leader's request that a follower hibernate at this term and last log entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Ask {
     keeper: Keeper,
@@ -79,18 +83,20 @@ impl Ask {
     }
 }
 
-/// For how many intervals a group has had nothing to do.
+/// Counts the consecutive intervals in which a group had nothing to do.
 #[derive(Default)]
 struct Idleness {
     idle: u32,
-    /// Without an operation of an application.
+    /// The number of consecutive intervals without a client operation.
     unused: u32,
     operations: (u64, u64),
 }
 
 impl Idleness {
-    /// Whether it may hibernate. A tablet that only its own upkeep has woken does so after one interval: a
-    /// merge wakes hundreds, and their heartbeats would take more processor time than the merge.
+    /// Records one interval and returns whether the group may hibernate.
+    ///
+    /// A tablet that was woken only for maintenance hibernates again after one idle interval. A merge wakes
+    /// hundreds of tablets, and their heartbeats would use more processor time than the merge itself.
     fn look(&mut self, id: GroupId, is_idle: bool, operations: (u64, u64)) -> bool {
         let is_unused = std::mem::replace(&mut self.operations, operations) == operations;
         self.idle = if is_idle { self.idle.saturating_add(1) } else { 0 };
@@ -99,7 +105,7 @@ impl Idleness {
     }
 }
 
-/// The members that get beats.
+/// Returns the members that receive beats. In the meta group, these are only the voters.
 fn kept_awake(group: &Group) -> BTreeSet<NodeId> {
     if group.id == GroupId::META { group.voters() } else { group.membership().nodes }
 }
@@ -137,19 +143,19 @@ impl Hibernator {
         Hibernator { local, meta, replicas, liveness, leadership, transport, beats: Beats::default() }
     }
 
-    /// Sends beats and looks for missed ones, for as long as it is polled.
+    /// Sends beats, and wakes the groups whose leader's beats are missing. Never returns.
     pub async fn keep_beating(self: Arc<Self>) {
         let heartbeat = Duration::from_millis(self.local.parameters().heartbeat_ms);
         let timeout = self.draw_beat_timeout();
-        // Twice in the shortest election timeout, and by default with the look at the disk: one wake-up for
-        // both.
+        // This gives two beats within the shortest election timeout. By default it also equals the interval
+        // of the disk check, so one timer wake-up serves both.
         let mut beats = grid::interval(heartbeat * 4 / 3);
         let mut has_waited = false;
         for count in (0..BEATS_PER_ANSWER).cycle() {
             let is_late = beats.tick().await.elapsed() > heartbeat;
             self.beat((count == 0).then_some(heartbeat * BEAT_TIMEOUT_HEARTBEATS));
-            // After a stall of this node the beats of others lie unread. Waking hundreds of groups for that
-            // would stall it again, and others with it.
+            // After a stall of this process, the beats of other servers are still unread, so skip one check.
+            // Waking hundreds of groups would stall this server again, and its peers with it.
             has_waited = is_late && !has_waited;
             if !has_waited {
                 self.wake_abandoned(timeout);
@@ -157,7 +163,8 @@ impl Hibernator {
         }
     }
 
-    /// Randomised like election timeouts, so that the followers of a dead leader do not all campaign at once.
+    /// Picks the timeout for missed beats. It is random, like an election timeout, so that the followers of a
+    /// dead leader do not all campaign at once.
     fn draw_beat_timeout(&self) -> Duration {
         let silence_ms = self.local.parameters().election_ms();
         let spread_ms = (silence_ms.end - silence_ms.start).max(1);
@@ -183,7 +190,7 @@ impl Hibernator {
             };
             let (transport, body) = (self.transport.clone(), body.clone());
             dkc_platform::task::spawn(async move {
-                // A peer that misses it wakes up; nothing to do here.
+                // Errors need no handling, because a peer that misses beats wakes its groups.
                 let asking = transport.ask(node, Kind::PeerControl, GroupId::META, body, timeout);
                 let _ = tokio::time::timeout(timeout, asking).await;
             });
@@ -202,7 +209,7 @@ impl Hibernator {
         }
     }
 
-    /// Hibernates idle groups that this node leads, for as long as it is polled.
+    /// Hibernates the idle groups that this server leads. Never returns.
     pub async fn keep_hibernating(self: Arc<Self>) {
         let mut idleness: BTreeMap<GroupId, Idleness> = BTreeMap::new();
         // The learners that were down when the meta group began to hibernate.
@@ -235,7 +242,7 @@ impl Hibernator {
         }
     }
 
-    /// Returns the learners that are down.
+    /// Tries to hibernate the meta group. Returns the learners that are down.
     async fn put_meta_to_rest(&self, group: &Group) -> BTreeSet<NodeId> {
         let members = group.membership();
         let (present, absent): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
@@ -244,7 +251,7 @@ impl Hibernator {
             && self.all_agree(group, end, present.clone(), LEARNERS_MAX).await
         {
             self.put_to_rest(group, Some(end), &absent).await;
-            // A last heartbeat may have woken them again.
+            // Ask the learners again, because a last heartbeat may have woken them.
             if group.hibernation.keeper().is_some() {
                 self.all_agree(group, end, present, LEARNERS_MAX).await;
             }
@@ -270,8 +277,9 @@ impl Hibernator {
             && group.settled(absent).is_some()
     }
 
-    /// Stops heartbeats first, so that none is in flight when the followers are asked. Both together take
-    /// less than an election timeout.
+    /// Hibernates a group, or wakes it again if a follower does not agree. Heartbeats stop first, so that
+    /// none is in flight when the followers are asked. Both steps together take less than an election
+    /// timeout.
     async fn put_to_rest(&self, group: &Group, end: Option<(u64, LogId)>, absent: &BTreeSet<NodeId>) {
         let heartbeat = Duration::from_millis(self.local.parameters().heartbeat_ms);
         let Some(end) = end.filter(|_| group.hibernation.rest(self.own_keeper())) else { return };
@@ -285,7 +293,7 @@ impl Hibernator {
         }
     }
 
-    /// Asks members to hibernate at this term and end of the log.
+    /// Asks `members` to hibernate at this term and last log entry. Returns whether all agreed.
     async fn all_agree(
         &self,
         group: &Group,
@@ -305,7 +313,7 @@ impl Hibernator {
         futures::future::join_all(others.map(ask)).await.into_iter().all(|is_agreed| is_agreed)
     }
 
-    /// Answers another server's message about hibernation; `None` for other messages.
+    /// Answers a beat or a request to hibernate. Returns `None` for other messages.
     pub fn answer(&self, body: &[u8]) -> Option<Bytes> {
         if let Some(mut rest) = body.strip_prefix(BEAT) {
             self.beats.hear(take_keeper(&mut rest)?, Instant::now());
@@ -318,7 +326,7 @@ impl Hibernator {
         Some(if rests { Bytes::from_static(RESTS) } else { Bytes::new() })
     }
 
-    /// Groups hibernating here, for metrics.
+    /// Returns the number of hibernating groups on this server.
     pub fn resting(&self) -> usize {
         self.replicas.all().iter().filter(|group| group.hibernation.keeper().is_some()).count()
     }

@@ -1,5 +1,5 @@
-//! Publishes the key events of the tablets that are led here, where their namespace has its channels in
-//! another one. One write follows the other, so the events of a key keep their order.
+//! Publishes the keyspace events of the tablets that this server leads, when the namespace's channels are in
+//! another tablet. The writes are sent one at a time, so the events of a key keep their order.
 
 use dkc_kv::operation::Act;
 use dkc_kv::{Command, Key, OPERATIONS_ROOM_BYTES, Operation, Operations, Write, channels};

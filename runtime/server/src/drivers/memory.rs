@@ -12,7 +12,7 @@ pub async fn keep_within(memory_bytes: u64) {
     loop {
         grid::pause(POLL_INTERVAL).await;
         if resident_bytes() > memory_bytes {
-            // It fails only when the process ends.
+            // This fails only when the process is shutting down.
             let _ = dkc_platform::task::spawn_blocking(release_free_memory).await;
         }
     }

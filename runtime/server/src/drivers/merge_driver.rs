@@ -1,11 +1,14 @@
-//! The driver of a merge. The meta state determines the steps (`MetaState::steps`); each server performs
-//! those of the tablets that it leads, and the leader of the meta group advances automerge. The driver is
-//! stateless: after a crash or a change of leaders the new leader repeats the current step.
+//! Carries out a merge, which moves replicas between servers.
 //!
-//! *Invariant (M6):* voters change only when all new ones have caught up at that moment, or when one of them
-//! has been silent for long and a majority of the new voters has caught up.
-//! *Invariant:* a group's members are changed only after the meta group has confirmed the move, and only if
-//! they have not changed since this node read them: a node with a stale view does no harm.
+//! The meta state determines the steps ([`MetaState::steps`]). Each server performs the steps for the tablets
+//! that it leads, and the leader of the meta group advances automerge. The driver persists nothing. After a
+//! crash or a leader change, the new leader repeats the current step.
+//!
+//! *Invariant (M6):* the voters change only when all new voters have caught up at that moment. After a long
+//! wait for a straggler, a majority of the new voters is enough.
+//!
+//! *Invariant:* the members of a group change only after the meta group has confirmed the move, and only if
+//! they are still as this server read them. A server with a stale view therefore does no harm.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,21 +32,22 @@ use crate::state::replicas::Replicas;
 
 /// Poll interval while a merge runs.
 const POLL_DOING: Duration = Duration::from_millis(100);
-/// Poll interval otherwise.
+/// Poll interval while no merge runs.
 const POLL_IDLE: Duration = Duration::from_millis(500);
 /// Timeout of one step, after which it is retried.
 const STEP_MAX: Duration = Duration::from_secs(10);
-/// Of one server. All servers apply what each step reports, and hundreds at once would delay their
-/// heartbeats.
+/// The limit on concurrent steps per server. Every server applies each step's report, and hundreds of reports
+/// at once would delay heartbeats.
 const STEPS_AT_ONCE: usize = 2;
 /// Timeout of a report to the meta group.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A learner that lags its leader by at most this many entries has caught up.
 const LAG_MAX_ENTRIES: u64 = 64;
-/// How long to wait for a silent new voter after COMPMERGE; the replica it replaces still serves.
+/// The longest wait for a lagging new voter after `COMPMERGE`. The replica that it replaces keeps serving
+/// meanwhile.
 const STRAGGLER_GRACE: Duration = Duration::from_secs(30);
 
-/// Why a step was not done. It is retried soon.
+/// The reason why a step did not complete. The step is retried soon.
 #[derive(Debug, thiserror::Error)]
 enum NotYet {
     #[error(transparent)]
@@ -77,7 +81,7 @@ impl MergeDriver {
         MergeDriver { local, meta, replicas, liveness, leadership }
     }
 
-    /// Performs the steps that the meta state requires of this node, for as long as it is polled.
+    /// Performs the steps that the meta state requires of this server, until the meta group closes.
     pub async fn run(self) {
         let mut meta = self.meta.subscribe();
         let (mut turns, mut tidy_at) = (Turns::default(), Instant::now());
@@ -87,7 +91,7 @@ impl MergeDriver {
             if state.is_founded() && !self.leadership.is_stopping() {
                 self.keep_automerge(&state).await;
                 self.do_steps(&state, &mut turns).await;
-                // It looks at every group, and a merge changes the state many times a second.
+                // This visits every group, so limit its rate. A merge changes the state many times a second.
                 if state.merge().is_none() || tidy_at <= Instant::now() {
                     self.remove_leftover_learners(&state).await;
                     tidy_at = Instant::now() + POLL_IDLE;
@@ -99,11 +103,11 @@ impl MergeDriver {
         }
     }
 
-    /// Advances merges if the configuration of this node, the leader of the meta group, has automerge on.
+    /// If this server leads the meta group, copies its `automerge` parameter into the meta state.
     async fn keep_automerge(&self, state: &MetaState) {
         let is_on = self.local.parameters().automerge == Switch::On;
         if self.meta.group().is_leader() && state.is_automerge() != is_on {
-            // Retried if it failed.
+            // The next round retries after a failure.
             let _ = self.meta.propose_here(&MetaCommand::SetAutomerge { is_on }, REPORT_TIMEOUT).await;
         }
     }
@@ -144,8 +148,8 @@ impl MergeDriver {
         }
     }
 
-    /// The tablet's group, if this node leads it. A leader that has lost its vote is about to step down;
-    /// until then the consensus library forbids it to change the members.
+    /// Returns the tablet's group if this server is its leader and a voter. A leader that is no longer a
+    /// voter is about to step down, and openraft does not let it change the members.
     fn led(&self, tablet: TabletId) -> Option<Arc<Group>> {
         self.replicas
             .get(tablet.group())
@@ -160,8 +164,8 @@ impl MergeDriver {
         }
     }
 
-    /// Adds new replicas as learners. An existing learner is removed first: acknowledgements of an earlier
-    /// incarnation must not count.
+    /// Adds the new replicas as learners. An existing learner is removed first, because the acknowledgements
+    /// of an earlier incarnation must not count.
     async fn add_learners(
         &self,
         merge: RingVersion,
@@ -200,7 +204,7 @@ impl MergeDriver {
         self.report(&MetaCommand::CaughtUp { merge, tablet }).await
     }
 
-    /// Adds learners again that a node with a stale view has removed.
+    /// Adds back learners that a server with a stale view has removed.
     async fn keep_following(
         &self,
         group: &Group,
@@ -236,8 +240,8 @@ impl MergeDriver {
                 .copied()
                 .filter(|node| !members.voters.contains(node) || members.is_joint)
                 .collect();
-            // Even without new voters: a change that a majority of the new voters cannot confirm would stop
-            // the tablet.
+            // Check this even if no voter is added. The tablet would stop if a majority of the new voter set
+            // could not confirm the change.
             let is_away = |node: &&NodeId| !self.liveness.is_up(**node);
             let mut silent: Vec<NodeId> = voters.iter().filter(is_away).copied().collect();
             silent.extend(behind(&group, voters).into_iter().filter(|node| self.liveness.is_up(*node)));
@@ -261,8 +265,9 @@ impl MergeDriver {
         self.report(&MetaCommand::MoveDone { merge, tablet }).await
     }
 
-    /// Before the move is reported: once the merge has ended this server may be removed and stopped, sooner
-    /// than the consensus library hands over by itself, and the tablet would wait for an election.
+    /// Transfers leadership after this server has lost its vote. This must precede the report of the move.
+    /// After the merge, this server may be stopped before openraft hands over, and the tablet would then wait
+    /// for an election.
     async fn hand_over(&self, group: &Group, tablet: TabletId) {
         let preferred = self.meta.state().assigned(tablet).map(|assigned| assigned.preferred_leader);
         let preferred = preferred.filter(|node| self.leadership.can_lead(group, *node));
@@ -271,8 +276,8 @@ impl MergeDriver {
         }
     }
 
-    /// Removes learners that neither the ring map nor a move needs from the groups that this node leads:
-    /// leftovers of an aborted merge.
+    /// Removes the learners that an aborted merge left in the groups that this server leads. These are
+    /// learners that neither the ring map nor a move lists.
     async fn remove_leftover_learners(&self, state: &MetaState) {
         let Some(ring) = state.ring() else { return };
         let own = self.meta.own_places(ring);
@@ -298,7 +303,7 @@ impl MergeDriver {
     }
 }
 
-/// Those of `nodes` whose log lags the leader's. The leader itself never does.
+/// Returns the nodes whose log lags the leader's by more than `LAG_MAX_ENTRIES`.
 fn behind(group: &Group, nodes: &[NodeId]) -> Vec<NodeId> {
     if mutant::is_active(Mutant::RemoveBeforeCatchUp) {
         return Vec::new();

@@ -1,4 +1,4 @@
-//! The leader of the meta group notes in its history when a merge begins and ends.
+//! Records the start and end of each merge in the node history of the meta group's leader.
 
 use std::sync::Arc;
 

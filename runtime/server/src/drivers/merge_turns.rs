@@ -1,5 +1,7 @@
-//! When each tablet of a merge changes its voters after COMPMERGE. A change wakes its group for some seconds
-//! and makes a new ring map, so all at once would stall the keys of every server that takes part in many.
+//! Schedules the voter changes of a merge after `COMPMERGE`, giving each tablet its own time slot (a *turn*).
+//!
+//! A voter change wakes its group for some seconds and creates a new ring map. Changing all tablets at once
+//! would stall requests on every server that is involved in many moves.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,19 +10,21 @@ use dkc_base::ids::{NodeId, RingVersion, TabletId};
 use dkc_cluster::meta::{Merge, Move, MoveState};
 use tokio::time::Instant;
 
-/// Between two tablets, in the whole ring.
+/// The minimum time between the voter changes of two tablets, across the whole ring.
 const TURN: Duration = Duration::from_millis(25);
-/// Turns between two tablets that one server gets or gives up.
+/// The minimum number of turns between two moves that add or remove a replica on the same server.
 const TURNS_OF_SERVER: usize = 4;
-/// So many awake groups are no load, so a server's first ones need not keep that distance.
+/// The number of a server's first moves that are exempt from `TURNS_OF_SERVER`. This many awake groups cause
+/// no noticeable load.
 const FIRST_OF_SERVER: usize = 16;
 
-/// Of the last merge that was asked about.
+/// The schedule of the most recently queried merge.
 #[derive(Default)]
 pub struct Turns(Option<(RingVersion, BTreeMap<TabletId, Instant>)>);
 
 impl Turns {
-    /// They begin with the first question about a merge: each server counts for itself.
+    /// Returns the time at which the tablet may change its voters. Each server computes the schedule itself,
+    /// starting at its first call for this merge.
     pub fn of(&mut self, merge: &Merge, tablet: TabletId, now: Instant) -> Instant {
         self.0.take_if(|(id, _)| *id != merge.id);
         let (_, turns) = self.0.get_or_insert_with(|| (merge.id, plan(&merge.moves, now)));
@@ -30,7 +34,7 @@ impl Turns {
 
 fn plan(moves: &[Move], first: Instant) -> BTreeMap<TabletId, Instant> {
     let mut free: BTreeSet<usize> = (0..moves.len() * TURNS_OF_SERVER).collect();
-    // How many turns each has, and its last one.
+    // For each server, the number of its turns and its last turn.
     let mut servers: BTreeMap<NodeId, (usize, usize)> = BTreeMap::new();
     let give_turn = |one: &Move| {
         let concerned = || one.add.iter().chain(&one.remove);
@@ -53,7 +57,7 @@ fn plan(moves: &[Move], first: Instant) -> BTreeMap<TabletId, Instant> {
 mod tests {
     use super::*;
 
-    /// In turns after the first, by tablet.
+    /// Returns the turn number of each tablet.
     fn planned(count: u16, of: impl Fn(u64) -> (u64, u64, MoveState)) -> Vec<u128> {
         let one = |number: u16| {
             let (add, remove, state) = of(number.into());

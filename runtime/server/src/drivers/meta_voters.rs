@@ -1,5 +1,5 @@
-//! The members of the meta group: every registered server follows it, three of those in service vote in it,
-//! and removed servers leave it. The leader of the meta group makes these changes.
+//! Maintains the members of the meta group, on its leader. Every registered server replicates the group,
+//! three servers that are in service are voters, and removed servers leave it.
 
 use std::collections::BTreeSet;
 
@@ -11,16 +11,18 @@ use dkc_raft::GroupError;
 use crate::state::leadership::Leadership;
 use crate::state::meta_group::MetaGroup;
 
-/// Largest lag of a follower that becomes a voter.
+/// The maximum lag at which a learner can become a voter.
 const LAG_MAX_ENTRIES: u64 = 64;
 
-/// One round; what cannot be done now is retried in a later one.
+/// Makes at most one membership change, if this server leads the meta group. Later calls retry a failed
+/// change.
 pub async fn keep_meta_members(meta: &MetaGroup, leadership: &Leadership, state: &MetaState) {
     let Some(ring) = state.ring() else { return };
     if !meta.group().is_leader() {
         return;
     }
-    // A leader that lost its vote stays a learner, because the consensus library would let it lead forever.
+    // A leader that lost its vote remains a learner, and openraft would let it lead forever. Transfer the
+    // leadership explicitly.
     if !meta.group().voters().contains(&meta.node()) {
         if let Some(to) = leadership.successor(meta.group()) {
             meta.group().transfer_leader(to).await;
@@ -64,7 +66,8 @@ fn can_begin_to_vote(meta: &MetaGroup, wanted: &[NodeId], present: &BTreeSet<Nod
     wanted.iter().all(|node| present.contains(node) || *node == meta.node() || near.contains(node))
 }
 
-/// Members that join or leave do not become voters; a leaving voter votes until it has left.
+/// Returns whether the member can be a voter. A joining member cannot, and a leaving member can until it is
+/// out of service.
 fn may_vote(node: &Node) -> bool {
     node.in_ring == InRing::ServiceIn && node.action != MemberAction::Add
 }

@@ -1,4 +1,5 @@
-//! The loops of a server. Each looks at its `state`, and takes the next step towards what should be.
+//! Contains the background loops of a server. Each loop compares the current [`state`](crate::state) with the
+//! desired one and takes the next step.
 
 pub mod address;
 pub mod bootstrap;

@@ -1,4 +1,4 @@
-//! Keeps this server's circle (`raft::circle`) as the ring map and the members of its groups ask.
+//! Keeps this server's peer set ([`Circle`]) in line with the ring map and the members of its Raft groups.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +14,8 @@ use crate::state::liveness::Liveness;
 use crate::state::meta_group::MetaGroup;
 use crate::state::replicas::Replicas;
 
-/// The members of tablets' groups are looked at so often; the ring map names nearly all of them before.
+/// The interval at which the members of the tablet groups are checked. It can be long, because the ring map
+/// announces nearly all new members earlier.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub struct CircleKeeper {
@@ -26,7 +27,7 @@ pub struct CircleKeeper {
 }
 
 impl CircleKeeper {
-    /// Draws the circle at once; the future keeps it, for as long as it is polled.
+    /// Computes the peer set immediately, and returns a future that keeps it current.
     pub fn start(self) -> impl Future<Output = ()> {
         let (mut ring, mut members) = (self.ring.subscribe(), self.meta.group().role_changes());
         let mut placed = self.placed_with(ring.borrow_and_update().as_deref());
@@ -44,7 +45,7 @@ impl CircleKeeper {
         }
     }
 
-    /// Those that the ring map gives one of this server's tablets.
+    /// Returns the servers that share a tablet with this server according to the ring map.
     fn placed_with(&self, ring: Option<&RingMap>) -> BTreeSet<NodeId> {
         let own = ring.map(|ring| self.meta.own_places(ring)).unwrap_or_default();
         own.iter().flat_map(|place| place.replicas()).collect()

@@ -1,6 +1,6 @@
-//! Makes the applied state durable, when its memory is full and periodically, then purges the log. Between
-//! ingestions acknowledged writes are durable only in the log, so only what an ingestion has covered is
-//! purged.
+//! Makes the applied state durable and then purges the log. This happens periodically and whenever the
+//! memtable is full. Until an ingestion covers them, acknowledged writes are durable only in the log, so
+//! later entries are never purged.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,13 +12,14 @@ use crate::disk::Disk;
 use crate::state::local_node::LocalNode;
 use crate::state::replicas::Replicas;
 
-/// More than so many segments' worth in the log makes every group purge all it can, however few its entries:
-/// values may be large. What stays until then spares a follower that was away for a moment a snapshot.
+/// When the live log exceeds this many segments, every group purges as much as it can, even if it has only a
+/// few large entries. Below that size, the retained entries save a briefly absent follower from needing a
+/// snapshot.
 const LOG_PRESSED_SEGMENTS: u64 = 4;
-/// What followers lack is kept while the log takes less than this part of the space that is left beside it;
-/// the rest is for the state.
+/// Entries that followers still need are kept while the log is smaller than the free space divided by this
+/// number. The remaining space is for the state store.
 const WAITED_FREE_PART: u64 = 2;
-/// How often a changed interval is noticed.
+/// The interval at which `persist_interval_ms` is read again.
 const TUNING_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Pause before a full disk is retried.
@@ -37,14 +38,13 @@ impl Persister {
 
     pub async fn run(self) {
         loop {
-            // Either way something may be there to ingest.
             tokio::select! {
                 () = self.wait_to_persist() => {}
                 () = self.disk.store().wait_until_full() => {}
             }
             match self.disk.store().ingest().await {
                 Ok(()) => self.purge().await,
-                // The log keeps what is not durable in the state store, and nothing is purged meanwhile.
+                // The log still holds these writes, because nothing is purged until an ingestion succeeds.
                 Err(error) if error.is_disk_full() => {
                     tracing::debug!(%error, "not ingested: disk full");
                     tokio::time::sleep(RETRY_PAUSE).await;
@@ -54,13 +54,13 @@ impl Persister {
         }
     }
 
-    /// A shorter interval that is reloaded meanwhile counts at once.
+    /// Waits until the next periodic ingestion is due. A reloaded interval also applies to the current wait.
     async fn wait_to_persist(&self) {
         let since = Instant::now();
         loop {
             let until = since + Duration::from_millis(self.local.parameters().persist_interval_ms);
             let now = Instant::now();
-            // What was deleted leaves a full disk only after an ingestion.
+            // Ingest early on a full disk, because deletions free space only after an ingestion.
             if now >= until || self.disk.is_full() && now >= since + TUNING_POLL_INTERVAL {
                 return;
             }

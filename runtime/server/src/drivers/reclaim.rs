@@ -1,4 +1,5 @@
-//! Takes space back when the state's files have grown far beyond what lives (`storage::reclaim`).
+//! Reclaims disk space when the state store's files have grown far beyond the live data (`reclaim.rs` in
+//! `dkc-storage`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,8 +11,8 @@ use tokio::time::Instant;
 use crate::disk::Disk;
 use crate::state::replicas::Replicas;
 
-/// How often it looks although nothing was ingested: somebody may have ended to read an older moment, or made
-/// room.
+/// The interval of checks without an ingestion. A reader may have released an old snapshot, or disk space may
+/// have become free.
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
 
 pub async fn keep_reclaiming(disk: Arc<Disk>, replicas: Arc<Replicas>) {
@@ -20,7 +21,7 @@ pub async fn keep_reclaiming(disk: Arc<Disk>, replicas: Arc<Replicas>) {
         let since = Instant::now();
         match store.reclaim(replicas.live_bytes()).await {
             Ok(Reclaimed::Some { is_urgent: true }) => {}
-            // Half of the time the disk is there for others.
+            // Sleep for as long as the step took, which leaves half of the disk's time to other work.
             Ok(Reclaimed::Some { is_urgent: false }) => tokio::time::sleep(since.elapsed()).await,
             Ok(Reclaimed::Enough) => {
                 let _ = tokio::time::timeout(POLL_INTERVAL, store.wait_until_ingested()).await;

@@ -1,5 +1,5 @@
-//! Watches this server's replicas: reports those that have stopped to their peers, and compares the replicas
-//! of the tablets that it leads, one tablet at a time. The simulation runs neither loop.
+//! Watches this server's replicas. One loop reports stopped replicas to their peers. Another compares the
+//! replicas of the tablets that this server leads, one tablet at a time. The simulation runs neither loop.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -58,7 +58,7 @@ impl ReplicaChecks {
         Some(group.answer_replica(message.from, message.question).await)
     }
 
-    /// Runs for as long as it is polled.
+    /// Reports stopped replicas and known differences to the other replicas. Never returns.
     pub async fn keep_reporting(self: Arc<Self>) {
         for poll in (0..POLLS_PER_EXCHANGE).cycle() {
             grid::pause(POLL_INTERVAL).await;
@@ -75,7 +75,8 @@ impl ReplicaChecks {
         }
     }
 
-    /// Runs for as long as it is polled. The order is random, so that restarts leave out no tablet.
+    /// Compares each tablet that this server leads once per round. The order is random, so that frequent
+    /// restarts do not always skip the same tablets. Never returns.
     pub async fn keep_comparing(self: Arc<Self>) {
         let led = || -> Vec<Arc<Group>> {
             self.replicas.tablets().into_iter().filter(|group| group.is_leader()).collect()

@@ -1,6 +1,8 @@
-//! A server that has been silent for `serviceout_after_ms` is taken out of service by the leader of the meta
-//! group, so that the others get its replicas. Off by default: a crash is not a service-out. Which one, and
-//! when not, is pure (`dkc_cluster::meta`).
+//! Takes a server out of service when it has been unreachable for `serviceout_after_ms`, so that its replicas
+//! move to other servers.
+//!
+//! The feature is off by default, because a crashed server usually returns. The leader of the meta group
+//! proposes the change, and `MetaState::overdue_member` chooses the server.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,13 +14,12 @@ use crate::state::liveness::Liveness;
 use crate::state::local_node::LocalNode;
 use crate::state::meta_group::MetaGroup;
 
-/// Interval of looks.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Timeout of a proposal, which is repeated.
+/// The timeout of a proposal. The next round retries.
 const PROPOSE_MAX: Duration = Duration::from_secs(3);
 
-/// Looks for as long as it is polled. A leader counts silence from its own start, so that a new one waits the
-/// whole time again.
+/// Checks for overdue servers periodically. A leader counts silence from its own start at the earliest, so a
+/// restarted leader waits the full time again.
 pub async fn take_out_the_overdue(local: Arc<LocalNode>, meta: Arc<MetaGroup>, liveness: Arc<Liveness>) {
     loop {
         grid::pause(POLL_INTERVAL).await;

@@ -1,7 +1,11 @@
-//! The driver of splits. The meta state says which tablets are being split; the leader of such a tablet
-//! writes the split into the tablet's log, stands for the new tablet as soon as that has begun here, and the
-//! new tablet's leader reports it. Of splits the driver keeps no state: after a crash or a change of leaders
-//! the next one goes on where this one was. Only how long a tablet has been busy is counted anew.
+//! Carries out tablet splits, and requests them for tablets that are too large or too busy.
+//!
+//! The meta state lists the running splits. The parent's leader writes the split to the parent's log, and
+//! campaigns in the child once the child is open on this server. The child's leader then reports the split to
+//! the meta group.
+//!
+//! The driver persists nothing, so a new leader continues a split after a crash or a leader change. Only the
+//! measurement of a tablet's load starts over.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,20 +23,21 @@ use crate::state::local_node::LocalNode;
 use crate::state::meta_group::MetaGroup;
 use crate::state::replicas::Replicas;
 
-/// A tablet with more bytes of records is split: snapshots and moves of a larger one take long.
+/// A tablet with more data than this is split, because its snapshots and moves would take too long.
 const SPLIT_FROM_BYTES: u64 = 8 << 30;
-/// Tablets split automatically up to so many in any ring, and further while servers hold fewer replicas than
-/// this on average: each costs its server memory and rounds.
+/// The number of tablets up to which automatic splits are allowed in any ring.
 const TABLETS_OF_ANY_RING: usize = 1024;
+/// Further automatic splits are allowed while the servers average fewer replicas than this. Each replica
+/// costs its server memory and processor time.
 const REPLICAS_PER_SERVER_MAX: usize = 256;
-/// A tablet is split for its load after so many windows in a row.
+/// A tablet is split for its load after it was busy in this many consecutive windows.
 const LOAD_WINDOWS: u32 = 6;
-/// Poll interval while a tablet is being split, and otherwise.
+/// The poll interval while a split is running.
 const POLL_SPLITTING: Duration = Duration::from_millis(25);
 const POLL_IDLE: Duration = Duration::from_millis(500);
-/// Timeout of a proposal and of a report, which are repeated.
+/// The timeout of a proposal or a report. The next round retries.
 const STEP_MAX: Duration = Duration::from_secs(2);
-/// Pause before this node stands again for a tablet that has no leader.
+/// The pause before this server campaigns again in a child that has no leader.
 const STAND_AGAIN: Duration = Duration::from_millis(200);
 
 pub struct SplitDriver {
@@ -43,10 +48,10 @@ pub struct SplitDriver {
     loads: Arc<ServerLoads>,
 }
 
-/// What the driver remembers of loads.
+/// The load history on which splits of busy tablets are based.
 struct Busy {
     windows: LoadWindows,
-    /// Windows in a row in which a tablet was worth a split.
+    /// For each tablet, the number of consecutive windows in which its load justified a split.
     for_windows: BTreeMap<TabletId, u32>,
     was_told: bool,
 }
@@ -62,7 +67,7 @@ impl SplitDriver {
         SplitDriver { local, disk, meta, replicas, loads }
     }
 
-    /// Does this node's part of every split, for as long as it is polled.
+    /// Performs this server's part of every split, until the meta group closes.
     pub async fn run(self) {
         let mut meta = self.meta.subscribe();
         let mut stood: BTreeMap<TabletId, Instant> = BTreeMap::new();
@@ -84,9 +89,9 @@ impl SplitDriver {
         }
     }
 
-    /// The child opens once everything applied before the split is ingested, and takes no write until then.
-    /// Every server ingests most of it as soon as it learns of the split, while the parent still takes
-    /// writes.
+    /// Ingests the memtable as soon as this server learns of a new split. The child cannot open or accept
+    /// writes until everything before the split is ingested. Doing most of that work now, while the parent
+    /// still accepts writes, shortens the pause.
     async fn prepare(&self, splits: &[Split], prepared: &mut BTreeSet<TabletId>) {
         let children: BTreeSet<TabletId> = splits.iter().map(|split| split.child).collect();
         if !children.is_subset(prepared)
@@ -97,8 +102,8 @@ impl SplitDriver {
         *prepared = children;
     }
 
-    /// Asks for a split of the largest tablet that this node leads, if it is too large. Whatever forbids it
-    /// at the moment (a merge, an operation) passes.
+    /// Requests a split of the largest tablet that this server leads, if it is too large. If a merge or
+    /// another operation prevents the split, a later round retries.
     async fn split_large(&self, state: &MetaState) {
         let led = self.replicas.tablets().into_iter().filter(|group| group.is_leader());
         let largest = led.max_by_key(|group| group.machine.size_bytes());
@@ -111,8 +116,8 @@ impl SplitDriver {
         }
     }
 
-    /// Looks at the load once in each window, and asks for a split of the busiest tablet that has been worth
-    /// one for long enough.
+    /// Measures the load once per window. Requests a split of the busiest tablet that has been busy for long
+    /// enough.
     async fn split_busy(&self, state: &MetaState, busy: &mut Busy) {
         let parameters = self.local.parameters();
         let window = Duration::from_millis(parameters.split_after_ms) / LOAD_WINDOWS;
@@ -120,7 +125,7 @@ impl SplitDriver {
         let counted = || self.count_led(ring);
         let Some(loads) = busy.windows.end(Instant::now(), window, counted) else { return };
         let own_per_s = loads.values().map(TabletLoad::per_s).sum();
-        // The last one tells that it has nothing to do any more.
+        // Report a load of zero only once, when this server becomes idle.
         if own_per_s > 0 || busy.was_told {
             self.loads.tell(own_per_s).await;
         }
@@ -140,7 +145,8 @@ impl SplitDriver {
         }
     }
 
-    /// Operations of the tablets that this node leads, by half.
+    /// Returns the operation counts of the splittable tablets that this server leads, for the lower and the
+    /// upper half of their slots.
     fn count_led(&self, ring: &RingMap) -> BTreeMap<TabletId, (u64, u64)> {
         let led = self.replicas.tablets().into_iter().filter(|group| group.is_leader());
         let of_one_range = led.filter_map(|group| {
@@ -151,7 +157,7 @@ impl SplitDriver {
         of_one_range.collect()
     }
 
-    /// Whatever forbids it at the moment (a merge, an operation) passes.
+    /// Proposes a split to the meta group, which refuses it during a merge or another operation.
     async fn ask_for_split(&self, ring: &RingMap, tablet: TabletId) {
         let change = MemberChange::SplitTablet { tablet, child: ring.next_tablet(0) };
         match self.meta.propose(&MetaCommand::Change { operation: None, change }, STEP_MAX).await {
@@ -160,6 +166,7 @@ impl SplitDriver {
         }
     }
 
+    /// Takes the next step of a running split, if this server leads the parent or the child.
     async fn go_on(&self, state: &MetaState, split: &Split, stood: &mut BTreeMap<TabletId, Instant>) {
         let leads = |tablet: dkc_base::ids::TabletId| {
             self.replicas.get(tablet.group()).filter(|group| group.is_leader())
@@ -199,7 +206,8 @@ impl Busy {
         Busy { windows: LoadWindows::new(now), for_windows: BTreeMap::new(), was_told: false }
     }
 
-    /// The busiest tablet that has been worth a split for `LOAD_WINDOWS` in a row.
+    /// Records one window. Returns the busiest tablet whose load has justified a split for `LOAD_WINDOWS`
+    /// consecutive windows.
     fn look(
         &mut self,
         loads: &BTreeMap<TabletId, TabletLoad>,
@@ -214,7 +222,8 @@ impl Busy {
     }
 }
 
-/// The ring map, while nothing is under way that forbids a split.
+/// Returns the ring map if a split is allowed now. No other change may be running, and the ring must be below
+/// its tablet limit.
 fn may_split(state: &MetaState) -> Option<&RingMap> {
     let is_idle = state.splits().is_empty() && state.merge().is_none() && state.operation().is_none();
     let has_room = |ring: &&RingMap| {

@@ -1,8 +1,7 @@
-//! Tokens whose time has come are marked in the meta group's log, by its leader. Without this a token that
-//! nobody shows would count as alive until the next entry about tokens, and a server with a late clock could
-//! still redeem it.
+//! Marks expired join tokens through the meta group's log, on its leader. Otherwise an unused token would
+//! count as valid until the next entry about tokens, and a server with a slow clock could still redeem it.
 //!
-//! *Invariant:* not by one clock: a mark is never taken back.
+//! *Invariant:* a single server's clock never expires a token, because the mark cannot be undone.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,13 +10,12 @@ use dkc_cluster::meta::MetaCommand;
 
 use crate::state::meta_group::MetaGroup;
 
-/// Interval of looks at the tokens; each is one pass over a bounded table in memory.
+/// The interval between checks. Each check is one pass over a bounded table in memory.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// Timeout of a proposal, which is repeated.
+/// The timeout of a proposal. The next round retries.
 const PROPOSE_MAX: Duration = Duration::from_secs(2);
 
-/// Marks expired tokens, for as long as it is polled. A token that is marked is not looked at again: no entry
-/// without an effect.
+/// Marks expired tokens periodically. It proposes an entry only if an expired token is still unmarked.
 pub async fn keep_tokens_swept(meta: Arc<MetaGroup>) {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -1,5 +1,5 @@
-//! Admission at the node port: slaves of the cluster, and servers in the ring map or the configuration,
-//! unless removed or revoked.
+//! Decides which authenticated peers may use the node port. It admits the cluster's slaves and the servers in
+//! the ring map or the configuration, unless they were removed or revoked.
 
 use std::sync::Arc;
 
@@ -36,7 +36,7 @@ impl Admission {
         Admission { local, ring, meta, enroller, program }
     }
 
-    /// Why a valid certificate is refused all the same.
+    /// Returns the refusal for a peer whose certificate is valid but whose access was withdrawn.
     pub fn taken_back(&self, peer: &Peer) -> Option<Refusal> {
         let meta = self.meta.state();
         if meta.removed(peer.identity.node).is_some() {
@@ -46,7 +46,7 @@ impl Admission {
             return Some(revocation(revoked.id, &revoked.by));
         }
         if let Some(taken) = peer.access().and_then(|access| meta.revoked(access)) {
-            // Not for good: the slave has another certificate, or will find it within seconds.
+            // This refusal is temporary. The slave has a newer certificate, or will load it within seconds.
             let words = format!("its certificate was replaced by one for fewer namespaces ({})", taken.by);
             return Some(Refusal::Other(words));
         }
@@ -86,8 +86,8 @@ impl Admit for Admission {
             (NodeRole::Server, None) => false,
         };
         let is_configured = self.local.config().servers.iter().any(|server| server.node_uuid == peer.node);
-        // Members that joined while this node was down are admitted: it may learn of them only from these
-        // very members, as leaders.
+        // Admit an unknown server with a newer ring map. It may have joined while this server was down, and
+        // may now be the leader from which this server must learn of it.
         let may_be_new = peer.role == NodeRole::Server && hello.ring_version > self.ring.version();
         if is_known || is_configured || may_be_new { Ok(self.hello()) } else { Err(Refusal::UnknownNode) }
     }

@@ -1,5 +1,4 @@
-//! The connections at the node port: how many, their limit, and which slaves have some. Shared with the
-//! listener.
+//! Gives access to the listener's connection count, its connection limit and its list of connected slaves.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,23 +22,23 @@ impl PortConnections {
         }
     }
 
-    /// Open connections.
+    /// Returns the number of open connections.
     pub fn count(&self) -> u32 {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// Where each connected slave comes from.
+    /// Returns the source address of each connected slave.
     pub fn slaves(&self) -> BTreeMap<NodeUuid, String> {
         let sources = self.slaves.sources().into_iter();
         sources.map(|(slave, source)| (slave, source.to_string())).collect()
     }
 
-    /// When the certificate of each connected slave ends.
+    /// Returns the expiry time of each connected slave's certificate.
     pub fn certificates_until_s(&self) -> BTreeMap<NodeUuid, i64> {
         self.slaves.certificates_until_s()
     }
 
-    /// Applies to new connections.
+    /// Sets the connection limit. Existing connections stay open.
     pub fn set_max(&self, max: u32) {
         self.max.store(max, Ordering::Relaxed);
     }

@@ -1,7 +1,7 @@
-//! Enrols a slave that shows a token. What can be refused without the meta group is refused first, so that
-//! strangers cause no log entries; whether the token is good is decided where the entry is applied.
+//! Enrols a slave that presents a join token. Local checks come first, so that unauthenticated peers cannot
+//! cause log entries. The meta group makes the final decision when it applies the entry.
 //!
-//! *Invariant:* a use is taken only by a server that is able to sign.
+//! *Invariant:* a server spends a use of the token only if it is able to sign the certificate.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,14 +17,15 @@ use sha2::{Digest, Sha256};
 use crate::state::local_node::LocalNode;
 use crate::state::meta_group::MetaGroup;
 
-/// Below the time of a handshake, within which all of this happens.
+/// The timeout for redeeming a token. It must be shorter than the handshake timeout, which covers the whole
+/// enrolment.
 const REDEEM_MAX: Duration = Duration::from_secs(4);
 
-/// Why a machine is no slave, for people.
+/// The reason why a machine was not enrolled, as text for the operator.
 enum NotEnrolled {
-    /// Another server would say the same.
+    /// A final refusal, which other servers would repeat.
     Refused(String),
-    /// Another server may enrol it, or this one later.
+    /// A temporary failure. Another server or a later attempt may succeed.
     NotNow(String),
 }
 
@@ -79,8 +80,8 @@ impl Enroller {
         } else {
             MetaCommand::RedeemToken { id, hash, slave, now_ms }
         };
-        // The same rule on what this server knows: a dead token causes no log entry, however often it is
-        // shown.
+        // Try the command on a copy of the local state first, so that an expired or spent token never causes
+        // a log entry.
         if let MetaReply::Refused(why) = MetaState::clone(&state).apply(&command) {
             return Err(NotEnrolled::Refused(why.to_string()));
         }

@@ -1,10 +1,11 @@
-//! Raft's messages that arrive before this server may take part (`daemon::rollback_check`): they wait, in
-//! their order, for about as long as a slow disk would make them wait.
+//! Queues the Raft messages that arrive before the rollback check lets this server participate in Raft
+//! ([`crate::rollback_check`]). They keep their order, and the delay is similar to a slow disk.
 
 use dkc_cluster::wire::Frame;
 use dkc_raft::inbound::messages;
 
-/// Messages of one connection, and their bytes; above either, the connection is closed.
+/// The limit on queued messages per connection. The connection is closed above this limit or
+/// `HELD_MAX_BYTES`.
 const HELD_MAX: usize = 1_024;
 const HELD_MAX_BYTES: usize = 64 * 1024 * 1024;
 
@@ -19,7 +20,8 @@ impl QueuedFrames {
         self.frames.is_empty()
     }
 
-    /// What may be handled now: everything, those that waited first; or what is not Raft's.
+    /// Returns the frames that can be handled now. If `takes_part` is true, these are the queued frames
+    /// followed by `batch`. Otherwise the Raft messages are queued and the other frames are returned.
     pub fn pass(&mut self, batch: Vec<Frame>, takes_part: bool) -> Vec<Frame> {
         if takes_part && self.is_empty() {
             return batch;

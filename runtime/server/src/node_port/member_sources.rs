@@ -1,5 +1,5 @@
-//! Gives the node port the source addresses of members, so that it reserves slots for them from the start: a
-//! server of the circle that has not connected yet since this node started is known by its name.
+//! Resolves the host names of the peer set for the listener, which reserves connection slots for members. The
+//! listener thus recognises a member before its first connection.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use dkc_raft::Transport;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// Interval of name lookups: a host may return with another address.
+/// The interval at which names are resolved again, because a host may return with another address.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(60);
 
 pub async fn learn_member_sources(

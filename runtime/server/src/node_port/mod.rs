@@ -1,5 +1,5 @@
-//! Serves the connections at the node port. One task per connection reads frames, passes them on
-//! and sends replies as they become ready.
+//! Serves the node port, at which slaves and other servers connect. One task per connection reads frames,
+//! dispatches them, and sends replies as they become ready.
 //!
 //! *Invariant:* messages for a Raft group are passed to it in the order in which they arrived on the
 //! connection.
@@ -48,12 +48,11 @@ use crate::state::leadership::Leadership;
 use crate::state::meta_group::MetaGroup;
 use crate::state::replicas::Replicas;
 
-/// Requests in progress on one connection; above this, reading pauses.
+/// The limit on unfinished requests per connection. At the limit, the task stops reading.
 const WORK_MAX: usize = 8192;
-/// A ring watch is answered after this time even without a change, which bounds every watch.
+/// A ring watch is answered after this time even if the ring map has not changed.
 const RING_WATCH_MAX: Duration = Duration::from_secs(25);
-/// How long an append or a vote for a group that is not open here waits for it, and how often that is
-/// looked at.
+/// The longest time that an append or a vote request waits for its group to be opened here.
 const OPENING_MAX: Duration = Duration::from_millis(500);
 const OPENING_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -91,7 +90,7 @@ pub async fn serve(port: Arc<NodePort>, connection: Connection) {
 async fn take_frames(port: Arc<NodePort>, mut connection: Connection) {
     let mut takes_part = port.standing.subscribe();
     if connection.alpn == Alpn::Snapshot {
-        // An error means that this server ends.
+        // An error means that this server is shutting down.
         if takes_part.wait_for(|takes_part| *takes_part).await.is_err() {
             return;
         }
@@ -111,7 +110,8 @@ async fn take_frames(port: Arc<NodePort>, mut connection: Connection) {
                 let batch = held.pass(Vec::new(), *takes_part.borrow_and_update());
                 take_batch(&port, &connection, batch, &mut work);
             }
-            // A removed node may be silent; its next handshake is refused with the reason.
+            // Check on every ring change, because a removed node may send nothing. Its next handshake is
+            // refused with the reason.
             _ = ring.changed() => {
                 if let Some(refusal) = port.admission.taken_back(&connection.peer) {
                     return connection.sender.close(&refusal_words(&refusal));
@@ -131,9 +131,10 @@ async fn take_frames(port: Arc<NodePort>, mut connection: Connection) {
     }
 }
 
-/// Another server has connected, so it is up: replication to it continues at once. It may have been
-/// restarted, and then it does not know what was committed last; a learner has no election timer, so only the
-/// leader can wake the group.
+/// Handles a new connection from another server by resuming replication to it at once.
+///
+/// That server may have restarted and lost its commit index, so the groups that it shares with this leader
+/// are woken. A learner has no election timer and could not wake them itself.
 async fn has_come_back(port: Arc<NodePort>, node: NodeId) {
     let has_it = |group: &Arc<Group>| group.is_leader() && group.membership().nodes.contains(&node);
     let led = || port.replicas.all().into_iter().filter(has_it);
@@ -200,8 +201,8 @@ fn take_batch(
             reads.into_iter().for_each(|read| read.respond.send(answer.clone()));
             continue;
         }
-        // These wait for messages, each in a task of its own. They can block on the tablet's state behind a
-        // slow command, and this task must keep answering pings meanwhile.
+        // These reads wait for pub/sub messages, each in its own task. They can block on the tablet's state
+        // behind a slow command, and this task must keep answering pings meanwhile.
         for read in reads.extract_if(.., |read| matches!(read.read, Read::Channels(_))) {
             let group = group.clone();
             let answering = dkc_platform::task::spawn(async move { group.answer_inquiry(read).await });
@@ -211,9 +212,10 @@ fn take_batch(
     }
 }
 
-/// Polls the work once before later frames are handled, so that queue order is frame order. Runs outside the
-/// cooperative budget: once that is used up, a queue with room returns "pending", and a later frame would
-/// pass an earlier one.
+/// Polls the future once before later frames are handled, so that messages are queued in frame order.
+///
+/// The poll ignores Tokio's cooperative budget. With an exhausted budget, even a queue with room returns
+/// `Pending`, and a later frame could overtake an earlier one.
 fn begin(work: &mut FuturesUnordered<Work>, future: impl Future<Output = ()> + Send + 'static) {
     let mut future: Work = Box::pin(future);
     let mut context = std::task::Context::from_waker(std::task::Waker::noop());
@@ -254,7 +256,7 @@ async fn raft(port: Arc<NodePort>, frame: Frame, sender: Sender) {
     let accepts = messages::Accepts { data: !port.disk.is_short(), leadership: port.leadership.is_willing() };
     match messages::answer(&group, frame.kind, frame.body, accepts).await {
         Ok(body) => send(&sender, Kind::PeerAnswer, frame.id, frame.group, &body),
-        // Logged once when it started; the sender notices by its own timeout.
+        // These conditions were logged when they began. The sender runs into its own timeout.
         Err(messages::ReceiveError::ShortOfSpace | messages::ReceiveError::Hibernated) => {}
         Err(error @ messages::ReceiveError::Stopped(_)) => {
             tracing::debug!(group = %frame.group, kind = ?frame.kind, %error, "request failed")
@@ -265,10 +267,15 @@ async fn raft(port: Arc<NodePort>, frame: Frame, sender: Sender) {
     }
 }
 
-/// A leader replicates to a new member before that has opened its replica. Without a word it would wait until
-/// the append's timeout, which is made for slow disks; an empty reply, which no release takes for an answer,
-/// makes it repeat the append. The first replica of a tablet that was split off asks for votes as early: they
-/// are given late, by the group that is returned. Other messages get no reply, as if this node were down.
+/// Handles a Raft message for a group that is not open here. Appends and vote requests first wait briefly for
+/// the group to open.
+///
+/// - A leader may replicate to a new member before that member has opened its replica. The append gets an
+///   empty reply, which no release can decode, so the leader retries at once. Otherwise it would wait for the
+///   append timeout, which is sized for slow disks.
+/// - The first replica of a split's child may request votes before the other replicas exist. This function
+///   then returns the group if it has opened, and the caller answers the request.
+/// - Other messages get no reply, as if this server were down.
 async fn not_open(port: &NodePort, frame: &Frame, sender: &Sender) -> Option<Arc<Group>> {
     if !matches!(frame.kind, Kind::RaftAppend | Kind::RaftVote) {
         return None;
@@ -293,7 +300,7 @@ async fn ring_watch(port: Arc<NodePort>, frame: Frame, sender: Sender) {
     let is_newer = |ring: &Option<Arc<_>>| {
         ring.as_ref().is_some_and(|ring: &Arc<dkc_cluster::ring::RingMap>| ring.version > newer_than)
     };
-    // Whether it changed or the time is up: reply with the current state.
+    // Reply with the current state both after a change and after the timeout.
     let _ = tokio::time::timeout(RING_WATCH_MAX, ring.wait_for(is_newer)).await;
     match port.ring.answer(newer_than, sender.wire_version()) {
         Some((kind, body)) => send(&sender, kind, frame.id, frame.group, &body),
@@ -316,7 +323,7 @@ async fn meta_propose(port: Arc<NodePort>, frame: Frame, sender: Sender) {
 
 async fn peer_control(port: Arc<NodePort>, from: NodeUuid, frame: Frame, sender: Sender) {
     let answer = port.peer_control.answer(from, &frame.body).await;
-    // `Client::notify`
+    // Id 0 marks a notification (`Client::notify`), which gets no reply.
     if frame.id == 0 {
         return;
     }

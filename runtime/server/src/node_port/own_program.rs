@@ -1,7 +1,7 @@
-//! The program of this node, for machines that will be slaves: they have a token and no program yet.
+//! Offers this server's executable for download to machines that have a join token but no dkc yet.
 //!
-//! *Invariant:* it is sent only to who names a token that is alive and the program's digest; neither can be
-//! guessed, so strangers cannot make a server send megabytes.
+//! *Invariant:* a download requires a valid token id and the executable's digest. Neither can be guessed, so
+//! an unauthenticated peer cannot make a server send megabytes.
 
 use std::fs::File;
 use std::io::Read;
@@ -15,14 +15,14 @@ use tokio::sync::OnceCell;
 
 use crate::state::meta_group::MetaGroup;
 
-/// The file that this process runs, also after it was replaced on the disk.
+/// The path of the running executable. It stays valid after the file has been replaced on disk.
 const OWN_PROGRAM: &str = "/proc/self/exe";
-/// Read at once while it is hashed.
+/// The buffer size for hashing the executable.
 const READ_BYTES: usize = 256 * 1024;
 
 pub struct OwnProgram {
     meta: Arc<MetaGroup>,
-    /// Read once, when somebody asks.
+    /// The digest, size and architecture, computed on first use.
     view: OnceCell<ProgramView>,
 }
 
@@ -40,7 +40,7 @@ impl OwnProgram {
         self.view.get_or_try_init(|| reading).await.cloned()
     }
 
-    /// What `/dkc/TOKEN/DIGEST` names.
+    /// Returns the download for a path of the form `/dkc/TOKEN/DIGEST`, if both parts are valid.
     pub async fn at(&self, path: &str) -> Option<Download> {
         let (token, digest) = path.strip_prefix("/dkc/")?.split_once('/')?;
         let token: TokenId = token.parse().ok()?;

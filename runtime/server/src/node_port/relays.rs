@@ -1,7 +1,7 @@
-//! Requests of slaves that do not reach the leader of a tablet: passed on to it, and its answer passed back.
+//! Relays requests for slaves that cannot reach a tablet's leader, and returns the leader's reply.
 //!
-//! *Invariant:* a request is passed on as it came, with its session and sequence, and once: what is passed on
-//! is no relay any more.
+//! *Invariant:* a request is forwarded unchanged, with its session and sequence number. It is forwarded as an
+//! ordinary request, so it is never relayed twice.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -19,9 +19,9 @@ use super::requests::{TIMEOUT_MAX, permitted};
 use crate::state::known_ring::KnownRing;
 use crate::state::replicas::Replicas;
 
-/// Requests that are passed on at once; above this, slaves are told that this server is busy.
+/// The limit on concurrent relays. Further requests get `Busy`.
 const RELAYS_MAX: usize = 4096;
-/// How long a connection to the leader is waited for, which answers otherwise.
+/// The timeout for opening the relay connection to a leader that is known to be responsive.
 const CONNECT_MAX: Duration = Duration::from_millis(300);
 
 pub struct Relays {
@@ -38,12 +38,12 @@ impl Relays {
         Relays { ring, replicas, transport, places, passed_on: AtomicU64::new(0) }
     }
 
-    /// Since the start, and answered.
+    /// Returns the number of relayed requests that got a reply since the start.
     pub fn passed_on(&self) -> u64 {
         self.passed_on.load(Ordering::Relaxed)
     }
 
-    /// Takes one relay; the future ends with its answer.
+    /// Accepts one relay request. The returned future forwards it and sends the reply.
     pub fn take(
         self: Arc<Self>,
         frame: Frame,
@@ -59,8 +59,8 @@ impl Relays {
         }
     }
 
-    /// `NotLeader` without a leader: this server does not reach it either, and the request was not carried
-    /// out.
+    /// Forwards the request. `NotLeader` without a leader means that this server cannot reach the leader
+    /// either, and that the request was not executed.
     async fn pass_on(&self, group: GroupId, relay: Relay) -> Answer {
         let ring_version = self.ring.version();
         let nobody = Answer::NotLeader { leader: None, ring_version };
@@ -74,8 +74,8 @@ impl Relays {
                 Some(_) => {}
             }
         }
-        // The messages of the groups keep this one open, so it tells at once. Outside the leader's circle
-        // there is none; the slave then turns to the tablet's other replicas.
+        // Raft traffic keeps this link open, so its state shows at once whether the leader responds. There is
+        // no such link outside the leader's peer set. The slave then tries the tablet's other replicas.
         if self.transport.link(relay.leader).and_then(|link| link.answering()).is_none() {
             return nobody;
         }

@@ -1,6 +1,6 @@
-//! Key-value requests at the node port: each is checked against the ring map, passed to its tablet and
-//! answered on the connection it arrived on. Reads that arrived in one network read are answered together, so
-//! that they share one leadership check.
+//! Handles key-value requests at the node port. Each request is checked against the ring map, passed to its
+//! tablet's group, and answered on the same connection. Reads that arrive together share one leadership
+//! check.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,10 +25,10 @@ use crate::state::known_ring::KnownRing;
 use crate::state::local_node::LocalNode;
 use crate::state::replicas::Replicas;
 
-/// Longest timeout of a request, whatever its sender asks for.
+/// The upper bound on the timeout that a sender can request.
 pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(30);
 
-/// Reads of one network read, by group.
+/// The reads from one batch of frames, by group.
 pub type Reads = BTreeMap<GroupId, (Arc<Group>, Vec<QueuedRead>)>;
 
 pub struct Requests {
@@ -40,7 +40,8 @@ pub struct Requests {
     writes: AtomicU64,
 }
 
-/// What a peer asks for, or why it may not. `request` is the part of it that names the namespace.
+/// Returns the decoded message if the peer may use its namespace, and otherwise the reason for the refusal.
+/// `request` extracts the request from the message.
 pub(super) fn permitted<T>(
     peer: &Peer,
     asked: Result<T, BadBody>,
@@ -59,7 +60,7 @@ fn check_namespace(peer: &Peer, namespace: &Namespace) -> Result<(), String> {
     }
 }
 
-/// A slave that keeps the records that these commands read is told when they change.
+/// Registers the keys that these commands read, so that the slave's cache is notified when they change.
 fn track(group: &Group, connection: &Connection, commands: &[Command]) {
     let keys = commands.iter().filter_map(|command| match command {
         Command::Read(Read::Get { key }) => Some(key.fingerprint()),
@@ -68,7 +69,7 @@ fn track(group: &Group, connection: &Connection, commands: &[Command]) {
     group.machine.tracking.track(&connection.sender, keys);
 }
 
-/// When no caller waits for the answer any more.
+/// Returns the deadline after which the sender no longer waits for the reply.
 fn end_after(timeout_ms: u32) -> Instant {
     Instant::now() + Duration::from_millis(u64::from(timeout_ms)).min(TIMEOUT_MAX)
 }
@@ -83,17 +84,17 @@ impl Requests {
         Requests { local, ring, replicas, disk, reads: AtomicU64::new(0), writes: AtomicU64::new(0) }
     }
 
-    /// Taken since the start.
+    /// Returns the number of reads accepted since the start.
     pub fn reads(&self) -> u64 {
         self.reads.load(Ordering::Relaxed)
     }
 
-    /// Taken since the start.
+    /// Returns the number of writes accepted since the start.
     pub fn writes(&self) -> u64 {
         self.writes.load(Ordering::Relaxed)
     }
 
-    /// Takes one request: a write is queued at once, a read is added to `reads`.
+    /// Accepts one request. A write is queued at once, and a read is added to `reads`.
     pub fn take(&self, frame: Frame, connection: &Connection, reads: &mut Reads) {
         let respond = Respond::connection(connection.sender.clone(), frame.id, frame.group);
         let mut request = Request::decode(frame.body);
@@ -109,7 +110,7 @@ impl Requests {
         }
     }
 
-    /// Takes reads on one tablet that came in one frame, and are answered in one.
+    /// Accepts a frame with several reads on one tablet. They are answered in one frame.
     pub fn take_reads(&self, frame: Frame, connection: &Connection, reads: &mut Reads) {
         let (sender, id) = (connection.sender.clone(), frame.group);
         let asked = wire::Reads::decode(frame.body).map_err(|error| Answer::Refused(error.to_string()));
@@ -117,7 +118,8 @@ impl Requests {
             asked.commands.iter().all(|command| connection.peer.may_use(command.namespace()))
         };
         let checked = asked.and_then(|asked| {
-            // The sender asks again one by one, and is told which it was.
+            // `Busy` makes the sender retry the reads one by one, so that only the forbidden ones are
+            // refused.
             if !is_permitted(&asked) {
                 return Err(Answer::Busy);
             }
@@ -140,7 +142,7 @@ impl Requests {
         reads.entry(id).or_insert_with(|| (group, Vec::new())).1.extend(taken);
     }
 
-    /// Takes the writes of a run up to the first one that fails a check. Only the first write is ever
+    /// Accepts the writes of a run up to the first one that fails a check. Only the first write is ever
     /// refused. A later one is left for the next attempt, because the writes before it may free the space
     /// that it needs.
     pub fn take_run(&self, frame: Frame, connection: &Connection) {
@@ -178,7 +180,7 @@ impl Requests {
         }
     }
 
-    /// Makes the checks of a single request for one write of a run.
+    /// Checks one write of a run in the same way as a single request.
     fn check_write(
         &self,
         id: GroupId,
@@ -193,8 +195,8 @@ impl Requests {
         self.lacks_space(&group, &write).map_or(Ok((group, write)), Err)
     }
 
-    /// Takes a read that this replica may answer itself, with its bound of staleness. `None` if it is
-    /// answered already.
+    /// Accepts a follower read, and returns it with its group and its staleness bound. Returns `None` if the
+    /// read failed a check and has already been answered.
     pub fn take_any(
         &self,
         frame: Frame,
@@ -227,7 +229,7 @@ impl Requests {
         Some((group, read, Duration::from_millis(u64::from(staleness_max_ms))))
     }
 
-    /// Tells the sender of a slow request whether this server still leads the request's tablet.
+    /// Reports to the sender of a slow request whether this server still leads the request's tablet.
     pub fn report_progress(&self, id: GroupId, connection: &Connection) {
         let progress = self.replicas.get(id).map_or(Progress::NotLeading, |group| group.request_progress());
         // A failed send is noticed at the next read.
@@ -281,11 +283,11 @@ impl Requests {
         group.lacks_space(write)
     }
 
-    /// The group that executes these commands, or the reply if none here can.
+    /// Returns the group that should execute these commands, or the reply that redirects or refuses them.
     fn check(&self, id: GroupId, epoch: u32, commands: &[Command]) -> Result<Arc<Group>, Answer> {
         let group = self.check_replica(id, epoch, commands)?;
         match group.leader() {
-            // Between elections the group itself waits, for as long as the sender does.
+            // During an election, the group keeps the request until the sender's deadline.
             None => Ok(group),
             Some(leader) if leader == self.local.id() => Ok(group),
             Some(leader) => {
@@ -294,7 +296,7 @@ impl Requests {
         }
     }
 
-    /// The replica here that the commands are for, whether or not it leads.
+    /// Checks the epoch, slots and size limits, and returns the local replica even if it is not the leader.
     fn check_replica(&self, id: GroupId, epoch: u32, commands: &[Command]) -> Result<Arc<Group>, Answer> {
         let ring = self.ring.map();
         let ring_version = self.ring.version();
@@ -311,8 +313,8 @@ impl Requests {
             .ok_or(Answer::NotLeader { leader: Some(place.preferred_leader), ring_version });
         let middle = middle_of(place);
         for command in commands {
-            // Limits are checked before queueing: an oversized request costs no log write, and an entry
-            // always fits into an append.
+            // Check the limits before queueing, so that an oversized request costs no log write and every
+            // entry fits into an append.
             command
                 .check_limits(self.local.config().parameters.value_max_bytes as usize)
                 .map_err(|over| Answer::Refused(over.to_string()))?;

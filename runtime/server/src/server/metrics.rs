@@ -1,5 +1,4 @@
-//! Figures of a server as Prometheus text: operations, connections, memory, the log, and the Raft state of
-//! each group. Their names stand in `dkc_cluster::metrics`.
+//! Formats a server's metrics for Prometheus. The metric names are defined in `dkc_cluster::metrics`.
 
 use dkc_base::ids::NodeId;
 use dkc_cluster::control::{PeerHealth, QuotaStatus};
@@ -64,7 +63,7 @@ impl Server {
         each(&metrics::QUOTA_EVICTED, |of| of.evicted);
     }
 
-    /// What is slow, of this server and of the ways to the others.
+    /// Adds the disk latency, the clock offset, and the quality of the links to other servers.
     fn health_metrics(&self, text: &mut Text) {
         let health = self.measuring.health();
         let disk =
@@ -90,7 +89,7 @@ impl Server {
         each(&metrics::PEER_UNANSWERED, &|peer| Some(peer.unanswered_ms.unwrap_or(0) as f64 / 1e3));
     }
 
-    /// The Raft state of each group.
+    /// Adds the Raft state of each group.
     fn group_metrics(&self, text: &mut Text) {
         let groups: Vec<_> =
             self.replicas.all().into_iter().map(|group| (group.id, group.progress())).collect();

@@ -1,5 +1,5 @@
-//! The server role of a node: creates its parts and starts their loops. Each part owns its state and knows
-//! only the parts that it needs. All of them follow the meta group; nothing here decides where data belongs.
+//! Assembles a server from its parts and starts their loops. Each part owns its state and refers only to the
+//! parts that it needs. The meta group decides where data belongs, and the parts follow it.
 
 mod metrics;
 mod status;
@@ -68,14 +68,15 @@ pub struct Parts {
     pub tls: Arc<Tls>,
     pub listener: Listener,
     pub disk: Disk,
-    /// No earlier process of this node ran after it.
+    /// A time by which every earlier process of this node had ended.
     pub began: Instant,
-    /// The last one ended without being asked to.
+    /// Whether the previous process crashed, was killed, or exited with an error.
     pub has_failed_before: bool,
     /// True once the node is stopping.
     pub stopped: watch::Receiver<bool>,
 }
 
+/// A running server, which holds all the parts that are listed in the [crate documentation](crate).
 pub struct Server {
     local: Arc<LocalNode>,
     certificates: Arc<Certificates>,
@@ -109,7 +110,7 @@ impl Server {
         let (server, listener) = Server::open(parts).await?;
         let server = Arc::new(server);
         let follower = Arc::new(server.meta_follower());
-        // Groups on disk are open before the first request can arrive.
+        // Open the groups that are on disk before the first request can arrive.
         follower.open_groups(&server.meta.state()).await;
         tasks.spawn(of_this_node(server.circle_keeper().start()));
         server.serve(listener, tasks);
@@ -330,7 +331,7 @@ impl Server {
 
     /// Shuts down cleanly after the loops have ended: closes the groups and makes everything durable.
     pub async fn close(&self) -> Result<(), StorageError> {
-        // No task makes room any more for a group that waits to apply.
+        // The ingestion loop has ended, so a group must not wait for room in the memtable.
         self.disk.store().stop_waiting();
         let groups = self.replicas.all();
         let closing = futures::future::join_all(groups.iter().map(|group| group.close()));
@@ -368,7 +369,7 @@ impl Server {
         &self.meta
     }
 
-    /// Who holds the ring's lock, as far as they were heard here.
+    /// Returns the heartbeats that this server has received from holders of the operation lock.
     pub fn holders(&self) -> &Holders {
         &self.holders
     }
@@ -402,7 +403,7 @@ impl Server {
     }
 }
 
-/// Connections to other servers: to the configured ones until there is a ring map.
+/// Creates the transport to other servers. It uses the configured servers until there is a ring map.
 fn open_transport(local: &Arc<LocalNode>, ring: &Arc<KnownRing>, tls: Arc<Tls>) -> Arc<Transport> {
     let (speaker, known) = (local.clone(), ring.clone());
     let hello = Arc::new(move || speaker.hello(known.version()));

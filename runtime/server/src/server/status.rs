@@ -1,4 +1,5 @@
-//! This node's status report: its own state and its view of the cluster, without asking other nodes.
+//! Builds this server's status report from its own state and its view of the cluster, without asking other
+//! nodes.
 
 use std::collections::BTreeMap;
 
@@ -19,12 +20,13 @@ impl Server {
         self.status_as(false)
     }
 
-    /// Brief only while a voter of the meta group is there to say the rest.
+    /// Builds the status report. With `may_be_brief`, it omits the servers outside the peer set, but only if
+    /// recent gossip shows that a voter of the meta group can report on them.
     pub fn status_as(&self, may_be_brief: bool) -> NodeStatus {
         NodeStatus { config_in_use: self.local.in_use().text(), ..self.status_without_config(may_be_brief) }
     }
 
-    /// The answer to a roll call.
+    /// Builds the reply to a roll call. Returns `None` if the shell should inspect this host itself.
     pub(super) async fn present(&self) -> Option<Present> {
         let (home, certificates) = (self.home.clone(), self.certificates.clone());
         let reading =
@@ -34,7 +36,8 @@ impl Server {
         Some(Present { status, tokens, config_digest })
     }
 
-    /// Tokens and slaves; briefly, only the slaves that are connected here.
+    /// Lists the tokens and the enrolled slaves. The brief form lists only the slaves that are connected to
+    /// this server.
     pub fn tokens(&self, is_brief: bool) -> TokensView {
         let (state, connected) = (self.meta.state(), self.connections.slaves());
         let (tokens, enrolled) = if is_brief {
@@ -138,7 +141,7 @@ impl Server {
         Some(u64::try_from(silent.as_millis()).unwrap_or(u64::MAX))
     }
 
-    /// Every server of the ring map as this node sees it.
+    /// Describes the members of the ring map as this server sees them.
     fn members(&self, ring: &RingMap, is_brief: bool) -> Vec<MemberView> {
         let (mut leaders, mut replicas) = (BTreeMap::new(), BTreeMap::new());
         for place in &ring.tablets {
@@ -159,7 +162,8 @@ impl Server {
             .collect()
     }
 
-    /// The leader of a tablet held here; for others the preferred leader is the best guess.
+    /// Returns the tablet's leader. For a tablet without a replica here, the preferred leader is the best
+    /// guess.
     fn leader_of(&self, place: &TabletPlace) -> Option<NodeId> {
         match self.replicas.get(place.tablet.group()) {
             Some(group) => group.leader(),
@@ -175,7 +179,8 @@ impl Server {
         ring.tablets.iter().filter(is_leaderless).map(|place| place.tablet).collect()
     }
 
-    /// A group that has lost its majority goes on naming its last leader, because nobody can be elected.
+    /// Returns whether a majority of `voters` is up. The known leader does not show this, because a group
+    /// without a quorum keeps naming its last leader.
     fn has_quorum(&self, voters: &[NodeId]) -> bool {
         self.up(voters) > voters.len() / 2
     }
@@ -194,7 +199,8 @@ impl Server {
         failures_to_spare(groups, |node| self.takes_writes(node))
     }
 
-    /// A server whose disk is full says that it declines to lead, as one does that is about to stop.
+    /// Returns whether the server accepts writes. A peer declines leadership if its disk is full or if it is
+    /// about to stop.
     fn takes_writes(&self, node: NodeId) -> bool {
         if node == self.local.id() {
             self.disk.trouble().is_none()
@@ -204,7 +210,7 @@ impl Server {
     }
 }
 
-/// The number of servers that the weakest group, tablet or meta group, can lose and still take writes.
+/// Returns the number of servers that the weakest group can lose and still accept writes.
 fn failures_to_spare<'a>(
     groups: impl Iterator<Item = &'a [NodeId]>,
     takes_writes: impl Fn(NodeId) -> bool,

@@ -1,5 +1,6 @@
-//! What a voter of the meta group, which is connected to every server, tells those that are not. Its size
-//! grows with the servers that are in trouble, not with the ring. No election, lease or vote depends on it.
+//! Defines the gossip message, which a voter of the meta group sends to servers that are not connected to all
+//! others. Its size grows with the number of unhealthy servers, not with the ring. No election, lease or vote
+//! depends on it.
 //!
 //! ```text
 //! u8 oldest wire version | u64 operations a second | (u64 node, u8 0 = down, 1 = declining, u64 silent_ms)…
@@ -11,17 +12,19 @@ use std::time::Duration;
 use bytes::{Buf, BufMut};
 use dkc_base::ids::NodeId;
 
-/// Why a server takes no writes.
+/// The reason why a server accepts no writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Hindrance {
     Down { silent: Duration },
     Declining,
 }
 
+/// A voter's summary of the state of all servers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hearsay {
+    /// The lowest wire version among the servers.
     pub oldest_wire: u8,
-    /// Of all servers together.
+    /// The operations per second of all servers together.
     pub load_per_s: u64,
     pub hindered: BTreeMap<NodeId, Hindrance>,
 }
@@ -47,7 +50,7 @@ impl Hearsay {
         while bytes.has_remaining() {
             let (node, kind) = (NodeId(bytes.try_get_u64().ok()?), bytes.try_get_u8().ok()?);
             let silent = Duration::from_millis(bytes.try_get_u64().ok()?);
-            // What a later release may tell hinders, too.
+            // Treat an unknown kind from a later release as `Declining`.
             hindered.insert(node, if kind == 0 { Hindrance::Down { silent } } else { Hindrance::Declining });
         }
         Some(Hearsay { oldest_wire, load_per_s, hindered })

@@ -1,5 +1,5 @@
-//! The newest ring map that this node has received, for routing and for ring watches. Safety does not depend
-//! on it.
+//! Holds the newest ring map that this server has received, for routing and for ring watches. Safety does not
+//! depend on this copy being current.
 
 use std::sync::Arc;
 
@@ -13,18 +13,18 @@ use dkc_router::ring_answers::RingAnswers;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// With more, what each server does for every tablet of every map shows in the latency of writes. Simulated
-/// rings are small.
+/// The number of tablets above which a map is large. Per-tablet work for each new map then shows in the write
+/// latency. The simulation uses a lower value, because its rings are small.
 const FEW_TABLETS: usize = if cfg!(feature = "simulation") { 32 } else { 256 };
 
-/// Whether it has many servers or many tablets.
+/// Returns whether the map has many servers or many tablets.
 pub fn is_large_map(ring: &RingMap) -> bool {
     is_large(ring.nodes.len()) || ring.tablets.len() > FEW_TABLETS
 }
 
 pub struct KnownRing {
     map: watch::Sender<Option<Arc<RingMap>>>,
-    /// The same version, for replies of groups that redirect a client.
+    /// The version of `map`, shared with the groups so that they can include it in redirects.
     version: RingVersionSource,
     answers: Mutex<RingAnswers>,
 }
@@ -56,7 +56,7 @@ impl KnownRing {
         self.map.subscribe()
     }
 
-    /// The member with this identity.
+    /// Returns the node id of the member with this UUID.
     pub fn member(&self, uuid: NodeUuid) -> Option<NodeId> {
         self.map()?.nodes.iter().find(|node| node.uuid == uuid).map(|node| node.node_id)
     }
@@ -71,7 +71,7 @@ impl KnownRing {
         self.map.send_replace(Some(map));
     }
 
-    /// See `RingAnswers::answer`.
+    /// Encodes the reply to a ring watch from a peer that has version `known`. See [`RingAnswers::answer`].
     pub fn answer(&self, known: RingVersion, wire: u8) -> Option<(Kind, Bytes)> {
         self.answers.lock().answer(known, wire)
     }

@@ -1,9 +1,10 @@
-//! Leadership: returns each tablet's leadership to its preferred leader once that node is up and has caught
-//! up, few tablets at a time, and transfers all of it away before this node stops.
+//! Transfers the leadership of Raft groups. It moves each tablet back to its preferred leader, a few at a
+//! time, once that server is up and has caught up. It also moves all leadership away before this server
+//! stops.
 //!
-//! A server that stops announces that it declines leadership, and exits only once other servers lead. The
-//! announcement ends when it reconnects, not after a fixed time: the last server of a rolling restart would
-//! have nobody to hand over to.
+//! A stopping server announces that it declines leadership, and waits for other servers to take over. The
+//! announcement ends as soon as the server reconnects. Otherwise the last server of a rolling restart would
+//! find no successor.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,18 +23,19 @@ use crate::disk::Disk;
 
 /// Interval of balancing.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// One leadership is transferred each time for so many that are due, up to `TRANSFERS_MAX`: a group does not
-/// hibernate while it waits for that, and a server that has joined may lead a hundred of them.
+/// Each round transfers one group for every this many that are due, up to `TRANSFERS_MAX`. The rate grows
+/// with the backlog, because waiting groups do not hibernate and a new server may be due to lead a hundred.
 const DUE_PER_TRANSFER: usize = 8;
 const TRANSFERS_MAX: usize = 5;
 /// A follower that lags by at most this many entries can lead without a noticeable pause.
 const LAG_MAX_ENTRIES: u64 = 16;
-/// Intervals for which a tablet is skipped after a failed transfer.
+/// The number of rounds for which a tablet is skipped after a transfer attempt.
 const POLLS_TO_SKIP: u32 = 10;
-/// Timeout of transferring everything before a stop: a few milliseconds per tablet if the others are healthy.
+/// The timeout for transferring all groups before a stop. With healthy peers, each takes a few milliseconds.
 const TRANSFER_ALL_MAX: Duration = Duration::from_secs(5);
 const TRANSFER_POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// A server that has just returned gets leadership only after slaves had time to reconnect to it.
+/// The minimum age of the connection to a server before it gets leadership. Slaves need this time to
+/// reconnect to it.
 const STEADY_MIN: Duration = Duration::from_secs(2);
 /// A server that was prepared for a stop and is not stopped accepts leadership again after this time.
 const PREPARED_MAX: Duration = Duration::from_secs(30);
@@ -72,12 +74,12 @@ impl Leadership {
         self.is_stopping.load(Ordering::Relaxed)
     }
 
-    /// Whether this node may accept leadership and transfer its own to others.
+    /// Returns whether this server accepts leadership. It does not while it is stopping or its disk is full.
     pub fn is_willing(&self) -> bool {
         !self.is_stopping() && !self.disk.is_full()
     }
 
-    /// Transfers leadership to the preferred leaders, for as long as it is polled.
+    /// Keeps transferring leadership to the preferred leaders. Never returns.
     pub async fn keep_balanced(self: Arc<Self>) {
         let mut skip = std::collections::BTreeMap::new();
         loop {
@@ -101,8 +103,8 @@ impl Leadership {
         }
     }
 
-    /// Of a tablet that this node leads: a voter in `leader_zone`, else its preferred leader, if that could
-    /// lead right now.
+    /// Returns the server that should take over a tablet from this leader and can do so now, if any. Voters
+    /// in `leader_zone` come first, then the preferred leader.
     pub fn better_leader(&self, group: &Group) -> Option<NodeId> {
         if !group.is_leader() {
             return None;
@@ -113,7 +115,7 @@ impl Leadership {
         let is_near =
             |node: &NodeId| zone.is_some() && ring.node(*node).is_some_and(|node| node.zone == zone);
         let mut near: Vec<NodeId> = place.voters.iter().copied().filter(is_near).collect();
-        // Tablets begin with different ones, so that all servers of the zone lead some.
+        // Start at a different voter for each tablet, to spread leadership over the zone.
         let first = usize::from(place.tablet.0).checked_rem(near.len()).unwrap_or(0);
         near.rotate_left(first);
         let is_steady = |node: NodeId| self.liveness.up_for(node).is_some_and(|up| up >= STEADY_MIN);
@@ -122,7 +124,7 @@ impl Leadership {
         better.find(|node| is_steady(*node) && self.can_lead(group, *node))
     }
 
-    /// Whether it could take over from this node right now.
+    /// Returns whether `node` could take over the group from this server right now.
     pub fn can_lead(&self, group: &Group, node: NodeId) -> bool {
         self.liveness.is_up(node)
             && !self.liveness.is_draining(node)
@@ -131,7 +133,8 @@ impl Leadership {
             && group.caught_up(LAG_MAX_ENTRIES).contains(&node)
     }
 
-    /// Transfers all leadership, before a stop.
+    /// Transfers all leadership in preparation for a stop. If no stop follows within `PREPARED_MAX`, this
+    /// server accepts leadership again.
     pub async fn prepare_stop(self: &Arc<Self>) {
         self.transfer_all().await;
         let leadership = self.clone();
@@ -143,8 +146,8 @@ impl Leadership {
         });
     }
 
-    /// Transfers all leadership. Returns when other nodes are observed to lead, or when no node can take the
-    /// rest.
+    /// Transfers all leadership. Returns when other servers lead, when the remaining groups have no possible
+    /// successor, or after `TRANSFER_ALL_MAX`.
     pub async fn transfer_all(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
         self.decline().await;
@@ -167,7 +170,7 @@ impl Leadership {
         }
     }
 
-    /// Whether another node can lead, now or once it has caught up.
+    /// Returns whether another voter can lead, now or once it has caught up.
     fn may_have_successor(&self, group: &Group) -> bool {
         let may_lead = |node: &NodeId| {
             *node != self.node && self.liveness.is_up(*node) && !self.liveness.is_draining(*node)
@@ -180,7 +183,7 @@ impl Leadership {
         self.liveness.decline_leadership().await;
     }
 
-    /// Asks eligible nodes to lead this node's groups; the next call repeats failed attempts.
+    /// Starts a transfer for each group that this server leads. The next call repeats failed transfers.
     pub async fn offer(&self) {
         let led = self.replicas.all().into_iter().filter(|group| group.is_leader());
         for (turn, group) in led.enumerate() {
@@ -194,7 +197,7 @@ impl Leadership {
         self.successor_in_turn(group, 0)
     }
 
-    /// Alternates between eligible nodes, so that this node's load is spread over all others.
+    /// Picks an eligible successor. Callers vary `turn` to spread the groups over the other servers.
     fn successor_in_turn(&self, group: &Group, turn: usize) -> Option<NodeId> {
         let able: Vec<NodeId> = group
             .voters()

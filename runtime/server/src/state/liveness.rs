@@ -1,6 +1,6 @@
-//! Which other servers are up, and which are draining: about to stop, or unable to lead for another reason. A
-//! server of the circle (`raft::circle`) is up while a connection to it is open; of the others this one knows
-//! by hearsay.
+//! Tracks which other servers are up, and which are *draining*: about to stop, or unable to lead for another
+//! reason. A server in the peer set is up while a connection to it is open. The state of the other servers
+//! comes from gossip.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,31 +14,33 @@ use tokio::time::Instant;
 
 use super::gossip::{Hearsay, Hindrance};
 
-/// Body of a `PeerControl`: the node with this id (u64) is about to stop, or cannot lead for another reason.
+/// The prefix of a `PeerControl` that announces that a server declines leadership. Its node id (u64) follows.
 const STOPPING: &[u8] = b"\x01stopping";
 
-/// The same for a full disk, which it says beside that.
+/// The prefix of the announcement that a server's disk is full. It is sent in addition to `STOPPING`.
 const FULL: &[u8] = b"\x01full";
-/// The same once there is room again.
+/// The prefix of the announcement that a server's disk has room again.
 const ROOMY: &[u8] = b"\x01roomy";
-/// How long a draining peer gets no leadership. Reconnecting ends it: the peer has restarted.
+/// The time for which a draining peer gets no leadership. A reconnect ends it early, because the peer has
+/// restarted.
 const DRAINING_MAX: Duration = Duration::from_secs(30);
-/// An announcement that is older does not hold any more where the reason lasts: a server without disk space
-/// makes it every two seconds.
+/// The time for which an announcement counts as current. A server with a full disk repeats it every two
+/// seconds.
 const DECLINING_MAX: Duration = Duration::from_secs(5);
 /// Interval of reconnecting lost connections.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// A connection to a server outside the circle ends after one or two of these without a use.
+/// The number of polls between sweeps for unused connections outside the peer set. An unused connection is
+/// closed by the first or second sweep.
 const UNUSED_POLLS: usize = if cfg!(feature = "simulation") { 2 } else { 30 };
-/// Hearsay that is older says nothing: several voters could have been asked since.
+/// The age at which gossip is ignored. Several voters could have been asked within this time.
 const HEARSAY_MAX: Duration = Duration::from_secs(8);
 
-/// What a voter has last answered.
+/// The last reply to a request for gossip.
 #[derive(Default)]
 enum Told {
     #[default]
     NotYet,
-    /// Its release does not tell.
+    /// The voter runs a release without gossip.
     Nothing,
     Hearsay(Instant, Hearsay),
 }
@@ -46,12 +48,13 @@ enum Told {
 pub struct Liveness {
     node: NodeId,
     transport: Arc<Transport>,
-    /// Draining peers: they get no leadership until this moment.
+    /// The draining peers, each with the time until which it gets no leadership.
     draining: Mutex<BTreeMap<NodeId, Instant>>,
-    /// When each server of the circle was last seen connected, or came into it; looked at once a second.
+    /// The time at which each server of the peer set was last seen connected, or entered the set. It is
+    /// updated once a second.
     seen: Mutex<BTreeMap<NodeId, Instant>>,
     since: Instant,
-    /// When peers have last said that their disk is full.
+    /// The time at which each peer last announced a full disk.
     full: Mutex<BTreeMap<NodeId, Instant>>,
     told: Mutex<Told>,
 }
@@ -62,7 +65,7 @@ impl Liveness {
         Liveness { node, transport, draining, seen, since: Instant::now(), full, told }
     }
 
-    /// This node itself is always up.
+    /// Returns whether `node` is up. This server itself always is.
     pub fn is_up(&self, node: NodeId) -> bool {
         if self.is_watched(node) {
             return node == self.node
@@ -72,13 +75,13 @@ impl Liveness {
         self.by_hearsay(is_up) == Some(true) && self.transport.target(node).is_some()
     }
 
-    /// Whether this node sees for itself how the other one is.
+    /// Returns whether this server observes `node` directly instead of through gossip.
     pub fn is_watched(&self, node: NodeId) -> bool {
         let circle = self.transport.circle();
         node == self.node || circle.is_whole || circle.watched.contains(&node)
     }
 
-    /// `None` without recent hearsay.
+    /// Applies `read` to the latest gossip. Returns `None` if there is no recent gossip.
     pub fn by_hearsay<T>(&self, read: impl FnOnce(&Hearsay) -> T) -> Option<T> {
         match &*self.told.lock() {
             Told::Hearsay(at, hearsay) if at.elapsed() < HEARSAY_MAX => Some(read(hearsay)),
@@ -86,17 +89,18 @@ impl Liveness {
         }
     }
 
-    /// `None`: the voter's release does not tell.
+    /// Stores a voter's gossip. `None` means that the voter runs a release without gossip.
     pub fn hear(&self, hearsay: Option<Hearsay>) {
         *self.told.lock() = hearsay.map_or(Told::Nothing, |hearsay| Told::Hearsay(Instant::now(), hearsay));
     }
 
-    /// Then this node has to watch everybody.
+    /// Returns whether the voter's release lacks gossip. This server must then connect to all others.
     pub fn is_told_nothing(&self) -> bool {
         matches!(*self.told.lock(), Told::Nothing)
     }
 
-    /// What this node sees, to be told to others. A server is not down before a first attempt has failed.
+    /// Returns the servers that are down or declining, for gossip. A server counts as down only after a
+    /// connection attempt has failed.
     pub fn hindered(&self) -> BTreeMap<NodeId, Hindrance> {
         let hindrance = |node: NodeId| match self.silent_for(node) {
             Some(silent) => self.transport.link(node)?.has_failed().then_some(Hindrance::Down { silent }),
@@ -105,8 +109,8 @@ impl Liveness {
         self.transport.others().into_iter().filter_map(|node| Some((node, hindrance(node)?))).collect()
     }
 
-    /// For how long there has been no connection to the node, at most since this node has begun to watch it;
-    /// `None` for one that is up.
+    /// Returns how long `node` has been unreachable, or `None` if it is up. For a server in the peer set, the
+    /// time counts from its entry into the set at the earliest.
     pub fn silent_for(&self, node: NodeId) -> Option<Duration> {
         if self.is_up(node) {
             return None;
@@ -126,8 +130,8 @@ impl Liveness {
         draining.get(&node).is_some_and(|until| Instant::now() < *until)
     }
 
-    /// Whether the node has said within the last seconds that it cannot lead: it is about to stop, or takes
-    /// no writes.
+    /// Returns whether `node` has declined leadership within the last seconds, because it is about to stop or
+    /// accepts no writes.
     pub fn is_declining(&self, node: NodeId) -> bool {
         if !self.is_watched(node) {
             return self.by_hearsay(|heard| heard.hindered.get(&node) == Some(&Hindrance::Declining))
@@ -137,20 +141,20 @@ impl Liveness {
         draining.get(&node).is_some_and(|until| Instant::now() + (DRAINING_MAX - DECLINING_MAX) < *until)
     }
 
-    /// A server has connected: clears its earlier announcement and the backoff after failed attempts to
-    /// connect to it. True if this node is connected to it.
+    /// Handles a new connection from `node` by clearing its draining state and the reconnect backoff. Returns
+    /// whether this server is now connected to it.
     pub async fn has_come_back(&self, node: NodeId) -> bool {
         self.draining.lock().remove(&node);
         let Some(link) = self.transport.link(node).filter(|_| self.is_watched(node)) else { return false };
         link.client_now().await.is_ok()
     }
 
-    /// The age of the connection to the node.
+    /// Returns the age of the connection to `node`.
     pub fn up_for(&self, node: NodeId) -> Option<Duration> {
         self.transport.link(node)?.connected_for()
     }
 
-    /// Keeps a connection to every server of the circle, which `is_up` relies on.
+    /// Keeps a connection to every server of the peer set, which [`Self::is_up`] relies on.
     pub async fn keep_connected(self: Arc<Self>) {
         let mut changes = self.transport.circle_changes();
         for round in 0_usize.. {
@@ -158,7 +162,8 @@ impl Liveness {
             self.seen.lock().retain(|node, _| circle.watched.contains(node));
             self.set_patience(&circle);
             let connected = circle.watched.iter().filter(|node| self.connect(**node)).count();
-            // Its circle may have left the ring while this server was away, and it may have been removed.
+            // Try other servers too. While this server was down, its whole peer set may have left the ring,
+            // or it may have been removed itself.
             if connected == 0 && !circle.is_whole && round > 0 {
                 let others = self.transport.others();
                 if let Some(node) = others.iter().nth(round / 2 % others.len().max(1)) {
@@ -168,7 +173,7 @@ impl Liveness {
             if round % UNUSED_POLLS == 0 && !circle.is_whole {
                 self.transport.disconnect_unused();
             }
-            // A newcomer to the circle is connected to at once.
+            // Wake early when the peer set changes, to connect to a new peer at once.
             let _ = tokio::time::timeout(POLL_INTERVAL, changes.changed()).await;
         }
     }
@@ -181,7 +186,8 @@ impl Liveness {
         }
     }
 
-    /// Whether it is connected. If not, starts an attempt; the next round sees its result.
+    /// Returns whether `node` is connected. If not, starts an attempt whose result the next round sees. Ends
+    /// the process if the peer reports that this server was removed.
     fn connect(&self, node: NodeId) -> bool {
         let Some(link) = self.transport.link(node) else { return false };
         link.note_use();
@@ -210,7 +216,7 @@ impl Liveness {
             .await;
     }
 
-    /// The other servers whose disk is full.
+    /// Returns the other servers whose disk is full.
     pub fn full(&self) -> Vec<NodeId> {
         self.full
             .lock()
@@ -220,7 +226,7 @@ impl Liveness {
             .collect()
     }
 
-    /// Records another server's announcement; false for other messages.
+    /// Records another server's announcement. Returns false for other messages.
     pub fn hear_declined(&self, body: &[u8]) -> bool {
         let Some((word, id)) = body.split_last_chunk() else { return false };
         let node = NodeId(u64::from_be_bytes(*id));

@@ -1,6 +1,8 @@
-//! How much the tablets that this node leads have to do, and how much the other servers do: what splits for
-//! load are decided by. A server with something to do tells its circle once in each window; of one that says
-//! nothing the load is taken for none. In a large ring the voters of the meta group tell the sum.
+//! Measures the load of the tablets that this server leads, and tracks the load of other servers. The split
+//! driver uses both to find busy tablets.
+//!
+//! A server with load reports it to its peer set once per window, and a server that reports nothing counts as
+//! idle. In a large ring, the total comes from gossip.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,10 +18,11 @@ use tokio::time::Instant;
 
 use super::liveness::Liveness;
 
-/// Body of a `PeerControl`: the node with this id (u64) carries so many operations a second (u64).
+/// The prefix of a `PeerControl` that reports a load. The node id (u64) and its operations per second (u64)
+/// follow.
 const LOAD: &[u8] = b"\x01load";
 
-/// The loads that other servers have told.
+/// The loads that other servers have reported.
 pub struct ServerLoads {
     node: NodeId,
     transport: Arc<Transport>,
@@ -33,14 +36,15 @@ impl ServerLoads {
         ServerLoads { node, transport, liveness, told: Mutex::default(), total_per_s: AtomicU64::new(0) }
     }
 
-    /// Takes another server's load; false for other messages.
+    /// Records another server's load. Returns false for other messages.
     pub fn hear(&self, body: &[u8]) -> bool {
         let Some((node, per_s)) = decode(body) else { return false };
         self.told.lock().insert(node, (per_s, Instant::now()));
         true
     }
 
-    /// Of all servers together, as told within `recent`.
+    /// Returns the operations per second of the whole cluster. Reports older than `recent` are dropped. The
+    /// total from gossip is used if it is higher.
     pub fn add_up(&self, own_per_s: u64, recent: Duration) -> u64 {
         let mut told = self.told.lock();
         told.retain(|_, (_, at)| at.elapsed() <= recent);
@@ -49,12 +53,12 @@ impl ServerLoads {
         seen.max(self.liveness.by_hearsay(|hearsay| hearsay.load_per_s).unwrap_or(0))
     }
 
-    /// What this server has last added up, without hearsay.
+    /// Returns the last sum that [`Self::add_up`] computed from direct reports, without gossip.
     pub fn total_per_s(&self) -> u64 {
         self.total_per_s.load(Ordering::Relaxed)
     }
 
-    /// Tells every connected server; who misses it is told again in the next window.
+    /// Reports this server's load to every connected server. A lost report is replaced in the next window.
     pub async fn tell(&self, per_s: u64) {
         self.transport.tell_connected(encode(self.node, per_s)).await;
     }
@@ -70,7 +74,7 @@ fn decode(body: &[u8]) -> Option<(NodeId, u64)> {
     Some((NodeId(u64::from_be_bytes(*node)), u64::from_be_bytes(per_s)))
 }
 
-/// The operations of the tablets that this node leads, window by window.
+/// Converts the cumulative operation counts of tablets into rates, one time window at a time.
 pub struct LoadWindows {
     since: Instant,
     counted: BTreeMap<TabletId, (u64, u64)>,
@@ -81,8 +85,8 @@ impl LoadWindows {
         LoadWindows { since: now, counted: BTreeMap::new() }
     }
 
-    /// Once a window is over: the load of each tablet that was led through all of it. `counted` are
-    /// operations since the start, by half.
+    /// If the window is over, starts a new one and returns the load of each tablet that was counted at both
+    /// ends. `counted` returns the cumulative operations for the lower and upper half of each tablet's slots.
     pub fn end(
         &mut self,
         now: Instant,
@@ -135,7 +139,7 @@ mod tests {
         let second = windows.end(begin + 3 * window, window, || counted(&[(0, 250, 71), (2, 9, 9)]));
         let load = TabletLoad { lower_per_s: 10, upper_per_s: 0 };
         assert_eq!(second, Some(BTreeMap::from([(TabletId(0), load)])));
-        // The replica was opened anew and counts from nothing.
+        // The replica was reopened, so its counters restarted at zero.
         let third = windows.end(begin + 4 * window, window, || counted(&[(0, 5, 5)]));
         assert_eq!(third, Some(BTreeMap::from([(TabletId(0), TabletLoad::default())])));
     }

@@ -1,4 +1,4 @@
-//! This node's configuration: its identity, its role, and the parameters in use.
+//! Holds this server's identity, role and current parameters.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use crate::disk::memory;
 
 pub struct LocalNode {
-    /// The configuration at start; all but the dynamic parameters still apply.
+    /// The configuration at the start. Its dynamic parameters may be outdated, so read those from `in_use`.
     config: NodeConfig,
     role: ServerRole,
     in_use: InUse,
@@ -47,17 +47,17 @@ impl LocalNode {
         &self.in_use
     }
 
-    /// Of writes to the tablets that this node leads.
+    /// Returns the latency histogram of writes to the tablets that this server leads.
     pub fn write_latency(&self) -> &Arc<Histogram> {
         &self.write_latency
     }
 
-    /// What all groups of this node take over while they are open.
+    /// Returns the reloadable settings that all groups of this server share.
     pub fn tuning(&self) -> &Arc<Tuning> {
         &self.tuning
     }
 
-    /// The parameters in use now.
+    /// Returns the current parameters, including reloaded ones.
     pub fn parameters(&self) -> Parameters {
         self.in_use.config().parameters.clone()
     }

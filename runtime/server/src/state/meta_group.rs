@@ -1,4 +1,5 @@
-//! The meta group on this server: its state, and how this server proposes commands to it.
+//! Wraps this server's replica of the meta group. It gives access to the meta state, and proposes commands
+//! locally or through the leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,19 +24,20 @@ use super::replica_error::ReplicaError;
 
 /// Pause between two attempts to find the meta group's leader.
 const META_PAUSE: Duration = Duration::from_millis(50);
-/// How long to wait until a change that another node has applied is applied here too, and how often to check.
+/// The longest wait until a forwarded command is also applied on this server.
 const KNOWN_HERE_MAX: Duration = Duration::from_secs(1);
 const APPLIED_POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// Longest time that a forwarded meta command is retried here.
+/// The timeout for proposing a command that another server has forwarded.
 const FORWARDED_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a merge waits for the first connection to a server, which tells what that can read.
+/// The time that a merge waits for the first connection to a server, which reveals that server's wire
+/// version.
 const NEWCOMER_MAX: Duration = Duration::from_secs(1);
 
 pub struct MetaGroup {
     node: NodeId,
     group: Arc<Group>,
     transport: Arc<Transport>,
-    /// The last answer of `own_places`, and the version of its map.
+    /// The cached result of `own_places`, with the version of its ring map.
     own: Mutex<(RingVersion, Arc<[TabletPlace]>)>,
 }
 
@@ -56,7 +58,7 @@ impl MetaGroup {
         })
     }
 
-    /// This node.
+    /// Returns this server's id.
     pub fn node(&self) -> NodeId {
         self.node
     }
@@ -65,8 +67,8 @@ impl MetaGroup {
         &self.group
     }
 
-    /// The time that decides whether a token is valid. It is `None` until this server has heard the clocks of
-    /// a majority of the voters, so that one wrong clock can neither end a token nor prolong it.
+    /// Returns the time that decides whether a token is valid. It is `None` until this server has read the
+    /// clocks of a majority of the voters, so that one wrong clock can neither expire a token nor prolong it.
     pub fn agreed_now_ms(&self) -> Option<u64> {
         let is_agreed = self.group.clock.has_heard_majority(self.node, &self.group.voters());
         (is_agreed || mutant::is_active(Mutant::TokensByOneClock)).then(|| self.group.clock.now_ms())
@@ -80,8 +82,8 @@ impl MetaGroup {
         self.group.machine.meta()
     }
 
-    /// The tablets of which the map gives this node a replica, in its order. They are picked once for each
-    /// map, so that what an idle server looks at does not grow with the ring.
+    /// Returns the tablets that have a replica on this server, in the order of the map. The result is cached
+    /// per map version, so that the work of an idle server does not grow with the ring.
     pub fn own_places(&self, ring: &RingMap) -> Arc<[TabletPlace]> {
         let mut own = self.own.lock();
         if own.0 != ring.version {
@@ -91,7 +93,7 @@ impl MetaGroup {
         own.1.clone()
     }
 
-    /// Whether every server can apply the commands of this wire version.
+    /// Returns whether every server can apply the commands of this wire version.
     pub fn all_speak(&self, version: u8) -> bool {
         self.transport.all_speak(version)
     }
@@ -117,7 +119,7 @@ impl MetaGroup {
             match result {
                 Err(NotProposed::NotLeader(Some(other))) if Some(other) != leader => leader = Some(other),
                 Err(NotProposed::NotLeader(_)) | Err(NotProposed::Unknown) => {
-                    // Every meta command can be retried: repeating one has no effect.
+                    // Meta commands are idempotent, so retrying after an unknown outcome is safe.
                     tokio::time::sleep(META_PAUSE).await;
                     leader = self.group.leader();
                 }
@@ -126,9 +128,8 @@ impl MetaGroup {
         }
     }
 
-    /// Waits until this server has applied a change that another node carried out, so that the caller reads
-    /// its own write here. A server that is partitioned, or has just left, answers after a moment all the
-    /// same.
+    /// Waits until this server has applied the given index, so that the caller can read its own write here.
+    /// Gives up after `KNOWN_HERE_MAX`, because this server may be partitioned or may have just left.
     async fn wait_until_known_here(&self, applied: u64) {
         let is_known = || self.applied_index() >= applied;
         let until = Instant::now() + KNOWN_HERE_MAX;
@@ -160,8 +161,9 @@ impl MetaGroup {
         }
     }
 
-    /// The placement of the next merge. `None` where that is so cheap that every server computes it, which
-    /// keeps the way back to earlier releases open.
+    /// Computes the placement of the next merge on the leader. Returns `None` if every server should compute
+    /// it instead. That is the case when a server cannot read plans, and in a small ring, where it is cheap
+    /// and keeps a downgrade possible.
     async fn plan(&self) -> Option<MergePlan> {
         let state = self.state();
         let ring = state.ring().filter(|ring| is_large_map(ring))?;
@@ -175,7 +177,7 @@ impl MetaGroup {
         can_all_read.then(|| dkc_platform::blocking::in_place(|| MergePlan::of(ring)))
     }
 
-    /// The same if that node leads it.
+    /// Forwards a meta command to `node`, which proposes it if it leads the meta group.
     pub async fn propose_at(
         &self,
         node: NodeId,

@@ -1,5 +1,5 @@
-//! What a server knows and holds while it runs: itself, the ring, its peers and its replicas. `drivers` act
-//! on it.
+//! Holds the in-memory state of a running server: its configuration, the ring map, its peers and its
+//! replicas. The loops in [`crate::drivers`] act on this state.
 
 pub mod gossip;
 pub mod known_ring;

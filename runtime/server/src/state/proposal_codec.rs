@@ -5,8 +5,11 @@ use dkc_base::ids::NodeId;
 use dkc_cluster::meta::MetaReply;
 use dkc_raft::NotProposed;
 
-/// The answer to a forwarded meta command: `0`, an index by which it was applied, and the reply; `1` and the
-/// leader (0 = unknown); or `2`, unknown.
+/// Encodes the reply to a forwarded meta command. The first byte selects the form:
+///
+/// - `0`: an index at which the command had been applied, and the meta group's reply.
+/// - `1`: the id of the leader, or 0 if it is unknown.
+/// - `2`: nothing follows, and the outcome is unknown.
 pub fn encode_proposed(result: &Result<(MetaReply, u64), NotProposed>) -> Bytes {
     let mut out = Vec::new();
     match result {
@@ -24,7 +27,7 @@ pub fn encode_proposed(result: &Result<(MetaReply, u64), NotProposed>) -> Bytes 
     out.into()
 }
 
-/// An invalid reply is an unknown outcome.
+/// Decodes the reply. An invalid reply counts as an unknown outcome.
 pub fn decode_proposed(body: &[u8]) -> Result<(MetaReply, u64), NotProposed> {
     match body.split_first() {
         Some((0, rest)) => {

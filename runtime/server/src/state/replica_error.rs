@@ -1,4 +1,4 @@
-//! Why a replica, of a tablet or of the meta group, cannot be opened or dropped.
+//! Defines the errors of opening or dropping a replica.
 
 use dkc_raft::GroupError;
 use dkc_raft::election::vote_floor::VoteFloorError;
@@ -18,7 +18,7 @@ pub enum ReplicaError {
 }
 
 impl ReplicaError {
-    /// As `StorageError::is_damage`.
+    /// Returns whether the data on disk is corrupt, so that retrying cannot help.
     pub fn is_damage(&self) -> bool {
         match self {
             ReplicaError::Machine(MachineError::Storage(error)) | ReplicaError::Storage(error) => {

@@ -1,6 +1,7 @@
-//! The replicas that this server holds, open as Raft groups: the meta group's and those of tablets.
+//! Opens, looks up and drops the replicas of this server. Each open replica is a Raft group, of a tablet or
+//! of the meta group.
 //!
-//! *Invariant (D4):* the vote floor of a dropped log is kept (`raft::vote_floor`).
+//! *Invariant (D4):* dropping a replica keeps its vote floor (`election/vote_floor.rs` in `dkc-raft`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,7 +32,7 @@ impl Replicas {
         Replicas { context, log, store, meta, tablets: RwLock::default() }
     }
 
-    /// The node that holds them.
+    /// Returns this server's id.
     pub fn node(&self) -> NodeId {
         self.context.node
     }
@@ -43,7 +44,7 @@ impl Replicas {
         self.tablets.read().get(&id).cloned()
     }
 
-    /// The tablet groups that are open here.
+    /// Returns the open tablet groups, without the meta group.
     pub fn tablets(&self) -> Vec<Arc<Group>> {
         self.tablets.read().values().cloned().collect()
     }
@@ -54,7 +55,7 @@ impl Replicas {
         groups
     }
 
-    /// The tablets that have a state on this disk.
+    /// Returns the tablets that have state on this disk.
     pub fn on_disk(&self) -> BTreeSet<TabletId> {
         self.store.tablets().into_iter().collect()
     }
@@ -63,12 +64,12 @@ impl Replicas {
         self.store.has_tablet(tablet)
     }
 
-    /// Opens the replica of a tablet with its state on this disk, if any.
+    /// Opens the replica of a tablet. It starts empty if this disk has no state for it.
     pub async fn open(&self, tablet: TabletId, bounds: TabletBounds) -> Result<(), ReplicaError> {
         let id = tablet.group();
         let vote_floor = self.vote_floor(tablet)?;
         if vote_floor.is_some() && !self.is_on_disk(tablet) {
-            // This node stopped while it dropped an earlier replica.
+            // This server may have stopped while it was dropping an earlier replica, so finish that first.
             self.drop_log(tablet).await?;
         }
         let store = self.store.tablet(tablet)?;
@@ -79,20 +80,21 @@ impl Replicas {
         Ok(())
     }
 
-    /// About how many bytes the records of all tablets here have.
+    /// Returns the approximate size of the records in all open tablets.
     pub fn live_bytes(&self) -> u64 {
         self.tablets().iter().map(|group| group.machine.size_bytes()).sum()
     }
 
-    /// Signals each tablet that a split has begun on this node.
+    /// Returns a receiver that changes whenever a split creates a child tablet on this server.
     pub fn births(&self) -> watch::Receiver<u64> {
         self.store.births()
     }
 
-    /// Whether this node will hold the slot's tablet by a split of one that it holds now: it must not begin
-    /// that tablet empty. A replica that waits for its first snapshot splits nothing: no merge runs while a
-    /// tablet is being split, so the snapshot is of a state behind it, or the split names voters without this
-    /// node.
+    /// Returns whether a split of a local replica will create `tablet`. In that case, the caller must not
+    /// open it empty.
+    ///
+    /// A replica that still waits for its first snapshot will not apply the split. No merge runs during a
+    /// split, so either its snapshot is from after the split, or this server is not among the split's voters.
     pub fn awaits_split(&self, tablet: TabletId, first_slot: SlotId) -> bool {
         let covers = |group: &Arc<Group>| {
             group.id != tablet.group()
@@ -103,9 +105,10 @@ impl Replicas {
         is_covered || self.store.is_being_born(tablet)
     }
 
-    /// Whether the parent's state here is one after the split. A replica that came by it in a snapshot never
-    /// applies the split itself; it takes part in the new tablet empty, or the tablet may lack the vote that
-    /// it needs for its first leader.
+    /// Returns whether the local state of `parent` is from after the split.
+    ///
+    /// A replica that received this state in a snapshot never applies the split itself. It must join the
+    /// child with empty state, because the child may need its vote to elect a first leader.
     pub fn is_past_split(&self, parent: TabletId, first_slot: SlotId) -> bool {
         let slots = self.get(parent.group()).and_then(|parent| parent.machine.slots());
         slots.is_some_and(|slots| !slots.contains(&first_slot))
@@ -129,7 +132,7 @@ impl Replicas {
         Ok(())
     }
 
-    /// The vote floor of an earlier replica of the tablet that this node dropped.
+    /// Returns the vote floor of an earlier replica of the tablet that this server dropped.
     fn vote_floor(&self, tablet: TabletId) -> Result<Option<VoteFloor>, VoteFloorError> {
         self.store.vote_floor(tablet).map(|bytes| VoteFloor::decode(&bytes)).transpose()
     }
