@@ -1,6 +1,8 @@
-//! The connecting side. Many requests are in flight at once, distinguished by their id; a reply goes to its
-//! `Receive` on the reader's task, without a task or a timer per request. A silent peer is detected within
-//! `SILENCE_TICKS_MAX` of a request, and every request in flight then fails.
+//! Implements the connecting side of a connection, which sends requests and receives replies.
+//!
+//! Many requests can be in flight at once, each with its own id. The reader task passes a reply directly to
+//! the request's [`Receive`], so a request needs no task or timer of its own. If the peer sends nothing for
+//! `SILENCE_TICKS_MAX` ticks, the connection closes and all requests in flight fail.
 //!
 //! *Invariant:* every receiver is called exactly once.
 
@@ -27,38 +29,41 @@ use crate::target::Target;
 use crate::tls::{Alpn, Tls, TlsError};
 use crate::{NetError, connection, stream};
 
-/// Timeout of connect, handshake and Hello together.
+/// The combined timeout for the TCP connect, the TLS handshake and the Hello exchange.
 pub const CONNECT_MAX: Duration = Duration::from_secs(3);
-/// Requests in flight on one connection; far above the sum of the callers' bounds.
+/// The maximum number of requests in flight on one connection. It is far above the sum of the callers' own
+/// limits.
 pub const PENDING_MAX: usize = 65_536;
-/// Interval of checks for silence and deadlines, which is the precision of deadlines.
+/// The interval at which silence and deadlines are checked. Deadlines are only this precise.
 const TICK: Duration = Duration::from_millis(250);
-/// Ticks without a frame after which a Ping is sent.
+/// The number of silent ticks after which the client sends a Ping.
 const QUIET_TICKS_BEFORE_PING: u32 = 2;
-/// Ticks without a frame after which another way is tried, if there is one: a Ping was not answered within a
-/// tick.
+/// The number of silent ticks after which [`Client::is_silent`] becomes true, so that callers try another
+/// route. At this point a Ping has been unanswered for one tick.
 const SILENT_TICKS: u32 = 3;
-/// Ticks without a frame after which the peer counts as dead: 1.75 s.
+/// The number of silent ticks after which the peer counts as dead (1.75 s).
 const SILENCE_TICKS_MAX: u32 = 7;
-/// How long a connection that another one replaces stays for what is in flight.
+/// How long a replaced connection stays open for its requests in flight.
 const REPLACED_MAX: Duration = Duration::from_secs(10);
-/// Ticks between two looks at what the kernel counts.
+/// The number of ticks between two readings of the kernel's packet counters.
 const PACKETS_TICKS: u32 = 4;
 
-/// The half of an id that is a slot's number.
+/// The bits of a request id that hold the slot number.
 const SLOT_MASK: u64 = 0xffff_ffff;
 
 /// Receives the reply to one request. Runs on the task that reads the connection, so it must not block.
 pub trait Receive: Send {
     fn receive(self: Box<Self>, answer: Result<Frame, NetError>);
 
-    /// Lets the request wait beyond its timeout while the server confirms that it leads (`progress`).
+    /// Returns how long the request may outlive its timeout while the server confirms that it still leads.
+    /// With `None`, the timeout is never extended. See `progress.rs`.
     fn extension_limits(&self) -> Option<ExtensionLimits> {
         None
     }
 
-    /// Called just before `receive` gets a timeout. `is_leading` says that the server has recently confirmed
-    /// that it leads. May return another receiver, which waits for the late reply until the given time.
+    /// Called just before `receive` gets a timeout. `is_leading` is true if the server has recently confirmed
+    /// that it leads. The method may return another receiver, which waits for the late reply until the given
+    /// time.
     fn timed_out(&mut self, _is_leading: bool) -> Option<(Box<dyn Receive>, Instant)> {
         None
     }
@@ -71,26 +76,27 @@ impl Receive for oneshot::Sender<Result<Frame, NetError>> {
     }
 }
 
-/// Receives what a server says without having been asked. Runs on the task that reads the connection, so it
-/// must not block.
+/// Receives the messages that a server pushes without a request. The methods run on the task that reads the
+/// connection, so they must not block.
 pub trait Unrequested: Send + Sync {
-    /// A `Kind::Invalidate`.
+    /// Handles the body of a [`Kind::Invalidate`] frame.
     fn invalidate(&self, body: Bytes);
-    /// The connection has ended: nothing more will be said on it.
+    /// Called when the connection has ended. No further message arrives on it.
     fn ended(&self);
 }
 
+/// A request that waits for its reply.
 struct Waiting {
     receiver: Box<dyn Receive>,
     group: GroupId,
     since: Instant,
     deadline: Instant,
-    /// The server has been asked for its progress because of this request.
+    /// Whether this request has caused a progress query to the server.
     is_queried: bool,
 }
 
-/// Requests in flight, one slot each: the slot's number is the low half of the id, its use count the high
-/// half.
+/// The requests in flight, each in its own slot. The low half of a request id is the slot number. The high
+/// half is the slot's use count, so a stale reply cannot match a newer request.
 #[derive(Default)]
 struct Pending {
     slots: Vec<(u32, Option<Waiting>)>,
@@ -99,7 +105,7 @@ struct Pending {
     confirmations: Confirmations,
 }
 
-/// What one tick finds among the requests in flight.
+/// The result of checking the requests in flight on one tick.
 #[derive(Default)]
 struct Review {
     timed_out: Vec<Waiting>,
@@ -108,7 +114,7 @@ struct Review {
 }
 
 impl Pending {
-    /// Allocates an id; its slot is still empty.
+    /// Allocates a request id. Its slot stays empty until `fill` is called.
     fn reserve(&mut self) -> u64 {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push((0, None));
@@ -139,7 +145,8 @@ impl Pending {
         self.slots.len() - self.free.len()
     }
 
-    /// Removes the requests that have timed out. `may_query`: the server knows `Kind::ProgressQuery`.
+    /// Removes the requests that have timed out, and collects the groups that need a progress query.
+    /// `may_query` is true if the server supports [`Kind::ProgressQuery`].
     fn review(&mut self, now: Instant, may_query: bool) -> Review {
         let mut review = Review::default();
         self.confirmations.remove_expired(now);
@@ -147,7 +154,7 @@ impl Pending {
             let Some(waiting) = entry else { continue };
             let mut keeps_waiting = now < waiting.deadline;
             if may_query && let Some(limits) = waiting.receiver.extension_limits() {
-                // Before a request fails for good, the server gets one tick to confirm.
+                // Before a request fails permanently, the server gets one tick to confirm its leadership.
                 keeps_waiting |= !waiting.is_queried && limits.leading <= now;
                 keeps_waiting |= self.confirmations.extends(waiting.group, limits, now);
                 if keeps_waiting && (waiting.since + TICK <= now || waiting.deadline <= now + TICK) {
@@ -175,7 +182,7 @@ struct Shared {
     peer: Identity,
     hello: Hello,
     address: SocketAddr,
-    /// Nothing has come for a while, not even the answer to a Ping.
+    /// True if nothing has arrived for `SILENT_TICKS` ticks, not even the reply to a Ping.
     is_silent: AtomicBool,
     quality: Arc<Quality>,
     unrequested: OnceLock<Arc<dyn Unrequested>>,
@@ -187,7 +194,8 @@ impl Shared {
     }
 }
 
-/// A connection to one server. Cloned freely; it ends when the last clone is dropped or either side closes.
+/// A connection to one server. Clones share the connection. It ends when the last clone is dropped or either
+/// side closes it.
 #[derive(Clone)]
 pub struct Client {
     shared: Arc<Shared>,
@@ -207,7 +215,7 @@ impl Client {
         Client::connect_measured(tls, alpn, target, hello, Arc::default()).await
     }
 
-    /// The same; `quality` learns how well the server is reached.
+    /// Connects like [`Client::connect`], and records round trips, packet loss and silence in `quality`.
     pub async fn connect_measured(
         tls: &Tls,
         alpn: Alpn,
@@ -219,7 +227,7 @@ impl Client {
         let connecting = connect(tls, alpn, target, hello, (&quality, &is_taken));
         match tokio::time::timeout(CONNECT_MAX, connecting).await {
             Ok(result) => {
-                // A host that refuses a connection has said something.
+                // The attempt ended in time, even if with a refusal, so the server is not hanging.
                 quality.not_connected(false);
                 result
             }
@@ -234,12 +242,14 @@ impl Client {
         }
     }
 
-    /// To be called before the first request; without it, what is said unrequested is ignored.
+    /// Registers the receiver of pushed messages. Call it before the first request. Without a receiver,
+    /// pushed messages are ignored.
     pub fn listen(&self, unrequested: Arc<dyn Unrequested>) {
         let _ = self.shared.unrequested.set(unrequested);
     }
 
-    /// Sends a request and passes the reply to `receiver`, also when it fails at once.
+    /// Sends a request and passes the reply to `receiver`. If sending fails, `receiver` gets the error before
+    /// this method returns.
     pub fn submit<R: Receive + 'static>(
         &self,
         kind: Kind,
@@ -251,7 +261,8 @@ impl Client {
         self.submit_held(kind, group, deadline, receiver, |_, out| body(out));
     }
 
-    /// Like `submit`, for a receiver that holds the body to encode.
+    /// Like [`Client::submit`], but passes the receiver to `body`, for a receiver that owns the data to
+    /// encode.
     pub fn submit_held<R: Receive + 'static>(
         &self,
         kind: Kind,
@@ -267,7 +278,7 @@ impl Client {
             drop(pending);
             return receiver.receive(Err(NetError::not_sent(why)));
         }
-        // The lock is held until the receiver is in its slot, so that no reply can arrive before.
+        // Hold the lock until the receiver is in its slot, so that the reply cannot be dispatched earlier.
         let id = pending.reserve();
         match self.shared.sender.send_with(kind, id, group, |out| body(&receiver, out)) {
             Ok(()) => pending
@@ -294,12 +305,12 @@ impl Client {
         answered.await.unwrap_or_else(|_| Err(NetError::Lost("the connection has ended".into())))
     }
 
-    /// Sends a frame without a reply.
+    /// Sends a frame that expects no reply.
     pub fn notify(&self, kind: Kind, group: GroupId, body: &[u8]) -> Result<(), NetError> {
         self.shared.sender.send(kind, 0, group, body)
     }
 
-    /// Waits while too many bytes are queued. For bulk data: snapshots, large batches.
+    /// Waits until the send queue has room. Call it before sending bulk data, such as snapshots.
     pub async fn ready(&self) {
         self.shared.sender.ready().await;
     }
@@ -308,7 +319,7 @@ impl Client {
         self.shared.sender.closed().is_none()
     }
 
-    /// Keeps the connection until nothing is in flight, for `REPLACED_MAX` at most.
+    /// Keeps the connection open until no request is in flight, but for at most `REPLACED_MAX`.
     pub(super) async fn finish(self) {
         let until = Instant::now() + REPLACED_MAX;
         while self.is_busy() && Instant::now() < until {
@@ -316,19 +327,19 @@ impl Client {
         }
     }
 
-    /// A request is in flight.
+    /// Returns true if a request is in flight.
     pub(super) fn is_busy(&self) -> bool {
         let pending = self.shared.pending();
         !pending.is_over && pending.len() > 0
     }
 
-    /// The peer has not answered a Ping for a moment: it is slow, or the way to it is cut. Long before the
-    /// connection counts as lost.
+    /// Returns true if a Ping is overdue, which means that the peer is slow or unreachable. This happens well
+    /// before the connection counts as lost.
     pub fn is_silent(&self) -> bool {
         self.shared.is_silent.load(Ordering::Relaxed)
     }
 
-    /// Why the connection is closed, when it is.
+    /// Returns the reason why the connection was closed, or `None` while it is open.
     pub fn closed(&self) -> Option<Arc<str>> {
         self.shared.sender.closed()
     }
@@ -341,17 +352,18 @@ impl Client {
         self.shared.peer
     }
 
-    /// The server's Hello.
+    /// Returns the server's Hello.
     pub fn hello(&self) -> &Hello {
         &self.shared.hello
     }
 
-    /// Use it only while writing the body of a frame, so that it changes in the order of the frames.
+    /// Returns the connection's script dictionary. Use it only while writing the body of a frame, so that the
+    /// dictionary changes in the order of the frames.
     pub fn script_sources(&self) -> &ScriptSources {
         self.shared.sender.script_sources()
     }
 
-    /// The wire version of the connection.
+    /// Returns the wire version that was negotiated for this connection.
     pub fn wire_version(&self) -> u8 {
         self.shared.sender.wire_version()
     }
@@ -375,8 +387,8 @@ async fn connect(
     let greeted = exchange_hello(&mut frames, &sender, hello, peer).await;
     if let Some(wanted) = target.node.filter(|wanted| *wanted != peer.node) {
         sender.close("another node was expected");
-        // Another member may have taken over the address. It may know that this node was removed, and after a
-        // long absence no other node may be left to report it.
+        // Another member may have taken over the address. Accept its report that this node was removed,
+        // because after a long absence no other known server may be left to report it.
         return Err(match greeted {
             Err(NetError::Refused(Refusal::Removed)) => NetError::Refused(Refusal::Removed),
             _ => at(format!("node {} answered, expected node {wanted}", peer.node)),
@@ -446,7 +458,8 @@ async fn read_answers(mut frames: FrameReader, shared: Arc<Shared>, packets: str
                 Err(error) => break error,
             },
             _ = tick.tick() => {
-                // After a stall the peer gets its time to answer.
+                // Do not catch up on missed ticks. After a local stall, the peer still gets its full time to
+                // answer.
                 tick.reset_at(grid::next(TICK));
                 if silence.is_excused(&shared) {
                     shared.quality.heard();
@@ -518,17 +531,18 @@ fn expire_overdue(shared: &Shared) {
     }
 }
 
-/// Counts ticks without a received frame.
+/// Counts the ticks during which nothing was received.
 #[derive(Default)]
 struct IdleWatch {
     seen_count: u64,
     ticks: u32,
-    /// Before those.
+    /// The silent ticks that were not counted in `ticks`, because [`Quality::patience`] allowed them.
     excused_ticks: u32,
 }
 
 impl IdleWatch {
-    /// Whether this tick is one of patience, and does not count.
+    /// Returns true if this tick does not count as silence. That is the case while no request is in flight
+    /// and the extra idle time of [`Quality::patience`] has not run out.
     fn is_excused(&mut self, shared: &Shared) -> bool {
         if shared.sender.received_count() != self.seen_count {
             self.excused_ticks = 0;

@@ -1,10 +1,12 @@
-//! One connection that carries frames both ways. Frames queued during a write go out together in the next
-//! one; frames received in one read are delivered as one batch. Pings are answered here and never reach a
-//! caller.
+//! Carries frames in both directions over one stream.
 //!
-//! *Invariant:* frames leave in the order of `send`, and arrive in that order.
-//! *Invariant:* the receiver of a large frame sends keep-alives while it arrives, so that a slow link is not
-//! taken for a dead peer.
+//! Frames that are queued during a write go out together in the next write. Frames that arrive in one read
+//! are delivered as one batch. This module answers Pings itself, so callers never see them.
+//!
+//! *Invariant:* frames leave in the order of the `send` calls, and arrive in that order.
+//!
+//! *Invariant:* while a large frame arrives, its receiver sends keep-alives, so that the sender does not
+//! mistake a slow link for a dead peer.
 
 use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
@@ -31,21 +33,21 @@ use crate::script_sources::ScriptSources;
 use crate::stream::Stream;
 use crate::tls::{Alpn, explain};
 
-/// Above this many queued bytes `ready` waits: enough to keep a link busy, little enough to hold for each of
-/// thousands of connections.
+/// [`Sender::ready`] waits while more bytes than this are queued. The value is large enough to keep a link
+/// busy, and small enough to allow thousands of connections.
 pub const QUEUE_SOFT_MAX_BYTES: usize = 4 * 1024 * 1024;
-/// Above this many queued bytes `send` refuses. Two of the largest frames fit.
+/// [`Sender::send`] fails while more bytes than this are queued. Two frames of the maximum size fit.
 pub const QUEUE_MAX_BYTES: usize = 2 * FRAME_MAX_BYTES;
-/// Above this many queued bytes there is no room for large replies. The rest up to `QUEUE_MAX_BYTES` is
-/// reserved for small ones, which belong to other requests than those that filled the queue.
+/// Large replies have no room while more bytes than this are queued. The rest of `QUEUE_MAX_BYTES` is
+/// reserved for small replies, so that a few large requests cannot make all others fail.
 const QUEUE_LARGE_MAX_BYTES: usize = QUEUE_MAX_BYTES / 2;
-/// Allocated when the read buffer is used up; frames share it without copying.
+/// The number of bytes allocated when the read buffer is used up. Frames share the buffer without copying.
 const READ_BYTES: usize = 64 * 1024;
-/// Minimum space for one read.
+/// The minimum free space in the buffer before a read, in bytes.
 const READ_MIN_BYTES: usize = 8 * 1024;
-/// Interval of keep-alives while a large frame arrives: well below the silence limit.
+/// The interval of keep-alives while a large frame arrives. It is well below the peer's silence limit.
 const SIGN_OF_LIFE_INTERVAL: Duration = Duration::from_millis(500);
-/// Largest buffer reused for the next write.
+/// The capacity in bytes above which a write buffer is freed instead of reused.
 const SPARE_MAX_BYTES: usize = 1024 * 1024;
 
 /// A connection whose peer is authenticated and has sent its Hello.
@@ -59,9 +61,9 @@ pub struct Connection {
 
 struct Queue {
     buffer: BytesMut,
-    /// Bytes that the writer has taken and not written yet.
+    /// The number of bytes that the writer task has taken from `buffer` but not yet written.
     writing_bytes: usize,
-    /// Why the connection is closed; set once.
+    /// The reason why the connection was closed. Only the first reason is kept.
     closed: Option<Arc<str>>,
 }
 
@@ -72,12 +74,12 @@ struct Shared {
     work: Notify,
     /// Wakes senders that wait for room.
     room: Notify,
-    /// Held by a sender of more than one batch of replies; one at a time.
+    /// Serialises the senders that produce more than one batch of replies.
     bulk: Arc<tokio::sync::Mutex<()>>,
     /// Wakes the reader when this side closes the connection.
     reader: AtomicWaker,
     received_count: AtomicU64,
-    /// Negotiated in the handshake; in every frame.
+    /// The wire version that was negotiated in the handshake. Every frame carries it.
     wire: u8,
     script_sources: ScriptSources,
 }
@@ -99,14 +101,14 @@ impl Shared {
     }
 }
 
-/// The sending side. Cloned freely; the connection lasts until `close` or until the peer closes it.
+/// The sending half of a connection. Clones share the connection. Dropping a `Sender` does not close it.
 #[derive(Clone)]
 pub struct Sender {
     shared: Arc<Shared>,
 }
 
 impl Sender {
-    /// Queues one frame, its body written by `body` straight into the outgoing buffer. Never waits.
+    /// Queues one frame without waiting. `body` writes the frame's body directly into the outgoing buffer.
     pub fn send_with(
         &self,
         kind: Kind,
@@ -135,8 +137,8 @@ impl Sender {
         self.send_with(kind, id, group, |out| out.extend_from_slice(body))
     }
 
-    /// Waits until there is room in the queue (or the connection is closed). A server calls this before it
-    /// takes the next batch of requests, so that a peer that does not read its answers is not served further.
+    /// Waits until the queue has room or the connection is closed. A server calls this before it takes the
+    /// next batch of requests, so that it stops serving a peer that does not read its replies.
     pub async fn ready(&self) {
         loop {
             let room = self.shared.room.notified();
@@ -151,57 +153,56 @@ impl Sender {
         }
     }
 
-    /// Waits for its turn among bulk senders, and for room in the queue.
+    /// Waits until no other bulk sender is active on this connection and the queue has room.
     pub async fn turn_of_bulk(&self) -> TurnOfBulk {
         let turn = self.shared.bulk.clone().lock_owned().await;
         self.ready().await;
         TurnOfBulk { _turn: turn }
     }
 
-    /// False while the queue only has room for small frames.
+    /// Returns false while the queue has room only for small frames.
     pub fn has_room_for_large(&self) -> bool {
         let queue = self.shared.queue();
         queue.buffer.len() + queue.writing_bytes <= QUEUE_LARGE_MAX_BYTES
     }
 
-    /// Another one for each connection of this process.
+    /// Returns a number that is unique among the connections of this process.
     pub fn number(&self) -> u64 {
         self.shared.number
     }
 
-    /// What is queued is still written, then both directions end.
+    /// Closes the connection in both directions. Frames that are already queued are still written.
     pub fn close(&self, why: &str) {
         self.shared.close(why);
     }
 
-    /// Why the connection is closed, when it is.
+    /// Returns the reason why the connection was closed, or `None` while it is open.
     pub fn closed(&self) -> Option<Arc<str>> {
         self.shared.queue().closed.clone()
     }
 
-    /// The wire version that both sides speak here. Who writes or reads bodies of more than one version asks
-    /// for it.
+    /// Returns the negotiated wire version. Callers need it for bodies whose encoding depends on the version.
     pub fn wire_version(&self) -> u8 {
         self.shared.wire
     }
 
-    /// The scripts that have been sent on this connection.
+    /// Returns the dictionary of the scripts that this connection has carried.
     pub fn script_sources(&self) -> &ScriptSources {
         &self.shared.script_sources
     }
 
-    /// Non-empty reads so far, to detect a silent peer.
+    /// Returns the number of non-empty reads so far. A count that stops growing indicates a silent peer.
     pub fn received_count(&self) -> u64 {
         self.shared.received_count.load(Ordering::Relaxed)
     }
 }
 
-/// Other bulk senders wait until it is dropped.
+/// The exclusive right to send bulk data on a connection. Other bulk senders wait until it is dropped.
 pub struct TurnOfBulk {
     _turn: tokio::sync::OwnedMutexGuard<()>,
 }
 
-/// Appends one frame, or nothing if it exceeds the peer's limit.
+/// Appends one frame to `out`. If the frame exceeds the size limit, returns an error and appends nothing.
 fn append(
     wire: u8,
     out: &mut BytesMut,
@@ -220,7 +221,7 @@ fn append(
     Ok(())
 }
 
-/// The receiving side.
+/// The receiving half of a connection. Dropping it closes the connection.
 pub struct FrameReader {
     read: ReadHalf<Stream>,
     buffer: BytesMut,
@@ -237,8 +238,8 @@ impl Drop for FrameReader {
 }
 
 impl FrameReader {
-    /// All frames that one read completed, at least one. An error is the end of the connection; it says why.
-    /// May be dropped while waiting without losing anything.
+    /// Waits for at least one frame and returns all complete frames. An error means that the connection has
+    /// ended, and contains the reason. The future is cancel safe.
     pub async fn next_batch(&mut self) -> Result<Vec<Frame>, NetError> {
         loop {
             let frames = self.decode().map_err(|error| self.end(error.to_string()))?;
@@ -250,18 +251,19 @@ impl FrameReader {
         }
     }
 
-    /// The peer's own pings wait behind the frame that it sends.
+    /// Sends a keep-alive if a frame has been arriving for a while. The peer cannot get one by pinging,
+    /// because its Pings are queued behind that frame.
     fn tell_of_large_frame(&mut self) {
         if self.buffer.is_empty() {
             self.told_at = Instant::now();
         } else if self.told_at.elapsed() >= SIGN_OF_LIFE_INTERVAL {
             self.told_at = Instant::now();
-            // A failed send shows at the next read.
+            // A failed send is noticed at the next read.
             let _ = self.sender.send(Kind::Pong, 0, GroupId::META, &[]);
         }
     }
 
-    /// Exactly one frame, for the exchange of Hello; further ones stay in the buffer.
+    /// Reads exactly one frame, for the Hello exchange or enrolment. Further frames stay in the buffer.
     pub(crate) async fn next_frame(&mut self) -> Result<Frame, HelloError> {
         loop {
             if let Some(frame) = self.decoder.decode(&mut self.buffer)? {
@@ -271,7 +273,7 @@ impl FrameReader {
         }
     }
 
-    /// After Hello: accepts large frames from now on.
+    /// Raises the frame size limit to its full value. Call it only once the peer is trusted.
     pub(crate) fn allow_large_frames(&mut self) {
         self.decoder.set_max(FRAME_MAX_BYTES);
     }
@@ -280,7 +282,7 @@ impl FrameReader {
         let mut frames = Vec::new();
         while let Some(frame) = self.decoder.decode(&mut self.buffer)? {
             match frame.kind {
-                // A failed send shows at the next read.
+                // A failed send is noticed at the next read.
                 Kind::Ping => drop(self.sender.send(Kind::Pong, frame.id, frame.group, &[])),
                 Kind::Pong => {}
                 _ => frames.push(frame),
@@ -310,7 +312,8 @@ impl FrameReader {
         if let Some(why) = self.sender.closed() {
             return Poll::Ready(Err(std::io::Error::other(why.to_string())));
         }
-        // From its beginning again, unless a frame is still in use: pings alone would touch all its pages.
+        // Reuse the buffer from its start, unless a frame still refers to it. Otherwise Pings alone would
+        // eventually touch all its pages.
         if self.buffer.is_empty() {
             let _ = self.buffer.try_reclaim(READ_BYTES);
         }
@@ -324,7 +327,8 @@ impl FrameReader {
     }
 }
 
-/// Errors before Hello is accepted. A version mismatch is one of its own, because it is answered.
+/// An error before the Hello is accepted. Frame errors are separate, because the listener answers a version
+/// mismatch with a specific refusal.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HelloError {
     #[error(transparent)]
@@ -333,7 +337,7 @@ pub(crate) enum HelloError {
     Net(#[from] NetError),
 }
 
-/// Starts the writer of a stream whose handshake is done.
+/// Splits a stream that has completed its handshake into two halves, and starts the writer task.
 pub(crate) fn open(stream: Stream, wire: u8) -> (FrameReader, Sender) {
     static NEXT_NUMBER: AtomicU64 = AtomicU64::new(0);
     let (read, write) = tokio::io::split(stream);
@@ -359,7 +363,7 @@ async fn write_all_queued(mut write: WriteHalf<Stream>, shared: Arc<Shared>) {
     let mut taken = BytesMut::new();
     loop {
         shared.work.notified().await;
-        // Other ready tasks get to queue their frames too, so that they share one write.
+        // Let other ready tasks queue their frames too, so that all frames share one write.
         tokio::task::yield_now().await;
         let is_closed = take_queued(&shared, &mut taken);
         if let Err(error) = write_taken(&mut write, &taken).await {
@@ -376,7 +380,7 @@ async fn write_all_queued(mut write: WriteHalf<Stream>, shared: Arc<Shared>) {
     }
 }
 
-/// Takes everything queued; true if the connection is closed and nothing remains.
+/// Moves all queued bytes into `taken`. Returns true if the connection is closed, so no more can follow.
 fn take_queued(shared: &Shared, taken: &mut BytesMut) -> bool {
     if taken.capacity() > SPARE_MAX_BYTES {
         *taken = BytesMut::new();

@@ -1,8 +1,10 @@
-//! Connection slots for authenticated peers. Each node has a limit; slaves leave slots to
-//! servers, and one host leaves slots to others.
+//! Limits the connections of authenticated peers.
 //!
-//! *Invariant:* however many connections slaves open, a member gets a slot; a node that opens too many evicts
-//! its own oldest.
+//! Each node has its own limit. Slaves together cannot use all slots, and the slaves of one host can use only
+//! half of the slots for slaves.
+//!
+//! *Invariant:* a member gets a slot however many connections slaves open. A node that opens too many
+//! connections evicts its own oldest connection.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -17,9 +19,11 @@ use crate::connection::Sender;
 use crate::identity::{Identity, NodeRole, Peer};
 use crate::tls::Alpn;
 
-/// Connections per node and purpose. It needs one; dead ones may not be detected yet.
+/// The maximum number of connections per node and ALPN protocol. A node needs only one, but its dead
+/// connections may not have been detected yet.
 pub(super) const CONNECTIONS_PER_IDENTITY_MAX: usize = 8;
-/// Of `connections_max` a quarter, at most this many, is kept for servers.
+/// The maximum number of slots reserved for servers. The reserve is a quarter of `connections_max`, up to
+/// this number.
 pub(super) const CONNECTIONS_RESERVED_MAX: u32 = 256;
 
 /// All admitted connections of a listener.
@@ -27,9 +31,9 @@ pub(super) const CONNECTIONS_RESERVED_MAX: u32 = 256;
 pub(super) struct Places(Arc<Inner>);
 
 struct Inner {
-    /// Can change at run time; a new value applies to later connections.
+    /// The connection limit. It can change at run time, and a new value applies to later connections.
     connections_max: Arc<AtomicU32>,
-    /// Shared with the status report.
+    /// The number of open connections, shared with the status report.
     count: Arc<AtomicU32>,
     taken: Mutex<Occupancy>,
 }
@@ -42,22 +46,22 @@ struct Occupancy {
     by_identity: HashMap<(Identity, Alpn), Vec<Taker>>,
 }
 
-/// The slaves that are connected to a listener; stays valid while it serves.
+/// A live view of the slaves that are connected to a listener.
 pub struct ConnectedSlaves(pub(super) Places);
 
 impl ConnectedSlaves {
-    /// Where each is connected from.
+    /// Returns the source address of each slave's newest connection.
     pub fn sources(&self) -> BTreeMap<NodeUuid, IpAddr> {
         self.0.slaves(|taker| taker.source)
     }
 
-    /// When the certificate of each ends, in seconds since the Unix epoch: the one that it has shown, or a
-    /// newer one that it got here.
+    /// Returns when each slave's certificate expires, in seconds since the Unix epoch. This is the
+    /// certificate from the handshake, or a newer one that this server has signed since.
     pub fn certificates_until_s(&self) -> BTreeMap<NodeUuid, i64> {
         self.0.slaves(|taker| taker.until_s)
     }
 
-    /// A connected slave has got a certificate that ends then.
+    /// Records that a connected slave has received a certificate that expires at `until_s`.
     pub fn renewed(&self, slave: NodeUuid, until_s: i64) {
         let mut taken = self.0.taken();
         let of_it = taken.by_identity.iter_mut().filter(|((peer, _), _)| peer.node == slave);
@@ -65,7 +69,7 @@ impl ConnectedSlaves {
     }
 }
 
-/// Who has a slot.
+/// A connection that occupies a slot.
 struct Taker {
     number: u64,
     sender: Sender,
@@ -87,19 +91,19 @@ impl Places {
         self.0.connections_max.clone()
     }
 
-    /// Something of the newest connection of each slave.
+    /// Maps each slave to a property of its newest connection.
     fn slaves<T>(&self, told: impl Fn(&Taker) -> T) -> BTreeMap<NodeUuid, T> {
         let taken = self.taken();
         let slaves = taken.by_identity.iter().filter(|((peer, _), _)| peer.role == NodeRole::Slave);
         slaves.filter_map(|((peer, _), takers)| Some((peer.node, told(takers.last()?)))).collect()
     }
 
-    /// The share of all slots that slaves may use together.
+    /// Returns how many of `all` slots the slaves may use together.
     fn slaves_max(all: u32) -> u32 {
         all - (all / 4).min(CONNECTIONS_RESERVED_MAX)
     }
 
-    /// A slot for an admitted connection, or why there is none.
+    /// Takes a slot for a new connection, or returns the refusal to send to the peer.
     pub fn take(
         &self,
         peer: &Peer,
@@ -146,7 +150,7 @@ impl Places {
     }
 }
 
-/// One slot, released on drop.
+/// One connection slot. Dropping it releases the slot.
 pub(super) struct ConnectionPlace {
     number: u64,
     peer: Identity,

@@ -1,10 +1,12 @@
-//! A peer without a certificate that speaks HTTP/1.1: it may fetch one file, which the node names by a path
-//! that cannot be guessed. A bare machine has `curl` or `openssl` and nothing of ours; this is how it gets
-//! the program.
+//! Serves the dkc executable over HTTP/1.1 to a peer without a certificate.
 //!
-//! *Invariant:* until its path has been read, such a peer has a handshake slot like any stranger; afterwards
-//! it is one of `DOWNLOADS_MAX` and ends within `DOWNLOAD_MAX`.
-//! *Invariant:* nothing of it reaches a caller but a path, and no answer has more than the file.
+//! A new machine has only `curl` or `openssl`, so this is how it gets the program. The peer can fetch one
+//! file, under a path that cannot be guessed.
+//!
+//! *Invariant:* until its path has been read, the peer occupies a handshake slot like any unauthenticated
+//! peer. After that it counts towards `DOWNLOADS_MAX` and is disconnected after at most `DOWNLOAD_MAX`.
+//!
+//! *Invariant:* only the path of the request reaches a caller, and a response reveals nothing but the file.
 
 use std::fs::File;
 use std::sync::Arc;
@@ -16,13 +18,13 @@ use tokio::sync::Semaphore;
 use crate::http::{HeadError, RequestHead};
 use crate::tls::TlsError;
 
-/// Downloads at once; whoever comes later is told to try again.
+/// The maximum number of concurrent downloads. Further peers get status 503 and should retry.
 const DOWNLOADS_MAX: usize = 4;
-/// Longest download.
+/// The timeout of one download.
 const DOWNLOAD_MAX: Duration = Duration::from_secs(300);
-/// Longest head of a request. What `curl` sends has less than 200 bytes.
+/// The maximum size of a request head. `curl` sends fewer than 200 bytes.
 const HEAD_MAX_BYTES: usize = 2048;
-/// Seconds after which a refused peer should try again.
+/// The `Retry-After` value of a 503 response, in seconds.
 const TRY_AGAIN_S: u32 = 2;
 
 /// A file to send.
@@ -31,7 +33,7 @@ pub struct Download {
     pub bytes: u64,
 }
 
-/// The turns of those who download.
+/// Limits the number of concurrent downloads of a listener.
 #[derive(Clone)]
 pub(super) struct Downloads(Arc<Semaphore>);
 
@@ -42,7 +44,8 @@ impl Default for Downloads {
 }
 
 impl Downloads {
-    /// Sends what a path names, or why not.
+    /// Sends the file that `download` yields. Responds with 404 if there is none, and with 503 if too many
+    /// downloads are running.
     pub async fn serve(
         &self,
         mut stream: impl AsyncWrite + Unpin,
@@ -79,7 +82,7 @@ async fn send(stream: &mut (impl AsyncWrite + Unpin), download: Download) -> std
     stream.shutdown().await
 }
 
-/// Reads a request up to the end of its head: the path that it asks for.
+/// Reads the head of a GET request and returns the requested path.
 pub(super) async fn read_path(stream: &mut (impl AsyncRead + Unpin)) -> Result<String, TlsError> {
     let failed = |why: &str| TlsError::Handshake(format!("newcomer: {why}"));
     match RequestHead::read(stream, HEAD_MAX_BYTES).await {

@@ -1,8 +1,10 @@
-//! The side that enrols: it knows a token and nothing else. It learns the cluster's CAs, compares them with
-//! the digest in the token, and shows the secret only to a server whose chain leads to one of them.
+//! Implements the client side of enrolment, for a machine that has only a join token.
 //!
-//! *Invariant:* the secret is sent after the chain, the cluster and the role of the server have been checked,
-//! never before.
+//! The client receives the cluster's CA certificates from the server and compares them with the digests in
+//! the token. It sends the token's secret only if the server's certificate chain leads to a matching CA. The
+//! server side is in `newcomer.rs`.
+//!
+//! *Invariant:* the secret is sent only after the server's chain, cluster and role have been checked.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +24,7 @@ use crate::identity::{NodeRole, Peer};
 use crate::tls::explain;
 use crate::{connection, tls};
 
-/// Timeout of everything with one server: it has a log entry to commit.
+/// The timeout of the whole exchange with one server. It includes the commit of a log entry.
 const ENROL_MAX: Duration = Duration::from_secs(8);
 
 #[derive(Debug, thiserror::Error)]
@@ -42,20 +44,20 @@ pub enum EnrolError {
 }
 
 impl EnrolError {
-    /// Trying again would not help.
+    /// Returns true if a retry would not help.
     pub fn is_final(&self) -> bool {
         matches!(self, EnrolError::OtherCluster { .. } | EnrolError::Refused { .. })
     }
 }
 
-/// What a newcomer gets: the CAs in PEM, and the rest.
+/// The result of a successful enrolment: the cluster's CA certificates in PEM, and the server's reply.
 #[derive(Debug)]
 pub struct Enrolled {
     pub anchors_pem: Vec<u8>,
     pub enrolment: Enrolment,
 }
 
-/// Enrols the key of a signing request (DER) at one server.
+/// Asks one server for a slave certificate. `request` is a certificate signing request in DER.
 pub async fn enrol(token: &JoinToken, address: &NodeAddress, request: &[u8]) -> Result<Enrolled, EnrolError> {
     let enrolling = enrol_at(token, address, request);
     tokio::time::timeout(ENROL_MAX, enrolling).await.unwrap_or_else(|_| {
@@ -104,14 +106,15 @@ async fn next(frames: &mut FrameReader, wanted: Kind) -> Result<Frame, String> {
     if frame.kind == wanted { Ok(frame) } else { Err(format!("unexpected reply: {:?}", frame.kind)) }
 }
 
-/// Why a server is not one of the token's cluster.
+/// The reason why a server is not accepted as a member of the token's cluster.
 enum NotTheirs {
     Other(String),
-    /// As far as can be told at this time.
+    /// The chain is expired or not yet valid by the local clock, which may be wrong.
     Clock(String),
 }
 
-/// The token pins one of the CAs; the server's chain must lead to one that is pinned.
+/// Checks that the chain leads to a CA that the token pins, and that it identifies a server of the token's
+/// cluster.
 fn check_server(
     token: &JoinToken,
     anchors_pem: &[u8],
@@ -147,8 +150,9 @@ fn client_config() -> Result<Arc<ClientConfig>, rustls::Error> {
     Ok(Arc::new(config))
 }
 
-/// Takes any chain, because the CA is only known once the server has sent it: `check_server` checks it before
-/// anything is sent. That the server has the key of the chain is checked here.
+/// A verifier that accepts any chain, because the CA is unknown until the server has sent it. `check_server`
+/// verifies the chain before any frame is sent. This verifier still checks that the server has the private
+/// key.
 #[derive(Debug)]
 struct CheckedLater;
 

@@ -1,6 +1,8 @@
-//! Handshake slots for peers that are not authenticated yet: only their source address is known. None is
-//! refused: when the slots are used up, a new peer evicts the oldest handshake of the source with the most.
-//! The same for applications that have not shown their password.
+//! Limits the concurrent handshakes of unauthenticated peers, of which only the source address is known.
+//!
+//! A new peer is never refused. If all slots are in use, it evicts the oldest handshake of the source address
+//! that has the most handshakes. A slave uses the same mechanism for applications that have not yet sent
+//! their password.
 //!
 //! *Invariant:* other sources never evict a handshake from a member's source address, and never use the slots
 //! reserved for members.
@@ -16,22 +18,22 @@ use tokio::sync::oneshot;
 
 use crate::stream;
 
-/// Concurrent handshakes.
+/// The maximum number of concurrent handshakes on the node port.
 pub(super) const HANDSHAKES_MAX: usize = 256;
-/// Of these, reserved for member sources: some dozen servers may reconnect at the same time.
+/// The number of slots reserved for members' addresses. Several dozen servers may reconnect at once.
 pub(super) const HANDSHAKES_RESERVED: usize = 64;
-/// Concurrent handshakes from one source. A valid one takes milliseconds.
+/// The maximum number of concurrent handshakes from one address. A valid handshake takes milliseconds.
 pub(super) const HANDSHAKES_PER_SOURCE_MAX: usize = 32;
-/// Of the port between nodes.
+/// The limits of the node port.
 const OF_NODES: Limits =
     Limits { all: HANDSHAKES_MAX, reserved: HANDSHAKES_RESERVED, per_source: HANDSHAKES_PER_SOURCE_MAX };
-/// Most member sources remembered; far more than members can have.
+/// The maximum number of member addresses that are remembered. It is far more than a cluster has.
 const MEMBER_SOURCES_MAX: usize = 4096;
-/// Timeout of a name lookup, which is retried later.
+/// The timeout of a name lookup. The caller retries later.
 const RESOLVE_MAX: Duration = Duration::from_secs(5);
 
-/// Source addresses of members: learned from their certificates as they connect, and from their names in the
-/// ring map.
+/// The source addresses of members. An address is added when a peer presents a server certificate from it, or
+/// when a host name in the ring map resolves to it.
 #[derive(Clone, Default)]
 pub struct MemberSources(Arc<RwLock<HashSet<IpAddr>>>);
 
@@ -54,11 +56,11 @@ impl MemberSources {
     }
 }
 
-/// How many may be under way.
+/// The limits on concurrent handshakes.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
     pub all: usize,
-    /// Of these, for members only.
+    /// The number of slots within `all` that only members may use.
     pub reserved: usize,
     pub per_source: usize,
 }
@@ -70,7 +72,7 @@ pub struct Handshakes(Arc<Mutex<UnderWay>>);
 #[derive(Default)]
 struct UnderWay {
     next: u64,
-    /// In starting order.
+    /// The handshakes by their numbers, which increase in starting order.
     all: BTreeMap<u64, Begun>,
 }
 
@@ -81,12 +83,13 @@ struct Begun {
 }
 
 impl Handshakes {
-    /// A slot for a new node, if necessary by evicting another.
+    /// Takes a slot for a handshake on the node port, and evicts another handshake if necessary.
     pub(super) fn begin(&self, source: IpAddr, is_member: bool) -> (HandshakePlace, Eviction) {
         self.begin_within(OF_NODES, source, is_member)
     }
 
-    /// The same for an unauthenticated peer, of whom there are so many at most.
+    /// Takes a slot for an application that has not authenticated yet. At most `max` of them hold a slot, so
+    /// another one may be evicted.
     pub fn begin_stranger(&self, source: IpAddr, max: usize) -> (HandshakePlace, Eviction) {
         self.begin_within(Limits { all: max, reserved: 0, per_source: max }, source, false)
     }
@@ -123,7 +126,7 @@ impl UnderWay {
             None
         };
         if let Some(begun) = leaves.and_then(|number| self.all.remove(&number)) {
-            // It may have ended just now.
+            // The handshake may have just ended.
             let _ = begun.evict.send(());
         }
     }
@@ -132,7 +135,8 @@ impl UnderWay {
         self.all.iter().find(|(_, begun)| is_meant(begun)).map(|(number, _)| *number)
     }
 
-    /// The source with the most handshakes; among equals, the one that started first.
+    /// Returns the source address with the most handshakes. In a tie, the address with the oldest handshake
+    /// wins.
     fn most_crowded(&self, is_meant: impl Fn(&Begun) -> bool) -> Option<IpAddr> {
         let mut counts: HashMap<IpAddr, (usize, u64)> = HashMap::new();
         for (number, begun) in self.all.iter().filter(|(_, begun)| is_meant(begun)) {
@@ -143,17 +147,17 @@ impl UnderWay {
     }
 }
 
-/// One slot, released on drop.
+/// One handshake slot. Dropping it releases the slot.
 pub struct HandshakePlace {
     number: u64,
     all: Handshakes,
 }
 
-/// Tells who loses the slot.
+/// Notifies the holder of a slot when the slot is evicted.
 pub struct Eviction(oneshot::Receiver<()>);
 
 impl Eviction {
-    /// Returns when the slot has been evicted, never if it was released.
+    /// Completes when the slot is evicted. Never completes if the slot is released normally.
     pub async fn evicted(self) {
         if self.0.await.is_err() {
             std::future::pending().await
@@ -205,7 +209,7 @@ mod tests {
         assert_eq!(all.under_way().all.len(), HANDSHAKES_MAX);
         let mut late = all.begin(source(9999), false);
         drop(silent);
-        // Every slot is a member's: the new handshake itself would be evicted first.
+        // Members hold all other slots, so the handshake of the non-member is evicted first.
         let mut one_more = all.begin(source(9998), true);
         assert!(is_lost(&mut late) && !is_lost(&mut one_more));
     }

@@ -1,8 +1,9 @@
-//! The identity in a certificate and who vouches for it. Reads a chain of certificates after the handshake
-//! has verified that it leads to a CA that this node trusts.
+//! Reads a node's identity, issuer and permissions from its certificate chain.
 //!
-//! *Invariant:* a chain is a leaf alone, or a leaf and one issuer; an issuer vouches for the server that it
-//! belongs to and for slaves, never for another server.
+//! The TLS handshake must already have verified that the chain leads to a trusted CA.
+//!
+//! *Invariant:* a chain is either a leaf alone, or a leaf and one issuer. An issuer can vouch for its own
+//! server and for slaves, but never for another server.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -75,18 +76,18 @@ pub enum IdentityError {
 #[derive(Debug, Clone)]
 pub struct Peer {
     pub identity: Identity,
-    /// The server whose issuer signed it; `None` for the cluster's CA itself.
+    /// The server whose issuer signed the certificate, or `None` if the cluster's CA signed it directly.
     pub issuer: Option<NodeUuid>,
-    /// The namespaces of a slave. `None` for servers, and for slaves whose certificate an earlier release
-    /// issued.
+    /// The namespaces that a slave may use. It is `None` for servers, and for slaves whose certificate was
+    /// issued by an earlier release.
     pub namespaces: Option<Arc<[Namespace]>>,
-    /// What a deploy has named so when it gave a slave these namespaces.
+    /// The id that a deploy assigned to this grant of namespaces, if the certificate contains one.
     pub access: Option<NodeUuid>,
-    /// Where applications reach a slave over TLS.
+    /// The addresses at which applications reach a slave over TLS.
     pub addresses: Arc<[HostAddress]>,
-    /// Of the leaf.
+    /// The validity period of the leaf certificate.
     pub validity: Validity,
-    /// Of the leaf, in hex.
+    /// The serial number of the leaf certificate, in hexadecimal.
     pub serial: String,
 }
 
@@ -118,7 +119,7 @@ impl Peer {
         })
     }
 
-    /// A claimed identity, in a simulation.
+    /// Creates a peer from an identity without a certificate, for tests and simulations.
     #[cfg(any(test, feature = "testing", feature = "simulation"))]
     pub fn unproved(identity: Identity) -> Peer {
         let validity = Validity { from_s: 0, until_s: i64::MAX };
@@ -133,8 +134,9 @@ impl Peer {
         }
     }
 
-    /// By which servers know that a namespace was taken away from a slave, and that this certificate is from
-    /// before.
+    /// Returns the id of the slave's grant of namespaces. Servers use it to refuse certificates that were
+    /// issued before a namespace was withdrawn. If the certificate has no id, it is derived from the
+    /// namespaces.
     pub fn access(&self) -> Option<NodeUuid> {
         let namespaces = self.namespaces.as_ref()?;
         Some(self.access.unwrap_or_else(|| certificate::unnamed_access(self.identity.node, namespaces)))
@@ -147,7 +149,7 @@ impl Peer {
     }
 }
 
-/// The server that the issuer of a leaf belongs to.
+/// Returns the server that owns the `issuer` certificate, after checking that it may vouch for `leaf`.
 fn issuer_of(issuer: &CertificateDer<'_>, leaf: Identity) -> Result<NodeUuid, IdentityError> {
     let none = || IdentityError::NoIssuer(leaf.cluster);
     let (_, issuer) = X509Certificate::from_der(issuer).map_err(|_| none())?;
@@ -162,7 +164,7 @@ fn issuer_of(issuer: &CertificateDer<'_>, leaf: Identity) -> Result<NodeUuid, Id
     Ok(node)
 }
 
-/// The `dkc://` URI of a certificate. More than one is an error, like none.
+/// Returns the `dkc://` URI of a certificate, or `None` unless there is exactly one.
 fn holder_uri<'a>(certificate: &'a X509Certificate<'_>) -> Option<&'a str> {
     let mut uris = uris(certificate).filter(|uri| uri.starts_with("dkc://"));
     match (uris.next(), uris.next()) {
@@ -176,7 +178,7 @@ fn namespaces(leaf: &X509Certificate<'_>) -> Result<Option<Arc<[Namespace]>>, Id
     Ok(bound.map(Vec::into))
 }
 
-/// Every URI that a certificate names.
+/// Returns all URIs among the subject alternative names of a certificate.
 pub fn uris<'a>(certificate: &'a X509Certificate<'_>) -> impl Iterator<Item = &'a str> {
     let names = certificate.subject_alternative_name().ok().flatten();
     names.into_iter().flat_map(|names| &names.value.general_names).filter_map(|name| match name {
@@ -185,7 +187,7 @@ pub fn uris<'a>(certificate: &'a X509Certificate<'_>) -> impl Iterator<Item = &'
     })
 }
 
-/// The addresses that a certificate names, without the name that every node has.
+/// Returns the DNS names and IP addresses of a certificate, except the fixed name that all nodes share.
 pub fn addresses(certificate: &X509Certificate<'_>) -> impl Iterator<Item = HostAddress> {
     let names = certificate.subject_alternative_name().ok().flatten();
     let names = names.into_iter().flat_map(|names| &names.value.general_names);

@@ -1,9 +1,46 @@
-//! Connections between nodes: TLS 1.3 with a certificate on both sides, frames, multiplexed requests. Used by
-//! the Raft glue, the server role and the slave role; it interprets no body except Hello.
+//! Provides the authenticated connections between the nodes of a cluster, and keeps their certificates valid.
 //!
-//! *Invariant:* no frame reaches a caller before the peer's certificate, cluster and ALPN have been checked.
-//! A peer without a certificate may enrol (`newcomer`) or fetch the program (`download`), and nothing else.
-//! *Invariant:* a slave's certificate opens `dkc-slave/1` only.
+//! A connection uses TLS 1.3 with a certificate on both sides. It starts with an exchange of Hello frames and
+//! then carries many concurrent requests. `dkc-raft` uses it between servers, `dkc-router` uses it to reach
+//! the leader of a tablet, and `dkc-server` accepts it. The frame format is defined in [`dkc_cluster::wire`].
+//! This crate neither chooses the server for a request nor retries a request. The caller also decides which
+//! authenticated nodes are admitted ([`Admit`]).
+//!
+//! ```text
+//! connecting node                                 accepting server
+//!
+//! Peers     one Link per server                   Listener   handshake and connection limits
+//!   |                                                |
+//! Link      reconnects with backoff               Admit      the caller's admission check
+//!   |                                                |
+//! Client    request ids, timeouts, pings          Connection served by the caller
+//!   |                                                |
+//! Sender, FrameReader  <-------- frames -------->  Sender, FrameReader
+//!   |                                                |
+//! stream    <--------------- TCP and TLS ------->  stream
+//!   ^                                                ^
+//!   +------- Tls, kept valid by Certificates --------+
+//! ```
+//!
+//! The `simulation` feature replaces only the stream layer. Frames, Hello and timeouts stay the same.
+//!
+//! # Invariants
+//!
+//! - No frame reaches a caller before the peer's certificate, cluster and ALPN protocol have been checked. A
+//!   peer without a certificate can only enrol (`newcomer.rs`) or download the program (`download.rs`).
+//! - A slave's certificate is accepted only for the `dkc-slave` protocol ([`Alpn::Slave`]).
+//! - The frames of a connection arrive in the order in which they were sent.
+//! - The receiver of a request is called exactly once, with the reply or with a [`NetError`].
+//! - If [`NetError::is_never_sent`] is true, the peer has not executed the request.
+//!
+//! # Where to start reading
+//!
+//! 1. [`connection`] shows how frames are queued, batched and read on both sides.
+//! 2. [`client`] matches replies to requests and detects a dead peer.
+//! 3. [`peers`] keeps the connections to many servers open. Most callers start here.
+//! 4. [`listener`] takes an incoming connection from the handshake to admission.
+//! 5. [`tls`] and [`identity`] define which certificates are accepted.
+//! 6. [`certificates`] renews the node's certificate and signs the certificates of slaves.
 
 #![cfg_attr(feature = "simulation", allow(dead_code, reason = "a simulation has no certificates"))]
 
@@ -58,16 +95,16 @@ pub use tls::{Alpn, Tls, TlsError};
 const REVOKED_BEGIN: &str = "the identity of slave ";
 const REVOKED_BY: &str = " was revoked by ";
 
-/// Why a request got no reply, or a connection is not open. Cloned for every affected request.
+/// The reason why a request got no reply or a connection is not open. Every affected request gets a clone.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum NetError {
-    /// The request never left this process, so it was certainly not carried out.
+    /// The request never left this process, so it was certainly not executed.
     #[error("{0}")]
     NotSent(Arc<str>),
-    /// The connection ended before the reply: the request may have been carried out.
+    /// The connection ended before the reply arrived. The request may have been executed.
     #[error("connection lost: {0}")]
     Lost(Arc<str>),
-    /// No reply in time: the request may have been carried out.
+    /// The request timed out. It may have been executed.
     #[error("no reply within {after_ms} ms")]
     NoAnswer { after_ms: u64 },
     /// The peer refused our Hello.
@@ -79,23 +116,24 @@ impl NetError {
     pub fn not_sent(why: impl std::fmt::Display) -> NetError {
         NetError::NotSent(why.to_string().into())
     }
-    /// True when the request certainly never reached the peer.
+    /// Returns true if the request certainly never reached the peer.
     pub fn is_never_sent(&self) -> bool {
         matches!(self, NetError::NotSent(_) | NetError::Refused(_))
     }
 }
 
-/// What a slave is told whose identity was revoked. Earlier releases say it in the same words.
+/// Builds the refusal for a slave whose identity was revoked. Slaves recognise it by its text, so the text
+/// must stay the same as in earlier releases.
 pub fn revocation(slave: SlaveId, by: &str) -> Refusal {
     Refusal::Other(format!("{REVOKED_BEGIN}{slave}{REVOKED_BY}{by}"))
 }
 
-/// Whether a peer refuses this node for good, because its identity was revoked.
+/// Returns true if the refusal is permanent because this node's identity was revoked.
 fn is_revocation(refusal: &Refusal) -> bool {
     matches!(refusal, Refusal::Other(why) if why.starts_with(REVOKED_BEGIN) && why.contains(REVOKED_BY))
 }
 
-/// A refusal in words.
+/// Describes a refusal for logs and error messages.
 pub fn refusal_words(refusal: &Refusal) -> String {
     match refusal {
         Refusal::ForeignCluster => "the node belongs to another cluster".into(),

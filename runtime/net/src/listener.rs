@@ -1,6 +1,8 @@
-//! The accepting side. Until a peer has presented a certificate and its Hello, it holds one of a bounded
-//! number of handshake slots for a bounded time (`handshakes`), and cannot make the node allocate more than a
-//! small frame. Afterwards it is limited by identity and source address (`places`).
+//! Accepts connections on the node port, authenticates them and passes them to the caller.
+//!
+//! Until a peer has presented its certificate and its Hello, it holds one of a limited number of handshake
+//! slots for a limited time (`handshakes.rs`). During that time it cannot make the node allocate more than a
+//! small frame. After that, limits per identity and source address apply (`connection_slots.rs`).
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -21,29 +23,30 @@ use crate::stream::{Incoming, Socket, Stream};
 use crate::tls::{Alpn, Caller, Tls, TlsError};
 use crate::{NetError, connection, download, newcomer, refusal_words, stream};
 
-/// Timeout of TLS handshake and Hello together.
+/// The combined timeout for the TLS handshake and the Hello exchange.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
-/// Idle timeout of a connection: idle clients send pings.
+/// The idle timeout of a connection. A live client sends Pings, so it does not reach this limit.
 const IDLE_MAX: Duration = Duration::from_secs(20);
-/// The pause after `accept` failed (out of file descriptors, say), so that it does not spin.
+/// The pause after a failed `accept`, so that the loop does not spin when file descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Admits or refuses a peer whose certificate is valid and whose Hello agrees with it.
+/// Decides whether to admit a peer whose certificate is valid and whose Hello matches the certificate.
 pub trait Admit: Send + Sync + 'static {
-    /// Our own Hello as the reply, or the refusal.
+    /// Returns this node's Hello to admit the peer, or the refusal to send.
     fn admit(&self, peer: &Peer, alpn: Alpn, hello: &Hello) -> Result<Hello, Refusal>;
 
-    /// Answers a peer that has no certificate yet.
+    /// Answers the enrolment request of a peer that has no certificate yet. The default refuses it.
     fn enrol(&self, _: Enrol) -> BoxFuture<'_, EnrolAnswer> {
         Box::pin(async { EnrolAnswer::Refused("this node enrols nobody".into()) })
     }
 
-    /// The file that a path names, for a peer that has no program yet.
+    /// Returns the file to serve under `path`, for a machine that does not have the program yet.
     fn download(&self, _path: String) -> BoxFuture<'_, Option<Download>> {
         Box::pin(async { None })
     }
 }
 
+/// The listening socket of the node port, with its connection limits.
 pub struct Listener {
     socket: Socket,
     tls: Arc<Tls>,
@@ -65,28 +68,28 @@ impl Listener {
         self.socket.local_address()
     }
 
-    /// Open connections; stays valid while the listener serves.
+    /// Returns a live counter of the open connections.
     pub fn connections(&self) -> Arc<AtomicU32> {
         self.places.count()
     }
 
-    /// Slaves with a connection; stays valid while the listener serves.
+    /// Returns a live view of the connected slaves.
     pub fn connected_slaves(&self) -> ConnectedSlaves {
         ConnectedSlaves(self.places.clone())
     }
 
-    /// Source addresses of members, to be updated from the ring map; stays valid while the listener serves.
+    /// Returns the shared set of member addresses. The caller should add the addresses from the ring map.
     pub fn members(&self) -> MemberSources {
         self.members.clone()
     }
 
-    /// Limit of concurrent connections; a change applies to new ones.
+    /// Returns the shared connection limit. A change applies to new connections only.
     pub fn connections_max(&self) -> Arc<AtomicU32> {
         self.places.connections_max()
     }
 
-    /// Accepts until dropped. `serve` gets each admitted connection, in a task of its own; the connection
-    /// ends when its future does.
+    /// Accepts connections until the future is dropped. Calls `serve` for each admitted connection in a
+    /// separate task, and closes the connection when `serve` completes.
     pub async fn run<A, S, F>(self, admit: Arc<A>, serve: S)
     where
         A: Admit,
@@ -111,7 +114,7 @@ impl Listener {
                 let outcome = tokio::select! {
                     biased;
                     outcome = tokio::time::timeout(HANDSHAKE_MAX, handshake.run(stream, address, &*admit)) => outcome,
-                    // Not logged: there can be thousands.
+                    // An eviction is not logged, because there can be thousands.
                     () = eviction.evicted() => return,
                 };
                 drop(place);
@@ -132,7 +135,7 @@ impl Listener {
     }
 }
 
-/// Serves, and closes the connection once nothing has arrived for `IDLE_MAX`.
+/// Runs `serve`, and closes the connection once nothing has arrived for `IDLE_MAX`.
 async fn serve_until_idle<S, F>(connection: Connection, serve: S)
 where
     S: Fn(Connection) -> F,
@@ -158,13 +161,13 @@ where
     sender.close("closed by this side");
 }
 
-/// How a handshake ended.
+/// The result of a successful handshake.
 #[expect(clippy::large_enum_variant, reason = "there is one for each handshake, and it is moved once")]
 enum Shaken {
     Node(Connection, ConnectionPlace),
-    /// Asks for a path.
+    /// The peer wants to download the file at this path.
     Downloader(Stream, String),
-    /// All was said in the handshake's time.
+    /// The peer wanted to enrol, and the exchange is already complete.
     Done,
 }
 

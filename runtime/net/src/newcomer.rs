@@ -1,12 +1,16 @@
-//! A peer without a certificate, who may do one thing: show a token and ask for a certificate. All of it
-//! happens in its handshake slot and within the handshake's time, in frames as small as those before Hello.
+//! Implements the server side of enrolment, in which a peer without a certificate presents a token and asks
+//! for a certificate.
+//!
+//! The whole exchange runs in the peer's handshake slot and within the handshake timeout. The small frame
+//! size limit from before the Hello applies.
 //!
 //! ```text
-//! server: AnchorsAre (PEM)   newcomer, once it trusts them: Enrol   server: EnrolAnswer, and the connection ends
+//! server -> peer   AnchorsAre    the CA certificates in PEM
+//! peer -> server   Enrol         sent only if the peer trusts those CAs
+//! server -> peer   EnrolAnswer   the server then closes the connection
 //! ```
 //!
-//! *Invariant:* whatever else a newcomer sends ends the connection; nothing of it reaches a caller but one
-//! `Enrol`.
+//! *Invariant:* any other frame from the peer ends the connection. At most one [`Enrol`] reaches the caller.
 
 use dkc_base::ids::GroupId;
 use dkc_cluster::wire::{Enrol, EnrolAnswer, Kind};
@@ -15,7 +19,7 @@ use futures::future::BoxFuture;
 use crate::connection::{FrameReader, Sender};
 use crate::tls::{Tls, TlsError};
 
-/// Serves one newcomer to its end.
+/// Runs the enrolment exchange with one peer and closes the connection.
 pub(super) async fn serve<'a>(
     tls: &Tls,
     frames: &mut FrameReader,

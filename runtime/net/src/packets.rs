@@ -1,4 +1,4 @@
-//! What the kernel counts of a connection's packets.
+//! Reads the kernel's counters of sent and retransmitted packets for a TCP connection.
 
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 
@@ -6,26 +6,27 @@ use nix::libc;
 
 use crate::quality::Packets;
 
-/// Of a connection that another part of the program uses. To be dropped when that ends: until then the
-/// connection is not closed.
+/// Reads the packet counters of one socket. It holds a duplicate of the file descriptor, so the socket stays
+/// open until this value is dropped too.
 pub(super) struct PacketCounts(Option<OwnedFd>);
 
-/// `struct tcp_info` in `linux/tcp.h` up to the last field that is read here, as words of 32 bits.
+/// The size of `struct tcp_info` (`linux/tcp.h`) in 32-bit words, up to the last field that is read here.
 const INFO_WORDS: usize = 55;
-/// `tcpi_total_retrans`
+/// The word index of `tcpi_total_retrans`.
 const SENT_AGAIN: usize = 25;
-/// `tcpi_data_segs_out`, from Linux 4.6 on.
+/// The word index of `tcpi_data_segs_out`, available since Linux 4.6.
 const SENT: usize = 39;
-/// `tcpi_dsack_dups`: those sent again that had arrived, as the peer says. From Linux 4.19 on.
+/// The word index of `tcpi_dsack_dups`, available since Linux 4.19. It counts the retransmissions that the
+/// peer reported as duplicates.
 const SENT_IN_VAIN: usize = 54;
 
 impl PacketCounts {
-    /// Of a socket; without a free file descriptor nothing is counted.
+    /// Duplicates the socket's file descriptor. If that fails, `read` always returns `None`.
     pub fn of(socket: &impl AsFd) -> PacketCounts {
         PacketCounts(socket.as_fd().try_clone_to_owned().ok())
     }
 
-    /// `None` where the kernel does not tell.
+    /// Returns the totals since the connection was opened, or `None` if the kernel does not provide them.
     pub fn read(&self) -> Option<Packets> {
         let (info, words) = tcp_info(self.0.as_ref()?)?;
         let again = info[SENT_AGAIN].saturating_sub(info[SENT_IN_VAIN]);
@@ -33,7 +34,7 @@ impl PacketCounts {
     }
 }
 
-/// The structure, and how much of it the kernel has written; the rest is zero.
+/// Returns `struct tcp_info` and the number of words that the kernel has filled. The other words are zero.
 #[expect(unsafe_code, reason = "nix refuses a structure that the kernel fills in part, as older ones do")]
 fn tcp_info(socket: &OwnedFd) -> Option<([u32; INFO_WORDS], usize)> {
     let mut info = [0_u32; INFO_WORDS];

@@ -1,6 +1,8 @@
-//! Connections to many servers, opened on first use and reopened with exponential backoff when lost. At
-//! most one attempt per server is in progress, and none starts during the backoff: a dead peer costs
-//! nothing however often it is requested.
+//! Maintains the connections to many servers.
+//!
+//! A connection opens on first use. If it is lost, it is reopened with exponential backoff. At most one
+//! attempt per server is in progress, and no attempt starts during the backoff. Requests for a dead server
+//! are therefore cheap, however frequent they are.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,21 +22,23 @@ use crate::target::Target;
 use crate::tls::{Alpn, Tls};
 use crate::{NetError, is_revocation, refusal_words};
 
-/// Backoff after the first failure; it doubles up to the maximum.
+/// The backoff after the first failure. It doubles up to `BACKOFF_MAX`.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
-/// The maximum: a server that returned is reconnected within about this time.
+/// The longest backoff. A server that is back is reconnected within about this time.
 const BACKOFF_MAX: Duration = Duration::from_millis(1000);
 
-/// Up to so many servers every node is connected to all, so that no request waits for a connection. Simulated
-/// rings are small, and some of them shall be too large.
+/// The largest ring in which every node stays connected to all servers, so that no request waits for a
+/// connection. The simulation uses a lower value, so that some of its small rings count as large.
 pub const ALL_CONNECTED_MAX: usize = if cfg!(feature = "simulation") { 4 } else { 16 };
 
-/// In a large ring a node connects to the servers that it uses.
+/// Returns true if the ring counts as large. In a large ring, a node connects only to the servers that it
+/// uses.
 pub fn is_large(servers: usize) -> bool {
     servers > ALL_CONNECTED_MAX
 }
 
-/// The content of Hello; requested for each connection, because the ring version grows.
+/// Builds this node's Hello. It is called for each connection, because the Hello contains the current ring
+/// version.
 pub type MakeHello = Arc<dyn Fn() -> Hello + Send + Sync>;
 
 struct Shared {
@@ -45,7 +49,7 @@ struct Shared {
     moved: Mutex<Moved>,
 }
 
-/// The links of one kind from this node, by target.
+/// This node's links to servers for one ALPN protocol.
 pub struct Peers {
     shared: Arc<Shared>,
     links: Mutex<HashMap<Target, Arc<Link>>>,
@@ -56,7 +60,7 @@ impl Peers {
         Peers::listening(tls, alpn, hello, None)
     }
 
-    /// The same; `unrequested` gets what any of them says without having been asked.
+    /// Like [`Peers::new`], but passes the messages that any server pushes to `unrequested`.
     pub fn listening(
         tls: Arc<Tls>,
         alpn: Alpn,
@@ -69,12 +73,13 @@ impl Peers {
         }
     }
 
-    /// These servers are tried at both addresses from now on; their certificates tell which one is right.
+    /// Sets the new addresses of servers that have moved. Later attempts try both the old and the new
+    /// address, and the certificate shows which one is right.
     pub fn set_moved(&self, moved: &Moved) {
         self.shared.moved.lock().clone_from(moved);
     }
 
-    /// The link to a server. It connects on first use.
+    /// Returns the link to a server, and creates it if necessary. The link connects on first use.
     pub fn link(&self, target: &Target) -> Arc<Link> {
         let mut links = self.links.lock();
         if let Some(link) = links.get(target) {
@@ -85,27 +90,28 @@ impl Peers {
         link
     }
 
-    /// Replaces all connections by new ones, which show the certificate of now: servers go by the one that
-    /// they were shown.
+    /// Replaces all open connections, so that the servers see this node's current certificate. A server
+    /// checks permissions against the certificate from the handshake.
     pub async fn reconnect(&self) {
         let links: Vec<Arc<Link>> = self.links.lock().values().cloned().collect();
         join_all(links.iter().map(Link::reconnect)).await;
     }
 
-    /// Tries those at once that could not be connected: what was in the way is gone, perhaps.
+    /// Reconnects all failed links without waiting for their backoff. Call it when the cause may have been
+    /// fixed.
     pub async fn try_again(&self) {
         let links: Vec<Arc<Link>> = self.links.lock().values().cloned().collect();
         join_all(links.iter().filter(|link| link.has_failed()).map(Link::client_now)).await;
     }
 
-    /// All that were ever asked for and are still wanted.
+    /// Returns all links, sorted by address.
     pub fn links(&self) -> Vec<Arc<Link>> {
         let mut links: Vec<Arc<Link>> = self.links.lock().values().cloned().collect();
         links.sort_by(|one, other| one.target.address.cmp(&other.target.address));
         links
     }
 
-    /// Drops the links to all targets that are no longer wanted; their connections end.
+    /// Drops the links to all targets that are no longer wanted, which ends their connections.
     pub fn retain(&self, is_wanted: impl Fn(&Target) -> bool) {
         let mut links = self.links.lock();
         links.retain(|target, link| {
@@ -118,11 +124,11 @@ impl Peers {
     }
 }
 
-/// The state of a link, for status.
+/// The state of a link, for status reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LinkState {
     pub is_connected: bool,
-    /// The last error, if it is not connected.
+    /// The last error, if the link is not connected.
     pub error: Option<String>,
     /// The server refused this node because the cluster has removed it.
     pub is_removed: bool,
@@ -141,16 +147,16 @@ struct Inner {
     failures: u32,
     not_before: Option<Instant>,
     is_closed: bool,
-    /// Of the last connection.
+    /// The wire version of the most recent connection.
     wire_version: Option<u8>,
 }
 
-/// One server, connected or not.
+/// The link to one server. It outlives individual connections, and may currently have none.
 pub struct Link {
     shared: Arc<Shared>,
     target: Target,
     quality: Arc<Quality>,
-    /// Since the last `rest_if_unused`.
+    /// Whether the link was used since the last call of `rest_if_unused`.
     is_used: AtomicBool,
     inner: Mutex<Inner>,
 }
@@ -178,17 +184,18 @@ impl Link {
         &self.target
     }
 
+    /// Marks the link as used, so that the next [`Link::rest_if_unused`] keeps its connection.
     pub fn note_use(&self) {
         self.is_used.store(true, Ordering::Relaxed);
     }
 
-    /// See `Quality::set_patience`.
+    /// Sets the extra idle time before a Ping. See [`Quality::set_patience`].
     pub fn set_patience(&self, patience: Duration) {
         self.quality.set_patience(patience);
     }
 
-    /// Without a use since the last call the link becomes as it was before its first one. What is in flight
-    /// is still answered.
+    /// Disconnects the link and clears its errors if it was not used since the last call. A link that is
+    /// connecting or has requests in flight is kept.
     pub fn rest_if_unused(&self) {
         let mut inner = self.lock();
         let is_needed = match &inner.state {
@@ -205,8 +212,8 @@ impl Link {
         }
     }
 
-    /// The connection if it is open. If not, starts an attempt (unless the pause forbids it) and returns the
-    /// current error. Never blocks.
+    /// Returns the open connection without waiting. If there is none, returns an error and starts a
+    /// connection attempt, unless the backoff forbids it.
     pub fn current(self: &Arc<Self>) -> Result<Client, NetError> {
         let mut inner = self.lock();
         match &inner.state {
@@ -218,7 +225,8 @@ impl Link {
         Err(NetError::not_sent(format_args!("connecting to {}{before}", self.target.address)))
     }
 
-    /// The connection; waits for an attempt in progress or starts one. Fails at once during the backoff.
+    /// Returns the open connection. If there is none, joins or starts a connection attempt and waits for it.
+    /// Fails immediately during the backoff.
     pub async fn client(self: &Arc<Self>) -> Result<Client, NetError> {
         let mut ended = {
             let mut inner = self.lock();
@@ -228,7 +236,7 @@ impl Link {
                 _ => self.begin(&mut inner)?,
             }
         };
-        // The sender is dropped when the attempt has ended; that is the signal.
+        // The attempt signals its end by dropping the sender.
         let _ = ended.changed().await;
         let inner = self.lock();
         match &inner.state {
@@ -240,7 +248,7 @@ impl Link {
         }
     }
 
-    /// The connection if it is open and its peer answers. Starts no attempt.
+    /// Returns the connection if it is open and the peer is not silent. Never starts a connection attempt.
     pub fn answering(&self) -> Option<Client> {
         match &self.lock().state {
             State::Connected(client, _) if client.is_open() && !client.is_silent() => Some(client.clone()),
@@ -248,7 +256,8 @@ impl Link {
         }
     }
 
-    /// It was connected, or could not be, before: what is waited for is no first attempt.
+    /// Returns true once a connection attempt has ended, even a successful one. If such a link has no open
+    /// connection, it has either lost it or failed to connect.
     pub fn has_failed(&self) -> bool {
         self.lock().error.is_some()
     }
@@ -257,7 +266,7 @@ impl Link {
         matches!(self.lock().state, State::Connecting(_))
     }
 
-    /// As `client`, but without backoff: the server is known to be up, or what was in the way is gone.
+    /// Like [`Link::client`], but ignores the backoff. Use it when the server is known to be reachable again.
     pub async fn client_now(self: &Arc<Self>) -> Result<Client, NetError> {
         {
             let mut inner = self.lock();
@@ -267,17 +276,17 @@ impl Link {
         self.client().await
     }
 
-    /// What the server spoke when it was last connected; `None` if it never was.
+    /// Returns the wire version of the most recent connection, or `None` if the link was never connected.
     pub fn wire_version(&self) -> Option<u8> {
         self.lock().wire_version
     }
 
-    /// How well the server was reached lately, over this link's connections.
+    /// Returns the recent measurements of round trips, packet loss and silence on this link.
     pub fn reached(&self) -> Reached {
         self.quality.reached()
     }
 
-    /// How long the connection has been open, if it is.
+    /// Returns how long the connection has been open, or `None` if it is not open.
     pub fn connected_for(&self) -> Option<Duration> {
         match &self.lock().state {
             State::Connected(client, since) if client.is_open() => Some(since.elapsed()),
@@ -302,7 +311,7 @@ impl Link {
         }
     }
 
-    /// What the server said when it refused this node for good, because its identity was revoked.
+    /// Returns the server's message if it has refused this node permanently because its identity was revoked.
     pub fn revoked(&self) -> Option<String> {
         match &self.lock().error {
             Some(NetError::Refused(refusal)) if is_revocation(refusal) => Some(refusal_words(refusal)),
@@ -310,15 +319,16 @@ impl Link {
         }
     }
 
-    /// Replaces the connection if there is one. Requests go over the old one until then, and those in flight
-    /// are still answered there.
+    /// Replaces the open connection, if there is one. Requests use the old connection until the new one is
+    /// ready, and requests in flight still get their replies there.
     async fn reconnect(self: &Arc<Self>) {
         let attempt = match &self.lock().state {
             State::Connecting(ended) => Some(ended.clone()),
             _ => None,
         };
         if let Some(mut ended) = attempt {
-            // It may have begun with the old certificate.
+            // The running attempt may use the old certificate, so wait for it and then replace its
+            // connection.
             let _ = ended.changed().await;
         }
         let old = match &self.lock().state {
@@ -340,7 +350,7 @@ impl Link {
         inner.state = State::Idle;
     }
 
-    /// Begins an attempt in a task of its own, so that it completes even if no caller waits.
+    /// Starts a connection attempt in a separate task, so that it completes even if no caller waits.
     fn begin(self: &Arc<Self>, inner: &mut Inner) -> Result<watch::Receiver<()>, NetError> {
         let now = Instant::now();
         if inner.is_closed {
@@ -385,7 +395,7 @@ impl Link {
             Ok(client) => {
                 let (server, protocol) = (&self.target.address, self.shared.alpn.as_str());
                 tracing::info!(%server, protocol, wire = client.wire_version(), "connected");
-                // A server that accepts and closes at once must not cause a tight loop either.
+                // Back off after a success too, in case the server closes each connection immediately.
                 inner.not_before = Some(Instant::now() + BACKOFF_MIN);
                 inner.wire_version = Some(client.wire_version());
                 inner.state = State::Connected(client, Instant::now());

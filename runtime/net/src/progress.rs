@@ -1,9 +1,11 @@
-//! Tells a slow leader from a failed one. While a request is slow, the connection asks the server on every
-//! tick whether it still leads the request's group (`Kind::ProgressQuery`). As long as the server confirms
-//! that, the request does not time out.
+//! Distinguishes a slow leader from a failed one.
 //!
-//! *Invariant:* only a confirmation extends a timeout. A server that is dead, frozen or cut off sends none,
-//! so a request to it times out as usual.
+//! While a request is slow, the client asks the server on every tick whether it still leads the request's
+//! group (`Kind::ProgressQuery`). As long as the server confirms this, the request's timeout is extended, up
+//! to its [`ExtensionLimits`].
+//!
+//! *Invariant:* only a confirmation extends a timeout. A server that is dead, frozen or partitioned sends
+//! none, so a request to it times out as usual.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -54,7 +56,7 @@ impl Confirmations {
         self.0.contains_key(&group)
     }
 
-    /// Whether a request to this group keeps waiting although its own timeout has passed.
+    /// Returns true if a request to this group may keep waiting although its own timeout has passed.
     pub fn extends(&self, group: GroupId, limits: ExtensionLimits, now: Instant) -> bool {
         let is_valid = |at: Instant, limit: Instant| now < limit.min(at + CONFIRMATION_VALID);
         self.0.get(&group).is_some_and(|confirmed| {

@@ -1,5 +1,6 @@
-//! How well a server is reached, over all connections to it one after the other: round trips, lost packets,
-//! silence. Measured on what is sent anyway.
+//! Measures the quality of the link to a server: round-trip time, packet loss and silence.
+//!
+//! The measurements span successive connections. They use only existing traffic and send no probes.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -9,18 +10,18 @@ use dkc_platform::recent::{Recent, WINDOW};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// A living server is heard within a second, because it is sent a Ping when it says nothing; this is twice as
-/// long.
+/// The shortest silence that is reported. A live server is heard at least once a second, because the client
+/// pings it. This is twice that interval.
 const SILENCE_MIN: Duration = Duration::from_secs(2);
-/// With fewer packets than this one that was lost by chance would look like a bad link.
+/// The minimum number of packets for a loss rate. With fewer, one random loss would look like a bad link.
 const PACKETS_MIN: u64 = 40;
 
-/// Packets with data, from one side of a connection to the other.
+/// Counts of the data packets that one side of a connection has sent.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Packets {
-    /// All, each as often as it was sent.
+    /// The number of packets sent, including retransmissions.
     pub sent: u64,
-    /// Those that had not arrived before.
+    /// The number of retransmissions of packets that were really lost.
     pub again: u64,
 }
 
@@ -28,33 +29,38 @@ impl Packets {
     fn since(self, before: Packets) -> Packets {
         Packets {
             sent: self.sent.saturating_sub(before.sent),
-            // What turns out to have arrived is taken back.
+            // This count can decrease, because the peer may later report a retransmission as a duplicate.
             again: self.again.saturating_sub(before.again),
         }
     }
 }
 
+/// Collects the measurements of one link.
 pub struct Quality {
     state: Mutex<State>,
-    /// The last attempt to connect got a connection from the other host, and no word from the server.
+    /// True if the last connection attempt established a TCP connection but timed out waiting for the server.
     hangs: AtomicBool,
-    /// See `set_patience`.
+    /// The extra idle time in milliseconds. See [`Quality::set_patience`].
     patience_ms: AtomicU64,
 }
 
 struct State {
     round_trips: Recent,
-    /// What was sent until when; of the last half minute.
+    /// The packet counts of each sampling interval within the last [`WINDOW`], with the end of the interval.
     packets: VecDeque<(Instant, Packets)>,
     heard_at: Instant,
 }
 
-/// What is known of a server at one moment.
+/// A snapshot of the measurements of one link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reached {
+    /// The typical recent round-trip time, or `None` without recent replies.
     pub round_trip: Option<Duration>,
+    /// The share of packets that had to be retransmitted, in thousandths.
     pub sent_again_permille: u32,
+    /// How long the server has been silent, if that is long enough to report.
     pub unanswered: Option<Duration>,
+    /// Whether the host accepts TCP connections while the server does not complete the handshake.
     pub hangs: bool,
 }
 
@@ -67,7 +73,8 @@ impl Default for Quality {
 }
 
 impl Quality {
-    /// While nothing is asked of the server, it may be silent for so much longer before it is sent a Ping.
+    /// Sets how much longer the server may be silent before it gets a Ping. This applies only while no
+    /// request is in flight.
     pub fn set_patience(&self, patience: Duration) {
         self.patience_ms.store(patience.as_millis() as u64, Ordering::Relaxed);
     }
@@ -76,23 +83,24 @@ impl Quality {
         Duration::from_millis(self.patience_ms.load(Ordering::Relaxed))
     }
 
-    /// Something has come from the server.
+    /// Records that data has arrived from the server.
     pub fn heard(&self) {
         self.hangs.store(false, Ordering::Relaxed);
         self.state.lock().heard_at = Instant::now();
     }
 
-    /// The fastest of the answers that came together.
+    /// Records a round-trip time. For a batch of replies, pass the shortest time.
     pub fn answered(&self, now: Instant, took: Duration) {
         self.state.lock().round_trips.note(now, took);
     }
 
-    /// An attempt to connect has found nobody who answers.
+    /// Records the end of a connection attempt. `is_taken` is true if the attempt timed out after the host
+    /// had accepted the TCP connection.
     pub fn not_connected(&self, is_taken: bool) {
         self.hangs.store(is_taken, Ordering::Relaxed);
     }
 
-    /// More packets were sent since the last call.
+    /// Records the packets that were sent since the last call.
     pub fn sent(&self, packets: Packets) {
         let now = Instant::now();
         let mut state = self.state.lock();
@@ -123,7 +131,7 @@ impl Quality {
     }
 }
 
-/// Looks at one connection, now and then.
+/// Samples the running totals of one connection and passes the differences to a [`Quality`].
 #[derive(Default)]
 pub struct Look {
     last: Packets,
@@ -165,7 +173,7 @@ mod tests {
         quality.not_connected(true);
         let reached = quality.reached();
         assert_eq!((reached.unanswered, reached.hangs), (Some(Duration::from_secs(12)), true));
-        // Another connection counts from its own beginning.
+        // A new connection starts its counts at zero.
         tokio::time::sleep(Duration::from_secs(20)).await;
         Look::default().take(&quality, 1, Some(Packets { sent: 50, again: 0 }));
         assert_eq!(quality.reached(), nothing, "what was long ago is forgotten");

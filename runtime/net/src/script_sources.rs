@@ -1,4 +1,5 @@
-//! One end's dictionary of the scripts that a connection has carried (`dkc_cluster::wire::sources`).
+//! Avoids sending the source of a script repeatedly on one connection. Both ends keep the same dictionary of
+//! scripts (see `dkc_cluster::wire::sources`).
 
 use std::borrow::Cow;
 
@@ -8,7 +9,8 @@ use dkc_cluster::wire::{Request, Run};
 use dkc_kv::{Command, Write};
 use parking_lot::Mutex;
 
-/// Holds no dictionary if the peer is too old for one. Every request then carries its sources.
+/// One end's dictionary of scripts. If the peer's wire version is too old, there is no dictionary and every
+/// request carries its sources.
 pub struct ScriptSources(Option<Mutex<Dictionary>>);
 
 impl ScriptSources {
@@ -20,12 +22,12 @@ impl ScriptSources {
         self.0.as_ref().filter(|_| matches!(command, Command::Write(write) if write.has_script()))
     }
 
-    /// Appends the body of a request, without the sources that the server has.
+    /// Appends the body of a request, without the script sources that the server already has.
     pub fn encode(&self, request: &Request, out: &mut BytesMut) {
         self.stripped(request).encode(out);
     }
 
-    /// The same for a run.
+    /// Appends the body of a run, without the script sources that the server already has.
     pub fn encode_run<'r>(
         &self,
         first: &Request,
@@ -44,7 +46,8 @@ impl ScriptSources {
         Cow::Owned(request)
     }
 
-    /// The server must call this for every request in the order of arrival, even if it then refuses it.
+    /// Puts the script sources back into a command. The server must call this for every request in the order
+    /// of arrival, even if it then refuses the request.
     pub fn restore(&self, command: &mut Command) -> Result<(), UnknownSource> {
         self.dictionary_for(command).map_or(Ok(()), |dictionary| dictionary.lock().restore(command))
     }

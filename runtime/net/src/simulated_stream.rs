@@ -1,5 +1,7 @@
-//! A stream between two simulated hosts, in the place of TCP and TLS: bytes arrive late and in order, or wait
-//! while the way is cut. A peer's identity is what its process claims, checked as a certificate would be.
+//! Replaces TCP and TLS with an in-memory stream between two simulated hosts.
+//!
+//! Bytes arrive in order after a delay, and wait while the hosts are partitioned. Each process simply claims
+//! its identity. The claim passes the same cluster and role checks as a certificate.
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -25,12 +27,12 @@ use crate::quality::Packets;
 use crate::target::Target;
 use crate::tls::{Alpn, Caller, Tls, TlsError};
 
-/// Bytes of one direction that the systems of both sides buffer.
+/// The number of bytes buffered in one direction, like the socket buffers of both hosts together.
 const PIPE_MAX_BYTES: usize = 256 * 1024;
 /// How often a connection attempt polls whether the link is open.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// One direction.
+/// One direction of a stream.
 struct Pipe {
     from: Arc<Process>,
     to: Arc<Process>,
@@ -39,12 +41,12 @@ struct Pipe {
 
 #[derive(Default)]
 struct PipeState {
-    /// Chunks in flight and when they arrive; an empty one is the end.
+    /// The chunks in flight, with their arrival times. An empty chunk marks the end of the stream.
     chunks: VecDeque<(Instant, Bytes)>,
     bytes: usize,
     reader: Option<Waker>,
     writer: Option<Waker>,
-    /// The reading side is gone.
+    /// True once the reading side has been dropped.
     is_unread: bool,
 }
 
@@ -68,7 +70,8 @@ impl Pipe {
         world().network().is_cut(&self.from.host, &self.to.host)
     }
 
-    /// The receiving host answers with a reset: it does not know this connection.
+    /// Returns true if the receiving host would answer with a TCP reset, because it no longer knows this
+    /// connection.
     fn is_reset(&self) -> bool {
         let is_gone = match self.to.is_alive() {
             true => self.state.lock().is_unread,
@@ -134,7 +137,7 @@ impl AsyncRead for Stream {
     }
 }
 
-/// Moves as much of the first chunk as fits. The end remains, to be read again.
+/// Moves as much of the first chunk into `buffer` as fits. The end marker stays, so every later read sees it.
 fn take(state: &mut PipeState, buffer: &mut ReadBuf<'_>) {
     let Some((_, chunk)) = state.chunks.front_mut() else { return };
     let count = chunk.len().min(buffer.remaining());
@@ -188,7 +191,7 @@ impl AsyncWrite for Stream {
 
 impl Drop for Stream {
     fn drop(&mut self) {
-        // A host without power sends nothing; after a kill the system closes the process's connections.
+        // A host without power sends nothing. After a kill, the kernel closes the process's connections.
         if self.outgoing.from.is_without_power() {
             return;
         }
@@ -201,7 +204,7 @@ impl Drop for Stream {
     }
 }
 
-/// An incoming stream, with its opener's claimed identity.
+/// An incoming stream, with the identity that the connecting process claims.
 pub(crate) struct Incoming {
     stream: Stream,
     opener: Identity,
@@ -213,7 +216,8 @@ fn current() -> Arc<Process> {
     Process::current().expect("only processes of a world speak to each other")
 }
 
-/// Every host has one address; any well-formed one will do.
+/// Returns a placeholder socket address. The simulation identifies hosts by name, so the IP address is
+/// arbitrary.
 fn address_of(address: &NodeAddress) -> SocketAddr {
     (Ipv4Addr::LOCALHOST, address.port).into()
 }
@@ -233,7 +237,7 @@ pub(super) async fn open(
         match network.find(host) {
             Found::Listening(acceptor) if !is_cut => break acceptor,
             Found::Refused if !is_cut => return Err("connection refused".into()),
-            // The caller's time limit ends this.
+            // The caller's timeout ends this loop.
             _ => tokio::time::sleep(POLL_INTERVAL).await,
         }
     };
@@ -250,7 +254,7 @@ pub(super) async fn open(
     Ok((ours, WIRE_VERSION, peer, address_of(&target.address)))
 }
 
-/// Nothing gets lost within a simulated stream: it is late, or waits.
+/// A stub without counters, because a simulated stream delays bytes but never loses them.
 pub(super) struct PacketCounts;
 
 impl PacketCounts {
@@ -263,7 +267,7 @@ pub(super) fn packet_counts(_: &Stream) -> PacketCounts {
     PacketCounts
 }
 
-/// What listens at an address.
+/// A simulated listening socket.
 pub(super) struct Socket {
     incoming: tokio::sync::Mutex<mpsc::UnboundedReceiver<Incoming>>,
     address: SocketAddr,

@@ -1,5 +1,6 @@
-//! From an address to an authenticated stream: TCP, then TLS with a certificate on both sides.
-//! A simulation replaces only this part of a connection; frames, Hello and timeouts are the same there.
+//! Opens and accepts authenticated streams: TCP, then TLS with a certificate on both sides.
+//!
+//! The simulation replaces only this module, with `simulated_stream.rs`.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,13 +19,13 @@ use crate::tls::{Alpn, Caller, DOWNLOAD_ALPN, ENROL_ALPN, Opener, Tls, TlsError,
 
 /// A stream after the handshake.
 pub(crate) type Stream = TlsStream<BufReader<TcpStream>>;
-/// rustls asks for 4 KiB at a time.
+/// The size of the buffer below TLS. It saves system calls, because rustls reads only 4 KiB at a time.
 const READ_BYTES: usize = 32 * 1024;
 /// A stream before the handshake.
 pub(super) type Incoming = TcpStream;
 
-/// Connects and performs the handshake: the stream with its wire version, and the peer's identity and
-/// address, or the error. `is_taken` becomes true as soon as the other host has taken the connection.
+/// Connects and performs the TLS handshake. Returns the stream, its wire version, and the peer's identity and
+/// address. Sets `is_taken` as soon as the TCP connection is established.
 pub(super) async fn open(
     tls: &Tls,
     alpn: Alpn,
@@ -52,7 +53,8 @@ pub(super) struct Socket(TcpListener);
 impl Socket {
     pub async fn bind(address: &NodeAddress) -> std::io::Result<Socket> {
         let mut addresses = names::addresses(address.host.as_str(), address.port).await?;
-        // What Debian's installer gives a host's own name: others know the host by another address.
+        // Debian's installer maps the host's own name to 127.0.1.1, which other hosts cannot reach. Listen on
+        // all addresses instead.
         if address.host.ip().is_none() && addresses == [([127, 0, 1, 1], address.port).into()] {
             addresses[0].set_ip(std::net::Ipv4Addr::UNSPECIFIED.into());
         }
@@ -68,14 +70,14 @@ impl Socket {
     }
 }
 
-/// The addresses that a host name resolves to; none if it cannot be resolved.
+/// Returns the IP addresses of a host name, or an empty list if it cannot be resolved.
 pub(super) async fn resolve(address: &NodeAddress) -> Vec<IpAddr> {
     let found = names::addresses(address.host.as_str(), address.port).await;
     found.map(|addresses| addresses.iter().map(|address| address.ip()).collect()).unwrap_or_default()
 }
 
-/// The accepting side's handshake: the stream with its wire version, and the peer's identity and purpose, or
-/// the refusal.
+/// Performs the TLS handshake on the accepting side. Returns the stream, its wire version, and the result of
+/// the identity check. If that check fails, the caller can still send a refusal on the stream.
 pub(super) async fn shake_hands(
     tls: &Tls,
     stream: Incoming,
@@ -86,7 +88,8 @@ pub(super) async fn shake_hands(
     let hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await.map_err(failed)?;
     let names: Vec<&[u8]> = hello.client_hello().alpn().map(Iterator::collect).unwrap_or_default();
     let opener = opener(&names);
-    // The peer gets an alert, which it tells as well; this side can say more.
+    // Without a common wire version, continue the handshake so that the peer gets a TLS alert. Then report
+    // the more precise local error.
     let names = if opener == Opener::Node { tls.check_names(&names) } else { Ok(()) };
     let stream = hello.into_stream(tls.server_config(opener)).await;
     names?;
@@ -100,7 +103,8 @@ pub(super) async fn shake_hands(
     Ok((stream.into(), wire, checked))
 }
 
-/// A client that names one purpose that needs no certificate, and no other, has no certificate.
+/// Classifies a client by its ALPN names. It needs no certificate only if it offers exactly one name, and
+/// that name is for enrolment or download.
 fn opener(names: &[&[u8]]) -> Opener {
     match names {
         [name] if *name == ENROL_ALPN.as_bytes() => Opener::Newcomer,

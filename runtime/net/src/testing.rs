@@ -1,5 +1,5 @@
-//! For the tests of this crate: a cluster's CA and the TLS files of its nodes in a temporary directory, made
-//! the way the shell makes them.
+//! Provides test helpers for this crate and others. It creates a cluster's CA and the TLS files of its nodes
+//! in a temporary directory, in the same form as the shell does.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -51,7 +51,7 @@ impl Authority {
         Identity { cluster: self.cluster, role, node: NodeUuid(Uuid::new_v4()) }
     }
 
-    /// A node directory whose `tls/` holds a certificate that is good for a day.
+    /// Creates a node directory with a certificate that expires in one day.
     pub fn node(&self, identity: Identity) -> PathBuf {
         self.node_until(identity, OffsetDateTime::now_utc() + Duration::from_secs(86_400))
     }
@@ -75,8 +75,8 @@ impl Authority {
         std::fs::write(directory.join(layout::TLS_KEY), key.serialize_pem()).unwrap();
     }
 
-    /// The directory of a node whose leaf is signed by the last of these intermediates (their URIs, from the
-    /// CA down).
+    /// Creates a node directory whose leaf is signed by the last of the intermediates. They are given as
+    /// URIs, starting below the CA.
     pub fn chained(&self, identity: Identity, intermediates: &[String]) -> PathBuf {
         let directory = self.node(identity);
         let mut chain: Vec<String> = Vec::new();
@@ -106,7 +106,7 @@ impl Authority {
         Tls::load(&self.node(identity), identity).unwrap()
     }
 
-    /// Of a node that speaks these wire versions.
+    /// Creates the TLS state of a new node that offers the given wire versions.
     pub fn tls_speaking(&self, wire: VersionRange, role: NodeRole) -> Arc<Tls> {
         let identity = self.identity(role);
         Tls::load_speaking(wire, &self.node(identity), identity).unwrap()
@@ -123,7 +123,7 @@ pub fn hello_of(identity: Identity) -> Hello {
     }
 }
 
-/// Lets everybody in whose certificate is good.
+/// Admits every peer with a valid certificate.
 pub struct AdmitAll(pub Identity);
 impl Admit for AdmitAll {
     fn admit(&self, _: &Peer, _: Alpn, _: &Hello) -> Result<Hello, Refusal> {

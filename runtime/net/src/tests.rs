@@ -1,5 +1,4 @@
-//! Two sides on loopback: who is admitted, what happens to foreign peers and garbage, and that replies reach
-//! their callers.
+//! Tests real connections over loopback: admission, foreign peers, invalid input and the delivery of replies.
 
 use std::mem::ManuallyDrop;
 use std::net::SocketAddr;
@@ -55,7 +54,7 @@ async fn ask(client: &Client, body: &[u8]) -> Result<Bytes, NetError> {
     Ok(client.request(Kind::Request, GroupId(3), body, LIMIT).await?.body)
 }
 
-/// The outcome of connecting and asking once, as a person would read it.
+/// Connects, sends one request and returns the outcome as text.
 async fn outcome(tls: &Tls, alpn: Alpn, address: SocketAddr) -> String {
     match open(tls, alpn, address).await {
         Ok(client) => match ask(&client, b"x").await {
@@ -106,12 +105,12 @@ async fn only_the_right_certificate_opens_a_connection() {
     check(foreign_cluster.tls(NodeRole::Server), Alpn::Peer, "not signed by a CA that this node trusts")
         .await;
 
-    // The CA of our cluster, asked to sign for another cluster: the chain is good, the name is not.
+    // Our CA signs an identity of another cluster. The chain is valid, but the identity is not.
     let identity = Identity { cluster: foreign_cluster.cluster, ..ours.identity(NodeRole::Server) };
     let signed_here = Tls::load(&ours.node(identity), identity).unwrap();
     check(signed_here, Alpn::Peer, "the peer belongs to cluster").await;
 
-    // A server that trusts another CA than the one that signed us: we trust it, it does not trust us.
+    // We trust this server, but it does not trust the CA that signed our certificate.
     foreign_cluster.ca_pem = format!("{}{}", foreign_cluster.ca_pem, ours.ca_pem);
     check(foreign_cluster.tls(NodeRole::Server), Alpn::Peer, "to cluster").await;
 }
@@ -134,7 +133,7 @@ async fn an_issuer_vouches_for_its_own_server_and_for_slaves_only() {
             Err(error) => error.to_string(),
         };
         assert!(got.contains(want), "{identity} by {chain:?}: {got}");
-        // A client that leaves the check of its own chain out gets no further.
+        // A client that skips the check of its own chain is refused by the server.
         let Ok(forger) = Tls::load_unchecked(&directory, identity) else { panic!("{chain:?}") };
         let got = outcome(&forger, alpn, address).await;
         assert_eq!(got == "welcome", want == "welcome", "{identity} by {chain:?}: {got}");
@@ -321,7 +320,7 @@ async fn slaves_leave_room_for_servers_and_who_opens_too_many_ends_its_own() {
     let refused = open(&other, Alpn::Slave, address).await.err().map(|error| error.to_string());
     assert!(refused.as_ref().is_some_and(|why| why.contains("the limit per host")), "{refused:?}");
     assert_eq!(outcome(&authority.tls(NodeRole::Server), Alpn::Peer, address).await, "welcome");
-    // More servers than the slaves have left places.
+    // Servers get more connections than the slaves have left slots.
     for _ in 0..25 {
         clients.push(open(&authority.tls(NodeRole::Server), Alpn::Peer, address).await.unwrap());
     }
@@ -343,7 +342,7 @@ async fn many_requests_share_a_connection_and_each_gets_its_own_answer() {
     futures::future::join_all(asked).await;
 }
 
-/// What comes in on one side goes out on the other at about 3 MB/s.
+/// Starts a proxy to `server` that forwards about 3 MB/s.
 async fn slow_way_to(server: SocketAddr) -> SocketAddr {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -367,7 +366,7 @@ async fn carry_slowly(mut from: tokio::net::tcp::OwnedReadHalf, mut to: tokio::n
     }
 }
 
-/// It takes longer than silence may last, in either direction.
+/// In each direction, the transfer takes longer than the silence limit.
 #[tokio::test]
 async fn a_large_frame_on_a_slow_way_is_no_silence() {
     let authority = Authority::new();
@@ -378,7 +377,7 @@ async fn a_large_frame_on_a_slow_way_is_no_silence() {
     assert!(answer.body == body);
 }
 
-/// A way that carries nothing any more once the task is aborted, and does not say so.
+/// Starts a proxy to `server`. Once its task is aborted, it stops forwarding without closing the sockets.
 async fn way_to_be_cut(server: SocketAddr) -> (SocketAddr, tokio::task::AbortHandle) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -440,7 +439,7 @@ async fn a_request_without_answer_fails_at_its_deadline_and_the_connection_stand
     let listener = bind_any(tls.clone(), 9).await;
     let address = listener.local_address().unwrap();
     tokio::spawn(listener.run(Arc::new(AdmitAll(tls.identity())), |mut connection| async move {
-        // Silent about the first batch; pings are answered all the same.
+        // The server ignores the first batch, but still answers Pings.
         while let Ok(batch) = connection.frames.next_batch().await {
             for frame in batch.iter().filter(|frame| frame.body != b"hush"[..]) {
                 let _ = connection.sender.send(Kind::Answer, frame.id, frame.group, &frame.body);
@@ -533,7 +532,7 @@ async fn a_link_connects_when_wanted_again_after_a_loss_and_pauses_when_nobody_a
     let link = peers.link(&target(free_address()));
     let first = link.client().await.err().unwrap().to_string();
     assert!(first.contains("refused"), "{first}");
-    // Inside the pause there is no attempt, the same error comes at once.
+    // During the backoff, the same error is returned immediately without a new attempt.
     assert_eq!(link.client().await.err().unwrap().to_string(), first);
     assert_eq!(link.state().error, Some(first));
 }

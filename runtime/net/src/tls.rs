@@ -1,6 +1,8 @@
-//! Authentication of peers. Certificates are read from the node's directory and reloaded on request
-//! (`certificates`); every handshake uses the newest. Unsupported on purpose: plaintext, TLS 1.2, common
-//! names, and session resumption, because a resumed session would outlive a removed trust anchor.
+//! Configures TLS and authenticates peers.
+//!
+//! The certificates are read from the node's directory. [`crate::certificates`] reloads them, and every
+//! handshake uses the newest ones. Plaintext, TLS 1.2 and identities in common names are deliberately
+//! unsupported. So is session resumption, because a resumed session would outlive a removed trust anchor.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,26 +25,26 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use crate::identity::{Identity, IdentityError, NodeRole, Peer};
 
-/// The one in use and its successor during a rotation.
+/// The maximum number of trusted CAs: the current CA and, during a rotation, its successor.
 pub const TRUST_ANCHORS_MAX: usize = 2;
 
-/// The wire versions of this program: negotiated for each connection, so that nodes of two releases
-/// understand each other.
+/// The wire versions that this program supports. Each connection negotiates one, so that nodes of different
+/// releases can communicate.
 const WIRE: VersionRange = VersionRange::new(WIRE_VERSION_OLDEST as u32, WIRE_VERSION as u32);
 
-/// Environment variable with the newest wire version that a node speaks. Only a build with assertions (never
-/// a release) goes by it: tests run a node of an earlier release with it.
+/// The environment variable that overrides the newest wire version of a node. Tests use it to imitate an
+/// earlier release. Only builds with debug assertions read it.
 pub const TEST_WIRE_NEWEST: &str = "DKCD_TEST_WIRE_NEWEST";
 
-/// What this process speaks.
+/// Returns the wire versions that this process offers.
 fn spoken() -> VersionRange {
     let told = if cfg!(debug_assertions) { std::env::var(TEST_WIRE_NEWEST).ok() } else { None };
     let newest = told.and_then(|newest| newest.parse().ok()).unwrap_or(WIRE.newest);
     VersionRange { newest, ..WIRE }
 }
 
-/// The purpose of a connection. Negotiated in the handshake (ALPN) with the wire version, so that both are
-/// checked before any frame.
+/// The purpose of a connection. The handshake negotiates it through ALPN together with the wire version, so
+/// both are checked before the first frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Alpn {
     Peer,
@@ -58,19 +60,19 @@ impl Alpn {
             Alpn::Slave => "dkc-slave",
         }
     }
-    /// Its names in the handshake, as `dkc-peer/2`: the newest version first, which the accepting side
-    /// prefers.
+    /// Returns the ALPN names for this purpose, such as `dkc-peer/2`. The newest version comes first, so the
+    /// accepting side prefers it.
     fn names(self, wire: VersionRange) -> impl Iterator<Item = Vec<u8>> {
         let name = move |version| format!("{}/{version}", self.as_str()).into_bytes();
         (wire.oldest..=wire.newest).rev().map(name)
     }
-    /// The purpose and the version that a name stands for.
+    /// Parses an ALPN name into its purpose and wire version.
     fn parse(name: &[u8]) -> Option<(Alpn, u32)> {
         let (purpose, version) = std::str::from_utf8(name).ok()?.rsplit_once('/')?;
         let alpn = Alpn::ALL.into_iter().find(|alpn| alpn.as_str() == purpose)?;
         Some((alpn, version.parse().ok()?))
     }
-    /// The role that the side which opens such a connection must have.
+    /// Returns the role that the connecting node must have.
     pub(super) fn role(self) -> NodeRole {
         match self {
             Alpn::Peer | Alpn::Snapshot => NodeRole::Server,
@@ -79,13 +81,13 @@ impl Alpn {
     }
 }
 
-/// What a peer without a certificate names instead of an `Alpn`. No other purpose is negotiated with it.
+/// The ALPN name for enrolment, which needs no certificate. Such a connection serves no other purpose.
 pub(super) const ENROL_ALPN: &str = "dkc-enrol/1";
 
-/// What a peer without a certificate names that has no program of ours yet.
+/// The ALPN name for downloading the program, which needs no certificate.
 pub(super) const DOWNLOAD_ALPN: &str = "http/1.1";
 
-/// Who has opened a connection, by what it names in its first message.
+/// The kind of client according to its ALPN names, before the handshake. It selects the TLS configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Opener {
     Node,
@@ -93,12 +95,12 @@ pub(crate) enum Opener {
     Downloader,
 }
 
-/// Who has opened a connection.
+/// The kind of client after the handshake, with its identity if it has a certificate.
 pub(crate) enum Caller {
     Node(Peer, Alpn),
-    /// Without a certificate: may enrol.
+    /// A client without a certificate, which may only enrol.
     Newcomer,
-    /// Without a certificate: may fetch the program.
+    /// A client without a certificate, which may only download the program.
     Downloader,
 }
 
@@ -128,49 +130,50 @@ pub enum TlsError {
     Slow(u64),
 }
 
-/// The files that a connection needs.
+/// The raw contents of the node's TLS files.
 #[derive(PartialEq, Eq)]
 struct Files {
     anchors: Vec<u8>,
-    /// Key and chain.
+    /// The private key and the certificate chain.
     node: Vec<u8>,
-    /// Of earlier releases.
+    /// The separate key file that earlier releases wrote. It is read only if `node` contains no key.
     key: Option<Vec<u8>>,
 }
 
-/// The files, parsed.
+/// The TLS configurations that were built from one version of the files.
 struct Loaded {
     files: Files,
     roots: Arc<RootCertStore>,
     /// The contents of this node's own certificate.
     own: Peer,
     server: Arc<ServerConfig>,
-    /// For peers without a certificate.
+    /// The configuration for peers that enrol.
     newcomers: Arc<ServerConfig>,
-    /// For peers without a certificate and without our program.
+    /// The configuration for peers that download the program.
     downloaders: Arc<ServerConfig>,
-    /// For applications of a slave.
+    /// The configuration for applications that connect to a slave.
     applications: Arc<ServerConfig>,
-    /// In the order of `Alpn::ALL`.
+    /// The configurations for outgoing connections, in the order of [`Alpn::ALL`].
     clients: [Arc<ClientConfig>; 3],
 }
 
-/// The TLS side of this node. Cheap to share; replaced inside when the files change.
+/// This node's identity and TLS configurations. A reload replaces the configurations for all users of the
+/// value.
 pub struct Tls {
     directory: PathBuf,
     identity: Identity,
     wire: VersionRange,
-    /// `None` only in a simulation, where nothing is encrypted.
+    /// The current configurations. It is `None` only in a simulation, where nothing is encrypted.
     loaded: RwLock<Option<Arc<Loaded>>>,
 }
 
 impl Tls {
-    /// Reads `tls/` of the node's directory and ensures that the certificate is the one of `identity`.
+    /// Reads `tls/` in the node's directory, and checks that the certificate belongs to `identity`.
     pub fn load(directory: &Path, identity: Identity) -> Result<Arc<Tls>, TlsError> {
         Tls::load_speaking(spoken(), directory, identity)
     }
 
-    /// The same for a program of these wire versions.
+    /// Like [`Tls::load`], but offers the given wire versions.
     pub(super) fn load_speaking(
         wire: VersionRange,
         directory: &Path,
@@ -185,7 +188,7 @@ impl Tls {
         }))
     }
 
-    /// For tests: a program that does not check its own chain.
+    /// Loads the files without checking the node's own chain, so that tests can present an invalid one.
     #[cfg(test)]
     pub(super) fn load_unchecked(directory: &Path, identity: Identity) -> Result<Arc<Tls>, TlsError> {
         let files = read_files(directory)?;
@@ -198,7 +201,7 @@ impl Tls {
         }))
     }
 
-    /// For a simulation: claims an identity and encrypts nothing.
+    /// Creates the value for a simulated node, which claims its identity and encrypts nothing.
     #[cfg(feature = "simulation")]
     pub fn without_certificates(identity: Identity) -> Arc<Tls> {
         Arc::new(Tls { directory: PathBuf::new(), identity, wire: WIRE, loaded: RwLock::default() })
@@ -208,7 +211,7 @@ impl Tls {
         self.identity
     }
 
-    /// Reloads the files; true if they have changed. Open connections are kept.
+    /// Reloads the files and returns true if they have changed. Open connections are kept.
     pub fn reload_if_changed(&self) -> Result<bool, TlsError> {
         let files = read_files(&self.directory)?;
         if files == self.current().files {
@@ -219,13 +222,13 @@ impl Tls {
         Ok(true)
     }
 
-    /// The contents of this node's own certificate; `None` without encryption.
+    /// Returns the contents of this node's own certificate, or `None` in a simulation.
     pub fn own(&self) -> Option<Peer> {
         let loaded = self.loaded.read();
         loaded.as_ref().map(|loaded| loaded.own.clone())
     }
 
-    /// Whether peers with the same trust anchors would accept this chain for this node now.
+    /// Checks that peers with the same trust anchors would now accept `chain` as this node's certificate.
     pub fn check_own(&self, chain: &[CertificateDer<'_>]) -> Result<Peer, TlsError> {
         let own = Peer::of_chain(chain)?;
         let path = self.directory.join(layout::TLS_CERT);
@@ -251,12 +254,13 @@ impl Tls {
         }
     }
 
-    /// For applications of a slave, which show a password instead of a certificate.
+    /// Returns the acceptor for a slave's applications, which authenticate with a password instead of a
+    /// certificate.
     pub fn acceptor(&self) -> TlsAcceptor {
         TlsAcceptor::from(self.current().applications.clone())
     }
 
-    /// The CAs that this node trusts, in PEM.
+    /// Returns the CA certificates that this node trusts, in PEM.
     pub(crate) fn anchors(&self) -> Vec<u8> {
         self.current().files.anchors.clone()
     }
@@ -265,15 +269,15 @@ impl Tls {
         TlsConnector::from(self.current().clients[alpn as usize].clone())
     }
 
-    /// After the handshake on the accepting side: the peer's identity and purpose.
+    /// Checks an accepted connection after its handshake. Returns the peer and the purpose of the connection.
     pub(crate) fn check_accepted(&self, tls: &rustls::ServerConnection) -> Result<(Peer, Alpn), TlsError> {
         let (alpn, _) = self.negotiated(tls.alpn_protocol())?;
         let peer = self.check_peer(tls.peer_certificates(), alpn, alpn.role())?;
         Ok((peer, alpn))
     }
 
-    /// After the handshake on the accepting side: what both speak, also for a refusal. With who names no
-    /// version it is the oldest.
+    /// Returns the negotiated wire version of an accepted connection. If the peer named none, returns the
+    /// oldest version, so that a refusal can still be sent.
     pub fn wire_version(&self, tls: &rustls::ServerConnection) -> u8 {
         self.negotiated(tls.alpn_protocol()).map_or(WIRE_VERSION_OLDEST, |(_, wire)| wire)
     }
@@ -284,11 +288,11 @@ impl Tls {
         Ok((alpn, wire.ok_or(TlsError::NoProtocol)?))
     }
 
-    /// Before the handshake on the accepting side: whether what a node names has a version in common with
-    /// this program.
+    /// Checks before the handshake that a client's ALPN names include a wire version that this program
+    /// supports.
     pub(crate) fn check_names(&self, names: &[&[u8]]) -> Result<(), TlsError> {
         let named: Vec<(Alpn, u32)> = names.iter().filter_map(|name| Alpn::parse(name)).collect();
-        // Who names none of ours is told so after the handshake.
+        // A client that offers no dkc protocol gets its refusal after the handshake.
         if named.is_empty() || named.iter().any(|(_, version)| self.wire.contains(*version)) {
             return Ok(());
         }
@@ -296,8 +300,8 @@ impl Tls {
         Err(TlsError::WireVersion { theirs: theirs.join(", "), ours: self.wire })
     }
 
-    /// After the handshake on the opening side: the peer's identity and the wire version of the connection.
-    /// Only servers accept connections.
+    /// Checks an outgoing connection after its handshake. Returns the peer's identity and the wire version.
+    /// The peer must be a server, because only servers accept connections.
     pub(crate) fn check_opened(
         &self,
         tls: &rustls::ClientConnection,
@@ -321,7 +325,7 @@ impl Tls {
         Ok(peer)
     }
 
-    /// Whether a peer with a valid certificate may open a connection of this kind.
+    /// Checks that the peer belongs to this cluster and has the `wanted` role.
     pub(super) fn check_identity(
         &self,
         identity: Identity,
@@ -360,13 +364,14 @@ fn load(wire: VersionRange, directory: &Path, identity: Identity, files: Files) 
     }
     let validity = own.validity;
     let loaded = make(wire, directory, own, files)?;
-    // An expired certificate is accepted here: a server renews it once it runs.
+    // Verify at the start of the validity period, so that an expired certificate loads. A server renews it
+    // once it runs.
     let leads = verify(&loaded.roots, &chain, validity.from_s.max(0));
     leads.map_err(|error| content(format!("no CA in {} vouches for it ({error})", layout::TLS_CA)))?;
     Ok(loaded)
 }
 
-/// Whether the chain leads to one of these CAs, at that time.
+/// Verifies that the chain leads to one of `roots` and is valid at the Unix time `at_s`.
 fn verify(roots: &Arc<RootCertStore>, chain: &[CertificateDer<'_>], at_s: i64) -> Result<(), rustls::Error> {
     let verifier = rustls::client::WebPkiServerVerifier::builder_with_provider(roots.clone(), provider())
         .build()
@@ -375,7 +380,7 @@ fn verify(roots: &Arc<RootCertStore>, chain: &[CertificateDer<'_>], at_s: i64) -
     verifier.verify_server_cert(&chain[0], &chain[1..], &server_name(), &[], at).map(|_| ())
 }
 
-/// Whether the chain leads to one of these CAs now.
+/// Verifies that the chain leads to one of `anchors` and is valid now.
 #[cfg(not(feature = "simulation"))]
 pub(super) fn verify_chain(
     anchors: Vec<CertificateDer<'static>>,
@@ -391,7 +396,7 @@ pub(super) fn verify_chain(
     verify(&Arc::new(roots), chain, clock::certificate_now_s())
 }
 
-/// Whether the same chain would be accepted at another time.
+/// Returns true if the error says that a certificate is expired or not yet valid.
 #[cfg(not(feature = "simulation"))]
 pub(super) fn is_of_time(error: &rustls::Error) -> bool {
     use rustls::CertificateError as Bad;
@@ -442,7 +447,7 @@ fn roots(pem: &[u8]) -> Result<RootCertStore, String> {
     Ok(roots)
 }
 
-/// All certificates of a PEM text; at least one.
+/// Parses all certificates in a PEM text. Fails if there is none.
 pub fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     match all {
@@ -452,12 +457,12 @@ pub fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> 
     }
 }
 
-/// SHA-256 of each certificate of a PEM text, as tokens name them.
+/// Returns the SHA-256 digest of each certificate in a PEM text. Tokens identify CAs by these digests.
 pub fn fingerprints(pem: &[u8]) -> Result<Vec<[u8; 32]>, String> {
     Ok(certificates(pem)?.iter().map(|certificate| Sha256::digest(certificate).into()).collect())
 }
 
-/// A secret from the operating system.
+/// Generates a secret from the operating system's random numbers.
 pub fn new_secret() -> Result<Secret, String> {
     let mut bytes = [0; 32];
     let filled = provider().secure_random.fill(&mut bytes);
@@ -469,7 +474,7 @@ pub fn provider() -> Arc<rustls::crypto::CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-/// The time that certificates are checked against.
+/// Supplies rustls with the time against which certificates are checked.
 #[derive(Debug)]
 struct CertificateClock;
 impl rustls::time_provider::TimeProvider for CertificateClock {
@@ -479,7 +484,7 @@ impl rustls::time_provider::TimeProvider for CertificateClock {
     }
 }
 
-/// The DNS name in every node's certificate.
+/// Returns the fixed DNS name that every node's certificate contains.
 pub(super) fn server_name() -> rustls::pki_types::ServerName<'static> {
     SERVER_NAME.try_into().expect("the name is a valid DNS name")
 }
@@ -501,8 +506,8 @@ fn server_config(
     Ok(config)
 }
 
-/// The same without asking for a certificate, for the one purpose that needs none. Applications name no
-/// purpose.
+/// Builds a server configuration that asks for no client certificate and supports at most one ALPN name. The
+/// configuration for applications has none.
 fn anonymous_config(
     alpn: Option<&str>,
     chain: Vec<CertificateDer<'static>>,
@@ -531,8 +536,8 @@ fn client_config(
     Ok(config)
 }
 
-/// Describes a failed handshake, or a failed first read after it (TLS 1.3 reports a refusal to the opening
-/// side only then): which side refused, and why.
+/// Explains a TLS error by saying which side refused and why. The error can come from the handshake or from
+/// the first read, because TLS 1.3 reports a rejected client certificate only then.
 pub(crate) fn explain(error: &std::io::Error) -> String {
     use rustls::{AlertDescription as Alert, CertificateError as Bad, Error};
     let Some(tls) = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) else {

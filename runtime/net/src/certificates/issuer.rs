@@ -1,9 +1,11 @@
-//! A server's issuer: an intermediate of the cluster's CA whose key never leaves this node. It signs leaves
-//! only.
+//! Signs leaf certificates with a server's issuer.
 //!
-//! Rejected: one signing key in the meta group. It would be in every log and snapshot, so that one stolen
-//! disk could forge any identity, and no certificate could be renewed without a quorum, which is what expired
-//! certificates cause.
+//! An issuer is an intermediate CA below the cluster's CA. Each server has its own, and its key never leaves
+//! the server.
+//!
+//! A single signing key in the meta group would have two drawbacks. It would be in every log and snapshot, so
+//! one stolen disk could forge any identity. Renewal would also need a quorum, which a cluster with expired
+//! certificates cannot form.
 
 use std::path::{Path, PathBuf};
 
@@ -56,7 +58,7 @@ pub(super) struct LeafIssuer {
 }
 
 impl LeafIssuer {
-    /// Reads `tls/issuer.pem`, which must be the one of this server.
+    /// Reads `tls/issuer.pem` and checks that it belongs to `server`.
     pub fn open(directory: &Path, server: Identity) -> Result<LeafIssuer, CertificateError> {
         let path = directory.join(layout::TLS_ISSUER);
         let text = match std::fs::read_to_string(&path) {
@@ -86,7 +88,8 @@ impl LeafIssuer {
         Ok(LeafIssuer { issuer, certificate_pem: certificate_pem.to_owned(), until_s })
     }
 
-    /// A certificate for another key with the same contents as this one: the chain in PEM.
+    /// Signs a certificate for `key` with the same contents as `before` and a new validity period. Returns
+    /// the chain in PEM.
     pub fn renew(
         &self,
         before: &Peer,
@@ -110,7 +113,7 @@ fn uris_of(subject: &Peer) -> Vec<String> {
     std::iter::once(subject.identity.to_string()).chain(namespaces).chain(access).collect()
 }
 
-/// The first certificate of a PEM text, with its markers.
+/// Returns the first certificate in a PEM text, including its BEGIN and END lines.
 fn certificate_part(text: &str) -> Option<&str> {
     const END: &str = "-----END CERTIFICATE-----";
     let from = text.find("-----BEGIN CERTIFICATE-----")?;

@@ -1,10 +1,13 @@
-//! The certificates of this node while it runs: reloads changed files, and renews the node's own certificate
-//! before it expires. A server uses its own issuer, a slave any server. Open connections are kept.
+//! Keeps the certificates of a running node valid.
 //!
-//! *Invariant:* a renewed certificate replaces the one in use only if every node that trusts this node's CA
+//! It reloads changed files and renews the node's own certificate before it expires. A server signs with its
+//! own issuer, and a slave asks any server to sign. Open connections are kept.
+//!
+//! *Invariant:* a renewed certificate replaces the current one only if every node that trusts this node's CA
 //! would accept it.
-//! *Invariant:* key and chain are one file that is replaced as a whole, synced: a key never precedes its
-//! certificate.
+//!
+//! *Invariant:* the key and the chain share one file, which is replaced atomically and synced. A crash cannot
+//! leave a key without its certificate.
 
 mod issuer;
 pub mod params;
@@ -32,22 +35,25 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::{Identity, NodeRole, Peer, Tls, TlsError};
 
-/// Shortest interval between checks for changed files.
+/// The longest interval between two checks for changed files. Certificates with a normal lifetime use it.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// Delay of an urgent renewal, and for certificates that live for seconds, which only tests have.
+/// The interval of checks for an urgent renewal. It is also the shortest interval between file checks, which
+/// applies to the short-lived certificates of tests.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(250);
-/// The pause after a renewal that failed.
+/// The longest pause after a renewal attempt, in seconds.
 const TRY_AGAIN_MAX_S: i64 = 600;
 
-/// A machine that asks for its first certificate, at a server that can sign it.
+/// A machine's request for its first certificate, together with the issuer that can sign it.
 pub struct Newcomer {
-    /// Comes of the key, so that nobody can choose it and a retry is the same slave.
+    /// The new slave's UUID. It is derived from the public key, so the machine cannot choose it and a retry
+    /// yields the same slave.
     pub node: NodeUuid,
     key: PublicKey,
     issuer: LeafIssuer,
 }
 
-/// The key of a signing request, whose signature shows that the sender has it.
+/// Returns the public key of a signing request. The request's signature proves that the sender has the
+/// private key.
 fn key_of(request: &[u8]) -> Result<PublicKey, CertificateError> {
     if request.len() > REQUEST_MAX_BYTES {
         return Err(CertificateError::LongRequest(request.len()));
@@ -61,17 +67,18 @@ fn identity_of(key: &PublicKey) -> NodeUuid {
     NodeUuid(uuid::Builder::from_custom_bytes(first).into_uuid())
 }
 
-/// When the first certificate of a chain in PEM ends, in seconds since the Unix epoch.
+/// Returns when the first certificate of a PEM chain expires, in seconds since the Unix epoch.
 pub fn chain_until_s(chain: &str) -> Option<i64> {
     let leaf = CertificateDer::from_pem_slice(chain.as_bytes()).ok()?;
     let (_, leaf) = X509Certificate::from_der(&leaf).ok()?;
     Some(leaf.validity().not_after.timestamp())
 }
 
+/// Reloads and renews this node's certificate. On a server, it also signs the certificates of slaves.
 pub struct Certificates {
     directory: PathBuf,
     tls: Arc<Tls>,
-    /// Why the last renewal failed.
+    /// The reason why the last renewal failed.
     trouble: Mutex<Option<String>>,
 }
 
@@ -80,7 +87,7 @@ impl Certificates {
         Arc::new(Certificates { directory, tls, trouble: Mutex::default() })
     }
 
-    /// Reloads the files if they have changed.
+    /// Reloads the files and returns true if they have changed.
     pub fn reload(&self) -> Result<bool, TlsError> {
         let is_changed = self.tls.reload_if_changed()?;
         if is_changed {
@@ -89,7 +96,7 @@ impl Certificates {
         Ok(is_changed)
     }
 
-    /// The certificate in use. `None` without encryption.
+    /// Describes the certificate in use. Returns `None` in a simulation.
     pub fn status(&self) -> Option<CertificateStatus> {
         let own = self.tls.own()?;
         Some(CertificateStatus {
@@ -102,8 +109,8 @@ impl Certificates {
         })
     }
 
-    /// Signs a slave's request for the identity, namespaces and addresses of the certificate it was sent
-    /// with, whatever the request names.
+    /// Signs a slave's renewal request. The new certificate copies the identity, namespaces and addresses
+    /// from the slave's current certificate. Only the public key comes from the request.
     pub fn certify(&self, peer: &Peer, request: &[u8]) -> Certified {
         match self.sign_for_slave(peer, request) {
             Ok(chain) => {
@@ -117,14 +124,15 @@ impl Certificates {
         }
     }
 
-    /// Reads the signing request of a machine that has no certificate. Fails where it could not be signed.
+    /// Parses the signing request of a machine without a certificate. Fails if the request is invalid or this
+    /// server has no usable issuer.
     pub fn newcomer(&self, request: &[u8]) -> Result<Newcomer, CertificateError> {
         let key = key_of(request)?;
         let issuer = LeafIssuer::open(&self.directory, self.tls.identity())?;
         Ok(Newcomer { node: identity_of(&key), key, issuer })
     }
 
-    /// The first certificate of a slave: the chain in PEM.
+    /// Signs the first certificate of a slave and returns the chain in PEM.
     pub fn enrol(&self, newcomer: &Newcomer, namespaces: &[Namespace]) -> Result<String, CertificateError> {
         let now_s = clock::certificate_now_s();
         let identity =
@@ -153,7 +161,7 @@ impl Certificates {
         issuer.renew(peer, clock::certificate_now_s(), &key)
     }
 
-    /// Watches the files and renews the certificate, for as long as it is polled.
+    /// Watches the files and renews the certificate until the future is dropped.
     pub async fn keep(self: Arc<Self>, signer: Signer) {
         let (mut not_before_s, mut looked_at_s) = (i64::MIN, i64::MIN);
         let mut file_trouble = String::new();
@@ -168,11 +176,12 @@ impl Certificates {
             }
             let now_s = clock::certificate_now_s();
             if now_s < looked_at_s {
-                // The clock was ahead: a time of then says nothing now.
+                // The clock has gone back, so the retry time that was computed from it is meaningless.
                 not_before_s = i64::MIN;
             }
             looked_at_s = now_s;
-            // What was signed while the clock was ahead is refused everywhere until that time comes.
+            // Also renew a certificate that is not yet valid. It was signed while a clock was ahead, and all
+            // peers refuse it.
             let is_due_by_time = now_s >= own.validity.renew_at_s() || own.validity.is_early(now_s);
             let is_due = is_due_by_time && now_s >= not_before_s;
             let is_urgent = signer.is_urgent(&own);
@@ -183,7 +192,8 @@ impl Certificates {
             }
             let share = Duration::from_secs(own.validity.lifetime_s().max(0) as u64) / 40;
             let looks_again = Instant::now() + share.clamp(POLL_INTERVAL_MIN, POLL_INTERVAL);
-            // Who signed may be gone within a second of beginning to leave; a renewal that just failed waits.
+            // Wake early if the signing server starts to leave, because it can be removed within a second.
+            // After an urgent attempt, wait for the full interval.
             let can_wait = || is_urgent || !self.tls.own().is_some_and(|own| signer.is_urgent(&own));
             while Instant::now() < looks_again && can_wait() {
                 tokio::time::sleep(POLL_INTERVAL_MIN).await;
@@ -191,7 +201,7 @@ impl Certificates {
         }
     }
 
-    /// A failed renewal is logged once, until the reason changes.
+    /// Stores the result of a renewal. A failure is logged only when its reason changes.
     fn remember(&self, trouble: Option<String>) {
         let mut known = self.trouble.lock();
         if let Some(error) = &trouble

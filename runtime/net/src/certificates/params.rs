@@ -1,12 +1,11 @@
-//! Parameters common to all certificates of a cluster, whether the shell's authority or a server's issuer
-//! signs them.
+//! Builds the certificate parameters that the shell's certificate authority and the servers' issuers share.
 
 use dkc_base::ids::HostAddress;
 use dkc_cluster::certificate::{SERVER_NAME, Validity};
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, IsCa, KeyUsagePurpose, SanType};
 use time::OffsetDateTime;
 
-/// Parameters with the validity period only.
+/// Returns parameters that contain only the validity period.
 pub fn params(validity: Validity) -> Result<CertificateParams, rcgen::Error> {
     let mut params = CertificateParams::new(Vec::new())?;
     let time = |at_s| OffsetDateTime::from_unix_timestamp(at_s).map_err(|_| rcgen::Error::Time);
@@ -15,7 +14,7 @@ pub fn params(validity: Validity) -> Result<CertificateParams, rcgen::Error> {
     Ok(params)
 }
 
-/// Adds the subject.
+/// Adds the URIs as subject alternative names.
 pub fn add_uris(params: &mut CertificateParams, uris: &[String]) -> Result<(), rcgen::Error> {
     for uri in uris {
         params.subject_alt_names.push(SanType::URI(uri.as_str().try_into()?));
@@ -23,7 +22,8 @@ pub fn add_uris(params: &mut CertificateParams, uris: &[String]) -> Result<(), r
     Ok(())
 }
 
-/// The certificate of a node, which may not sign. Applications reach a slave at `addresses`.
+/// Returns the parameters of a node's certificate, which cannot sign other certificates. `addresses` are the
+/// addresses at which applications reach a slave.
 pub fn leaf_params(
     uris: &[String],
     addresses: &[HostAddress],

@@ -1,4 +1,4 @@
-//! Renews this node's certificate: a new key, a signature for it, and one file that replaces the old one.
+//! Renews this node's certificate. It generates a new key, gets it signed and replaces the certificate file.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -16,22 +16,22 @@ use super::issuer::{CertificateError, LeafIssuer};
 use crate::tls::certificates;
 use crate::{Alpn, Client, Peer, Target, TlsError};
 
-/// Timeout of a server, which reads one file and signs once.
+/// The timeout of a signing request. The server only has to read one file and sign once.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 const PRIVATE_MODE: u32 = 0o600;
 const PUBLIC_MODE: u32 = 0o644;
 
-/// The signer.
+/// The party that signs this node's renewed certificate.
 pub enum Signer {
     /// This server's own issuer.
     Own,
-    /// Any server of the cluster, tried in this order.
+    /// Any server of the cluster. The function returns the servers in the order in which to try them.
     Servers(Box<dyn Fn() -> Vec<Target> + Send + Sync>),
 }
 
 impl Signer {
-    /// The server that signed has left or is leaving: certificates signed by it are refused once it is
-    /// removed.
+    /// Returns true if the server that signed the current certificate has left or is leaving. Peers refuse
+    /// its certificates once it is removed.
     pub(super) fn is_urgent(&self, own: &Peer) -> bool {
         let Signer::Servers(servers) = self else { return false };
         let servers = servers();
@@ -93,7 +93,8 @@ impl Certificates {
         }
     }
 
-    /// Installs key and chain, unless peers would refuse them or they expire no later than the current ones.
+    /// Installs the key and the chain, unless peers would refuse them or they expire before the current
+    /// certificate.
     fn take(&self, key: &KeyPair, chain: &str) -> Result<(), CertificateError> {
         let path = self.directory.join(layout::TLS_CERT);
         let bad = |why: String| TlsError::Content { path: path.clone(), why };
@@ -110,15 +111,16 @@ impl Certificates {
         self.tls.reload_if_changed()?;
         self.show(chain);
         tracing::info!(serial = renewed.serial, until_s = renewed.validity.until_s, "certificate renewed");
-        // From an earlier release; it may not exist.
+        // Remove the separate key file of an earlier release, if there is one.
         let _ = std::fs::remove_file(self.directory.join(layout::TLS_KEY));
         Ok(())
     }
 
-    /// For those who look and may not read keys. Nothing depends on it, so a failure is only told.
+    /// Writes a world-readable copy of the chain without the key, for users who may not read keys. Nothing
+    /// depends on the copy, so a failure is only logged.
     fn show(&self, chain: &str) {
         let path = self.directory.join(layout::TLS_CERT_SHOWN);
-        // The process's own mask closes files to everybody else.
+        // Set the mode explicitly, because the process's umask removes the permissions of other users.
         let shown = durable_file::replace(&path, shown(chain).as_bytes(), PUBLIC_MODE)
             .and_then(|()| std::fs::set_permissions(&path, Permissions::from_mode(PUBLIC_MODE)));
         if let Err(error) = shown {
